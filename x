@@ -12,7 +12,7 @@ usage: ./x COMMAND [ARGUMENT...]
   nightly  run the full suite with many random rounds, the simulator and the fuzzers (takes hours)
   bench    run the benchmarks; `./x bench --help` lists them
   package  build a tarball and a .deb, and print their paths
-  lint     run rustfmt, clippy, ruff and tidy, and check that no test code is shipped
+  lint     run rustfmt, clippy, ruff, mypy and tidy, and check that no test code is shipped
   clean    delete all build output and cached tools
   help     show this help
 
@@ -260,10 +260,13 @@ command=${1:-help}
 case $command in
   demo | bench | package)
     if [ "$command" = package ]; then prepare package; else prepare build; fi
-    if [ "$command" = bench ]; then
+    case "$command $* " in bench* | demo*" --spark "*)
+      prepare_machine test
+      prepare_python
       prepare_minio
-      prepare_rclone
-    fi
+      ;;
+    esac
+    [ "$command" != bench ] || prepare_rclone
     # Benchmarks and packages share one production build. The demo uses a profile that builds faster.
     [ "$command" = demo ] && profile=release || profile=dist
     say "building with the $profile profile (the first build takes several minutes)"

@@ -20,6 +20,7 @@ pub mod probe;
 pub mod rebuild;
 pub mod remote;
 pub mod scale;
+pub mod script;
 pub mod servers;
 pub mod slow_readers;
 pub mod start;

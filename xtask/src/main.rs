@@ -35,6 +35,8 @@ enum Command {
     Lint(cmd::lint::Lint),
     Nightly(cmd::nightly::Nightly),
     Package(cmd::package::Package),
+    #[command(hide = true)]
+    RemoteStore(bench::script::RemoteStore),
     Sim(cmd::sim::Sim),
     Test(cmd::test::Test),
     Tidy(cmd::tidy::Tidy),
@@ -50,6 +52,7 @@ fn main() -> ExitCode {
         Command::Lint(lint) => lint.run(),
         Command::Nightly(nightly) => nightly.run(),
         Command::Package(package) => package.run(),
+        Command::RemoteStore(store) => store.run(),
         Command::Sim(sim) => sim.run(),
         Command::Test(test) => test.run(),
         Command::Tidy(tidy) => tidy.run(),

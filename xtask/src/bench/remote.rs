@@ -11,7 +11,7 @@ mod sequential;
 mod small;
 
 use super::{Figure, Ground, float};
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use clap::{Args, ValueEnum};
 use minio::Minio;
 use std::fmt;
@@ -37,15 +37,31 @@ enum Row {
 
 #[derive(Args, Debug, Default)]
 pub struct Options {
-    /// For `remote`: measure only this row (may be repeated)
-    #[arg(long, value_enum)]
-    row: Vec<Row>,
-    /// For `remote`: divide sizes and counts by N, for a smoke test
+    /// For parts that use MinIO: measure only this row (may be repeated); docs/benchmarks.md lists the rows
+    #[arg(long)]
+    row: Vec<String>,
+    /// For parts that use MinIO: divide sizes and counts by N, for a smoke test
     #[arg(long, value_name = "N")]
     shrink: Option<NonZero<usize>>,
-    /// For `remote`: report the median of N runs of each timed transfer (default: 3)
+    /// For parts that use MinIO: report the median of N runs of each timed transfer (default: 3)
     #[arg(long, value_name = "N")]
     rounds: Option<NonZero<usize>>,
+}
+
+impl Options {
+    /// Returns the options as command-line flags.
+    pub fn arguments(&self) -> impl Iterator<Item = String> {
+        let rows = self.row.iter().map(|row| format!("--row={row}"));
+        rows.chain(self.shrink.map(|n| format!("--shrink={n}"))).chain(self.rounds.map(|n| format!("--rounds={n}")))
+    }
+
+    fn rows(&self) -> Result<Vec<Row>> {
+        if self.row.is_empty() {
+            return Ok(Row::value_variants().to_vec());
+        }
+        let unknown = |name| anyhow!("`remote` has no row {name}; choose read, write, rename, small or random");
+        self.row.iter().map(|name| Row::from_str(name, false).map_err(|_| unknown(name))).collect()
+    }
 }
 
 pub async fn measure(ground: &Ground, options: &Options) -> Result<Vec<Figure>> {
@@ -56,7 +72,7 @@ pub async fn measure(ground: &Ground, options: &Options) -> Result<Vec<Figure>> 
     let scaled = |size: usize| size.div_ceil(options.shrink.map_or(1, NonZero::get));
     let (rounds, large_mib) = (options.rounds.map_or(3, NonZero::get), scaled(512));
     let mut figures = Vec::new();
-    for row in Row::value_variants().iter().filter(|row| options.row.is_empty() || options.row.contains(row)) {
+    for row in options.rows()? {
         let store = Minio::start(&minio, &rclone)?;
         let measured = match row {
             Row::Read => Box::pin(sequential::read(ground, &store, large_mib, rounds)).await,

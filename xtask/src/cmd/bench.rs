@@ -2,7 +2,7 @@
 
 use crate::bench::{
     Figure, Ground, advisor, cold, group, load, metacache, metadata, overload, own_reads, own_writes, past, pieces,
-    rebuild, remote, scale, slow_readers, start, warm, ways, wire,
+    rebuild, remote, scale, script, slow_readers, start, warm, ways, wire,
 };
 use crate::{machine, tree};
 use anyhow::{Context, Result, bail};
@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 const FILES: u64 = 1_000_000;
 const MANY_FILES: u64 = 10_000_000;
 const FAILOVERS: usize = 50;
+/// The targets of these parts depend on spare cores for MinIO and the proxy, so missing one is not a failure.
+const ADVISORY: &[&str] = &[remote::POINT, "spark", "fuse", "s3", "jobs", "sync"];
 
 /// One group of figures.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -35,6 +37,8 @@ pub enum Part {
     Cold,
     /// Transfers and renames on MinIO behind the standard remote store; about 4 minutes
     Remote,
+    /// Spark queries and an ETL job on MinIO, against the bare connector; about 6 minutes
+    Spark,
     /// Under-store fallback with a hung or slow worker, against a direct GET
     Past,
     /// Random reads: bytes fetched when cold, and speed when warm
@@ -130,6 +134,7 @@ impl Bench {
                     Part::OwnWrites => Box::pin(own_writes::measure(&ground)).await,
                     Part::Cold => Box::pin(cold::measure(&ground)).await,
                     Part::Remote => Box::pin(remote::measure(&ground, &self.remote)).await,
+                    Part::Spark => script::measure("spark", &ground, &self.remote),
                     Part::Past => Box::pin(past::measure(&ground)).await,
                     Part::Pieces => Box::pin(pieces::measure(&ground)).await,
                     Part::SlowReaders => Box::pin(slow_readers::measure(&ground)).await,
@@ -157,8 +162,7 @@ impl Bench {
         let file = tree::reports(&tree::root()?)?.join(format!("bench-{date}.md"));
         std::fs::write(&file, text).with_context(|| format!("write {}", file.display()))?;
         println!("The figures are saved in {}", file.display());
-        // The remote targets depend on spare cores for MinIO and the proxy, so missing one is not a failure.
-        let binding = figures.iter().filter(|figure| figure.point != remote::POINT);
+        let binding = figures.iter().filter(|figure| !ADVISORY.contains(&figure.point));
         match binding.filter(|figure| figure.floor.as_ref().is_some_and(|(_, holds)| !holds)).count() {
             0 => Ok(()),
             missed => bail!("{missed} figures miss their floor"),

@@ -3,6 +3,7 @@
 //! An in-process S3 server behind a proxy with a stated latency and bandwidth simulates a remote bucket. GooseFS runs
 //! as a real `goosefs local` process. Every byte read is verified against its source.
 
+use crate::bench::script;
 use crate::bucket;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
@@ -12,6 +13,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::IsTerminal;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -44,6 +46,9 @@ pub struct Demo {
     /// Total bandwidth of the store, in MB/s
     #[arg(long, default_value_t = 100)]
     bandwidth_mbs: u64,
+    /// Run TPC-H queries in Spark instead: direct, cold and warm
+    #[arg(long, conflicts_with_all = ["latency_ms", "bandwidth_mbs", "port"])]
+    spark: bool,
     /// Exit after printing the results
     #[arg(long)]
     once: bool,
@@ -72,6 +77,9 @@ struct Pass {
 
 impl Demo {
     pub fn run(self) -> Result<()> {
+        if self.spark {
+            return Err(script::command("spark_demo", &self.binary)?.exec()).context("start Python");
+        }
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
         runtime.block_on(async {
             // Installed before anything is created. A signal drops `show`, which stops the server and removes its directory.

@@ -1,4 +1,4 @@
-//! `cargo xtask lint`: rustfmt, clippy, the shipped feature set, ruff and tidy.
+//! `cargo xtask lint`: rustfmt, clippy, the shipped feature set, ruff, mypy and tidy.
 
 mod shipped;
 
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// How long clippy may take on a cold machine.
 const CHECK_LIMIT: Duration = Duration::from_secs(40 * 60);
 
-/// Run rustfmt, clippy, ruff and tidy, and check that no test code is shipped
+/// Run rustfmt, clippy, ruff, mypy and tidy, and check that no test code is shipped
 #[derive(Args, Debug)]
 pub struct Lint {}
 
@@ -42,12 +42,19 @@ pub fn checks(report: &mut Report, root: &Path) -> Result<()> {
         Ok(problems.is_empty() && cargo(root, &["clippy", "--package=goosefs", "--locked", "--", "-D", "warnings"])?)
     })?;
     report.check("ruff", || Ok(ruff(root, &["check"])? & ruff(root, &["format", "--check"])?))?;
+    report.check("mypy", || mypy(root))?;
     report.check("tidy", || Tidy { write: false }.is_clean(root))
 }
 
 fn ruff(root: &Path, args: &[&str]) -> Result<bool> {
     let mut command = python::module("ruff")?;
     command.args(args).args(["--no-cache", "tests/python"]).current_dir(root);
+    Ok(suite::run(command, CHECK_LIMIT, suite::echo)?.success())
+}
+
+fn mypy(root: &Path) -> Result<bool> {
+    let mut command = python::module("mypy")?;
+    command.current_dir(root.join("tests/python"));
     Ok(suite::run(command, CHECK_LIMIT, suite::echo)?.success())
 }
 

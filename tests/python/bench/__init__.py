@@ -1,0 +1,1 @@
+"""Benchmarks that drive third-party clients. `./x bench --only NAME` runs the module of that name."""

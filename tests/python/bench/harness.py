@@ -1,0 +1,139 @@
+"""Runs the rows of a benchmark, each with its own MinIO server behind the standard remote store."""
+
+import argparse
+import contextlib
+import dataclasses
+import functools
+import json
+import math
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
+from typing import Any, TypeVar
+
+from stores.cluster import Cluster
+from stores.s3 import Bucket, Server
+
+T = TypeVar("T")
+
+
+@dataclasses.dataclass(frozen=True)
+class Figure:
+    """One line of the report. `holds` says whether the measurement meets `target`, if there is one."""
+
+    what: str
+    measured: str
+    target: str = ""
+    holds: bool = True
+
+
+@dataclasses.dataclass(frozen=True)
+class Traffic:
+    """Requests by HTTP method, and body bytes."""
+
+    requests: dict[str, int]
+    up_bytes: int
+    down_bytes: int
+    max_in_flight: int
+
+    @property
+    def total_requests(self) -> int:
+        return sum(self.requests.values())
+
+
+class RemoteStore:
+    """A proxy to a loopback port that adds 20 ms per request and allows 40 MB/s per connection."""
+
+    def __init__(self, upstream_port: int) -> None:
+        command = [os.environ["GOOSEFS_XTASK"], "remote-store", str(upstream_port)]
+        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.port: int = self._receive()
+        self.endpoint = f"http://127.0.0.1:{self.port}"
+
+    def take_traffic(self) -> Traffic:
+        """Returns the traffic since the previous call."""
+        print(file=self._process.stdin, flush=True)
+        return Traffic(**self._receive())
+
+    def close(self) -> None:
+        self._process.kill()
+        self._process.communicate()
+
+    def _receive(self) -> Any:
+        assert self._process.stdout
+        return json.loads(self._process.stdout.readline())
+
+
+class Run:
+    """The resources of one row. Servers start on first use, and `cleanup` stops them."""
+
+    def __init__(
+        self, cleanup: contextlib.ExitStack, parent: Path | None = None, shrink: int = 1, rounds: int = 1
+    ) -> None:
+        self.cleanup = cleanup
+        self.shrink = shrink
+        self.rounds = rounds
+        self.directory = self._temporary_directory(parent)
+
+    def scaled(self, size: int) -> int:
+        """Applies --shrink to a size or count."""
+        return math.ceil(size / self.shrink)
+
+    @functools.cached_property
+    def bucket(self) -> Bucket:
+        """Direct access to the bucket. It is in memory, because a remote store does not use the worker's disk."""
+        return Bucket(self.cleanup.enter_context(Server("minio", self._temporary_directory(Path("/dev/shm")))))
+
+    @functools.cached_property
+    def remote(self) -> RemoteStore:
+        return self.cleanup.enter_context(contextlib.closing(RemoteStore(self.bucket.server.port)))
+
+    def cluster(
+        self, settings: Mapping[str, object] | None = None, flags: Iterable[str] = (), **options: Any
+    ) -> Cluster:
+        """Starts a cluster that serves the remote bucket at /data. `flags` go to `ns create`."""
+        endpoint = self.remote.endpoint
+        cluster = Cluster(self._temporary_directory(self.directory), settings or {}, **options)
+        self.cleanup.callback(cluster.close)
+        cluster.start().mount("data", f"s3://{self.bucket.name}/", endpoint, *flags)
+        return cluster
+
+    def _temporary_directory(self, parent: Path | None) -> Path:
+        return Path(self.cleanup.enter_context(tempfile.TemporaryDirectory(prefix="goosefs-", dir=parent)))
+
+
+def timed(work: Callable[[], T]) -> tuple[float, T]:
+    """Returns the seconds that `work` took, and its result."""
+    start = time.perf_counter()
+    result = work()
+    return time.perf_counter() - start, result
+
+
+def exit_on_signals() -> None:
+    """Turns termination signals into SystemExit, so that servers are stopped and directories removed."""
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, lambda received, _: sys.exit(128 + received))
+
+
+def main(rows: Mapping[str, Callable[[Run], Iterable[Figure]]]) -> None:
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--row", action="append", choices=list(rows), help="measure only this row")
+    parser.add_argument("--shrink", type=int, default=1, help="divide sizes and counts by this number")
+    parser.add_argument("--rounds", type=int, default=3, help="runs of each timed workload")
+    parser.add_argument("--dir", type=Path, help="directory on the disk to be measured")
+    parser.add_argument("--output", type=Path, help="file for the figures, as JSON")
+    options = parser.parse_args()
+    exit_on_signals()
+    figures = []
+    for name in options.row or rows:
+        with contextlib.ExitStack() as cleanup:
+            for figure in rows[name](Run(cleanup, options.dir, options.shrink, options.rounds)):
+                print(f"  {figure.what}: {figure.measured}", file=sys.stderr)
+                figures.append(dataclasses.asdict(figure))
+    if options.output:
+        options.output.write_text(json.dumps(figures))

@@ -1,0 +1,52 @@
+"""Installs the heavy packages pinned in `requirements/NAME.txt` when a test or benchmark first needs them."""
+
+import fcntl
+import importlib
+import subprocess
+import sys
+import venv
+import zlib
+from collections.abc import Callable
+from pathlib import Path
+
+HERE = Path(__file__).parent
+
+
+def install(name: str) -> None:
+    """Adds the packages to the running environment, without changing the versions in requirements.txt."""
+    pins = HERE / "requirements" / f"{name}.txt"
+    once(pins, lambda _: _pip(Path(sys.executable), "-r", HERE / "requirements.txt", "-r", pins))
+    importlib.invalidate_caches()
+
+
+def environment(name: str) -> Path:
+    """Installs the packages in an environment of their own, and returns its `bin` directory."""
+    pins = HERE / "requirements" / f"{name}.txt"
+
+    def create(directory: Path) -> None:
+        venv.create(directory, clear=True, symlinks=True, with_pip=True)
+        _pip(directory / "bin/python", "-r", pins)
+
+    return once(pins, create) / "bin"
+
+
+def once(pins: Path, fill: Callable[[Path], object]) -> Path:
+    """Returns a cached directory for the current content of `pins`. Calls `fill` unless an earlier call succeeded."""
+    if sys.prefix == sys.base_prefix:
+        raise RuntimeError(f"cannot install {pins.name} outside a virtual environment; run this command through ./x")
+    directory = Path(sys.prefix, "extras", f"{pins.stem}-{zlib.crc32(pins.read_bytes())}")
+    complete = directory / "complete"
+    if not complete.exists():
+        directory.mkdir(parents=True, exist_ok=True)
+        with open(directory.parent / "lock", "w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            if not complete.exists():
+                print(f"installing the packages in {pins}", file=sys.stderr)
+                fill(directory)
+                complete.touch()
+    return directory
+
+
+def _pip(python: Path, *arguments: str | Path) -> None:
+    flags = ["--quiet", "--disable-pip-version-check", "--no-input", "--no-compile"]
+    subprocess.run([python, "-m", "pip", "install", *flags, *arguments], check=True)

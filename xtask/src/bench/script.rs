@@ -1,0 +1,77 @@
+//! Runs the benchmarks in `tests/python/bench`, and provides them with the standard remote store.
+
+use super::remote::Options;
+use super::{Figure, Ground};
+use crate::{python, tree};
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use serde_json::json;
+use std::path::Path;
+use std::process::Command;
+use testkit::proxy::FaultProxy;
+
+/// A `Figure` of `harness.py`.
+#[derive(serde::Deserialize)]
+struct Reported {
+    what: String,
+    measured: String,
+    target: String,
+    holds: bool,
+}
+
+/// Runs the module `bench.AREA`.
+pub fn measure(area: &'static str, ground: &Ground, options: &Options) -> Result<Vec<Figure>> {
+    if std::env::var_os("GOOSEFS_TEST_MINIO").is_none_or(|path| path.is_empty()) {
+        return Ok(vec![Figure::shown(area, "all rows", "skipped: put micromamba or minio on PATH")]);
+    }
+    let dir = ground.directory(area)?;
+    let output = dir.join("figures.json");
+    let mut script = command(area, &ground.binary)?;
+    script.args(options.arguments()).arg("--dir").arg(&dir).arg("--output").arg(&output);
+    let status = script.status().context("start Python")?;
+    ensure!(status.success(), "the {area} benchmark failed ({status}); see the error above");
+    let reported: Vec<Reported> = serde_json::from_slice(&std::fs::read(&output)?)?;
+    let figures = reported.into_iter().map(|Reported { what, measured, target, holds }| {
+        let figure = Figure::shown(area, what, measured);
+        if target.is_empty() { figure } else { figure.held(target, holds) }
+    });
+    Ok(figures.collect())
+}
+
+/// Returns the command that runs the module `bench.NAME` against `binary`.
+pub fn command(name: &str, binary: &Path) -> Result<Command> {
+    let mut command = python::module(&format!("bench.{name}"))?;
+    command
+        .env("PYTHONPATH", tree::root()?.join("tests/python"))
+        .env("GOOSEFS_BIN", binary)
+        .env("GOOSEFS_XTASK", std::env::current_exe()?)
+        .env("AWS_EC2_METADATA_DISABLED", "true");
+    Ok(command)
+}
+
+/// Serve the standard remote store: print its port, then print and reset its counters for each line of input
+#[derive(Args, Debug)]
+pub struct RemoteStore {
+    /// Loopback port of the object store
+    upstream_port: u16,
+}
+
+impl RemoteStore {
+    pub fn run(self) -> Result<()> {
+        let proxy = FaultProxy::standard_remote_store(([127, 0, 0, 1], self.upstream_port).into())?;
+        println!("{}", proxy.addr().port());
+        for line in std::io::stdin().lines() {
+            line?;
+            let stats = proxy.stats();
+            proxy.reset_stats();
+            let traffic = json!({
+                "requests": stats.requests,
+                "up_bytes": stats.up_bytes,
+                "down_bytes": stats.down_bytes,
+                "max_in_flight": stats.max_in_flight,
+            });
+            println!("{traffic}");
+        }
+        Ok(())
+    }
+}
