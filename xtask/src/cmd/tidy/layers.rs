@@ -11,7 +11,7 @@ pub(super) const ROWS: [(&str, &[&str]); 7] = [
     ("cores", &["meta", "tier", "placement"]),
     ("plumbing", &["rpc", "journal", "store", "ufs"]),
     ("access", &["client"]),
-    ("roles", &["master", "worker"]),
+    ("roles", &["master", "worker", "fuse"]),
     ("binary", &["goosefs"]),
     ("beside", &["sim", "testkit", "xtask"]),
 ];
@@ -168,6 +168,6 @@ mod tests {
 
     #[test]
     fn a_new_crate_needs_a_row() {
-        assert!(problems(&[("fuse", "")])[0].contains("has no row"));
+        assert!(problems(&[("unknown", "")])[0].contains("has no row"));
     }
 }

@@ -1,0 +1,1 @@
+//! A FUSE mount of a GooseFS directory.
