@@ -340,6 +340,20 @@ impl UnderStore for Under {
         let (source, at) = (source.clone(), to.to_owned());
         self.call(Verb::Copy, &valid(to), |store| async move { store.copy_version(&source, &at).await }.boxed()).await
     }
+    async fn replace_version(
+        &self,
+        source: &ObjectVersion,
+        to: &str,
+        replaced: &ObjectVersion,
+    ) -> Result<ObjectVersion, UfsError> {
+        let (source, at, replaced) = (source.clone(), to.to_owned(), replaced.clone());
+        let act = |store: Arc<MemoryStore>| async move { store.replace_version(&source, &at, &replaced).await }.boxed();
+        self.call(Verb::Copy, &valid(to), act).await
+    }
+    async fn headers(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<BTreeMap<String, String>, UfsError> {
+        let (at, expected) = (key.clone(), expected.cloned());
+        self.call(Verb::Stat, key, |store| async move { store.headers(&at, expected.as_ref()).await }.boxed()).await
+    }
     async fn delete_versions(&self, objects: &[ObjectVersion]) -> Result<Vec<Result<Removal, UfsError>>, UfsError> {
         // A bulk request is not atomic: each object is deleted at a moment of its own.
         let delete = async |object: ObjectVersion| {
@@ -456,6 +470,17 @@ impl UnderStore for Backward {
     }
     async fn copy_version(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
         self.0.copy_version(source, to).await
+    }
+    async fn replace_version(
+        &self,
+        source: &ObjectVersion,
+        to: &str,
+        replaced: &ObjectVersion,
+    ) -> Result<ObjectVersion, UfsError> {
+        self.0.replace_version(source, to, replaced).await
+    }
+    async fn headers(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<BTreeMap<String, String>, UfsError> {
+        self.0.headers(key, expected).await
     }
     async fn delete_versions(&self, objects: &[ObjectVersion]) -> Result<Vec<Result<Removal, UfsError>>, UfsError> {
         self.0.delete_versions(objects).await

@@ -51,6 +51,9 @@ pub const CHECKS: &[(&str, Check)] = checks! {
     versions::versions_are_listed_in_key_order_and_agree_with_stat,
     versions::a_tree_moves_by_copying_and_deleting_versions,
     versions::only_the_recorded_version_is_copied_and_only_to_a_free_key,
+    versions::only_the_recorded_version_is_replaced,
+    versions::a_native_rename_replaces_a_file,
+    versions::headers_belong_to_one_version,
     versions::a_bulk_delete_keeps_replaced_objects_where_the_store_compares,
 };
 

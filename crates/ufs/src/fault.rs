@@ -14,6 +14,7 @@ use futures::stream;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -257,6 +258,23 @@ impl UnderStore for Faulty {
     }
     async fn copy_version(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
         Ok(self.apply(Verb::Copy, &Key::unchecked(&source.key), self.inner.copy_version(source, to)).await?.0)
+    }
+    async fn replace_version(
+        &self,
+        source: &ObjectVersion,
+        to: &str,
+        replaced: &ObjectVersion,
+    ) -> Result<ObjectVersion, UfsError> {
+        Ok(self
+            .apply(Verb::Copy, &Key::unchecked(&source.key), self.inner.replace_version(source, to, replaced))
+            .await?
+            .0)
+    }
+    async fn rename_over(&self, from: &Key, to: &Key) -> Result<(), UfsError> {
+        self.apply(Verb::Rename, from, self.inner.rename_over(from, to)).await.map(drop)
+    }
+    async fn headers(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<BTreeMap<String, String>, UfsError> {
+        Ok(self.apply(Verb::Stat, key, self.inner.headers(key, expected)).await?.0)
     }
     async fn delete_versions(&self, objects: &[ObjectVersion]) -> Result<Vec<Result<Removal, UfsError>>, UfsError> {
         Ok(self.apply(Verb::Delete, &first_key(objects), self.inner.delete_versions(objects)).await?.0)

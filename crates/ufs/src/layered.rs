@@ -20,6 +20,7 @@ pub use metrics::{BUCKET_COUNT, LATENCY_BOUNDS_US, Metrics, VerbCounts};
 pub(crate) use policy::Effort;
 pub use policy::RequestPolicy;
 use retry::{Backoff, Budget, Persistence};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -147,6 +148,24 @@ impl Layered {
         work: impl Fn() -> BoxFuture<'a, Result<T, UfsError>> + Send + Sync,
     ) -> Result<T, UfsError> {
         self.core.call(verb, key, work).await
+    }
+
+    /// Retries a copy. A conflict after the first attempt has an unknown outcome: an earlier attempt may have caused it.
+    async fn conditional_copy<'a>(
+        &'a self,
+        source: &'a Key,
+        copy: impl Fn() -> BoxFuture<'a, Result<ObjectVersion, UfsError>> + Send + Sync,
+        is_conflict: fn(&UfsError) -> bool,
+    ) -> Result<ObjectVersion, UfsError> {
+        let attempts = AtomicU32::new(0);
+        let counted = || {
+            attempts.fetch_add(1, Ordering::Relaxed);
+            copy()
+        };
+        self.call(Verb::Copy, source, counted).await.map_err(|error| {
+            let may_be_ours = is_conflict(&error) && attempts.load(Ordering::Relaxed) > 1;
+            if may_be_ours { error.with_unknown_outcome() } else { error }
+        })
     }
 }
 
@@ -352,16 +371,26 @@ impl UnderStore for Layered {
         if let Some(store) = &self.transfers {
             return store.copy_version(source, to).await;
         }
-        let attempts = AtomicU32::new(0);
-        let copy = || {
-            attempts.fetch_add(1, Ordering::Relaxed);
-            self.inner.copy_version(source, to)
-        };
-        self.call(Verb::Copy, &Key::unchecked(&source.key), copy).await.map_err(|error| {
-            // An earlier attempt may have created the target.
-            let may_be_ours = *error.failure() == Failure::AlreadyExists && attempts.load(Ordering::Relaxed) > 1;
-            if may_be_ours { error.with_unknown_outcome() } else { error }
-        })
+        let is_conflict = |error: &UfsError| *error.failure() == Failure::AlreadyExists;
+        self.conditional_copy(&Key::unchecked(&source.key), || self.inner.copy_version(source, to), is_conflict).await
+    }
+    async fn replace_version(
+        &self,
+        source: &ObjectVersion,
+        to: &str,
+        replaced: &ObjectVersion,
+    ) -> Result<ObjectVersion, UfsError> {
+        if let Some(store) = &self.transfers {
+            return store.replace_version(source, to, replaced).await;
+        }
+        let copy = || self.inner.replace_version(source, to, replaced);
+        self.conditional_copy(&Key::unchecked(&source.key), copy, UfsError::is_changed).await
+    }
+    async fn rename_over(&self, from: &Key, to: &Key) -> Result<(), UfsError> {
+        self.call(Verb::Rename, from, || self.inner.rename_over(from, to)).await
+    }
+    async fn headers(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<BTreeMap<String, String>, UfsError> {
+        self.call(Verb::Stat, key, || self.inner.headers(key, expected)).await
     }
     async fn delete_versions(&self, objects: &[ObjectVersion]) -> Result<Vec<Result<Removal, UfsError>>, UfsError> {
         let (key, limit) = (first_key(objects), self.core.options.transfer_timeout);

@@ -11,6 +11,7 @@ pub mod conformance;
 mod error;
 #[cfg(feature = "test-support")]
 pub mod fault;
+mod headers;
 mod key;
 mod layered;
 mod local;
@@ -30,6 +31,7 @@ static ALLOCATOR: testkit::fuzz::Metered = testkit::fuzz::Metered;
 
 pub use capability::{Capabilities, Precision};
 pub use error::{Failure, UfsError, Verb};
+pub use headers::check_headers;
 pub use key::{Key, KeyError, RESERVED_PREFIX};
 pub use layered::{BUCKET_COUNT, LATENCY_BOUNDS_US, LayerOptions, Layered, Metrics, RequestPolicy, VerbCounts};
 pub use local::LocalStore;

@@ -299,7 +299,7 @@ impl UnderStore for LocalStore {
 
     async fn rename(&self, from: &Key, to: &Key) -> Result<(), UfsError> {
         let (from, to) = (from.clone(), to.clone());
-        self.run(Verb::Rename, move |dir| mutate::rename(dir, &from, &to)).await
+        self.run(Verb::Rename, move |dir| mutate::rename(dir, &from, &to, &Condition::Absent)).await
     }
 
     async fn copy(&self, from: &Key, to: &Key, expected: Option<&Fingerprint>) -> Result<ObjectInfo, UfsError> {
@@ -320,6 +320,21 @@ impl UnderStore for LocalStore {
     async fn copy_version(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
         let (source, to) = (source.clone(), Key::unchecked(to));
         self.run(Verb::Copy, move |dir| version::copy(dir, &source, &to)).await
+    }
+
+    async fn replace_version(
+        &self,
+        source: &ObjectVersion,
+        to: &str,
+        replaced: &ObjectVersion,
+    ) -> Result<ObjectVersion, UfsError> {
+        let (source, to, replaced) = (source.clone(), Key::unchecked(to), replaced.clone());
+        self.run(Verb::Copy, move |dir| version::replace(dir, &source, &to, &replaced)).await
+    }
+
+    async fn rename_over(&self, from: &Key, to: &Key) -> Result<(), UfsError> {
+        let (from, to) = (from.clone(), to.clone());
+        self.run(Verb::Rename, move |dir| mutate::rename(dir, &from, &to, &Condition::Any)).await
     }
 
     async fn delete_versions(&self, objects: &[ObjectVersion]) -> Result<Vec<Result<Removal, UfsError>>, UfsError> {

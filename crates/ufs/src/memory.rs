@@ -43,6 +43,7 @@ struct State {
 #[derive(Clone)]
 struct Object {
     content: Bytes,
+    headers: BTreeMap<String, String>,
     tag: String,
     mtime_ns: i128,
 }
@@ -67,7 +68,7 @@ impl MemoryStore {
 
     /// Puts an object under any key, also one that cannot be a path, as a foreign writer could.
     pub fn put_raw(&self, raw: &str, content: impl Into<Bytes>) {
-        self.state.lock().put(raw, content.into(), self.now_ns());
+        self.state.lock().put(raw, content.into(), BTreeMap::new(), self.now_ns());
     }
 
     fn now_ns(&self) -> i128 {
@@ -81,6 +82,21 @@ impl MemoryStore {
 
     fn error(&self, verb: Verb, key: &Key, failure: Failure) -> UfsError {
         UfsError::new(verb, self.uri.as_str(), Some(key), failure)
+    }
+
+    /// Copies a version if `accepts` allows it for the current version at `to`.
+    fn copy_if(
+        &self,
+        source: &ObjectVersion,
+        to: &str,
+        accepts: impl FnOnce(Option<ObjectVersion>) -> Result<(), Failure>,
+    ) -> Result<ObjectVersion, UfsError> {
+        let fail = |key, failure| self.error(Verb::Copy, &Key::unchecked(key), failure);
+        let (from, mut state) = (source.key.as_str(), self.state.lock());
+        let object = state.objects.get(from).cloned().ok_or_else(|| fail(from, Failure::NotFound))?;
+        source.check(&object.version(from)).map_err(|failure| fail(from, failure))?;
+        accepts(state.objects.get(to).map(|target| target.version(to))).map_err(|failure| fail(to, failure))?;
+        Ok(state.put(to, object.content, object.headers, self.now_ns()).version(to))
     }
 
     fn page(&self, dir: &Key, after: Option<&PageToken>, limit: usize, recursive: bool) -> Result<Page, UfsError> {
@@ -116,12 +132,12 @@ fn first_level<'a>(raw: &'a str, dir: &str) -> &'a str {
 }
 
 impl State {
-    fn put(&mut self, raw: &str, content: Bytes, now_ns: i128) -> Object {
+    fn put(&mut self, raw: &str, content: Bytes, headers: BTreeMap<String, String>, now_ns: i128) -> Object {
         // Each write gets its own time, even if the clock stands still.
         let mtime_ns = now_ns.max(self.last_mtime_ns) + 1;
         self.last_mtime_ns = mtime_ns;
         self.writes += 1;
-        let object = Object { content, tag: format!("v{}", self.writes), mtime_ns };
+        let object = Object { content, headers, tag: format!("v{}", self.writes), mtime_ns };
         self.objects.insert(raw.to_owned(), object.clone());
         object
     }
@@ -249,7 +265,7 @@ impl UnderStore for MemoryStore {
         }
         let store = MemoryStore { uri: self.uri.clone(), clock: self.clock.clone(), state: self.state.clone() };
         let (key, content) = (key.clone(), Some(BytesMut::new()));
-        Ok(Box::new(MemoryWriter { store, key, condition: options.condition, content }))
+        Ok(Box::new(MemoryWriter { store, key, condition: options.condition, headers: options.headers, content }))
     }
 
     async fn delete(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<Removal, UfsError> {
@@ -269,7 +285,7 @@ impl UnderStore for MemoryStore {
 
     async fn make_dir(&self, dir: &Key, _: Option<Mode>) -> Result<(), UfsError> {
         if !dir.is_root() {
-            self.state.lock().put(dir.to_dir().as_str(), Bytes::new(), self.now_ns());
+            self.state.lock().put(dir.to_dir().as_str(), Bytes::new(), BTreeMap::new(), self.now_ns());
         }
         Ok(())
     }
@@ -284,7 +300,7 @@ impl UnderStore for MemoryStore {
         let mut state = self.state.lock();
         let object = state.objects.get(from.as_str()).cloned().ok_or_else(|| fail(Failure::NotFound))?;
         object.matches(expected).map_err(fail)?;
-        Ok(state.put(to.as_str(), object.content, self.now_ns()).info(to.clone()))
+        Ok(state.put(to.as_str(), object.content, object.headers, self.now_ns()).info(to.clone()))
     }
 
     async fn list_versions(&self, dir: &Key, after: Option<&str>, limit: usize) -> Result<VersionPage, UfsError> {
@@ -302,14 +318,22 @@ impl UnderStore for MemoryStore {
     }
 
     async fn copy_version(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
-        let fail = |key, failure| self.error(Verb::Copy, &Key::unchecked(key), failure);
-        let (from, mut state) = (source.key.as_str(), self.state.lock());
-        let object = state.objects.get(from).cloned().ok_or_else(|| fail(from, Failure::NotFound))?;
-        source.check(&object.version(from)).map_err(|failure| fail(from, failure))?;
-        if state.objects.contains_key(to) {
-            return Err(fail(to, Failure::AlreadyExists));
-        }
-        Ok(state.put(to, object.content, self.now_ns()).version(to))
+        self.copy_if(source, to, |found| found.map_or(Ok(()), |_| Err(Failure::AlreadyExists)))
+    }
+
+    async fn replace_version(
+        &self,
+        source: &ObjectVersion,
+        to: &str,
+        replaced: &ObjectVersion,
+    ) -> Result<ObjectVersion, UfsError> {
+        self.copy_if(source, to, |found| replaced.overwrite_condition(found.as_ref()).map(drop))
+    }
+
+    async fn headers(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<BTreeMap<String, String>, UfsError> {
+        let object = self.state.lock().objects.get(key.as_str()).cloned().ok_or(Failure::NotFound);
+        let headers = object.and_then(|object| object.matches(expected).map(|()| object.headers));
+        headers.map_err(|failure| self.error(Verb::Stat, key, failure))
     }
 
     async fn delete_versions(&self, objects: &[ObjectVersion]) -> Result<Vec<Result<Removal, UfsError>>, UfsError> {
@@ -340,6 +364,7 @@ struct MemoryWriter {
     store: MemoryStore,
     key: Key,
     condition: Condition,
+    headers: BTreeMap<String, String>,
     /// None once aborted. Kept over the end: a repeated end writes the same again, as a repeated request would.
     content: Option<BytesMut>,
 }
@@ -374,7 +399,7 @@ impl Writer for MemoryWriter {
             return Err(self.store.error(Verb::Write, &self.key, Failure::Changed { expected, found: found() }));
         }
         let content = Bytes::copy_from_slice(content);
-        Ok(state.put(self.key.as_str(), content, self.store.now_ns()).info(self.key.clone()))
+        Ok(state.put(self.key.as_str(), content, self.headers.clone(), self.store.now_ns()).info(self.key.clone()))
     }
 
     async fn abort(&mut self) -> Result<(), UfsError> {

@@ -10,6 +10,7 @@ mod cos;
 mod credential;
 mod delete;
 mod fail;
+mod headers;
 mod list;
 mod multipart;
 mod network;
@@ -47,6 +48,7 @@ pub use options::BucketOptions;
 use request::Dialect;
 pub use s3::{Credential, S3Options};
 use scan::Depth;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use types::{Fingerprint, Mode, UnixMs};
@@ -266,7 +268,7 @@ impl UnderStore for ObjectStore {
 
     async fn write(&self, key: &Key, options: WriteOptions) -> Result<Box<dyn Writer>, UfsError> {
         self.bucket.refuse_dir(Verb::Write, key)?;
-        Ok(Box::new(write::ObjectWriter::new(self, key, options)))
+        Ok(Box::new(write::ObjectWriter::new(self, key, options)?))
     }
 
     async fn delete(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<Removal, UfsError> {
@@ -339,6 +341,30 @@ impl UnderStore for ObjectStore {
     async fn copy_version(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
         let (from, to) = (Key::unchecked(&source.key), Key::unchecked(to));
         copy::copy(self, &from, |found| source.check(found), &to, &Condition::Absent).await
+    }
+
+    async fn replace_version(
+        &self,
+        source: &ObjectVersion,
+        to: &str,
+        replaced: &ObjectVersion,
+    ) -> Result<ObjectVersion, UfsError> {
+        let (from, to) = (Key::unchecked(&source.key), Key::unchecked(to));
+        let found = copy::head(self, &to).await?.map(|head| head.version);
+        let condition = replaced.overwrite_condition(found.as_ref());
+        let condition = condition.map_err(|failure| self.bucket.error(Verb::Copy, &to, failure))?;
+        copy::copy(self, &from, |found| source.check(found), &to, &condition).await
+    }
+
+    async fn headers(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<BTreeMap<String, String>, UfsError> {
+        self.bucket.refuse_dir(Verb::Stat, key)?;
+        let head = self.bucket.head(Verb::Stat, key).await?;
+        let head = head.ok_or_else(|| self.bucket.error(Verb::Stat, key, Failure::NotFound))?;
+        let found = head.version.fingerprint.as_ref();
+        match expected.filter(|_| found != expected) {
+            Some(expected) => Err(self.bucket.changed(Verb::Stat, key, expected, found)),
+            None => Ok(headers::from_response(&head.headers, self.bucket.dialect)),
+        }
     }
 
     async fn delete_versions(&self, objects: &[ObjectVersion]) -> Result<Vec<Result<Removal, UfsError>>, UfsError> {

@@ -6,6 +6,7 @@ use crate::key::Key;
 use crate::store::{Attributes, ObjectInfo, Page, PageToken, ReadStream, Removal, UnderStore, WriteOptions, Writer};
 use crate::version::{ObjectVersion, VersionPage, first_key};
 use async_trait::async_trait;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use types::{Fingerprint, Mode, UnixMs};
@@ -79,6 +80,20 @@ impl UnderStore for ReadOnly {
     }
     async fn copy_version(&self, source: &ObjectVersion, _: &str) -> Result<ObjectVersion, UfsError> {
         self.refuse(Verb::Copy, Some(&Key::unchecked(&source.key)))
+    }
+    async fn replace_version(
+        &self,
+        source: &ObjectVersion,
+        _: &str,
+        _: &ObjectVersion,
+    ) -> Result<ObjectVersion, UfsError> {
+        self.refuse(Verb::Copy, Some(&Key::unchecked(&source.key)))
+    }
+    async fn rename_over(&self, from: &Key, _: &Key) -> Result<(), UfsError> {
+        self.refuse(Verb::Rename, Some(from))
+    }
+    async fn headers(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<BTreeMap<String, String>, UfsError> {
+        self.0.headers(key, expected).await
     }
     async fn delete_versions(&self, objects: &[ObjectVersion]) -> Result<Vec<Result<Removal, UfsError>>, UfsError> {
         self.refuse(Verb::Delete, Some(&first_key(objects)))

@@ -1,7 +1,7 @@
 //! The under-store trait and its request and response types.
 
 use crate::capability::Capabilities;
-use crate::error::UfsError;
+use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::layered::RequestPolicy;
 use crate::upload::{UploadBuffers, UploadLog};
@@ -11,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -144,6 +145,8 @@ pub struct WriteOptions {
     pub owner: Option<String>,
     pub group: Option<String>,
     pub mode: Option<Mode>,
+    /// Stored with the object; see [`crate::check_headers`]. A local store ignores them.
+    pub headers: BTreeMap<String, String>,
     /// Total length if known: lets a multipart upload choose parts large enough for it.
     pub length_hint: Option<u64>,
     /// Bounds the writer's memory. Without it, a writer holds its parts in flight and one more in memory.
@@ -298,6 +301,27 @@ pub trait UnderStore: Send + Sync + 'static {
     ///
     /// Costs two requests for a small object. A large one is copied in concurrent parts, which are aborted on drop.
     async fn copy_version(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError>;
+
+    /// Like [`UnderStore::copy_version`], but overwrites the file `replaced` at `to`. Fails with `Changed` if another
+    /// version or nothing is there. That check is atomic only if the store enforces conditions on copies.
+    async fn replace_version(
+        &self,
+        source: &ObjectVersion,
+        to: &str,
+        replaced: &ObjectVersion,
+    ) -> Result<ObjectVersion, UfsError>;
+
+    /// Moves a file in one step, and replaces any file at `to`. `Unsupported` unless [`Capabilities::rename`].
+    async fn rename_over(&self, from: &Key, _to: &Key) -> Result<(), UfsError> {
+        let words = "this store renames by copy and delete".to_owned();
+        Err(UfsError::new(Verb::Rename, self.uri(), Some(from), Failure::Unsupported { words }))
+    }
+
+    /// Returns an object's [`WriteOptions::headers`] with one request. Fails with `Changed` unless it is the `expected`
+    /// version. A store that keeps no headers returns none, without a request.
+    async fn headers(&self, _key: &Key, _expected: Option<&Fingerprint>) -> Result<BTreeMap<String, String>, UfsError> {
+        Ok(BTreeMap::new())
+    }
 
     /// Deletes in bulk and returns one result per object, in order. Another version is kept (`Changed`) where the store
     /// can compare it. A local store deletes in the given order, and a directory only if it is empty.

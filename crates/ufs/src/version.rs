@@ -2,6 +2,7 @@
 
 use crate::error::Failure;
 use crate::key::Key;
+use crate::store::Condition;
 use std::fmt;
 use types::Fingerprint;
 
@@ -49,6 +50,12 @@ impl ObjectVersion {
     /// Returns whether this is a symbolic link in a local store.
     pub fn is_link(&self) -> bool {
         self.version_id.as_ref().is_some_and(|id| id.starts_with(LINK_VERSION_PREFIX))
+    }
+
+    /// Returns the condition for overwriting this version. Fails with `Changed` unless it is the one that was `found`.
+    pub(crate) fn overwrite_condition(&self, found: Option<&ObjectVersion>) -> Result<Condition, Failure> {
+        self.check(found.ok_or_else(|| Failure::Changed { expected: self.to_string(), found: "nothing".into() })?)?;
+        Ok(self.fingerprint.clone().map_or(Condition::Any, Condition::Is))
     }
 
     /// Fails with `Changed` unless `found` is this version.

@@ -1,9 +1,10 @@
 //! Listing, copying and deleting recorded versions.
 
-use super::{get, key, put};
+use super::{get, key, put, try_put};
 use crate::error::Failure;
-use crate::store::{Removal, UnderStore};
+use crate::store::{Removal, UnderStore, WriteOptions};
 use crate::version::ObjectVersion;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// In key order, with siblings that sort just before and after a directory.
@@ -85,6 +86,46 @@ pub async fn only_the_recorded_version_is_copied_and_only_to_a_free_key(store: A
     put(&*store, "b", "taken").await;
     assert_eq!(*store.copy_version(&new, "b").await.expect_err("taken").failure(), Failure::AlreadyExists);
     assert_eq!(get(&*store, "b").await, "taken");
+}
+
+pub async fn only_the_recorded_version_is_replaced(store: Arc<dyn UnderStore>) {
+    let (old_source, source) = (put_version(&*store, "a", "1").await, put_version(&*store, "a", "source").await);
+    let (old_target, target) = (put_version(&*store, "b", "2").await, put_version(&*store, "b", "kept").await);
+    for (source, to, replaced) in [(&old_source, "b", &target), (&source, "b", &old_target), (&source, "c", &target)] {
+        assert!(store.replace_version(source, to, replaced).await.expect_err("another version").is_changed());
+    }
+    assert_eq!((get(&*store, "b").await, store.stat_version("c").await), ("kept".into(), Ok(None)));
+    let copy = store.replace_version(&source, "b", &target).await.expect("a copy");
+    assert!(store.stat_version("b").await.expect("a stat").is_some_and(|found| found.is_same_version(&copy)));
+    assert_eq!([get(&*store, "a").await, get(&*store, "b").await], ["source", "source"]);
+}
+
+pub async fn a_native_rename_replaces_a_file(store: Arc<dyn UnderStore>) {
+    put(&*store, "a", "source").await;
+    put(&*store, "d/b", "target").await;
+    assert!(store.rename_over(&key("a"), &key("d")).await.is_err(), "a file cannot replace a directory");
+    let is_renamed = store.rename_over(&key("a"), &key("d/b")).await.is_ok();
+    assert_eq!(is_renamed, store.capabilities().rename);
+    assert_eq!(get(&*store, "d/b").await, if is_renamed { "source" } else { "target" });
+    assert_eq!(store.stat_version("a").await.expect("a stat").is_none(), is_renamed);
+}
+
+pub async fn headers_belong_to_one_version(store: Arc<dyn UnderStore>) {
+    let headers = [("content-type", "text/csv; charset=utf-8"), ("x-amz-meta-origin", "a b&c")];
+    let headers = BTreeMap::from(headers.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    for (name, length) in [("single", 1), ("multipart", crate::PART_BYTES_MIN + 1)] {
+        let options = WriteOptions { headers: headers.clone(), ..WriteOptions::default() };
+        let written = try_put(&*store, name, vec![0_u8; length], options).await.expect("a write");
+        let read = || store.headers(&written.key, written.fingerprint.as_ref());
+        if store.capabilities().directories {
+            assert_eq!(read().await, Ok(BTreeMap::new()));
+            return;
+        }
+        assert_eq!(read().await.as_ref(), Ok(&headers), "{name}");
+        put(&*store, name, "newer").await;
+        assert!(read().await.expect_err("replaced").is_changed());
+    }
+    assert!(store.headers(&key("missing"), None).await.expect_err("missing").is_not_found());
 }
 
 pub async fn a_bulk_delete_keeps_replaced_objects_where_the_store_compares(store: Arc<dyn UnderStore>) {

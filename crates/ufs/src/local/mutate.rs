@@ -4,7 +4,7 @@ use super::write::rename_over;
 use super::{Dir, words_of};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
-use crate::store::{Attributes, Removal};
+use crate::store::{Attributes, Condition, Removal};
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -93,7 +93,8 @@ pub(super) fn make_dir(dir: &Dir, verb: Verb, key: &Key, mode: Option<Mode>) -> 
     Ok(path)
 }
 
-pub(super) fn rename(dir: &Dir, from: &Key, to: &Key) -> Result<(), UfsError> {
+/// Replaces an existing target only under [`Condition::Any`].
+pub(super) fn rename(dir: &Dir, from: &Key, to: &Key, condition: &Condition) -> Result<(), UfsError> {
     let fail = |error: io::Error| dir.io(Verb::Rename, from, &error);
     if from.is_root() || to.is_root() || to.to_dir().as_str().starts_with(from.to_dir().as_str()) {
         let words = format!(
@@ -107,7 +108,7 @@ pub(super) fn rename(dir: &Dir, from: &Key, to: &Key) -> Result<(), UfsError> {
         make_dir(dir, Verb::Rename, &parent, None)?;
     }
     let target = dir.locate(Verb::Rename, to)?;
-    rename_over(&source, &target, true).map_err(|error| match error.kind() {
+    rename_over(&source, &target, *condition != Condition::Any).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => dir.error(Verb::Rename, to, Failure::AlreadyExists),
         _ => fail(error),
     })?;
@@ -135,12 +136,18 @@ pub(super) fn set_attributes(dir: &Dir, key: &Key, attributes: &Attributes) -> R
         chown(&path, uid, gid).map_err(fail)?;
     }
     if let Some(mode) = attributes.mode {
-        fs::set_permissions(&path, Permissions::from_mode(u32::from(mode.bits()))).map_err(fail)?;
+        let permissions = if path.is_dir() { Permissions::from_mode(mode.bits().into()) } else { file_permissions(mode) };
+        fs::set_permissions(&path, permissions).map_err(fail)?;
     }
     File::open(&path).and_then(|file| file.sync_all()).or_else(|error| match error.kind() {
         io::ErrorKind::PermissionDenied => Ok(()), // its new bits keep us out; the change itself was made
         _ => Err(unsure(dir, verb, key, &error)),
     })
+}
+
+/// Drops the set-id bits. A file may belong to the server's account on disk, and must not run with its privileges.
+pub(super) fn file_permissions(mode: Mode) -> Permissions {
+    Permissions::from_mode(u32::from(mode.bits()) & 0o1777)
 }
 
 /// A change was made, but may not survive a power cut.

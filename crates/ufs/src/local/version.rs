@@ -109,6 +109,26 @@ pub(super) fn copy(dir: &Dir, source: &ObjectVersion, to: &Key) -> Result<Object
     stat(dir, verb, to)?.map(|(_, copy)| copy).ok_or_else(|| dir.error(verb, to, Failure::NotFound))
 }
 
+pub(super) fn replace(
+    dir: &Dir,
+    source: &ObjectVersion,
+    to: &Key,
+    replaced: &ObjectVersion,
+) -> Result<ObjectVersion, UfsError> {
+    let (verb, from) = (Verb::Copy, Key::unchecked(&source.key));
+    let current = |key: &Key| stat(dir, verb, key).map(|found| found.map(|(_, version)| version));
+    let checked = current(&from)?.ok_or(Failure::NotFound).and_then(|found| source.check(&found));
+    checked.map_err(|failure| dir.error(verb, &from, failure))?;
+    if source.fingerprint.is_none() {
+        let words = "only a regular file can be copied over another".to_owned();
+        return Err(dir.error(verb, &from, Failure::BadRequest { words }));
+    }
+    let condition =
+        replaced.overwrite_condition(current(to)?.as_ref()).map_err(|failure| dir.error(verb, to, failure))?;
+    write::copy(dir, &from, to, source.fingerprint.as_ref(), &condition)?;
+    current(to)?.ok_or_else(|| dir.error(verb, to, Failure::NotFound))
+}
+
 /// Deletes in the given order, then syncs each affected directory once. Stops early if the call is cancelled.
 pub(super) fn delete(
     dir: &Dir,

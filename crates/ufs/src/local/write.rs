@@ -8,9 +8,9 @@ use crate::store::{Condition, ObjectInfo, WriteOptions, Writer};
 use async_trait::async_trait;
 use bytes::Bytes;
 use rustix::fs::{CWD, RenameFlags, Timespec, Timestamps};
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{PermissionsExt, fchown};
+use std::os::unix::fs::fchown;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -303,7 +303,7 @@ fn own(dir: &Dir, file: &File, options: &WriteOptions) -> io::Result<()> {
         fchown(file, uid, gid)?;
     }
     match options.mode {
-        Some(mode) => file.set_permissions(Permissions::from_mode(u32::from(mode.bits()))),
+        Some(mode) => file.set_permissions(super::mutate::file_permissions(mode)),
         None => Ok(()),
     }
 }

@@ -8,6 +8,7 @@ use super::s3::host_of;
 use super::transport::text;
 use super::{ObjectStore, bare_tag, header_tag, xml};
 use crate::error::{Failure, UfsError, Verb};
+use crate::headers::CONTENT_HEADERS;
 use crate::key::Key;
 use crate::layered::Effort;
 use crate::store::Condition;
@@ -20,9 +21,6 @@ use types::Fingerprint;
 
 /// A copied part needs no buffer, so it is this many times larger than an uploaded one.
 const COPY_PART_FACTOR: u64 = 8;
-/// Standard headers that a store keeps with an object.
-const CONTENT_HEADERS: [&str; 6] =
-    ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"];
 
 /// Copies `from` to `to` if `check` accepts the current version of `from` and `condition` holds for `to`.
 pub(super) async fn copy(
@@ -54,7 +52,7 @@ pub(super) async fn copy(
     }
 }
 
-async fn head(store: &ObjectStore, key: &Key) -> Result<Option<Head>, UfsError> {
+pub(super) async fn head(store: &ObjectStore, key: &Key) -> Result<Option<Head>, UfsError> {
     store.policy.run(Verb::Copy, key, Effort::Metadata, || store.bucket.head(Verb::Copy, key)).await
 }
 
@@ -115,6 +113,12 @@ impl Job<'_> {
         // MinIO and versioned COS buckets may ignore the condition, and the parts may have taken hours.
         if *self.condition == Condition::Absent && head(self.store, self.to).await?.is_some() {
             return Err(self.store.bucket.error(Verb::Copy, self.to, Failure::AlreadyExists));
+        }
+        if let Condition::Is(expected) = self.condition {
+            let found = head(self.store, self.to).await?.and_then(|head| head.version.fingerprint);
+            if found.as_ref() != Some(expected) {
+                return Err(self.store.bucket.changed(Verb::Copy, self.to, expected, found.as_ref()));
+            }
         }
         self.store.policy.publish(Verb::Copy, self.from, Effort::Complete, || upload.complete(self.condition)).await
     }

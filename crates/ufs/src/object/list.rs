@@ -9,7 +9,7 @@ use super::{Bucket, info};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::store::{LIST_LIMIT_MAX, ObjectInfo, Page, PageToken};
-use crate::version::{FOLDER_SUFFIX, ObjectVersion, VersionPage};
+use crate::version::{FOLDER_SUFFIX, ObjectVersion, VERSION_BATCH_MAX, VersionPage};
 use futures::{StreamExt, TryStreamExt, stream};
 
 /// Concurrent lookups of names that lie outside the page.
@@ -54,7 +54,12 @@ pub(super) async fn page(
     }
     let window = Window { bucket, after, raw: &raw, depth };
     let first = usize::from(raw.objects.first().is_some_and(|first| first.key == dir.as_str()));
-    let mut entries = stream::iter(first..raw.objects.len()).map(|at| window.entry(at)).buffered(LOOKUPS_IN_FLIGHT);
+    // The next key decides whether an empty object is a directory marker. Leaving it to the next page saves a lookup.
+    let is_undecided = |last: &ObjectVersion| depth == Depth::Level && last.length == 0 && !last.key.ends_with('/');
+    let defers_last =
+        raw.more && raw.objects.len() >= VERSION_BATCH_MAX && raw.objects.last().is_some_and(is_undecided);
+    let end = raw.objects.len() - usize::from(defers_last);
+    let mut entries = stream::iter(first..end).map(|at| window.entry(at)).buffered(LOOKUPS_IN_FLIGHT);
     let mut page = Page::default();
     while let Some(entry) = entries.try_next().await? {
         match entry {
@@ -65,7 +70,7 @@ pub(super) async fn page(
         }
     }
     page.entries.sort_by(|a, b| a.key.cmp(&b.key));
-    page.next = raw.objects.last().filter(|_| raw.more).map(|last| PageToken(last.key.clone()));
+    page.next = raw.objects[..end].last().filter(|_| raw.more).map(|last| PageToken(last.key.clone()));
     Ok(page)
 }
 

@@ -4,7 +4,7 @@ use super::multipart::{Multipart, Receipt, Target, part_bytes};
 use super::part::{Part, PartBuffer};
 use super::request::{Dialect, Head};
 use super::transport::{CRC64, text};
-use super::{ObjectStore, bare_tag, info, sum};
+use super::{ObjectStore, bare_tag, headers, info, sum};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::layered::Effort;
@@ -25,6 +25,8 @@ pub(super) struct ObjectWriter {
     store: ObjectStore,
     key: Key,
     options: WriteOptions,
+    /// The caller's and the mount's headers for the new object.
+    headers: HeaderMap,
     buffer: PartBuffer,
     upload: Option<Multipart>,
     /// Length and CRC-64/XZ of the parts taken from `buffer`.
@@ -35,9 +37,12 @@ pub(super) struct ObjectWriter {
 }
 
 impl ObjectWriter {
-    pub fn new(store: &ObjectStore, key: &Key, options: WriteOptions) -> ObjectWriter {
+    pub fn new(store: &ObjectStore, key: &Key, options: WriteOptions) -> Result<ObjectWriter, UfsError> {
+        let invalid = |words| store.bucket.error(Verb::Write, key, Failure::BadRequest { words });
+        let mut headers = headers::to_request(&options.headers, store.bucket.dialect).map_err(invalid)?;
+        headers.extend(store.bucket.options.new_object_headers());
         let (store, key, buffer) = (store.clone(), key.clone(), PartBuffer::new(options.buffers.clone()));
-        ObjectWriter { store, key, options, buffer, upload: None, length: 0, crc64: 0, is_usable: true }
+        Ok(ObjectWriter { store, key, options, headers, buffer, upload: None, length: 0, crc64: 0, is_usable: true })
     }
 
     fn begin_call(&mut self) -> Result<(), UfsError> {
@@ -82,7 +87,7 @@ impl ObjectWriter {
         let upload = match self.upload.take() {
             Some(upload) => upload,
             None => {
-                let mut headers = self.store.bucket.options.new_object_headers();
+                let mut headers = self.headers.clone();
                 if self.store.bucket.dialect == Dialect::S3 {
                     headers.insert("x-amz-checksum-algorithm", HeaderValue::from_static("CRC32C"));
                 }
@@ -97,7 +102,7 @@ impl ObjectWriter {
     async fn finish_single(&mut self) -> Result<ObjectInfo, UfsError> {
         let part = self.take_part();
         let bucket = &self.store.bucket;
-        let call = bucket.call(Verb::Write, Method::PUT, &self.key).headers(&bucket.options.new_object_headers());
+        let call = bucket.call(Verb::Write, Method::PUT, &self.key).headers(&self.headers);
         let call = part.attach(call);
         let put = || async {
             self.check_condition().await?;

@@ -27,6 +27,8 @@ pub struct FakeCos(Arc<Mutex<State>>);
 struct State {
     objects: BTreeMap<String, (Bytes, String)>,
     uploads: HashMap<String, BTreeMap<u32, Bytes>>,
+    /// The content type and user metadata of the last write, by request path.
+    metadata: HashMap<String, HeaderMap>,
     writes: u64,
     /// Requests by kind.
     listings: u64,
@@ -110,8 +112,10 @@ impl FakeCos {
 impl HttpTransport for FakeCos {
     async fn fetch(&self, request: Request<Buffer>) -> Result<Response<HttpBody>> {
         let is_head = request.method() == Method::HEAD;
+        let metadata = self.0.lock().expect("no panic").exchange_metadata(&request);
         let mut answer = self.respond(request).await;
         let mut response = Response::builder().status(answer.status);
+        response.headers_mut().expect("a valid status").extend(metadata);
         let mut has_length = false;
         for (name, value) in answer.headers {
             has_length |= name == "content-length";
@@ -148,6 +152,17 @@ impl State {
     fn begin_delay(&mut self) -> Arc<()> {
         self.most_delayed = self.most_delayed.max(Arc::strong_count(&self.delayed));
         self.delayed.clone()
+    }
+
+    /// Records the metadata of a request that starts an object, or returns the metadata for a HEAD request.
+    fn exchange_metadata(&mut self, request: &Request<Buffer>) -> HeaderMap {
+        let path = request.uri().path();
+        if matches!((request.method().as_str(), request.uri().query()), ("PUT", None) | ("POST", Some("uploads"))) {
+            let headers = request.headers().iter().map(|(name, value)| (name.clone(), value.clone()));
+            let kept = headers.filter(|(name, _)| name == "content-type" || name.as_str().starts_with("x-cos-meta-"));
+            self.metadata.insert(path.to_owned(), kept.collect());
+        }
+        self.metadata.get(path).filter(|_| request.method() == Method::HEAD).cloned().unwrap_or_default()
     }
 
     /// Returns the bytes that a copy request names, or `None` for another request.

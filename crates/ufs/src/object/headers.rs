@@ -1,0 +1,32 @@
+//! Translates an object's stored headers between their S3 names and the store's dialect.
+
+use super::request::Dialect;
+use crate::headers::{CONTENT_HEADERS, METADATA_PREFIX, check_headers};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use std::collections::BTreeMap;
+
+pub(super) fn to_request(headers: &BTreeMap<String, String>, dialect: Dialect) -> Result<HeaderMap, String> {
+    check_headers(headers)?;
+    let translate = |(name, value): (&String, &String)| {
+        let name = match name.strip_prefix(METADATA_PREFIX) {
+            Some(rest) => dialect.header(&format!("meta-{rest}")),
+            None => HeaderName::try_from(name).expect("the name was checked"),
+        };
+        // SigV4 signs runs of spaces as one. Sending that form keeps the signature valid.
+        let value = value.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
+        (name, HeaderValue::try_from(value).expect("the value was checked"))
+    };
+    Ok(headers.iter().map(translate).collect())
+}
+
+pub(super) fn from_response(headers: &HeaderMap, dialect: Dialect) -> BTreeMap<String, String> {
+    let metadata_prefix = dialect.header("meta-");
+    let translate = |(name, value): (&HeaderName, &HeaderValue)| {
+        let name = match name.as_str().strip_prefix(metadata_prefix.as_str()) {
+            Some(rest) => format!("{METADATA_PREFIX}{rest}"),
+            None => CONTENT_HEADERS.contains(&name.as_str()).then(|| name.to_string())?,
+        };
+        Some((name, String::from_utf8_lossy(value.as_bytes()).into_owned()))
+    };
+    headers.iter().filter_map(translate).collect()
+}
