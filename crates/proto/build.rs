@@ -5,7 +5,7 @@ use prost_build::{Service, ServiceGenerator};
 use std::error::Error;
 use std::fmt::Write as _;
 
-const FILES: [&str; 20] = [
+const FILES: &[&str] = &[
     "grpc/block_worker.proto",
     "grpc/common.proto",
     "grpc/file_system_master.proto",
@@ -22,20 +22,24 @@ const FILES: [&str; 20] = [
     "proto/shared/location.proto",
     "goosefs/admin.proto",
     "goosefs/batches.proto",
+    "goosefs/files.proto",
     "goosefs/frames.proto",
+    "goosefs/generations.proto",
     "goosefs/internal.proto",
     "goosefs/peers.proto",
     "goosefs/trees.proto",
 ];
 
 /// Services whose methods with one answer our own clients, or masters among each other, call by frames.
-const CALLED: [&str; 8] = [
+const CALLED: &[&str] = &[
     "FileSystemMasterClientService",
     "WorkerManagerMasterClientService",
     "MetricsMasterClientService",
     "ServiceVersionClientService",
     "Admin",
     "Batches",
+    "FileSystem",
+    "Generations",
     "Peers",
     "TreeOperations",
 ];

@@ -2,6 +2,7 @@
 
 use crate::cluster::master::Master;
 use crate::cluster::workers::Workers;
+use crate::proxy::ProxiedUsers;
 use crate::read::Hedges;
 use crate::read::fallback::Fallbacks;
 use crate::read::next_files::NextFilePrefetcher;
@@ -23,14 +24,18 @@ pub(crate) struct Shared {
     pub fallbacks: Fallbacks,
     pub hedges: Hedges,
     pub next_files: NextFilePrefetcher,
+    pub proxied: ProxiedUsers,
 }
 
 impl Shared {
-    fn new(config: Arc<ClientConfig>, master: Master) -> Arc<Shared> {
+    pub fn new(config: Arc<ClientConfig>, master: Master) -> Arc<Shared> {
         let fallbacks = Fallbacks::new(config.stores.clone(), config.store_patience);
-        let (workers, hedges, next_files) =
-            (Workers::new(config.clone()), Hedges::default(), NextFilePrefetcher::default());
-        Arc::new(Shared { workers, config, master, fallbacks, hedges, next_files })
+        let (workers, hedges, next_files) = (
+            Workers::with_identity(config.clone(), master.identity()),
+            Hedges::default(),
+            NextFilePrefetcher::default(),
+        );
+        Arc::new(Shared { workers, config, master, fallbacks, hedges, next_files, proxied: ProxiedUsers::default() })
     }
 }
 
@@ -39,10 +44,16 @@ impl FileSystem {
     ///
     /// Errors: [`crate::Error::NoMaster`] if no master responds within about 3 s.
     pub async fn connect(config: ClientConfig) -> Result<FileSystem> {
+        let fs = FileSystem::lazy(config);
+        fs.shared.master.connect().await?;
+        Ok(fs)
+    }
+
+    /// Creates a client that connects at its first call.
+    pub fn lazy(config: ClientConfig) -> FileSystem {
         let config = Arc::new(config);
         let master = Master::new(config.clone());
-        master.connect().await?;
-        Ok(FileSystem { shared: Shared::new(config, master) })
+        FileSystem { shared: Shared::new(config, master) }
     }
 
     /// Creates a client that reaches masters over a custom transport. The leader is discovered at the first call. Only

@@ -2,7 +2,8 @@
 //!
 //! [`FileSystem`] provides metadata operations, which are retried across leader changes, and opens a [`Reader`] or
 //! [`Writer`] for file data. The client caches no file data or metadata, except the names in recent listings, which
-//! drive prefetch. It never modifies an under store directly.
+//! drive prefetch. It never modifies an under store directly. The [`files`] module adds overwrites, paged listings
+//! and POSIX attributes.
 //!
 //! Method documentation lists errors by their [`Error::kind`] or variant.
 //!
@@ -16,7 +17,9 @@ mod cluster;
 mod config;
 mod error;
 mod file_system;
+pub mod files;
 mod op;
+mod proxy;
 mod read;
 mod status;
 mod transport;

@@ -62,6 +62,8 @@ pub struct Writer {
     force_persisted: bool,
     broken: bool,
     tentative: Tentative,
+    /// The file is an uncommitted generation, which workers find by its id instead of its key.
+    is_draft: bool,
 }
 
 /// How the cache gets a block.
@@ -159,7 +161,13 @@ impl Writer {
             force_persisted: false,
             broken: false,
             tentative: Tentative::default(),
+            is_draft: false,
         }
+    }
+
+    /// Writes a draft. Its owner calls [`Writer::send_rest`] and [`Writer::finish_streams`] instead of `close`.
+    pub(crate) fn for_draft(fs: FileSystem, status: FileStatus, write_type: WriteType) -> Writer {
+        Writer { is_draft: true, ..Writer::new(fs, status, write_type) }
     }
 
     /// Returns the path of the file.
@@ -172,9 +180,14 @@ impl Writer {
         self.status.file
     }
 
-    /// Returns the number of bytes accepted so far.
+    /// Returns the number of bytes sent to workers so far.
     pub fn written(&self) -> u64 {
         self.written
+    }
+
+    /// Returns the number of bytes accepted, including those that are still buffered.
+    pub(crate) fn accepted(&self) -> u64 {
+        self.written + length(self.pending.len())
     }
 
     /// Returns the effective write type, from the options, the configuration or the parent directory.
@@ -447,6 +460,18 @@ impl Writer {
     }
 
     async fn complete(&mut self) -> Result<()> {
+        self.send_rest().await?;
+        self.finish_streams().await?;
+        match self.complete_at_master().await {
+            Err(error) if self.reaches_store() && error.kind() != ErrorKind::Denied => {
+                self.recover_completion(error).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Sends the remaining data. Nothing is visible in the under store yet.
+    pub(crate) async fn send_rest(&mut self) -> Result<()> {
         self.check()?;
         self.broken = true;
         self.send_pending(true).await?;
@@ -458,17 +483,26 @@ impl Writer {
         Box::pin(self.check_blocks_remain()).await?;
         // An empty ASYNC_THROUGH or cached file has no block; an empty file in the store is an object all the same.
         self.open_store().await?;
+        // A seal reserves the key only briefly, so the worker must have all data before it.
+        if let Some(store) = self.store.as_mut().filter(|_| self.is_draft) {
+            store.flush().await?;
+        }
+        Ok(())
+    }
+
+    /// Completes the upload, then the last block.
+    pub(crate) async fn finish_streams(&mut self) -> Result<()> {
         if let Some(mut store) = self.store.take() {
             store.finish().await?;
         }
         if let Err(error) = self.commit_block(true).await {
             self.give_up_cache(error)?;
         }
-        let reached_store = self.reaches_store();
-        match self.complete_at_master().await {
-            Err(error) if reached_store && error.kind() != ErrorKind::Denied => self.recover_completion(error).await,
-            outcome => outcome,
-        }
+        Ok(())
+    }
+
+    pub(crate) fn last_location(&self) -> Option<&FileLocation> {
+        self.last_location.as_ref()
     }
 
     /// How long after its completion the file goes to its store; None: it does not go there by itself.
@@ -530,7 +564,7 @@ impl Writer {
     }
 
     /// Whether its bytes go to the store before it is complete.
-    fn reaches_store(&self) -> bool {
+    pub(crate) fn reaches_store(&self) -> bool {
         self.write_type.is_through() || self.force_persisted
     }
 
@@ -540,8 +574,9 @@ impl Writer {
         if self.store.is_some() || !self.reaches_store() {
             return Ok(());
         }
+        let draft_path = self.is_draft.then(|| convert::draft::to_wire(self.status.file.container()));
         let target = WriteTarget::StoreFile(Box::new(CreateUfsFileOptions {
-            ufs_path: Some(self.status.ufs_path.clone()),
+            ufs_path: draft_path.or_else(|| Some(self.status.ufs_path.clone())),
             owner: Some(self.status.owner.clone()),
             group: Some(self.status.group.clone()),
             mode: Some(i32::from(self.status.mode.bits())),

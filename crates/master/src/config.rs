@@ -94,6 +94,8 @@ pub struct MasterConfig {
     /// The user NOSASL clients are.
     pub nosasl_user: String,
     pub strict_channel: bool,
+    /// The proxy users, apart from the superuser, who always is one.
+    pub impersonation: rpc::Impersonation,
 
     /// Ready only with a live worker: `goosefs local` is ready when all its roles are.
     pub ready_with_worker: bool,
@@ -120,6 +122,8 @@ pub struct MasterConfig {
     pub operation_retention: Duration,
     /// An incomplete file without a live stream goes after this long, in age.
     pub incomplete_expiry: Duration,
+    /// How long an unmodified entry of the staging directory is kept.
+    pub staging_lifetime: Duration,
     /// Before the first try to persist a file.
     pub persist_delay: Duration,
     /// The leader's walk through all inodes, for figures and expiry; None: there is none.
@@ -168,6 +172,7 @@ impl MasterConfig {
             nosasl: false,
             nosasl_user: "nobody".into(),
             strict_channel: false,
+            impersonation: rpc::Impersonation::none(),
             ready_with_worker: false,
             rpc_threads: 1,
             segment_bytes: 1 << 20,
@@ -179,6 +184,7 @@ impl MasterConfig {
             intent_wait: Duration::from_secs(2),
             rename_parallelism: 32,
             operation_retention: Duration::from_secs(900),
+            staging_lifetime: Duration::from_secs(24 * 3600),
             incomplete_expiry: Duration::from_secs(3600),
             persist_delay: Duration::from_secs(1),
             persist_concurrency: 4,

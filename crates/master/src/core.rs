@@ -23,6 +23,7 @@ mod proposals;
 mod retries;
 mod scan;
 mod stamp;
+mod sweep;
 mod trees;
 mod ufs_task;
 mod waiters;

@@ -5,10 +5,14 @@
 
 pub mod access_tracking;
 mod attributes;
+mod cursor;
 pub mod expiry_guards;
 mod free;
 mod list;
+mod lookup;
 pub mod mounts;
+mod native;
+mod pages;
 mod prepare;
 mod remove;
 mod rename;
@@ -18,7 +22,9 @@ mod unpersisted;
 mod walk;
 pub mod yielding;
 
+pub use cursor::Order;
 pub use list::Listing;
+pub use pages::{EntryPage, PageQuery, SummaryStep};
 pub use prepare::Purpose;
 pub use status::Freshness;
 pub use sync_times::SyncTimes;
@@ -88,6 +94,17 @@ impl FileSystem {
         op: Op,
     ) -> Result<Done, Error> {
         let purpose = if let Op::CreateDirectory(op) = &op { Purpose::of_directory(op) } else { Purpose::ChangeEntry };
+        self.submit_for(purpose, principal, operation, path, op).await
+    }
+
+    async fn submit_for(
+        &self,
+        purpose: Purpose,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        path: &GfsPath,
+        op: Op,
+    ) -> Result<Done, Error> {
         for _ in 0..LOOK_TRIES {
             let looked = self.prepare_for(purpose, principal, operation, path).await;
             match self.submit_after(looked, principal, operation, op.clone()).await {

@@ -35,6 +35,7 @@ use types::{BlockId, Clock, ContainerId, Entropy, LogIndex, Term, WorkerId};
 use ufs::UnderStore;
 
 pub use crate::core::{TaskId, UfsTask};
+pub use crate::fs::FileSystem as Operations;
 pub use crate::ha::install::{Dirs, Files, INCOMING, InstallError, Place, SENT, Snapshot};
 pub use crate::ha::peers::{Arrivals, Source, Visit};
 pub use crate::workers::locations::{Locations, Session};
@@ -103,6 +104,11 @@ impl Harness {
     /// The service official clients call. What it is asked is taken up by the next [`Harness::turn`].
     pub fn file_system(&self) -> Arc<dyn FileSystemMasterClientService> {
         Arc::new(self.fs.clone())
+    }
+
+    /// The file-system operations behind the native services.
+    pub fn operations(&self) -> Operations {
+        self.fs.clone()
     }
 
     /// The service our own clients send many changes to.

@@ -29,7 +29,7 @@ use types::{Clock, ContainerId, Entropy, LogIndex, Monotonic, Term};
 /// Containers of open write streams remembered at once; older ones are forgotten first.
 const STREAMS: usize = 1_000_000;
 /// How long a stream counts as live after it was last heard of.
-const STREAM_LIVE: Duration = Duration::from_secs(600);
+pub const STREAM_LIVE: Duration = Duration::from_secs(600);
 
 /// Whether this master leads, and until when it may answer reads without asking the group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -223,6 +223,10 @@ impl Shared {
 
     pub fn check_pins(&self) -> Result<(), Error> {
         self.check_rules("pins", meta::PINS, "upgrade the other masters first")
+    }
+
+    pub fn check_native(&self) -> Result<(), Error> {
+        self.check_rules("native file operations", meta::RULES_NATIVE, "upgrade the other masters first")
     }
 
     pub fn group(&self) -> GroupView {

@@ -2,6 +2,7 @@
 //! by their order, only ever added at the end, and pinned by golden bytes.
 
 use crate::audit::Fault;
+use crate::native::NativeOp;
 use crate::permission::Caller;
 use crate::record::Checksum;
 use crate::tree::{TreeFailure, TreeStep};
@@ -13,7 +14,7 @@ use types::{
 };
 
 /// Newest version of the rules of `apply` this release knows.
-pub const RULES_VERSION: u32 = 9;
+pub const RULES_VERSION: u32 = 10;
 /// In force until an entry raises them, whatever release began the log.
 pub const FIRST_RULES: u32 = 1;
 /// From these on a persist that waits for another try is tried at once when it is asked for.
@@ -38,6 +39,8 @@ pub(crate) const FLAT_DIRECTORIES: u32 = 7;
 pub const PINS: u32 = 8;
 /// Feature level at which under-store changes finish before they are acknowledged and leave other writers' objects alone.
 pub const RULES_UFS_SAFETY: u32 = 9;
+/// Feature level of the native file-system service and of inode record version 3.
+pub const RULES_NATIVE: u32 = 10;
 
 /// Ids the leader gives to what an entry may make: `count` inode ids from `inode` and as many containers from
 /// `container`. A rejected entry consumes them too.
@@ -105,6 +108,7 @@ pub enum Op {
     AdvanceTree(AdvanceTree),
     /// A recursive [`Remove`] that fails if a directory has gained objects in the store since it was listed.
     RemoveListed(Remove),
+    Native(NativeOp),
 }
 
 /// The result of one step of a rename or delete. Done::Pending while the operation continues. Ids: 1 with copies.

@@ -233,6 +233,7 @@ fn places(intent: &Intent) -> Vec<Place> {
         | IntentKind::DeleteTree { key, .. }
         | IntentKind::DeleteAgain { key, .. }
         | IntentKind::SetAttributes { key, .. }
+        | IntentKind::Publish { key, .. }
         | IntentKind::MakeDirectory { key, .. } => &[key],
         IntentKind::Tree(tree) => &[&tree.source.key, &tree.target().unwrap_or(&tree.source).key],
         IntentKind::RenameFile { from, to, .. } | IntentKind::MoveTree { from, to, .. } => &[from, to],

@@ -9,19 +9,23 @@
 mod audit;
 mod effect;
 mod entry;
+mod extension;
 mod index;
 mod invariants;
 mod kept;
 mod key;
 mod namespace;
+mod native;
 mod op;
 mod outcomes;
 mod permission;
 mod read;
 mod record;
 mod reject;
+mod seek;
 mod step;
 mod store;
+mod system;
 mod tree;
 mod txn;
 mod uses;
@@ -39,18 +43,22 @@ pub use audit::plant;
 pub use audit::{Audit, Fault, Place};
 pub use effect::{Applied, Done, Effect};
 pub use entry::*;
+pub use extension::{Extension, Headers, Retired};
 pub use key::{
     COUNTERS_KEY, Key, LEFT_OUT_KEY, ROOT, ROOT_MOUNT, container_key, edge_key, edge_range, inode_key, intent_key,
     mount_key, worker_key,
 };
 pub use namespace::{Mended, Namespace};
+pub use native::*;
 pub use op::close_stream::{check_reaches_store, may_stream, reaches_store};
 pub use op::set_attribute::{MAX_RECURSIVE_INODES, attribute_keys};
 pub use permission::{Authority, Caller};
 pub use read::*;
 pub use record::*;
 pub use reject::Reject;
+pub use seek::entries_from;
 pub use store::{Change, Changes, Family, FamilyUsage, MemoryStore, Read, Store, StoreError, Usage};
+pub use system::SystemDirectory;
 pub use tree::*;
 pub use txn::{KEYS_END, after as key_after, for_each_between};
 pub use uses::{USE_WORDS, UsePlace, UsedSince, is_as_loaded, uses};

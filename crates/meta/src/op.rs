@@ -26,6 +26,7 @@ mod hold_persist;
 pub(crate) mod load_page;
 pub(crate) mod load_path;
 pub(crate) mod mark_lost;
+mod native;
 pub(crate) mod note_use;
 pub(crate) mod open_load;
 mod pin;
@@ -56,7 +57,8 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Op) -> Outcome {
         Op::CreateFile(op) => create_file::apply(step, op),
         Op::CompleteFile(op) => complete_file::apply(step, op),
         Op::CreateDirectory(op) => create_directory::apply(step, op),
-        Op::Rename(op) => rename::apply(step, op),
+        Op::Rename(op) => rename::apply(step, op, rename::Existing::Refuse),
+        Op::Native(op) => native::apply(step, op),
         Op::Remove(op) => remove::apply(step, op, DeleteScope::All),
         Op::RemoveListed(op) => remove::apply(step, op, DeleteScope::Listed),
         Op::AdvanceTree(op) => tree::apply(step, op),

@@ -45,6 +45,24 @@ impl Status {
         Status { spot, mount: resolved.mount, write_type }
     }
 
+    /// The status of an entry of this directory.
+    pub fn child(&self, read: &dyn Read, name: Name, inode: Inode) -> Result<Status, StoreError> {
+        let spot = self.spot.below(name, inode);
+        let own = own_write_type(&spot.inode);
+        if spot.mount == self.spot.mount {
+            return Ok(Status { write_type: own.or(self.write_type), mount: self.mount.clone(), spot });
+        }
+        let mount = mount_of(read, &spot)?;
+        Ok(Status { write_type: own.or(mount.effective_write_policy()), mount, spot })
+    }
+
+    /// Shows a draft or a retired generation at the path and key of its file. Returns `None` if that namespace is gone.
+    pub fn placed(mut self, read: &dyn Read) -> Result<Option<Status>, StoreError> {
+        let Some(at) = self.spot.inode.extension().placement().cloned() else { return Ok(Some(self)) };
+        (self.spot.path, self.spot.mount, self.spot.key) = (at.path, at.mount, at.key.as_str().into());
+        Ok(mounted(read, at.mount)?.map(|mount| Status { mount, ..self }))
+    }
+
     /// Where the content stands, or would stand, in the store: the mount's URI and the store key.
     pub fn ufs_path(&self) -> String {
         let key = self.spot.key.strip_suffix('/').unwrap_or(&self.spot.key);
@@ -133,19 +151,10 @@ fn page(read: &dyn Read, who: &Caller, path: &GfsPath, after: Option<&Name>, lim
     let more = found.len() > limit;
     found.truncate(limit);
     let next = found.last().filter(|_| more).map(|(name, _)| name.clone());
+    found.retain(|(_, inode)| !inode.extension().hidden);
     let entries: Result<Vec<Status>, StoreError> =
-        found.into_iter().map(|(name, inode)| entry(read, &parent, name, inode)).collect();
+        found.into_iter().map(|(name, inode)| parent.child(read, name, inode)).collect();
     Ok(Page { entries: entries?, parent, next })
-}
-
-fn entry(read: &dyn Read, parent: &Status, name: Name, inode: Inode) -> Result<Status, StoreError> {
-    let spot = parent.spot.below(name, inode);
-    let own = own_write_type(&spot.inode);
-    if spot.mount == parent.spot.mount {
-        return Ok(Status { write_type: own.or(parent.write_type), mount: parent.mount.clone(), spot });
-    }
-    let mount = mount_of(read, &spot)?;
-    Ok(Status { write_type: own.or(mount.effective_write_policy()), mount, spot })
 }
 
 /// Up to `limit` edges of a directory in name order, beginning after `after`.
@@ -177,6 +186,11 @@ pub fn by_container(read: &dyn Read, container: ContainerId) -> Result<Option<St
         Some(inode) => by_inode(read, inode),
         None => Ok(None),
     }
+}
+
+/// Whether a container belongs to an uncommitted generation.
+pub fn is_draft(read: &dyn Read, container: ContainerId) -> Result<bool, StoreError> {
+    Ok(by_container(read, container)?.is_some_and(|status| status.spot.inode.extension().draft.is_some()))
 }
 
 /// What stands for a key of a store, which need not be what its path says. A slash at its end is not looked at.

@@ -1,6 +1,7 @@
 //! Database records: a version byte followed by postcard. Golden tests pin the layout.
 
 use crate::entry::{Entry, MountSpec, SetAttribute};
+use crate::extension::{Extension, Field};
 use crate::store::StoreError;
 use crate::tree::{Leftovers, ManifestPage, TreeFailure, TreeOperation};
 use bytes::Bytes;
@@ -77,6 +78,9 @@ pub struct Inode {
     pub store_key: Option<String>,
     pub xattrs: BTreeMap<String, Vec<u8>>,
     pub node: Node,
+    /// Use [`Inode::extension`] and [`Inode::extend`].
+    #[serde(skip)]
+    pub extension: Option<Box<Extension>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -245,6 +249,8 @@ pub enum IntentKind {
     Tree(Box<TreeOperation>),
     /// Change attributes in a store that keeps them. The inodes change when the store has.
     SetAttributes { key: String, inode: InodeId, change: SetAttribute },
+    /// Reserves the key of a sealed draft. Its upload may complete until the first attempt begins.
+    Publish { path: GfsPath, key: String, container: ContainerId },
 }
 
 impl Intent {
@@ -261,6 +267,7 @@ impl Intent {
             | IntentKind::DeleteTree { .. }
             | IntentKind::RenameFile { .. }
             | IntentKind::MakeDirectory { .. }
+            | IntentKind::Publish { .. }
             | IntentKind::DeleteAgain { .. } => None,
         }
     }
@@ -359,19 +366,27 @@ impl Grown for OperationRecord {
     }
 }
 
-/// Version 2 is version 1 of a flat directory: so costs it nothing to know.
+/// Version 2 has the layout of version 1 and marks a flat directory. Version 3 appends that flag and the optional fields.
 impl Record for Inode {
-    const VERSION: u8 = 2;
+    const VERSION: u8 = 3;
     const WHAT: &'static str = "inode";
 
     fn write_to(&self, out: &mut Vec<u8>) {
         let is_flat = self.directory().is_some_and(|directory| directory.flat);
-        write_as(if is_flat { Self::VERSION } else { 1 }, self, out);
+        match self.extension.clone() {
+            Some(extension) => write_as(Self::VERSION, &(self, is_flat, extension.into_fields()), out),
+            None => write_as(if is_flat { 2 } else { 1 }, self, out),
+        }
     }
 
     fn decode(bytes: &[u8]) -> Result<Inode, StoreError> {
-        let is_flat = bytes.first() != Some(&1);
-        let mut inode: Inode = decode_as(if is_flat { Self::VERSION } else { 1 }, Self::WHAT, bytes)?;
+        let (mut inode, is_flat, fields): (Inode, bool, Vec<Field>) = match bytes.first() {
+            Some(&version @ (1 | 2)) => (decode_as(version, Self::WHAT, bytes)?, version == 2, Vec::new()),
+            _ => decode_as(Self::VERSION, Self::WHAT, bytes)?,
+        };
+        for field in fields {
+            inode.extension.get_or_insert_default().set(field);
+        }
         if let Node::Directory(directory) = &mut inode.node {
             directory.flat = is_flat;
         }
@@ -484,6 +499,22 @@ pub struct Used {
 }
 
 impl File {
+    /// An empty file that is open for writing.
+    pub(crate) fn incomplete(block_bytes: u64, write_type: WriteType, opened: AgeMs) -> File {
+        File {
+            complete: false,
+            length: 0,
+            block_bytes,
+            write_type,
+            persistence: PersistenceState::NotPersisted,
+            fingerprint: None,
+            closed: None,
+            checksum: None,
+            locations: Vec::new(),
+            opened,
+        }
+    }
+
     /// Records that the object `was` has been copied to `is`. A file that stands for another version is not changed.
     pub(crate) fn replace_fingerprint(&mut self, was: &Fingerprint, is: &Fingerprint) {
         let closed = self.closed.as_mut().map(|(fingerprint, _)| fingerprint);
@@ -539,6 +570,7 @@ impl Inode {
     /// Whether the store is known to hold an object of it, or something below it.
     pub fn is_in_store(&self) -> bool {
         match &self.node {
+            Node::File(_) if self.extension().placement().is_some() => false,
             Node::File(file) => file.persistence == PersistenceState::Persisted || file.closed.is_some(),
             Node::Directory(directory) => directory.persisted,
         }

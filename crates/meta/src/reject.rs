@@ -72,13 +72,23 @@ pub enum Reject {
     /// The journaled outcome of a rename or delete that failed in the under store.
     #[error(transparent)]
     UnderStore(TreeFailure),
+    #[error("another writer has changed or removed {0}; read it again and retry")]
+    ConditionFailed(GfsPath),
+    #[error("{path} has no attribute {name:?}")]
+    NoAttribute { path: GfsPath, name: String },
+    #[error("{path} already has the attribute {name:?}")]
+    AttributeExists { path: GfsPath, name: String },
+    #[error("{0}")]
+    TooLarge(String),
+    #[error("{0} exists only in the cache and cannot replace a file in the under store; persist it first")]
+    NotPersisted(GfsPath),
 }
 
 impl Reject {
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Reject::NotFound(_) | Reject::NoNamespace(_) => ErrorKind::NotFound,
-            Reject::AlreadyExists(_) => ErrorKind::AlreadyExists,
+            Reject::NotFound(_) | Reject::NoNamespace(_) | Reject::NoAttribute { .. } => ErrorKind::NotFound,
+            Reject::AlreadyExists(_) | Reject::AttributeExists { .. } => ErrorKind::AlreadyExists,
             Reject::Denied { .. }
             | Reject::NotOwner { .. }
             | Reject::Sticky { .. }
@@ -93,6 +103,8 @@ impl Reject {
             | Reject::StreamLength { .. }
             | Reject::Complete { .. }
             | Reject::Refused(_)
+            | Reject::NotPersisted(_)
+            | Reject::ConditionFailed(_)
             | Reject::Rules(..)
             | Reject::WorkerTwice(_) => ErrorKind::Precondition,
             Reject::MountRoot { .. }
@@ -100,6 +112,7 @@ impl Reject {
             | Reject::BlockSize(_)
             | Reject::TooManyBlocks { .. }
             | Reject::Path(_)
+            | Reject::TooLarge(_)
             | Reject::Invalid(_) => ErrorKind::Invalid,
             Reject::UnderStore(failure) => failure.kind(),
             Reject::Covered { .. } | Reject::Uploading { .. } | Reject::Busy(_) | Reject::Stale(_) => ErrorKind::Busy,

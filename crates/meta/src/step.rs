@@ -3,7 +3,7 @@
 //! The modules in `op/` validate requests and then call these. A primitive rejects only when ids run out.
 
 use crate::effect::{Done, Effect};
-use crate::entry::{BATCHES, FLAT_DIRECTORIES, Ids, ORDERED_OUTCOMES, RULES_UFS_SAFETY, TOLD_CHANGES};
+use crate::entry::{BATCHES, FLAT_DIRECTORIES, Ids, ORDERED_OUTCOMES, RULES_NATIVE, RULES_UFS_SAFETY, TOLD_CHANGES};
 use crate::index::{Index, Went};
 use crate::key::{
     container_key, edge_key, edge_range, incomplete_key, inode_key, intent_key, mount_key, operation_age_key,
@@ -67,6 +67,11 @@ impl<'r> Step<'_, 'r> {
         self.counters.rules >= RULES_UFS_SAFETY
     }
 
+    /// Whether the feature level is [`RULES_NATIVE`] or later.
+    pub fn is_native(&self) -> bool {
+        self.counters.rules >= RULES_NATIVE
+    }
+
     // ---- looking
 
     pub fn walk(&self, path: &GfsPath) -> Result<Resolved, Stop> {
@@ -109,6 +114,10 @@ impl<'r> Step<'_, 'r> {
     /// Refuses unless the caller may take `entry` out of `parent`.
     pub fn check_removable(&self, parent: &Spot, entry: &Spot) -> Result<(), Reject> {
         self.who.check(Right::WRITE.and(Right::EXECUTE), &parent.inode, &parent.path)?;
+        let extension = entry.inode.extension();
+        if extension.hidden || extension.placement().is_some() {
+            return Err(Reject::Invalid(format!("{} belongs to GooseFS and cannot be removed or renamed", entry.path)));
+        }
         self.who.check_sticky(&parent.inode, &entry.inode, &entry.path)
     }
 
@@ -166,6 +175,7 @@ impl<'r> Step<'_, 'r> {
             store_key: None,
             xattrs: BTreeMap::new(),
             node,
+            extension: None,
         }
     }
 
@@ -208,7 +218,7 @@ impl<'r> Step<'_, 'r> {
         self.make_one(&at, last, mode, node)
     }
 
-    fn make_one(&mut self, parent: &Spot, name: &Name, mode: Mode, node: Node) -> Result<Spot, Stop> {
+    pub fn make_one(&mut self, parent: &Spot, name: &Name, mode: Mode, node: Node) -> Result<Spot, Stop> {
         let inode = self.new_inode(&parent.inode, mode, node)?;
         let made = self.link(parent, name, inode);
         self.edit_entries(parent, |directory| directory.count_in(1, made.inode.is_directory()))?;
@@ -235,6 +245,7 @@ impl<'r> Step<'_, 'r> {
             return Err(Reject::NotFound(path.parent().unwrap_or_else(GfsPath::root)).into());
         }
         let above = resolved.last();
+        self.check_unreserved(above.inode.id, &resolved.missing[0])?;
         resolved.check_writable()?;
         self.who.check(Right::WRITE.and(Right::EXECUTE), &above.inode, &above.path)?;
         Ok(self.check_covered(above.mount, &resolved.missing_key(), path)?)
@@ -251,6 +262,15 @@ impl<'r> Step<'_, 'r> {
         Ok(())
     }
 
+    /// As [`Step::edit`], and records the time of the change.
+    pub fn edit_attributes(&mut self, spot: &Spot, change: impl FnOnce(&mut Inode)) -> Result<(), StoreError> {
+        let changed = self.is_native().then_some(self.wall);
+        self.edit(spot, |inode| {
+            change(inode);
+            inode.extend(|extension| extension.changed = changed);
+        })
+    }
+
     pub fn edit_directory(&mut self, spot: &Spot, change: impl FnOnce(&mut Directory)) -> Result<(), StoreError> {
         self.edit(spot, |inode| match &mut inode.node {
             Node::Directory(directory) => change(directory),
@@ -262,7 +282,7 @@ impl<'r> Step<'_, 'r> {
     pub fn edit_entries(&mut self, spot: &Spot, change: impl FnOnce(&mut Directory)) -> Result<(), StoreError> {
         let modified = self.modified_now(spot);
         self.edit(spot, |inode| {
-            inode.modified = modified;
+            inode.touch(modified);
             if let Node::Directory(directory) = &mut inode.node {
                 change(directory);
             }
@@ -317,7 +337,7 @@ impl<'r> Step<'_, 'r> {
         }
     }
 
-    fn forget_content(&mut self, container: ContainerId, file: &File) -> Result<(), StoreError> {
+    pub fn forget_content(&mut self, container: ContainerId, file: &File) -> Result<(), StoreError> {
         if !file.complete {
             self.txn.delete(Family::Incomplete, incomplete_key(file.opened, container));
         }
@@ -397,7 +417,7 @@ impl<'r> Step<'_, 'r> {
     }
 
     /// The parent's side of a name that leaves it.
-    fn count_out(&mut self, parent: &Spot, entry: &Spot, gone: Gone) -> Result<(), StoreError> {
+    pub fn count_out(&mut self, parent: &Spot, entry: &Spot, gone: Gone) -> Result<(), StoreError> {
         let at = self.at;
         let change = |directory: &mut Directory| {
             // One that counts too few is damaged, perhaps at this member alone: an audit names it. What the entry does must

@@ -49,6 +49,11 @@ pub struct TreePlace {
 pub enum TreeKind {
     Delete(DeleteScope),
     Rename(TreePlace),
+    /// Renames a file over another. `replaced` is the version that the listing found at the target.
+    Replace {
+        target: TreePlace,
+        replaced: Option<RecordedVersion>,
+    },
 }
 
 /// The objects that a delete may find below its directory. Any other object fails it before anything is deleted.
@@ -105,6 +110,8 @@ pub enum FailureCause {
     TargetExists,
     /// The caller left or the store was unreachable. A retry starts a new operation.
     Interrupted,
+    /// Recorded from [`crate::RULES_NATIVE`] on.
+    NotEmpty,
 }
 
 /// Part of a manifest, in key order.
@@ -178,6 +185,8 @@ pub enum AfterListing {
     Complete,
     /// The store renames natively. The objects are only a sample, by which recovery tells whether the rename happened.
     NativeRename,
+    /// Complete, and the copy may overwrite this version of the target.
+    Replacing(RecordedVersion),
 }
 
 /// The most recent reports of objects that a rename or delete left in a store, oldest first.
@@ -198,8 +207,12 @@ impl TreeOperation {
     pub fn target(&self) -> Option<&TreePlace> {
         match &self.kind {
             TreeKind::Delete(_) => None,
-            TreeKind::Rename(target) => Some(target),
+            TreeKind::Rename(target) | TreeKind::Replace { target, .. } => Some(target),
         }
+    }
+
+    pub fn replaces(&self) -> bool {
+        matches!(self.kind, TreeKind::Replace { .. })
     }
 
     /// The key that a recorded object has after the rename.
@@ -253,9 +266,13 @@ impl TreeFailure {
         TreeFailure { cause: FailureCause::Refused, message }
     }
 
+    pub fn is_not_empty(&self) -> bool {
+        self.cause == FailureCause::NotEmpty
+    }
+
     pub fn kind(&self) -> ErrorKind {
         match self.cause {
-            FailureCause::Refused => ErrorKind::Precondition,
+            FailureCause::Refused | FailureCause::NotEmpty => ErrorKind::Precondition,
             FailureCause::TargetExists => ErrorKind::AlreadyExists,
             FailureCause::Interrupted => ErrorKind::Unavailable,
         }

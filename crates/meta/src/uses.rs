@@ -82,6 +82,9 @@ pub fn is_as_loaded(inode: &Inode) -> bool {
     if !inode.xattrs.is_empty() || inode.store_key.is_some() || inode.created != inode.modified {
         return false;
     }
+    if !inode.extension().is_reloadable() {
+        return false;
+    }
     match &inode.node {
         Node::File(file) => {
             file.complete

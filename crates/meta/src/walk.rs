@@ -134,7 +134,7 @@ impl Resolved {
 
     /// The write type of files made in the deepest directory when nothing is asked for.
     pub(crate) fn write_type(&self) -> Option<WriteType> {
-        inherited_write_type(&self.spots, &self.mount)
+        if self.is_hidden() { Some(WriteType::MustCache) } else { inherited_write_type(&self.spots, &self.mount) }
     }
 
     /// As [`Resolved::write_type`], with the default of a namespace that has no policy.
@@ -143,7 +143,7 @@ impl Resolved {
     }
 
     pub(crate) fn check_writable(&self) -> Result<(), Reject> {
-        if self.mount.read_only { Err(Reject::ReadOnly(self.mount.path.clone())) } else { Ok(()) }
+        if self.mount.read_only && !self.is_hidden() { Err(Reject::ReadOnly(self.mount.path.clone())) } else { Ok(()) }
     }
 }
 

@@ -7,6 +7,7 @@ pub mod access;
 pub mod cache_share;
 pub mod checksum;
 pub mod cluster;
+pub mod draft;
 pub mod fingerprint;
 pub mod id;
 pub mod load_metadata;

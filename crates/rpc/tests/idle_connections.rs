@@ -38,7 +38,7 @@ async fn an_idle_connection_holds_at_most_48_kib() {
         master
     });
     let ours = said(&server, async |address| {
-        let ann = Identity { user: "ann".to_owned(), auth: AuthType::Simple };
+        let ann = Identity { user: "ann".to_owned(), auth: AuthType::Simple, acting_as: None };
         let frames =
             Frames::open(address, &ann, Instant::now() + LONG).await.expect("connects").expect("it knows frames");
         let request = GetStatusPRequest { path: Some(PATH.to_owned()), ..GetStatusPRequest::default() };

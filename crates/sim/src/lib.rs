@@ -73,6 +73,8 @@ pub struct Plan {
     pub own_clients: bool,
     /// Another program writes to the last test directory of the store.
     pub outside_writer: bool,
+    /// Data clients also use the native service: generations, rename with replace, times and extended attributes.
+    pub native: bool,
     pub bug: Option<Bug>,
 }
 
@@ -93,6 +95,7 @@ impl Plan {
             first_rules: false,
             own_clients: false,
             outside_writer: false,
+            native: false,
             bug: None,
         }
     }
@@ -106,7 +109,8 @@ impl Plan {
     pub fn mixed(seed: u64) -> Plan {
         let (forgets, first_rules, own_clients) = (seed % 5 == 1, seed % 7 == 2, (seed / 6).is_multiple_of(2));
         let outside_writer = !first_rules && seed % 5 >= 3;
-        let plan = Plan { forgets, first_rules, own_clients, outside_writer, ..Plan::new(seed) };
+        let native = !first_rules && seed % 11 >= 7;
+        let plan = Plan { native, forgets, first_rules, own_clients, outside_writer, ..Plan::new(seed) };
         match seed % 6 {
             0 => Plan { changes: true, log_rot: true, ..plan },
             1 => plan,

@@ -45,6 +45,9 @@ struct Cli {
     /// Another program writes to the store
     #[arg(long)]
     outside_writer: bool,
+    /// Overwrite and replace files through the native service; needs workers
+    #[arg(long, conflicts_with_all = ["first_rules", "plain"])]
+    native: bool,
     /// Use the native client for one client of each test directory
     #[arg(long)]
     own_clients: bool,
@@ -89,6 +92,7 @@ impl Cli {
             forgets: self.forgets,
             first_rules: self.first_rules,
             outside_writer: self.outside_writer,
+            native: self.native,
             own_clients: self.own_clients,
             changes: self.changes || self.bug.is_some_and(Bug::needs_changes),
             ..Plan::new(seed)
@@ -104,6 +108,7 @@ impl Cli {
             self.first_rules,
             self.own_clients,
             self.outside_writer,
+            self.native,
             self.wild_clocks,
         ];
         let more = more.contains(&true);
@@ -121,6 +126,7 @@ impl Cli {
         flag(changes, " --changes".to_owned());
         flag(plan.forgets, " --forgets".to_owned());
         flag(plan.outside_writer, " --outside-writer".to_owned());
+        flag(plan.native, " --native".to_owned());
         flag(plan.first_rules, " --first-rules".to_owned());
         flag(plan.own_clients, " --own-clients".to_owned());
         flag(clocks != usual.clocks, " --wild-clocks".to_owned());

@@ -3,6 +3,8 @@
 //! Each path has one writer and any number of readers, so the expected contents follow from the writer's responses
 //! without a search. Some paths have no writer and are replaced directly in the under store.
 
+mod native;
+
 use crate::Plan;
 use crate::calls::{Answer, Heard, Refusal, Service, asked};
 use crate::dice::Dice;
@@ -10,6 +12,8 @@ use crate::judge::{Failure, Kind};
 use crate::time::Clocks;
 use crate::under::{Gone, URI, Under};
 use bytes::{Bytes, BytesMut};
+use master::harness::Operations;
+use native::{NativeJob, NativeRequest};
 use proto::grpc::file::{
     CompleteFilePOptions, CompleteFilePRequest, CreateFilePOptions, CreateFilePRequest, DeletePOptions, DeletePRequest,
     FileInfo, FileSystemMasterCommonPOptions, GetStatusPOptions, GetStatusPRequest, LoadMetadataPType, RenamePOptions,
@@ -51,6 +55,7 @@ pub enum MasterAsk {
     Remove { path: String },
     Rename { from: String, to: String },
     Status { path: String, anew: bool },
+    Native(NativeRequest),
 }
 
 #[derive(Clone, Debug)]
@@ -82,6 +87,8 @@ pub struct Seen {
 #[derive(Clone, Debug)]
 pub enum Reply {
     Made(i64),
+    /// A draft, and the write type that the master chose.
+    Begun(i64, Write),
     Done,
     Seen(Seen),
     Content(Bytes),
@@ -139,6 +146,7 @@ struct Writing {
 
 enum Job {
     Write(Writing),
+    Native(NativeJob),
     Remove {
         slot: usize,
     },
@@ -217,6 +225,7 @@ pub struct Crew {
     dice: Dice,
     /// Leaders that lead no more may answer reads.
     is_wild: bool,
+    is_native: bool,
     is_final: bool,
     /// Read and found right.
     pub read_bytes: u64,
@@ -279,6 +288,7 @@ impl Crew {
             outside: BTreeMap::new(),
             dice: Dice::new(seed, "outside"),
             is_wild: plan.clocks == Clocks::Wild,
+            is_native: plan.native,
             is_final: false,
             read_bytes: 0,
         };
@@ -338,6 +348,9 @@ impl Crew {
             return Job::Look { path, slot };
         }
         let slot = porter.dice.index(porter.slots.len());
+        if self.is_native && porter.dice.once_in(2) {
+            return Job::Native(NativeJob::draw(porter, slot));
+        }
         let dice = &porter.dice;
         match &mut porter.slots[slot].state {
             state @ State::Absent => {
@@ -375,6 +388,7 @@ impl Crew {
         let doing = porter.doing.as_mut()?;
         let dice = &porter.dice;
         let ask = match &mut doing.job {
+            Job::Native(job) => job.request(&mut porter.slots, &mut self.contents, any, doing.operation),
             Job::Write(writing) => {
                 let path = porter.slots[writing.slot].path.clone();
                 let length = u64::try_from(writing.data.len()).expect("short");
@@ -507,6 +521,7 @@ impl Crew {
         let Some(doing) = porter.doing.take() else { return Then::Rest(rest_us) };
         let job = match doing.job {
             Job::Write(writing) => Job::Remove { slot: writing.slot },
+            Job::Native(job) => Job::Native(job.abandon()),
             // Where its blocks are is asked once more.
             Job::Read { path, slot, .. } if is_final => Job::Look { path, slot },
             Job::Read { .. } | Job::Remove { .. } | Job::Rename { .. } | Job::Look { .. } | Job::Evict { .. } => {
@@ -523,8 +538,11 @@ impl Crew {
         let Some(doing) = porter.doing.take() else { return Ok(Then::Rest(rest_us)) };
         let next = match doing.job {
             Job::Write(writing) => self.written(at, writing, reply),
+            Job::Native(job) => job.advance(&mut porter.slots, &mut self.contents, &reply)?.map(Job::Native),
             Job::Remove { slot } => {
                 self.porters[at].slots[slot].state = match reply {
+                    // A failed overwrite of a cache-only file may have left its object behind that file.
+                    Reply::Done if self.is_native => State::Dirty,
                     Reply::Done | Reply::Refused(Refusal::NotFound) => State::Absent,
                     _ => State::Dirty,
                 };
@@ -703,6 +721,7 @@ impl Crew {
         let moves = |porter: &Porter, slot: usize| {
             let job = porter.doing.as_ref().map(|doing| &doing.job);
             matches!(job, Some(Job::Rename { slot: at } | Job::Remove { slot: at }) if *at == slot)
+                || matches!(job, Some(Job::Native(job)) if job.renames(slot))
         };
         let stays = |porter: &Porter| {
             porter.slots.iter().enumerate().any(|(at, slot)| {
@@ -790,7 +809,7 @@ impl WorkerAsk {
 }
 
 /// Carries out one try at one master.
-pub async fn perform(fs: Service, ask: MasterAsk, operation: OperationId) -> Result<Reply, Status> {
+pub async fn perform(fs: Service, native: Operations, ask: MasterAsk, operation: OperationId) -> Result<Reply, Status> {
     let common = || {
         Some(FileSystemMasterCommonPOptions {
             operation_id: Some(proto::convert::operation_id::to_wire(operation)),
@@ -798,6 +817,7 @@ pub async fn perform(fs: Service, ask: MasterAsk, operation: OperationId) -> Res
         })
     };
     match ask {
+        MasterAsk::Native(request) => request.perform(&native, operation).await,
         MasterAsk::Create { path, write } => {
             let kind = match write {
                 Write::MustCache => WritePType::MustCache,

@@ -75,6 +75,8 @@ pub struct WorkerConfig {
     pub nosasl_user: String,
     /// `goosefs.security.authentication.strict.channel`
     pub strict_channel: bool,
+    /// The proxy users, apart from the superuser, who always is one.
+    pub impersonation: rpc::Impersonation,
     /// Who runs this worker, and `goosefs.security.authorization.permission.supergroup`: they may empty it.
     pub superuser: String,
     pub supergroup: String,
@@ -123,6 +125,7 @@ impl WorkerConfig {
             nosasl: false,
             nosasl_user: "nobody".into(),
             strict_channel: false,
+            impersonation: rpc::Impersonation::none(),
             superuser: "root".into(),
             supergroup: "supergroup".into(),
             rpc_threads: 2,

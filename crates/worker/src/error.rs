@@ -39,6 +39,8 @@ pub enum WorkerError {
     Store { block: BlockId, source: UfsError },
     #[error("write {key:?} to its under store")]
     StoreWrite { key: String, source: UfsError },
+    #[error("another program has changed {key:?} in the under store, so it was not overwritten")]
+    WriteConflict { key: String },
     #[error(
         "another writer's object is at the file's key in the under store; to keep both, rename the file (goosefs fs mv) and run goosefs fs persist; to keep only the object, remove the file (goosefs fs rm)"
     )]
@@ -79,6 +81,7 @@ impl WorkerError {
             WorkerError::Damaged { .. } => ErrorKind::Corrupt,
             WorkerError::NotHere { .. } | WorkerError::Bug(_) => ErrorKind::Internal,
             WorkerError::Incomplete { .. } | WorkerError::Refused(_) => ErrorKind::Precondition,
+            WorkerError::WriteConflict { .. } => ErrorKind::AlreadyExists,
             WorkerError::Superseded { .. } => ErrorKind::Unavailable,
             WorkerError::Store { source, .. }
             | WorkerError::StoreWrite { source, .. }
@@ -111,6 +114,7 @@ impl WorkerError {
             | WorkerError::Superseded { .. }
             | WorkerError::Store { .. }
             | WorkerError::StoreWrite { .. }
+            | WorkerError::WriteConflict { .. }
             | WorkerError::StoreOpen { .. }
             | WorkerError::PersistConflict
             | WorkerError::Invalid(_)

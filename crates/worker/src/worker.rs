@@ -22,8 +22,8 @@ use crate::worker::reload::Rereads;
 use proto::admin::worker_admin_server::WorkerAdminServer;
 use proto::grpc::block::block_worker_server::BlockWorkerServer;
 use rpc::{
-    AuthType, Channels, FrameService, Groups, Identify, IdentityRules, Impersonation, LoanDesk, Routes, Running, Sasl,
-    Server, ServerConfig, WorkerToken,
+    AuthType, Channels, FrameService, Groups, Identify, IdentityRules, LoanDesk, Routes, Running, Sasl, Server,
+    ServerConfig, WorkerToken,
 };
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -255,12 +255,13 @@ fn serve(
         strict_channel: config.strict_channel,
     };
     let groups = Groups::system(Arc::clone(&env.clock));
+    let impersonation = config.impersonation.clone().for_users(&config.superuser, "*");
     let sasl =
-        Sasl::new(rules.clone(), Impersonation::none(), Arc::clone(&channels), Arc::clone(&groups), server.stopping());
+        Sasl::new(rules.clone(), impersonation.clone(), Arc::clone(&channels), Arc::clone(&groups), server.stopping());
     let identify = Identify::new(rules, channels, groups);
     let (reads, writes) = (Arc::clone(&service.reads), Arc::clone(&service));
     let lending = Arc::new(ShortCircuit::new(Arc::clone(&reads)));
-    let frames = FrameService::new(identify.clone(), Impersonation::none())
+    let frames = FrameService::new(identify.clone(), impersonation)
         .with_reads(move |request, who, turn| crate::service::native::read(Arc::clone(&reads), &request, who, turn))
         .with_writes(move |request, who| crate::service::native::write(&writes, request, &who))
         .with_loans(desk, move |blocks, who| {

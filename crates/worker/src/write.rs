@@ -6,10 +6,10 @@ pub(crate) mod incomplete;
 
 use crate::block_store::{BlockStore, BlockStream, Lease};
 use crate::cluster::master_link::MasterLink;
-use crate::cluster::resolve::{ResolvedFile, Resolver};
+use crate::cluster::resolve::{DraftUpload, ResolvedFile, Resolver};
 use crate::error::WorkerError;
 use crate::metrics::Metrics;
-use crate::under_store::mounts::{Mounted, Mounts};
+use crate::under_store::mounts::{Mounted, Mounts, parse_key};
 use crate::under_store::report::{take_back, told};
 use crate::under_store::uploads::Uploads;
 use crate::write::incomplete::IncompleteFiles;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tier::Class;
 use tokio::time::sleep;
-use types::{BlockId, Clock, ContainerId, ErrorKind, Monotonic, MountId, Principal, WriteType};
+use types::{BlockId, Clock, ErrorKind, Monotonic, MountId, Principal, WriteType};
 use ufs::{Key, UploadBuffers, WriteOptions, Writer};
 
 /// How often the master hears that a stream lives, so that it does not expire the incomplete file.
@@ -278,11 +278,11 @@ impl BlockWrite {
 }
 
 /// Returns when a file that is being completed at a key is no longer the one that stands there.
-async fn lost(resolver: &Resolver, who: &Principal, mount: MountId, key: &Key, container: ContainerId) {
+async fn lost(resolver: &Resolver, who: &Principal, file: &ResolvedFile, key: &Key) {
     loop {
         sleep(LOOK_EVERY).await;
-        match resolver.for_completion(who, mount, key.as_str()).await {
-            Ok(facts) if facts.container == container => {}
+        match resolver.for_completion(who, file, key.as_str()).await {
+            Ok(facts) if facts.container == file.container => {}
             Err(error) if error.kind().is_transient() => {}
             Ok(_) | Err(_) => return,
         }
@@ -292,7 +292,10 @@ async fn lost(resolver: &Resolver, who: &Principal, mount: MountId, key: &Key, c
 /// Removes the name of a file whose write the store failed, so that the client can create it again, and
 /// returns the error for the client. Official clients do not remove the name themselves.
 async fn fail_file(writes: &Writes, facts: &ResolvedFile, key: &Key, source: ufs::UfsError) -> WorkerError {
-    Box::pin(writes.resolver.link().abort_stream(facts.container)).await;
+    Box::pin(writes.resolver.link().abort_stream(facts.container, !source.kind().is_transient())).await;
+    if facts.draft.is_some() && source.is_changed() {
+        return WorkerError::WriteConflict { key: key.to_string() };
+    }
     WorkerError::StoreWrite { key: key.to_string(), source }
 }
 
@@ -326,8 +329,15 @@ impl StoreWrite {
         store_path: &str,
     ) -> Result<StoreWrite, WorkerError> {
         let mounted = writes.mounts.get(mount).await?;
-        let key = mounted.key_of(store_path)?;
-        let facts = writes.resolver.for_store_write(&who, mount, key.as_str()).await?;
+        let (facts, key) = if let Some(container) = proto::convert::draft::from_wire(store_path) {
+            let facts = writes.resolver.for_write(&who, container).await?;
+            let key = facts.key.as_deref().filter(|_| facts.draft.is_some() && facts.mount == mount);
+            let key = parse_key(key.ok_or_else(|| WorkerError::Invalid(format!("{mount} has no draft {container}")))?)?;
+            (facts, key)
+        } else {
+            let key = mounted.key_of(store_path)?;
+            (writes.resolver.for_store_write(&who, mount, key.as_str()).await?, key)
+        };
         if facts.complete {
             return Err(WorkerError::Refused(format!(
                 "{store_path} belongs to a file that is complete; write a new file"
@@ -337,7 +347,10 @@ impl StoreWrite {
             return Err(WorkerError::Refused(format!("{mount} is mounted read-only; {store_path} cannot be written")));
         }
         let text = |value: &str| (!value.is_empty()).then(|| value.to_owned());
+        let DraftUpload { condition, headers } = facts.draft.as_deref().cloned().unwrap_or_default();
         let options = WriteOptions {
+            condition,
+            headers,
             owner: text(&facts.owner),
             group: text(&facts.group),
             mode: Some(facts.mode),
@@ -405,7 +418,7 @@ impl StoreWrite {
     /// An empty stream makes an empty object.
     async fn commit(mut self) -> Result<u64, WorkerError> {
         // The fence: nobody else became the owner of this place meanwhile.
-        let now = self.writes.resolver.for_completion(&self.renewal.who, self.mount, self.key.as_str()).await;
+        let now = self.writes.resolver.for_completion(&self.renewal.who, &self.facts, self.key.as_str()).await;
         let current = match now {
             Ok(facts) => facts.container == self.facts.container && !facts.complete,
             Err(error) => {
@@ -418,7 +431,7 @@ impl StoreWrite {
             self.abort().await;
             return Err(WorkerError::Refused(format!("{key} now belongs to another file; this write was aborted")));
         }
-        let lost = lost(&self.writes.resolver, &self.renewal.who, self.mount, &self.key, self.facts.container);
+        let lost = lost(&self.writes.resolver, &self.renewal.who, &self.facts, &self.key);
         let finished = tokio::select! {
             biased;
             finished = self.writer.finish() => finished,
@@ -443,7 +456,10 @@ impl StoreWrite {
             }
             return Ok(self.written_bytes);
         }
-        take_back(link, self.mounted.store.as_ref(), self.mount, &self.key, written).await;
+        // A draft may have replaced an object, so deleting it would lose both versions.
+        if self.facts.draft.is_none() {
+            take_back(link, self.mounted.store.as_ref(), self.mount, &self.key, written).await;
+        }
         Err(went_away(&self.key))
     }
 

@@ -42,6 +42,9 @@ impl Link {
         way: Option<&Arc<dyn MasterTransport>>,
         until: Instant,
     ) -> Result<Link, rpc::Error> {
+        if let (Some(_), Some(user)) = (way, &identity.acting_as) {
+            return Err(rpc::Error::BadUser { user: user.clone(), why: "a custom transport cannot impersonate users" });
+        }
         let until = until.min(Instant::now() + config.connect_timeout);
         let (address, way, grpc) = (address(host, port), way.cloned(), OnceCell::new());
         let frames = if way.is_some() { None } else { Frames::open(&address, &identity, until).await? };
@@ -109,7 +112,7 @@ pub(crate) fn identity(config: &ClientConfig) -> Identity {
         Auth::Simple => AuthType::Simple,
         Auth::Nosasl => AuthType::NoSasl,
     };
-    Identity { user: config.user.clone(), auth }
+    Identity { user: config.user.clone(), auth, acting_as: None }
 }
 
 /// `host:port`, with brackets around an IPv6 host.

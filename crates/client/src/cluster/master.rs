@@ -29,6 +29,7 @@ const FIRST_PATIENCE: Duration = Duration::from_secs(3);
 /// The way to the leading master. One connection carries all calls.
 pub(crate) struct Master {
     config: Arc<ClientConfig>,
+    identity: Identity,
     /// None: the network.
     way: Option<Arc<dyn MasterTransport>>,
     /// The one that led when it was asked last.
@@ -42,11 +43,23 @@ impl Master {
     pub(crate) fn new(config: Arc<ClientConfig>) -> Master {
         let (current, searching, was_connected) =
             (Mutex::default(), tokio::sync::Mutex::default(), AtomicBool::new(false));
-        Master { config, way: None, current, searching, was_connected }
+        Master { identity: link::identity(&config), config, way: None, current, searching, was_connected }
     }
 
     pub(crate) fn over(config: Arc<ClientConfig>, way: Arc<dyn MasterTransport>) -> Master {
         Master { way: Some(way), ..Master::new(config) }
+    }
+
+    /// Creates a client that logs in as `proxy` does and acts as the user of `config`.
+    pub(crate) fn proxied(config: Arc<ClientConfig>, proxy: &Master) -> Master {
+        let acting_as = Some(config.user.clone());
+        let identity = Identity { user: proxy.identity.user.clone(), auth: AuthType::Simple, acting_as };
+        let was_connected = AtomicBool::new(proxy.was_connected.load(Ordering::Relaxed));
+        Master { identity, way: proxy.way.clone(), was_connected, ..Master::new(config) }
+    }
+
+    pub(crate) fn identity(&self) -> &Identity {
+        &self.identity
     }
 
     /// A fresh operation id: the same on every retry of one mutation.
@@ -148,7 +161,9 @@ impl Master {
     }
 
     async fn find_anew(&self, until: Instant) -> Result<Arc<Link>> {
-        let _alone = self.searching.lock().await;
+        let Ok(_alone) = timeout_at(until, self.searching.lock()).await else {
+            return Err(self.no_master("the search for the leader timed out".into()));
+        };
         if let Some(link) = self.link() {
             return Ok(link);
         }
@@ -165,6 +180,10 @@ impl Master {
                     self.was_connected.store(true, Ordering::Relaxed);
                     return Ok(link);
                 }
+                Err((message, kind)) if self.is_proxy_refused(kind) => {
+                    let subject = format!("{:?}", self.config.user);
+                    return Err(Error::Refused { verb: "act as", subject, kind: ErrorKind::Denied, message });
+                }
                 Err(sought) => sought,
             };
             let pause = SEARCH.pause(number.saturating_sub(QUICK_ROUNDS), kind, self.entropy().next_u64());
@@ -174,6 +193,10 @@ impl Master {
             }
         }
         Err(self.no_master("too many attempts".into()))
+    }
+
+    fn is_proxy_refused(&self, kind: ErrorKind) -> bool {
+        self.identity.acting_as.is_some() && matches!(kind, ErrorKind::Unauthenticated | ErrorKind::Invalid)
     }
 
     fn no_master(&self, why: String) -> Error {
@@ -188,7 +211,7 @@ impl Master {
         let mut sought = (String::from("no address is configured"), ErrorKind::Invalid);
         let open = async |host: &str, port: u16| {
             let (config, way) = (&self.config, self.way.as_ref());
-            let opened = Link::open(host, port, link::identity(config), config, way, until).await.map(Arc::new);
+            let opened = Link::open(host, port, self.identity.clone(), config, way, until).await.map(Arc::new);
             opened.map_err(|error| (types::sentence(&error), error.kind()))
         };
         if let [(host, port)] = self.config.masters.as_slice() {
@@ -202,6 +225,7 @@ impl Master {
             match answer {
                 Ok(true) => match open(host, port).await {
                     Ok(link) => return Ok(link),
+                    Err((why, kind)) if self.is_proxy_refused(kind) => return Err((why, kind)),
                     Err(why) => sought = why,
                 },
                 Ok(false) => sought = (format!("{host}:{port} is a standby"), ErrorKind::Unavailable),
@@ -214,7 +238,7 @@ impl Master {
 
     /// Whether the master at this address leads, asked without a handshake.
     async fn leads(&self, host: &str, port: u16, until: Instant) -> std::result::Result<bool, Sought> {
-        let unproven = Identity { user: self.config.user.clone(), auth: AuthType::NoSasl };
+        let unproven = Identity { user: self.config.user.clone(), auth: AuthType::NoSasl, acting_as: None };
         let opened = Link::open(host, port, unproven, &self.config, self.way.as_ref(), until).await;
         let link = opened.map_err(|error| (types::sentence(&error), error.kind()))?;
         match timeout_at(until, ask_whether_it_leads(&link, until)).await {

@@ -159,9 +159,14 @@ impl Live {
 }
 
 impl Workers {
-    pub(crate) fn new(config: Arc<ClientConfig>) -> Workers {
-        let connections = Pool::new(link::identity(&config), CONNECTIONS);
-        let lines = ConnectionPool::new(link::identity(&config));
+    #[cfg(test)]
+    fn new(config: Arc<ClientConfig>) -> Workers {
+        Workers::with_identity(config.clone(), &link::identity(&config))
+    }
+
+    pub(crate) fn with_identity(config: Arc<ClientConfig>, identity: &rpc::Identity) -> Workers {
+        let connections = Pool::new(identity.clone(), CONNECTIONS);
+        let lines = ConnectionPool::new(identity.clone());
         Workers { config, known: Mutex::default(), connections, lines }
     }
 

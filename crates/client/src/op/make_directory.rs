@@ -17,6 +17,12 @@ pub struct MakeDirectory {
     pub mode: Mode,
 }
 
+impl Default for MakeDirectory {
+    fn default() -> MakeDirectory {
+        MakeDirectory { recursive: false, allow_exists: false, mode: Mode::new(0o755) }
+    }
+}
+
 impl FileSystem {
     /// Creates a directory. Errors: AlreadyExists, NotFound for a missing parent, Denied.
     pub async fn make_directory(&self, path: &GfsPath, how: MakeDirectory) -> Result<()> {

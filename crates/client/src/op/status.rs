@@ -35,8 +35,10 @@ impl Freshness {
         Some(convert::load_metadata::to_wire(self.load))
     }
     pub(crate) fn common_to_wire(self) -> Option<FileSystemMasterCommonPOptions> {
-        let ms = self.sync_interval.map_or(-1, |age| i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
-        Some(FileSystemMasterCommonPOptions { sync_interval_ms: Some(ms), operation_id: None })
+        Some(FileSystemMasterCommonPOptions { sync_interval_ms: Some(self.sync_interval_ms()), operation_id: None })
+    }
+    pub(crate) fn sync_interval_ms(self) -> i64 {
+        self.sync_interval.map_or(-1, |age| i64::try_from(age.as_millis()).unwrap_or(i64::MAX))
     }
 }
 

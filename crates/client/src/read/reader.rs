@@ -36,6 +36,12 @@ impl FileSystem {
         Ok(Reader { opened, replacement: OnceLock::new(), is_length_known: AtomicBool::new(true) })
     }
 
+    /// Like [`FileSystem::open_status`], but the reader never switches to a newer version. Reads that can no longer be
+    /// served fail with an error for which [`Error::is_stale`] is true.
+    pub fn open_pinned(&self, status: FileStatus) -> Result<Reader> {
+        Ok(Reader { replacement: OnceLock::from(None), ..self.open_status(status)? })
+    }
+
     /// Returns the version that replaced `file`, if that is the cause of `error`. Returns `error` otherwise.
     pub(crate) async fn newer_version(&self, file: &FileStatus, error: Error) -> Result<(FileStatus, Error)> {
         if !error.is_stale() || file.fingerprint.is_empty() {

@@ -209,7 +209,7 @@ mod tests {
         let (server, service) = (Server::bind("127.0.0.1:0", ServerConfig::default()).expect("a port"), older.clone());
         let routes = move |_: &rpc::Core| Routes::new().service(BlockWorkerServer::new(service.clone()));
         let server = server.serve(routes).expect("threads");
-        let nobody = Identity { user: "nobody".to_owned(), auth: AuthType::NoSasl };
+        let nobody = Identity { user: "nobody".to_owned(), auth: AuthType::NoSasl, acting_as: None };
         let address = server.local_addr().to_string();
         let connection = Connection::open(&address, &nobody, Instant::now() + LONG).await.expect("it listens");
         let connection = Arc::new(connection);

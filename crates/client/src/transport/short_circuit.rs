@@ -397,7 +397,7 @@ mod tests {
         let server = Server::bind("127.0.0.1:0", ServerConfig::default()).expect("a free port").with_frames(frames);
         let _running = server.serve(|_| Routes::new()).expect("threads");
 
-        let identity = Identity { user: "ann".to_owned(), auth: AuthType::Simple };
+        let identity = Identity { user: "ann".to_owned(), auth: AuthType::Simple, acting_as: None };
         let desk = FdLeases::open(&address, &identity).await.expect("on this host");
         let block = ContainerId(7).block(0).expect("a small index");
         let loan = desk.borrow(&[block]).await.pop().flatten().expect("lent");

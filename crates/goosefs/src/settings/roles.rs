@@ -78,6 +78,16 @@ pub fn client(settings: &Settings) -> Result<ClientConfig, Error> {
     })
 }
 
+/// Returns the configured proxy users.
+fn impersonation(settings: &Settings) -> rpc::Impersonation {
+    let entries = settings.below("goosefs.master.security.impersonation.");
+    entries.iter().fold(rpc::Impersonation::none(), |rules, (key, names)| match key.rsplit_once('.') {
+        Some((proxy, "users")) => rules.for_users(proxy, names),
+        Some((proxy, "groups")) => rules.for_groups(proxy, names),
+        Some(_) | None => rules,
+    })
+}
+
 /// What a master is told. `superuser` runs it.
 pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
     settings.check_for_server()?;
@@ -134,6 +144,7 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         nosasl: is_nosasl(settings)?,
         nosasl_user: settings.word_if_set(LOGIN).unwrap_or_else(|| NOBODY.into()),
         strict_channel: settings.switch("goosefs.security.authentication.strict.channel"),
+        impersonation: impersonation(settings),
         ready_with_worker: false,
         rpc_threads: threads(settings, "goosefs.master.rpc.executor.core.pool.size"),
         segment_bytes: settings.bytes("goosefs.master.journal.log.size.bytes.max"),
@@ -145,6 +156,7 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         intent_wait: settings.duration("goosefs.master.store.operation.wait")?,
         rename_parallelism: size(settings, "goosefs.master.ufs.rename.parallelism"),
         operation_retention: settings.duration("goosefs.master.operation.id.retention")?,
+        staging_lifetime: settings.duration("goosefs.master.staging.lifetime")?,
         incomplete_expiry: settings.duration("goosefs.master.incomplete.file.timeout")?,
         walk,
         expiry: expiry(settings, walk.is_some())?,
@@ -319,6 +331,7 @@ pub fn worker(settings: &Settings) -> Result<WorkerConfig, Error> {
         nosasl: is_nosasl(settings)?,
         nosasl_user: settings.word_if_set(LOGIN).unwrap_or_else(|| NOBODY.into()),
         strict_channel: settings.switch("goosefs.security.authentication.strict.channel"),
+        impersonation: impersonation(settings),
         superuser: process_user(),
         supergroup: settings.word("goosefs.security.authorization.permission.supergroup"),
         rpc_threads: threads(settings, "goosefs.worker.rpc.threads"),

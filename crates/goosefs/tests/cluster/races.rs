@@ -131,7 +131,7 @@ impl Raw {
     async fn new(local: &Local) -> Raw {
         let config = local.client_config();
         let (host, port) = &config.masters[0];
-        let identity = Identity { user: config.user.clone(), auth: AuthType::Simple };
+        let identity = Identity { user: config.user.clone(), auth: AuthType::Simple, acting_as: None };
         let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
         let connection = Connection::open(&format!("{host}:{port}"), &identity, deadline).await.expect("it answers");
         Raw { stub: FileSystemMasterClientServiceClient::new(connection.service()), _connection: connection }

@@ -190,6 +190,7 @@ fn content(entry: &LogEntry, place: &str) -> Result<Content, Error> {
         | Op::RestrictCache(_)
         | Op::ShareCache(_)
         | Op::AdvanceTree(_)
+        | Op::Native(_)
         | Op::RemoveListed(_)
         | Op::Pin(_) => None,
     };

@@ -130,6 +130,7 @@ mod tests {
             modified: UnixMs(NOW.0 - age_days * DAY_MS),
             changed: LogIndex(1),
             store_key: None,
+            extension: None,
             xattrs: BTreeMap::new(),
             node,
         }

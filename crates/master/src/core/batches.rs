@@ -38,6 +38,8 @@ impl Core {
             self.shared.check_cache_rules()
         } else if matches!(op, Op::Pin(_)) {
             self.shared.check_pins()
+        } else if matches!(op, Op::Native(_)) {
+            self.shared.check_native()
         } else {
             Ok(())
         }

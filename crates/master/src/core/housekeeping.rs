@@ -33,6 +33,7 @@ pub struct Housekeeping {
     waiting: BTreeSet<InodeId>,
     collecting: BTreeSet<InodeId>,
     last_round: Option<Monotonic>,
+    pub(super) sweep: super::sweep::Sweep,
     rescan: bool,
     /// There may be outcomes to forget, and an entry that does so is under way.
     has_old: bool,
@@ -88,6 +89,7 @@ impl Core {
         if self.housekeeping.last_round.is_none_or(|last| now.mono - last >= ROUND) {
             self.housekeeping.last_round = Some(now.mono);
             self.expire_incomplete(now);
+            self.sweep_system_directories(now);
             self.abort_stale_loads(now);
             self.judge_suspects();
             (self.housekeeping.has_old, self.housekeeping.oldest) = (true, None);
@@ -122,7 +124,7 @@ impl Core {
     }
 
     /// What is so much older than now.
-    fn before(&self, now: Now, kept: Duration) -> types::AgeMs {
+    pub(super) fn before(&self, now: Now, kept: Duration) -> types::AgeMs {
         let kept_ms = u64::try_from(kept.as_millis()).unwrap_or(u64::MAX);
         types::AgeMs(self.stamper.age(now).0.saturating_sub(kept_ms))
     }
@@ -149,8 +151,10 @@ impl Core {
             return;
         };
         for (_, container) in stale {
-            // A stream that is still open keeps its file: workers report its blocks.
-            if self.shared.streams.lock().is_live(container, now.mono) {
+            // A stream that is still open keeps its file: workers report its blocks. Drafts have their own lease.
+            if self.shared.streams.lock().is_live(container, now.mono)
+                || meta::is_draft(&self.shared.state.latest(), container).unwrap_or(true)
+            {
                 continue;
             }
             self.task(now, Origin::Housekeeping, Op::ExpireIncomplete(ExpireIncomplete { container }));

@@ -1,17 +1,20 @@
 //! Executes intents that take one job at the store: begins an attempt, runs the job, and closes the intent.
 //!
-//! These are new directories, attribute changes, and renames and deletes opened below [`RULES_UFS_SAFETY`]. The latter
+//! These are new directories, attribute changes, abandoned drafts, and renames and deletes opened below [`RULES_UFS_SAFETY`]. The latter
 //! recorded no object versions. They run as the earlier release ran them only while the cluster is at its feature
 //! level; afterwards they delete nothing.
 
 use super::{Core, Job, JobError, JobId, JobOk, Now, Origin};
 use crate::error::Error;
-use meta::{BeginAttempt, CloseIntent, Done, Intent, IntentEnd, IntentKind, Op, RULES_UFS_SAFETY, Reject};
+use meta::{BeginAttempt, CloseIntent, Done, Intent, IntentEnd, IntentKind, NativeOp, Op, RULES_UFS_SAFETY, Reject};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use types::{Attempt, Backoff, ErrorKind, IntentId, Monotonic};
 
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(60));
+
+/// How long the writer of a sealed draft has to start completing its upload before the leader releases the key.
+const SEAL_GRACE: Duration = Duration::from_secs(15);
 
 const FIRST_ATTEMPT: Attempt = Attempt(1);
 
@@ -78,15 +81,27 @@ impl Intents {
 
 impl Core {
     pub(super) fn start_intent(&mut self, now: Now, id: IntentId) {
-        self.intents.add(id, now.mono, false);
-        self.begin_attempt(now, id);
+        let grace = self.grace(id);
+        self.intents.add(id, now.mono + grace, false);
+        if grace.is_zero() {
+            self.intents.retry(id);
+            self.begin_attempt(now, id);
+        }
+    }
+
+    /// How long the intent is left to its client.
+    fn grace(&self, id: IntentId) -> Duration {
+        match self.namespace.intent(id) {
+            Some(Intent { kind: IntentKind::Publish { .. }, attempt: Attempt(0), .. }) => SEAL_GRACE,
+            Some(_) | None => Duration::ZERO,
+        }
     }
 
     /// Resumes an intent on a new leader. In a group, requests of the previous leader may still reach the store.
     pub(super) fn take_up_intent(&mut self, now: Now, id: IntentId) {
         let resume_at = if self.is_alone() { now.mono } else { now.mono + self.config.intent_rest };
         if !self.start_tree(id, Some(resume_at)) {
-            self.intents.add(id, resume_at, true);
+            self.intents.add(id, resume_at.max(now.mono + self.grace(id)), true);
         }
     }
 
@@ -111,6 +126,12 @@ impl Core {
     }
 
     pub(super) fn intent_begun(&mut self, now: Now, id: IntentId, outcome: Result<Done, Reject>) {
+        if let Some(Intent { kind: IntentKind::Publish { key, .. }, mount, .. }) = self.namespace.intent(id)
+            && (outcome.is_err() || self.shared.uploads.lock().may_land(*mount, key, now.mono))
+        {
+            // An abort, or the completion of the upload, came just before this attempt.
+            return self.intents.retry(id);
+        }
         if outcome.is_err() {
             // Closed, or another attempt began: nothing of ours to do.
             self.intents.runs.remove(&id);
@@ -136,6 +157,11 @@ impl Core {
         };
         let Some(Run { stage: Stage::InStore, .. }) = self.intents.runs.get(&id) else { return };
         let end = match result {
+            Err(err) if err.is_transient() => return self.pause_intent(now, id, err),
+            result if matches!(intent.kind, IntentKind::Publish { .. }) => {
+                let found = if let Ok(JobOk::Found(found)) = result { found } else { None };
+                return self.task(now, Origin::CloseIntent(id), Op::Native(NativeOp::Settle(id, found)));
+            }
             Ok(ok) => {
                 self.intents.remember(id, Ok(done_of(&intent)));
                 match ok {
@@ -147,7 +173,6 @@ impl Core {
                     }
                 }
             }
-            Err(err) if err.is_transient() => return self.pause_intent(now, id, err),
             Err(err) => {
                 let why = err.message.clone();
                 tracing::warn!(intent = %id, kind = ?intent.kind, error = %why, "under-store operation failed");
@@ -214,6 +239,7 @@ impl Core {
                 let attributes = ufs::Attributes { owner: change.owner, group: change.group, mode: change.mode };
                 Job::SetAttributes { mount, keys, attributes }
             }
+            IntentKind::Publish { key, .. } => Job::Stat { mount, key },
             IntentKind::Tree(_) => unreachable!("tree operations have their own driver"),
         })
     }
@@ -224,11 +250,12 @@ pub(super) fn retry_delay(failures: u32) -> Duration {
     RETRY_BACKOFF.delay(failures)
 }
 
-/// The key or prefix that the intent vacates without knowing which object versions are there.
+/// The key or prefix at which our own uploads must have ended before the intent runs.
 fn unversioned_key(intent: &Intent) -> Option<&str> {
     match &intent.kind {
         IntentKind::DeleteFile { key, fingerprint: None, .. }
         | IntentKind::DeleteTree { key, .. }
+        | IntentKind::Publish { key, .. }
         | IntentKind::MoveTree { from: key, .. } => Some(key),
         IntentKind::DeleteFile { .. }
         | IntentKind::DeleteAgain { .. }
@@ -248,6 +275,7 @@ fn done_of(intent: &Intent) -> Done {
         IntentKind::DeleteFile { .. }
         | IntentKind::DeleteTree { .. }
         | IntentKind::DeleteAgain { .. }
+        | IntentKind::Publish { .. }
         | IntentKind::Tree(_) => Done::Nothing,
     }
 }

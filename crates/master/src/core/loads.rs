@@ -46,7 +46,7 @@ impl LoadRequest {
     /// What a store knows of a path that the namespace lacks; None: it can be in no store. `resolved`: how far it is known.
     pub fn path(path: &GfsPath, resolved: &Resolved) -> Option<LoadRequest> {
         let last = resolved.spots.last()?;
-        if resolved.missing.is_empty() || !last.inode.is_directory() {
+        if resolved.missing.is_empty() || !last.inode.is_directory() || resolved.is_hidden() {
             return None;
         }
         let missing: Vec<&str> = resolved.missing.iter().map(Name::as_str).collect();

@@ -268,6 +268,7 @@ impl Core {
             blocks,
             owner: status.spot.inode.owner.to_string(),
             group: status.spot.inode.group.to_string(),
+            headers: status.spot.inode.extension().headers.clone().into_iter().flatten().collect(),
             mode: u32::from(status.spot.inode.mode.bits()),
         };
         Ok((chosen, task))

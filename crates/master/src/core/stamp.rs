@@ -67,6 +67,7 @@ fn count(op: &Op) -> u32 {
         Op::LoadPath(op) => op.chain.len(),
         Op::Batch(op) => op.items.iter().map(|item| item_count(&item.op)).sum(),
         Op::AdvanceTree(op) => usize::from(matches!(op.step, meta::TreeStep::Copied { .. })),
+        Op::Native(op) => op.id_count(),
         Op::CompleteFile(_)
         | Op::RemoveListed(_)
         | Op::Rename(_)

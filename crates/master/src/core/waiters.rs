@@ -3,7 +3,7 @@
 
 use super::{Core, Now, Origin, Proposal, Ticket};
 use crate::error::Error;
-use meta::{Done, Op, Reject};
+use meta::{Done, NativeOp, Op, Reject};
 use std::collections::BTreeMap;
 use types::{ContainerId, ErrorKind, IntentId, Monotonic};
 
@@ -62,6 +62,7 @@ impl Core {
         for (ticket, _) in self.waiters.callers.remove(&id).unwrap_or_default() {
             self.reply(ticket, outcome.clone());
         }
+        self.intents.closed(id);
         self.end_tree(id);
         self.moved(now, id);
         for Covered { proposal, until, must_look_again } in self.waiters.covered.remove(&id).unwrap_or_default() {
@@ -148,6 +149,7 @@ impl Core {
 
 fn creates_name(op: &Op) -> bool {
     matches!(op, Op::CreateFile(_) | Op::CreateDirectory(_) | Op::Rename(_))
+        || matches!(op, Op::Native(NativeOp::Begin(_) | NativeOp::Replace(_) | NativeOp::Symlink { .. }))
 }
 
 fn busy(id: IntentId) -> Error {

@@ -35,6 +35,12 @@ impl FileSystem {
         Err(Error::Rejected(Reject::Busy(why)))
     }
 
+    /// Returns whether entries of a directory that was listed from its store may have expired since.
+    pub(super) fn has_expired(&self, directory: &Status, fresh: Freshness) -> bool {
+        let is_partly_known = directory.spot.inode.directory().is_some_and(|d| d.persisted && !d.loaded);
+        is_partly_known && fresh != Freshness::Never && self.shared().holds.is_on()
+    }
+
     async fn list_once(&self, principal: &Principal, path: &GfsPath, fresh: Freshness) -> Result<(), Error> {
         let who = self.who(principal);
         let status = self.status(principal, path, fresh).await?;
@@ -89,7 +95,7 @@ impl Listing {
         for _ in 0..LIST_TRIES {
             let list = |read: &dyn meta::Read| meta::list(read, &self.who, &self.path, self.after.as_ref(), STEP);
             let page = self.fs.handle.read(list).await?.map_err(Error::from)?;
-            if self.has_expired(&page.parent) {
+            if self.fs.has_expired(&page.parent, self.fresh) {
                 self.fs.list(&self.principal, &self.path, self.fresh).await?;
                 continue;
             }
@@ -98,12 +104,5 @@ impl Listing {
         }
         let why = format!("Busy: entries of {} expire faster than they can be listed; try again", self.path);
         Err(Error::Rejected(Reject::Busy(why)))
-    }
-
-    /// Whether entries of what was listed from its store before may have been forgotten since.
-    fn has_expired(&self, parent: &Status) -> bool {
-        let is_partly_known = parent.spot.inode.directory().is_some_and(|d| d.persisted && !d.loaded);
-        let takes_what_is_there = self.fs.effective(parent.mount.read_policy, self.fresh) == Freshness::Never;
-        is_partly_known && !takes_what_is_there && self.fs.shared().holds.is_on()
     }
 }

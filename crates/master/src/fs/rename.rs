@@ -1,10 +1,10 @@
 //! The work around a rename: waiting for pending uploads before it, and scheduling persists after it.
 
 use super::walk::Walk;
-use super::{FileSystem, LOOK_TRIES, POLL_INTERVAL, Purpose, check_changeable, persist_delay};
+use super::{FileSystem, Freshness, LOOK_TRIES, POLL_INTERVAL, Purpose, check_changeable, persist_delay};
 use crate::error::Error;
 use crate::fs::expiry_guards::ExpiryGuard;
-use meta::{Op, Reject, Rename, SchedulePersist};
+use meta::{Done, NativeOp, Op, Reject, Rename, SchedulePersist};
 use types::{ContainerId, ErrorKind, GfsPath, OperationId, PersistenceState, Principal, WriteType};
 
 impl FileSystem {
@@ -25,6 +25,33 @@ impl FileSystem {
             }
         }
         Err(Error::Moved)
+    }
+
+    /// Renames over an existing target. A cache-only file that replaces a stored one is uploaded first.
+    pub async fn replace_path(
+        &self,
+        principal: &Principal,
+        mut operation: Option<OperationId>,
+        op: Rename,
+    ) -> Result<(), Error> {
+        for _ in 0..LOOK_TRIES {
+            let looked = self.look_before_renaming(principal, operation, &op).await;
+            match self.submit_after(looked, principal, operation, Op::Native(NativeOp::Replace(op.clone()))).await {
+                Err(Error::Moved) => {}
+                Err(Error::Rejected(Reject::NotPersisted(path))) => self.persist_now(path).await?,
+                // This operation id has removed the target. A retry derives the same id for the rename itself.
+                Ok(Done::Nothing) => operation = operation.map(|operation| operation.of_item(1)),
+                other => return other.map(drop),
+            }
+        }
+        Err(Error::Moved)
+    }
+
+    async fn persist_now(&self, path: GfsPath) -> Result<(), Error> {
+        let system = Principal::system();
+        self.submit(&system, None, Op::SchedulePersist(SchedulePersist { path: path.clone(), after_ms: 0 })).await?;
+        let container = self.status(&system, &path, Freshness::Never).await?.spot.inode.container;
+        self.wait_for_persist(&path, container, true).await
     }
 
     async fn look_before_renaming(
@@ -95,7 +122,8 @@ impl FileSystem {
         Ok(())
     }
 
-    async fn schedule_persists(&self, principal: &Principal, top: &GfsPath) -> Result<(), Error> {
+    /// Schedules the upload of the files at and below `top` that exist only in the cache.
+    pub async fn schedule_persists(&self, principal: &Principal, top: &GfsPath) -> Result<(), Error> {
         let who = self.who(principal);
         let Ok(status) = self.handle.read(|read| meta::status(read, &who, top)).await? else { return Ok(()) };
         let after_ms = persist_delay(0, self.shared().config.persist_delay).unwrap_or_default();
@@ -107,6 +135,7 @@ impl FileSystem {
                     && matches!(file.persistence, PersistenceState::NotPersisted | PersistenceState::ToBePersisted)
             };
             if inode.file().is_some_and(is_only_cached)
+                && inode.extension().symlink.is_none()
                 && let Err(error) =
                     self.submit(principal, None, Op::SchedulePersist(SchedulePersist { path, after_ms })).await
                 && error.kind() != ErrorKind::NotFound

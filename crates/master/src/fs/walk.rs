@@ -37,7 +37,8 @@ impl Walk<'_> {
             if let Some((last, _)) = page.get(STEP - 1) {
                 self.directories.push((path.clone(), id, Some(last.clone())));
             }
-            self.ready.extend(page.into_iter().map(|(name, inode)| (path.child(&name), Arc::new(inode))));
+            let visible = page.into_iter().filter(|(_, inode)| !inode.extension().hidden);
+            self.ready.extend(visible.map(|(name, inode)| (path.child(&name), Arc::new(inode))));
         }
         Ok(self.ready.pop())
     }

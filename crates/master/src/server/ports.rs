@@ -7,6 +7,7 @@ use crate::fs::FileSystem;
 use crate::ha::peers::{MAX_FETCHES, MESSAGE_BYTES};
 use crate::service::admin::AdminService;
 use crate::service::batches::Batches;
+use crate::service::files::Files;
 use crate::service::metrics::ClientMetrics;
 use crate::service::trees::Trees;
 use crate::service::version::Version;
@@ -14,8 +15,10 @@ use crate::service::worker_manager::WorkerManager;
 use crate::shared::Shared;
 use proto::admin::admin_server::AdminServer;
 use proto::admin::batches_server::BatchesServer;
+use proto::admin::file_system_server::FileSystemServer;
+use proto::admin::generations_server::GenerationsServer;
 use proto::admin::tree_operations_server::TreeOperationsServer;
-use proto::admin::{admin_calls, batches_calls, tree_operations_calls};
+use proto::admin::{admin_calls, batches_calls, file_system_calls, generations_calls, tree_operations_calls};
 use proto::grpc::block::worker_manager_master_client_service_calls;
 use proto::grpc::block::worker_manager_master_client_service_server::WorkerManagerMasterClientServiceServer;
 use proto::grpc::file::file_system_master_client_service_calls;
@@ -25,8 +28,8 @@ use proto::grpc::metric::metrics_master_client_service_server::MetricsMasterClie
 use proto::grpc::version::service_version_client_service_calls;
 use proto::grpc::version::service_version_client_service_server::ServiceVersionClientServiceServer;
 use rpc::{
-    AuthType, Channels, Groups, Identify, IdentityRules, Impersonation, MAX_MESSAGE_BYTES, NativeService, Overload,
-    Routes, Running, Sasl, Server, ServerConfig,
+    AuthType, Channels, Groups, Identify, IdentityRules, MAX_MESSAGE_BYTES, NativeService, Overload, Routes, Running,
+    Sasl, Server, ServerConfig,
 };
 use std::net::SocketAddr;
 use std::path::Path;
@@ -80,19 +83,24 @@ pub(super) fn serve_clients(
     let version = Arc::new(Version(shared.clone()));
     let managers = Arc::new(WorkerManager(shared.clone()));
     let metrics = Arc::new(ClientMetrics(shared.clone()));
+    let files = Arc::new(Files { fs: fs.clone(), stores: operators.stores.clone() });
     let batches = Arc::new(Batches(fs.clone()));
     let trees = Arc::new(Trees { handle: fs.handle.clone(), stores: operators.stores.clone() });
     let fs = Arc::new(fs);
     let operators = Arc::new(operators);
     let identify = Identify::new(rules.clone(), channels.clone(), groups.clone());
-    let frames = NativeService::new(identify.clone(), Impersonation::none());
+    let impersonation = config.impersonation.clone().for_users(&config.superuser, "*");
+    let frames = NativeService::new(identify.clone(), impersonation.clone());
     let frames = service_version_client_service_calls(&version, frames);
     let frames = file_system_master_client_service_calls(&fs, frames);
     let frames = worker_manager_master_client_service_calls(&managers, frames);
     let frames = metrics_master_client_service_calls(&metrics, frames);
+    let frames = file_system_calls(&files, frames);
+    let frames = generations_calls(&fs, frames);
     let frames = batches_calls(&batches, frames);
     let frames = tree_operations_calls(&trees, frames);
     let frames = admin_calls(&operators, frames);
+    let generations = GenerationsServer::from_arc(fs.clone());
     let file_system = FileSystemMasterClientServiceServer::from_arc(fs)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(ANSWER_BYTES);
@@ -105,6 +113,8 @@ pub(super) fn serve_clients(
         .service(file_system)
         .service(WorkerManagerMasterClientServiceServer::from_arc(managers))
         .service(metrics)
+        .service(FileSystemServer::from_arc(files))
+        .service(generations)
         .service(batches)
         .service(TreeOperationsServer::from_arc(trees))
         .service(AdminServer::from_arc(operators));
@@ -113,7 +123,7 @@ pub(super) fn serve_clients(
         .with_overload(Overload { late: config.late, refused: shared.metrics.refused.clone() })
         .serve(move |thread| {
             let (rules, stopping) = (rules.clone(), thread.stopping.clone());
-            let sasl = Sasl::new(rules, Impersonation::none(), channels.clone(), groups.clone(), stopping);
+            let sasl = Sasl::new(rules, impersonation.clone(), channels.clone(), groups.clone(), stopping);
             thread.paced(identify.layer(routes.clone().service(sasl.server())))
         })
         .map_err(start)

@@ -12,6 +12,14 @@ const NO_BLOCKS: i64 = 0;
 
 /// Builds the message. Cost: one look into the location table for files.
 pub fn file_info(shared: &Shared, status: &Status) -> FileInfo {
+    let mut info = file_info_without_blocks(status);
+    if !status.spot.inode.is_directory() {
+        blocks(shared, status, &mut info);
+    }
+    info
+}
+
+pub fn file_info_without_blocks(status: &Status) -> FileInfo {
     let Spot { inode, path, .. } = &status.spot;
     let mut info = FileInfo {
         file_id: Some(inode.container.file().to_wire()),
@@ -20,7 +28,8 @@ pub fn file_info(shared: &Shared, status: &Status) -> FileInfo {
         ufs_path: Some(status.ufs_path()),
         creation_time_ms: Some(inode.created.0),
         last_modification_time_ms: Some(inode.modified.0),
-        last_access_time_ms: Some(inode.modified.0),
+        last_access_time_ms: Some(inode.extension().accessed.unwrap_or(inode.modified).0),
+        symlink: inode.extension().symlink.clone(),
         owner: Some(inode.owner.to_string()),
         group: Some(inode.group.to_string()),
         mode: Some(i32::from(inode.mode.bits())),
@@ -50,7 +59,6 @@ pub fn file_info(shared: &Shared, status: &Status) -> FileInfo {
             info.persisted = Some(file.persistence == PersistenceState::Persisted);
             info.persistence_state = Some(file.persistence.name().to_owned());
             info.ufs_fingerprint = file.fingerprint.as_ref().map(ToString::to_string);
-            blocks(shared, status, &mut info);
         }
     }
     info

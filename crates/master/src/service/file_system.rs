@@ -66,7 +66,7 @@ pub(super) fn file_id(raw: Option<i64>) -> Result<Option<FileId>, Error> {
     }
 }
 
-fn locations(list: &[proto::shared::shared::FileLocation]) -> Result<Vec<(BlockId, Vec<WorkerId>)>, Error> {
+pub(super) fn locations(list: &[proto::shared::shared::FileLocation]) -> Result<Vec<(BlockId, Vec<WorkerId>)>, Error> {
     list.iter()
         .map(|at| {
             let block = convert::id::block(at.block_id.unwrap_or(0))?;
@@ -339,6 +339,18 @@ impl FileSystemMasterClientService for FileSystem {
         let mounts = self.handle.read(meta::mounts).await?;
         let mount_points = mounts.into_iter().map(|mount| (mount.path.to_string(), mount_point_info(mount))).collect();
         Ok(Response::new(GetMountTablePResponse { mount_points }))
+    }
+
+    async fn get_mount_point(&self, request: Request<GetMountPointPRequest>) -> Answer<GetMountPointPResponse> {
+        caller(&request)?;
+        let mount = self.mount_at(&path(Some(&request.get_ref().path))?).await?;
+        Ok(Response::new(GetMountPointPResponse { mount_point_info: mount_point_info(mount) }))
+    }
+
+    async fn reverse_resolve(&self, request: Request<ReverseResolvePRequest>) -> Answer<ReverseResolvePResponse> {
+        caller(&request)?;
+        let path = self.path_of_uri(request.get_ref().ufs_uri()).await?;
+        Ok(Response::new(ReverseResolvePResponse { goosefs_path: Some(path.to_string()) }))
     }
 
     async fn create_namespace(&self, request: Request<CreateNamespacePRequest>) -> Answer<CreateNamespacePResponse> {

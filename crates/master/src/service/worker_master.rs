@@ -1,5 +1,7 @@
 //! goosefs.internal.v1.WorkerMaster: serves workers on the internal port.
 
+mod resolve;
+
 use crate::core::{Event, LoadRequest, RETRY_MS};
 use crate::driver::Handle;
 use crate::error::Error;
@@ -10,8 +12,7 @@ use crate::workers::locations::Session as Rows;
 use crate::workers::pins::must_stay;
 use crate::workers::registry::{Beat, Commands, Directory};
 use meta::{
-    AnnounceStream, CloseStream, Done, FailPersist, Family, FinishPersist, GrantPersist, Op, Record, RegisterWorker,
-    Spot, Status as FileStatus, WorkerRecord,
+    CloseStream, Done, FailPersist, Family, FinishPersist, GrantPersist, Op, Record, RegisterWorker, WorkerRecord,
 };
 use parking_lot::Mutex;
 use proto::admin::DamagedFile;
@@ -21,10 +22,7 @@ use proto::internal::*;
 use rpc::{ClusterKey, SessionKey, Side, Transcript, WorkerToken};
 use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
-use types::{
-    Attempt, BlockId, ContainerId, MountId, PersistenceState, Principal, Proof, ReadPolicy, Right, SessionEpoch,
-    WorkerId,
-};
+use types::{Attempt, BlockId, ContainerId, MountId, PersistenceState, Principal, SessionEpoch, WorkerId};
 
 /// The version of this protocol.
 pub const VERSION: u32 = 1;
@@ -232,44 +230,8 @@ impl WorkerService {
         mount.ok_or_else(|| Error::NotFound(format!("{id} is not mounted")))
     }
 
-    async fn resolve_status(&self, request: &ResolveRequest) -> Result<FileStatus, Error> {
-        if request.container != 0 {
-            let container = ContainerId(request.container);
-            let status = self.handle.read(|read| meta::by_container(read, container)).await?;
-            return status
-                .ok_or_else(|| Error::NotFound(format!("no file owns {container}: it was removed or rewritten")));
-        }
-        let mount = MountId(request.mount);
-        let status = self.handle.read(|read| meta::by_key(read, mount, &request.key)).await?;
-        status.ok_or_else(|| nothing_stands_at(mount, &request.key))
-    }
-
-    /// Where the store is not known to hold anything yet: from here on it may, whatever becomes of the worker.
-    async fn announce(&self, file: &Spot) -> Result<(), Error> {
-        let parent = self.handle.read(|read| meta::by_inode(read, file.parent)).await?;
-        let holds = |parent: FileStatus| parent.spot.inode.directory().is_some_and(|directory| directory.persisted);
-        if parent.is_some_and(holds) {
-            return Ok(());
-        }
-        let op = AnnounceStream { container: file.inode.container };
-        self.submit(Op::AnnounceStream(op)).await.map(drop)
-    }
-
-    /// The file that is to stay at this place, for a worker that is about to complete an upload to it. Asked twice: what
-    /// took the place away before the upload was noted is seen, what does later sees the upload.
-    async fn resolve_to_complete(&self, request: &ResolveRequest) -> Result<FileStatus, Error> {
-        let spot = self.settled_at(request).await?.spot;
-        let shared = &self.handle.shared;
-        if !shared.uploads.lock().admit(spot.inode.container, spot.mount, &spot.key, shared.clock.monotonic()) {
-            return Err(Error::NotFound(format!("{} is being renamed or deleted", spot.path)));
-        }
-        self.settled_at(request).await
-    }
-
-    async fn settled_at(&self, request: &ResolveRequest) -> Result<FileStatus, Error> {
-        let mount = MountId(request.mount);
-        let status = self.handle.read(|read| meta::settled_at(read, mount, &request.key)).await?;
-        status.ok_or_else(|| nothing_stands_at(mount, &request.key))
+    fn is_draft(&self, container: ContainerId) -> Result<bool, Error> {
+        self.handle.shared.read_any(|read| meta::is_draft(read, container))
     }
 
     fn persist_record(&self, container: ContainerId) -> Result<Option<meta::Persist>, Error> {
@@ -280,80 +242,6 @@ impl WorkerService {
     fn note_upload(&self, container: ContainerId, mount: MountId, key: &str) {
         let shared = &self.handle.shared;
         shared.uploads.lock().heard(container, mount, key, shared.clock.monotonic());
-    }
-
-    async fn check_right(&self, request: &ResolveRequest, status: &FileStatus) -> Result<(), Error> {
-        if request.user.is_empty() {
-            return Ok(());
-        }
-        let shared = &self.handle.shared;
-        let groups = self.groups.of(&request.user).await.to_vec();
-        let principal = Principal { user: request.user.clone(), groups, proof: Proof::Claimed };
-        let who = shared.authority.caller(&principal);
-        let spot = &status.spot;
-        // The writer of a file that is not complete may write it whatever its mode says, as with an open descriptor.
-        if request.access() == Access::Write {
-            return who.check_owner("content", &spot.inode, &spot.path).map_err(Error::from);
-        }
-        let path = &spot.path;
-        match self.handle.read(|read| meta::status(read, &who, path)).await? {
-            Ok(reached) => who.check(Right::READ, &reached.spot.inode, path).map_err(Error::from),
-            Err(reject) => Err(reject.into()),
-        }
-    }
-
-    /// What a worker must know of a file, if it may.
-    async fn facts(&self, request: &ResolveRequest) -> Result<ResolveResponse, Error> {
-        let status = match request.completing {
-            true => self.resolve_to_complete(request).await?,
-            false => self.resolve_status(request).await?,
-        };
-        self.check_right(request, &status).await?;
-        let spot = &status.spot;
-        let file =
-            spot.inode.file().ok_or_else(|| meta::Reject::IsDirectory(spot.path.clone())).map_err(Error::from)?;
-        let shared = &self.handle.shared;
-        let may_stream = meta::may_stream(file.write_type, shared.counters().map_or(0, |counters| counters.rules));
-        let may_be_stored = if file.complete { meta::reaches_store(file.write_type) } else { may_stream };
-        shared.uses.note(spot.inode.container);
-        if request.access() == Access::Write {
-            if file.complete {
-                return Err(meta::Reject::Complete { path: spot.path.clone() }.into());
-            }
-            // By its place in the store a file is asked for that is to be written there.
-            if request.container == 0 && !may_stream {
-                meta::check_reaches_store(&spot.path, file.write_type).map_err(Error::from)?;
-            }
-            if status.mount.read_only && file.write_type.is_through() {
-                return Err(meta::Reject::ReadOnly(status.mount.path.clone()).into());
-            }
-            shared.streams.lock().heard(spot.inode.container, shared.clock.monotonic());
-            if request.completing {
-                self.announce(spot).await?;
-            }
-        }
-        let persisted = file.persistence == PersistenceState::Persisted;
-        let in_store = persisted || file.write_type.is_through() || request.access() == Access::Write;
-        Ok(ResolveResponse {
-            container: spot.inode.container.0,
-            mount: spot.mount.0,
-            key: if in_store { spot.key.to_string() } else { String::new() },
-            fingerprint: convert::fingerprint::to_wire(file.fingerprint.as_ref()),
-            length: file.length,
-            block_bytes: file.block_bytes,
-            complete: file.complete,
-            write_type: file.write_type.number(),
-            persisted,
-            cacheable: status.mount.keeps(&spot.path)
-                && (request.access() == Access::Write || status.mount.read_policy != Some(ReadPolicy::NoCache)),
-            right_valid_ms: u32::try_from(shared.config.right_valid.as_millis()).unwrap_or(u32::MAX),
-            owner: spot.inode.owner.to_string(),
-            group: spot.inode.group.to_string(),
-            mode: u32::from(spot.inode.mode.bits()),
-            stays_in_cache: file.persistence == PersistenceState::NotPersisted && !may_be_stored,
-            promotes: status.mount.read_policy.is_some_and(ReadPolicy::promotes),
-            sole_worker: shared.registry.lock().live() == 1,
-        })
     }
 }
 
@@ -593,7 +481,8 @@ impl WorkerMaster for WorkerService {
             length: request.length,
         };
         let stale = self.report(Op::CloseStream(op)).await?;
-        if !stale {
+        // The upload of a draft counts as running until its commit, which keeps recovery away from it.
+        if !stale && !self.is_draft(container)? {
             self.handle.shared.uploads.lock().landed(container);
         }
         Ok(Response::new(CloseStreamResponse { stale }))
@@ -601,8 +490,16 @@ impl WorkerMaster for WorkerService {
 
     async fn abort_stream(&self, request: Request<AbortStreamRequest>) -> Answer<AbortStreamResponse> {
         self.proven(&request)?;
-        let container = ContainerId(request.into_inner().container);
+        let request = request.into_inner();
+        let container = ContainerId(request.container);
         let status = self.handle.read(|read| meta::by_container(read, container)).await?;
+        if self.is_draft(container)? {
+            // Its writer aborts it, and need not wait for a request that the store has rejected.
+            if request.rejected {
+                self.handle.shared.uploads.lock().landed(container);
+            }
+            return Ok(Response::new(AbortStreamResponse {}));
+        }
         // If another stream of this file has succeeded, its writer can still complete it.
         if status.is_some_and(|status| !status.spot.inode.is_in_store()) {
             self.report(Op::ExpireIncomplete(meta::ExpireIncomplete { container })).await?;
@@ -657,8 +554,11 @@ impl WorkerMaster for WorkerService {
         self.proven(&request)?;
         let request = request.into_inner();
         let container = ContainerId(request.container);
-        if let Some(status) = self.handle.read(|read| meta::by_container(read, container)).await? {
+        if let Some(status) = self.handle.read(|read| meta::by_container(read, container)).await?
+            && status.spot.inode.extension().retired.is_none()
+        {
             let spot = status.spot;
+            self.wait_for_commit(&spot).await?;
             self.handle
                 .want(LoadRequest::Inode { inode: spot.inode.id, mount: spot.mount, key: spot.key.to_string() })
                 .await?;
@@ -680,10 +580,6 @@ fn directory(wire: proto::internal::Directory) -> Directory {
         used_bytes: wire.used_bytes,
         lost: wire.lost,
     }
-}
-
-fn nothing_stands_at(mount: MountId, key: &str) -> Error {
-    Error::NotFound(format!("no file exists at key {key:?} of {mount}"))
 }
 
 fn answer(commands: Commands) -> HeartbeatResponse {

@@ -58,6 +58,11 @@ impl Uploads {
                 self.heard(*container, status.spot.mount, &status.spot.key, now);
             }
         }
+        for intent in meta::intents(read)? {
+            if let meta::IntentKind::Publish { key, container, .. } = intent.kind {
+                self.heard(container, intent.mount, &key, now);
+            }
+        }
         let persists = meta::persists(read, None, INHERITED_MAX)?;
         for (container, persist) in persists.iter().filter(|(_, persist)| persist.granted || persist.uncertain) {
             self.heard(*container, persist.mount, &persist.key, now);

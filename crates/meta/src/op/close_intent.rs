@@ -81,6 +81,7 @@ fn left_behind(step: &Step<'_, '_>, intent: &Intent) -> Result<Option<IntentKind
         | IntentKind::DeleteAgain { .. }
         | IntentKind::MakeDirectory { .. }
         | IntentKind::Tree(_)
+        | IntentKind::Publish { .. }
         | IntentKind::SetAttributes { .. } => None,
     })
 }
@@ -97,6 +98,7 @@ fn once_more(intent: &Intent) -> Option<IntentKind> {
         IntentKind::RenameFile { .. }
         | IntentKind::MakeDirectory { .. }
         | IntentKind::Tree(_)
+        | IntentKind::Publish { .. }
         | IntentKind::SetAttributes { .. } => None,
     }
 }
@@ -152,6 +154,7 @@ fn done(step: &mut Step<'_, '_>, intent: &Intent, new: Option<&Fingerprint>) -> 
             note_removed(step, *parent, name, Gone::Everywhere)?;
             Ok(Some(*inode))
         }
+        IntentKind::Publish { .. } => Ok(None),
         IntentKind::Tree(_) => unreachable!("tree operations were handled by the caller"),
         IntentKind::SetAttributes { inode, change, .. } => {
             set_attribute::finish(step, *inode, change)?;
@@ -187,6 +190,7 @@ fn refused(step: &mut Step<'_, '_>, intent: &Intent, why: &str) -> Result<Option
         }
         IntentKind::MakeDirectory { inode, .. } => create_directory::undo(step, *inode).map(|()| None),
         IntentKind::RenameFile { inode, .. } | IntentKind::SetAttributes { inode, .. } => Ok(Some(*inode)),
+        IntentKind::Publish { .. } => Ok(None),
         IntentKind::Tree(_) => unreachable!("tree operations were handled by the caller"),
     }
 }

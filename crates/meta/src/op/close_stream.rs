@@ -10,9 +10,15 @@ use types::{ContainerId, GfsPath, WriteType};
 pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CloseStream) -> Outcome {
     let resolved = being_written(step, op.container)?;
     let spot = resolved.last();
+    let sealed = spot.inode.extension().draft.as_ref().map(|draft| draft.sealed.as_ref().map(|(_, done)| done.length));
+    if sealed.is_some_and(|length| length != Some(op.length)) {
+        return Err(Reject::Stale(format!("{} was not sealed with {} bytes", op.container.file(), op.length)).into());
+    }
 
     step.edit_file(spot, |file| file.closed = Some((op.fingerprint.clone(), op.length)))?;
-    step.mark_persisted(&resolved.spots[..resolved.spots.len() - 1])?;
+    if !resolved.is_hidden() {
+        step.mark_persisted(&resolved.spots[..resolved.spots.len() - 1])?;
+    }
     Ok(Done::Inode(spot.inode.id))
 }
 
@@ -28,6 +34,9 @@ pub(crate) fn being_written(step: &Step<'_, '_>, container: ContainerId) -> Resu
     };
     if !may_stream(found.write_type, step.counters.rules) {
         check_reaches_store(&spot.path, found.write_type)?;
+    }
+    if spot.inode.extension().draft.is_some() {
+        return Ok(resolved);
     }
     // The stream's key was taken when the file was made. A directory moved since then took the name elsewhere.
     if resolved.spots.iter().any(|above| above.inode.changed > spot.inode.changed) {

@@ -12,6 +12,9 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CommitLocation) -> Outcome {
     let spot = resolved.last();
     let Some(file) = spot.inode.file() else { return Err(Reject::IsDirectory(spot.path.clone()).into()) };
     step.check_writer(spot)?;
+    if spot.inode.extension().draft.is_some() {
+        step.who.check_owner("content", &spot.inode, &spot.path)?;
+    }
     if file.persistence == PersistenceState::Persisted {
         return Ok(Done::Inode(spot.inode.id));
     }

@@ -9,13 +9,25 @@ use crate::record::File;
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
 use crate::store::Family;
+use crate::walk::Resolved;
 use types::{ContainerId, GfsPath, PersistenceState, WriteType};
 
 pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CompleteFile) -> Outcome {
     let resolved = find_file(step, &op.path, op.file)?;
     let spot = resolved.last();
+    if !spot.inode.is_directory() {
+        step.check_writer(spot)?;
+    }
+    if spot.inode.extension().draft.is_some() {
+        return Err(Reject::Invalid(format!("{} is a draft; commit it instead", spot.inode.container.file())).into());
+    }
+    complete(step, &resolved, op)
+}
+
+/// Completes the file without a permission check.
+pub(super) fn complete(step: &mut Step<'_, '_>, resolved: &Resolved, op: &CompleteFile) -> Outcome {
+    let spot = resolved.last();
     let Some(file) = spot.inode.file() else { return Err(Reject::IsDirectory(spot.path.clone()).into()) };
-    step.check_writer(spot)?;
     if file.complete {
         return match file.length == op.length {
             true => Ok(Done::Inode(spot.inode.id)),
@@ -25,7 +37,8 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CompleteFile) -> Outcome {
     check_blocks(spot.inode.container, file, op.length, &spot.path)?;
     let wanted =
         resolved.write_type().is_some_and(WriteType::is_through) || spot.inode.xattrs.contains_key(PERSIST_ON_CLOSE);
-    let persistence = persistence(file, op, wanted, &spot.path)?;
+    let persistence =
+        if resolved.is_hidden() { PersistenceState::NotPersisted } else { persistence(file, op, wanted, &spot.path)? };
     let mut done = file.clone();
     if persistence == PersistenceState::Persisted {
         done.locations.clear();
@@ -42,7 +55,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CompleteFile) -> Outcome {
     step.txn.delete(Family::Incomplete, incomplete_key(file.opened, container));
     let (modified, at) = (step.modified_now(spot), step.at);
     step.edit(spot, |inode| {
-        inode.modified = modified;
+        inode.touch(modified);
         inode.changed = at;
         inode.xattrs.remove(PERSIST_ON_CLOSE);
     })?;
@@ -60,7 +73,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CompleteFile) -> Outcome {
     Ok(Done::Inode(inode))
 }
 
-fn check_blocks(container: ContainerId, file: &File, length: u64, path: &GfsPath) -> Result<(), Reject> {
+pub(super) fn check_blocks(container: ContainerId, file: &File, length: u64, path: &GfsPath) -> Result<(), Reject> {
     let blocks = length.div_ceil(file.block_bytes);
     if blocks > 0 && container.block(blocks - 1).is_none() {
         return Err(Reject::TooManyBlocks { path: path.clone(), length, blocks });

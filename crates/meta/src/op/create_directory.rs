@@ -13,7 +13,11 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CreateDirectory) -> Outcome {
     let resolved = step.walk(&op.path)?;
     if op.allow_exists && resolved.missing.is_empty() && resolved.last().inode.is_directory() {
         step.check_settled(&resolved, &op.path)?;
-        return Ok(Done::Inode(resolved.last().inode.id));
+        let existing = resolved.last();
+        if existing.inode.extension().implicit && step.check_writer(existing).is_ok() {
+            step.edit(existing, |inode| inode.extend(|extension| extension.implicit = false))?;
+        }
+        return Ok(Done::Inode(existing.inode.id));
     }
     step.check_new(&resolved, &op.path, op.recursive)?;
     let directory = step.new_directory(&resolved.last().inode);

@@ -5,10 +5,10 @@ use crate::entry::CreateFile;
 use crate::record::{File, Node};
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
-use types::{Mode, PersistenceState, WriteType};
+use types::{Mode, WriteType};
 
 /// Of directories made above it.
-const PARENT_MODE: Mode = Mode::new(0o755);
+pub(super) const PARENT_MODE: Mode = Mode::new(0o755);
 
 /// Extended attribute of an incomplete file whose writer does not know that the policy persists it. Such a writer
 /// completes the file exactly like one that has switched automatic persistence off.
@@ -21,18 +21,8 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CreateFile) -> Outcome {
     let resolved = step.walk(&op.path)?;
     step.check_new(&resolved, &op.path, op.recursive)?;
     let policy = || if step.has_ufs_safety() { resolved.effective_write_type() } else { resolved.write_type() };
-    let file = File {
-        complete: false,
-        length: 0,
-        block_bytes: op.block_bytes,
-        write_type: op.write_type.unwrap_or_else(|| unsaid(policy())),
-        persistence: PersistenceState::NotPersisted,
-        fingerprint: None,
-        closed: None,
-        checksum: None,
-        locations: Vec::new(),
-        opened: step.age,
-    };
+    let write_type = op.write_type.filter(|_| !resolved.is_hidden()).unwrap_or_else(|| unsaid(policy()));
+    let file = File::incomplete(op.block_bytes, write_type, step.age);
     let follows_policy = op.write_type.is_none() && file.write_type == WriteType::AsyncThrough;
     let made = step.make(&resolved, PARENT_MODE, op.mode, Node::File(file))?;
     if follows_policy && step.has_ufs_safety() {

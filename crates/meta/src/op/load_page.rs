@@ -95,6 +95,9 @@ impl Known {
         item: &Found,
         load: &Load,
     ) -> Result<bool, StoreError> {
+        if step.check_unreserved(directory.inode.id, &item.name).is_err() {
+            return Ok(false);
+        }
         if let Some(known) = self.find(step, directory, &item.name)? {
             let is_new_there = known.inode.directory().is_some_and(|known| !known.persisted);
             if item.directory && is_new_there && !known.is_mount_root() {

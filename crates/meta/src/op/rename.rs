@@ -1,4 +1,4 @@
-//! Renames an inode. Never overwrites an existing entry.
+//! Renames an inode.
 //!
 //! An entry that exists only in the cache moves at once. Otherwise a tree operation moves the objects first. Below
 //! [`crate::RULES_UFS_SAFETY`], a directory moves at once and keeps its old key until the store has followed.
@@ -9,8 +9,8 @@ use crate::op::close_stream::reaches_store;
 use crate::op::tree;
 use crate::record::{Directory, File, IntentKind, Node};
 use crate::reject::Reject;
-use crate::step::{Outcome, Step};
-use crate::tree::{TreeKind, TreePlace};
+use crate::step::{Gone, Outcome, Step};
+use crate::tree::{DeleteScope, TreeKind, TreePlace};
 use crate::walk::{Resolved, Spot, Stop};
 use types::{GfsPath, Name, PersistenceState, Right, Text};
 
@@ -23,7 +23,15 @@ struct Move<'a> {
     to_key: Text,
 }
 
-pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Rename) -> Outcome {
+/// What a rename does if its target exists.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Existing {
+    Refuse,
+    /// As POSIX: a file replaces a file, and a directory replaces an empty directory.
+    Replace,
+}
+
+pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Rename, existing: Existing) -> Outcome {
     if let Some(joined) = tree::join(step, &op.path, Some(&op.to)) {
         return Ok(joined);
     }
@@ -35,7 +43,11 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Rename) -> Outcome {
     if op.to != op.path && op.to.is_within(&op.path) {
         return Err(Reject::IntoItself { from: op.path.clone(), to: op.to.clone() }.into());
     }
-    let target = step.walk(&op.to)?;
+    let mut target = step.walk(&op.to)?;
+    let replaced = if existing == Existing::Replace { take_existing(&mut target)? } else { None };
+    if replaced.is_some() && op.to == op.path {
+        return Ok(Done::Inode(entry.inode.id));
+    }
     let name = match target.missing.as_slice() {
         [] => return Err(Reject::AlreadyExists(op.to.clone()).into()),
         [name] => name,
@@ -46,6 +58,10 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Rename) -> Outcome {
         let (from_store, to_store) = (source.mount.uri.clone(), target.mount.uri.clone());
         return Err(Reject::AcrossStores { from: op.path.clone(), to: op.to.clone(), from_store, to_store }.into());
     }
+    if source.is_hidden() != target.is_hidden() {
+        return Err(Reject::Invalid(format!("cannot rename {} into or out of the staging directory", op.path)).into());
+    }
+    step.check_unreserved(to.inode.id, name)?;
     source.check_writable()?;
     step.check_removable(from, entry)?;
     step.who.check(Right::WRITE.and(Right::EXECUTE), &to.inode, &to.path)?;
@@ -58,17 +74,63 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Rename) -> Outcome {
     if entry.inode.file().is_some_and(has_stream) {
         return Err(Reject::Incomplete(entry.path.clone()).into());
     }
+    let place = || TreePlace { path: op.to.clone(), key: to_key.to_string(), parent: to.inode.id, name: name.clone() };
+    if let Some(old) = &replaced {
+        check_replaceable(step, entry, to, old)?;
+        if old.inode.is_in_store() || step.has_uncertain_persist(old)? {
+            step.mark_persisted(&target.spots)?;
+            return replace_stored(step, entry, old, place());
+        }
+    }
     if step.has_ufs_safety() && (entry.inode.is_in_store() || step.has_uncertain_persist(entry)?) {
         // Copies may appear below the target's parents from now on, even if the rename fails.
         step.mark_persisted(&target.spots)?;
-        let place = TreePlace { path: op.to.clone(), key: to_key.to_string(), parent: to.inode.id, name: name.clone() };
-        return Ok(tree::open(step, entry, TreeKind::Rename(place)));
+        return Ok(tree::open(step, entry, TreeKind::Rename(place())));
+    }
+    if let Some(old) = &replaced {
+        step.unlink(to, old, Gone::Everywhere)?;
     }
     let moved = Move { entry, from, target: &target, name, to_key };
     match &entry.inode.node {
         Node::File(file) => rename_file(step, &moved, file),
         Node::Directory(directory) => rename_directory(step, &moved, directory),
     }
+}
+
+/// Takes an existing last entry off `target`, which then describes a free name.
+fn take_existing(target: &mut Resolved) -> Result<Option<Spot>, Reject> {
+    if !target.missing.is_empty() {
+        return Ok(None);
+    }
+    if target.last().is_mount_root() {
+        return Err(Reject::MountRoot { path: target.last().path.clone(), verb: "replaced" });
+    }
+    target.missing.extend(target.last().name.clone());
+    Ok(target.spots.pop())
+}
+
+fn check_replaceable(step: &Step<'_, '_>, entry: &Spot, parent: &Spot, old: &Spot) -> Result<(), Reject> {
+    step.check_removable(parent, old)?;
+    let path = old.path.clone();
+    match (&entry.inode.node, &old.inode.node) {
+        (Node::File(_), Node::Directory(_)) => Err(Reject::IsDirectory(path)),
+        (Node::Directory(_), Node::File(_)) => Err(Reject::ParentIsFile(path)),
+        (_, Node::Directory(directory)) if directory.children > 0 => Err(Reject::NotEmpty(path)),
+        (Node::File(file), _) if !file.complete => Err(Reject::Incomplete(entry.path.clone())),
+        (_, Node::File(file)) if !file.complete => Err(Reject::Incomplete(path)),
+        (_, Node::File(_) | Node::Directory(_)) => step.check_granted(old.mount, &old.key, &path),
+    }
+}
+
+/// Only an object can replace an object atomically. For a directory or a link, the target is deleted first.
+fn replace_stored(step: &mut Step<'_, '_>, entry: &Spot, old: &Spot, target: TreePlace) -> Outcome {
+    if entry.inode.is_directory() || entry.inode.extension().symlink.is_some() {
+        return Ok(tree::open(step, old, TreeKind::Delete(DeleteScope::Empty)));
+    }
+    if !entry.inode.is_in_store() {
+        return Err(Reject::NotPersisted(entry.path.clone()).into());
+    }
+    Ok(tree::open(step, entry, TreeKind::Replace { target, replaced: None }))
 }
 
 fn rename_file(step: &mut Step<'_, '_>, moved: &Move<'_>, file: &File) -> Outcome {

@@ -15,6 +15,10 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &SchedulePersist) -> Outcome {
     if !file.complete {
         return Err(Reject::Incomplete(op.path.clone()).into());
     }
+    if resolved.is_hidden() || spot.inode.extension().symlink.is_some() {
+        let why = format!("cannot persist {}: symbolic links and staged files exist only in GooseFS", op.path);
+        return Err(Reject::Refused(why).into());
+    }
     match file.persistence {
         PersistenceState::Persisted => Ok(Done::Inode(spot.inode.id)),
         PersistenceState::ToBePersisted => {

@@ -56,7 +56,7 @@ fn has_store_attributes(spot: &Spot) -> bool {
 
 fn change(step: &mut Step<'_, '_>, op: &SetAttribute, spots: &[Spot]) -> Result<(), StoreError> {
     for spot in spots {
-        step.edit(spot, |inode| {
+        step.edit_attributes(spot, |inode| {
             inode.mode = op.mode.unwrap_or(inode.mode);
             if let Some(owner) = &op.owner {
                 inode.owner = owner.into();
@@ -110,7 +110,7 @@ fn affected(read: &dyn Read, top: &Spot, op: &SetAttribute) -> Result<Vec<Spot>,
         for (key, value) in page {
             let (_, name) = crate::key::edge_of(&key)?;
             let spot = at.below(name.expect("the range holds names"), Inode::decode(&value)?);
-            if !spot.is_mount_root() {
+            if !spot.is_mount_root() && !spot.inode.extension().hidden {
                 spots.push(spot);
             }
         }

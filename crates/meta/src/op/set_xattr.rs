@@ -3,10 +3,11 @@
 use crate::effect::Done;
 use crate::entry::SetXattr;
 use crate::read::{CRC_TYPE, CRC_VALUE};
+use crate::record::Inode;
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
-use crate::walk::{INNER_WRITE_TYPE, Spot};
-use types::WriteType;
+use crate::walk::INNER_WRITE_TYPE;
+use types::{GfsPath, WriteType};
 
 /// As on Linux.
 const MAX_NAME_BYTES: usize = 255;
@@ -19,37 +20,34 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &SetXattr) -> Outcome {
     let spot = resolved.found(&op.path)?;
     resolved.check_writable()?;
     step.check_writer(spot)?;
-    check(op, spot)?;
+    let mut changed = Inode::clone(&spot.inode);
+    change(&mut changed, &op.path, &op.name, op.value.as_ref())?;
 
-    step.edit(spot, |inode| match &op.value {
-        Some(value) => {
-            inode.xattrs.insert(op.name.clone(), value.clone());
-        }
-        None => {
-            inode.xattrs.remove(&op.name);
-        }
-    })?;
+    step.edit_attributes(spot, |inode| *inode = changed)?;
     Ok(Done::Inode(spot.inode.id))
 }
 
-fn check(op: &SetXattr, spot: &Spot) -> Result<(), Reject> {
-    let name = op.name.as_str();
-    let refuse = |why: String| Err(Reject::Invalid(format!("cannot set attribute {name:?} of {}: {why}", op.path)));
+/// Sets or removes an attribute of an inode in memory, within the limits.
+pub(super) fn change(inode: &mut Inode, path: &GfsPath, name: &str, value: Option<&Vec<u8>>) -> Result<(), Reject> {
+    let message = |why: String| format!("cannot set attribute {name:?} of {path}: {why}");
+    let refuse = |why| Err(Reject::Invalid(message(why)));
     if name.is_empty() || name.len() > MAX_NAME_BYTES {
         return refuse(format!("the name must have 1 to {MAX_NAME_BYTES} bytes"));
     }
     if name == CRC_TYPE || name == CRC_VALUE {
         return refuse("it is computed from the file's checksum".to_owned());
     }
-    let Some(value) = &op.value else { return Ok(()) };
-    let others = spot.inode.xattrs.iter().filter(|(other, _)| *other != name);
-    let total = others.map(|(name, value)| name.len() + value.len()).sum::<usize>() + name.len() + value.len();
+    inode.xattrs.remove(name);
+    let Some(value) = value else { return Ok(()) };
+    inode.xattrs.insert(name.to_owned(), value.clone());
+    let total: usize = inode.xattrs.iter().map(|(name, value)| name.len() + value.len()).sum();
     if value.len() > MAX_VALUE_BYTES || total > MAX_TOTAL_BYTES {
-        return refuse(format!("the limit is {MAX_VALUE_BYTES} bytes per value and {MAX_TOTAL_BYTES} per file"));
+        let limit = format!("the limit is {MAX_VALUE_BYTES} bytes per value and {MAX_TOTAL_BYTES} per file");
+        return Err(Reject::TooLarge(message(limit)));
     }
     if name == INNER_WRITE_TYPE {
         let kind = std::str::from_utf8(value).ok().and_then(WriteType::from_name);
-        if !spot.inode.is_directory() || kind.is_none() {
+        if !inode.is_directory() || kind.is_none() {
             return refuse(
                 "it applies only to directories and must be a write type such as MUST_CACHE or CACHE_THROUGH"
                     .to_owned(),

@@ -23,7 +23,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Sync) -> Outcome {
     if spot.key != op.key {
         return Err(stale().into());
     }
-    if spot.is_mount_root() || resolved.changed_since(op.seen) {
+    if spot.is_mount_root() || resolved.is_hidden() || resolved.changed_since(op.seen) {
         return Ok(Done::Nothing);
     }
     step.check_covered(spot.mount, &spot.key, &spot.path)?;
@@ -37,7 +37,7 @@ fn is_the_stores(file: &File) -> bool {
     file.complete && file.persistence == PersistenceState::Persisted
 }
 
-fn sync_file(step: &mut Step<'_, '_>, resolved: &Resolved, file: &File, found: Option<&Found>) -> Outcome {
+pub(super) fn sync_file(step: &mut Step<'_, '_>, resolved: &Resolved, file: &File, found: Option<&Found>) -> Outcome {
     let (parent, spot) = (resolved.parent(), resolved.last());
     if !is_the_stores(file) {
         return Ok(Done::Nothing);
@@ -74,7 +74,8 @@ pub(super) fn begin_generation(step: &mut Step<'_, '_>, resolved: &Resolved, fou
     let (at, modified) = (step.at, found.modified.unwrap_or(step.wall));
     step.edit(spot, |inode| {
         inode.container = container;
-        inode.modified = modified;
+        inode.touch(modified);
+        inode.extend(|extension| (extension.etag, extension.headers) = (None, None));
         inode.changed = at;
         inode.node = Node::File(load_page::file(found));
     })?;

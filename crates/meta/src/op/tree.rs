@@ -141,6 +141,9 @@ impl Run<'_, '_, '_> {
         if self.tree.target().is_none() {
             return Ok(self.begin_deleting());
         }
+        if let (TreeKind::Replace { replaced, .. }, AfterListing::Replacing(version)) = (&mut self.tree.kind, next) {
+            *replaced = Some(version.clone());
+        }
         if self.tree.objects > 0 {
             let is_native = *next == AfterListing::NativeRename;
             return Ok(Some(if is_native { TreePhase::Renaming } else { TreePhase::Copying { page: 0 } }));
@@ -225,6 +228,8 @@ impl Run<'_, '_, '_> {
     fn stop(&mut self) -> Option<TreePhase> {
         match self.tree.phase {
             TreePhase::Listing { .. } | TreePhase::Renaming | TreePhase::Pruning { .. } => None,
+            // A rollback must never delete a replaced target.
+            TreePhase::Copying { .. } if self.tree.replaces() => None,
             TreePhase::Copying { page } => {
                 self.tree.objects_done = 0;
                 Some(TreePhase::RollingBack { page })

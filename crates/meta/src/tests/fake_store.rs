@@ -264,7 +264,9 @@ impl Sim {
                 }
             }
             IntentKind::MakeDirectory { .. } => {}
-            IntentKind::Tree(_) | IntentKind::SetAttributes { .. } => panic!("not opened at this feature level"),
+            IntentKind::Tree(_) | IntentKind::SetAttributes { .. } | IntentKind::Publish { .. } => {
+                panic!("not opened at this feature level")
+            }
         }
         IntentEnd::Done { fingerprint: None }
     }

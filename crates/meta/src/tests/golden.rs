@@ -1,5 +1,7 @@
 //! Golden bytes of every record and journal entry. Changing them requires a new format version.
 
+mod native;
+
 use super::world::{path, spec};
 use crate::*;
 use expect_test::expect_file;
@@ -199,6 +201,7 @@ fn ops() -> Vec<(&'static str, Op)> {
         }),
         advance(TreeStep::Stop, Some(TreeFailure::refused("w".into()))),
         Op::RemoveListed(Remove { path: path("/a"), recursive: true, goosefs_only: false }),
+        Op::Native(NativeOp::CreateStaging),
     ];
     ops.into_iter().map(|op| (op_name(&op), op)).collect()
 }
@@ -291,6 +294,7 @@ fn op_name(op: &Op) -> &'static str {
         Op::Pin(_) => "Pin",
         Op::AdvanceTree(_) => "AdvanceTree",
         Op::RemoveListed(_) => "RemoveListed",
+        Op::Native(_) => "Native",
         Op::Batch(_) => "Batch",
     }
 }
@@ -377,6 +381,7 @@ fn records_are_pinned() {
         created: UnixMs(1),
         modified: UnixMs(2),
         changed: LogIndex(3),
+        extension: None,
         store_key: None,
         xattrs: BTreeMap::from([("x".into(), vec![1])]),
         node: Node::File(file),

@@ -3,10 +3,10 @@
 //! Setup is a list of paths: `/a/` is a directory, `/f` a complete cached file of 10 bytes, `/f?` incomplete, `/f!`
 //! persisted, `/f~` to be persisted, and `/f??` being written through. Missing parents are created.
 //!
-//! Commands: `mkdir [-p] PATH`, `create [-p] PATH [WRITE_TYPE]`, `complete PATH LENGTH`, `mv FROM TO`, `rm [-r] [-g]
+//! Commands: `mkdir [-p] PATH`, `create [-p] PATH [WRITE_TYPE]`, `complete PATH LENGTH`, `mv [-f] FROM TO`, `rm [-r] [-g]
 //! PATH`, `chmod [-R] MODE PATH`, `chown OWNER PATH`, `chgrp GROUP PATH`, `xattr PATH NAME=VALUE`, `persist PATH`,
-//! `done`, `for-now` and `refused` (close the oldest intent), `collect`. `bob: COMMAND` runs it as bob, who is in group
-//! `staff`.
+//! `done`, `for-now` and `refused` (close the oldest intent), `collect`, `ln TARGET PATH`.
+//! `bob: COMMAND` runs it as bob, who is in group `staff`.
 
 use crate::*;
 use types::{
@@ -94,6 +94,13 @@ impl World {
             world.make(word);
         }
         world.effects.clear();
+        world
+    }
+
+    /// As [`World::with`], at the feature level of the native service.
+    pub fn native(setup: &str) -> World {
+        let mut world = World::with(setup);
+        world.run(Op::RaiseRules(RaiseRules { version: RULES_NATIVE })).outcome.expect("a known level");
         world
     }
 
@@ -192,6 +199,8 @@ impl World {
                 create(arg(1), flag("-p"), plain.get(2).map(|kind| WriteType::from_name(kind).expect("a type")))
             }
             "complete" => complete(arg(1), arg(2).parse().expect("a length")),
+            "mv" if flag("-f") => Op::Native(NativeOp::Replace(Rename { path: at(1), to: at(2) })),
+            "ln" => Op::Native(NativeOp::Symlink { path: at(2), target: arg(1).to_owned() }),
             "mv" => Op::Rename(Rename { path: at(1), to: at(2) }),
             "rm" => Op::Remove(Remove { path: at(1), recursive: flag("-r"), goosefs_only: flag("-g") }),
             "chmod" => {

@@ -44,6 +44,8 @@ pub struct Identity {
     pub user: String,
     /// Whether there is a handshake.
     pub auth: AuthType,
+    /// The user to impersonate. It is sent in the handshake, so it requires [`AuthType::Simple`].
+    pub acting_as: Option<String>,
 }
 
 /// A channel whose calls carry the id of its handshake; give it to a generated client.
@@ -108,7 +110,7 @@ impl Connection {
         let id = uuid::Uuid::new_v4().to_string();
         let handshake = match identity.auth {
             AuthType::NoSasl => None,
-            AuthType::Simple => Some(Mutex::new(handshake(address, &identity.user, channel.clone(), &id).await?)),
+            AuthType::Simple => Some(Mutex::new(handshake(address, identity, channel.clone(), &id).await?)),
         };
         let id = ChannelIdHeader(id.parse().expect("a UUID is a header value"));
         Ok(Connection { address: address.to_owned(), channel, id, _handshake: handshake })
@@ -163,15 +165,18 @@ pub async fn connect_apart(endpoint: &Endpoint) -> Result<Channel, tonic::transp
 }
 
 /// How a client says who it is, in both protocols. Error: nobody can have that name.
-pub(crate) fn plain(user: &str) -> Result<Vec<u8>, Error> {
-    check_user(user).map_err(|why| Error::BadUser { user: user.to_owned(), why })?;
-    Ok(format!("\0{user}\0noPassword").into_bytes())
+pub(crate) fn plain(identity: &Identity) -> Result<Vec<u8>, Error> {
+    let Identity { user, acting_as, .. } = identity;
+    for name in acting_as.iter().chain([user]) {
+        check_user(name).map_err(|why| Error::BadUser { user: name.clone(), why })?;
+    }
+    Ok(format!("{}\0{user}\0noPassword", acting_as.as_deref().unwrap_or("")).into_bytes())
 }
 
-async fn handshake(address: &str, user: &str, channel: Channel, id: &str) -> Result<Handshake, Error> {
+async fn handshake(address: &str, identity: &Identity, channel: Channel, id: &str) -> Result<Handshake, Error> {
     let hello = SaslMessage {
         message_type: Some(i32::from(SaslMessageType::Challenge)),
-        message: Some(plain(user)?.into()),
+        message: Some(plain(identity)?.into()),
         client_id: Some(id.to_owned()),
         authentication_scheme: Some(i32::from(ChannelAuthenticationScheme::Simple)),
         channel_ref: Some(format!("goosefs-{}", &id[..8])),
@@ -182,7 +187,7 @@ async fn handshake(address: &str, user: &str, channel: Channel, id: &str) -> Res
     let outgoing = stream::once(std::future::ready(hello)).chain(open_end);
     let refused = |source: Status| Error::Handshake {
         address: address.to_owned(),
-        user: user.to_owned(),
+        user: identity.user.clone(),
         source: Box::new(source),
     };
     let mut client = SaslAuthenticationServiceClient::new(channel);

@@ -239,7 +239,7 @@ pub(super) async fn hello(
     identity: Option<&Identity>,
     reads: bool,
 ) -> Result<Option<(BytesMut, FramesWelcome)>, Error> {
-    let said = identity.map(|identity| plain(&identity.user)).transpose()?;
+    let said = identity.map(plain).transpose()?;
     let named = identity.is_some_and(|identity| identity.auth == AuthType::Simple);
     let broke = |_| Error::HandshakeEnded { address: address.to_owned() };
     let hello = FramesHello {

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
 fn ann() -> Identity {
-    Identity { user: "ann".to_owned(), auth: AuthType::Simple }
+    Identity { user: "ann".to_owned(), auth: AuthType::Simple, acting_as: None }
 }
 
 fn unsaid() -> Identity {

@@ -59,7 +59,7 @@ fn server(dir: &Path, at: Option<&Path>) -> (TestServer, Arc<AtomicUsize>) {
 }
 
 fn ann() -> Identity {
-    Identity { user: "ann".to_owned(), auth: AuthType::Simple }
+    Identity { user: "ann".to_owned(), auth: AuthType::Simple, acting_as: None }
 }
 
 async fn borrower(server: &TestServer) -> Borrower {

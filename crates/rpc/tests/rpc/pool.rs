@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use types::{ErrorKind, OperationId};
 
 fn ann() -> Identity {
-    Identity { user: "ann".to_owned(), auth: AuthType::Simple }
+    Identity { user: "ann".to_owned(), auth: AuthType::Simple, acting_as: None }
 }
 
 fn soon() -> Instant {
@@ -75,7 +75,7 @@ async fn what_cannot_be_reached_is_named() {
     let bad = Connection::open("not an address", &ann(), deadline).await.expect_err("bad");
     assert_eq!(bad.kind(), ErrorKind::Invalid, "{bad}");
     let server = start(Setup::default());
-    let nameless = Identity { user: String::new(), auth: AuthType::Simple };
+    let nameless = Identity { user: String::new(), auth: AuthType::Simple, acting_as: None };
     let error = Connection::open(&server.address(), &nameless, deadline).await.expect_err("no name");
     assert!(error.to_string().contains("the user name is empty"), "{error}");
     server.running.stop(Duration::ZERO).await;

@@ -94,7 +94,7 @@ fn server() -> (TestServer, Arc<AtomicUsize>) {
 }
 
 fn ann() -> Identity {
-    Identity { user: "ann".to_owned(), auth: AuthType::Simple }
+    Identity { user: "ann".to_owned(), auth: AuthType::Simple, acting_as: None }
 }
 
 async fn open(server: &TestServer) -> BlockConnection {

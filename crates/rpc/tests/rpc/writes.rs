@@ -101,7 +101,7 @@ fn server() -> (TestServer, Arc<Mutex<Kept>>) {
 }
 
 fn ann() -> Identity {
-    Identity { user: "ann".to_owned(), auth: AuthType::Simple }
+    Identity { user: "ann".to_owned(), auth: AuthType::Simple, acting_as: None }
 }
 
 async fn open(address: &str) -> BlockConnection {

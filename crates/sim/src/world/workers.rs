@@ -576,7 +576,7 @@ impl World {
     pub(super) fn serve_porter(&mut self, master: usize, porter: usize, attempt: u64) {
         let Some(process) = &mut self.machines[master].process else { return };
         let Some((ask, operation)) = self.yard.crew.asks_master(porter, attempt) else { return };
-        let answer = Box::pin(perform(process.fs.clone(), ask, operation));
+        let answer = Box::pin(perform(process.fs.clone(), process.rig.operations(), ask, operation));
         process.work.push(Work::Porter { porter, attempt, answer });
     }
 

@@ -21,6 +21,14 @@ fn what_was_written_is_read_again_and_everybody_finds_back() {
 }
 
 #[test]
+fn generations_and_replacing_renames_lose_nothing_that_was_acknowledged() {
+    for seed in 1..=seeds() / 2 {
+        let plan = Plan { native: true, ..Plan::with_workers(seed) };
+        assert!(must_hold(plan, &plan.schedule()).read_bytes > 0, "seed {seed} reads something");
+    }
+}
+
+#[test]
 fn two_runs_of_a_seed_with_workers_say_the_same_byte_for_byte() {
     for seed in [5, 1_000_005] {
         let plan = Plan::with_workers(seed);

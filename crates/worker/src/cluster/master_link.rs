@@ -266,9 +266,9 @@ impl MasterLink {
 
     /// Reports that the under store failed the write stream of an incomplete file; the master removes the file's name.
     /// Best effort: if the report fails, the name expires later.
-    pub async fn abort_stream(&self, container: ContainerId) {
+    pub async fn abort_stream(&self, container: ContainerId, rejected: bool) {
         let reported = self.call("report a failed write to the master", self.patience, |session| {
-            let request = session.request(wire::AbortStreamRequest { container: container.0 });
+            let request = session.request(wire::AbortStreamRequest { container: container.0, rejected });
             async move { session.client.clone().abort_stream(request).await }
         });
         if let Err(error) = reported.await {

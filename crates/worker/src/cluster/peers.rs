@@ -85,7 +85,7 @@ impl Peers for Sockets {
         block: BlockId,
         range: Range<u64>,
     ) -> Result<Arriving, WorkerError> {
-        let identity = Identity { user: user.to_owned(), auth: self.auth };
+        let identity = Identity { user: user.to_owned(), auth: self.auth, acting_as: None };
         let left = ReadBlock {
             block: block.to_wire().cast_unsigned(),
             offset: range.start,

@@ -11,6 +11,7 @@ use crate::metrics::Metrics;
 use crate::recent::Recent;
 use parking_lot::Mutex;
 use proto::internal::{Access, ResolveRequest, ResolveResponse};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use types::{
     BlockId, Clock, ContainerId, ErrorKind, Fingerprint, Mode, Monotonic, MountId, Principal, Proof, WriteType,
 };
+use ufs::Condition;
 
 /// Containers whose facts are kept; at most twice as many.
 const FACTS_KEPT: usize = 50_000;
@@ -56,15 +58,30 @@ pub struct ResolvedFile {
     pub owner: String,
     pub group: String,
     pub mode: Mode,
+    /// Set for an uncommitted generation.
+    pub draft: Option<Box<DraftUpload>>,
+}
+
+/// How a draft is written to the under store.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DraftUpload {
+    pub condition: Condition,
+    pub headers: BTreeMap<String, String>,
 }
 
 impl ResolvedFile {
     fn read(answer: ResolveResponse) -> Result<ResolvedFile, WorkerError> {
         let bad = |what: String| WorkerError::Bug(format!("the master's response for a file has {what}"));
-        let fingerprint = match answer.fingerprint.as_str() {
-            "" => None,
-            text => Some(Fingerprint::parse(text).ok_or_else(|| bad(format!("the fingerprint {text:?}")))?),
+        let parse = |text: &str| match text {
+            "" => Ok(None),
+            text => Fingerprint::parse(text).map(Some).ok_or_else(|| bad(format!("the fingerprint {text:?}"))),
         };
+        let fingerprint = parse(&answer.fingerprint)?;
+        let draft = answer.upload.map(|upload| {
+            let otherwise = if upload.if_absent { Condition::Absent } else { Condition::Any };
+            let condition = parse(&upload.if_fingerprint)?.map_or(otherwise, Condition::Is);
+            Ok::<_, WorkerError>(Box::new(DraftUpload { condition, headers: upload.headers.into_iter().collect() }))
+        });
         let write_type = WriteType::from_number(answer.write_type)
             .ok_or_else(|| bad(format!("write type {}", answer.write_type)))?;
         if answer.block_bytes == 0 {
@@ -82,6 +99,7 @@ impl ResolvedFile {
             cacheable: answer.cacheable,
             promotes: answer.promotes,
             sole_worker: answer.sole_worker,
+            draft: draft.transpose()?,
             owner: answer.owner,
             group: answer.group,
             mode: Mode::new(u16::try_from(answer.mode & 0o7777).expect("twelve bits fit")),
@@ -185,10 +203,11 @@ impl Resolver {
     pub async fn for_completion(
         &self,
         who: &Principal,
-        mount: MountId,
+        file: &ResolvedFile,
         key: &str,
     ) -> Result<Arc<ResolvedFile>, WorkerError> {
-        let question = ResolveRequest { completing: true, ..writer_of(who, mount, key)? };
+        let container = if file.draft.is_some() { file.container.0 } else { 0 };
+        let question = ResolveRequest { completing: true, container, ..writer_of(who, file.mount, key)? };
         self.ask_for_writer(&question).await
     }
 

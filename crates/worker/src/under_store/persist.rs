@@ -20,6 +20,7 @@ use crate::under_store::uploads::Uploads;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use sink::Sink;
+use std::collections::BTreeMap;
 use std::iter;
 use std::ops::Range;
 use std::sync::Arc;
@@ -41,6 +42,7 @@ pub struct Task {
     pub owner: String,
     pub group: String,
     pub mode: Mode,
+    pub headers: BTreeMap<String, String>,
 }
 
 impl Task {
@@ -56,6 +58,7 @@ impl Task {
             places: wire.blocks.into_iter().map(|place| place.addresses).collect(),
             owner: wire.owner,
             group: wire.group,
+            headers: wire.headers.into_iter().collect(),
             mode: Mode::new(u16::try_from(wire.mode & 0o7777).expect("twelve bits fit")),
         }
     }
@@ -142,6 +145,7 @@ impl Persister {
             owner: text(&task.owner),
             group: text(&task.group),
             mode: Some(task.mode),
+            headers: task.headers.clone(),
             condition: Condition::Absent,
             length_hint: Some(task.length),
             ..self.uploads.options(task.mount)

@@ -116,7 +116,7 @@ pub fn request(block: BlockId, offset: u64, length: u64) -> ReadRequest {
 
 impl Client {
     pub async fn connect(address: SocketAddr, user: &str) -> Client {
-        let identity = Identity { user: user.to_owned(), auth: AuthType::Simple };
+        let identity = Identity { user: user.to_owned(), auth: AuthType::Simple, acting_as: None };
         let deadline = Instant::now() + crate::cluster::PATIENCE;
         let connection = Connection::open(&address.to_string(), &identity, deadline).await.expect("the worker listens");
         let (stub, address) = (BlockWorkerClient::new(connection.service()), address.to_string());

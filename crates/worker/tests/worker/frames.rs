@@ -12,7 +12,8 @@ use tonic::{Code, Status};
 use types::{BlockId, WriteType};
 
 pub async fn connect(cluster: &Cluster) -> BlockConnection {
-    let (address, ann) = (cluster.worker().rpc_addr(), Identity { user: "ann".to_owned(), auth: AuthType::Simple });
+    let (address, ann) =
+        (cluster.worker().rpc_addr(), Identity { user: "ann".to_owned(), auth: AuthType::Simple, acting_as: None });
     let opened = BlockConnection::open(&address.to_string(), &ann, Instant::now() + PATIENCE).await;
     opened.expect("connects").expect("a worker knows reads")
 }

@@ -8,7 +8,7 @@ use testkit::eventually_async;
 use tokio::time::Instant;
 
 async fn borrower(cluster: &Cluster, user: &str) -> Borrower {
-    let identity = Identity { user: user.to_owned(), auth: AuthType::Simple };
+    let identity = Identity { user: user.to_owned(), auth: AuthType::Simple, acting_as: None };
     let (address, until) = (cluster.worker().rpc_addr().to_string(), Instant::now() + PATIENCE);
     let connection =
         BlockConnection::open(&address, &identity, until).await.expect("connects").expect("it knows reads");

@@ -151,6 +151,7 @@ impl Master {
             group: String::new(),
             mode: 0o644,
             stays_in_cache: file.key.is_empty() && file.write_type == WriteType::MustCache,
+            upload: None,
             promotes: false,
             sole_worker: state.sole_worker,
         })

@@ -23,6 +23,7 @@ fn task(container: u64, attempt: u32, data: &Bytes) -> PersistTask {
         blocks: (0..length.div_ceil(BLOCK)).map(place).collect(),
         owner: "ann".into(),
         group: String::new(),
+        headers: Default::default(),
         mode: 0o644,
     }
 }

@@ -122,7 +122,7 @@ impl Table {
 }
 
 pub fn stranger() -> Identity {
-    Identity { user: "stranger".to_owned(), auth: AuthType::Simple }
+    Identity { user: "stranger".to_owned(), auth: AuthType::Simple, acting_as: None }
 }
 
 pub fn deadline() -> Instant {

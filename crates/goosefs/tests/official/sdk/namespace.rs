@@ -58,7 +58,7 @@ async fn many_statuses_come_in_one_call_each_path_answered_by_itself() {
     write(&fs, "/batch/f", b"content", WritePType::MustCache).await;
     std::fs::create_dir_all(shared.local.store().join("batch")).expect("made");
     std::fs::write(shared.local.store().join("batch/unknown"), b"of the store").expect("written");
-    let identity = rpc::Identity { user: "root".to_owned(), auth: rpc::AuthType::Simple };
+    let identity = rpc::Identity { user: "root".to_owned(), auth: rpc::AuthType::Simple, acting_as: None };
     let deadline = tokio::time::Instant::now() + PATIENCE;
     let address = shared.local.master_addr().to_string();
     let connection = rpc::Connection::open(&address, &identity, deadline).await.expect("it answers");

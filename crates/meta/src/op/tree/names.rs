@@ -7,7 +7,7 @@ use crate::op::sync::begin_generation;
 use crate::record::Node;
 use crate::reject::Reject;
 use crate::step::Gone;
-use crate::tree::{DeleteScope, ObjectRole, RecordedObject, RecordedVersion, TreeFailure, TreeKind};
+use crate::tree::{DeleteScope, FailureCause, ObjectRole, RecordedObject, RecordedVersion, TreeFailure, TreeKind};
 use crate::walk::{Resolved, Spot, Stop, child};
 use types::{Name, PersistenceState};
 
@@ -55,7 +55,9 @@ impl Run<'_, '_, '_> {
         for (directory, _) in &stale {
             self.step.edit_directory(directory, |directory| directory.loaded = false)?;
         }
-        Ok(Some(TreeFailure::refused(message)))
+        let is_not_empty = scope == DeleteScope::Empty && self.step.is_native();
+        let cause = if is_not_empty { FailureCause::NotEmpty } else { FailureCause::Refused };
+        Ok(Some(TreeFailure { cause, message }))
     }
 
     /// Whether this is the clean-up of a cancelled write, and another program has written the key since our upload.
@@ -72,6 +74,9 @@ impl Run<'_, '_, '_> {
     pub(super) fn commit(&mut self) -> Result<(), Stop> {
         let (Some(source), Some(target)) = (self.top()?, self.tree.target()) else { return Ok(()) };
         let Some(parent) = self.step.locate(target.parent)? else { return Ok(()) };
+        if let Some(replaced) = child(self.step.read(), parent.last(), &target.name)? {
+            self.step.unlink(parent.last(), &replaced, Gone::Everywhere)?;
+        }
         let at = self.step.at;
         self.step.move_edge(source.last(), source.parent(), parent.last(), &target.name, |inode| {
             if let Node::Directory(directory) = &mut inode.node {

@@ -37,6 +37,7 @@ fn task(container: u64, attempt: u32) -> Task {
         places: Vec::new(),
         owner: String::new(),
         group: String::new(),
+        headers: Default::default(),
         mode: types::Mode::new(0o644),
     }
 }

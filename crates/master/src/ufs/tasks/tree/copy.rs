@@ -1,11 +1,11 @@
-//! Copies the objects of a manifest page in parallel, and never replaces an object at the target.
+//! Copies the objects of a manifest page in parallel. Replaces only a recorded version of the target.
 
-use super::{Side, Step, at_key, recorded};
+use super::{Side, Step, at_key, is_unchanged, recorded};
 use crate::core::{JobError, JobOk};
 use crate::ufs::tasks::refused;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use meta::{RecordedCopy, TreeStep};
+use meta::{RecordedCopy, TreeKind, TreeStep};
 use ring::digest::{Context, Digest, SHA256};
 use std::time::Duration;
 use types::ErrorKind;
@@ -52,6 +52,18 @@ impl Step<'_> {
         mut existing: Option<ObjectVersion>,
     ) -> Result<RecordedCopy, JobError> {
         let target = self.key(Side::Target, &source.key);
+        if let TreeKind::Replace { replaced: Some(replaced), .. } = &self.tree.kind
+            && is_unchanged(existing.as_ref(), replaced)
+        {
+            self.check_lease()?;
+            match self.store.replace_version(source, &target, &at_key(&target, replaced)).await {
+                Ok(copy) => return Ok(RecordedCopy { version: recorded(copy), adopted: false }),
+                Err(error) if error.is_changed() => {
+                    existing = self.store.stat_version(&target).await.map_err(refused)?;
+                }
+                Err(error) => return Err(refused(error)),
+            }
+        }
         if existing.is_none() {
             self.check_lease()?;
             match self.store.copy_version(source, &target).await {

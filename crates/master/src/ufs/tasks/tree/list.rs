@@ -16,9 +16,9 @@ impl Step<'_> {
     pub(super) async fn list(&self, after: Option<&str>) -> Result<JobOk, JobError> {
         let is_native = self.tree.target().is_some() && self.store.capabilities().rename;
         let listing = self.list_source(after, if is_native { SAMPLE_OBJECTS } else { PAGE_OBJECTS });
-        let (page, folder, ()) = match after {
-            None => try_join3(listing, self.folder_marker(), self.check_target_is_absent()).await?,
-            Some(_) => (listing.await?, None, ()),
+        let (page, folder, replaced) = match after {
+            None => try_join3(listing, self.folder_marker(), self.check_target()).await?,
+            Some(_) => (listing.await?, None, None),
         };
         let listed = page.objects.len() + usize::from(folder.is_some());
         let mut key_bytes = 0;
@@ -29,6 +29,8 @@ impl Step<'_> {
         let objects: Vec<RecordedObject> = fitting.map(record).collect();
         let next = if is_native {
             AfterListing::NativeRename
+        } else if let Some(replaced) = replaced {
+            AfterListing::Replacing(recorded(replaced))
         } else if page.more || objects.len() < listed {
             AfterListing::More
         } else {
@@ -58,10 +60,14 @@ impl Step<'_> {
         }
     }
 
-    async fn check_target_is_absent(&self) -> Result<(), JobError> {
-        let Some(target) = self.tree.target() else { return Ok(()) };
+    /// Returns the version that the rename may replace. Fails if the target exists and must not be replaced.
+    async fn check_target(&self) -> Result<Option<ObjectVersion>, JobError> {
+        let Some(target) = self.tree.target() else { return Ok(None) };
+        if self.tree.replaces() {
+            return self.store.stat_version(&target.key).await.map_err(refused);
+        }
         let found = self.store.stat(&parse(&target.key)?.to_file()).await.map_err(refused)?;
-        found.map_or(Ok(()), |found| Err(self.target_exists(found.key.as_str())))
+        found.map_or(Ok(None), |found| Err(self.target_exists(found.key.as_str())))
     }
 }
 

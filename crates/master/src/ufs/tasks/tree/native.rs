@@ -18,7 +18,9 @@ impl Step<'_> {
             return Ok(JobOk::Done(None));
         }
         self.check_lease()?;
-        self.store.rename(&from, &to).await.map_err(refused)?;
+        let rename =
+            if self.tree.replaces() { self.store.rename_over(&from, &to) } else { self.store.rename(&from, &to) };
+        rename.await.map_err(refused)?;
         Ok(JobOk::Tree(TreeStep::Renamed, None))
     }
 

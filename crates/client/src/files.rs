@@ -1,0 +1,68 @@
+//! The native file-system API: typed errors, atomic overwrites, paged listings and POSIX attributes.
+//!
+//! Get a [`Files`] from [`FileSystem::files`]. Read a file by passing [`Entry::status`] to
+//! [`FileSystem::open_pinned`]. Method documentation lists errors by their [`Reason`]; any call can also fail with
+//! `NotFound`, `NotDirectory` or `Denied` while its path is resolved. A change whose future is dropped may still
+//! take effect.
+
+mod attributes;
+mod draft;
+mod entry;
+mod error;
+mod list;
+mod names;
+
+pub use attributes::{Change, Time, XattrMode};
+pub use draft::{Begin, Commit, Condition, Draft};
+pub use entry::{Entry, Lookup};
+pub use error::{FileError, Reason};
+pub use list::{List, Page, Summary};
+pub use names::Existing;
+
+use crate::{FileSystem, Freshness};
+use proto::admin::{self as wire, DoneResponse, EntryResponse};
+use proto::{Unary, convert};
+
+/// The result of a [`Files`] operation.
+pub type Result<T> = std::result::Result<T, FileError>;
+
+/// The native file-system operations of a client. Cheap to clone.
+#[derive(Clone)]
+pub struct Files {
+    fs: FileSystem,
+}
+
+impl FileSystem {
+    /// Returns the native file-system API. It shares this client's connections and user.
+    pub fn files(&self) -> Files {
+        Files { fs: self.clone() }
+    }
+}
+
+impl Files {
+    async fn request_entry<M>(&self, verb: &'static str, subject: &str, request: M) -> Result<Entry>
+    where
+        M: Unary<Answer = EntryResponse>,
+    {
+        let response = self.fs.shared.master.ask(verb, subject, request).await?;
+        FileError::check(verb, subject, response.failure)?;
+        Entry::from_wire(response.entry.unwrap_or_default())
+    }
+
+    async fn request_done<M>(&self, verb: &'static str, subject: &str, request: M) -> Result<()>
+    where
+        M: Unary<Answer = DoneResponse>,
+    {
+        FileError::check(verb, subject, self.fs.shared.master.ask(verb, subject, request).await?.failure)
+    }
+
+    fn new_operation(&self) -> Option<wire::OperationId> {
+        Some(convert::operation_id::to_admin(self.fs.operation_id()))
+    }
+
+    fn freshness(&self, requested: Option<Freshness>) -> Option<wire::Freshness> {
+        let freshness = requested.unwrap_or_else(|| Freshness::of(self.fs.config()));
+        let load = convert::load_metadata::to_wire(freshness.load);
+        Some(wire::Freshness { load, sync_interval_ms: freshness.sync_interval_ms() })
+    }
+}

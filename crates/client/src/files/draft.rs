@@ -1,0 +1,215 @@
+//! Writes a new generation of a file, and publishes it atomically.
+
+use super::entry::blocks_without_locations;
+use super::{Entry, FileError, Files, Reason, Result};
+use crate::{Error, WriteOptions, Writer};
+use proto::admin::{
+    self as wire, AbortGenerationRequest, BeginGenerationRequest, CommitGenerationRequest, RenewGenerationRequest,
+    SealGenerationRequest, begin_generation_request,
+};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use types::{ErrorKind, FileId, GfsPath, InodeId, UnixMs, WriteType};
+
+/// The master discards a draft after ten minutes without a renewal.
+const RENEW_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a failed commit waits for the master to release the path and refresh its metadata.
+const ABORT_WAIT: Duration = Duration::from_secs(2);
+
+/// Options for [`Files::begin`].
+#[derive(Clone, Default, Debug)]
+pub struct Begin {
+    /// The mode applies only to a new file. Replacing a file that is in the under store always writes through.
+    pub write: WriteOptions,
+    /// Checked at the start, and atomically at the commit.
+    pub condition: Condition,
+    /// Content headers and `x-amz-meta-*`, by lower-case name. `None` keeps the known headers of the replaced file.
+    pub headers: Option<BTreeMap<String, String>>,
+}
+
+/// The state that a path must have for a commit to succeed.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub enum Condition {
+    /// Create the file or replace it.
+    #[default]
+    Any,
+    /// Fail with `AlreadyExists` if the path exists.
+    Absent,
+    /// Fail with `ConditionFailed` unless the file is this generation.
+    Generation(FileId),
+}
+
+/// Attributes that [`Draft::commit`] sets together with the content.
+#[derive(Clone, Default, Debug)]
+pub struct Commit {
+    /// Becomes [`Entry::etag`].
+    pub etag: Option<String>,
+    /// `None` uses the master's clock.
+    pub modified: Option<UnixMs>,
+    /// Extended attributes to set, or to remove (`None`).
+    pub xattrs: BTreeMap<String, Option<Vec<u8>>>,
+}
+
+/// An uncommitted generation, invisible to readers. Dropping it aborts the write in the background.
+pub struct Draft {
+    files: Files,
+    entry: Entry,
+    condition: Condition,
+    writer: Writer,
+    /// Sending ends the lease. Dropping it also aborts the draft.
+    lease: oneshot::Sender<()>,
+}
+
+impl Files {
+    /// Starts a new generation of `path`, which need not exist. A replaced file keeps its inode id, owner, mode and
+    /// extended attributes. The draft does not follow a rename of the path or of its parents.
+    ///
+    /// Errors: `AlreadyExists`, `ConditionFailed`, `IsDirectory`, `ReadOnly`, and `Incomplete` while a [`Writer`] has
+    /// the file open.
+    pub async fn begin(&self, path: &GfsPath, options: Begin) -> Result<Draft> {
+        use begin_generation_request::Condition::{Absent, Generation};
+        let (Begin { write, condition, headers }, config) = (options, self.fs.config());
+        let request = BeginGenerationRequest {
+            operation: self.new_operation(),
+            path: path.to_string(),
+            block_bytes: write.block_bytes.unwrap_or(config.block_bytes),
+            recursive: write.recursive,
+            mode: write.mode.bits().into(),
+            write_type: write.write_type.or(config.write_type).map(WriteType::number),
+            condition: match condition {
+                Condition::Any => None,
+                Condition::Absent => Some(Absent(true)),
+                Condition::Generation(file) => Some(Generation(file.to_wire())),
+            },
+            headers: headers.map(|headers| wire::Headers { values: headers.into_iter().collect() }),
+        };
+        let response = self.fs.shared.master.ask("write", path.as_str(), request).await?;
+        FileError::check("write", path.as_str(), response.failure)?;
+        let entry = Entry::from_wire(response.entry.unwrap_or_default())?;
+        let (lease, ended) = oneshot::channel();
+        tokio::spawn(self.clone().hold_lease(path.clone(), entry.status.file, ended));
+        let write_type = WriteType::from_number(response.write_type).ok_or_else(|| {
+            let what = format!("write type {} is unknown", response.write_type);
+            Error::Message { verb: "write", subject: path.to_string(), what }
+        })?;
+        let writer = Writer::for_draft(self.fs.clone(), entry.status.clone(), write_type);
+        Ok(Draft { files: self.clone(), entry, condition, writer, lease })
+    }
+
+    async fn hold_lease(self, path: GfsPath, file: FileId, mut ended: oneshot::Receiver<()>) {
+        let is_abandoned = loop {
+            if let Ok(end) = timeout(RENEW_INTERVAL, &mut ended).await {
+                break end.is_err();
+            }
+            let request = RenewGenerationRequest { file: file.to_wire() };
+            if let Err(error) = self.request_done("renew the write of", path.as_str(), request).await {
+                tracing::debug!(%error, "lease renewal failed");
+            }
+        };
+        if is_abandoned && let Err(error) = self.abort_draft(&path, file).await {
+            tracing::warn!(%error, "the master discards the unfinished write when its lease expires");
+        }
+    }
+
+    async fn abort_draft(&self, path: &GfsPath, file: FileId) -> Result<()> {
+        self.request_done("abort the write of", path.as_str(), AbortGenerationRequest { file: file.to_wire() }).await
+    }
+}
+
+impl Draft {
+    /// Appends `data`, as [`Writer::write`] does. After an error, the draft can only be aborted.
+    pub async fn write(&mut self, data: &[u8]) -> Result<()> {
+        Ok(self.writer.write(data).await?)
+    }
+
+    /// Sends buffered bytes, so that a refusal shows now. Makes nothing durable or visible.
+    pub async fn flush(&mut self) -> Result<()> {
+        Ok(self.writer.flush().await?)
+    }
+
+    /// Returns the number of bytes written.
+    pub fn written(&self) -> u64 {
+        self.writer.accepted()
+    }
+
+    /// Returns the id of the new generation.
+    pub fn file(&self) -> FileId {
+        self.entry.status.file
+    }
+
+    /// Returns the inode id that the file will have, unless another client creates or removes the path meanwhile.
+    pub fn inode(&self) -> InodeId {
+        self.entry.inode
+    }
+
+    /// Publishes the generation. On success it is as durable as its write type promises.
+    ///
+    /// Errors: as [`Files::begin`], and the under store's. After a timeout or a lost connection, or if the call is
+    /// dropped, the file has either its old content or all of the new.
+    pub async fn commit(mut self, options: Commit) -> Result<Entry> {
+        match Box::pin(self.publish(options)).await {
+            Ok(entry) => {
+                self.lease.send(()).ok();
+                Ok(entry)
+            }
+            Err(error) => {
+                // If this fails or takes long, the lease task repeats it.
+                timeout(ABORT_WAIT, Box::pin(self.abort())).await.ok();
+                Err(error)
+            }
+        }
+    }
+
+    /// Discards the generation and frees its blocks.
+    pub async fn abort(self) -> Result<()> {
+        drop(self.writer);
+        self.files.abort_draft(&self.entry.status.path, self.entry.status.file).await?;
+        self.lease.send(()).ok();
+        Ok(())
+    }
+
+    async fn publish(&mut self, options: Commit) -> Result<Entry> {
+        self.writer.send_rest().await?;
+        let (path, completion) = (self.entry.status.path.as_str(), Some(self.completion(&options)));
+        if self.writer.reaches_store() {
+            self.files.request_done("commit", path, SealGenerationRequest { completion: completion.clone() }).await?;
+        }
+        self.writer.finish_streams().await.map_err(|error| match (error.kind(), self.condition) {
+            (ErrorKind::AlreadyExists, Condition::Generation(_)) => FileError::new(Reason::ConditionFailed, error),
+            _ => error.into(),
+        })?;
+        let request = CommitGenerationRequest { operation: self.files.new_operation(), completion };
+        let response = self.files.fs.shared.master.ask("commit", path, request).await?;
+        FileError::check("commit", path, response.failure)?;
+        response.entry.map_or_else(|| Ok(self.superseded(options)), Entry::from_wire)
+    }
+
+    fn completion(&self, options: &Commit) -> wire::Completion {
+        let (checksum_type, checksum) = self.writer.checksum();
+        let xattrs = || options.xattrs.clone().into_iter();
+        wire::Completion {
+            file: self.file().to_wire(),
+            path: self.entry.status.path.to_string(),
+            length: self.written(),
+            checksum_type,
+            checksum,
+            locations: self.writer.last_location().cloned().into_iter().collect(),
+            persist_wait_ms: self.writer.persist_wait_ms(),
+            etag: options.etag.clone(),
+            modified_unix_ms: options.modified.map(|time| time.0),
+            set_xattrs: xattrs().filter_map(|(name, value)| Some((name, value?.into()))).collect(),
+            remove_xattrs: xattrs().filter_map(|(name, value)| value.is_none().then_some(name)).collect(),
+        }
+    }
+
+    /// Describes a generation that another client replaced or moved right after its commit.
+    fn superseded(&self, options: Commit) -> Entry {
+        let mut entry = Entry { etag: options.etag, ..self.entry.clone() };
+        (entry.status.completed, entry.status.length) = (true, self.written());
+        entry.status.modified = options.modified.unwrap_or(entry.status.modified);
+        entry.status.blocks = blocks_without_locations(&entry.status);
+        entry
+    }
+}

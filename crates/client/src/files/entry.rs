@@ -1,0 +1,92 @@
+//! Looks up one entry by path or by inode.
+
+use super::{Files, Result};
+use crate::{BlockStatus, FileStatus, Freshness};
+use proto::admin::{self as wire, LookupInodeRequest, LookupRequest};
+use std::collections::BTreeMap;
+use types::{GfsPath, InodeId, Right, UnixMs};
+
+/// The metadata of a file, directory or symbolic link.
+#[derive(Clone, PartialEq, Debug)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The attributes that every client sees. `status.file` identifies the generation of the content.
+    pub status: FileStatus,
+    /// An id that stays the same across renames and overwrites.
+    pub inode: InodeId,
+    /// Time of the last change of content or attributes.
+    pub changed: UnixMs,
+    /// The access time. Only [`Files::change`] sets it; reads do not.
+    pub accessed: UnixMs,
+    /// The ETag given at commit. Without one, use `status.fingerprint`.
+    pub etag: Option<String>,
+    /// Content headers and `x-amz-meta-*`, by lower-case name. `None` until they are loaded; see [`Lookup::headers`].
+    pub headers: Option<BTreeMap<String, String>>,
+    /// Whether this directory was created only as the parent of a generation.
+    pub implicit: bool,
+}
+
+/// Options for [`Files::entry_with`].
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Lookup {
+    /// `None` uses the configured freshness.
+    pub freshness: Option<Freshness>,
+    /// Load [`Entry::headers`]. Costs one request to the under store per generation.
+    pub headers: bool,
+    /// Fail with `Denied` unless the caller has these permissions on the entry.
+    pub access: Option<Right>,
+}
+
+impl Files {
+    /// Returns the entry at `path` with the configured freshness. Does not follow symbolic links.
+    pub async fn entry(&self, path: &GfsPath) -> Result<Entry> {
+        self.entry_with(path, Lookup::default()).await
+    }
+
+    /// Like [`Files::entry`], with options.
+    pub async fn entry_with(&self, path: &GfsPath, options: Lookup) -> Result<Entry> {
+        let request = LookupRequest {
+            path: path.to_string(),
+            freshness: self.freshness(options.freshness),
+            headers: options.headers,
+            access: options.access.map_or(0, |right| right.bits().into()),
+        };
+        self.request_entry("look up", path.as_str(), request).await
+    }
+
+    /// Returns an inode's entry under its current path, without checking the under store.
+    ///
+    /// Errors: `Denied` unless the caller can reach the entry, and either owns it or may list its directory.
+    pub async fn entry_by_inode(&self, inode: InodeId) -> Result<Entry> {
+        self.request_entry("look up", &inode.to_string(), LookupInodeRequest { inode: inode.0 }).await
+    }
+}
+
+impl Entry {
+    pub(crate) fn from_wire(entry: wire::Entry) -> Result<Entry> {
+        let info = entry.info.unwrap_or_default();
+        let accessed = UnixMs(info.last_access_time_ms());
+        let mut status = FileStatus::from_wire(info)?;
+        if status.blocks.is_empty() && status.completed && !status.folder && status.block_bytes > 0 {
+            status.blocks = blocks_without_locations(&status);
+        }
+        Ok(Entry {
+            status,
+            inode: InodeId(entry.inode),
+            changed: UnixMs(entry.changed_unix_ms),
+            accessed,
+            etag: entry.etag,
+            headers: entry.headers.map(|headers| headers.values.into_iter().collect()),
+            implicit: entry.implicit,
+        })
+    }
+}
+
+pub(super) fn blocks_without_locations(file: &FileStatus) -> Vec<BlockStatus> {
+    let block = |index: u64| {
+        let offset = index * file.block_bytes;
+        let length = file.block_bytes.min(file.length - offset);
+        Some(BlockStatus { block: file.file.container().block(index)?, offset, length, locations: Vec::new() })
+    };
+    (0..file.length.div_ceil(file.block_bytes)).map_while(block).collect()
+}

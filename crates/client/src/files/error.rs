@@ -1,0 +1,139 @@
+//! Errors with a reason that a gateway can map to an errno, an S3 code or a Java exception.
+
+use crate::Error;
+use proto::admin::{Failure, failure};
+use std::fmt;
+use types::{ErrorKind, PathError};
+
+/// A failed [`super::Files`] operation.
+#[derive(Debug)]
+pub struct FileError {
+    reason: Reason,
+    error: Box<Error>,
+}
+
+/// The cause of a [`FileError`].
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum Reason {
+    /// The path or inode does not exist.
+    NotFound,
+    /// The path or extended attribute already exists.
+    AlreadyExists,
+    /// The caller lacks a permission (`EACCES`).
+    Denied,
+    /// Only the owner or a superuser may do this (`EPERM`).
+    NotOwner,
+    /// The namespace is read-only.
+    ReadOnly,
+    /// The directory has entries.
+    NotEmpty,
+    /// The operation needs a file.
+    IsDirectory,
+    /// The path, or one of its parents, is not a directory.
+    NotDirectory,
+    /// The source and the target are in different namespaces.
+    CrossMount,
+    /// The root of a namespace cannot be removed, renamed or replaced.
+    MountRoot,
+    /// The target of a rename is inside its source.
+    IntoItself,
+    /// The file is still being written.
+    Incomplete,
+    /// The file is not the generation that the caller expected.
+    ConditionFailed,
+    /// The generation being read has been replaced or removed.
+    Stale,
+    /// The extended attribute does not exist.
+    NoAttribute,
+    /// A name or the whole path exceeds its limit.
+    NameTooLong,
+    /// A file or an attribute exceeds its limit.
+    TooLarge,
+    /// Any other cause; see [`FileError::kind`].
+    Other,
+}
+
+impl FileError {
+    /// Returns the cause.
+    pub fn reason(&self) -> Reason {
+        self.reason
+    }
+
+    /// Returns the error category, which tells the caller whether to retry.
+    pub fn kind(&self) -> ErrorKind {
+        self.error.kind()
+    }
+
+    pub(crate) fn new(reason: Reason, error: Error) -> FileError {
+        FileError { reason, error: Box::new(error) }
+    }
+
+    /// Fails if a response carries a failure.
+    pub(crate) fn check(verb: &'static str, subject: &str, failure: Option<Failure>) -> super::Result<()> {
+        let Some(failure) = failure else { return Ok(()) };
+        let error = Error::refused(verb, subject, &tonic::Status::new(failure.code.into(), &failure.message));
+        let reason = match failure.reason() {
+            failure::Reason::Other => Reason::of_kind(error.kind()),
+            failure::Reason::NotOwner => Reason::NotOwner,
+            failure::Reason::ReadOnly => Reason::ReadOnly,
+            failure::Reason::NotEmpty => Reason::NotEmpty,
+            failure::Reason::IsDirectory => Reason::IsDirectory,
+            failure::Reason::NotDirectory => Reason::NotDirectory,
+            failure::Reason::CrossMount => Reason::CrossMount,
+            failure::Reason::MountRoot => Reason::MountRoot,
+            failure::Reason::IntoItself => Reason::IntoItself,
+            failure::Reason::Incomplete => Reason::Incomplete,
+            failure::Reason::ConditionFailed => Reason::ConditionFailed,
+            failure::Reason::NoAttribute => Reason::NoAttribute,
+            failure::Reason::NameTooLong => Reason::NameTooLong,
+            failure::Reason::TooLarge => Reason::TooLarge,
+        };
+        Err(FileError::new(reason, error))
+    }
+}
+
+impl Reason {
+    fn of_kind(kind: ErrorKind) -> Reason {
+        match kind {
+            ErrorKind::NotFound => Reason::NotFound,
+            ErrorKind::AlreadyExists => Reason::AlreadyExists,
+            ErrorKind::Denied => Reason::Denied,
+            _ => Reason::Other,
+        }
+    }
+}
+
+impl From<Error> for FileError {
+    fn from(error: Error) -> FileError {
+        let reason = match &error {
+            Error::IsDirectory { .. } => Reason::IsDirectory,
+            Error::Incomplete { .. } => Reason::Incomplete,
+            Error::Path(PathError::NameTooLong { .. } | PathError::TooLong { .. } | PathError::TooDeep { .. }) => {
+                Reason::NameTooLong
+            }
+            Error::Store { source, .. } if source.is_changed() || source.is_not_found() => Reason::Stale,
+            error if error.is_stale() => Reason::Stale,
+            error => Reason::of_kind(error.kind()),
+        };
+        FileError::new(reason, error)
+    }
+}
+
+impl From<PathError> for FileError {
+    fn from(error: PathError) -> FileError {
+        Error::Path(error).into()
+    }
+}
+
+impl fmt::Display for FileError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.error, f)
+    }
+}
+
+impl std::error::Error for FileError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        std::error::Error::source(&*self.error)
+    }
+}

@@ -1,0 +1,93 @@
+//! Paged listings and content summaries. Neither is a snapshot: entries that change meanwhile may be missed.
+
+use super::{Entry, FileError, Files, Result};
+use crate::Freshness;
+use proto::admin::list_entries_request::Order;
+use proto::admin::{ListEntriesRequest, SummarizeRequest};
+use types::GfsPath;
+
+/// Options for [`Files::list`] and [`Files::list_keys`].
+#[derive(Clone, Default, Debug)]
+pub struct List {
+    /// List only the names or keys that start with this text.
+    pub prefix: String,
+    /// Start after this name or key, which need not exist.
+    pub after: Option<String>,
+    /// Maximum number of entries. 0 and values above 1,000 mean 1,000.
+    pub limit: usize,
+    /// Report block locations and `cached_percent` of persisted files. They can be read without either.
+    pub locations: bool,
+    /// `None` uses the configured freshness. With `after`, a directory that was synchronised in the last five
+    /// minutes counts as fresh, so that paging does not list the under store once per page.
+    pub freshness: Option<Freshness>,
+}
+
+/// One page of a listing.
+#[derive(Clone, Default, Debug)]
+pub struct Page {
+    /// May be short, or even empty, before the end of the listing.
+    pub entries: Vec<Entry>,
+    /// [`List::after`] for the next page, or `None` at the end.
+    pub next: Option<String>,
+}
+
+/// The size of a tree.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Summary {
+    /// Number of files and symbolic links.
+    pub files: u64,
+    /// Number of directories, including the top one.
+    pub directories: u64,
+    /// Total length of the files.
+    pub bytes: u64,
+}
+
+impl Files {
+    /// Lists one page of a directory in byte order of names. Errors: `NotDirectory` for a file.
+    pub async fn list(&self, directory: &GfsPath, options: &List) -> Result<Page> {
+        self.page(directory, options, Order::Names).await
+    }
+
+    /// Lists one page in S3's key order. Keys are paths relative to `root`, and a directory's key ends in `/`.
+    ///
+    /// A `recursive` listing has files and empty directories. Any other stops at the first `/` after the prefix. In
+    /// both, an empty directory whose key is the prefix lists itself. Incomplete files, symbolic links and empty
+    /// [implicit](Entry::implicit) directories are skipped.
+    ///
+    /// Errors: `Denied` if the listing has to enter a directory that the caller may not read.
+    pub async fn list_keys(&self, root: &GfsPath, options: &List, recursive: bool) -> Result<Page> {
+        self.page(root, options, if recursive { Order::KeysRecursive } else { Order::Keys }).await
+    }
+
+    /// Counts everything at and below `path`, loading it from the under store where needed.
+    ///
+    /// Errors: `Denied` if the caller may not read one of the directories. Cost: one call per 10,000 entries.
+    pub async fn summary(&self, path: &GfsPath) -> Result<Summary> {
+        let (mut total, mut next) = (Summary::default(), Some(String::new()));
+        while let Some(after) = next {
+            let request = SummarizeRequest { path: path.to_string(), freshness: self.freshness(None), after };
+            let step = self.fs.shared.master.ask("summarize", path.as_str(), request).await?;
+            FileError::check("summarize", path.as_str(), step.failure)?;
+            total.files += step.files;
+            total.directories += step.directories;
+            total.bytes = total.bytes.saturating_add(step.bytes);
+            next = step.next;
+        }
+        Ok(total)
+    }
+
+    async fn page(&self, path: &GfsPath, options: &List, order: Order) -> Result<Page> {
+        let request = ListEntriesRequest {
+            path: path.to_string(),
+            freshness: self.freshness(options.freshness),
+            order: order.into(),
+            prefix: options.prefix.clone(),
+            after: options.after.clone().unwrap_or_default(),
+            limit: u32::try_from(options.limit).unwrap_or(u32::MAX),
+            locations: options.locations,
+        };
+        let page = self.fs.shared.master.ask("list", path.as_str(), request).await?;
+        FileError::check("list", path.as_str(), page.failure)?;
+        Ok(Page { entries: page.entries.into_iter().map(Entry::from_wire).collect::<Result<_>>()?, next: page.next })
+    }
+}

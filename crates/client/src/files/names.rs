@@ -1,0 +1,85 @@
+//! Creates, removes and renames entries.
+
+use super::{Entry, FileError, Files, Result};
+use crate::{MakeDirectory, Remove};
+use proto::admin::{
+    MakeDirectoryRequest, MakeSymlinkRequest, RemoveEntryRequest, RenameEntryRequest, StagingDirectoryRequest,
+};
+use proto::convert::operation_id;
+use types::GfsPath;
+
+/// How [`Files::rename`] treats an existing target.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub enum Existing {
+    /// Fail with `AlreadyExists`.
+    #[default]
+    Refuse,
+    /// Follow POSIX: a file replaces a file, and a directory replaces an empty directory.
+    Replace,
+}
+
+impl Files {
+    /// Creates a directory. Errors: `AlreadyExists`, `ReadOnly`.
+    pub async fn make_directory(&self, path: &GfsPath, options: MakeDirectory) -> Result<Entry> {
+        let request = MakeDirectoryRequest {
+            operation: self.new_operation(),
+            path: path.to_string(),
+            recursive: options.recursive,
+            allow_exists: options.allow_exists,
+            mode: options.mode.bits().into(),
+        };
+        self.request_entry("make directory", path.as_str(), request).await
+    }
+
+    /// Creates a symbolic link. It exists only in GooseFS, and servers never follow it.
+    ///
+    /// Errors: `AlreadyExists`, `ReadOnly`.
+    pub async fn symlink(&self, path: &GfsPath, target: &str) -> Result<Entry> {
+        let request =
+            MakeSymlinkRequest { operation: self.new_operation(), path: path.to_string(), target: target.to_owned() };
+        self.request_entry("create the symbolic link", path.as_str(), request).await
+    }
+
+    /// Removes `path`, and waits for the under store as long as it makes progress.
+    ///
+    /// Errors: `NotEmpty`, `MountRoot`, `ReadOnly`, and `NotOwner` in a sticky directory.
+    pub async fn remove(&self, path: &GfsPath, options: Remove) -> Result<()> {
+        let operation = self.fs.operation_id();
+        let request = RemoveEntryRequest {
+            operation: Some(operation_id::to_admin(operation)),
+            path: path.to_string(),
+            recursive: options.recursive,
+            goosefs_only: options.goosefs_only,
+            unchecked: options.unchecked,
+        };
+        let response = self.fs.ask_while_progressing("remove", path.as_str(), request, |id| id == operation).await?;
+        FileError::check("remove", path.as_str(), response.failure)
+    }
+
+    /// Renames `from` to `to`, atomically in the namespace, and waits for the under store as long as it makes progress.
+    ///
+    /// Errors: `AlreadyExists`, `CrossMount`, `IntoItself`, `MountRoot`, `Incomplete`, `ReadOnly`; when replacing,
+    /// also `IsDirectory`, `NotDirectory` and `NotEmpty`.
+    pub async fn rename(&self, from: &GfsPath, to: &GfsPath, existing: Existing) -> Result<()> {
+        let (operation, subject) = (self.fs.operation_id(), format!("{from} to {to}"));
+        let request = RenameEntryRequest {
+            operation: Some(operation_id::to_admin(operation)),
+            path: from.to_string(),
+            to: to.to_string(),
+            replace: existing == Existing::Replace,
+            persist: self.fs.config().persist_on_rename,
+        };
+        let response = self.fs.ask_while_progressing("rename", &subject, request, |id| id == operation).await?;
+        FileError::check("rename", &subject, response.failure)
+    }
+
+    /// Returns a hidden, sticky, world-writable directory for temporary files that exist only in the cache.
+    ///
+    /// The master removes a tree below it that was not modified for `goosefs.master.staging.lifetime`.
+    pub async fn staging_directory(&self) -> Result<GfsPath> {
+        let (verb, subject) = ("create", "the staging directory");
+        let response = self.fs.shared.master.ask(verb, subject, StagingDirectoryRequest {}).await?;
+        FileError::check(verb, subject, response.failure)?;
+        Ok(GfsPath::parse(&response.path)?)
+    }
+}

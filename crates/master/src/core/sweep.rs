@@ -1,0 +1,68 @@
+//! Removes abandoned drafts, retired generations and staged files from the system directories, a page at a time.
+
+use super::{Core, Now, Origin};
+use crate::shared::STREAM_LIVE;
+use meta::{Caller, Inode, NativeOp, Op, Remove, SystemDirectory};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use types::{Monotonic, Name};
+
+/// Entries of each directory examined in one round, and generations freed by one log entry.
+const PAGE: usize = 2_000;
+const DISCARD_STEP: usize = 100;
+/// How long a replaced generation is kept if nobody reads it.
+const RETIRED_GRACE: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub struct Sweep {
+    /// The first round of this leadership. Lease renewals before it went to another master.
+    started: Option<Monotonic>,
+    cursors: BTreeMap<SystemDirectory, Name>,
+}
+
+impl Core {
+    pub(super) fn sweep_system_directories(&mut self, now: Now) {
+        let started = *self.housekeeping.sweep.started.get_or_insert(now.mono);
+        if now.mono - started >= STREAM_LIVE {
+            let opened_by = self.before(now, STREAM_LIVE);
+            self.discard(now, SystemDirectory::Drafts, |inode| {
+                inode.file().is_some_and(|file| file.opened < opened_by)
+            });
+        }
+        let retired_by = self.before(now, RETIRED_GRACE);
+        self.discard(now, SystemDirectory::Retired, |inode| {
+            inode.extension().retired.as_ref().is_some_and(|retired| retired.since < retired_by)
+        });
+        for (name, inode) in self.next_page(SystemDirectory::Staging) {
+            let idle_ms = u64::try_from(now.unix.0.saturating_sub(inode.modified.0)).unwrap_or(0);
+            if Duration::from_millis(idle_ms) > self.shared.config.staging_lifetime {
+                let path = SystemDirectory::Staging.path().child(&name);
+                self.task(now, Origin::Housekeeping, Op::Remove(Remove { path, recursive: true, goosefs_only: false }));
+            }
+        }
+    }
+
+    /// Frees the old generations of a page that no writer or reader has renewed.
+    fn discard(&mut self, now: Now, directory: SystemDirectory, is_old: impl Fn(&Inode) -> bool) {
+        let page = self.next_page(directory);
+        let old = page.iter().filter(|(_, inode)| is_old(inode)).map(|(_, inode)| inode.container);
+        let unused: Vec<_> =
+            old.filter(|container| !self.shared.streams.lock().is_live(*container, now.mono)).collect();
+        for containers in unused.chunks(DISCARD_STEP) {
+            self.task(now, Origin::Housekeeping, Op::Native(NativeOp::Discard(containers.to_vec())));
+        }
+    }
+
+    fn next_page(&mut self, directory: SystemDirectory) -> Vec<(Name, Inode)> {
+        let (state, cursors) = (self.shared.state.latest(), &mut self.housekeeping.sweep.cursors);
+        let after = cursors.remove(&directory);
+        let Ok(Ok(status)) = meta::status(&state, &Caller::system(), &directory.path()) else { return Vec::new() };
+        let inode = status.spot.inode;
+        if !inode.extension().hidden || inode.directory().is_none_or(|directory| directory.children == 0) {
+            return Vec::new();
+        }
+        let page = meta::children(&state, inode.id, after.as_ref(), PAGE).unwrap_or_default();
+        cursors.extend(page.get(PAGE - 1).map(|(last, _)| (directory, last.clone())));
+        page
+    }
+}

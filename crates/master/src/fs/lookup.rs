@@ -1,0 +1,81 @@
+//! Lookups by inode and by under-store URI, and the headers of objects.
+
+use super::FileSystem;
+use crate::error::Error;
+use crate::ufs::stores::Stores;
+use meta::{Caller, Mount, Reject, Status};
+use std::collections::BTreeMap;
+use types::{GfsPath, InodeId, PersistenceState, Right};
+use ufs::{Key, StoreUri};
+
+impl FileSystem {
+    /// Returns the status of an inode, or `None` unless the caller can reach it and either owns it or may list its
+    /// directory. Ids are easy to guess, so they must not reveal names.
+    pub async fn visible_inode(&self, who: &Caller, inode: InodeId) -> Result<Option<Status>, Error> {
+        let find = |read: &dyn meta::Read| {
+            let Some(status) = meta::by_inode(read, inode)? else { return Ok(None) };
+            let Some(parent) = status.spot.path.parent() else { return Ok(Some((status, true))) };
+            let is_owner = who.user == status.spot.inode.owner;
+            let needed = if is_owner { Right::EXECUTE } else { Right::READ.and(Right::EXECUTE) };
+            let checked = meta::status(read, who, &parent)?.and_then(|it| who.check(needed, &it.spot.inode, &parent));
+            Ok(Some((status, checked.is_ok())))
+        };
+        let found = self.handle.read(find).await?;
+        let (status, is_visible) = found.ok_or_else(|| Error::NotFound(format!("{inode} does not exist")))?;
+        Ok(is_visible.then_some(status))
+    }
+
+    /// Returns an entry's headers, and reads them from the under store if they are unknown. Returns `None` if the
+    /// object was replaced or removed there.
+    pub async fn headers(&self, stores: &Stores, status: &Status) -> Result<Option<BTreeMap<String, String>>, Error> {
+        let inode = &status.spot.inode;
+        if let Some(known) = &inode.extension().headers {
+            return Ok(Some(known.clone()));
+        }
+        let Some(file) = inode.file().filter(|file| file.persistence == PersistenceState::Persisted) else {
+            return Ok(Some(BTreeMap::new()));
+        };
+        let store =
+            stores.get(status.spot.mount).map_err(|it| Error::UnderStore { kind: it.kind, message: it.message })?;
+        let key = Key::parse(&status.spot.key).map_err(|error| Error::Invalid(error.to_string()))?;
+        let headers = match store.headers(&key, file.fingerprint.as_ref()).await {
+            Ok(headers) => headers,
+            Err(error) if error.is_changed() || error.is_not_found() => return Ok(None),
+            Err(error) => return Err(Error::UnderStore { kind: error.kind(), message: error.to_string() }),
+        };
+        // A local store answers without IO, which is cheaper than a log entry.
+        if !store.capabilities().directories
+            && let Err(error) = self.record_headers(inode.container, headers.clone()).await
+        {
+            tracing::debug!(path = %status.spot.path, %error, "cannot record headers; the next lookup reads them again");
+        }
+        Ok(Some(headers))
+    }
+
+    /// Returns the mount that contains `path`, which need not exist.
+    pub async fn mount_at(&self, path: &GfsPath) -> Result<Mount, Error> {
+        let containing = self.mounts().await?.into_iter().filter(|mount| path.is_within(&mount.path));
+        containing.max_by_key(|mount| mount.path.depth()).ok_or_else(|| Reject::NotFound(path.clone()).into())
+    }
+
+    /// Returns the path of an under-store URI, which need not exist. The mount with the longest prefix wins.
+    pub async fn path_of_uri(&self, uri: &str) -> Result<GfsPath, Error> {
+        let uri = StoreUri::parse(uri).map_err(|error| Error::Invalid(error.to_string()))?;
+        let mounts = self.mounts().await?;
+        let candidates = mounts.iter().filter_map(|mount| {
+            let key = key_in(&StoreUri::parse(&mount.uri).ok()?, &uri)?;
+            let path = GfsPath::parse(&format!("{}/{key}", mount.path)).ok()?;
+            let shadows = |other: &Mount| other.path.depth() > mount.path.depth() && path.is_within(&other.path);
+            (!mounts.iter().any(shadows)).then_some((key.len(), path))
+        });
+        let missing = || Error::NotFound(format!("no namespace contains {uri}; `goosefs ns ls` lists the namespaces"));
+        candidates.min().map(|(_, path)| path).ok_or_else(missing)
+    }
+}
+
+/// Returns the key of `uri` relative to `store`, if it lies there.
+fn key_in<'a>(store: &StoreUri, uri: &'a StoreUri) -> Option<&'a str> {
+    let base = store.base.trim_end_matches('/');
+    let rest = uri.base.strip_prefix(base).filter(|_| store.scheme == uri.scheme && store.bucket == uri.bucket)?;
+    (base.is_empty() || rest.is_empty() || rest.starts_with('/')).then(|| rest.trim_start_matches('/'))
+}

@@ -1,0 +1,123 @@
+//! Mutations that only the native service offers: generations, symbolic links, times and extended attributes.
+
+use super::{FileSystem, Purpose};
+use crate::error::Error;
+use meta::{
+    BeginGeneration, Caller, Completion, Done, Headers, NativeOp, NewTime, Op, SetXattr, Status, SystemDirectory,
+    XattrMode,
+};
+use types::{ContainerId, GfsPath, InodeId, OperationId, Principal};
+
+impl FileSystem {
+    /// Creates a draft. Returns its status at the target path, and the inode id that the file will have.
+    pub async fn begin_draft(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        op: BeginGeneration,
+    ) -> Result<(Status, InodeId), Error> {
+        let path = op.file.path.clone();
+        let draft = inode_of(self.submit_at(principal, operation, &path, NativeOp::Begin(op)).await?)?;
+        let find = |read: &dyn meta::Read| {
+            let Some(status) = meta::by_inode(read, draft)? else { return Ok(None) };
+            let inode = meta::status(read, &Caller::system(), &path)?.map_or(draft, |old| old.spot.inode.id);
+            Ok(status.placed(read)?.map(|status| (status, inode)))
+        };
+        self.handle.read(find).await?.ok_or_else(|| Error::NotFound(format!("the write of {path} was aborted")))
+    }
+
+    /// Extends the lease of the caller's draft.
+    pub async fn renew_draft(&self, principal: &Principal, container: ContainerId) -> Result<(), Error> {
+        let status = self.handle.read(|read| meta::by_container(read, container)).await?;
+        let draft = status.map(|status| status.spot).filter(|spot| spot.inode.extension().draft.is_some());
+        let draft = draft.ok_or_else(|| Error::NotFound(format!("{} is not being written", container.file())))?;
+        self.who(principal).check_owner("content", &draft.inode, &draft.path)?;
+        self.shared().streams.lock().heard(container, self.shared().clock.monotonic());
+        Ok(())
+    }
+
+    /// Publishes a draft. Returns its status, unless another writer has already replaced or moved it.
+    pub async fn commit_draft(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        path: &GfsPath,
+        container: ContainerId,
+        done: Completion,
+    ) -> Result<Option<Status>, Error> {
+        if let Done::Inode(_) = self.submit(principal, operation, Op::Native(NativeOp::Commit(container, done))).await?
+        {
+            self.shared().uploads.lock().landed(container);
+            self.shared().streams.lock().forget(container);
+        }
+        let who = self.who(principal);
+        let status = self.handle.read(|read| meta::status(read, &who, path)).await?;
+        Ok(status.ok().filter(|status| status.spot.inode.container == container))
+    }
+
+    pub async fn make_symlink(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        path: GfsPath,
+        target: String,
+    ) -> Result<Status, Error> {
+        let op = Op::Native(NativeOp::Symlink { path: path.clone(), target });
+        let link = inode_of(self.submit_new(principal, operation, &path, op).await?)?;
+        self.status_of(principal, &path, link).await
+    }
+
+    pub async fn set_times(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        path: GfsPath,
+        modified: Option<NewTime>,
+        accessed: Option<NewTime>,
+    ) -> Result<(), Error> {
+        let op = NativeOp::SetTimes { path: path.clone(), modified, accessed };
+        self.submit_at(principal, operation, &path, op).await.map(drop)
+    }
+
+    pub async fn change_xattr(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        op: SetXattr,
+        mode: XattrMode,
+    ) -> Result<(), Error> {
+        self.submit_at(principal, operation, &op.path.clone(), NativeOp::SetXattr(op, mode)).await.map(drop)
+    }
+
+    /// Returns the path of the staging directory, and creates it if necessary.
+    pub async fn staging_directory(&self) -> Result<GfsPath, Error> {
+        let path = SystemDirectory::Staging.path();
+        let status = self.handle.read(|read| meta::status(read, &Caller::system(), &path)).await?;
+        if !status.is_ok_and(|status| status.spot.inode.extension().hidden) {
+            self.submit(&Principal::system(), None, Op::Native(NativeOp::CreateStaging)).await?;
+        }
+        Ok(path)
+    }
+
+    pub async fn record_headers(&self, container: ContainerId, headers: Headers) -> Result<(), Error> {
+        self.submit(&Principal::system(), None, Op::Native(NativeOp::RecordHeaders(container, headers))).await.map(drop)
+    }
+
+    /// Submits an operation on a path that may exist only in the under store.
+    async fn submit_at(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        path: &GfsPath,
+        op: NativeOp,
+    ) -> Result<Done, Error> {
+        self.submit_for(Purpose::Find, principal, operation, path, Op::Native(op)).await
+    }
+}
+
+fn inode_of(done: Done) -> Result<InodeId, Error> {
+    let Done::Inode(inode) = done else {
+        return Err(Error::Invalid("this operation id was already used for another request".to_owned()));
+    };
+    Ok(inode)
+}

@@ -1,0 +1,175 @@
+//! Paged listings and content summaries. Each request does bounded work, and returns the key to continue after.
+
+use super::cursor::{Cursor, Keyed, Order};
+use super::{FileSystem, Freshness};
+use crate::error::Error;
+use meta::{Inode, Node, Reject};
+use std::time::Duration;
+use types::{GfsPath, Monotonic, Principal};
+
+/// Entries that one request visits, including those that it skips.
+const VISITS_MAX: usize = 10_000;
+/// A request returns early after this time, which matters when it has to load many directories.
+const TIME_MAX: Duration = Duration::from_secs(5);
+
+pub struct PageQuery<'a> {
+    pub order: Order,
+    pub prefix: &'a str,
+    /// Empty for the first page.
+    pub after: &'a str,
+    /// At least 1.
+    pub limit: usize,
+    pub fresh: Freshness,
+}
+
+#[derive(Default)]
+pub struct EntryPage {
+    pub entries: Vec<Keyed>,
+    pub next: Option<String>,
+}
+
+#[derive(Default)]
+pub struct SummaryStep {
+    pub files: u64,
+    pub directories: u64,
+    pub bytes: u64,
+    pub next: Option<String>,
+}
+
+impl FileSystem {
+    /// Reads one page of the entries below `root`.
+    pub async fn page(&self, who: &Principal, root: &GfsPath, query: &PageQuery<'_>) -> Result<EntryPage, Error> {
+        let mut cursor = Cursor::new(self, who, query.fresh, query.order).with_range(query.prefix, query.after);
+        let mut page = EntryPage::default();
+        match query.prefix.rfind('/').filter(|_| query.order != Order::Names) {
+            Some(slash) => {
+                let key = &query.prefix[..=slash];
+                page.entries.extend(Box::pin(self.enter_prefix(&mut cursor, who, root, key, query)).await?);
+            }
+            None => cursor.enter(root, "").await?,
+        }
+        let (started, mut visits) = (self.shared().clock.monotonic(), 0);
+        while let Some(entry) = cursor.next().await? {
+            visits += 1;
+            let is_listed = self.is_listed(&entry, query.order, query.fresh).await?;
+            if is_listed && page.entries.len() == query.limit {
+                page.next = page.entries.last().map(|last| last.key.clone());
+                break;
+            }
+            page.next = self.is_step_over(started, visits).then(|| entry.key.clone());
+            page.entries.extend(is_listed.then_some(entry));
+            if page.next.is_some() {
+                break;
+            }
+        }
+        Ok(page)
+    }
+
+    /// Counts the next part of the tree at `path`. The first step, whose `after` is empty, includes `path` itself.
+    pub async fn summary_step(
+        &self,
+        who: &Principal,
+        path: &GfsPath,
+        after: &str,
+        fresh: Freshness,
+    ) -> Result<SummaryStep, Error> {
+        let mut step = SummaryStep::default();
+        if after.is_empty() {
+            let top = self.status(who, path, fresh).await?.spot.inode;
+            step.add(&top);
+            if !top.is_directory() {
+                return Ok(step);
+            }
+        }
+        let mut cursor = Cursor::new(self, who, fresh, Order::KeysRecursive).with_range("", after);
+        cursor.enter(path, "").await?;
+        let (started, mut visits) = (self.shared().clock.monotonic(), 0);
+        while step.next.is_none()
+            && let Some(entry) = cursor.next().await?
+        {
+            visits += 1;
+            step.add(&entry.status.spot.inode);
+            step.next = self.is_step_over(started, visits).then_some(entry.key);
+        }
+        Ok(step)
+    }
+
+    /// Starts the walk in the directory `key`, if it exists. Returns that directory if it is listed itself.
+    async fn enter_prefix(
+        &self,
+        cursor: &mut Cursor<'_>,
+        who: &Principal,
+        root: &GfsPath,
+        key: &str,
+        query: &PageQuery<'_>,
+    ) -> Result<Option<Keyed>, Error> {
+        let is_passed = query.after > key && !query.after.starts_with(key);
+        // Parsing drops repeated slashes, but no key contains them.
+        let path =
+            GfsPath::parse(&format!("{root}/{key}")).ok().filter(|path| path.below(root) == key.strip_suffix('/'));
+        if let Some(path) = path.filter(|path| !is_passed && path != root)
+            && cursor.try_enter(&path, key).await?
+        {
+            if key != query.prefix || key <= query.after {
+                return Ok(None);
+            }
+            let Ok(status) = self.handle.read(|read| meta::status(read, &self.who(who), &path)).await? else {
+                return Ok(None);
+            };
+            let directory = Keyed { key: key.to_owned(), status };
+            return Ok(self.is_listed(&directory, Order::KeysRecursive, query.fresh).await?.then_some(directory));
+        }
+        let is_directory = self.status(who, root, query.fresh).await?.spot.inode.is_directory();
+        if is_directory { Ok(None) } else { Err(Reject::ParentIsFile(root.clone()).into()) }
+    }
+
+    async fn is_listed(&self, entry: &Keyed, order: Order, fresh: Freshness) -> Result<bool, Error> {
+        let inode = &entry.status.spot.inode;
+        Ok(match order {
+            Order::Names => true,
+            Order::Keys | Order::KeysRecursive if !inode.is_directory() => is_object(inode),
+            Order::Keys => is_object(inode) || Box::pin(self.holds_objects(entry, fresh)).await?,
+            Order::KeysRecursive => is_object(inode) && !Box::pin(self.holds_objects(entry, fresh)).await?,
+        })
+    }
+
+    /// Returns whether a recursive key listing of `directory` has entries. Assumes so if the search takes too long.
+    async fn holds_objects(&self, directory: &Keyed, fresh: Freshness) -> Result<bool, Error> {
+        // Listing a parent needs no permission on its subdirectories.
+        let system = Principal::system();
+        let mut cursor = Cursor::new(self, &system, fresh, Order::Keys).with_range("", &directory.key);
+        cursor.try_enter(&directory.status.spot.path, &directory.key).await?;
+        let (started, mut visits) = (self.shared().clock.monotonic(), 0);
+        while let Some(Keyed { key, status }) = cursor.next().await? {
+            visits += 1;
+            if is_object(&status.spot.inode) || self.is_step_over(started, visits) {
+                return Ok(true);
+            }
+            if status.spot.inode.is_directory() {
+                cursor.try_enter(&status.spot.path, &key).await?;
+            }
+        }
+        Ok(false)
+    }
+
+    fn is_step_over(&self, started: Monotonic, visits: usize) -> bool {
+        visits >= VISITS_MAX || self.shared().clock.monotonic() - started >= TIME_MAX
+    }
+}
+
+impl SummaryStep {
+    fn add(&mut self, inode: &Inode) {
+        match &inode.node {
+            Node::File(file) => (self.files, self.bytes) = (self.files + 1, self.bytes.saturating_add(file.length)),
+            Node::Directory(_) => self.directories += 1,
+        }
+    }
+}
+
+/// Returns whether an inode has an S3 key of its own.
+fn is_object(inode: &Inode) -> bool {
+    match &inode.node {
+        Node::File(file) => file.complete && inode.extension().symlink.is_none(),
+        Node::Directory(_) => !inode.extension().implicit,
+    }
+}

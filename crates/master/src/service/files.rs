@@ -1,0 +1,257 @@
+//! goosefs.v1.FileSystem: translates the native protocol to and from [`FileSystem`] operations.
+
+use super::file_info::file_info_without_blocks;
+use super::responses::{Answer, done_response, entry, entry_response, entry_with, failure};
+use super::{caller, path};
+use crate::driver::LONG_CALL;
+use crate::error::Error;
+use crate::fs::{EntryPage, FileSystem, Freshness, Order, PageQuery, SummaryStep};
+use crate::ufs::stores::Stores;
+use meta::{CreateDirectory, Done, NewTime, Op, Reject, Remove, Rename, SetAttribute, SetXattr, Status, XattrMode};
+use prost::Message;
+use proto::admin::{
+    self as wire, ChangeEntryRequest, ChangeXattrRequest, DoneResponse, Entry, EntryResponse, Headers,
+    ListEntriesRequest, ListEntriesResponse, LookupInodeRequest, LookupRequest, MakeDirectoryRequest,
+    MakeSymlinkRequest, RemoveEntryRequest, RenameEntryRequest, StagingDirectoryRequest, StagingDirectoryResponse,
+    SummarizeRequest, SummarizeResponse, change_xattr_request, file_system_server, list_entries_request,
+};
+use proto::convert::{self, operation_id::from_admin};
+use proto::grpc::file::FileSystemMasterCommonPOptions;
+use std::sync::Arc;
+use tonic::{Request, Response};
+use types::{ErrorKind, InodeId, MAX_NAME_BYTES, PersistenceState, Principal, Right, UnixMs};
+
+const PAGE_ENTRIES_MAX: usize = 1000;
+/// A page ends early at this size, so that it fits into one message.
+const PAGE_BYTES_MAX: usize = 2 << 20;
+/// Longest prefix or cursor. Renames can make a key longer than the path limit.
+const KEY_BYTES_MAX: usize = 64 << 10;
+
+pub struct Files {
+    pub fs: FileSystem,
+    pub stores: Arc<Stores>,
+}
+
+#[tonic::async_trait]
+impl file_system_server::FileSystem for Files {
+    async fn lookup(&self, request: Request<LookupRequest>) -> Answer<EntryResponse> {
+        let who = caller(&request)?;
+        Ok(Response::new(match self.find(&who, request.into_inner()).await {
+            Ok(entry) => EntryResponse { failure: None, entry: Some(entry) },
+            Err(error) => EntryResponse { failure: failure(error)?, entry: None },
+        }))
+    }
+
+    async fn lookup_inode(&self, request: Request<LookupInodeRequest>) -> Answer<EntryResponse> {
+        let (who, inode) = (self.fs.who(&*caller(&request)?), InodeId(request.get_ref().inode));
+        let Some(found) = self.fs.visible_inode(&who, inode).await.transpose() else {
+            let why = format!("{} may not list the directory that holds {inode}; look it up by path", who.user);
+            return Err(rpc::status(ErrorKind::Denied, why));
+        };
+        entry_response(self.fs.shared(), found)
+    }
+
+    async fn list_entries(&self, request: Request<ListEntriesRequest>) -> Answer<ListEntriesResponse> {
+        let (who, request) = (caller(&request)?, request.into_inner());
+        let page = async { self.fs.page(&who, &path(Some(&request.path))?, &page_query(&request)?).await };
+        Ok(Response::new(match page.await {
+            Ok(page) => self.page_response(page, request.locations).await,
+            Err(error) => ListEntriesResponse { failure: failure(error)?, ..Default::default() },
+        }))
+    }
+
+    async fn summarize(&self, request: Request<SummarizeRequest>) -> Answer<SummarizeResponse> {
+        let (who, request) = (caller(&request)?, request.into_inner());
+        let step = async {
+            let (path, after) = (path(Some(&request.path))?, bounded_key(&request.after)?);
+            self.fs.summary_step(&who, &path, after, freshness(request.freshness)?).await
+        };
+        Ok(Response::new(match step.await {
+            Ok(SummaryStep { files, directories, bytes, next }) => {
+                SummarizeResponse { failure: None, files, directories, bytes, next }
+            }
+            Err(error) => SummarizeResponse { failure: failure(error)?, ..Default::default() },
+        }))
+    }
+
+    async fn make_directory(&self, request: Request<MakeDirectoryRequest>) -> Answer<EntryResponse> {
+        let (who, request) = (caller(&request)?, request.into_inner());
+        let made = async {
+            let (path, mode) = (path(Some(&request.path))?, convert::mode::from_number(request.mode.into())?);
+            let MakeDirectoryRequest { recursive, allow_exists, .. } = request;
+            let op = Op::CreateDirectory(CreateDirectory { path: path.clone(), recursive, allow_exists, mode });
+            if let Done::Inode(inode) = self.fs.submit_new(&who, request.operation.map(from_admin), &path, op).await? {
+                return self.fs.status_of(&who, &path, inode).await;
+            }
+            self.fs.status(&who, &path, Freshness::Once).await
+        };
+        entry_response(self.fs.shared(), made.await)
+    }
+
+    async fn make_symlink(&self, request: Request<MakeSymlinkRequest>) -> Answer<EntryResponse> {
+        let (who, request) = (caller(&request)?, request.into_inner());
+        let operation = request.operation.map(from_admin);
+        let made = async { self.fs.make_symlink(&who, operation, path(Some(&request.path))?, request.target).await };
+        entry_response(self.fs.shared(), made.await)
+    }
+
+    async fn remove_entry(&self, request: Request<RemoveEntryRequest>) -> Answer<DoneResponse> {
+        let (who, request) = (caller(&request)?, request.into_inner());
+        let RemoveEntryRequest { operation, recursive, goosefs_only, unchecked, .. } = request;
+        let removed = async {
+            let op = Remove { path: path(Some(&request.path))?, recursive, goosefs_only };
+            self.fs.remove_path(&who, operation.map(from_admin), op, unchecked).await
+        };
+        done_response(removed.await)
+    }
+
+    async fn rename_entry(&self, request: Request<RenameEntryRequest>) -> Answer<DoneResponse> {
+        let who = caller(&request)?;
+        let renamed = tokio::time::timeout(LONG_CALL, Box::pin(self.rename(&who, request.into_inner())));
+        done_response(renamed.await.unwrap_or(Err(Error::InProgress)))
+    }
+
+    async fn change_entry(&self, request: Request<ChangeEntryRequest>) -> Answer<EntryResponse> {
+        let who = caller(&request)?;
+        entry_response(self.fs.shared(), self.change(&who, request.into_inner()).await)
+    }
+
+    async fn change_xattr(&self, request: Request<ChangeXattrRequest>) -> Answer<DoneResponse> {
+        let (who, request) = (caller(&request)?, request.into_inner());
+        let changed = async {
+            let (path, operation) = (path(Some(&request.path))?, request.operation.map(from_admin));
+            let mode = match convert::known(request.mode, "the mode of an attribute change")? {
+                change_xattr_request::Mode::Any => XattrMode::Any,
+                change_xattr_request::Mode::Create => XattrMode::Create,
+                change_xattr_request::Mode::Replace => XattrMode::Replace,
+            };
+            let op = SetXattr { path, name: request.name, value: request.value.map(Vec::from) };
+            self.fs.change_xattr(&who, operation, op, mode).await
+        };
+        done_response(changed.await)
+    }
+
+    async fn staging_directory(&self, request: Request<StagingDirectoryRequest>) -> Answer<StagingDirectoryResponse> {
+        caller(&request)?;
+        Ok(Response::new(match self.fs.staging_directory().await {
+            Ok(path) => StagingDirectoryResponse { failure: None, path: path.to_string() },
+            Err(error) => StagingDirectoryResponse { failure: failure(error)?, path: String::new() },
+        }))
+    }
+}
+
+impl Files {
+    async fn find(&self, who: &Principal, request: LookupRequest) -> Result<Entry, Error> {
+        let (path, bits) = (path(Some(&request.path))?, request.access);
+        let access = u8::try_from(bits).ok().and_then(Right::from_bits);
+        let access = access.ok_or_else(|| Error::Invalid(format!("{bits} is not a set of rwx bits; pass 0 to 7")))?;
+        // The second round follows an object that changed before its headers were read.
+        for fresh in [freshness(request.freshness)?, Freshness::Always] {
+            let status = self.fs.status(who, &path, fresh).await?;
+            self.fs.who(who).check(access, &status.spot.inode, &path)?;
+            self.fs.shared().uses.note(status.spot.inode.container);
+            let entry = entry(self.fs.shared(), &status);
+            if !request.headers {
+                return Ok(entry);
+            }
+            if let Some(headers) = Box::pin(self.fs.headers(&self.stores, &status)).await? {
+                return Ok(Entry { headers: Some(Headers { values: headers.into_iter().collect() }), ..entry });
+            }
+        }
+        Err(Reject::Busy(format!("{path} is being rewritten in the under store; try again")).into())
+    }
+
+    async fn page_response(&self, page: EntryPage, locations: bool) -> ListEntriesResponse {
+        let mut response = ListEntriesResponse { next: page.next, ..Default::default() };
+        let (mut bytes, mut since_yield) = (0, 0);
+        for listed in page.entries {
+            let status = &listed.status;
+            // Any worker can serve a persisted file. Other files can be read only where their blocks are.
+            let is_persisted = status.spot.inode.file().is_some_and(|it| it.persistence == PersistenceState::Persisted);
+            let entry = match is_persisted && !locations {
+                true => entry_with(file_info_without_blocks(status), status),
+                false => entry(self.fs.shared(), status),
+            };
+            bytes += entry.encoded_len();
+            response.entries.push(entry);
+            if bytes >= PAGE_BYTES_MAX {
+                response.next = Some(listed.key);
+                break;
+            }
+            self.fs.shared().turns.after(1, &mut since_yield).await;
+        }
+        response
+    }
+
+    async fn rename(&self, who: &Principal, request: RenameEntryRequest) -> Result<(), Error> {
+        let (operation, to) = (request.operation.map(from_admin), path(Some(&request.to))?);
+        let op = Rename { path: path(Some(&request.path))?, to: to.clone() };
+        if !request.replace {
+            return self.fs.rename_path(who, operation, op, request.persist).await;
+        }
+        self.fs.replace_path(who, operation, op).await?;
+        if request.persist { self.fs.schedule_persists(who, &to).await } else { Ok(()) }
+    }
+
+    async fn change(&self, who: &Principal, request: ChangeEntryRequest) -> Result<Status, Error> {
+        let (path, operation) = (path(Some(&request.path))?, request.operation.map(from_admin));
+        let op = SetAttribute {
+            path: path.clone(),
+            mode: request.mode.map(|bits| convert::mode::from_number(bits.into())).transpose()?,
+            owner: request.owner.map(account_name).transpose()?,
+            group: request.group.map(account_name).transpose()?,
+            recursive: false,
+        };
+        let _guard = self.fs.prepare(who, operation, &path).await?;
+        self.fs.set_owner_and_mode(who, operation, op).await?;
+        let (modified, accessed) = (request.modified.map(new_time), request.accessed.map(new_time));
+        if modified.is_some() || accessed.is_some() {
+            self.fs.set_times(who, operation.map(|id| id.of_item(1)), path.clone(), modified, accessed).await?;
+        }
+        self.fs.status(who, &path, Freshness::Never).await
+    }
+}
+
+fn freshness(requested: Option<wire::Freshness>) -> Result<Freshness, Error> {
+    let Some(wire::Freshness { load, sync_interval_ms }) = requested else { return Ok(Freshness::Once) };
+    let common = FileSystemMasterCommonPOptions { sync_interval_ms: Some(sync_interval_ms), operation_id: None };
+    super::file_system::freshness(Some(load), Some(&common))
+}
+
+fn page_query(request: &ListEntriesRequest) -> Result<PageQuery<'_>, Error> {
+    let order = match convert::known(request.order, "the order of a listing")? {
+        list_entries_request::Order::Names => Order::Names,
+        list_entries_request::Order::Keys => Order::Keys,
+        list_entries_request::Order::KeysRecursive => Order::KeysRecursive,
+    };
+    let limit = usize::try_from(request.limit).ok().filter(|limit| (1..PAGE_ENTRIES_MAX).contains(limit));
+    Ok(PageQuery {
+        order,
+        prefix: bounded_key(&request.prefix)?,
+        after: bounded_key(&request.after)?,
+        limit: limit.unwrap_or(PAGE_ENTRIES_MAX),
+        fresh: freshness(request.freshness)?,
+    })
+}
+
+fn bounded_key(key: &str) -> Result<&str, Error> {
+    if key.len() > KEY_BYTES_MAX {
+        return Err(Error::Invalid(format!(
+            "a prefix or cursor has {} bytes; the limit is {KEY_BYTES_MAX}",
+            key.len()
+        )));
+    }
+    Ok(key)
+}
+
+fn account_name(name: String) -> Result<String, Error> {
+    if name.is_empty() || name.len() > MAX_NAME_BYTES || name.contains(char::is_control) {
+        let why = format!("an owner or group name must have 1 to {MAX_NAME_BYTES} bytes and no control characters");
+        return Err(Error::Invalid(why));
+    }
+    Ok(name)
+}
+
+fn new_time(time: wire::NewTime) -> NewTime {
+    time.unix_ms.map_or(NewTime::Now, |ms| NewTime::At(UnixMs(ms)))
+}

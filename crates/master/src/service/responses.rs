@@ -1,0 +1,74 @@
+//! Converts entries and errors to messages of the native file-system services.
+
+use super::file_info::file_info;
+use crate::error::Error;
+use crate::shared::Shared;
+use meta::{Reject, Status};
+use proto::admin::failure::Reason;
+use proto::admin::{DoneResponse, Entry, EntryResponse, Failure, Headers};
+use proto::grpc::file::FileInfo;
+use tonic::Response;
+use types::PathError;
+
+pub type Answer<T> = Result<Response<T>, tonic::Status>;
+
+pub fn entry_response(shared: &Shared, result: Result<Status, Error>) -> Answer<EntryResponse> {
+    Ok(Response::new(match result {
+        Ok(status) => EntryResponse { failure: None, entry: Some(entry(shared, &status)) },
+        Err(error) => EntryResponse { failure: failure(error)?, entry: None },
+    }))
+}
+
+pub fn done_response(result: Result<(), Error>) -> Answer<DoneResponse> {
+    Ok(Response::new(DoneResponse { failure: result.map_or_else(failure, |()| Ok(None))? }))
+}
+
+pub fn entry(shared: &Shared, status: &Status) -> Entry {
+    entry_with(file_info(shared, status), status)
+}
+
+pub fn entry_with(info: FileInfo, status: &Status) -> Entry {
+    let inode = &status.spot.inode;
+    let extension = inode.extension();
+    Entry {
+        info: Some(info),
+        inode: inode.id.0,
+        changed_unix_ms: extension.changed.unwrap_or(inode.modified).0,
+        etag: extension.etag.clone(),
+        headers: extension.headers.clone().map(|headers| Headers { values: headers.into_iter().collect() }),
+        implicit: extension.implicit,
+    }
+}
+
+/// Returns the `failure` field for a final error. Any other error becomes a status, which the client may retry.
+pub fn failure(error: Error) -> Result<Option<Failure>, tonic::Status> {
+    if !error.is_final() {
+        return Err(error.into());
+    }
+    let reason = if let Error::Rejected(reject) = &error { reason(reject) } else { Reason::Other };
+    let status = tonic::Status::from(error);
+    Ok(Some(Failure { code: status.code().into(), reason: reason.into(), message: status.message().to_owned() }))
+}
+
+/// Names the rejections that their status code alone does not identify.
+fn reason(reject: &Reject) -> Reason {
+    match reject {
+        Reject::NotOwner { .. } | Reject::Sticky { .. } | Reject::NotSuperuser { .. } => Reason::NotOwner,
+        Reject::ReadOnly(_) => Reason::ReadOnly,
+        Reject::NotEmpty(_) => Reason::NotEmpty,
+        Reject::UnderStore(failure) if failure.is_not_empty() => Reason::NotEmpty,
+        Reject::IsDirectory(_) => Reason::IsDirectory,
+        Reject::ParentIsFile(_) => Reason::NotDirectory,
+        Reject::AcrossStores { .. } => Reason::CrossMount,
+        Reject::MountRoot { .. } => Reason::MountRoot,
+        Reject::IntoItself { .. } => Reason::IntoItself,
+        Reject::Incomplete(_) => Reason::Incomplete,
+        Reject::ConditionFailed(_) => Reason::ConditionFailed,
+        Reject::NoAttribute { .. } => Reason::NoAttribute,
+        Reject::Path(PathError::NameTooLong { .. } | PathError::TooLong { .. } | PathError::TooDeep { .. }) => {
+            Reason::NameTooLong
+        }
+        Reject::TooLarge(_) | Reject::TooManyBlocks { .. } => Reason::TooLarge,
+        _ => Reason::Other,
+    }
+}

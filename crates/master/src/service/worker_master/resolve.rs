@@ -1,0 +1,191 @@
+//! Tells a worker where a file's content is and whether a user may access it, and admits the completion of uploads.
+
+use super::WorkerService;
+use crate::error::Error;
+use meta::{AnnounceStream, Family, Intent, IntentKind, Op, Record, Reject, Spot, Status as FileStatus};
+use proto::convert;
+use proto::internal::{Access, ResolveRequest, ResolveResponse, UploadOptions};
+use std::time::Duration;
+use types::{Attempt, ContainerId, MountId, PersistenceState, Principal, Proof, ReadPolicy, Right};
+
+/// How often, and at which interval, a reader's report checks whether a sealed draft has been committed.
+const COMMIT_POLLS: usize = 100;
+const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+impl WorkerService {
+    async fn resolve_status(&self, request: &ResolveRequest) -> Result<FileStatus, Error> {
+        if request.container != 0 {
+            let container = ContainerId(request.container);
+            let status = self
+                .handle
+                .read(|read| meta::by_container(read, container)?.map_or(Ok(None), |it| it.placed(read)))
+                .await?;
+            return status
+                .ok_or_else(|| Error::NotFound(format!("no file owns {container}: it was removed or rewritten")));
+        }
+        let mount = MountId(request.mount);
+        let status = self.handle.read(|read| meta::by_key(read, mount, &request.key)).await?;
+        status.filter(has_own_key).ok_or_else(|| nothing_stands_at(mount, &request.key))
+    }
+
+    /// Where the store is not known to hold anything yet: from here on it may, whatever becomes of the worker.
+    async fn announce(&self, file: &Spot) -> Result<(), Error> {
+        let parent = self.handle.read(|read| meta::by_inode(read, file.parent)).await?;
+        let holds = |parent: FileStatus| parent.spot.inode.directory().is_some_and(|directory| directory.persisted);
+        if parent.is_some_and(holds) {
+            return Ok(());
+        }
+        let op = AnnounceStream { container: file.inode.container };
+        self.submit(Op::AnnounceStream(op)).await.map(drop)
+    }
+
+    /// The file that is to stay at this place, for a worker that is about to complete an upload to it. Asked twice: what
+    /// took the place away before the upload was noted is seen, what does later sees the upload.
+    async fn resolve_to_complete(&self, request: &ResolveRequest) -> Result<FileStatus, Error> {
+        let spot = self.settled_at(request).await?.spot;
+        let shared = &self.handle.shared;
+        if !shared.uploads.lock().admit(spot.inode.container, spot.mount, &spot.key, shared.clock.monotonic()) {
+            return Err(Error::NotFound(format!("{} is being renamed or deleted", spot.path)));
+        }
+        self.settled_at(request).await
+    }
+
+    async fn settled_at(&self, request: &ResolveRequest) -> Result<FileStatus, Error> {
+        if request.container != 0 {
+            return self.sealed_draft(request).await;
+        }
+        let mount = MountId(request.mount);
+        let status = self.handle.read(|read| meta::settled_at(read, mount, &request.key)).await?;
+        status.filter(has_own_key).ok_or_else(|| nothing_stands_at(mount, &request.key))
+    }
+
+    /// Finds a draft whose key is reserved and whose upload is not fenced.
+    async fn sealed_draft(&self, request: &ResolveRequest) -> Result<FileStatus, Error> {
+        let status = self.resolve_status(request).await?;
+        if let Some((id, _)) = status.spot.inode.extension().draft.as_ref().and_then(|draft| draft.sealed.as_ref())
+            && let Some(intent) = self.handle.read(|read| read.get(Family::Intents, &meta::intent_key(*id))).await?
+            && Intent::decode(&intent)?.attempt == Attempt(0)
+        {
+            return Ok(status);
+        }
+        Err(Error::Refused(format!("the write of {} was aborted or has expired; write it again", status.spot.path)))
+    }
+
+    /// Waits briefly while one of our own uploads replaces the file, so that its reader then finds the new generation.
+    pub(super) async fn wait_for_commit(&self, file: &Spot) -> Result<(), Error> {
+        let is_ours = |intent: &Intent| matches!(&intent.kind, IntentKind::Publish { path, .. } if *path == file.path);
+        let Some(intent) = self.handle.read(meta::intents).await?.into_iter().find(is_ours) else { return Ok(()) };
+        for _ in 0..COMMIT_POLLS {
+            self.handle.pause(COMMIT_POLL_INTERVAL).await?;
+            if self.handle.read(|read| read.get(Family::Intents, &meta::intent_key(intent.id))).await?.is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_right(&self, request: &ResolveRequest, status: &FileStatus) -> Result<(), Error> {
+        if request.user.is_empty() {
+            return Ok(());
+        }
+        let shared = &self.handle.shared;
+        let groups = self.groups.of(&request.user).await.to_vec();
+        let principal = Principal { user: request.user.clone(), groups, proof: Proof::Claimed };
+        let who = shared.authority.caller(&principal);
+        let spot = &status.spot;
+        // The writer of a file that is not complete may write it whatever its mode says, as with an open descriptor.
+        if request.access() == Access::Write || spot.inode.extension().draft.is_some() {
+            return who.check_owner("content", &spot.inode, &spot.path).map_err(Error::from);
+        }
+        let path = &spot.path;
+        match self.handle.read(|read| meta::status(read, &who, path)).await? {
+            // The directory that protected a retired generation may have moved.
+            Err(Reject::NotFound(_)) if spot.inode.extension().retired.is_some() => {
+                Err(Error::NotFound(format!("{path} was removed or rewritten")))
+            }
+            Ok(reached) => {
+                Ok(who.check(Right::READ, &reached.spot.inode, path).and(who.check(Right::READ, &spot.inode, path))?)
+            }
+            Err(reject) => Err(reject.into()),
+        }
+    }
+
+    /// What a worker must know of a file, if it may.
+    pub(super) async fn facts(&self, request: &ResolveRequest) -> Result<ResolveResponse, Error> {
+        let status = match request.completing {
+            true => self.resolve_to_complete(request).await?,
+            false => self.resolve_status(request).await?,
+        };
+        self.check_right(request, &status).await?;
+        let spot = &status.spot;
+        let file =
+            spot.inode.file().ok_or_else(|| meta::Reject::IsDirectory(spot.path.clone())).map_err(Error::from)?;
+        let shared = &self.handle.shared;
+        let may_stream = meta::may_stream(file.write_type, shared.counters().map_or(0, |counters| counters.rules));
+        let may_be_stored = if file.complete { meta::reaches_store(file.write_type) } else { may_stream };
+        let (extension, draft) = (spot.inode.extension(), spot.inode.extension().draft.as_deref());
+        shared.uses.note(spot.inode.container);
+        if extension.retired.is_some() {
+            shared.streams.lock().heard(spot.inode.container, shared.clock.monotonic());
+        }
+        if request.access() == Access::Write {
+            if file.complete {
+                return Err(meta::Reject::Complete { path: spot.path.clone() }.into());
+            }
+            // By its place in the store a file is asked for that is to be written there.
+            if (request.container == 0 || request.completing) && !may_stream {
+                meta::check_reaches_store(&spot.path, file.write_type).map_err(Error::from)?;
+            }
+            if status.mount.read_only && file.write_type.is_through() {
+                return Err(meta::Reject::ReadOnly(status.mount.path.clone()).into());
+            }
+            shared.streams.lock().heard(spot.inode.container, shared.clock.monotonic());
+            if request.completing && draft.is_none() {
+                self.announce(spot).await?;
+            }
+        }
+        let persisted = file.persistence == PersistenceState::Persisted;
+        let in_store = persisted || file.write_type.is_through() || request.access() == Access::Write;
+        Ok(ResolveResponse {
+            container: spot.inode.container.0,
+            mount: spot.mount.0,
+            key: if in_store { spot.key.to_string() } else { String::new() },
+            fingerprint: convert::fingerprint::to_wire(file.fingerprint.as_ref()),
+            length: file.length,
+            block_bytes: file.block_bytes,
+            complete: file.complete,
+            write_type: file.write_type.number(),
+            persisted,
+            cacheable: status.mount.keeps(&spot.path)
+                && (request.access() == Access::Write || status.mount.read_policy != Some(ReadPolicy::NoCache)),
+            right_valid_ms: u32::try_from(shared.config.right_valid.as_millis()).unwrap_or(u32::MAX),
+            owner: draft.map_or(&spot.inode.owner, |draft| &draft.owner).to_string(),
+            upload: draft.map(|draft| UploadOptions {
+                if_absent: draft.if_absent,
+                if_fingerprint: convert::fingerprint::to_wire(draft.replaces.as_ref()),
+                // Headers that were loaded from the replaced object may not be writable.
+                headers: extension
+                    .headers
+                    .clone()
+                    .into_iter()
+                    .filter(|it| ufs::check_headers(it).is_ok())
+                    .flatten()
+                    .collect(),
+            }),
+            group: spot.inode.group.to_string(),
+            mode: u32::from(spot.inode.mode.bits()),
+            stays_in_cache: file.persistence == PersistenceState::NotPersisted && !may_be_stored,
+            promotes: status.mount.read_policy.is_some_and(ReadPolicy::promotes),
+            sole_worker: shared.registry.lock().live() == 1,
+        })
+    }
+}
+
+fn nothing_stands_at(mount: MountId, key: &str) -> Error {
+    Error::NotFound(format!("no file exists at key {key:?} of {mount}"))
+}
+
+/// The key that a draft has in its system directory must never be written.
+fn has_own_key(status: &FileStatus) -> bool {
+    status.spot.inode.extension().placement().is_none()
+}

@@ -1,0 +1,117 @@
+//! Optional inode fields. They are stored as a list of tagged values, so a new field needs no new record version.
+
+use crate::native::{Draft, Placement};
+use crate::record::Inode;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+use types::{AgeMs, UnixMs};
+
+/// Content headers and user metadata, by lower-case name.
+pub type Headers = BTreeMap<String, String>;
+
+/// Fields that few inodes have. All are unset below [`crate::RULES_NATIVE`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Extension {
+    /// The time of an attribute change that followed the last modification.
+    pub changed: Option<UnixMs>,
+    /// An explicitly set access time. Reads do not update it.
+    pub accessed: Option<UnixMs>,
+    /// The target of a symbolic link, which is otherwise an empty, cache-only file.
+    pub symlink: Option<String>,
+    /// The ETag that the writer of this generation gave.
+    pub etag: Option<String>,
+    /// `None` until they are written or loaded from the under store.
+    pub headers: Option<Headers>,
+    /// The directory was created only as the parent of a generation.
+    pub implicit: bool,
+    /// A [`crate::SystemDirectory`] or their parent. Listings skip it.
+    pub hidden: bool,
+    /// The file is a generation that has not been committed.
+    pub draft: Option<Box<Draft>>,
+    /// The file is a replaced generation, kept for its readers.
+    pub retired: Option<Retired>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Retired {
+    pub placement: Placement,
+    pub since: AgeMs,
+}
+
+/// One stored field. The tag is the variant's position: add new variants at the end.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Field {
+    Changed(UnixMs),
+    Accessed(UnixMs),
+    Symlink(String),
+    Etag(String),
+    Headers(Headers),
+    Implicit,
+    Hidden,
+    Draft(Box<Draft>),
+    Retired(Retired),
+}
+
+impl Extension {
+    /// The location that a draft is meant for, or that a retired generation had.
+    pub fn placement(&self) -> Option<&Placement> {
+        self.draft.as_ref().map(|draft| &draft.placement).or(self.retired.as_ref().map(|retired| &retired.placement))
+    }
+
+    /// Whether a user loses nothing if the inode is forgotten and loaded from the under store again.
+    pub(crate) fn is_reloadable(&self) -> bool {
+        Extension { changed: None, headers: None, ..self.clone() } == *UNSET
+    }
+
+    pub(crate) fn into_fields(self) -> Vec<Field> {
+        let fields = [
+            self.changed.map(Field::Changed),
+            self.accessed.map(Field::Accessed),
+            self.symlink.map(Field::Symlink),
+            self.etag.map(Field::Etag),
+            self.headers.map(Field::Headers),
+            self.implicit.then_some(Field::Implicit),
+            self.hidden.then_some(Field::Hidden),
+            self.draft.map(Field::Draft),
+            self.retired.map(Field::Retired),
+        ];
+        fields.into_iter().flatten().collect()
+    }
+
+    pub(crate) fn set(&mut self, field: Field) {
+        match field {
+            Field::Changed(time) => self.changed = Some(time),
+            Field::Accessed(time) => self.accessed = Some(time),
+            Field::Symlink(target) => self.symlink = Some(target),
+            Field::Etag(etag) => self.etag = Some(etag),
+            Field::Headers(headers) => self.headers = Some(headers),
+            Field::Implicit => self.implicit = true,
+            Field::Hidden => self.hidden = true,
+            Field::Draft(draft) => self.draft = Some(draft),
+            Field::Retired(retired) => self.retired = Some(retired),
+        }
+    }
+}
+
+static UNSET: LazyLock<Extension> = LazyLock::new(Extension::default);
+
+impl Inode {
+    pub fn extension(&self) -> &Extension {
+        self.extension.as_deref().unwrap_or(&UNSET)
+    }
+
+    /// Changes the optional fields. An inode that is left with none keeps its older record version.
+    pub fn extend(&mut self, change: impl FnOnce(&mut Extension)) {
+        change(self.extension.get_or_insert_default());
+        self.extension.take_if(|extension| **extension == *UNSET);
+    }
+
+    /// Sets the modification time, which is then also the time of the last change.
+    pub(crate) fn touch(&mut self, modified: UnixMs) {
+        self.modified = modified;
+        if self.extension.is_some() {
+            self.extend(|extension| extension.changed = None);
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Log entries and records of the native file-system service. See `docs/design/0027-generations.md`.
+
+use crate::entry::{CreateFile, Found, Rename, SetXattr};
+use crate::extension::Headers;
+use crate::record::Checksum;
+use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+use std::collections::BTreeMap;
+use types::{BlockId, ContainerId, Fingerprint, GfsPath, IntentId, MountId, UnixMs, WorkerId};
+
+/// Proposed only from [`crate::RULES_NATIVE`] on. Add new variants at the end.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum NativeOp {
+    /// Creates a draft, and returns its inode.
+    Begin(BeginGeneration),
+    /// Checks a draft's condition and reserves its key. Only then may its upload complete.
+    Seal(ContainerId, Completion),
+    /// Publishes a draft, and returns the file's inode.
+    Commit(ContainerId, Completion),
+    /// Discards a draft. A sealed one is pending until [`NativeOp::Settle`].
+    Abort(ContainerId),
+    /// Releases the key of a sealed draft whose writer did not commit, given the object that is there now.
+    Settle(IntentId, Option<Found>),
+    /// Frees abandoned drafts and retired generations.
+    Discard(Vec<ContainerId>),
+    /// A rename that replaces its target. `Done::Nothing` means that only the target was removed: propose it again.
+    Replace(Rename),
+    Symlink {
+        path: GfsPath,
+        target: String,
+    },
+    SetTimes {
+        path: GfsPath,
+        modified: Option<NewTime>,
+        accessed: Option<NewTime>,
+    },
+    SetXattr(SetXattr, XattrMode),
+    /// Records the headers of a generation that was loaded from the under store.
+    RecordHeaders(ContainerId, Headers),
+    CreateStaging,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct BeginGeneration {
+    /// Without a write type, the directory's policy applies, or else CACHE_THROUGH.
+    pub file: CreateFile,
+    pub condition: Condition,
+    /// `None` keeps the headers of the replaced file.
+    pub headers: Option<Headers>,
+}
+
+/// The state that a path must have for a commit to succeed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Condition {
+    Any,
+    Absent,
+    Generation(ContainerId),
+}
+
+/// The properties of a generation that its writer knows only at the end.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Completion {
+    /// The depth of the draft's path, for which the leader reserves the ids of missing parents.
+    pub depth: u16,
+    pub length: u64,
+    pub checksum: Option<Checksum>,
+    pub locations: Vec<(BlockId, Vec<WorkerId>)>,
+    pub persist_after_ms: Option<u64>,
+    pub etag: Option<String>,
+    pub modified: Option<UnixMs>,
+    /// `None` removes the attribute.
+    pub xattrs: BTreeMap<String, Option<Vec<u8>>>,
+}
+
+/// A path and its location in the under store.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Placement {
+    pub path: GfsPath,
+    pub mount: MountId,
+    pub key: String,
+}
+
+/// Marks an incomplete file in [`crate::SystemDirectory::Drafts`] as the next generation of a path.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Draft {
+    pub placement: Placement,
+    /// Missing parents are created.
+    pub recursive: bool,
+    pub condition: Condition,
+    /// The upload must not replace any object.
+    pub if_absent: bool,
+    /// The only object version that the upload may replace.
+    pub replaces: Option<Fingerprint>,
+    /// The owner of the uploaded object. The draft itself belongs to its writer.
+    pub owner: SmolStr,
+    /// The intent that reserves the key, and the completion that recovery commits if the upload succeeded.
+    pub sealed: Option<(IntentId, Completion)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum NewTime {
+    Now,
+    At(UnixMs),
+}
+
+/// Whether an extended attribute must be absent (`Create`) or present (`Replace`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum XattrMode {
+    Any,
+    Create,
+    Replace,
+}
+
+impl NativeOp {
+    /// The number of inodes that the entry may create.
+    pub fn id_count(&self) -> usize {
+        /// A system directory and its parent.
+        const SYSTEM: usize = 2;
+        match self {
+            NativeOp::Begin(_) | NativeOp::Settle(..) | NativeOp::CreateStaging => SYSTEM + 1,
+            NativeOp::Seal(_, done) | NativeOp::Commit(_, done) => SYSTEM + usize::from(done.depth),
+            NativeOp::Symlink { .. } => 1,
+            NativeOp::Abort(_)
+            | NativeOp::Discard(_)
+            | NativeOp::Replace(_)
+            | NativeOp::SetTimes { .. }
+            | NativeOp::SetXattr(..)
+            | NativeOp::RecordHeaders(..) => 0,
+        }
+    }
+}

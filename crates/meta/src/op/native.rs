@@ -1,0 +1,91 @@
+//! Applies the entries of the native file-system service.
+
+mod abort;
+mod attributes;
+mod begin;
+mod commit;
+mod symlink;
+
+use crate::effect::Done;
+use crate::native::{Condition, Draft, NativeOp};
+use crate::op::rename::{self, Existing};
+use crate::reject::Reject;
+use crate::step::{Outcome, Step};
+use crate::system::SystemDirectory;
+use crate::walk::{Resolved, Spot, Stop};
+use types::{ContainerId, GfsPath, Name};
+
+pub(crate) fn apply(step: &mut Step<'_, '_>, op: &NativeOp) -> Outcome {
+    match op {
+        NativeOp::Begin(op) => begin::apply(step, op),
+        NativeOp::Seal(container, done) => commit::seal(step, *container, done),
+        NativeOp::Commit(container, done) => commit::apply(step, *container, done),
+        NativeOp::Abort(container) => abort::apply(step, *container),
+        NativeOp::Settle(intent, found) => abort::settle(step, *intent, found.as_ref()),
+        NativeOp::Discard(containers) => abort::discard(step, containers),
+        NativeOp::Replace(op) => rename::apply(step, op, Existing::Replace),
+        NativeOp::Symlink { path, target } => symlink::apply(step, path, target),
+        NativeOp::SetTimes { path, modified, accessed } => attributes::set_times(step, path, *modified, *accessed),
+        NativeOp::SetXattr(op, mode) => attributes::set_xattr(step, op, *mode),
+        NativeOp::RecordHeaders(container, headers) => attributes::record_headers(step, *container, headers),
+        NativeOp::CreateStaging => Ok(Done::Inode(step.system_directory(SystemDirectory::Staging)?.inode.id)),
+    }
+}
+
+/// A draft and its hidden inode.
+struct OpenDraft {
+    hidden: Resolved,
+    draft: Draft,
+}
+
+impl OpenDraft {
+    /// Finds the caller's draft. Returns `None` if it has been committed or discarded.
+    fn find(step: &Step<'_, '_>, container: ContainerId) -> Result<Option<OpenDraft>, Stop> {
+        let Some(hidden) = step.locate_container(container)? else { return Ok(None) };
+        let Some(draft) = hidden.last().inode.extension().draft.clone() else { return Ok(None) };
+        step.who.check_owner("content", &hidden.last().inode, &hidden.last().path)?;
+        Ok(Some(OpenDraft { hidden, draft: *draft }))
+    }
+
+    fn spot(&self) -> &Spot {
+        self.hidden.last()
+    }
+
+    fn is_uploaded(&self) -> bool {
+        self.spot().inode.file().is_some_and(|file| file.closed.is_some())
+    }
+}
+
+/// Resolves `path`, and checks that the caller may give it a new generation now.
+fn check_target(step: &Step<'_, '_>, path: &GfsPath, condition: Condition, recursive: bool) -> Result<Resolved, Stop> {
+    let target = step.walk(path)?;
+    let Ok(existing) = target.found(path) else {
+        if let Condition::Generation(_) = condition {
+            return Err(Reject::ConditionFailed(path.clone()).into());
+        }
+        step.check_new(&target, path, recursive)?;
+        return Ok(target);
+    };
+    step.check_settled(&target, path)?;
+    if condition == Condition::Absent {
+        return Err(Reject::AlreadyExists(path.clone()).into());
+    }
+    let file = existing.inode.file().ok_or_else(|| Reject::IsDirectory(path.clone()))?;
+    target.check_writable()?;
+    step.check_writer(existing)?;
+    if matches!(condition, Condition::Generation(expected) if expected != existing.inode.container) {
+        return Err(Reject::ConditionFailed(path.clone()).into());
+    }
+    if existing.inode.extension().symlink.is_some() {
+        return Err(Reject::Refused(format!("{path} is a symbolic link; write to its target, or remove it")).into());
+    }
+    if !file.complete {
+        return Err(Reject::Incomplete(path.clone()).into());
+    }
+    Ok(target)
+}
+
+/// The name of a generation in a system directory.
+fn hidden_name(container: ContainerId) -> Name {
+    Name::new(&container.0.to_string()).expect("digits are a valid name")
+}

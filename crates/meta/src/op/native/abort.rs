@@ -1,0 +1,71 @@
+//! Ends drafts that their writers do not commit, and frees retired generations. Never changes the under store.
+
+use super::{OpenDraft, commit};
+use crate::effect::{Done, Effect};
+use crate::entry::Found;
+use crate::key::intent_key;
+use crate::op::{close_intent, sync};
+use crate::record::{Inode, Intent, IntentKind};
+use crate::reject::Reject;
+use crate::step::{Gone, Outcome, Step};
+use crate::store::Family;
+use types::{Attempt, ContainerId, IntentId};
+
+pub(super) fn apply(step: &mut Step<'_, '_>, container: ContainerId) -> Outcome {
+    let Some(open) = OpenDraft::find(step, container)? else { return Ok(Done::Nothing) };
+    let Some(intent) = reservation(step, &open.spot().inode) else { return discard(step, &[container]) };
+    if intent.attempt == Attempt(0) {
+        // An attempt fences the upload. The leader settles the key once no request can still land.
+        step.txn.put(Family::Intents, intent_key(intent.id), &Intent { attempt: Attempt(1), ..intent.clone() });
+        step.effects.push(Effect::OpenedIntent(intent.id));
+    }
+    Ok(Done::Pending(intent.id))
+}
+
+/// Commits the draft if its upload was reported. Otherwise the object at its key counts as another program's.
+pub(super) fn settle(step: &mut Step<'_, '_>, id: IntentId, found: Option<&Found>) -> Outcome {
+    let intent = close_intent::find(step, id)?;
+    let IntentKind::Publish { path, container, .. } = &intent.kind else {
+        return Err(Reject::Invalid(format!("{id} does not belong to a draft")).into());
+    };
+    let target = step.walk_unchecked(path)?;
+    match OpenDraft::find(step, *container)? {
+        Some(open) if open.is_uploaded() && target.missing.len() <= 1 => return commit::publish_sealed(step, &open),
+        Some(open) => step.unlink(open.hidden.parent(), open.spot(), Gone::Everywhere)?,
+        None => {}
+    }
+    if let Some(name) = target.missing.first() {
+        // Loads skipped the reserved name.
+        step.note_removed(target.last(), name, Gone::Here)?;
+    } else if let Some(file) = target.last().inode.file()
+        && let Some(found) = found
+    {
+        if file.length == 0 && !target.last().inode.is_in_store() && !found.directory {
+            // An empty placeholder must not hide the object.
+            step.cancel_persist(target.last().inode.container)?;
+            sync::begin_generation(step, &target, found)?;
+        } else {
+            sync::sync_file(step, &target, file, Some(found))?;
+        }
+    }
+    step.effects.push(Effect::DecidedIntent(id, Ok(Done::Nothing)));
+    step.drop_intent(&intent, None)?;
+    Ok(Done::Nothing)
+}
+
+pub(super) fn discard(step: &mut Step<'_, '_>, containers: &[ContainerId]) -> Outcome {
+    for container in containers {
+        if let Some(hidden) = step.locate_container(*container)?
+            && hidden.last().inode.extension().placement().is_some()
+            && reservation(step, &hidden.last().inode).is_none()
+        {
+            step.unlink(hidden.parent(), hidden.last(), Gone::Everywhere)?;
+        }
+    }
+    Ok(Done::Nothing)
+}
+
+/// The open intent of a sealed draft.
+fn reservation<'s>(step: &Step<'s, '_>, inode: &Inode) -> Option<&'s Intent> {
+    step.index.intents.get(&inode.extension().draft.as_ref()?.sealed.as_ref()?.0)
+}

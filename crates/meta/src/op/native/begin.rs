@@ -1,0 +1,62 @@
+//! Starts a new generation of a path as a hidden draft.
+
+use super::{check_target, hidden_name};
+use crate::effect::Done;
+use crate::native::{BeginGeneration, Condition, Draft, Placement};
+use crate::record::{File, Inode, Node};
+use crate::reject::Reject;
+use crate::step::{Outcome, Step};
+use crate::system::SystemDirectory;
+use crate::walk::Resolved;
+use types::{Mode, PersistenceState, WriteType};
+
+pub(super) fn apply(step: &mut Step<'_, '_>, op: &BeginGeneration) -> Outcome {
+    let BeginGeneration { file: new, condition, headers } = op;
+    if new.block_bytes == 0 {
+        return Err(Reject::BlockSize(0).into());
+    }
+    let target = check_target(step, &new.path, *condition, new.recursive)?;
+    let existing = target.missing.is_empty().then(|| &*target.last().inode);
+    let old_file = existing.and_then(|old| old.file());
+    let draft = Draft {
+        placement: Placement { path: new.path.clone(), mount: target.mount.id, key: target.missing_key().to_string() },
+        recursive: new.recursive,
+        condition: *condition,
+        if_absent: *condition != Condition::Any && !old_file.is_some_and(is_stored),
+        replaces: old_file.and_then(|old| old.fingerprint.clone()).filter(|_| *condition != Condition::Any),
+        owner: existing.map_or(&step.who.user, |old| &old.owner).clone(),
+        sealed: None,
+    };
+    let file = File::incomplete(new.block_bytes, write_type(&target, old_file, new.write_type), step.age);
+
+    let drafts = step.system_directory(SystemDirectory::Drafts)?;
+    let mut inode = step.new_inode(&target.last().inode, new.mode, Node::File(file))?;
+    if let Some(old) = existing {
+        (inode.group, inode.mode) = (old.group.clone(), mode_after_write(step, old));
+    }
+    inode.extend(|extension| {
+        extension.draft = Some(Box::new(draft));
+        extension.headers = Some(headers.clone().or_else(|| existing?.extension().headers.clone()).unwrap_or_default());
+    });
+    step.edit_directory(&drafts, |drafts| drafts.count_in(1, false))?;
+    Ok(Done::Inode(step.link(&drafts, &hidden_name(inode.container), inode).inode.id))
+}
+
+/// A file that is in the under store, or on its way there, is replaced there too. Otherwise other programs would keep
+/// reading the old object, and it would reappear if the cached generation were lost.
+fn write_type(target: &Resolved, old: Option<&File>, requested: Option<WriteType>) -> WriteType {
+    if target.is_hidden() {
+        return WriteType::MustCache;
+    }
+    let wanted = requested.or_else(|| target.effective_write_type());
+    wanted.filter(|wanted| wanted.is_through() || !old.is_some_and(is_stored)).unwrap_or(WriteType::CacheThrough)
+}
+
+fn is_stored(file: &File) -> bool {
+    matches!(file.persistence, PersistenceState::Persisted | PersistenceState::ToBePersisted)
+}
+
+/// A write by another user clears the setuid and setgid bits.
+fn mode_after_write(step: &Step<'_, '_>, file: &Inode) -> Mode {
+    if step.who.superuser || step.who.user == file.owner { file.mode } else { Mode::new(file.mode.bits() & 0o1777) }
+}

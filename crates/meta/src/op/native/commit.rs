@@ -1,0 +1,176 @@
+//! Publishes a draft at its path. A draft that is uploaded is sealed first.
+
+use super::{OpenDraft, check_target, hidden_name};
+use crate::effect::{Done, Effect};
+use crate::entry::CompleteFile;
+use crate::extension::Retired;
+use crate::key::{container_key, inode_key};
+use crate::native::{Completion, Placement};
+use crate::op::create_file::PARENT_MODE;
+use crate::op::{complete_file, set_xattr};
+use crate::record::{Inode, IntentKind, Node};
+use crate::reject::Reject;
+use crate::step::{Gone, Outcome, Step};
+use crate::store::Family;
+use crate::system::SystemDirectory;
+use crate::walk::{Resolved, Spot, Stop};
+use std::collections::BTreeMap;
+use types::{ContainerId, InodeId, Mode};
+
+/// Retired generations kept at once. Beyond this, a replaced generation is freed immediately.
+const RETIRED_MAX: u64 = 2_000;
+
+pub(super) fn seal(step: &mut Step<'_, '_>, container: ContainerId, done: &Completion) -> Outcome {
+    let open = OpenDraft::find(step, container)?.ok_or_else(|| expired(container))?;
+    if open.draft.sealed.is_some() {
+        return Ok(Done::Nothing);
+    }
+    let target = prepare_target(step, &open, done)?;
+    if target.is_hidden() {
+        return Err(Reject::Refused("staged files exist only in the cache".to_owned()).into());
+    }
+    // The object may appear even if its report is lost.
+    step.mark_persisted(&target.spots[..open.draft.placement.path.depth()])?;
+    let OpenDraft { hidden, mut draft } = open;
+    let Placement { path, mount, key } = draft.placement.clone();
+    let intent = step.open_intent(mount, IntentKind::Publish { path, key, container }, false);
+    draft.sealed = Some((intent, done.clone()));
+    step.edit(hidden.last(), |inode| inode.extend(|extension| extension.draft = Some(Box::new(draft))))?;
+    Ok(Done::Nothing)
+}
+
+pub(super) fn apply(step: &mut Step<'_, '_>, container: ContainerId, done: &Completion) -> Outcome {
+    let Some(open) = OpenDraft::find(step, container)? else {
+        // Recovery has committed it if the container still exists.
+        return step.locate_container(container)?.map(|_| Done::Nothing).ok_or_else(|| expired(container));
+    };
+    if open.draft.sealed.is_some() {
+        return publish_sealed(step, &open);
+    }
+    let target = prepare_target(step, &open, done)?;
+    let path = &open.draft.placement.path;
+    if let Ok(old) = target.found(path)
+        && (old.inode.is_in_store() || step.has_uncertain_persist(old)?)
+    {
+        return Err(Reject::ConditionFailed(path.clone()).into());
+    }
+    publish(step, &open, &target, done)
+}
+
+/// Publishes an uploaded draft. Its intent has kept the path unchanged since the checks of [`seal`].
+pub(super) fn publish_sealed(step: &mut Step<'_, '_>, open: &OpenDraft) -> Outcome {
+    let sealed = open.draft.sealed.as_ref().filter(|_| open.is_uploaded());
+    let Some((intent, done)) = sealed.and_then(|(id, done)| Some((step.index.intents.get(id)?, done))) else {
+        return Err(expired(open.spot().inode.container));
+    };
+    let target = step.walk_unchecked(&open.draft.placement.path)?;
+    let published = publish(step, open, &target, done)?;
+    step.effects.push(Effect::DecidedIntent(intent.id, Ok(published.clone())));
+    step.drop_intent(intent, None)?;
+    Ok(published)
+}
+
+fn expired(container: ContainerId) -> Stop {
+    Reject::Refused(format!("the write of {} was aborted or has expired; write it again", container.file())).into()
+}
+
+/// Makes every check of a commit, and creates the missing parents.
+fn prepare_target(step: &mut Step<'_, '_>, open: &OpenDraft, done: &Completion) -> Result<Resolved, Stop> {
+    let Placement { path, mount, key } = &open.draft.placement;
+    let target = check_target(step, path, open.draft.condition, open.draft.recursive)?;
+    if target.mount.id != *mount || target.missing_key() != *key {
+        return Err(Reject::Refused(format!("the namespace of {path} changed during the write; write it again")).into());
+    }
+    step.check_granted(*mount, key, path)?;
+    let draft = &open.spot().inode;
+    complete_file::check_blocks(draft.container, draft.file().expect("a draft is a file"), done.length, path)?;
+    merged_xattrs(target.found(path).map_or(draft, |old| &old.inode), &open.draft.placement, done)?;
+
+    let [parents @ .., _] = &target.missing[..] else { return Ok(target) };
+    let mut at = target.last().clone();
+    for name in parents {
+        let directory = step.new_directory(&at.inode);
+        at = step.make_one(&at, name, PARENT_MODE, Node::Directory(directory))?;
+        step.edit(&at, |inode| inode.extend(|extension| extension.implicit = true))?;
+    }
+    if parents.is_empty() { Ok(target) } else { step.walk_unchecked(path) }
+}
+
+fn merged_xattrs(inode: &Inode, at: &Placement, done: &Completion) -> Result<BTreeMap<String, Vec<u8>>, Reject> {
+    let mut inode = inode.clone();
+    for (name, value) in &done.xattrs {
+        set_xattr::change(&mut inode, &at.path, name, value.as_ref())?;
+    }
+    Ok(inode.xattrs)
+}
+
+/// Moves the incomplete draft to its path, and completes it there.
+fn publish(step: &mut Step<'_, '_>, open: &OpenDraft, target: &Resolved, done: &Completion) -> Outcome {
+    let (draft, placement) = (open.spot(), &open.draft.placement);
+    match &target.missing[..] {
+        [] => replace_content(step, open, target.last())?,
+        [name] => step.move_edge(draft, open.hidden.parent(), target.last(), name, |inode| {
+            inode.extend(|extension| extension.draft = None);
+        })?,
+        _ => return Err(Reject::NotFound(placement.path.clone()).into()),
+    }
+    let resolved = step.walk_unchecked(&placement.path)?;
+    let completion = CompleteFile {
+        path: placement.path.clone(),
+        file: None,
+        length: done.length,
+        checksum: done.checksum,
+        locations: done.locations.clone(),
+        persist_after_ms: done.persist_after_ms,
+        force_persisted: false,
+    };
+    // Attributes that were set since the seal may leave no space. The object is in the store by now, so those win.
+    let xattrs = merged_xattrs(&resolved.last().inode, placement, done).ok();
+    let published = complete_file::complete(step, &resolved, &completion)?;
+    let now = step.wall;
+    step.edit(resolved.last(), |inode| {
+        inode.modified = done.modified.unwrap_or(inode.modified);
+        inode.extend(|extension| (extension.etag, extension.changed) = (done.etag.clone(), done.modified.map(|_| now)));
+        if let Some(xattrs) = xattrs {
+            inode.xattrs = xattrs;
+        }
+    })?;
+    if crate::read::pins(step.read())?.hold(step.read(), resolved.last().inode.id)? {
+        step.effects.push(Effect::Repinned(draft.inode.container));
+    }
+    Ok(published)
+}
+
+/// Gives the draft's container to the existing inode, which keeps its id and attributes.
+fn replace_content(step: &mut Step<'_, '_>, open: &OpenDraft, old: &Spot) -> Result<(), Stop> {
+    let draft = open.spot();
+    step.txn.delete(Family::Edges, draft.edge_key());
+    step.txn.delete(Family::Inodes, inode_key(draft.inode.id));
+    step.count_out(open.hidden.parent(), draft, Gone::Everywhere)?;
+    step.own_container(draft.inode.container, old.inode.id);
+    step.edit(old, |inode| {
+        if draft.inode.owner != inode.owner {
+            // Keeps only the setuid and setgid bits that the draft kept.
+            inode.mode = Mode::new(inode.mode.bits() & (draft.inode.mode.bits() | 0o1777));
+        }
+        (inode.container, inode.node) = (draft.inode.container, draft.inode.node.clone());
+        inode.extend(|extension| extension.headers.clone_from(&draft.inode.extension().headers));
+    })?;
+    retire(step, &old.inode, draft.inode.id, &open.draft.placement)
+}
+
+/// Keeps a replaced generation for its readers under the inode id `id`, if its blocks are evictable. Frees it otherwise.
+fn retire(step: &mut Step<'_, '_>, old: &Inode, id: InodeId, placement: &Placement) -> Result<(), Stop> {
+    let file = old.file().expect("only files have generations");
+    let retired = step.system_directory(SystemDirectory::Retired)?;
+    let is_full = retired.inode.directory().is_some_and(|retired| retired.children >= RETIRED_MAX);
+    if is_full || file.length == 0 || !old.is_in_store() {
+        step.txn.delete(Family::Containers, container_key(old.container));
+        return Ok(step.forget_content(old.container, file)?);
+    }
+    let mut inode = Inode { id, xattrs: BTreeMap::new(), extension: None, ..old.clone() };
+    inode.extend(|extension| extension.retired = Some(Retired { placement: placement.clone(), since: step.age }));
+    step.link(&retired, &hidden_name(old.container), inode);
+    step.effects.push(Effect::Evictable(old.container));
+    Ok(step.edit_directory(&retired, |retired| retired.count_in(1, false))?)
+}

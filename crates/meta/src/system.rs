@@ -1,0 +1,79 @@
+//! Hidden directories for files that have no name of their own.
+//!
+//! Their files are ordinary inodes, so block reports, audits, snapshots and backups need no special cases. Nothing in
+//! them is ever looked up in, or written to, the root store.
+
+use crate::key::ROOT;
+use crate::record::{Directory, Node};
+use crate::reject::Reject;
+use crate::step::Step;
+use crate::walk::{Resolved, Spot, Stop};
+use types::{GfsPath, InodeId, Mode, Name};
+
+/// The reserved name of their parent, in `/`.
+const PARENT: &str = ".goosefs.system";
+const PARENT_MODE: Mode = Mode::new(0o711);
+
+/// Each is created at its first use.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum SystemDirectory {
+    /// Uncommitted generations.
+    Drafts,
+    /// Replaced generations.
+    Retired,
+    /// Temporary files of gateways, such as the parts of multipart uploads.
+    Staging,
+}
+
+impl SystemDirectory {
+    pub fn path(self) -> GfsPath {
+        let name = match self {
+            SystemDirectory::Drafts => "drafts",
+            SystemDirectory::Retired => "retired",
+            SystemDirectory::Staging => "staging",
+        };
+        GfsPath::parse(&format!("/{PARENT}/{name}")).expect("a valid constant")
+    }
+
+    fn mode(self) -> Mode {
+        Mode::new(if self == SystemDirectory::Staging { 0o1777 } else { 0o700 })
+    }
+}
+
+impl Resolved {
+    /// Whether the path lies in a system directory.
+    pub fn is_hidden(&self) -> bool {
+        self.spots.get(1).is_some_and(|top| top.inode.extension().hidden)
+    }
+}
+
+impl Step<'_, '_> {
+    /// Finds a system directory, and creates it if necessary.
+    pub fn system_directory(&mut self, directory: SystemDirectory) -> Result<Spot, Stop> {
+        let path = directory.path();
+        let resolved = self.walk_unchecked(&path)?;
+        if resolved.spots.len() > 1 && !resolved.is_hidden() {
+            return Err(Reject::Refused(format!("GooseFS needs the name /{PARENT}; rename that directory")).into());
+        }
+        let mut at = resolved.last().clone();
+        for name in &resolved.missing {
+            let mode = if at.inode.id == ROOT { PARENT_MODE } else { directory.mode() };
+            let node = Node::Directory(Directory { loaded: true, ..self.empty_directory() });
+            let ids = self.take_ids()?;
+            // No user owns it, so only a superuser can change it.
+            let mut inode = self.inode_now(ids, ("", ""), mode, node);
+            inode.extend(|extension| extension.hidden = true);
+            self.edit_directory(&at, |parent| parent.count_in(1, true))?;
+            at = self.link(&at, name, inode);
+        }
+        Ok(at)
+    }
+
+    /// Refuses to give the reserved name to a user's file or directory.
+    pub fn check_unreserved(&self, parent: InodeId, name: &Name) -> Result<(), Reject> {
+        if parent == ROOT && name.as_str() == PARENT && self.is_native() {
+            return Err(Reject::Invalid(format!("the name /{PARENT} is reserved; choose another")));
+        }
+        Ok(())
+    }
+}

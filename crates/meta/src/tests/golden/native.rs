@@ -1,0 +1,70 @@
+//! Golden bytes of the native service's entries, and of inode record version 3.
+
+use super::*;
+use crate::tests::world::World;
+
+fn completion() -> Completion {
+    Completion {
+        depth: 2,
+        length: 300,
+        checksum: Some(Checksum { kind: 2, value: 7 }),
+        locations: vec![(block(), vec![WorkerId(4)])],
+        persist_after_ms: Some(5),
+        etag: Some("e".into()),
+        modified: Some(UnixMs(6)),
+        xattrs: [("x".into(), Some(vec![1])), ("y".into(), None)].into(),
+    }
+}
+
+#[test]
+fn native_entries_and_records_are_pinned() {
+    let (container, headers) = (ContainerId(5), Headers::from([("h".into(), "v".into())]));
+    let file =
+        CreateFile { path: path("/a"), block_bytes: 4, recursive: true, mode: Mode::new(0o640), write_type: None };
+    let ops = [
+        NativeOp::Begin(BeginGeneration {
+            file,
+            condition: Condition::Generation(container),
+            headers: Some(headers.clone()),
+        }),
+        NativeOp::Seal(container, completion()),
+        NativeOp::Commit(container, completion()),
+        NativeOp::Abort(container),
+        NativeOp::Settle(IntentId(7), Some(found())),
+        NativeOp::Discard(vec![container]),
+        NativeOp::Replace(Rename { path: path("/a"), to: path("/b") }),
+        NativeOp::Symlink { path: path("/a"), target: "t".into() },
+        NativeOp::SetTimes { path: path("/a"), modified: Some(NewTime::Now), accessed: Some(NewTime::At(UnixMs(6))) },
+        NativeOp::SetXattr(SetXattr { path: path("/a"), name: "x".into(), value: None }, XattrMode::Replace),
+        NativeOp::RecordHeaders(container, headers.clone()),
+    ];
+    let mut text = ops.map(|op| line("entry", &entry(Op::Native(op)))).concat();
+    let listed = TreeStep::Listed { objects: Vec::new(), next: AfterListing::Replacing(recorded_copy().version) };
+    let not_empty = TreeFailure { cause: FailureCause::NotEmpty, message: "w".into() };
+    text += &line("step", &entry(advance(listed, Some(not_empty))));
+
+    let mut world = World::native("/a! /b!");
+    world.must("mv -f /a /b");
+    text += &line("intent-replace", world.intent());
+    let kind = IntentKind::Publish { path: path("/a"), key: "a".into(), container };
+    text += &line("intent-publish", &Intent { kind, ..world.intent().clone() });
+
+    let placement = Placement { path: path("/a"), mount: MountId(1), key: "a".into() };
+    let draft = Draft {
+        placement: placement.clone(),
+        recursive: true,
+        condition: Condition::Absent,
+        if_absent: true,
+        replaces: some_etag(),
+        owner: "o".into(),
+        sealed: Some((IntentId(7), completion())),
+    };
+    let mut inode = Inode::clone(&world.status("/a").spot.inode);
+    inode.extend(|all| {
+        (all.changed, all.accessed, all.implicit, all.hidden) = (Some(UnixMs(1)), Some(UnixMs(2)), true, true);
+        (all.symlink, all.etag, all.headers) = (Some("t".into()), Some("e".into()), Some(headers));
+        (all.draft, all.retired) = (Some(Box::new(draft)), Some(Retired { placement, since: AgeMs(900) }));
+    });
+    text += &line("inode-extended", &inode);
+    expect_file!["../../../golden/native.txt"].assert_eq(&text);
+}
