@@ -601,6 +601,7 @@ impl World {
         let heard = match &reply {
             Reply::Content(bytes) => format!("{} bytes, {:x}", bytes.len(), hash(bytes)),
             Reply::Made(_)
+            | Reply::Begun(_, _)
             | Reply::Done
             | Reply::Seen(_)
             | Reply::Refused(_)
