@@ -139,7 +139,9 @@ impl Fetcher {
         }
         // What is brought beside a read is little, and finished anyway.
         let promised = if wanted.asked > wanted.piece { pieces.start } else { expected.end };
-        let gathers = wanted.lease.is_some() && !flying.is_empty();
+        // Stores limit each connection, so large concurrent reads are faster as separate requests.
+        let is_small = wanted.asked < wanted.piece + MISS_PIECES;
+        let gathers = wanted.lease.is_some() && !flying.is_empty() && is_small;
         let beside = |flight: &Arc<SharedFetch>| flight.take_along(wanted.piece, &pieces, promised, &wanted.origin);
         if let Some(ticket) = flying.iter().filter(|_| gathers).find_map(beside) {
             return Ok(Attached::SharedFetch(ticket));
