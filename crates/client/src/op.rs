@@ -2,6 +2,7 @@
 
 pub(crate) mod batch;
 pub(crate) mod cluster;
+mod counters;
 pub(crate) mod free;
 mod list;
 pub(crate) mod load;

@@ -8,6 +8,7 @@ pub(crate) mod fallback;
 mod hedge;
 mod hint;
 pub(crate) mod latency;
+mod locality;
 mod many;
 pub(crate) mod next_files;
 mod plan;
@@ -40,6 +41,8 @@ struct Generation {
     status: Arc<FileStatus>,
     position: u64,
     hints: Hints,
+    /// See [`Reader::with_own_read_ahead`].
+    caller_reads_ahead: bool,
     open: Option<Open>,
     /// Up to here a worker gave what was read.
     given_to: u64,
@@ -100,6 +103,7 @@ impl FileSystem {
             status: Arc::new(status),
             position: 0,
             hints: Hints::starting_at(0),
+            caller_reads_ahead: false,
             open: None,
             given_to: 0,
             ahead: None,

@@ -62,6 +62,13 @@ impl Reader {
         &self.current().status
     }
 
+    /// Declares that the caller reads ahead with concurrent calls of [`Reader::read_at`]. Workers then predict nothing
+    /// from reads over 256 KiB, which would otherwise queue behind one long prefetch from the store.
+    pub fn with_own_read_ahead(mut self) -> Reader {
+        self.current_mut().caller_reads_ahead = true;
+        self
+    }
+
     /// Returns the offset of the next sequential read.
     pub fn position(&self) -> u64 {
         self.current().position

@@ -4,7 +4,7 @@ use super::hedge::{Hedges, STUCK};
 use super::plan::{self, Fetch};
 use super::{Generation, Opened, Recovery};
 use crate::cluster::link::{self, kind_of};
-use crate::transport::{ReadSpec, ReadStream, signed};
+use crate::transport::{ReadSpec, ReadStream, TOGETHER_BYTES, signed};
 use crate::{Error, FileStatus, Result, WorkerStatus};
 use proto::shared::dataserver::OpenUfsBlockOptions;
 use std::collections::VecDeque;
@@ -79,6 +79,8 @@ impl Generation {
     }
 
     pub(super) fn spec(&self, fetch: Fetch, prefetch_window: Option<u32>) -> ReadSpec {
+        let is_part_of_scan = self.caller_reads_ahead && fetch.length > TOGETHER_BYTES;
+        let prefetch_window = prefetch_window.or(is_part_of_scan.then_some(self.fs.config().prefetch_window));
         ReadSpec {
             block: fetch.block,
             offset: fetch.offset,
