@@ -11,13 +11,15 @@ usage: ./x COMMAND [ARGUMENT...]
   test     run the lints and the tests; `./x test FILTER` runs only matching tests, `--full` adds the heavy suites
   nightly  run the full suite with many random rounds, the simulator and the fuzzers (takes hours)
   bench    run the benchmarks; `./x bench --help` lists them
+  jar      build the Hadoop client, and print the path of its JAR
   package  build a tarball and a .deb, and print their paths
-  lint     run rustfmt, clippy, ruff, mypy and tidy, and check that no test code is shipped
+  lint     run rustfmt, clippy, Checkstyle, ruff, mypy and tidy, and check that no test code is shipped
   clean    delete all build output and cached tools
   help     show this help
 
 Build output goes to ${XDG_CACHE_HOME:-~/.cache}/goosefs-build. Set CARGO_TARGET_DIR to move cargo's part of it.
 Set GOOSEFS_BIN to make demo, bench and package use an existing goosefs binary.
+Set GOOSEFS_JNI_LIB to make them and jar use an existing libgoosefs_hadoop.so.
 END
 }
 
@@ -38,7 +40,7 @@ has_libclang() {
   return 1
 }
 
-# Prints the missing Debian packages for the task $1: build, package or test.
+# Prints the missing Debian packages for the task $1: build, java, package or test.
 missing_packages() {
   command -v g++ >/dev/null || echo g++
   command -v make >/dev/null || echo make
@@ -49,6 +51,10 @@ missing_packages() {
   if ! command -v cargo >/dev/null && ! command -v curl >/dev/null; then echo curl ca-certificates; fi
   if [ "$1" = package ] && command -v apt-get >/dev/null; then
     command -v dpkg-shlibdeps >/dev/null || echo dpkg-dev
+  fi
+  if [ "$1" = java ]; then
+    command -v javac >/dev/null || echo default-jdk-headless
+    command -v mvn >/dev/null || echo maven
   fi
   if [ "$1" = test ]; then
     python3 -c 'import ensurepip, venv' 2>/dev/null || echo python3-venv
@@ -231,6 +237,18 @@ prepare_rclone() {
   export GOOSEFS_TEST_RCLONE
 }
 
+# --- The Hadoop client ------------------------------------------------------------------------------------------------
+
+# Installs the JDK and Maven, and builds the native library with the cargo profile $1 unless GOOSEFS_JNI_LIB names one.
+prepare_hadoop() {
+  install_packages java
+  [ -z "${GOOSEFS_JNI_LIB:-}" ] || return 0
+  say "building the Hadoop client's native library with the $1 profile"
+  # The other two packages only select the same dependency features as the binary's build.
+  cargo build --profile "$1" --locked -p hadoop -p goosefs -p xtask --lib </dev/null
+  export GOOSEFS_JNI_LIB="$CARGO_TARGET_DIR/$1/libgoosefs_hadoop.so"
+}
+
 # --- Commands ---------------------------------------------------------------------------------------------------------
 
 prepare() {
@@ -272,10 +290,25 @@ case $command in
     say "building with the $profile profile (the first build takes several minutes)"
     cargo build --profile "$profile" --locked -p goosefs -p xtask ${GOOSEFS_BIN:+--bin xtask} </dev/null
     export GOOSEFS_BIN="${GOOSEFS_BIN:-$CARGO_TARGET_DIR/$profile/goosefs}"
+    case "$command $* " in
+      package* | *spark*) prepare_hadoop "$profile" ;;
+      demo* | *" --only"* | *" --help "*) ;;
+      *) prepare_hadoop "$profile" ;;
+    esac
     exec "$CARGO_TARGET_DIR/$profile/xtask" "$command" "$@"
+    ;;
+  jar)
+    [ $# -eq 0 ] || die "jar takes no arguments; see ./x help"
+    prepare_machine build
+    export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$cache/target}"
+    prepare_hadoop release
+    jar=$(hadoop/build jar "$GOOSEFS_JNI_LIB")
+    install -D -m 644 "$jar" "$CARGO_TARGET_DIR/goosefs-hadoop.jar"
+    realpath "$CARGO_TARGET_DIR/goosefs-hadoop.jar"
     ;;
   test | nightly | lint)
     prepare test
+    install_packages java
     prepare_python
     [ "$command" = lint ] || prepare_nextest
     case "$command $* " in nightly* | *" --full "*) prepare_minio ;; esac

@@ -103,6 +103,7 @@ def check_contents(host, prefix):
     sections = host.run(f"readelf --sections --wide {prefix}/bin/goosefs")
     assert ".text" in sections and ".symtab" not in sections and ".debug_info" not in sections
     assert not host.succeeds(f"test -r {SITE_FILE}", "nobody"), "the site file may hold credentials"
+    assert host.succeeds(f"grep -q libgoosefs_hadoop.so {prefix}/share/goosefs/goosefs-hadoop.jar", "nobody")
     complete = f"""source {prefix}/share/bash-completion/completions/goosefs
         COMP_WORDS=(goosefs fs copyF); COMP_CWORD=2; _goosefs goosefs copyF fs; echo "${{COMPREPLY[@]}}" """
     assert host.run(complete, "nobody") == "copyFromLocal"

@@ -2,12 +2,16 @@
 //!
 //! Applies precedence, expands `${key}` references, and records each value's source for error messages. All defaults
 //! are in the settings table.
+//!
+//! The `hadoop` crate compiles this module too, without the `servers` feature.
 
+pub mod client;
 mod compatibility;
 mod document;
 mod nearest;
 mod network;
 mod properties;
+#[cfg(feature = "servers")]
 pub mod roles;
 mod security;
 mod source;
@@ -16,6 +20,8 @@ pub mod table;
 pub mod value;
 
 pub use document::markdown;
+#[cfg(not(feature = "servers"))]
+pub use source::SITE_FILE;
 pub use source::{Inputs, Source};
 pub use table::Role;
 pub use value::Value;
@@ -409,5 +415,5 @@ fn nearest_key(key: &str) -> Option<&'static str> {
     nearest::nearest(key, table::TABLE.iter().map(|row| row.key))
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "servers"))]
 mod tests;

@@ -1,4 +1,4 @@
-//! `cargo xtask lint`: rustfmt, clippy, the shipped feature set, ruff, mypy and tidy.
+//! `cargo xtask lint`: rustfmt, clippy, Checkstyle, the shipped feature set, ruff, mypy and tidy.
 
 mod shipped;
 
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// How long clippy may take on a cold machine.
 const CHECK_LIMIT: Duration = Duration::from_secs(40 * 60);
 
-/// Run rustfmt, clippy, ruff, mypy and tidy, and check that no test code is shipped
+/// Run rustfmt, clippy, Checkstyle, ruff, mypy and tidy, and check that no test code is shipped
 #[derive(Args, Debug)]
 pub struct Lint {}
 
@@ -40,6 +40,11 @@ pub fn checks(report: &mut Report, root: &Path) -> Result<()> {
         problems.iter().for_each(|problem| println!("{problem}"));
         // Every other build in the test run enables the test features, and would hide a missing `cfg`.
         Ok(problems.is_empty() && cargo(root, &["clippy", "--package=goosefs", "--locked", "--", "-D", "warnings"])?)
+    })?;
+    report.check("checkstyle", || {
+        let mut command = Command::new(root.join("hadoop/build"));
+        command.arg("lint");
+        Ok(suite::run(command, CHECK_LIMIT, suite::echo)?.success())
     })?;
     report.check("ruff", || Ok(ruff(root, &["check"])? & ruff(root, &["format", "--check"])?))?;
     report.check("mypy", || mypy(root))?;

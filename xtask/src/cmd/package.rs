@@ -21,6 +21,9 @@ pub struct Package {
     /// The goosefs binary to package; `./x package` builds it
     #[arg(long, env = "GOOSEFS_BIN", value_name = "FILE")]
     binary: PathBuf,
+    /// The native library for the Hadoop JAR; `./x package` builds it
+    #[arg(long, env = "GOOSEFS_JNI_LIB", value_name = "FILE")]
+    jni_library: PathBuf,
     /// Output directory [default: packages/ in cargo's target directory]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -40,7 +43,8 @@ impl Package {
         let binary = staging.path().join("goosefs");
         output(Command::new("strip").arg("-o").arg(&binary).arg(&self.binary))?;
         let version = output(Command::new(&binary).arg("version"))?.trim().to_owned();
-        let builder = Builder { tree: Tree::of_git(&root)?, staging: staging.path(), binary, version };
+        let jar = output(Command::new(root.join("hadoop/build")).arg("jar").arg(&self.jni_library))?.trim().into();
+        let builder = Builder { tree: Tree::of_git(&root)?, staging: staging.path(), binary, jar, version };
         let mut names = vec![builder.tarball()?];
         if output(Command::new("dpkg-shlibdeps").arg("--version")).is_ok() {
             names.push(builder.deb()?);
@@ -63,6 +67,7 @@ struct Builder<'a> {
     staging: &'a Path,
     /// The stripped binary.
     binary: PathBuf,
+    jar: PathBuf,
     version: String,
 }
 
@@ -110,6 +115,7 @@ impl Builder<'_> {
     /// Writes the files common to both packages into `dir`, which will be installed as `prefix`.
     fn stage(&self, dir: &Path, prefix: &str, zsh_dir: &str) -> Result<()> {
         write(&dir.join("bin/goosefs"), read(&self.binary)?, EXECUTABLE)?;
+        write(&dir.join("share/goosefs/goosefs-hadoop.jar"), read(&self.jar)?, DATA)?;
         for (name, mode) in [(SITE_FILE, DATA), ("setup-host", EXECUTABLE)] {
             write(&dir.join("share/goosefs").join(name), self.source(name)?, mode)?;
         }

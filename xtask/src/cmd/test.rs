@@ -132,13 +132,14 @@ impl Run {
         report.run_junit("Rust tests", nextest, &reports.join(profile).join("nextest.xml"), self.limit)
     }
 
-    /// Builds the server and runs the selected Python tests against it.
+    /// Builds the server and the JNI library, and runs the selected Python tests against them.
     pub fn python(&self, report: &mut Report, root: &Path) -> Result<()> {
         if self.selection.pytest.is_empty() {
             return Ok(());
         }
         // These packages have no examples: the flag only enables the features of their dev-dependencies.
-        let mut build = self.cargo(root, &["build", "--locked", "--bin=goosefs", "--examples"]);
+        let mut build =
+            self.cargo(root, &["build", "--locked", "--bin=goosefs", "--package=hadoop", "--lib", "--examples"]);
         build.args(FEATURE_PACKAGES);
         ensure!(suite::run(build, self.limit, suite::echo)?.success(), "goosefs does not build");
 
@@ -151,6 +152,7 @@ impl Run {
             .arg(format!("--junitxml={}", junit.display()))
             .args((self.scope != Scope::Default).then_some("--full"))
             .args(&self.selection.pytest)
+            .env("GOOSEFS_JNI_LIB", tree::target(root).join(profile).join("libgoosefs_hadoop.so"))
             .env("GOOSEFS_BIN", tree::target(root).join(profile).join("goosefs"));
         self.configure(&mut pytest, root);
         report.run_junit("Python tests", pytest, &junit, self.limit)

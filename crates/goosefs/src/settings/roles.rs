@@ -1,82 +1,24 @@
 //! Builds the configuration of each role from the settings. Defaults belong in the table, not here.
 
-use super::network::{distinct, join, listen, master_hostname, masters, worker_hostname};
+use super::client::{LOGIN, is_nosasl, size, small};
+pub use super::client::{client, process_user};
+use super::compatibility::JOURNAL_TYPE;
+use super::network::{GROUP, distinct, join, listen, master_hostname, masters, worker_hostname};
 use super::stores::{self, root_properties};
 use super::{Error, Role, Settings, Source, security, table};
-use client::{Auth, ClientConfig};
 use master::{CacheConfig, Eviction, ExpiryConfig, GroupConfig, MasterConfig, Metastore, WalkConfig};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tier::{AdmissionRules, Allocator, Medium, Permille, Volatile, Watermarks};
-use types::{ChecksumKind, LoadMetadata, Ordinal, WriteType};
+use types::Ordinal;
 use worker::{DirectoryConfig, Pace, Reread, Rereads, WorkerConfig};
 
 const RAMDISK: &str = "goosefs.worker.ramdisk.size";
-pub(super) const CHECKSUM: &str = "goosefs.user.streaming.writer.checksum.type";
-pub(super) const JOURNAL_TYPE: &str = "goosefs.master.journal.type";
-pub(super) const READ_TYPE: &str = "goosefs.user.file.readtype.default";
-pub(super) const READ_CHUNK: &str = "goosefs.user.streaming.reader.chunk.size.bytes";
-pub(super) const WRITE_CHUNK: &str = "goosefs.user.network.data.transfer.chunk.size";
-/// A chunk travels in one message, and the official servers reject messages of 4 MiB.
-pub(super) const CHUNK_BYTES_MAX: u64 = (4 << 20) - (64 << 10);
-pub(super) const GROUP: &str = "goosefs.master.embedded.journal.addresses";
 const ELECTION: &str = "goosefs.master.embedded.journal.election.timeout";
 const HEARTBEAT: &str = "goosefs.master.embedded.journal.heartbeat.interval";
-const AUTH: &str = "goosefs.security.authentication.type";
-const REPLICAS_MIN: &str = "goosefs.user.file.replication.durable.min";
-const LOGIN: &str = "goosefs.security.login.username";
 /// Whom servers take unauthenticated callers for, unless told.
 const NOBODY: &str = "nobody";
-
-/// What a client is told.
-pub fn client(settings: &Settings) -> Result<ClientConfig, Error> {
-    security::check(settings, Role::Client)?;
-    let write_type = settings.word_if_set("goosefs.user.file.writetype.default");
-    let load = match settings.word("goosefs.user.file.metadata.load.type").as_str() {
-        "NEVER" => LoadMetadata::Never,
-        "ALWAYS" => LoadMetadata::Always,
-        _ => LoadMetadata::Once,
-    };
-    let checksum = match settings.word(CHECKSUM).as_str() {
-        "NULL" => ChecksumKind::Null,
-        _ => ChecksumKind::Crc32c,
-    };
-    let (replicas, replicas_min) =
-        (size(settings, "goosefs.user.file.replication.durable"), size(settings, REPLICAS_MIN));
-    if replicas_min > replicas {
-        let why = "it must not exceed goosefs.user.file.replication.durable";
-        return Err(settings.unusable(REPLICAS_MIN, why));
-    }
-    Ok(ClientConfig {
-        masters: masters(settings, "goosefs.master.rpc.port"),
-        user: user(settings)?,
-        auth: if is_nosasl(settings)? { Auth::Nosasl } else { Auth::Simple },
-        connect_timeout: settings.duration("goosefs.user.network.rpc.connect.timeout")?,
-        rpc_timeout: settings.duration("goosefs.user.network.rpc.timeout")?,
-        polling_timeout: settings.duration("goosefs.user.master.polling.timeout")?,
-        data_timeout: settings.duration("goosefs.user.streaming.data.timeout")?,
-        write_chunk_bytes: chunk(settings, WRITE_CHUNK)?,
-        read_chunk_bytes: chunk(settings, READ_CHUNK)?,
-        prefetch_window: small(settings, "goosefs.user.streaming.reader.max.prefetch.window"),
-        block_bytes: settings.bytes("goosefs.user.block.size.bytes.default"),
-        write_type: write_type.map(|name| WriteType::from_name(&name).expect("the table lists the write types")),
-        checksum,
-        read_caches: settings.word(READ_TYPE) != "NO_CACHE",
-        load,
-        sync_interval: settings.duration_or_off("goosefs.user.file.metadata.sync.interval"),
-        replicas,
-        replicas_min,
-        persist_wait: settings.duration_or_off("goosefs.user.file.persistence.initial.wait.time"),
-        persist_on_rename: settings.switch("goosefs.user.file.persist.on.rename"),
-        read_workers: size(settings, "goosefs.user.file.read.max.node.retry"),
-        check_replicas: size(settings, "goosefs.user.file.check.block.replicas"),
-        worker_remain_bytes: settings.bytes("goosefs.user.block.worker.available.min.remain.bytes"),
-        worker_remain_ratio: settings.ratio("goosefs.user.block.worker.available.min.remain.ratio"),
-        stores: stores::of_client(settings)?,
-        store_patience: settings.duration("goosefs.user.client.transparent_acceleration.patience")?,
-    })
-}
 
 /// Returns the configured proxy users.
 fn impersonation(settings: &Settings) -> rpc::Impersonation {
@@ -427,55 +369,11 @@ fn missing(key: &str) -> Error {
     Error::Missing { key: key.to_owned(), hint: "give it a value" }
 }
 
-fn size(settings: &Settings, key: &str) -> usize {
-    usize::try_from(settings.count(key)).unwrap_or(usize::MAX)
-}
-
-fn small(settings: &Settings, key: &str) -> u32 {
-    u32::try_from(settings.count(key)).unwrap_or(u32::MAX)
-}
-
 fn threads(settings: &Settings, key: &str) -> usize {
     match size(settings, key) {
         0 => std::thread::available_parallelism().map_or(1, usize::from),
         count => count,
     }
-}
-
-fn chunk(settings: &Settings, key: &str) -> Result<usize, Error> {
-    match settings.bytes(key).min(CHUNK_BYTES_MAX) {
-        0 => Err(settings.unusable(key, "it must be at least 1 byte")),
-        bytes => Ok(usize::try_from(bytes).expect("bounded just above")),
-    }
-}
-
-fn is_nosasl(settings: &Settings) -> Result<bool, Error> {
-    match settings.word(AUTH).as_str() {
-        "NOSASL" => Ok(true),
-        "SIMPLE" => Ok(false),
-        _ => Err(settings.unusable(AUTH, "only SIMPLE and NOSASL are supported")),
-    }
-}
-
-/// Whom a client acts as.
-fn user(settings: &Settings) -> Result<String, Error> {
-    let user = settings.word_if_set(LOGIN).unwrap_or_else(process_user);
-    if user.contains('\0') {
-        return Err(settings.unusable(LOGIN, "a user name must not contain NUL"));
-    }
-    Ok(user)
-}
-
-/// The user this process runs as: by its number, then by $USER, then the number itself.
-pub fn process_user() -> String {
-    let uid = rustix::process::geteuid().as_raw();
-    let named = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let by_number = named.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        let name = fields.next()?;
-        (fields.nth(1)?.parse() == Ok(uid)).then(|| name.to_owned())
-    });
-    by_number.or_else(|| std::env::var("USER").ok().filter(|user| !user.is_empty())).unwrap_or_else(|| uid.to_string())
 }
 
 fn permille(ratio: f64) -> Permille {
@@ -568,6 +466,7 @@ fn per_directory(
 mod tests {
     use super::*;
     use crate::settings::Inputs;
+    use client::ClientConfig;
 
     fn settings(flags: &[(&str, &str)]) -> Settings {
         let flags = flags.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect();

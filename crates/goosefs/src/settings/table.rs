@@ -129,7 +129,7 @@ const ONE_DATABASE: &str = "inodes are always stored in one metastore, and block
 const POOLS: &str = "connections are multiplexed and opened on demand.";
 const JOBS: &str = "there is no job service yet.";
 const FUSE: &str = "there is no FUSE mount yet.";
-const HADOOP: &str = "there is no Hadoop client yet.";
+const HADOOP: &str = "set it in the Hadoop configuration instead.";
 const PAGE_CACHE: &str = "this client has no local page cache.";
 const NO_TTL: &str = "TTLs are not supported.";
 const KERBEROS: &str = "it applies only to authentication type KERBEROS, which is rejected.";
@@ -329,16 +329,22 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.user.network.vpc.mapping.enabled", "workers are reached by the address they report."),
     unneeded("goosefs.user.metadata.cache.{rest}", METADATA_CACHE),
     unneeded("goosefs.user.client.cache.{rest}", PAGE_CACHE),
-    row("goosefs.user.client.transparent_acceleration.scope", Choice(&["GFS_UFS", "GFS"]), "GFS_UFS", Client, "GFS_UFS lets the client read directly from the under store when workers are slow, if goosefs.user.store.* has credentials for it. GFS disables this fallback."),
+    row("goosefs.user.client.transparent_acceleration.scope", Choice(&["GFS_UFS", "GFS"]), "GFS_UFS", Client, "GFS_UFS lets the client read directly from the under store when workers are slow, if goosefs.user.store.* has credentials for it. GFS disables this fallback, and makes the Hadoop client refuse to open files outside every namespace."),
     row("goosefs.user.client.transparent_acceleration.patience", Duration, "200ms", Client, "How long to wait for data from a worker before also reading from the under store. Halved once the worker has started to send."),
     row("goosefs.user.store.option.{rest}", Text, "", Client, "Under-store option for the client's direct reads, such as s3a.secretKey. The client never uses the servers' credentials."),
     row("goosefs.user.store.bucket.{rest}", Text, "", Client, "Overrides goosefs.user.store.option.* for one bucket. The suffix is the bucket name, a dot and the option."),
-    unneeded("goosefs.user.client.transparent_acceleration.{rest}", HADOOP),
-    unneeded("goosefs.user.client.namespace.refresh.interval", HADOOP),
+    row("goosefs.user.client.transparent_acceleration.enabled", Bool, "true", Client, "Whether the Hadoop client reads cosn://, s3a:// and ofs:// paths through the cache. Running jobs follow changes in the site file."),
+    row("goosefs.user.client.transparent_acceleration.timeout", Duration, "2s", Client, "How long the Hadoop client waits for the master before it uses the original connector."),
+    row("goosefs.user.client.transparent_acceleration.read.timeout", Duration, "10s", Client, "How long the Hadoop client waits for up to 8MB from the workers before it uses the original connector."),
+    row("goosefs.user.client.transparent_acceleration.retry.interval", Duration, "5s", Client, "How often the Hadoop client probes an unavailable cluster in the background."),
+    row("goosefs.user.client.transparent_acceleration.aliases", Kind::List, "", Client, "Additional mappings from a URI to a GooseFS directory with the same files, such as ofs://mount-point/warehouse=/warehouse."),
+    row("goosefs.user.client.transparent_acceleration.exclusive.namespaces", Kind::List, "", Client, "Namespaces whose metadata and writes the Hadoop client also sends through GooseFS. Nothing else may write to their stores."),
+    unneeded("goosefs.user.client.transparent_acceleration.{rest}", "the Hadoop client has no such option."),
+    row("goosefs.user.client.namespace.refresh.interval", Duration, "60s", Client, "How often the Hadoop client reloads the namespace table and the site file."),
     unneeded("goosefs.user.app.id", "clients are not identified by application."),
     unneeded("goosefs.user.logging.threshold", "set RUST_LOG to see slow calls."),
-    unneeded("goosefs.user.metrics.collection.enabled", "commands report no metrics of their own."),
-    unneeded("goosefs.user.metrics.heartbeat.interval", "commands report no metrics of their own."),
+    row("goosefs.user.metrics.collection.enabled", Bool, "true", Client, "Whether the Hadoop client reports its byte counts to the master."),
+    row("goosefs.user.metrics.heartbeat.interval", Duration, "10s", Client, "How often the Hadoop client reports its byte counts."),
     // elsewhere
     row("goosefs.network.ip.address.used", Bool, "false", Worker, "Advertise the worker's IP address instead of its host name."),
     unneeded("goosefs.network.tls.enabled", "TLS between GooseFS processes is not supported; true is rejected."),

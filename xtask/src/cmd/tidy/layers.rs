@@ -12,7 +12,7 @@ pub(super) const ROWS: [(&str, &[&str]); 7] = [
     ("plumbing", &["rpc", "journal", "store", "ufs"]),
     ("access", &["client"]),
     ("roles", &["master", "worker", "fuse"]),
-    ("binary", &["goosefs"]),
+    ("binary", &["goosefs", "hadoop"]),
     ("beside", &["sim", "testkit", "xtask"]),
 ];
 

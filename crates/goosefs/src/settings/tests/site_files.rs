@@ -20,10 +20,10 @@ fn documented_settings_are_applied_or_cause_a_warning() {
     assert_eq!(roles::worker(&settings).expect("a worker").directories[1].quota_bytes, 7 << 40);
     let client = roles::client(&settings).expect("a client");
     assert_eq!((client.read_caches, client.read_chunk_bytes), (true, 4032 << 10));
-    assert_warns(&settings, roles::READ_CHUNK, "is reduced to");
-    assert_warns(&settings, roles::READ_TYPE, "is treated as CACHE");
-    assert_warns(&settings, roles::CHECKSUM, "is treated as CRC32C");
-    assert_warns(&settings, roles::JOURNAL_TYPE, "is treated as EMBEDDED");
+    assert_warns(&settings, crate::settings::client::READ_CHUNK, "is reduced to");
+    assert_warns(&settings, crate::settings::client::READ_TYPE, "is treated as CACHE");
+    assert_warns(&settings, crate::settings::client::CHECKSUM, "is treated as CRC32C");
+    assert_warns(&settings, compatibility::JOURNAL_TYPE, "is treated as EMBEDDED");
     assert_warns(&settings, "goosefs.worker.file.buffer.size", "has no effect");
     assert_warns(&settings, "fs.cosn.upload.part.size", "only to a root store");
 }

@@ -1,0 +1,134 @@
+//! Calls for transparent acceleration, where the store is the authority and the master's metadata may be out of date.
+
+use crate::error::{Exception, Result};
+use crate::message::{Request, Response};
+use crate::reader::Reader;
+use crate::runtime::{self, Pending};
+use crate::{files, handles};
+use client::files::List;
+use client::{FileStatus, FileSystem, Freshness};
+use futures::FutureExt;
+use futures::future::join_all;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+use types::{ErrorKind, Fingerprint, GfsPath, LoadMetadata, PersistenceState};
+
+const KNOWN: Freshness = Freshness { load: LoadMetadata::Never, sync_interval: None };
+const RECENT: Freshness = Freshness { load: LoadMetadata::Once, sync_interval: Some(Duration::from_secs(10)) };
+/// How long block locations wait for the store.
+const LOCATE_TIMEOUT: Duration = Duration::from_secs(1);
+/// A call that takes this long checks whether any master is listening.
+const SLOW_CALL: Duration = Duration::from_millis(50);
+const HINT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Hints in progress. Further ones are dropped.
+static HINTS: Semaphore = Semaphore::const_new(64);
+
+pub async fn namespaces(fs: &FileSystem, response: &mut Response) -> Result<()> {
+    for namespace in unless_down(fs, fs.namespaces()).await?? {
+        response.bytes(namespace.ufs_uri).bytes(namespace.path);
+    }
+    Ok(())
+}
+
+/// Starts looking up a file, so that the master's request to the store overlaps with the connector's.
+pub fn look_up(fs: &FileSystem, request: &mut Request) -> Result<()> {
+    let (fs, handle, path) = (fs.clone(), handles::get(request.signed())?, request.path()?);
+    let lookup: Pending<FileStatus> = runtime::spawn(move || async move {
+        match known(&fs, &path).await? {
+            Some(status) => Ok(status),
+            None => Ok(fs.status_with(&path, Freshness::NOW).await?),
+        }
+    })
+    .shared();
+    handle.fill(lookup);
+    Ok(())
+}
+
+/// Opens the version that the connector saw. Refreshes the path once if the master knows another one.
+pub async fn open_version(fs: &FileSystem, request: &mut Request) -> Result<()> {
+    let (handle, lookup) = (handles::get(request.signed())?, handles::get(request.signed())?);
+    let (tag, length) = (request.text(), request.number::<u64>());
+    let matches = |status: &FileStatus| status.length == length && version_tag(status).as_ref() == Some(&tag);
+    let mut status = lookup.expect::<Pending<FileStatus>>().clone().await?;
+    if !matches(&status) {
+        status = fs.status_with(&status.path, Freshness::NOW).await?;
+    }
+    if !matches(&status) {
+        let (path, found) = (&status.path, &status.fingerprint);
+        return Err(Exception::stale(format!("{path} has version {found:?} in GooseFS, but {tag:?} in the store")));
+    }
+    handle.fill(Reader::new(fs, fs.open_pinned(status)?));
+    Ok(())
+}
+
+/// Returns the version of a persisted file in the form that `Version.java` derives from a connector's status.
+pub fn version_tag(status: &FileStatus) -> Option<String> {
+    match Fingerprint::parse(&status.fingerprint).filter(|_| status.persistence == PersistenceState::Persisted)? {
+        Fingerprint::Etag(tag) => Some(format!("etag:{tag}")),
+        Fingerprint::Stamp { mtime_ns, .. } => Some(format!("mtime:{}", mtime_ns / 1_000_000)),
+        Fingerprint::Version(_) => None,
+    }
+}
+
+/// Writes the entry of an object with its block locations, or nothing if the master cannot load it in time.
+pub async fn locate(fs: &FileSystem, request: &mut Request, response: &mut Response) -> Result<()> {
+    let (path, length, follows_sibling) = (request.path()?, request.number::<u64>(), request.flag());
+    let is_current = |status: &FileStatus| status.length == length;
+    let mut status = known(fs, &path).await?.filter(is_current);
+    if status.is_none() {
+        let load = async {
+            match path.parent().filter(|_| follows_sibling) {
+                // Planners locate files one by one. A listing saves a store request for each of the others.
+                Some(directory) => load_directory(fs, &directory, RECENT).await,
+                None => Ok(fs.status_with(&path, Freshness::NOW).await.map(drop)?),
+            }
+        };
+        timeout(LOCATE_TIMEOUT, load).await.unwrap_or(Ok(()))?;
+        status = known(fs, &path).await?.filter(is_current);
+    }
+    if let Some(status) = status {
+        files::write_status(response, &status, status.modified);
+        files::write_blocks(fs, response, &status.blocks).await;
+    }
+    Ok(())
+}
+
+/// Tells the master in the background that `path` changed in the store. Only `gfs://` readers depend on it.
+pub fn refresh(fs: &FileSystem, path: GfsPath) {
+    let Ok(permit) = HINTS.try_acquire() else { return };
+    let fs = fs.clone();
+    tokio::spawn(timeout(HINT_TIMEOUT, async move {
+        let _permit = permit;
+        if fs.status_with(&path, Freshness::NOW).await?.folder {
+            load_directory(&fs, &path, Freshness::NOW).await?;
+        }
+        Result::Ok(())
+    }));
+}
+
+async fn known(fs: &FileSystem, path: &GfsPath) -> Result<Option<FileStatus>> {
+    match unless_down(fs, fs.status_with(path, KNOWN)).await? {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Precondition) => Ok(None),
+        found => Ok(Some(found?)),
+    }
+}
+
+async fn load_directory(fs: &FileSystem, directory: &GfsPath, freshness: Freshness) -> Result<()> {
+    fs.files().list(directory, &List { limit: 1, freshness: Some(freshness), ..List::default() }).await?;
+    Ok(())
+}
+
+/// Ends `call` early if no master accepts a connection. The client would keep retrying until the timeout.
+async fn unless_down<T>(fs: &FileSystem, call: impl Future<Output = T>) -> Result<T> {
+    let all_refused = async {
+        sleep(SLOW_CALL).await;
+        let attempts = join_all(fs.config().masters.clone().into_iter().map(TcpStream::connect)).await;
+        attempts.into_iter().map(std::io::Result::err).collect::<Option<Vec<_>>>()?.pop()
+    };
+    tokio::select! {
+        result = call => Ok(result),
+        Some(error) = all_refused => Err(Exception::unavailable(error.to_string())),
+    }
+}

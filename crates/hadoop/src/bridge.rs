@@ -1,0 +1,176 @@
+//! The native methods of `Native.java`.
+
+use crate::error::{Exception, Result};
+use crate::handles::{self, Handle};
+use crate::message::{Request, Response};
+use crate::reader::Reader;
+use crate::writer::Writer;
+use crate::{acceleration, files, runtime, session, writer};
+use jni::errors::ThrowRuntimeExAndDefault;
+use jni::objects::{JByteArray, JByteBuffer, JClass};
+use jni::strings::JNIString;
+use jni::{Env, EnvUnowned, jni_sig, jni_str};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// How often a waiting thread checks its interrupt flag and its deadline.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_com_qcloud_cos_goosefs_hadoop_Native_allocate(env: EnvUnowned, _: JClass) -> i64 {
+    guarded(env, |_| Ok(handles::allocate()))
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_com_qcloud_cos_goosefs_hadoop_Native_close(env: EnvUnowned, _: JClass, handle: i64) {
+    guarded(env, |_| {
+        handles::close(handle);
+        Ok(())
+    });
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_com_qcloud_cos_goosefs_hadoop_Native_call<'local>(
+    env: EnvUnowned<'local>,
+    class: JClass<'local>,
+    handle: i64,
+    timeout_ms: i64,
+    request: JByteArray<'local>,
+) -> JByteArray<'local> {
+    guarded(env, |env| {
+        let mut request = Request(env.convert_byte_array(&request)?.into());
+        let (operation, handle) = (request.text(), handles::get(handle)?);
+        let target = handle.clone();
+        let task = runtime::spawn(move || dispatch(target, operation, request));
+        let response = wait(env, &class, &handle, timeout_ms, task)?;
+        Ok(env.byte_array_from_slice(&response.0)?)
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_com_qcloud_cos_goosefs_hadoop_Native_read<'local>(
+    env: EnvUnowned<'local>,
+    class: JClass<'local>,
+    handle: i64,
+    timeout_ms: i64,
+    position: i64,
+    reads_ahead: bool,
+    array: JByteArray<'local>,
+    direct: JByteBuffer<'local>,
+    offset: i32,
+    length: i32,
+) -> i64 {
+    guarded(env, |env| {
+        let handle = handles::get(handle)?;
+        let range = checked(position)..checked(position + i64::from(length));
+        let data = wait(env, &class, &handle, timeout_ms, handle.expect::<Reader>().read(range, reads_ahead))?;
+        let mut offset: usize = checked(offset);
+        for part in &data.parts {
+            if array.is_null() {
+                copy_to_buffer(env, part, &direct, offset)?;
+            } else {
+                // SAFETY: `i8` and `u8` have the same layout, and every bit pattern is valid for both.
+                let signed = unsafe { std::slice::from_raw_parts(part.as_ptr().cast::<i8>(), part.len()) };
+                array.set_region(env, checked(offset), signed)?;
+            }
+            offset += part.len();
+        }
+        Ok(checked(data.cached_bytes))
+    })
+}
+
+async fn dispatch(handle: Arc<Handle>, operation: String, mut request: Request) -> Result<Response> {
+    let mut response = Response::default();
+    let (input, output) = (&mut request, &mut response);
+    let fs = || &handle.expect::<session::Session>().fs;
+    match operation.as_str() {
+        "connect" => handle.fill(session::Session::new(input)?),
+        "settings" => session::settings(handle.expect(), output)?,
+        "reportCounters" => fs().report_counters(input.rest(|item| (item.text(), item.number()))).await?,
+        "pingWorkers" => fs().ping_workers().await?,
+
+        "namespaces" => acceleration::namespaces(fs(), output).await?,
+        "lookUp" => acceleration::look_up(fs(), input)?,
+        "openVersion" => acceleration::open_version(fs(), input).await?,
+        "locateObject" => acceleration::locate(fs(), input, output).await?,
+        "refresh" => acceleration::refresh(fs(), input.path()?),
+
+        "status" => files::status(fs(), input, output).await?,
+        "list" => files::list(fs(), input, output).await?,
+        "summary" => files::summary(fs(), input, output).await?,
+        "capacity" => files::capacity(fs(), output).await?,
+        "open" => files::open(fs(), input, output).await?,
+        "mkdirs" => files::make_directories(fs(), input).await?,
+        "delete" => files::delete(fs(), input).await?,
+        "rename" => files::rename(fs(), input).await?,
+        "change" => files::change(fs(), input).await?,
+        "xattrs" => files::xattrs(fs(), input, output).await?,
+        "setXattr" => files::set_xattr(fs(), input).await?,
+        "removeXattr" => fs().files().remove_xattr(&input.path()?, &input.text()).await?,
+
+        "unbuffer" => handle.expect::<Reader>().unbuffer(),
+        "create" => writer::create(fs(), input).await?,
+        "write" => handle.expect::<Writer>().write(input.bytes()).await?,
+        "flush" => handle.expect::<Writer>().flush().await?,
+        "commit" => handle.expect::<Writer>().commit().await?,
+        unknown => panic!("unknown operation {unknown}"),
+    }
+    Ok(response)
+}
+
+/// Runs a native method in the runtime's context, and throws its error or panic as an exception.
+fn guarded<'local, T: Default>(mut env: EnvUnowned<'local>, body: impl FnOnce(&mut Env<'local>) -> Result<T>) -> T {
+    let outcome = env.with_env(|env| {
+        let caught = catch_unwind(AssertUnwindSafe(|| {
+            let _context = runtime::get()?.enter();
+            body(env)
+        }));
+        caught.unwrap_or_else(|panic| Err(Exception::panic(&*panic))).inspect_err(|exception| {
+            if !env.exception_check() {
+                // If this throws nothing, `resolve` throws a RuntimeException.
+                let _ = env.throw_new(JNIString::from(exception.class), JNIString::from(&exception.message));
+            }
+        })
+    });
+    outcome.resolve::<ThrowRuntimeExAndDefault>()
+}
+
+/// Blocks until `work` ends, the handle is closed, the thread is interrupted, or `timeout_ms` (unless 0) has passed.
+fn wait<T>(
+    env: &mut Env,
+    class: &JClass,
+    handle: &Handle,
+    timeout_ms: i64,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let (started, limit) = (Instant::now(), Duration::from_millis(checked(timeout_ms)));
+    let mut work = pin!(handle.closed.run_until_cancelled(work));
+    loop {
+        if let Ok(outcome) = runtime::get()?.block_on(timeout(POLL_INTERVAL, &mut work)) {
+            return outcome.ok_or_else(Exception::closed)?;
+        }
+        // The call below can stall in a garbage collection, which must not count as a timeout.
+        let is_overdue = !limit.is_zero() && started.elapsed() >= limit;
+        if env.call_static_method(class, jni_str!("isInterrupted"), jni_sig!("()Z"), &[])?.z()? {
+            return Err(Exception::interrupted());
+        }
+        if is_overdue {
+            return Err(Exception::unavailable(format!("no response within {timeout_ms} ms")));
+        }
+    }
+}
+
+fn copy_to_buffer(env: &Env, data: &[u8], buffer: &JByteBuffer, offset: usize) -> Result<()> {
+    let address = env.get_direct_buffer_address(buffer)?;
+    assert!(offset + data.len() <= env.get_direct_buffer_capacity(buffer)?, "the data fits the buffer");
+    // SAFETY: the range lies within the buffer, which the local reference keeps alive, and `data` is Rust's memory.
+    unsafe { address.add(offset).copy_from_nonoverlapping(data.as_ptr(), data.len()) };
+    Ok(())
+}
+
+fn checked<T>(number: impl TryInto<T, Error: std::fmt::Debug>) -> T {
+    number.try_into().expect("Java checks offsets and lengths")
+}

@@ -1,0 +1,136 @@
+//! Metadata calls. `Operations.java` builds Hadoop's semantics on them.
+
+use crate::acceleration::version_tag;
+use crate::error::Result;
+use crate::handles;
+use crate::message::{Request, Response};
+use crate::reader::Reader;
+use client::files::{Change, Entry, Existing, List, Lookup, Time, XattrMode};
+use client::{BlockStatus, FileStatus, FileSystem, MakeDirectory, Remove};
+use types::{Mode, Right, UnixMs};
+
+const PAGE_ENTRIES: usize = 1000;
+
+pub async fn status(fs: &FileSystem, request: &mut Request, response: &mut Response) -> Result<()> {
+    let (path, locations, rwx) = (request.path()?, request.flag(), request.number::<u8>());
+    let rights = [Right::READ, Right::WRITE, Right::EXECUTE];
+    let access = rights.into_iter().filter(|right| rwx & right.bits() != 0).reduce(Right::and);
+    let entry = fs.files().entry_with(&path, Lookup { access, ..Lookup::default() }).await?;
+    write_entry(fs, response, &entry, locations).await;
+    Ok(())
+}
+
+pub async fn list(fs: &FileSystem, request: &mut Request, response: &mut Response) -> Result<()> {
+    let (path, after, locations) = (request.path()?, request.optional_text(), request.flag());
+    let page = fs.files().list(&path, &List { after, limit: PAGE_ENTRIES, locations, ..List::default() }).await?;
+    response.bytes(page.next.unwrap_or_default());
+    for entry in &page.entries {
+        write_entry(fs, response, entry, locations).await;
+    }
+    Ok(())
+}
+
+pub async fn summary(fs: &FileSystem, request: &mut Request, response: &mut Response) -> Result<()> {
+    let summary = fs.files().summary(&request.path()?).await?;
+    response.number(summary.bytes).number(summary.files).number(summary.directories);
+    Ok(())
+}
+
+pub async fn capacity(fs: &FileSystem, response: &mut Response) -> Result<()> {
+    let workers = fs.workers().await?;
+    response.number(workers.iter().map(|worker| worker.capacity_bytes).sum::<u64>());
+    response.number(workers.iter().map(|worker| worker.used_bytes).sum::<u64>());
+    Ok(())
+}
+
+pub async fn open(fs: &FileSystem, request: &mut Request, response: &mut Response) -> Result<()> {
+    let (handle, path, is_pinned) = (handles::get(request.signed())?, request.path()?, request.flag());
+    let lookup = Lookup { access: Some(Right::READ), ..Lookup::default() };
+    let status = fs.files().entry_with(&path, lookup).await?.status;
+    response.bytes(version_tag(&status).unwrap_or_default()).number(status.length);
+    handle.fill(Reader::new(fs, if is_pinned { fs.open_pinned(status) } else { fs.open_status(status) }?));
+    Ok(())
+}
+
+pub async fn make_directories(fs: &FileSystem, request: &mut Request) -> Result<()> {
+    let (path, mode) = (request.path()?, Mode::new(request.number()));
+    fs.files().make_directory(&path, MakeDirectory { recursive: true, allow_exists: true, mode }).await?;
+    Ok(())
+}
+
+pub async fn delete(fs: &FileSystem, request: &mut Request) -> Result<()> {
+    let (path, recursive) = (request.path()?, request.flag());
+    Ok(fs.files().remove(&path, Remove { recursive, unchecked: recursive, goosefs_only: false }).await?)
+}
+
+pub async fn rename(fs: &FileSystem, request: &mut Request) -> Result<()> {
+    let (from, to) = (request.path()?, request.path()?);
+    let existing = if request.flag() { Existing::Replace } else { Existing::Refuse };
+    Ok(fs.files().rename(&from, &to, existing).await?)
+}
+
+pub async fn change(fs: &FileSystem, request: &mut Request) -> Result<()> {
+    let path = request.path()?;
+    let time = |ms: i64| (ms >= 0).then_some(Time::At(UnixMs(ms)));
+    let change = Change {
+        mode: request.optional().map(Mode::new),
+        owner: request.optional_text(),
+        group: request.optional_text(),
+        modified: time(request.signed()),
+        accessed: time(request.signed()),
+    };
+    fs.files().change(&path, change).await?;
+    Ok(())
+}
+
+pub async fn xattrs(fs: &FileSystem, request: &mut Request, response: &mut Response) -> Result<()> {
+    let lookup = Lookup { access: Some(Right::READ), ..Lookup::default() };
+    let entry = fs.files().entry_with(&request.path()?, lookup).await?;
+    // Names without a prefix such as `user.` are internal.
+    for (name, value) in entry.status.xattr.iter().filter(|(name, _)| name.contains('.')) {
+        response.bytes(name).bytes(value);
+    }
+    Ok(())
+}
+
+pub async fn set_xattr(fs: &FileSystem, request: &mut Request) -> Result<()> {
+    let (path, name, value) = (request.path()?, request.text(), request.bytes());
+    let mode = match (request.flag(), request.flag()) {
+        (true, false) => XattrMode::Create,
+        (false, true) => XattrMode::Replace,
+        _ => XattrMode::Any,
+    };
+    Ok(fs.files().set_xattr(&path, &name, &value, mode).await?)
+}
+
+/// Writes the fields of `Entry.java`.
+async fn write_entry(fs: &FileSystem, response: &mut Response, entry: &Entry, locations: bool) {
+    write_status(response, &entry.status, entry.accessed);
+    write_blocks(fs, response, if locations { &entry.status.blocks } else { &[] }).await;
+}
+
+pub fn write_status(response: &mut Response, status: &FileStatus, accessed: UnixMs) {
+    response
+        .bytes(status.path.file_name())
+        .number(status.folder)
+        .number(if status.folder { 0 } else { status.length })
+        .number(status.block_bytes)
+        .number(status.modified.0)
+        .number(accessed.0)
+        .number(status.mode.bits())
+        .bytes(&status.owner)
+        .bytes(&status.group)
+        .number(status.crc32c().map_or(-1, i64::from));
+}
+
+pub async fn write_blocks(fs: &FileSystem, response: &mut Response, blocks: &[BlockStatus]) {
+    response.number(blocks.len());
+    for block in blocks {
+        // Locations are hints: a listing must work without live workers.
+        let workers = fs.locate(block).await.unwrap_or_default();
+        response.number(block.offset).number(block.length).number(workers.len());
+        for worker in workers {
+            response.bytes(worker.host).number(worker.port);
+        }
+    }
+}

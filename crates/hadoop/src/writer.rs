@@ -1,0 +1,56 @@
+//! A file being written. It replaces the old content at commit; closing its handle earlier aborts it.
+
+use crate::error::{Exception, Result};
+use crate::handles;
+use crate::message::Request;
+use bytes::Bytes;
+use client::files::{Begin, Commit, Condition, Draft};
+use client::{FileSystem, WriteOptions};
+use parking_lot::Mutex;
+use types::{GfsPath, Mode, WriteType};
+
+pub struct Writer {
+    path: GfsPath,
+    /// A call takes the draft and returns it only on success, so a failed or cancelled write can never be committed.
+    draft: Mutex<Option<Draft>>,
+}
+
+pub async fn create(fs: &FileSystem, request: &mut Request) -> Result<()> {
+    let (handle, path) = (handles::get(request.signed())?, request.path()?);
+    let condition = if request.flag() { Condition::Any } else { Condition::Absent };
+    let write = WriteOptions {
+        recursive: request.flag(),
+        mode: Mode::new(request.number()),
+        block_bytes: request.optional(),
+        write_type: request.flag().then_some(WriteType::CacheThrough),
+    };
+    let draft = fs.files().begin(&path, Begin { write, condition, ..Begin::default() }).await?;
+    handle.fill(Writer { path, draft: Mutex::new(Some(draft)) });
+    Ok(())
+}
+
+impl Writer {
+    pub async fn write(&self, data: Bytes) -> Result<()> {
+        let mut draft = self.take()?;
+        draft.write(&data).await?;
+        *self.draft.lock() = Some(draft);
+        Ok(())
+    }
+
+    pub async fn flush(&self) -> Result<()> {
+        let mut draft = self.take()?;
+        draft.flush().await?;
+        *self.draft.lock() = Some(draft);
+        Ok(())
+    }
+
+    pub async fn commit(&self) -> Result<()> {
+        self.take()?.commit(Commit::default()).await?;
+        Ok(())
+    }
+
+    fn take(&self) -> Result<Draft> {
+        let broken = || Exception::from(client::Error::WriterBroken { path: self.path.to_string() });
+        self.draft.lock().take().ok_or_else(broken)
+    }
+}

@@ -1,0 +1,356 @@
+package com.qcloud.cos.goosefs.hadoop;
+
+import java.io.IOException;
+import java.io.InterruptedIOException;
+import java.io.OutputStream;
+import java.util.Arrays;
+import java.util.EnumSet;
+import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Supplier;
+import java.util.regex.Pattern;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.BlockLocation;
+import org.apache.hadoop.fs.CreateFlag;
+import org.apache.hadoop.fs.FSDataInputStream;
+import org.apache.hadoop.fs.FSDataOutputStream;
+import org.apache.hadoop.fs.FileStatus;
+import org.apache.hadoop.fs.FileSystem.Statistics;
+import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.fs.permission.FsPermission;
+import org.apache.hadoop.security.AccessControlException;
+
+/**
+ * Transparent acceleration for one connector instance. Each method takes the connector's own implementation as
+ * {@code store}, and decides whether to call it.
+ *
+ * <p>By default only file content comes from the cache, and only for the version that the connector reports. In an
+ * exclusive namespace, metadata and changes go through GooseFS too. Reads can fall back there, but changes cannot.
+ */
+final class Accelerator {
+  private static final ThreadLocal<Path> LAST_LOCATED_DIRECTORY = new ThreadLocal<>();
+  /** Committers' scratch directories, which other readers need not learn about. */
+  private static final Pattern SCRATCH =
+      Pattern.compile("/(_temporary|__magic|\\.spark-staging|\\.hive-staging)|\\._COPYING_$");
+
+  /** Differences between connectors. */
+  enum Trait {
+    /** Streams accept a seek past the end of the file. */
+    SEEKS_PAST_END,
+    /** Getting a file's status does not prove the permission to read it. */
+    AUTHORIZES_AT_OPEN
+  }
+
+  /** The connector's own getFileStatus. */
+  interface StatusCall {
+    FileStatus of(Path path) throws IOException;
+  }
+
+  private final org.apache.hadoop.fs.FileSystem connector;
+  private final StatusCall storeStatus;
+  private final Supplier<Statistics> statistics;
+  private final AtomicBoolean started = new AtomicBoolean();
+  private List<Trait> traits;
+  private Session session;
+  private Monitor monitor;
+  private Operations operations;
+
+  /** Creates an accelerator that passes everything to the store until it is started. */
+  Accelerator(org.apache.hadoop.fs.FileSystem connector, StatusCall storeStatus, Supplier<Statistics> statistics) {
+    this.connector = connector;
+    this.storeStatus = storeStatus;
+    this.statistics = statistics;
+  }
+
+  /** Starts without waiting for the cluster. */
+  void start(Configuration conf, Trait... connectorTraits) throws IOException {
+    try {
+      session = Session.acquire(conf, null);
+    } catch (IOException e) {
+      // Writing directly to the store of an exclusive namespace would leave its other users with stale metadata.
+      if (e instanceof InterruptedIOException || !conf.getTrimmed(Settings.EXCLUSIVE_NAMESPACES, "").isEmpty()) {
+        throw e;
+      }
+      Log.warnOnce("GooseFS acceleration is off, and all reads go to the store: " + e.getMessage());
+      return;
+    }
+    traits = Arrays.asList(connectorTraits);
+    monitor = session.monitor();
+    operations = new Operations(session, true);
+    started.set(true);
+  }
+
+  void close() {
+    if (started.getAndSet(false)) {
+      session.release();
+    }
+  }
+
+  /** Opens a file. If the caller expects a version (else null) that is not current, the connector handles that. */
+  FSDataInputStream open(Path path, Version expected, IoCall<FSDataInputStream> store) throws IOException {
+    if (!isEnabled()) {
+      return store.call();
+    }
+    String mapped = mapForOpen(path);
+    if (mapped == null && monitor.mounts() != null) {
+      return store.call();
+    }
+    CacheSource cache = null;
+    if (mapped != null && monitor.isAvailable()) {
+      cache = isExclusive(mapped)
+          ? query(path, () -> operations.open(mapped, statistics.get()), () -> null)
+          : openCurrentVersion(path, mapped, expected, store);
+    }
+    if (cache == null) {
+      return new FSDataInputStream(new FallbackInputStream(store.call(), session));
+    }
+    Source source = new FailoverSource(path, cache, session, () -> storeStatus.of(path), store);
+    boolean seeksPastEnd = traits.contains(Trait.SEEKS_PAST_END);
+    return new FSDataInputStream(new GooseInputStream(path, source, seeksPastEnd, statistics.get()));
+  }
+
+  /** Returns the workers for a range of a file, or the connector's {@code defaults} if they are not known. */
+  BlockLocation[] locate(FileStatus file, long start, long length, BlockLocation[] defaults) throws IOException {
+    String mapped = file != null && file.isFile() && start < file.getLen() ? map(file.getPath()) : null;
+    if (mapped == null || !monitor.isAvailable()) {
+      return defaults;
+    }
+    boolean followsSibling = file.getPath().getParent().equals(LAST_LOCATED_DIRECTORY.get());
+    LAST_LOCATED_DIRECTORY.set(file.getPath().getParent());
+    try {
+      Response response = session.request("locateObject").add(mapped).add(file.getLen())
+          .add(followsSibling).call(session.settings().timeoutMs);
+      return response.hasMore() ? new Entry(response).locations(start, length) : defaults;
+    } catch (AccessControlException e) {
+      Log.LOG.debug("Cannot locate {}", mapped, e);
+    } catch (IOException e) {
+      monitor.allowFallback(e);
+    }
+    return defaults;
+  }
+
+  FileStatus getFileStatus(Path path) throws IOException {
+    String mapped = mapExclusive(path);
+    IoCall<FileStatus> store = () -> storeStatus.of(path);
+    return mapped == null ? store.call() : query(path, () -> operations.status(mapped).toStatus(qualify(path)), store);
+  }
+
+  FileStatus[] listStatus(Path path, IoCall<FileStatus[]> store) throws IOException {
+    String mapped = mapExclusive(path);
+    return mapped == null ? store.call() : query(path, () -> operations.list(mapped, qualify(path)), store);
+  }
+
+  FSDataOutputStream create(Path path, FsPermission permission, boolean overwrite, IoCall<FSDataOutputStream> store)
+      throws IOException {
+    String mapped = mapForChange(path);
+    return mapped == null
+        ? hintAtClose(path, store.call())
+        : createThrough(path, mapped, permission, overwrite, true);
+  }
+
+  FSDataOutputStream createNonRecursive(Path path, FsPermission permission, EnumSet<CreateFlag> flags,
+      IoCall<FSDataOutputStream> store) throws IOException {
+    String mapped = mapForChange(path);
+    return mapped == null
+        ? hintAtClose(path, store.call())
+        : createThrough(path, mapped, permission, Operations.overwrites(flags), false);
+  }
+
+  FSDataOutputStream append(Path path, IoCall<FSDataOutputStream> store) throws IOException {
+    rejectIfExclusive(path, "append");
+    return hintAtClose(path, store.call());
+  }
+
+  boolean truncate(Path path, IoCall<Boolean> store) throws IOException {
+    rejectIfExclusive(path, "truncate");
+    return hintAfter(store, path);
+  }
+
+  boolean mkdirs(Path path, FsPermission permission, IoCall<Boolean> store) throws IOException {
+    String mapped = mapForChange(path);
+    return mapped == null
+        ? hintAfter(store, path)
+        : naming(path, () -> operations.mkdirs(mapped, Operations.forDirectory(permission, connector.getConf())));
+  }
+
+  boolean delete(Path path, boolean recursive, IoCall<Boolean> store) throws IOException {
+    String mapped = mapForChange(path);
+    return mapped == null ? hintAfter(store, path) : naming(path, () -> operations.delete(mapped, recursive));
+  }
+
+  boolean rename(Path source, Path target, IoCall<Boolean> store) throws IOException {
+    String from = mapForChange(source);
+    String to = mapForChange(target);
+    if (from == null && to == null) {
+      return hintAfter(store, source, target);
+    }
+    if (from == null || to == null) {
+      throw new IOException("cannot rename " + source + " to " + target
+          + ": only one of them is in an exclusive GooseFS namespace; copy and delete instead");
+    }
+    return naming(source, () -> operations.move(from, to));
+  }
+
+  boolean writesThroughCache(Path path) throws IOException {
+    return mapForChange(path) != null;
+  }
+
+  void rejectIfExclusive(Path path, String operation) throws IOException {
+    if (writesThroughCache(path)) {
+      throw new UnsupportedOperationException(
+          path + ": " + operation + " is not supported in a namespace listed in " + Settings.EXCLUSIVE_NAMESPACES);
+    }
+  }
+
+  /** Tells the master that a path changed in the store. Never fails, and never waits for the cluster. */
+  void hint(Path path) {
+    try {
+      String mapped = isEnabled() && monitor.isConnected() ? map(path) : null;
+      if (mapped != null && !SCRATCH.matcher(mapped).find()) {
+        session.request("refresh").add(mapped).call();
+      }
+    } catch (IOException e) {
+      Log.LOG.debug("Cannot refresh {} in GooseFS", path, e);
+    }
+  }
+
+  /** Returns null if the cache cannot serve the version that the store has now. */
+  private CacheSource openCurrentVersion(Path path, String mapped, Version expected, IoCall<FSDataInputStream> store)
+      throws IOException {
+    try (Handle lookup = new Handle()) {
+      if (attempt(session.request("lookUp").add(lookup.id).add(mapped)::call) == null) {
+        return null;
+      }
+      FileStatus status = storeStatus.of(path);
+      if (!status.isFile() || expected != null && expected.hasEtag() && !expected.matches(status)) {
+        return null;
+      }
+      Version version = Version.of(status);
+      // Files without an ETag are in a POSIX file system, where the status needs no read permission.
+      if (!version.hasEtag() || traits.contains(Trait.AUTHORIZES_AT_OPEN)) {
+        store.call().close();
+      }
+      return attempt(() -> openVersion(lookup, version));
+    }
+  }
+
+  private CacheSource openVersion(Handle lookup, Version version) throws IOException {
+    Settings settings = session.settings();
+    Handle reader = new Handle();
+    Request request = session.request("openVersion").add(reader.id).add(lookup.id).add(version.tag).add(version.length);
+    reader.fill(() -> request.call(settings.timeoutMs));
+    return new CacheSource(session, reader, version, settings.readTimeoutMs, statistics.get());
+  }
+
+  /** Returns null after a failure that allows using the store. */
+  private <T> T attempt(IoCall<T> cache) throws IOException {
+    try {
+      return cache.call();
+    } catch (IOException e) {
+      monitor.allowFallback(e);
+      return null;
+    }
+  }
+
+  /** Reads metadata of an exclusive namespace, where the master is the authority while it is available. */
+  private <T> T query(Path path, IoCall<T> cache, IoCall<T> store) throws IOException {
+    try {
+      if (monitor.isAvailable()) {
+        return naming(path, cache);
+      }
+    } catch (UnavailableException e) {
+      monitor.allowFallback(e);
+    }
+    return store.call();
+  }
+
+  /** Adds the caller's URI to a native error, which names only the GooseFS path. Keeps the exception's class. */
+  private <T> T naming(Path path, IoCall<T> cache) throws IOException {
+    try {
+      return cache.call();
+    } catch (IOException e) {
+      try {
+        throw e.getClass().getConstructor(String.class).newInstance(qualify(path) + ": " + e.getMessage());
+      } catch (ReflectiveOperationException noConstructor) {
+        throw e;
+      }
+    }
+  }
+
+  private FSDataOutputStream createThrough(Path path, String mapped, FsPermission permission, boolean overwrite,
+      boolean createParents) throws IOException {
+    FsPermission masked = Operations.forFile(permission, connector.getConf());
+    long blockBytes = session.settings().blockBytes;
+    OutputStream out = naming(path, () -> operations.create(mapped, masked, overwrite, createParents, blockBytes));
+    return new FSDataOutputStream(out, statistics.get());
+  }
+
+  private boolean hintAfter(IoCall<Boolean> change, Path... paths) throws IOException {
+    boolean result = change.call();
+    Arrays.stream(paths).forEach(this::hint);
+    return result;
+  }
+
+  private FSDataOutputStream hintAtClose(Path path, FSDataOutputStream stream) {
+    return new FSDataOutputStream(stream, null, stream.getPos()) {
+      @Override
+      public OutputStream getWrappedStream() {
+        return stream.getWrappedStream();
+      }
+
+      @Override
+      public void close() throws IOException {
+        super.close();
+        hint(path);
+      }
+    };
+  }
+
+  private boolean isEnabled() {
+    return started.get() && session.settings().enabled;
+  }
+
+  private boolean hasExclusiveNamespaces() {
+    return isEnabled() && !session.settings().exclusiveNamespaces.isEmpty();
+  }
+
+  private boolean isExclusive(String mapped) throws IOException {
+    return session.settings().exclusiveNamespaces.contains(monitor.mounts().namespaceOf(mapped));
+  }
+
+  /** Qualifies a path as the connectors do: they use their own bucket, whatever the path's authority is. */
+  private Path qualify(Path path) {
+    return Path.getPathWithoutSchemeAndAuthority(path)
+        .makeQualified(connector.getUri(), connector.getWorkingDirectory());
+  }
+
+  /** Returns the GooseFS path, or null if the path is not accelerated. */
+  private String map(Path path) throws IOException {
+    MountTable mounts = isEnabled() ? monitor.mounts() : null;
+    return mounts == null ? null : mounts.resolve(qualify(path));
+  }
+
+  private String mapForOpen(Path path) throws IOException {
+    if (session.settings().rejectsUnmapped && map(path) == null) {
+      monitor.reload();
+      if (monitor.isAvailable() && map(path) == null) {
+        throw new IOException(qualify(path) + " is in no GooseFS namespace; mount it with `goosefs ns create`, or set "
+            + Settings.PREFIX + "scope to GFS_UFS");
+      }
+    }
+    return map(path);
+  }
+
+  private String mapExclusive(Path path) throws IOException {
+    String mapped = hasExclusiveNamespaces() ? map(path) : null;
+    return mapped != null && isExclusive(mapped) ? mapped : null;
+  }
+
+  private String mapForChange(Path path) throws IOException {
+    if (hasExclusiveNamespaces() && monitor.mounts() == null) {
+      throw new UnavailableException("cannot change " + path + ": it may be in an exclusive namespace, and GooseFS at "
+          + session.settings().masters + " is unavailable; retry when it has recovered");
+    }
+    return mapExclusive(path);
+  }
+}

@@ -1,0 +1,110 @@
+package com.qcloud.cos.goosefs.hadoop;
+
+import java.io.IOException;
+import java.net.URI;
+import java.util.EnumSet;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.BlockLocation;
+import org.apache.hadoop.fs.CosFileSystem;
+import org.apache.hadoop.fs.CreateFlag;
+import org.apache.hadoop.fs.FSDataInputStream;
+import org.apache.hadoop.fs.FSDataOutputStream;
+import org.apache.hadoop.fs.FileStatus;
+import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.fs.permission.FsPermission;
+import org.apache.hadoop.util.Progressable;
+
+/** Tencent's COS connector with reads from the cache, for {@code fs.cosn.impl}. */
+public class CosNFileSystem extends CosFileSystem {
+  private final Accelerator accelerator = new Accelerator(this, super::getFileStatus, () -> statistics);
+
+  @Override
+  public void initialize(URI uri, Configuration conf) throws IOException {
+    super.initialize(uri, conf);
+    if (getConf().getBoolean("fs.cosn.client-side-encryption.enabled", false)
+        || "SSE-C".equals(getConf().getTrimmed("fs.cosn.server-side-encryption.algorithm"))) {
+      Log.warnOnce("GooseFS does not accelerate " + getUri() + ", because the client holds its encryption key.");
+    } else if (mayUseRanger()) {
+      accelerator.start(conf, Accelerator.Trait.AUTHORIZES_AT_OPEN);
+    } else {
+      accelerator.start(conf);
+    }
+  }
+
+  @Override
+  public FSDataInputStream open(Path path, int bufferSize) throws IOException {
+    return accelerator.open(path, null, () -> super.open(path, bufferSize));
+  }
+
+  @Override
+  public BlockLocation[] getFileBlockLocations(FileStatus file, long start, long length) throws IOException {
+    return accelerator.locate(file, start, length, super.getFileBlockLocations(file, start, length));
+  }
+
+  @Override
+  public FileStatus getFileStatus(Path path) throws IOException {
+    return accelerator.getFileStatus(path);
+  }
+
+  @Override
+  public FileStatus[] listStatus(Path path) throws IOException {
+    return accelerator.listStatus(path, () -> super.listStatus(path));
+  }
+
+  @Override
+  public FSDataOutputStream create(Path path, FsPermission permission, boolean overwrite, int bufferSize,
+      short replication, long blockSize, Progressable progress) throws IOException {
+    return accelerator.create(path, permission, overwrite,
+        () -> super.create(path, permission, overwrite, bufferSize, replication, blockSize, progress));
+  }
+
+  @Override
+  public FSDataOutputStream createNonRecursive(Path path, FsPermission permission, EnumSet<CreateFlag> flags,
+      int bufferSize, short replication, long blockSize, Progressable progress) throws IOException {
+    return accelerator.createNonRecursive(path, permission, flags,
+        () -> super.createNonRecursive(path, permission, flags, bufferSize, replication, blockSize, progress));
+  }
+
+  @Override
+  public FSDataOutputStream append(Path path, int bufferSize, Progressable progress) throws IOException {
+    return accelerator.append(path, () -> super.append(path, bufferSize, progress));
+  }
+
+  @Override
+  public boolean truncate(Path path, long length) throws IOException {
+    return accelerator.truncate(path, () -> super.truncate(path, length));
+  }
+
+  @Override
+  public boolean mkdirs(Path path, FsPermission permission) throws IOException {
+    return accelerator.mkdirs(path, permission, () -> super.mkdirs(path, permission));
+  }
+
+  @Override
+  public boolean delete(Path path, boolean recursive) throws IOException {
+    return accelerator.delete(path, recursive, () -> super.delete(path, recursive));
+  }
+
+  @Override
+  public boolean rename(Path source, Path target) throws IOException {
+    return accelerator.rename(source, target, () -> super.rename(source, target));
+  }
+
+  @Override
+  public void close() throws IOException {
+    try {
+      super.close();
+    } finally {
+      accelerator.close();
+    }
+  }
+
+  private boolean mayUseRanger() {
+    try {
+      return getStore().getRangerCredentialsClient().isEnableRangerPluginPermissionCheck();
+    } catch (LinkageError e) {
+      Log.LOG.debug("This release of hadoop-cos does not say whether it uses Ranger", e);
+      return true;
+    }
+  }
+}

@@ -1,0 +1,365 @@
+package com.qcloud.cos.goosefs.hadoop;
+
+import java.io.IOException;
+import java.io.OutputStream;
+import java.net.URI;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collections;
+import java.util.EnumSet;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.TreeMap;
+import java.util.concurrent.atomic.AtomicBoolean;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.BlockLocation;
+import org.apache.hadoop.fs.CommonPathCapabilities;
+import org.apache.hadoop.fs.CompositeCrcFileChecksum;
+import org.apache.hadoop.fs.ContentSummary;
+import org.apache.hadoop.fs.CreateFlag;
+import org.apache.hadoop.fs.FSDataInputStream;
+import org.apache.hadoop.fs.FSDataOutputStream;
+import org.apache.hadoop.fs.FileChecksum;
+import org.apache.hadoop.fs.FileStatus;
+import org.apache.hadoop.fs.FsStatus;
+import org.apache.hadoop.fs.LocatedFileStatus;
+import org.apache.hadoop.fs.Options.ChecksumOpt;
+import org.apache.hadoop.fs.Options.Rename;
+import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.fs.PathFilter;
+import org.apache.hadoop.fs.RemoteIterator;
+import org.apache.hadoop.fs.XAttrSetFlag;
+import org.apache.hadoop.fs.permission.FsAction;
+import org.apache.hadoop.fs.permission.FsPermission;
+import org.apache.hadoop.security.UserGroupInformation;
+import org.apache.hadoop.util.DataChecksum;
+import org.apache.hadoop.util.Progressable;
+
+/** The {@code gfs://} file system, for {@code fs.gfs.impl}. */
+public class FileSystem extends org.apache.hadoop.fs.FileSystem {
+  static final String SCHEME = "gfs";
+
+  private static final int BYTES_PER_CRC = 512;
+  private static final List<String> CAPABILITIES = Arrays.asList(
+      CommonPathCapabilities.FS_PERMISSIONS, CommonPathCapabilities.FS_XATTRS, CommonPathCapabilities.FS_CHECKSUMS);
+
+  private final AtomicBoolean open = new AtomicBoolean();
+  private URI uri;
+  private Path home;
+  private Path workingDirectory;
+  private Session session;
+  private Operations operations;
+
+  @Override
+  public void initialize(URI name, Configuration conf) throws IOException {
+    super.initialize(name, conf);
+    setConf(conf);
+    uri = URI.create(name.getScheme() + "://" + (name.getAuthority() == null ? "/" : name.getRawAuthority()));
+    String user = UserGroupInformation.getCurrentUser().getShortUserName();
+    home = new Path(uri.getScheme(), uri.getAuthority(), "/user/" + user);
+    workingDirectory = home;
+    session = Session.acquire(conf, name.getAuthority());
+    operations = new Operations(session, false);
+    open.set(true);
+  }
+
+  @Override
+  public String getScheme() {
+    return SCHEME;
+  }
+
+  @Override
+  public URI getUri() {
+    return uri;
+  }
+
+  /** Returns null: there are no delegation tokens. */
+  @Override
+  public String getCanonicalServiceName() {
+    return null;
+  }
+
+  @Override
+  public Path getHomeDirectory() {
+    return home;
+  }
+
+  @Override
+  public Path getWorkingDirectory() {
+    return workingDirectory;
+  }
+
+  @Override
+  public void setWorkingDirectory(Path directory) {
+    workingDirectory = makeQualified(directory);
+  }
+
+  @Override
+  @SuppressWarnings("deprecation")
+  public long getDefaultBlockSize() {
+    return session.settings().blockBytes;
+  }
+
+  @Override
+  public boolean hasPathCapability(Path path, String capability) throws IOException {
+    return super.hasPathCapability(path, capability) || CAPABILITIES.contains(capability.toLowerCase(Locale.ROOT));
+  }
+
+  @Override
+  public FSDataInputStream open(Path path, int bufferSize) throws IOException {
+    Source source = operations.open(forRead(path), statistics);
+    return new FSDataInputStream(new GooseInputStream(path, source, false, statistics));
+  }
+
+  @Override
+  public FSDataOutputStream create(Path path, FsPermission permission, boolean overwrite, int bufferSize,
+      short replication, long blockSize, Progressable progress) throws IOException {
+    return createExactly(path, Operations.forFile(permission, getConf()), overwrite, true, blockSize);
+  }
+
+  @Override
+  public FSDataOutputStream create(Path path, FsPermission permission, EnumSet<CreateFlag> flags, int bufferSize,
+      short replication, long blockSize, Progressable progress, ChecksumOpt checksum) throws IOException {
+    return create(path, permission, Operations.overwrites(flags), bufferSize, replication, blockSize, progress);
+  }
+
+  @Override
+  public FSDataOutputStream createNonRecursive(Path path, FsPermission permission, EnumSet<CreateFlag> flags,
+      int bufferSize, short replication, long blockSize, Progressable progress) throws IOException {
+    FsPermission masked = Operations.forFile(permission, getConf());
+    return createExactly(path, masked, Operations.overwrites(flags), false, blockSize);
+  }
+
+  /** Serves FileContext, which has applied its own umask. */
+  @Override
+  @SuppressWarnings("deprecation")
+  protected FSDataOutputStream primitiveCreate(Path path, FsPermission permission, EnumSet<CreateFlag> flags,
+      int bufferSize, short replication, long blockSize, Progressable progress, ChecksumOpt checksum)
+      throws IOException {
+    boolean exists = exists(path);
+    CreateFlag.validate(path, exists, flags);
+    boolean overwrite = exists ? Operations.overwrites(flags) : flags.contains(CreateFlag.OVERWRITE);
+    return createExactly(path, permission, overwrite, true, blockSize);
+  }
+
+  @Override
+  public FSDataOutputStream append(Path path, int bufferSize, Progressable progress) {
+    throw Operations.unsupported("append");
+  }
+
+  @Override
+  public boolean truncate(Path path, long length) {
+    throw Operations.unsupported("truncate");
+  }
+
+  @Override
+  public boolean mkdirs(Path path, FsPermission permission) throws IOException {
+    return operations.mkdirs(forWrite(path), Operations.forDirectory(permission, getConf()));
+  }
+
+  @Override
+  @SuppressWarnings("deprecation")
+  protected void primitiveMkdir(Path path, FsPermission permission, boolean createParent) throws IOException {
+    if (!createParent && !path.isRoot()) {
+      getFileStatus(path.getParent());
+    }
+    operations.mkdirs(forWrite(path), permission);
+  }
+
+  @Override
+  public boolean delete(Path path, boolean recursive) throws IOException {
+    return operations.delete(forWrite(path), recursive);
+  }
+
+  @Override
+  public boolean rename(Path source, Path target) throws IOException {
+    return operations.move(forWrite(source), resolve(target));
+  }
+
+  @Override
+  @SuppressWarnings("deprecation")
+  public void rename(Path source, Path target, Rename... options) throws IOException {
+    operations.rename(forWrite(source), resolve(target), Arrays.asList(options).contains(Rename.OVERWRITE));
+  }
+
+  @Override
+  public FileStatus getFileStatus(Path path) throws IOException {
+    return operations.status(forRead(path)).toStatus(makeQualified(path));
+  }
+
+  @Override
+  public void access(Path path, FsAction action) throws IOException {
+    operations.status(forRead(path), false, action);
+  }
+
+  @Override
+  public FileStatus[] listStatus(Path path) throws IOException {
+    return operations.list(forRead(path), makeQualified(path));
+  }
+
+  @Override
+  public RemoteIterator<FileStatus> listStatusIterator(Path path) throws IOException {
+    return new Listing(operations, forRead(path), makeQualified(path), false, any -> true);
+  }
+
+  @Override
+  protected RemoteIterator<LocatedFileStatus> listLocatedStatus(Path path, PathFilter filter) throws IOException {
+    Listing listing = new Listing(operations, forRead(path), makeQualified(path), true, filter);
+    return new RemoteIterator<LocatedFileStatus>() {
+      @Override
+      public boolean hasNext() throws IOException {
+        return listing.hasNext();
+      }
+
+      @Override
+      public LocatedFileStatus next() throws IOException {
+        return (LocatedFileStatus) listing.next();
+      }
+    };
+  }
+
+  @Override
+  public BlockLocation[] getFileBlockLocations(FileStatus file, long start, long length) throws IOException {
+    return file == null ? null : getFileBlockLocations(file.getPath(), start, length);
+  }
+
+  @Override
+  public BlockLocation[] getFileBlockLocations(Path path, long start, long length) throws IOException {
+    if (start < 0 || length < 0) {
+      throw new IllegalArgumentException("the start and length of a range must not be negative");
+    }
+    return operations.status(forRead(path), true, FsAction.NONE).locations(start, length);
+  }
+
+  /** Returns the writer's CRC32C. Returns null for part of a file, and for a file loaded from a store. */
+  @Override
+  public FileChecksum getFileChecksum(Path path, long length) throws IOException {
+    Entry entry = operations.status(forRead(path), false, FsAction.READ);
+    boolean isKnown = entry.crc32c >= 0 && length >= entry.length;
+    return isKnown ? new CompositeCrcFileChecksum((int) entry.crc32c, DataChecksum.Type.CRC32C, BYTES_PER_CRC) : null;
+  }
+
+  @Override
+  public ContentSummary getContentSummary(Path path) throws IOException {
+    Response summary = session.request("summary").add(forRead(path)).call();
+    long bytes = summary.number();
+    return new ContentSummary.Builder()
+        .length(bytes).spaceConsumed(bytes).fileCount(summary.number()).directoryCount(summary.number()).build();
+  }
+
+  /** Returns the capacity and usage of the cache. */
+  @Override
+  public FsStatus getStatus(Path path) throws IOException {
+    Response response = session.request("capacity").call();
+    long capacity = response.number();
+    long used = response.number();
+    return new FsStatus(capacity, used, Math.max(0, capacity - used));
+  }
+
+  @Override
+  public void setPermission(Path path, FsPermission permission) throws IOException {
+    change(path, permission.toShort(), null, null, -1, -1);
+  }
+
+  @Override
+  public void setOwner(Path path, String owner, String group) throws IOException {
+    change(path, -1, owner, group, -1, -1);
+  }
+
+  @Override
+  public void setTimes(Path path, long modifiedMs, long accessedMs) throws IOException {
+    change(path, -1, null, null, modifiedMs, accessedMs);
+  }
+
+  @Override
+  public void setXAttr(Path path, String name, byte[] value, EnumSet<XAttrSetFlag> flags) throws IOException {
+    byte[] bytes = value == null ? new byte[0] : value;
+    session.request("setXattr").add(forWrite(path)).add(checkXattrName(name)).add(bytes, bytes.length)
+        .add(flags.contains(XAttrSetFlag.CREATE)).add(flags.contains(XAttrSetFlag.REPLACE)).call();
+  }
+
+  @Override
+  public void removeXAttr(Path path, String name) throws IOException {
+    session.request("removeXattr").add(forWrite(path)).add(checkXattrName(name)).call();
+  }
+
+  @Override
+  public byte[] getXAttr(Path path, String name) throws IOException {
+    return getXAttrs(path, Collections.singletonList(name)).get(name);
+  }
+
+  @Override
+  public Map<String, byte[]> getXAttrs(Path path) throws IOException {
+    Map<String, byte[]> attributes = new TreeMap<>();
+    Response response = session.request("xattrs").add(forRead(path)).call();
+    while (response.hasMore()) {
+      attributes.put(response.text(), response.bytes());
+    }
+    return attributes;
+  }
+
+  @Override
+  public Map<String, byte[]> getXAttrs(Path path, List<String> names) throws IOException {
+    Map<String, byte[]> attributes = getXAttrs(path);
+    if (!attributes.keySet().containsAll(names)) {
+      throw new IOException(path + " lacks at least one of the attributes " + names);
+    }
+    attributes.keySet().retainAll(names);
+    return attributes;
+  }
+
+  @Override
+  public List<String> listXAttrs(Path path) throws IOException {
+    return new ArrayList<>(getXAttrs(path).keySet());
+  }
+
+  @Override
+  public void close() throws IOException {
+    try {
+      super.close();
+    } finally {
+      if (open.getAndSet(false)) {
+        session.release();
+      }
+    }
+  }
+
+  private FSDataOutputStream createExactly(Path path, FsPermission permission, boolean overwrite,
+      boolean createParents, long blockSize) throws IOException {
+    OutputStream out = operations.create(forWrite(path), permission, overwrite, createParents, blockSize);
+    return new FSDataOutputStream(out, statistics);
+  }
+
+  /** Changes the attributes that are not null or negative. */
+  private void change(Path path, int mode, String owner, String group, long modifiedMs, long accessedMs)
+      throws IOException {
+    session.request("change").add(forWrite(path))
+        .add(mode).add(owner).add(group).add(modifiedMs).add(accessedMs).call();
+  }
+
+  private static String checkXattrName(String name) {
+    if (name.indexOf('.') < 1) {
+      throw new IllegalArgumentException("the attribute name " + name + " needs a prefix such as \"user.\"");
+    }
+    return name;
+  }
+
+  private String forRead(Path path) throws IOException {
+    statistics.incrementReadOps(1);
+    return resolve(path);
+  }
+
+  private String forWrite(Path path) throws IOException {
+    statistics.incrementWriteOps(1);
+    return resolve(path);
+  }
+
+  private String resolve(Path path) throws IOException {
+    if (!open.get()) {
+      throw new IOException("the file system " + uri + " is closed");
+    }
+    String absolute = makeQualified(path).toUri().getPath();
+    return absolute.isEmpty() ? "/" : absolute;
+  }
+}

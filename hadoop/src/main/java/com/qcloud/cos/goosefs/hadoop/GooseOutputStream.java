@@ -1,0 +1,106 @@
+package com.qcloud.cos.goosefs.hadoop;
+
+import java.io.IOException;
+import java.io.OutputStream;
+import java.nio.ByteBuffer;
+import org.apache.hadoop.fs.FSExceptionMessages;
+import org.apache.hadoop.fs.StreamCapabilities;
+import org.apache.hadoop.fs.Syncable;
+
+/** Writes a file, which becomes visible at close. After a failure, close throws and the old content stays. */
+final class GooseOutputStream extends OutputStream implements Syncable, StreamCapabilities {
+  private static final int BUFFER_BYTES = 256 << 10;
+
+  private final Handle writer;
+  private final ByteBuffer buffer = ByteBuffer.allocate(BUFFER_BYTES);
+  private boolean closed;
+  private IOException failure;
+
+  GooseOutputStream(Handle writer) {
+    this.writer = writer;
+  }
+
+  @Override
+  public synchronized void write(int value) throws IOException {
+    reserve();
+    buffer.put((byte) value);
+  }
+
+  @Override
+  public synchronized void write(byte[] array, int offset, int length) throws IOException {
+    ByteBuffer rest = ByteBuffer.wrap(array, offset, length);
+    while (rest.hasRemaining()) {
+      int count = Math.min(rest.remaining(), reserve());
+      buffer.put(array, rest.position(), count);
+      rest.position(rest.position() + count);
+    }
+  }
+
+  /** Sends the data to the workers, which makes it neither visible nor durable. */
+  @Override
+  public synchronized void hflush() throws IOException {
+    Log.warnOnce("GooseFS does not support hflush or hsync: a file is visible and durable only after close.");
+    drain();
+    send(writer.request("flush"));
+  }
+
+  @Override
+  public void hsync() throws IOException {
+    hflush();
+  }
+
+  @Override
+  public boolean hasCapability(String capability) {
+    return false;
+  }
+
+  @Override
+  public synchronized void close() throws IOException {
+    if (closed) {
+      return;
+    }
+    try {
+      drain();
+      send(writer.request("commit"));
+    } finally {
+      closed = true;
+      writer.close();
+    }
+  }
+
+  /** Returns the free space in the buffer, at least one byte. */
+  private int reserve() throws IOException {
+    checkWritable();
+    if (!buffer.hasRemaining()) {
+      drain();
+    }
+    return buffer.remaining();
+  }
+
+  private void drain() throws IOException {
+    if (buffer.position() > 0) {
+      send(writer.request("write").add(buffer.array(), buffer.position()));
+      buffer.clear();
+    }
+  }
+
+  private void send(Request request) throws IOException {
+    checkWritable();
+    try {
+      request.call();
+    } catch (IOException e) {
+      failure = e;
+      writer.close();
+      throw e;
+    }
+  }
+
+  private void checkWritable() throws IOException {
+    if (failure != null) {
+      throw new IOException("the file was discarded after an earlier error: " + failure.getMessage(), failure);
+    }
+    if (closed) {
+      throw new IOException(FSExceptionMessages.STREAM_IS_CLOSED);
+    }
+  }
+}

@@ -1,0 +1,143 @@
+package com.qcloud.cos.goosefs.hadoop;
+
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.net.URI;
+import java.util.EnumSet;
+import java.util.concurrent.CompletableFuture;
+import java.util.regex.Pattern;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.BlockLocation;
+import org.apache.hadoop.fs.CreateFlag;
+import org.apache.hadoop.fs.FSDataInputStream;
+import org.apache.hadoop.fs.FSDataOutputStream;
+import org.apache.hadoop.fs.FSDataOutputStreamBuilder;
+import org.apache.hadoop.fs.FileStatus;
+import org.apache.hadoop.fs.FileUtil;
+import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.fs.impl.OpenFileParameters;
+import org.apache.hadoop.fs.permission.FsPermission;
+import org.apache.hadoop.util.LambdaUtils;
+import org.apache.hadoop.util.Progressable;
+
+/** Hadoop's S3 connector with reads from the cache, for {@code fs.s3a.impl}. S3A's committers require a subclass. */
+public class S3AFileSystem extends org.apache.hadoop.fs.s3a.S3AFileSystem {
+  /** Options of openFile that tune a read without changing its result. */
+  private static final Pattern TUNING = Pattern.compile(
+      "fs\\.option\\.openfile\\.(read\\.policy|buffer\\.size|length|split\\.(start|end))"
+          + "|fs\\.s3a\\.(experimental\\.input\\.fadvise|readahead\\.range)");
+
+  private final Accelerator accelerator = new Accelerator(this, super::getFileStatus, () -> statistics);
+
+  @Override
+  public void initialize(URI uri, Configuration conf) throws IOException {
+    super.initialize(uri, conf);
+    String legacy = getConf().getTrimmed("fs.s3a.server-side-encryption-algorithm", "");
+    if (getConf().getTrimmed("fs.s3a.encryption.algorithm", legacy).matches("(?i)CSE.*|SSE-C")) {
+      Log.warnOnce("GooseFS does not accelerate " + getUri() + ", because the client holds its encryption key.");
+    } else {
+      accelerator.start(conf, Accelerator.Trait.SEEKS_PAST_END);
+    }
+  }
+
+  @Override
+  public CompletableFuture<FSDataInputStream> openFileWithOptions(Path path, OpenFileParameters parameters)
+      throws IOException {
+    if (parameters.getOptions().get("fs.s3a.select.sql") != null
+        || !parameters.getMandatoryKeys().stream().allMatch(key -> TUNING.matcher(key).matches())) {
+      return super.openFileWithOptions(path, parameters);
+    }
+    Version expected = parameters.getStatus() == null ? null : Version.of(parameters.getStatus());
+    return LambdaUtils.eval(new CompletableFuture<>(),
+        () -> accelerator.open(path, expected, () -> openInStore(path, parameters)));
+  }
+
+  @Override
+  public FSDataInputStream open(Path path, int bufferSize) throws IOException {
+    return accelerator.open(path, null, () -> super.open(path, bufferSize));
+  }
+
+  @Override
+  public BlockLocation[] getFileBlockLocations(FileStatus file, long start, long length) throws IOException {
+    return accelerator.locate(file, start, length, super.getFileBlockLocations(file, start, length));
+  }
+
+  @Override
+  public FileStatus getFileStatus(Path path) throws IOException {
+    return accelerator.getFileStatus(path);
+  }
+
+  @Override
+  public FileStatus[] listStatus(Path path) throws IOException {
+    return accelerator.listStatus(path, () -> super.listStatus(path));
+  }
+
+  @Override
+  public FSDataOutputStream create(Path path, FsPermission permission, boolean overwrite, int bufferSize,
+      short replication, long blockSize, Progressable progress) throws IOException {
+    if (isMagicCommitPath(path)) {
+      accelerator.rejectIfExclusive(path, "the magic committer");
+    }
+    return accelerator.create(path, permission, overwrite,
+        () -> super.create(path, permission, overwrite, bufferSize, replication, blockSize, progress));
+  }
+
+  @Override
+  public FSDataOutputStream createNonRecursive(Path path, FsPermission permission, EnumSet<CreateFlag> flags,
+      int bufferSize, short replication, long blockSize, Progressable progress) throws IOException {
+    return accelerator.createNonRecursive(path, permission, flags,
+        () -> super.createNonRecursive(path, permission, flags, bufferSize, replication, blockSize, progress));
+  }
+
+  /** In an exclusive namespace, replaces S3A's builder, which does not call {@link #create}. */
+  @Override
+  @SuppressWarnings("rawtypes")
+  public FSDataOutputStreamBuilder createFile(Path path) {
+    try {
+      return accelerator.writesThroughCache(path)
+          ? createDataOutputStreamBuilder(this, path).create().overwrite(true).recursive()
+          : super.createFile(path);
+    } catch (IOException e) {
+      throw new UncheckedIOException(e);
+    }
+  }
+
+  @Override
+  public void copyFromLocalFile(boolean deleteSource, boolean overwrite, Path source, Path target) throws IOException {
+    if (accelerator.writesThroughCache(target)) {
+      FileUtil.copy(getLocal(getConf()), source, this, target, deleteSource, overwrite, getConf());
+    } else {
+      super.copyFromLocalFile(deleteSource, overwrite, source, target);
+      accelerator.hint(target);
+    }
+  }
+
+  @Override
+  public boolean mkdirs(Path path, FsPermission permission) throws IOException {
+    return accelerator.mkdirs(path, permission, () -> super.mkdirs(path, permission));
+  }
+
+  @Override
+  public boolean delete(Path path, boolean recursive) throws IOException {
+    return accelerator.delete(path, recursive, () -> super.delete(path, recursive));
+  }
+
+  @Override
+  public boolean rename(Path source, Path target) throws IOException {
+    return accelerator.rename(source, target, () -> super.rename(source, target));
+  }
+
+  @Override
+  public void close() throws IOException {
+    try {
+      super.close();
+    } finally {
+      accelerator.close();
+    }
+  }
+
+  @SuppressWarnings("deprecation") // Hadoop 3.3.0 lacks the replacement.
+  private FSDataInputStream openInStore(Path path, OpenFileParameters parameters) throws IOException {
+    return org.apache.hadoop.fs.impl.FutureIOSupport.awaitFuture(super.openFileWithOptions(path, parameters));
+  }
+}

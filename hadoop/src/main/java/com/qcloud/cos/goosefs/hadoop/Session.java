@@ -1,0 +1,158 @@
+package com.qcloud.cos.goosefs.hadoop;
+
+import java.io.File;
+import java.io.IOException;
+import java.net.URI;
+import java.net.URL;
+import java.util.Arrays;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.TreeMap;
+import java.util.concurrent.Executors;
+import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.ThreadFactory;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLongArray;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.security.UserGroupInformation;
+
+/** A native client and its background thread, shared by all file systems with the same user and settings. */
+final class Session {
+  static final ThreadFactory DAEMONS = task -> {
+    Thread thread = new Thread(task, "goosefs-client");
+    thread.setDaemon(true);
+    return thread;
+  };
+
+  /** An unused session is kept this long, because some jobs open and close a file system for every file. */
+  private static final long LINGER_NANOS = TimeUnit.MINUTES.toNanos(5);
+  private static final Map<List<Object>, Session> SESSIONS = new HashMap<>();
+
+  private final List<Object> key;
+  private final Handle handle;
+  private final ScheduledExecutorService background = Executors.newSingleThreadScheduledExecutor(DAEMONS);
+  private final AtomicLongArray unreported = new AtomicLongArray(Counter.values().length);
+  private volatile Settings settings;
+  private volatile Monitor monitor;
+  // Guarded by SESSIONS.
+  private int references;
+  private long releasedAt;
+
+  private Session(List<Object> key, Handle handle, Request connect) throws IOException {
+    this.key = key;
+    this.handle = handle;
+    connect.call();
+    settings = new Settings(handle);
+    schedule(this::heartbeat, settings.heartbeatIntervalMs);
+  }
+
+  /** Returns the current user's session without contacting the cluster. The authority may be null. */
+  static Session acquire(Configuration conf, String authority) throws IOException {
+    Counter.register();
+    String user = UserGroupInformation.getCurrentUser().getShortUserName();
+    Map<String, String> overrides = new TreeMap<>(conf.getPropsWithPrefix("goosefs."));
+    String siteDirectory = siteDirectory(conf);
+    List<Object> key = Arrays.asList(user, authority, siteDirectory, overrides);
+    synchronized (SESSIONS) {
+      Session session = SESSIONS.get(key);
+      if (session == null) {
+        Handle handle = new Handle();
+        Request connect = handle.request("connect").add(user).add(authority).add(siteDirectory);
+        overrides.forEach((name, value) -> connect.add("goosefs." + name).add(value.trim()));
+        session = handle.fill(() -> new Session(key, handle, connect));
+        SESSIONS.put(key, session);
+      }
+      session.references++;
+      return session;
+    }
+  }
+
+  /** Returns the class path directory that has a site file, or null. */
+  private static String siteDirectory(Configuration conf) {
+    URL file = conf.getResource("goosefs-site.properties");
+    boolean isLocal = file != null && "file".equals(file.getProtocol());
+    return isLocal ? new File(URI.create(file.toString().replace(" ", "%20"))).getParent() : null;
+  }
+
+  void release() {
+    report();
+    synchronized (SESSIONS) {
+      references--;
+      releasedAt = System.nanoTime();
+    }
+  }
+
+  Request request(String operation) {
+    return handle.request(operation);
+  }
+
+  Settings settings() {
+    return settings;
+  }
+
+  void reloadSettings() {
+    try {
+      settings = new Settings(handle);
+    } catch (IOException e) {
+      Log.warnOnce("Keeping the previous GooseFS settings: " + e.getMessage());
+    }
+  }
+
+  /** Returns the cluster monitor, starting it at the first call. */
+  synchronized Monitor monitor() {
+    if (monitor == null) {
+      monitor = new Monitor(this);
+      monitor.start();
+    }
+    return monitor;
+  }
+
+  /** Runs a task on the background thread, unless the session has ended. */
+  void schedule(Runnable task, long delayMs) {
+    synchronized (SESSIONS) {
+      if (!background.isShutdown()) {
+        background.schedule(task, delayMs, TimeUnit.MILLISECONDS);
+      }
+    }
+  }
+
+  void count(Counter counter, long bytes) {
+    counter.total.add(bytes);
+    unreported.addAndGet(counter.ordinal(), bytes);
+  }
+
+  private void heartbeat() {
+    report();
+    synchronized (SESSIONS) {
+      if (references == 0 && System.nanoTime() - releasedAt > LINGER_NANOS) {
+        SESSIONS.remove(key);
+        background.shutdownNow();
+        handle.close();
+      }
+    }
+    schedule(this::heartbeat, settings.heartbeatIntervalMs);
+  }
+
+  /** Sends the counts since the last report. They are kept while the cluster is unavailable. */
+  private void report() {
+    if (!settings.reportsMetrics || monitor != null && !monitor.isAvailable()) {
+      return;
+    }
+    long[] sent = new long[unreported.length()];
+    Arrays.setAll(sent, index -> unreported.getAndSet(index, 0));
+    if (Arrays.stream(sent).sum() == 0) {
+      return;
+    }
+    Request request = request("reportCounters");
+    Arrays.stream(Counter.values()).forEach(counter -> request.add(counter.metric).add(sent[counter.ordinal()]));
+    try {
+      request.call(settings.timeoutMs);
+    } catch (IOException e) {
+      Log.LOG.debug("Cannot report metrics to GooseFS", e);
+      for (int index = 0; index < sent.length; index++) {
+        unreported.addAndGet(index, sent[index]);
+      }
+    }
+  }
+}

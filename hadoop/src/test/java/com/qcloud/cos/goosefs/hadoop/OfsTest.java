@@ -1,0 +1,91 @@
+package com.qcloud.cos.goosefs.hadoop;
+
+import static org.junit.Assert.assertArrayEquals;
+import static org.junit.Assert.assertEquals;
+import static org.junit.Assert.assertThrows;
+
+import java.io.IOException;
+import java.io.InputStream;
+import java.net.URI;
+import java.util.Arrays;
+import org.apache.hadoop.fs.FileContext;
+import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.fs.StorageStatistics;
+import org.apache.hadoop.fs.permission.FsPermission;
+import org.apache.hadoop.security.AccessControlException;
+import org.junit.Before;
+import org.junit.Test;
+
+/** Accelerates ofs:// with a stand-in connector over the cluster's root store, and no other connector. */
+public class OfsTest extends Fixture {
+  private static final URI OFS = URI.create("ofs://mount-point/");
+
+  @Before
+  @Override
+  public void connect() throws IOException {
+    conf.set("fs.ofs.impl", CHDFSHadoopFileSystem.class.getName());
+    conf.set("fs.AbstractFileSystem.ofs.impl", CHDFSDelegateFS.class.getName());
+    conf.set("goosefs.master.rpc.addresses", URI_OF_CLUSTER.getAuthority());
+    conf.set(Settings.PREFIX + "aliases", OFS + "=/");
+    conf.setIfUnset(Settings.PREFIX + "timeout", "1min");
+    fs = FileSystem.newInstance(OFS, conf);
+  }
+
+  @Test
+  public void readsAreCachedAndNeverStale() throws IOException {
+    for (byte[] data : Arrays.asList(data(1000), Arrays.copyOf(data(2000), 1000), data(10))) {
+      Path file = write("file", data);
+      assertEquals(data.length, counted(Counter.FETCHED, data, fs.open(file)));
+      assertEquals(data.length, counted(Counter.CACHED, data, FileContext.getFileContext(OFS, conf).open(file)));
+    }
+  }
+
+  @Test
+  public void aChangeReachesGfsReaders() throws Exception {
+    read(write("first", data(1)));
+    Path directory = Path.getPathWithoutSchemeAndAuthority(path(""));
+    try (org.apache.hadoop.fs.FileSystem gfs = FileSystem.newInstance(URI_OF_CLUSTER, conf)) {
+      assertEquals(1, gfs.listStatus(directory).length);
+      write("second", data(1));
+      eventually(() -> gfs.listStatus(directory).length == 2);
+    }
+  }
+
+  @Test
+  public void aDenialDoesNotFallBack() throws Exception {
+    Path file = write("file", data(10));
+    read(file);
+    try (org.apache.hadoop.fs.FileSystem gfs = FileSystem.newInstance(URI_OF_CLUSTER, conf);
+        org.apache.hadoop.fs.FileSystem other = FileSystem.newInstance(OFS, conf, "guest")) {
+      gfs.setPermission(Path.getPathWithoutSchemeAndAuthority(file), new FsPermission("600"));
+      assertThrows(AccessControlException.class, () -> drain(other.open(file)));
+    }
+  }
+
+  @Test
+  public void aChangeDuringAFallbackFailsTheRead() throws Exception {
+    conf.set(Settings.PREFIX + "read.timeout", "200ms");
+    conf.set(Settings.PREFIX + "retry.interval", "1h");
+    disconnect();
+    connect();
+    Path file = write("file", data(MIB));
+    InputStream unchanged = fs.open(file);
+    InputStream changed = fs.open(file);
+    perform("pause");
+    try {
+      assertEquals(MIB, counted(Counter.FALLBACK, data(MIB), unchanged));
+      assertEquals(data(MIB)[0], (byte) changed.read());
+      write("file", data(MIB + 1));
+      assertThrows(VersionMismatchException.class, () -> drain(changed));
+    } finally {
+      perform("resume");
+    }
+  }
+
+  private static long counted(Counter counter, byte[] expected, InputStream in) throws IOException {
+    StorageStatistics statistics = FileSystem.getGlobalStorageStatistics().get("goosefs");
+    long before = statistics.getLong(counter.statistic);
+    assertArrayEquals(expected, drain(in));
+    return statistics.getLong(counter.statistic) - before;
+  }
+}

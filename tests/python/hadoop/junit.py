@@ -1,0 +1,57 @@
+"""Runs the JUnit tests in hadoop/src/test against the JAR, with no connector on the class path."""
+
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from stores.jvm import build, classpath, jar
+from stores.s3 import clean_environment
+
+PACKAGE = "com.qcloud.cos.goosefs.hadoop"
+
+
+def command(java="java", hadoop="hadoop"):
+    if not (shutil.which("javac") and shutil.which("mvn")):
+        pytest.skip("needs a JDK and Maven")
+    path = f"{jar()}:{build('classes', 'test')}:{classpath(hadoop, 'test')}"
+    return [java, "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m", "-Xcheck:jni", "-cp", path]
+
+
+def run(classes, properties, actions=None, **runtime):
+    """Fails unless the test classes pass. They call the functions in `actions` through `Fixture.perform`."""
+    arguments = [*command(**runtime), *(f"-Dtest.{name}={value}" for name, value in properties.items())]
+    arguments += ["org.junit.runner.JUnitCore", *(f"{PACKAGE}.{name}" for name in classes)]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    output = ""
+    with subprocess.Popen(arguments, env=clean_environment(), errors="replace", **pipes) as process:
+        try:
+            for line in process.stdout:
+                output += line
+                if line.startswith("perform "):
+                    actions[line.split()[1]]()
+                    print("done", file=process.stdin, flush=True)
+            process.wait()
+        finally:
+            process.kill()
+            print(output)
+    assert process.returncode == 0
+    assert re.search(r"^OK \([1-9]", output, re.MULTILINE)
+    assert f"{PACKAGE}.Native." not in "".join(re.findall(r"WARNING in native method.*\n.*", output))
+
+
+def java_of(version):
+    """Returns the `java` of this OpenJDK release from conda-forge, which it installs at the first use."""
+    prefix = Path(sys.prefix, "extras", f"openjdk-{version}")
+    if not (prefix / "complete").exists():
+        installer = next(filter(shutil.which, ["micromamba", "mamba", "conda"]), None)
+        if not installer:
+            pytest.skip(f"needs micromamba to install OpenJDK {version}")
+        shutil.rmtree(prefix, ignore_errors=True)
+        flags = ["--yes", "--quiet", "--override-channels", "--channel=conda-forge"]
+        subprocess.run([installer, "create", *flags, "--prefix", prefix, f"openjdk={version}"], check=True)
+        (prefix / "complete").touch()
+    return prefix / "bin/java"

@@ -1,0 +1,68 @@
+"""The Hadoop client in a plain JVM. The tests in `spark` add the real connectors and engines."""
+
+import signal
+import subprocess
+
+import pytest
+
+from hadoop import junit
+
+QUICK_CONTRACTS = ["Create", "Open", "Rename", "Delete", "Unbuffer"]
+OTHER_CONTRACTS = ["Seek", "Mkdir", "GetFileStatus", "SetTimes", "VectoredRead", "ContentSummary"]
+OWN_TESTS = ["FileSystemTest", "SafetyTest", "MountTableTest", "OfsTest"]
+
+
+def suites(contracts):
+    return [f"Contracts${name}Suite" for name in contracts]
+
+
+def run(cluster, classes, directory="/test", **runtime):
+    actions = {
+        "pause": lambda: cluster.process.send_signal(signal.SIGSTOP),
+        "resume": lambda: cluster.process.send_signal(signal.SIGCONT),
+    }
+    properties = {"uri": f"gfs://{cluster.address}/", "directory": directory, "store": cluster.store}
+    junit.run(classes, properties, actions, **runtime)
+
+
+def test_quick_contract_suites(start_local):
+    run(start_local(), suites(QUICK_CONTRACTS))
+
+
+@pytest.mark.full
+def test_other_contract_suites(start_local):
+    run(start_local(), suites([*OTHER_CONTRACTS, "RootDirectory"]))
+
+
+@pytest.mark.full
+def test_contract_suites_on_a_bucket(cluster):
+    run(cluster, suites(QUICK_CONTRACTS + OTHER_CONTRACTS), "/data/test")
+
+
+def test_gfs_ofs_and_jvm_safety(start_local):
+    run(start_local(), OWN_TESTS)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("java", "hadoop"), [("8.0.412", "hadoop-oldest"), ("21.0.6", "hadoop")])
+def test_oldest_and_newest_runtime(java, hadoop, start_local):
+    run(start_local(), OWN_TESTS, java=junit.java_of(java), hadoop=hadoop)
+
+
+@pytest.mark.full
+def test_master_failover(group):
+    actions = {"kill_leader": lambda: group.kill(group.leader())}
+    junit.run(["FailoverTest"], {"uri": f"gfs://{group.addresses('rpc')}/"}, actions)
+
+
+def test_the_shell_lists_several_pages_with_masters_from_the_site_file(start_local):
+    cluster = start_local()
+    names = [f"{index:04}" for index in range(1100)]
+    (cluster.store / "many").mkdir()
+    for name in names:
+        (cluster.store / "many" / name).touch()
+    site_file = cluster.directory / "goosefs-site.properties"
+    site_file.write_text(f"goosefs.master.rpc.addresses = {cluster.address} \r\n", encoding="utf-16")
+    shell = [*junit.command(), "org.apache.hadoop.fs.FsShell", "-ls", "-C", "gfs:///many"]
+    listed = subprocess.check_output(shell, env=cluster.environment, text=True)
+    assert listed.split() == [f"gfs:///many/{name}" for name in names]
