@@ -41,7 +41,7 @@ def once(pins: Path, fill: Callable[[Path], object]) -> Path:
         with open(directory.parent / "lock", "w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             if not complete.exists():
-                print(f"installing the packages in {pins}", file=sys.stderr)
+                print(f"installing {pins.name} for the first use", file=sys.stderr)
                 fill(directory)
                 complete.touch()
     return directory

@@ -1,0 +1,108 @@
+"""Spark through GooseFS against the bare connectors, and the JNI library's memory use."""
+
+import contextlib
+import functools
+import random
+import statistics
+import zlib
+from collections.abc import Iterator
+from pathlib import Path
+
+from bench import harness
+from bench.harness import Figure, Run
+from bench.tpch import QUERIES, Sample, Warehouse
+from spark.connectors import accelerated, connector_settings
+from spark.gateway import Job, Jvm, counting
+
+SCALE = 0.2
+MIB = 1 << 20
+
+SCAN = "SELECT sum(l_orderkey), sum(l_partkey), max(l_extendedprice), sum(octet_length(l_comment)) FROM lineitem"
+ETL = """
+    SELECT o_custkey, year(o_orderdate) AS year, count(*) AS items, sum(l_extendedprice) AS gross
+    FROM lineitem JOIN orders ON l_orderkey = o_orderkey WHERE l_returnflag = 'R' GROUP BY 1, 2"""
+# The queries of each workload, and its warm target as a fraction of the direct time.
+WORKLOADS = {"TPC-H": (list(QUERIES.values()), 0.71), "ETL": ([ETL], 0.71), "scan": ([SCAN], 0.5)}
+OVERHEAD_TARGET = 1.1
+
+
+def queries(scheme: str, run: Run) -> Iterator[Figure]:
+    warehouse = Warehouse(run, scheme, SCALE / run.shrink)
+    for workload, _ in WORKLOADS.values():
+        one_round(warehouse, workload)  # Warms up the JVM.
+    for name, (workload, warm_target) in WORKLOADS.items():
+        rounds = [one_round(warehouse, workload) for _ in range(run.rounds)]
+        yield Figure(f"{scheme}, {name}, direct", describe([modes["direct"] for modes in rounds]))
+        for mode, target in {"cold": OVERHEAD_TARGET, "warm": warm_target, "cluster down": OVERHEAD_TARGET}.items():
+            ratio = statistics.median(seconds(modes[mode]) / seconds(modes["direct"]) for modes in rounds)
+            measured = f"{ratio:.2f}× the time; {describe([modes[mode] for modes in rounds])}"
+            yield Figure(f"{scheme}, {name}, {mode}", measured, f"≤ {target}×", ratio <= target)
+
+
+def one_round(warehouse: Warehouse, workload: list[str]) -> dict[str, list[Sample]]:
+    """Runs each query in every mode. Each gets a new cluster, so that no query warms the cache for another."""
+    modes: dict[str, list[Sample]] = {"direct": [], "cold": [], "warm": [], "cluster down": []}
+    for query in workload:
+        measure = functools.partial(warehouse.measure, query, save=query == ETL)
+        modes["direct"].append(measure())
+        with warehouse.empty_cache() as cluster:
+            modes["cold"].append(measure())
+            modes["warm"].append(measure())
+            cluster.kill()
+            modes["cluster down"].append(measure())
+    if not all(sample.bytes_by_source["fetched"] for sample in modes["cold"]):
+        raise AssertionError("a cold run bypassed GooseFS")
+    return modes
+
+
+def seconds(samples: list[Sample]) -> float:
+    return sum(sample.seconds for sample in samples)
+
+
+def describe(rounds: list[list[Sample]]) -> str:
+    """Describes the round with the median time."""
+    samples = sorted(rounds, key=seconds)[len(rounds) // 2]
+    requests = sum(sample.traffic.total_requests for sample in samples)
+    megabytes = sum(sample.traffic.down_bytes for sample in samples) / 1e6
+    return f"{seconds(samples):.2f} s, {requests} requests, {megabytes:.1f} MB"
+
+
+def memory(run: Run) -> Iterator[Figure]:
+    """Measures the JVM's growth outside its heap, which has a fixed size and is resident from the start."""
+    streams = run.scaled(1000)
+    data = random.Random(0).randbytes(16 * MIB)
+    run.bucket.put("file", data)
+    settings = connector_settings("s3a", run.bucket.server.port)
+    uri = f"s3a://{run.bucket.name}"
+    options = ["-Xms1g", "-Xmx1g", "-XX:+AlwaysPreTouch", "-XX:+UseSerialGC"]
+    for transport in ("local", "TCP"):
+        socket = run.directory / transport
+        cluster = run.cluster({"goosefs.worker.data.server.domain.socket.address": socket})
+        if transport == "TCP":
+            socket.unlink()  # Prevents short-circuit reads.
+        with contextlib.closing(Jvm(run.directory, ["s3a"], options)) as jvm:
+            Job(jvm, uri, settings).read("file")
+            before = anonymous_bytes(jvm.process.pid)
+            job = Job(jvm, uri, settings | accelerated(cluster.address))
+            job.read("file")
+            with counting(jvm.java) as counted:
+                opened = [job.fs.open(job.path("file")) for _ in range(streams)]
+                for stream in opened:
+                    if jvm.java.Reads.crc32(stream, 2 * MIB) != zlib.crc32(data[: 2 * MIB]):
+                        raise AssertionError("a stream returned wrong bytes")
+            grown = (anonymous_bytes(jvm.process.pid) - before) / MIB
+        if counted["fallback"]:
+            raise AssertionError("a stream bypassed GooseFS")
+        yield Figure(
+            f"native memory, {streams} open streams, {transport}", f"{grown:.0f} MiB", "< 256 MiB", grown < 256
+        )
+
+
+def anonymous_bytes(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/status").read_text().partition("RssAnon:")[2].split()[0]) * 1024
+
+
+if __name__ == "__main__":
+    harness.main(
+        {"cosn": functools.partial(queries, "cosn"), "s3a": functools.partial(queries, "s3a"), "memory": memory}
+    )

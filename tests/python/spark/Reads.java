@@ -1,0 +1,39 @@
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.zip.CRC32;
+import org.apache.hadoop.fs.FSDataInputStream;
+import org.apache.hadoop.fs.FileRange;
+import org.apache.hadoop.util.functional.FutureIO;
+
+/** Reads that fill a caller's array. Py4J passes byte arrays by value, so Python cannot make them directly. */
+public final class Reads {
+  private Reads() {}
+
+  public static byte[] positioned(FSDataInputStream stream, long offset, int length) throws IOException {
+    byte[] bytes = new byte[length];
+    stream.readFully(offset, bytes);
+    return bytes;
+  }
+
+  /** Returns the CRC-32 of the next {@code length} bytes, which are too many to pass to Python quickly. */
+  public static long crc32(FSDataInputStream stream, int length) throws IOException {
+    CRC32 checksum = new CRC32();
+    checksum.update(stream.readNBytes(length));
+    return checksum.getValue();
+  }
+
+  /** Reads the same bytes as {@link #positioned}, as two adjacent ranges. */
+  public static byte[] vectored(FSDataInputStream stream, long offset, int length) throws IOException {
+    List<FileRange> ranges = new ArrayList<>();
+    ranges.add(FileRange.createFileRange(offset, length / 2));
+    ranges.add(FileRange.createFileRange(offset + length / 2, length - length / 2));
+    stream.readVectored(ranges, ByteBuffer::allocate);
+    ByteBuffer bytes = ByteBuffer.allocate(length);
+    for (FileRange range : ranges) {
+      bytes.put(FutureIO.awaitFuture(range.getData()));
+    }
+    return bytes.array();
+  }
+}

@@ -1,0 +1,80 @@
+"""A local Spark session with both connectors and the GooseFS JAR."""
+
+import contextlib
+import os
+import sys
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import extras
+from stores.jvm import classpath, jar
+from stores.s3 import clean_environment
+
+LOG_SETTINGS = """
+rootLogger.level=error
+rootLogger.appenderRef.stderr.ref=stderr
+appender.stderr.type=Console
+appender.stderr.name=stderr
+appender.stderr.target=SYSTEM_ERR
+"""
+
+
+@contextlib.contextmanager
+def spark_session(directory: Path, settings: Mapping[str, str], java_options: Iterable[str] = ()) -> Iterator[Any]:
+    """Runs Spark in a new JVM that keeps its files in `directory`."""
+    extras.install("spark")
+    from pyspark import SparkContext
+    from pyspark.sql import SparkSession
+
+    (directory / "log4j2.properties").write_text(LOG_SETTINGS)
+    (directory / "goosefs-site.properties").touch()
+    environment = {name: value for name, value in clean_environment().items() if not _configures_hadoop(name)} | {
+        "GOOSEFS_CONF_DIR": str(directory),
+        "PYSPARK_PYTHON": sys.executable,
+        "SPARK_CONF_DIR": str(directory),
+        "SPARK_DIST_CLASSPATH": f"{jar()}:{classpath('cosn', 's3a')}",
+        "SPARK_LOCAL_IP": "127.0.0.1",
+    }
+    options = [*java_options, f"-Dderby.system.home={directory}", f"-Djava.io.tmpdir={directory}"]
+    defaults = {
+        "spark.master": "local[2]",
+        "spark.driver.memory": "2g",
+        "spark.driver.extraJavaOptions": " ".join(options),
+        "spark.hadoop.fs.cosn.tmp.dir": str(directory),
+        "spark.hadoop.hadoop.tmp.dir": str(directory),
+        "spark.sql.shuffle.partitions": "2",
+        "spark.sql.warehouse.dir": str(directory / "warehouse"),
+        "spark.ui.enabled": "false",
+        "spark.ui.showConsoleProgress": "false",
+    }
+    with mock.patch.dict(os.environ, environment, clear=True):
+        spark = SparkSession.builder.config(map={**defaults, **settings}).getOrCreate()
+    with contextlib.ExitStack() as cleanup:
+        # PySpark would keep the JVM, with its old options, for the next session.
+        cleanup.callback(_end_jvm, SparkContext)
+        cleanup.callback(spark.stop)
+        yield spark
+
+
+def configure(spark: Any, settings: Mapping[str, str], uri: str) -> None:
+    """Changes Hadoop's configuration, and replaces the cached file system of `uri`."""
+    hadoop, configuration = spark._jvm.org.apache.hadoop, spark._jsc.hadoopConfiguration()
+    hadoop.fs.FileSystem.closeAll()
+    for key, value in settings.items():
+        configuration.set(key, value)
+    # The Hive client and existing relations hold copies of the old configuration, but share Hadoop's cache.
+    hadoop.fs.Path(f"{uri}/").getFileSystem(configuration)
+
+
+def _configures_hadoop(variable: str) -> bool:
+    return variable.startswith(("HADOOP_", "HIVE_", "PYSPARK_", "SPARK_", "YARN_"))
+
+
+def _end_jvm(context_class: Any) -> None:
+    gateway = context_class._gateway
+    context_class._gateway = context_class._jvm = None
+    gateway.shutdown()
+    gateway.proc.kill()
+    gateway.proc.wait()
