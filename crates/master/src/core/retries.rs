@@ -33,6 +33,8 @@ impl Retries {
         self.first.remove(&operation);
         if let Err(error) = result
             && error.is_final()
+            // A replacing rename uploads its source, then proposes the same operation again.
+            && !matches!(error, Error::Rejected(meta::Reject::NotPersisted(_)))
         {
             self.refused.insert(operation, error.clone());
             self.refusals.push_back(operation);
