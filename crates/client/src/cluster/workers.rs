@@ -159,11 +159,6 @@ impl Live {
 }
 
 impl Workers {
-    #[cfg(test)]
-    fn new(config: Arc<ClientConfig>) -> Workers {
-        Workers::with_identity(config.clone(), &link::identity(&config))
-    }
-
     pub(crate) fn with_identity(config: Arc<ClientConfig>, identity: &rpc::Identity) -> Workers {
         let connections = Pool::new(identity.clone(), CONNECTIONS);
         let lines = ConnectionPool::new(identity.clone());
@@ -409,6 +404,12 @@ pub(crate) mod tests {
     use super::*;
     use crate::{Location, WorkerState};
     use types::{ContainerId, UnixMs};
+
+    impl Workers {
+        fn new(config: Arc<ClientConfig>) -> Workers {
+            Workers::with_identity(config.clone(), &link::identity(&config))
+        }
+    }
 
     pub(crate) fn worker(id: u64) -> WorkerStatus {
         WorkerStatus {

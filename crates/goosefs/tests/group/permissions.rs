@@ -3,16 +3,18 @@
 //! A refused call must leave the cluster unchanged and send no request to the under store.
 
 mod call;
+mod native;
 mod table;
 
 use crate::cluster::{BUCKET, Bucket, path, read_all};
 use crate::support::{Group, PATIENCE};
 use call::{Ports, Row};
+use client::files::{Begin, Draft};
 use client::{FileStatus, FileSystem, SetAttributes, WriteOptions};
 use std::collections::BTreeSet;
 use std::path::Path;
 use tonic::Code;
-use types::Mode;
+use types::{InodeId, Mode};
 
 /// Everything belongs to root. `private` has mode 0700; `public` has 0755, and its files have 0600.
 const DIRECTORIES: [&str; 2] = ["private", "public"];
@@ -22,6 +24,8 @@ struct Files {
     cached: FileStatus,
     cold: FileStatus,
     incomplete: FileStatus,
+    cached_inode: InodeId,
+    draft: Draft,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -32,6 +36,7 @@ async fn every_rpc_refuses_a_user_without_permission_before_any_side_effect() {
     let group = Group::start(dir.path(), &["goosefs.master.embedded.journal.election.timeout=5s"]);
     let root = FileSystem::connect(group.client_config()).await.expect("connected");
     root.create_namespace(bucket.namespace("lake")).await.expect("mounted");
+    root.files().staging_directory().await.expect("created");
     let private = populate(&root, &bucket, "private").await;
     let public = populate(&root, &bucket, "public").await;
     chmod(&root, "/lake/private", 0o700).await;
@@ -76,7 +81,15 @@ async fn populate(root: &FileSystem, bucket: &Bucket, directory: &str) -> Files 
     drop(root.create(&at("incomplete"), WriteOptions::default()).await.expect("created"));
     let status = async |name| root.status(&at(name)).await.expect("it exists");
     testkit::eventually_async(PATIENCE, || async { status("cached").await.cached_percent == 100 }).await;
-    Files { cached: status("cached").await, cold: status("cold").await, incomplete: status("incomplete").await }
+    let cached_inode = root.files().entry(&at("cached")).await.expect("it exists").inode;
+    let draft = root.files().begin(&at("draft"), Begin::default()).await.expect("begun");
+    Files {
+        cached: status("cached").await,
+        cold: status("cold").await,
+        incomplete: status("incomplete").await,
+        cached_inode,
+        draft,
+    }
 }
 
 async fn chmod(root: &FileSystem, at: &str, mode: u16) {

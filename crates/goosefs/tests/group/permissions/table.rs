@@ -1,7 +1,7 @@
 //! The expected result of every RPC for a user without permission. A new RPC needs a row here.
 
-use super::Files;
 use super::call::{Ports, Row, Table, deadline, stranger};
+use super::{Files, native};
 use client::{FileStatus, NewNamespace};
 use proto::admin::{self, batch_item::Change};
 use proto::grpc::{block, file::*, metric};
@@ -41,6 +41,10 @@ pub fn rows(private: &Files, public: &Files, store: &NewNamespace, ports: &Ports
         changes(&mut table, &path);
     }
     table.denied(message!(GetFilePathPRequest { file_id: private.cached.file.to_wire() }));
+    native::by_id(&mut table, private.cached_inode, public.draft.file());
+    for path in ["/lake/private/new", "/lake/private/unloaded", "/lake/public/cached"] {
+        native::overwrite(&mut table, path);
+    }
     changes(&mut table, "/lake/public/cached");
     changes(&mut table, "/lake/public/tree");
     for path in ["/lake/private/new", "/lake/private/tree/new", "/lake/public/new"] {
@@ -56,6 +60,8 @@ pub fn rows(private: &Files, public: &Files, store: &NewNamespace, ports: &Ports
         let remove = message!(block::RemoveBlockRequest { block_id: first_block(&files.cached) });
         table.grpc(PermissionDenied, BLOCK_WORKER, "RemoveBlock", remove);
         writes(&mut table, &files.incomplete);
+        let (file, ufs_path) = (files.draft.file(), proto::convert::draft::to_wire(files.draft.file().container()));
+        block_writes(&mut table, &FileStatus { file, ufs_path, ..files.incomplete.clone() });
     }
     table.0
 }
@@ -74,6 +80,8 @@ fn open_to_all(table: &mut Table) {
     open(BLOCK_WORKER, "CheckBlocks");
     open(WORKER_ADMIN, "HeldBlocks CacheReport");
     table.grpc(Code::Ok, FILE_SYSTEM, "StatNamespace", message!(StatNamespacePRequest { namespace: "lake" }));
+    table.unary(Code::Ok, message!(GetMountPointPRequest { path: "/lake/private" }), |_| Ok(()));
+    table.unary(Code::Ok, message!(ReverseResolvePRequest { ufs_uri: "s3://bucket/private" }), |_| Ok(()));
     // Anybody may start a handshake; an empty one fails.
     table.empty(Unauthenticated, "/com.qcloud.cos.goosefs.grpc.sasl.SaslAuthenticationService", "authenticate");
     table.empty(FailedPrecondition, WORKER_MASTER, "Hello");
@@ -84,7 +92,7 @@ fn unimplemented(table: &mut Table) {
     let mut absent = |service, methods| table.empty(Unimplemented, service, methods);
     absent(
         FILE_SYSTEM,
-        "CheckConsistency GetMountPoint GetSyncPathList Mount ReverseResolve SetAcl StartSync StopSync Unmount
+        "CheckConsistency GetSyncPathList Mount SetAcl StartSync StopSync Unmount
          UpdateMount UpdateUfsMode GetStateLockHolders GetDelegationToken RenewDelegationToken CancelDelegationToken
          CreateSymlink GetLinkTarget checkPersistenceDone retryFailedPersistence countFailedPersistence
          listFailedPersistence",
@@ -156,6 +164,7 @@ fn namespaces(table: &mut Table, store: &NewNamespace) {
 }
 
 fn lookups(table: &mut Table, path: &str) {
+    native::lookups(table, path);
     let always = i32::from(LoadMetadataPType::Always);
     let options = message!(GetStatusPOptions { load_metadata_type: always });
     table.denied(message!(GetStatusPRequest { path: path, options: options }));
@@ -169,6 +178,7 @@ fn lookups(table: &mut Table, path: &str) {
 }
 
 fn changes(table: &mut Table, path: &str) {
+    native::changes(table, path);
     for (recursive, goosefs_only) in [(false, false), (true, false), (true, true)] {
         let options = message!(DeletePOptions { recursive: recursive, goosefs_only: goosefs_only });
         table.denied(message!(DeletePRequest { path: path, options: options }));
@@ -186,6 +196,7 @@ fn changes(table: &mut Table, path: &str) {
 }
 
 fn creations(table: &mut Table, path: &str) {
+    native::creations(table, path);
     table.denied(message!(CreateFilePRequest { path: path }));
     table.denied(message!(CreateDirectoryPRequest { path: path }));
     batch(table, path, Change::CreateFile(message!(admin::BatchCreateFile { block_bytes: 1_048_576_u64 })));
@@ -219,7 +230,7 @@ fn block_reads(table: &mut Table, file: &FileStatus) {
 }
 
 fn writes(table: &mut Table, file: &FileStatus) {
-    let (path, id) = (file.path.as_str(), first_block(file));
+    let path = file.path.as_str();
     // A file id takes precedence over the path.
     for inode in [0, file.file.to_wire()] {
         table.denied(message!(CompleteFilePRequest { path: path, inode_id: inode }));
@@ -227,6 +238,11 @@ fn writes(table: &mut Table, file: &FileStatus) {
         batch(table, path, Change::CompleteFile(message!(admin::BatchCompleteFile { file: inode })));
     }
     table.denied(message!(ScheduleAsyncPersistencePRequest { path: path }));
+    block_writes(table, file);
+}
+
+fn block_writes(table: &mut Table, file: &FileStatus) {
+    let id = first_block(file);
     table.denied(message!(RemoveBlocksPRequest { block_ids: [id] }));
     let target = message!(CreateUfsFileOptions { ufs_path: file.ufs_path, mount_id: file.mount_id });
     for kind in [block::RequestType::GoosefsBlock, block::RequestType::UfsFile].map(i32::from) {

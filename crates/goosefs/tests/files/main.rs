@@ -1,0 +1,13 @@
+//! The `client::files` API against real processes, on a local store and on S3.
+
+mod attributes;
+#[path = "../cluster/support.rs"]
+#[allow(dead_code, reason = "each program uses a part of it")]
+mod cluster;
+mod crashes;
+mod generations;
+mod listings;
+mod mounts;
+mod names;
+mod proxy_users;
+mod world;

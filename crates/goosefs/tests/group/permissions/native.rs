@@ -1,0 +1,72 @@
+//! The rows of the native `FileSystem` and `Generations` services, which report a refusal in the response.
+
+use super::call::Table;
+use proto::Unary;
+use proto::admin::*;
+use std::fmt::Debug;
+use tonic::Code::{self, PermissionDenied};
+use tonic::Status;
+use types::{FileId, InodeId};
+
+/// Adds calls by id: `inode` is in a private directory, and `draft` belongs to another user.
+pub fn by_id(table: &mut Table, inode: InodeId, draft: FileId) {
+    let file = draft.to_wire();
+    let completion = Some(Completion { file, path: "/lake/public/draft".into(), ..Default::default() });
+    entry_denied(table, LookupInodeRequest { inode: inode.0 });
+    denied(table, RenewGenerationRequest { file });
+    denied(table, SealGenerationRequest { completion: completion.clone() });
+    entry_denied(table, CommitGenerationRequest { operation: None, completion });
+    denied(table, AbortGenerationRequest { file });
+    table.unary(Code::Ok, StagingDirectoryRequest {}, |response| outcome(response.failure));
+}
+
+pub fn lookups(table: &mut Table, path: &str) {
+    let load = proto::convert::load_metadata::to_wire(types::LoadMetadata::Always);
+    let freshness = Some(Freshness { load, sync_interval_ms: 0 });
+    entry_denied(table, LookupRequest { path: path.into(), freshness, headers: true, access: 0 });
+    let list = ListEntriesRequest { path: path.into(), freshness, ..Default::default() };
+    let (order, prefix) = (list_entries_request::Order::KeysRecursive.into(), path[1..].to_owned());
+    for request in [ListEntriesRequest { path: "/".into(), order, prefix, ..Default::default() }, list] {
+        table.unary(PermissionDenied, request, |response| outcome(response.failure));
+    }
+    let summarize = SummarizeRequest { path: path.into(), freshness, after: String::new() };
+    table.unary(PermissionDenied, summarize, |response| outcome(response.failure));
+}
+
+pub fn changes(table: &mut Table, path: &str) {
+    denied(table, RemoveEntryRequest { path: path.into(), recursive: true, ..Default::default() });
+    for replace in [false, true] {
+        denied(
+            table,
+            RenameEntryRequest { path: path.into(), to: "/lake/public/cold".into(), replace, ..Default::default() },
+        );
+    }
+    let change = || ChangeEntryRequest { path: path.into(), ..Default::default() };
+    entry_denied(table, ChangeEntryRequest { mode: Some(0o777), ..change() });
+    entry_denied(table, ChangeEntryRequest { owner: Some("stranger".into()), ..change() });
+    entry_denied(table, ChangeEntryRequest { modified: Some(NewTime::default()), ..change() });
+    let value = Some("x".into());
+    denied(table, ChangeXattrRequest { path: path.into(), name: "user.a".into(), value, ..Default::default() });
+}
+
+pub fn creations(table: &mut Table, path: &str) {
+    entry_denied(table, MakeDirectoryRequest { path: path.into(), ..Default::default() });
+    entry_denied(table, MakeSymlinkRequest { operation: None, path: path.into(), target: "x".into() });
+}
+
+pub fn overwrite(table: &mut Table, path: &str) {
+    let begin = BeginGenerationRequest { path: path.into(), block_bytes: 1 << 20, ..Default::default() };
+    table.unary(PermissionDenied, begin, |response| outcome(response.failure));
+}
+
+fn denied(table: &mut Table, request: impl Unary<Answer = DoneResponse> + Debug) {
+    table.unary(PermissionDenied, request, |response| outcome(response.failure));
+}
+
+fn entry_denied(table: &mut Table, request: impl Unary<Answer = EntryResponse> + Debug) {
+    table.unary(PermissionDenied, request, |response| outcome(response.failure));
+}
+
+fn outcome(failure: Option<Failure>) -> Result<(), Status> {
+    failure.map_or(Ok(()), |failure| Err(Status::new(failure.code.into(), failure.message)))
+}
