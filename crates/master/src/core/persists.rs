@@ -30,7 +30,7 @@ enum Stage {
 /// What a worker was told to do.
 struct Given {
     worker: WorkerId,
-    task: PersistTask,
+    task: Box<PersistTask>,
     at: Monotonic,
 }
 
@@ -149,7 +149,7 @@ impl Core {
             let Stage::At(given) = &mut run.stage else { continue };
             if now.mono - given.at >= AGAIN {
                 given.at = now.mono;
-                self.shared.registry.lock().persist(given.worker, given.task.clone());
+                self.shared.registry.lock().persist(given.worker, PersistTask::clone(&given.task));
             }
         }
     }
@@ -208,7 +208,7 @@ impl Core {
             Ok((worker, task)) => {
                 self.shared.registry.lock().persist(worker, task.clone());
                 if let Some(run) = self.persists.runs.get_mut(&container) {
-                    run.stage = Stage::At(Given { worker, task, at: now.mono });
+                    run.stage = Stage::At(Given { worker, task: Box::new(task), at: now.mono });
                 }
             }
             Err(why) => {

@@ -35,7 +35,9 @@ pub async fn run(args: &Args, context: &Context) -> Done {
     let fs = context.connect_at(&args.paths.iter().collect::<Vec<_>>()).await?;
     let mut exit = ExitCode::SUCCESS;
     for path in &args.paths {
-        let unsaved = |s: &FileStatus| std::future::ready(!s.folder && s.persistence != PersistenceState::Persisted);
+        let unsaved = |s: &FileStatus| {
+            std::future::ready(!s.folder && s.symlink.is_none() && s.persistence != PersistenceState::Persisted)
+        };
         let files: Vec<FileStatus> = walk::below(&fs, path.path.clone()).try_filter(unsaved).try_collect().await?;
         for file in &files {
             fs.schedule_persist(&file.path, args.wait).await?;
