@@ -62,7 +62,7 @@ fn in_memory() -> Result<TempDir> {
 
 /// One line of the result.
 pub struct Figure {
-    /// The point of the milestone it belongs to.
+    /// The area, shown in the first column.
     pub point: &'static str,
     pub what: String,
     pub measured: String,

@@ -59,7 +59,7 @@ impl Tree {
     }
 
     pub fn bytes_of(&self, file: &str) -> Result<u64> {
-        Ok(fs::metadata(self.root.join(file)).with_context(|| format!("look at {file}"))?.len())
+        Ok(fs::metadata(self.root.join(file)).with_context(|| format!("stat {file}"))?.len())
     }
 
     /// The text of a file; None if it is not UTF-8.

@@ -73,7 +73,7 @@ fn bare(dir: &Path, for_time: Duration, through: bool) {
         syncs += 1;
     }
     RealDisk.remove(&path).expect("nobody else's");
-    let name = if through { "bare append past the page cache" } else { "bare append + fdatasync" };
+    let name = if through { "bare append with direct I/O" } else { "bare append + fdatasync" };
     row(name, syncs, syncs, begin.elapsed(), cpu() - cpu_before);
 }
 
@@ -121,7 +121,7 @@ fn member(dir: &Path, at_once: u64, for_time: Duration) {
         }
     }
     let syncs = writer.stats().syncs.load(std::sync::atomic::Ordering::Relaxed);
-    row(&format!("member, {at_once} at once"), syncs, entries, begin.elapsed(), cpu() - cpu_before);
+    row(&format!("member, {at_once} in flight"), syncs, entries, begin.elapsed(), cpu() - cpu_before);
 }
 
 fn main() {

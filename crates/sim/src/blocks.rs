@@ -33,7 +33,7 @@ impl Power {
             self.is_gone.store(true, Ordering::Relaxed);
         }
         if self.is_gone.load(Ordering::Relaxed) {
-            return Err(io::Error::other("the power is gone"));
+            return Err(io::Error::other("simulated power loss"));
         }
         let left = self.left.load(Ordering::Relaxed);
         self.left.store(left.saturating_sub(1), Ordering::Relaxed);

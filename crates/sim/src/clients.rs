@@ -263,7 +263,7 @@ impl Crowd {
 
     /// Forgets what was read so far: where clocks run wild, a leader that leads no more may have answered.
     pub fn forget_reads(&mut self) {
-        assert!(self.clients.iter().all(|client| !client.is_busy()), "nothing is under way at rest");
+        assert!(self.clients.iter().all(|client| !client.is_busy()), "an idle client has no call in flight");
         for room in &mut self.rooms {
             room.history.records.retain(|record| record.call.is_mutation());
         }

@@ -60,14 +60,14 @@ impl Source for Caller {
     async fn checkpoint(&mut self, have: &str) -> Result<CheckpointResponse, String> {
         match self.ask(Ask::Checkpoint { have: have.to_owned() }).await? {
             Got::Checkpoint(answer) => Ok(answer),
-            other => unreachable!("{other:?} is no checkpoint"),
+            other => unreachable!("expected a checkpoint, got {other:?}"),
         }
     }
 
     async fn piece(&mut self, id: &str, name: &str, offset: u64) -> Result<FetchPiece, String> {
         match self.ask(Ask::Piece { id: id.to_owned(), name: name.to_owned(), offset }).await? {
             Got::Piece(piece) => Ok(piece),
-            other => unreachable!("{other:?} is no piece"),
+            other => unreachable!("expected a piece, got {other:?}"),
         }
     }
 

@@ -123,7 +123,7 @@ impl History {
         for at in self.frame(&done, state.clone()).candidates {
             show("stuck", at);
         }
-        format!("no order explains what clients were told; the longest one ends:\n{text}    state {state:?}")
+        format!("the history is not linearisable; the longest valid order ends with:\n{text}    state {state:?}")
     }
 }
 

@@ -102,13 +102,13 @@ impl Judge {
         for (index, digest) in process.database.take_noted() {
             let (known, first) = *self.states.entry(index).or_insert((digest, id));
             if known != digest {
-                let what = format!("at {index} master {id} has another state than master {first} had");
+                let what = format!("at index {index}, master {id} diverges from master {first}");
                 return Err(Failure::new(Kind::Diverged, what));
             }
         }
         let applied = process.rig.applied();
         if applied < process.applied {
-            let what = format!("master {id} had applied {} and now {applied}", process.applied);
+            let what = format!("the applied index of master {id} went back from {} to {applied}", process.applied);
             return Err(Failure::new(Kind::Backwards, what));
         }
         process.applied = applied;
@@ -147,7 +147,7 @@ impl Judge {
         if broken.is_empty() {
             return Ok(());
         }
-        let what = format!("the records of master {} contradict themselves: {}", machine.id.0, broken.join("; "));
+        let what = format!("the records of master {} are inconsistent: {}", machine.id.0, broken.join("; "));
         Err(Failure::new(Kind::Recount, what))
     }
 
@@ -170,7 +170,7 @@ impl Judge {
             Ok((_, faults)) => faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "),
             Err(err) => err.to_string(),
         };
-        Err(Failure::new(Kind::Audit, format!("an audit of master {} finds: {wrong}", machine.id.0)))
+        Err(Failure::new(Kind::Audit, format!("the audit of master {} failed: {wrong}", machine.id.0)))
     }
 
     pub fn histories(&self, crowd: &Crowd) -> Result<(), Failure> {
@@ -181,7 +181,7 @@ impl Judge {
                     return Err(Failure::new(Kind::NotLinearisable, format!("room {room}: {why}")));
                 }
                 Verdict::Undecided => {
-                    let what = format!("room {room}: {} calls, too many to order", history.records.len());
+                    let what = format!("test directory {room}: {} calls, too many to linearise", history.records.len());
                     return Err(Failure::new(Kind::Undecided, what));
                 }
             }
@@ -199,7 +199,7 @@ impl Judge {
             let is_over_before = if is_own_copy { 0 } else { made_us };
             if !crowd.asked_for(&gone.key, gone.at_us, is_over_before) {
                 let what = format!(
-                    "{:?} took {} of {} at {} ms, made at {} ms, and no call asked for that",
+                    "{:?} removed {} of {} at {} ms (created at {} ms) without a request",
                     gone.verb,
                     gone.version,
                     gone.key,
@@ -220,7 +220,7 @@ impl Judge {
             })
             .collect();
         if !left.is_empty() {
-            let what = format!("the store holds what no listing shows: {}", left.join(", "));
+            let what = format!("the store has objects missing from listings: {}", left.join(", "));
             return Err(Failure::new(Kind::Store, what));
         }
         Ok(())

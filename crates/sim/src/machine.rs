@@ -437,10 +437,10 @@ impl Promised {
     fn check(&self, found: HardState, last: LogIndex) -> Result<(), String> {
         let Promised { state, last: safe, is_followed } = *self;
         if found.term < state.term || (found.term == state.term && state.vote.is_some() && found.vote != state.vote) {
-            return Err(format!("its log says {found:?}, but {state:?} was called safe"));
+            return Err(format!("its log has {found:?}, but {state:?} was reported durable"));
         }
         if last < safe && !is_followed {
-            return Err(format!("its log ends at {last}, but entries up to {safe} were called safe"));
+            return Err(format!("its log ends at {last}, but entries up to {safe} were reported durable"));
         }
         Ok(())
     }

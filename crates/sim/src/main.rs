@@ -187,25 +187,23 @@ impl Cli {
             if let Err(failure) = report.verdict {
                 failed += 1;
                 println!("seed {seed} fails: {failure}");
-                println!(
-                    "it fails with these of its faults; replay with --replay {seed} --shrunk{}:",
-                    self.flags(seed)
-                );
+                println!("these faults reproduce it; replay with --replay {seed} --shrunk{}:", self.flags(seed));
                 show(&shrink(plan, &plan.schedule(), failure.kind));
             }
         }
         let took = began.elapsed();
         let wild_ms = Plan { clocks: Clocks::Wild, ..Plan::new(0) }.heals_within_ms();
         println!(
-            "{ran} seeds, {calls} calls, {:.0} simulated s in {:.0} s ({:.0} × real time); healed within {slowest_ms} ms, \
-             at most {HEALS_WITHIN_MS} are allowed, {wild_ms} by wild clocks; {failed} failed",
+            "{ran} seeds, {calls} calls, {:.0} simulated s in {:.0} s ({:.0} × real time); recovered within \
+             {slowest_ms} ms (limit {HEALS_WITHIN_MS} ms), {wild_ms} ms with --wild-clocks; {failed} failed",
             Duration::from_millis(simulated_ms).as_secs_f64(),
             took.as_secs_f64(),
             Duration::from_millis(simulated_ms).as_secs_f64() / took.as_secs_f64()
         );
         println!(
-            "{refused} logs refused for a flipped bit, {admitted} masters taken in, {removed} removed, {snapshots} snapshots \
-             installed, {read_bytes} bytes read through workers, {expired} inodes forgotten, {own_calls} calls of clients of ours, {audits} audits"
+            "{refused} corrupt logs rejected, {admitted} masters added, {removed} removed, \
+             {snapshots} snapshots installed, {read_bytes} bytes read through workers, {expired} inodes expired, \
+             {own_calls} native client calls, {audits} audits"
         );
         if failed > 0 { bail!("{failed} of {ran} seeds failed") } else { Ok(()) }
     }

@@ -193,7 +193,7 @@ impl State {
                 }
             }
             (Call::Status { .. } | Call::List { .. }, None) => {}
-            (call, Some(answer)) => unreachable!("{call:?} does not answer {answer:?}"),
+            (call, Some(answer)) => unreachable!("{call:?} cannot return {answer:?}"),
         }
         Some(next)
     }

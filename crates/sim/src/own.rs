@@ -145,7 +145,7 @@ async fn perform(fs: FileSystem, room: Room, call: Call) -> Result<Option<Answer
             fs.set_attributes(&at(&path), change).await.map(|()| Answer::Done)
         }
         Call::Status { path } => fs.status(&at(&path)).await.map(|status| Answer::Entry(shown(&status))),
-        Call::Complete { .. } | Call::List { .. } => unreachable!("a client of ours is not asked for it here"),
+        Call::Complete { .. } | Call::List { .. } => unreachable!("native clients do not make this call"),
     };
     let Err(error) = done else { return done.map(Some) };
     let refusal = match (&error, error.kind()) {

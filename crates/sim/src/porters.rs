@@ -499,7 +499,7 @@ impl Crew {
         };
         match (reply, &asked) {
             (Reply::Wrong(what), _) => {
-                let what = format!("porter {at} asked {} and was told {what}", told(&asked));
+                let what = format!("data client {at}: {} returned {what}", told(&asked));
                 Err(Failure::new(Kind::Answer, what))
             }
             // Official clients do not send a file to its store again: it is given up.
@@ -604,7 +604,7 @@ impl Crew {
             Reply::Done => slot.path = other_name(&slot.path),
             Reply::Refused(Refusal::Precondition) => {}
             other => {
-                let what = format!("porter {at} renames {} and is told {other:?}", slot.path);
+                let what = format!("data client {at}: renaming {} returned {other:?}", slot.path);
                 return Err(Failure::new(Kind::NotLinearisable, what));
             }
         }
@@ -618,7 +618,7 @@ impl Crew {
         {
             let is_there = matches!(&reply, Reply::Seen(seen) if seen.file == *file && seen.complete);
             if !is_there {
-                let what = format!("porter {at} completed file {file} at {path}, and is told {reply:?}");
+                let what = format!("data client {at} completed file {file} at {path}, but got {reply:?}");
                 return Err(Failure::new(Kind::NotLinearisable, what));
             }
         }
@@ -653,7 +653,8 @@ impl Crew {
         }
         let differs = bytes.iter().zip(&expected).position(|(read, written)| read != written);
         let what = format!(
-            "{} bytes at {from} of {path}, file {}, are not those that were written ({} read, the first that differs is {differs:?})",
+            "{} bytes at {from} of {path}, file {}, differ from the written data \
+             ({} read, first difference at {differs:?})",
             expected.len(),
             seen.file,
             bytes.len()
@@ -694,9 +695,9 @@ impl Crew {
         let mut restless = Vec::new();
         for (at, porter) in self.porters.iter().enumerate() {
             if let Some(doing) = &porter.doing {
-                restless.push(format!("porter {at} waits for {}", told(&doing.asking)));
+                restless.push(format!("data client {at} waits for {}", told(&doing.asking)));
             } else if self.must_go_on(at) {
-                restless.push(format!("porter {at} has something to remove"));
+                restless.push(format!("data client {at} has a pending delete"));
             }
         }
         for slot in self.porters.iter().flat_map(|porter| &porter.slots) {
@@ -731,7 +732,7 @@ impl Crew {
             })
         };
         if is_foreign || self.porters.iter().any(stays) {
-            let what = format!("{:?} took {} of {}, and nobody asked for that", gone.verb, gone.version, gone.key);
+            let what = format!("{:?} removed {} of {} without a request", gone.verb, gone.version, gone.key);
             return Err(Failure::new(Kind::Store, what));
         }
         Ok(())
@@ -743,7 +744,7 @@ impl Crew {
             return Ok(());
         }
         if let Some(key) = FOREIGN.iter().find(|key| under.content(key).as_deref() != Some(key.as_bytes())) {
-            return Err(Failure::new(Kind::Store, format!("{key} is not what strangers put there")));
+            return Err(Failure::new(Kind::Store, format!("the external object {key} was modified")));
         }
         let mut expected: BTreeSet<String> = FOREIGN.iter().map(|key| (*key).to_owned()).collect();
         for slot in self.porters.iter().flat_map(|porter| &porter.slots) {
@@ -770,10 +771,7 @@ impl Crew {
         let strange: Vec<String> =
             under.keys().into_iter().filter(|key| is_porters(key) && !expected.contains(key)).collect();
         if strange.iter().any(|key| !key.ends_with('/')) {
-            return Err(Failure::new(
-                Kind::Store,
-                format!("the store holds what nobody wrote: {}", strange.join(", ")),
-            ));
+            return Err(Failure::new(Kind::Store, format!("the store has unexpected objects: {}", strange.join(", "))));
         }
         Ok(())
     }
@@ -790,7 +788,7 @@ fn is_foreign(key: &str) -> bool {
 
 fn told(ask: &Option<Ask>) -> String {
     match ask {
-        None => "its next try".to_owned(),
+        None => "its next retry".to_owned(),
         Some(Ask::Master(ask, _)) => format!("{ask:?}"),
         Some(Ask::Worker(worker, ask)) => format!("{} of worker {}", ask.name(), worker + 1),
     }

@@ -69,7 +69,7 @@ fn place(address: &str) -> Option<usize> {
 impl Dial for Outbox {
     async fn dial(&self, address: &str) -> Result<Wire, WorkerError> {
         let nobody =
-            || WorkerError::NoMaster { verb: "say hello to the master", words: format!("{address}: no such name") };
+            || WorkerError::NoMaster { verb: "handshake with the master", words: format!("{address}: no such name") };
         let to = To::Master(place(address).ok_or_else(nobody)?);
         let outbox = self.clone();
         let ask = move |request: http::Request<rpc::Body>| {
@@ -147,7 +147,7 @@ pub fn frame(message: &impl Message) -> Bytes {
 pub fn refusal(answer: &Whole) -> Option<Status> {
     let end = Status::from_header_map(answer.headers())
         .or_else(|| answer.body().trailers().and_then(Status::from_header_map))
-        .unwrap_or_else(|| Status::unavailable("the answer has no end"));
+        .unwrap_or_else(|| Status::unavailable("the response is truncated"));
     (end.code() != Code::Ok).then_some(end)
 }
 
@@ -162,7 +162,7 @@ pub fn messages<M: Message + Default>(answer: Whole) -> Result<Vec<M>, Status> {
         bytes.advance(1);
         let length = usize::try_from(bytes.get_u32()).expect("32 bits fit a length").min(bytes.len());
         let message = M::decode(bytes.split_to(length));
-        messages.push(message.map_err(|error| Status::internal(format!("an answer cannot be read: {error}")))?);
+        messages.push(message.map_err(|error| Status::internal(format!("cannot decode a response: {error}")))?);
     }
     Ok(messages)
 }

@@ -228,7 +228,7 @@ impl Under {
         let there_us = now_us + way_us(&self.dice).min(self.latest_us);
         let back_us = there_us + way_us(&self.dice);
         let lost = self.dice.per_mille(weather.forgetful);
-        let unreachable = Failure::Unreachable { words: "the simulated store is away".to_owned() };
+        let unreachable = Failure::Unreachable { words: "the simulated store is unavailable".to_owned() };
         let failure = UfsError::new(verb, URI, Some(key), unreachable);
         let mut state = self.state.lock();
         state.answers.insert(back_us);

@@ -400,7 +400,7 @@ impl World {
                     }
                     self.healing_since_us = now_us + 1000 * self.plan.faults_ms;
                 } else if now_us > 1000 * self.plan.heals_within_ms() {
-                    return Err(Failure::new(Kind::NotHealed, "the group does not begin".to_owned()));
+                    return Err(Failure::new(Kind::NotHealed, "the group did not start".to_owned()));
                 }
             }
             Phase::Faults if now_us >= self.healing_since_us => self.heal()?,
@@ -412,7 +412,7 @@ impl World {
                     self.read_all();
                 } else if now_us - self.healing_since_us > 1000 * self.plan.heals_within_ms() {
                     let since_ms = (now_us - self.healing_since_us) / 1000;
-                    let what = format!("not well {since_ms} ms after the last fault: {}", restless.join("; "));
+                    let what = format!("not recovered {since_ms} ms after the last fault: {}", restless.join("; "));
                     let kind = if self.misplaced().is_empty() { Kind::NotHealed } else { Kind::Places };
                     return Err(Failure::new(kind, what));
                 }
@@ -426,7 +426,7 @@ impl World {
                     }
                     self.phase = Phase::Over;
                 } else if now_us - self.healing_since_us > 2 * 1000 * self.plan.heals_within_ms() {
-                    return Err(Failure::new(Kind::NotHealed, "the last reads do not end".to_owned()));
+                    return Err(Failure::new(Kind::NotHealed, "the final reads did not finish".to_owned()));
                 }
             }
             Phase::Over => {}
@@ -436,7 +436,7 @@ impl World {
 
     fn read_all(&mut self) {
         self.phase = Phase::Reading;
-        self.note(format_args!("all is well, everything is read once more"));
+        self.note(format_args!("recovered; starting the final reads"));
         if self.plan.clocks == Clocks::Wild {
             self.crowd.forget_reads();
         }
@@ -454,15 +454,15 @@ impl World {
         let is_spare = |machine: &&Machine| machine.is_waiting() && !machine.is_wanted;
         for machine in self.machines.iter().filter(|machine| !machine.is_lost && !is_spare(machine)) {
             let Some(process) = &machine.process else {
-                let what = if machine.is_waiting() { "waits to be taken in" } else { "is down" };
+                let what = if machine.is_waiting() { "is waiting to join" } else { "is down" };
                 restless.push(format!("{} {what}", machine.address));
                 continue;
             };
             if !machine.is_wanted {
-                restless.push(format!("{} is still to leave the group", machine.id));
+                restless.push(format!("{} has not left the group yet", machine.id));
             }
             if self.plan.changes && !self.knows_all(machine) {
-                restless.push(format!("{} does not know all members as such", machine.id));
+                restless.push(format!("{} has an incomplete membership", machine.id));
             }
             leaders += usize::from(process.rig.leads());
             applied.push(process.rig.applied());
@@ -478,7 +478,7 @@ impl World {
         }
         // They do not stand still: a leader notes by and by what is used.
         if applied.iter().any(|index| *index < self.reached) || self.reached == LogIndex(0) {
-            restless.push(format!("applied indexes are {applied:?}, {} was reached a while ago", self.reached));
+            restless.push(format!("applied indexes {applied:?} lag behind {}", self.reached));
         }
         restless.extend(self.crowd.busy());
         restless.extend(self.restless_workers());

@@ -52,13 +52,13 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
     let against = |what: &str, read: f64, block_bytes: u64, read_bytes: u64| {
         let heard = heard(&files, block_bytes, read_bytes);
         let share = 100.0 * heard / read;
-        let what = format!("the advisor's CPU for a read of {what}, against the worker's");
+        let what = format!("advisor CPU per read of {what}, relative to worker CPU");
         let measured = format!("{share:.2} %: {heard:.2} against {read:.0} µs");
-        Figure::shown("worker 2", &what, measured).held("≤ 1 %", share <= 1.0)
+        Figure::shown("advisor", &what, measured).held("≤ 1 %", share <= 1.0)
     };
     Ok(vec![
         against("a file of 64 KiB", read, FILE_BYTES, FILE_BYTES),
-        against("4 KiB anywhere", read_part, 64 << 20, PART_BYTES),
+        against("4 KiB at a random offset", read_part, 64 << 20, PART_BYTES),
     ])
 }
 

@@ -71,7 +71,7 @@ impl Prober {
     async fn more(&self, count: usize) -> Result<()> {
         let (target, began) = (self.done.count() + count, Instant::now());
         while self.done.count() < target {
-            anyhow::ensure!(!self.task.is_finished() && began.elapsed() < PATIENCE, "the client got no further");
+            anyhow::ensure!(!self.task.is_finished() && began.elapsed() < PATIENCE, "the client made no progress");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         Ok(())
@@ -108,7 +108,7 @@ async fn reads(fs: &FileSystem) -> Result<Prober> {
         while let Some(chunk) = reader.next_chunk().await? {
             bytes += chunk.len();
         }
-        anyhow::ensure!(bytes == CACHED_BYTES, "{bytes} bytes of {CACHED_BYTES} are read");
+        anyhow::ensure!(bytes == CACHED_BYTES, "read {bytes} of {CACHED_BYTES} bytes");
         Ok(())
     }))
 }
@@ -137,7 +137,7 @@ pub async fn of_the_leader(mut masters: Masters, failovers: usize) -> Result<Vec
         prober.more(BETWEEN).await?;
         let leader = masters.leader().await?;
         let began = Instant::now();
-        masters.processes[leader].take().context("it runs")?.kill9()?;
+        masters.processes[leader].take().context("the master is running")?.kill9()?;
         prober.more(BETWEEN).await?;
         killed.push(prober.done.longest_gap(began));
         prober.end().await?;
@@ -145,29 +145,23 @@ pub async fn of_the_leader(mut masters: Masters, failovers: usize) -> Result<Vec
         masters.settled().await?;
     }
     let (read, longest_read) = (reader.done.count(), reader.done.longest_gap(reading));
-    reader.end().await.context("read what is cached while leaders are killed")?;
+    reader.end().await.context("read cached data during failovers")?;
     for n in 0..SILENCES {
         let begin = async |masters: &Masters, leader| Ok(masters.process(leader)?.pause()?);
         let end = async |masters: &Masters, leader| Ok(masters.process(leader)?.resume()?);
         hung.push(silence(&masters, writes(&fs, "hung", n), begin, end).await?);
     }
     Ok(vec![
-        waits("kill −9 of the leader: a client's longest wait for a write", &mut killed, SECOND, 48)
+        waits("kill −9 of the leader: longest write pause", &mut killed, SECOND, 48)
             .and(|longest| longest <= 3 * SECOND, "48 of 50 ≤ 1 s, none > 3 s"),
         Figure::shown(
-            "HA 3.2",
-            "the same kills: longest time between two reads of a cached MiB",
+            "failover",
+            "kill −9 of the leader: longest pause between warm 1 MiB reads",
             format!("{:.0} ms, of {read} reads; no error", ms(longest_read)),
         ),
-        waits("the leader hangs: our client's longest wait for a write", &mut hung, 2 * SECOND, 50)
-            .and(|_| true, "≤ 2 s"),
-        waits(
-            "the lead is handed over: a client's longest wait for a write",
-            &mut handed,
-            Duration::from_millis(100),
-            50,
-        )
-        .and(|_| true, "≤ 100 ms"),
+        waits("frozen leader: longest write pause, native client", &mut hung, 2 * SECOND, 50).and(|_| true, "≤ 2 s"),
+        waits("leadership transfer: longest write pause", &mut handed, Duration::from_millis(100), 50)
+            .and(|_| true, "≤ 100 ms"),
     ])
 }
 
@@ -194,9 +188,9 @@ async fn silence(
 
 /// The network of the leader is cut: masters and clients are machines of their own.
 pub async fn by_a_cut(ground: &Ground) -> Result<Figure> {
-    let what = "the leader's network is cut: our client's longest wait for a write";
+    let what = "partitioned leader: longest write pause, native client";
     if !netns::available() || !Lan::available() {
-        return Ok(Figure::shown("HA 3.2", what, "not measured: it takes the superuser and iproute2's `ip`"));
+        return Ok(Figure::shown("failover", what, "not measured: requires root and iproute2's `ip`"));
     }
     let (binary, dir) = (ground.binary.clone(), ground.directory("cut")?);
     let measured = move || {
@@ -248,7 +242,7 @@ fn waits(what: &'static str, times: &mut [Duration], limit: Duration, within: us
 impl Waits {
     fn and(self, holds: impl Fn(Duration) -> bool, floor: &str) -> Figure {
         let holds = self.often_enough && holds(self.longest);
-        Figure::shown("HA 3.2", self.what, self.shown).held(floor, holds)
+        Figure::shown("failover", self.what, self.shown).held(floor, holds)
     }
 }
 

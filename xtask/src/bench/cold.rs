@@ -103,8 +103,8 @@ impl World {
             first.get_or_insert_with(|| began.elapsed());
             came += u64::try_from(chunk.len())?;
         }
-        ensure!(came == bytes, "{key}: {came} of {bytes} bytes came from the store");
-        Ok((first.context("no byte came")?, began.elapsed()))
+        ensure!(came == bytes, "{key}: received {came} of {bytes} bytes from the store");
+        Ok((first.context("received no data")?, began.elapsed()))
     }
 
     /// One object written to the store by itself, of so many bytes, a step at a time.
@@ -135,7 +135,7 @@ impl World {
             Data::new(n).verify(position, &block).map_err(|mismatch| anyhow::anyhow!("{path}: {mismatch}"))?;
             position += u64::try_from(block.len())?;
         }
-        ensure!(position == LARGE_BYTES, "{path}: {position} of {LARGE_BYTES} bytes came");
+        ensure!(position == LARGE_BYTES, "{path}: received {position} of {LARGE_BYTES} bytes");
         Ok(took)
     }
 
@@ -148,7 +148,7 @@ impl World {
         while reader.next_chunk().await?.is_some() {
             first.get_or_insert_with(|| began.elapsed());
         }
-        Ok((first.context("no byte came")?, began.elapsed()))
+        Ok((first.context("received no data")?, began.elapsed()))
     }
 }
 
@@ -178,7 +178,7 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
 
     Ok(vec![
         Figure::shown(
-            "8.4",
+            "cold",
             "cold sequential read of 1 GiB, official Rust client, against one direct GET (20 ms, 200 MB/s)",
             format!(
                 "{:+.1} %: {:.2} against {:.2} s, {requests} requests",
@@ -189,8 +189,8 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
         )
         .held("≤ +10 %", more <= 0.1),
         Figure::shown(
-            "8.4",
-            "a miss: first byte of 256 KiB against a direct GET",
+            "cold",
+            "cache miss: time to first byte of 256 KiB, against a direct GET",
             format!("{added:+.1} ms: {:.1} against {:.1} ms", ms(missed), ms(bare)),
         )
         .held("≤ +5 ms", added <= 5.0),
@@ -218,12 +218,12 @@ async fn many(world: &World) -> Result<Figure> {
         .await?;
     let cold = began.elapsed();
     let requests = world.proxy.stats().total_requests();
-    let what = format!("{MANY} unknown files of 256 KiB, {READERS} readers, cold against direct");
+    let what = format!("{MANY} unlisted files of 256 KiB, {READERS} readers, cold against direct");
     let measured = format!(
         "{:.2} against {:.2} s, {:.2} requests each",
         cold.as_secs_f64(),
         direct.as_secs_f64(),
         float(requests) / float(MANY)
     );
-    Ok(Figure::shown("8.4", what, measured))
+    Ok(Figure::shown("cold", what, measured))
 }

@@ -11,7 +11,7 @@ const TICK: Duration = Duration::from_millis(10);
 /// User and system time of a process and its threads, ended ones among them.
 pub fn of(pid: u32) -> Result<Duration> {
     let stat =
-        std::fs::read_to_string(format!("/proc/{pid}/stat")).with_context(|| format!("look at process {pid}"))?;
+        std::fs::read_to_string(format!("/proc/{pid}/stat")).with_context(|| format!("inspect process {pid}"))?;
     // The name is in parentheses and may hold anything; utime and stime are the 12th and 13th fields after it.
     let fields: Vec<&str> = stat.rsplit_once(')').context("no name in /proc/PID/stat")?.1.split_whitespace().collect();
     let ticks: u32 = fields[11].parse::<u32>()? + fields[12].parse::<u32>()?;
@@ -21,9 +21,9 @@ pub fn of(pid: u32) -> Result<Duration> {
 /// User and system time of the threads of a process whose name begins so and that live, by their ids.
 pub fn of_threads(pid: u32, name: &str) -> Result<BTreeMap<u32, Duration>> {
     let mut times = BTreeMap::new();
-    for task in std::fs::read_dir(format!("/proc/{pid}/task")).with_context(|| format!("look at process {pid}"))? {
+    for task in std::fs::read_dir(format!("/proc/{pid}/task")).with_context(|| format!("inspect process {pid}"))? {
         let task = task?.path();
-        let thread = task.file_name().and_then(|name| name.to_str()).context("a thread has a number")?.parse()?;
+        let thread = task.file_name().and_then(|name| name.to_str()).context("parse a thread id")?.parse()?;
         // It may have ended since.
         let Ok(stat) = std::fs::read_to_string(task.join("stat")) else { continue };
         let Some((head, fields)) = stat.rsplit_once(')') else { continue };
@@ -44,7 +44,7 @@ pub fn own() -> Duration {
 /// Bytes a process has in memory of its own: what it allocated, without the files it maps.
 pub fn memory(pid: u32) -> Result<u64> {
     let status =
-        std::fs::read_to_string(format!("/proc/{pid}/status")).with_context(|| format!("look at process {pid}"))?;
+        std::fs::read_to_string(format!("/proc/{pid}/status")).with_context(|| format!("inspect process {pid}"))?;
     let line =
         status.lines().find_map(|line| line.strip_prefix("RssAnon:")).context("no RssAnon in /proc/PID/status")?;
     let kib: u64 = line.trim().trim_end_matches("kB").trim().parse()?;
@@ -53,7 +53,7 @@ pub fn memory(pid: u32) -> Result<u64> {
 
 /// Bytes a process had its file systems write, or left with them to be written.
 pub fn written(pid: u32) -> Result<u64> {
-    let io = std::fs::read_to_string(format!("/proc/{pid}/io")).with_context(|| format!("look at process {pid}"))?;
+    let io = std::fs::read_to_string(format!("/proc/{pid}/io")).with_context(|| format!("inspect process {pid}"))?;
     let bytes =
         io.lines().find_map(|line| line.strip_prefix("write_bytes:")).context("no write_bytes in /proc/PID/io")?;
     Ok(bytes.trim().parse()?)

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::process::{Command, Stdio};
 
 /// What a line can belong to.
-const POINTS: [&str; 5] = ["scale 2", "scale 3", "scale 4", "scale 5", "scale 6"];
+const POINTS: [&str; 5] = ["metacache", "tuning", "inodes", "directories", "locations"];
 
 /// The figures of the example `name` with these arguments.
 pub async fn run(name: &'static str, mut arguments: Vec<OsString>) -> Result<Vec<Figure>> {
@@ -38,9 +38,11 @@ pub async fn lines(name: &'static str, arguments: Vec<OsString>) -> Result<Strin
 /// A line of an example: point, what, measured, floor, and whether that holds, apart by tabs.
 fn figure(name: &str, line: &str) -> Result<Figure> {
     let fields: Vec<&str> = line.split('\t').collect();
-    let [point, what, measured, floor, holds] = fields[..] else { bail!("the example {name} says {line:?}") };
+    let [point, what, measured, floor, holds] = fields[..] else {
+        bail!("unexpected output from the example {name}: {line:?}")
+    };
     let Some(point) = POINTS.into_iter().find(|known| *known == point) else {
-        bail!("the example {name} says {line:?}")
+        bail!("unexpected output from the example {name}: {line:?}")
     };
     let shown = Figure::shown(point, what, measured);
     Ok(if floor.is_empty() { shown } else { shown.held(floor, holds == "holds") })
@@ -52,10 +54,10 @@ mod tests {
 
     #[test]
     fn lines_of_an_example_are_figures() {
-        let held = figure("any", "scale 2\trenames\t6.1 ×\t≥ 5 ×\tholds").expect("a figure");
+        let held = figure("any", "metacache\trenames\t6.1 ×\t≥ 5 ×\tholds").expect("a figure");
         assert_eq!((held.what.as_str(), held.floor), ("renames", Some(("≥ 5 ×".to_owned(), true))));
-        assert!(figure("any", "scale 4\trenames\t4 ×\t\t").expect("a figure").floor.is_none());
-        assert!(figure("any", "scale 2\trenames").is_err());
+        assert!(figure("any", "inodes\trenames\t4 ×\t\t").expect("a figure").floor.is_none());
+        assert!(figure("any", "metacache\trenames").is_err());
         assert!(figure("any", "8.1\trenames\t4 ×\t\t").is_err(), "no such point");
     }
 }

@@ -172,7 +172,7 @@ impl Flood {
             line.send()?;
             loop {
                 match line.stream.read(&mut self.buffer) {
-                    Ok(0) => bail!("the master ended a connection"),
+                    Ok(0) => bail!("the master closed a connection"),
                     Ok(count) => {
                         came = true;
                         line.input.put_slice(&self.buffer[..count]);
@@ -207,10 +207,10 @@ impl Line {
             }
             let mut more = [0; 4096];
             let count = stream.read(&mut more)?;
-            ensure!(count > 0, "the master ended the handshake");
+            ensure!(count > 0, "the master aborted the handshake");
             input.put_slice(&more[..count]);
         };
-        ensure!(welcome.kind == Kind::Welcome, "the master does not welcome us, but says {:?}", welcome.kind);
+        ensure!(welcome.kind == Kind::Welcome, "unexpected handshake response from the master: {:?}", welcome.kind);
         *methods = FramesWelcome::decode(welcome.body)?.methods;
         stream.set_nonblocking(true)?;
         Ok(Line { stream, out, input, last: 0, under_way: HashMap::new() })
@@ -241,7 +241,7 @@ impl Line {
                     ended.refused += 1;
                     ended.refused_after.push(took);
                 }
-                _ => bail!("the master answers {number}: {}", String::from_utf8_lossy(&body)),
+                _ => bail!("the master returned {number}: {}", String::from_utf8_lossy(&body)),
             }
         }
         Ok(())

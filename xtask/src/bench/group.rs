@@ -169,7 +169,7 @@ impl Masters {
             if let Some(leader) = (0..self.ports.len()).find(leads) {
                 return Ok(leader);
             }
-            anyhow::ensure!(began.elapsed() < PATIENCE, "no master leads; see {}", self.dir.display());
+            anyhow::ensure!(began.elapsed() < PATIENCE, "no leader was elected; see {}", self.dir.display());
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -178,7 +178,7 @@ impl Masters {
     pub async fn settled(&self) -> Result<()> {
         let applied = |n: usize| self.figures(n)?.get("Master.LastAppliedCommitJournalIndex").copied();
         let leader = self.leader().await?;
-        let target = applied(leader).context("the leader answers")?;
+        let target = applied(leader).context("query the leader")?;
         let began = Instant::now();
         for n in (0..self.ports.len()).filter(|n| self.processes[*n].is_some()) {
             while applied(n).is_none_or(|index| index < target) {
@@ -190,7 +190,7 @@ impl Masters {
     }
 
     pub fn process(&self, n: usize) -> Result<&Process> {
-        self.processes[n].as_ref().context("it was stopped")
+        self.processes[n].as_ref().context("the master was stopped")
     }
 
     fn cpu(&self) -> Result<Duration> {
@@ -239,15 +239,15 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
     let (rate, batch) = (float(three.made) / three.took.as_secs_f64(), float(three.made) / three.batches);
     figures.push(
         Figure::shown(
-            "HA 4.1",
-            format!("durable create, {IN_FLIGHT} in flight: CPU of all three masters each, against a lone one's"),
+            "replication",
+            format!("durable create, {IN_FLIGHT} in flight: CPU per call, three masters against one"),
             format!("{group_cpu:.0} against {lone_cpu:.0} µs: {times:.1} × ({rate:.0}/s, {batch:.0} in a batch)"),
         )
         .held("≤ 2 ×", times <= 2.0),
     );
     figures.push(Figure::shown(
-        "HA 4.2",
-        format!("the same, {IN_FLIGHT} in flight, with what its database wrote meanwhile"),
+        "replication",
+        format!("the same, {IN_FLIGHT} in flight, including metastore writes"),
         format!("{:.0}", float(three.written) / float(three.made)),
     ));
     drop(one);
@@ -286,7 +286,7 @@ impl Many<'_> {
 
     fn synced(&self) -> Result<f64> {
         let figures = self.masters.figures(self.leader);
-        figures.and_then(|figures| figures.get("Master.JournalSyncs").copied()).context("the leader answers")
+        figures.and_then(|figures| figures.get("Master.JournalSyncs").copied()).context("query the leader")
     }
 
     async fn create(&mut self, tree: &'static str) -> Result<()> {
@@ -310,12 +310,12 @@ impl Many<'_> {
 
 /// One client: creates, three bare appends side by side, bare round trips, and status calls in turns.
 async fn alone(ground: &Ground, masters: &Masters, leader: usize) -> Result<Vec<Figure>> {
-    let before = masters.figures(leader).context("the leader answers")?;
+    let before = masters.figures(leader).context("query the leader")?;
     let written = masters.written(leader)?;
     let (official, own) = (masters.official(leader), masters.config());
     let dir = ground.directory("bare")?;
     let mut took = tokio::task::spawn_blocking(move || turns(&official, own, &dir)).await??;
-    let after = masters.figures(leader).context("the leader answers")?;
+    let after = masters.figures(leader).context("query the leader")?;
     let grown = |name: &str| after.get(name).copied().unwrap_or(0.0) - before.get(name).copied().unwrap_or(0.0);
     let entries = grown("Master.JournalEntries");
     let bytes = grown("Master.JournalEntryBytes") / entries;
@@ -329,8 +329,8 @@ async fn alone(ground: &Ground, masters: &Masters, leader: usize) -> Result<Vec<
         let p50 = median(&mut calls.creates);
         let times = times_bare(p50);
         let shown = Figure::shown(
-            "HA 4.1",
-            format!("durable create by one {whose}: p50 against three bare appends + fdatasync side by side"),
+            "replication",
+            format!("durable create by one {whose}: p50 against three concurrent bare appends + fdatasync"),
             format!(
                 "{:.2} ms against {:.2} ms: {times:.1} × (p99 {:.2} ms; a GetStatus takes {:.2} ms)",
                 ms(p50),
@@ -341,24 +341,20 @@ async fn alone(ground: &Ground, masters: &Masters, leader: usize) -> Result<Vec<
         );
         (shown, times)
     };
-    let (own, own_times) = at_the_client("client of ours", &mut took.own);
+    let (own, own_times) = at_the_client("native client", &mut took.own);
     let (official, _) = at_the_client("official client", &mut took.official);
     Ok(vec![
         own.held("≤ 3 ×", own_times <= 3.0),
         official,
         Figure::shown(
-            "HA 4.1",
+            "replication",
             "the same from proposal to commit within the leader, less a bare round trip",
             format!("{:.2} ms less {:.3} ms: {within:.1} ×", ms(commit), ms(round_trip)),
         )
         .held("≤ 2 ×", within <= 2.0),
-        Figure::shown("HA 4.2", "encoded bytes of a create with a path of 64 bytes", format!("{bytes:.0}"))
+        Figure::shown("replication", "encoded bytes of a create with a path of 64 bytes", format!("{bytes:.0}"))
             .held("≤ 300", bytes <= 300.0),
-        Figure::shown(
-            "HA 4.2",
-            "bytes the leader writes to its disk for a create of one client",
-            format!("{on_disk:.0}"),
-        ),
+        Figure::shown("replication", "leader disk bytes written per create, one client", format!("{on_disk:.0}")),
     ])
 }
 

@@ -11,7 +11,7 @@ use testkit::proxy::{FaultProxy, Protocol};
 use testkit::s3::{Options, S3Server};
 use types::{GfsPath, LoadMetadata};
 
-const POINT: &str = "scale 8";
+const POINT: &str = "load";
 const BUCKET: &str = "bench";
 /// Who wants the directory at the same time.
 const ASKERS: usize = 16;
@@ -70,32 +70,28 @@ async fn all_at_once(servers: &Servers, fs: &FileSystem, proxy: &FaultProxy, cou
     let (took, cpu) = (began.elapsed(), cpu::of(pid)?.saturating_sub(cpu));
     let (requests, used) = (proxy.stats().total_requests(), used_bytes(&servers.journal())?.saturating_sub(used));
     let known = fs.status(&path).await?.length;
-    ensure!(known == count, "{known} of {count} objects are known");
+    ensure!(known == count, "loaded {known} of {count} objects");
     let per_second = float(count) / cpu.as_secs_f64();
     let pages = count.div_ceil(ANSWER);
     Ok(vec![
         Figure::shown(
             POINT,
-            format!("load of a directory with {count} objects: objects in a CPU-second of the master"),
+            format!("load of a directory with {count} objects: objects per master CPU-second"),
             format!("{per_second:.0} ({:.1} s of CPU, {:.1} s)", cpu.as_secs_f64(), took.as_secs_f64()),
         )
         .held("≥ 40000", per_second >= FLOOR),
         Figure::shown(
             POINT,
-            format!("the same: requests to the store for {ASKERS} who ask at once"),
+            format!("the same: store requests for {ASKERS} concurrent callers"),
             format!("{requests}, of {ANSWER} objects each"),
         )
         .held("one listing", requests <= pages + 1),
+        Figure::shown(POINT, "the same: journal bytes per object", format!("{:.0}", float(used) / float(count))),
         Figure::shown(
             POINT,
-            "the same: bytes of the log for each object",
-            format!("{:.0}", float(used) / float(count)),
-        ),
-        Figure::shown(
-            POINT,
-            "the same: how much the master's memory grows",
+            "the same: master memory growth",
             format!(
-                "{:.0} MiB, {:.0} bytes an object",
+                "{:.0} MiB, {:.0} bytes per object",
                 float(most - memory) / MIB,
                 float(most - memory) / float(count)
             ),
@@ -113,15 +109,15 @@ async fn cut_off(servers: &mut Servers, fs: &FileSystem, proxy: &FaultProxy, cou
         tokio::spawn(async move { fs.load_listing(&path, ONCE).await })
     };
     while proxy.stats().total_requests() < pages / 2 {
-        ensure!(!asking.is_finished(), "it ended before it could be cut off");
+        ensure!(!asking.is_finished(), "the load finished before it could be interrupted");
         tokio::time::sleep(LOOK_EVERY / 10).await;
     }
-    servers.master.take().context("it runs")?.kill9()?;
+    servers.master.take().context("the master is running")?.kill9()?;
     let before = proxy.stats().total_requests();
     servers.start_master()?;
     asking.await??;
     let known = fs.status(&path).await?.length;
-    ensure!(known == count, "{known} of {count} objects are known");
+    ensure!(known == count, "loaded {known} of {count} objects");
     let all = proxy.stats().total_requests();
     let again = all.saturating_sub(pages);
     Ok(Figure::shown(

@@ -128,14 +128,14 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
     let rate = |count: u64, took: Duration| format!("{:.0}/s", super::float(count) / took.as_secs_f64());
     Ok(vec![
         Figure::shown(
-            "8.1",
-            format!("durable create, {IN_FLIGHT} in flight: CPU of the master each"),
+            "metadata",
+            format!("durable create, {IN_FLIGHT} in flight: master CPU per call"),
             format!("{many:.0} µs ({})", rate(CREATES, took)),
         )
         .held("≤ 120 µs", many <= 120.0),
-        Figure::shown("8.1", "durable create, 1 in flight: CPU of the master each", format!("{alone:.0} µs")),
+        Figure::shown("metadata", "durable create, 1 in flight: master CPU per call", format!("{alone:.0} µs")),
         Figure::shown(
-            "8.1",
+            "metadata",
             format!("durable create by one client: p50 against a bare append of {entry_bytes} bytes + fdatasync"),
             format!(
                 "{:.2} ms against {:.2} ms: {ratio:.1} × (p99 {:.2} ms; a GetStatus takes {:.2} ms)",
@@ -148,8 +148,8 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
         .held("≤ 3 ×", ratio <= 3.0),
         slow_disk(ground).await?,
         Figure::shown(
-            "8.2",
-            format!("warm GetStatus, {IN_FLIGHT} in flight: CPU of the master each"),
+            "metadata",
+            format!("warm GetStatus, {IN_FLIGHT} in flight: master CPU per call"),
             format!("{status:.1} µs ({})", rate(STATUSES, asked)),
         )
         .held("≤ 40 µs", status <= 40.0),
@@ -229,7 +229,7 @@ async fn slow_disk(ground: &Ground) -> Result<Figure> {
     let took = began.elapsed();
     let seen = syncs()? - before;
     let each = super::float(seen) * super::float(IN_FLIGHT) / super::float(SLOW_CREATES);
-    let what = format!("syncs for {IN_FLIGHT} creates on a disk of 5 ms a sync, {IN_FLIGHT} in flight");
+    let what = format!("syncs for {IN_FLIGHT} creates at 5 ms per sync, {IN_FLIGHT} in flight");
     let measured = format!("{each:.1} ({seen} for {SLOW_CREATES}, {:.1} s)", took.as_secs_f64());
-    Ok(Figure::shown("8.1", what, measured).held("≤ 4", each <= 4.0 && seen > 0))
+    Ok(Figure::shown("metadata", what, measured).held("≤ 4", each <= 4.0 && seen > 0))
 }

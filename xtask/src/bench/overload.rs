@@ -27,7 +27,7 @@ use tonic::{Request, Streaming};
 use tonic_prost::ProstCodec;
 use types::{GfsPath, WriteType};
 
-const POINT: &str = "scale 10";
+const POINT: &str = "overload";
 /// Of the master, and of who asks it.
 const ITS_CORE: &str = "0";
 const OUR_CORE: &str = "1";
@@ -103,14 +103,14 @@ fn pin(more: &[&str], core: &str, id: &str) -> Result<()> {
 /// Runs `work` on a thread of its own that has our core.
 async fn on_our_core<T: Send + 'static>(work: impl AsyncFnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let thread = std::thread::Builder::new().name("asks".to_owned()).spawn(move || {
-        let own = std::fs::read_link("/proc/thread-self").context("find the number of a thread")?;
-        let own = own.file_name().and_then(|number| number.to_str()).context("a thread has a number")?.to_owned();
+        let own = std::fs::read_link("/proc/thread-self").context("find the thread id")?;
+        let own = own.file_name().and_then(|number| number.to_str()).context("parse a thread id")?.to_owned();
         pin(&[], OUR_CORE, &own)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         LocalSet::new().block_on(&runtime, work())
     })?;
     let joined = tokio::task::spawn_blocking(move || thread.join()).await?;
-    joined.map_err(|_| anyhow::anyhow!("who asks panicked"))?
+    joined.map_err(|_| anyhow::anyhow!("the load generator panicked"))?
 }
 
 fn new_file(tree: &str, n: u64) -> CreateFilePRequest {
@@ -146,8 +146,8 @@ fn over<M: Unary>(
     let goodput = per_second(ended.done) / peak;
     let times = per_second(ended.asked) / peak;
     let measured = format!(
-        "{:.0} % of {peak:.0}/s while {times:.1} times that is asked; {:.0}/s refused; {spent:.0} % of a core, {own:.0} % of the \
-         other one to ask",
+        "{:.0} % of {peak:.0}/s at {times:.1} × that load; {:.0}/s rejected; \
+         master CPU {spent:.0} %, load generator CPU {own:.0} %",
         100.0 * goodput,
         per_second(ended.refused),
     );
@@ -158,20 +158,20 @@ fn over<M: Unary>(
         format!("p50 {:.0} ms, p99 {:.0} ms", ms(quantile(times, 50)), ms(quantile(times, 99)))
     };
     let waits = format!(
-        "done after {}; refused after {}; {unanswered} under way in the end",
+        "completed in {}; rejected in {}; {unanswered} still in flight",
         quantiles(&mut ended.took),
         quantiles(&mut ended.refused_after)
     );
     Ok(vec![
-        Figure::shown(POINT, format!("{what}, one core, twice what it can: goodput"), measured)
+        Figure::shown(POINT, format!("{what}, one core, at twice the peak load: goodput"), measured)
             .held(format!("≥ {:.0} %", 100.0 * GOODPUT), goodput >= GOODPUT),
         Figure::shown(
             POINT,
-            format!("the same: {:.0} s without an answer", PATIENCE.as_secs_f64()),
+            format!("the same: calls without a response for {:.0} s", PATIENCE.as_secs_f64()),
             format!("{} ({waits})", ended.late),
         )
         .held("0", ended.late == 0),
-        Figure::shown(POINT, "the same: memory of the master", format!("{:.0} MiB", float(memory) / MIB))
+        Figure::shown(POINT, "the same: master memory", format!("{:.0} MiB", float(memory) / MIB))
             .held(format!("≤ {:.0} MiB", float(BUDGET) / MIB), memory <= BUDGET),
     ])
 }
@@ -215,15 +215,15 @@ async fn beside_heavy_ones(address: &str, config: client::ClientConfig, pid: u32
         format!("p50 {:.2} ms, p99 {:.2} ms, longest {:.1} ms", ms(p50), ms(p99), ms(longest))
     };
     let beside_what = format!(
-        "the same beside one who lists {LISTED} entries again and again ({messages:.0} messages a second), and {LISTERS} \
-         who stopped reading such a listing"
+        "the same while one client repeatedly lists {LISTED} entries ({messages:.0} messages/s) \
+         and {LISTERS} listings are stalled"
     );
     let each = float(held) / MIB / float(u64::try_from(LISTERS)?);
     Ok(vec![
-        Figure::shown(POINT, "GetStatus, one core, one client alone", shown(&mut alone)),
+        Figure::shown(POINT, "GetStatus, one core, one client", shown(&mut alone)),
         Figure::shown(POINT, beside_what, shown(&mut beside))
             .held(format!("p99 ≤ {:.0} ms more", ms(EXCESS)), excess <= EXCESS),
-        Figure::shown(POINT, "a listing that nobody reads on: memory of the master", format!("{each:.2} MiB")),
+        Figure::shown(POINT, "master memory per stalled listing", format!("{each:.2} MiB")),
     ])
 }
 
@@ -282,8 +282,8 @@ async fn idle(servers: &Servers) -> Result<Vec<Figure>> {
     let with_own = cpu::memory(pid)?;
     let figure = |whose: &str, from: u64, to: u64| {
         let each = float(to.saturating_sub(from)) / 1024.0 / float(IDLE);
-        let what = format!("{IDLE} connections of {whose} that ask nothing: resident memory of the master, each");
+        let what = format!("{IDLE} idle connections of {whose}: master resident memory per connection");
         Figure::shown(POINT, what, format!("{each:.1} KiB")).held(format!("≤ {IDLE_KIB:.0} KiB"), each <= IDLE_KIB)
     };
-    Ok(vec![figure("official clients", before, with_official), figure("clients of ours", with_official, with_own)])
+    Ok(vec![figure("official clients", before, with_official), figure("native clients", with_official, with_own)])
 }

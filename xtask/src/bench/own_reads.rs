@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use testkit::data::Data;
 use types::{GfsPath, WriteType};
 
-const POINT: &str = "data 6";
+const POINT: &str = "native";
 /// Reads of each kind; the middle one counts.
 const ROUNDS: usize = 9;
 /// What a worker reads at least, around smaller parts.
@@ -60,7 +60,7 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
     let (share, words) = against(&ours, &probes);
     let rate = per_cpu(&ours);
     let mut figures = vec![
-        Figure::shown(POINT, "warm sequential read of 1 GiB, client of ours, against a bare socket", words)
+        Figure::shown(POINT, "warm sequential read of 1 GiB, native client, against a bare socket", words)
             .held("≥ 85 %", share >= 0.85),
         Figure::shown(
             POINT,
@@ -72,7 +72,7 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
     figures.extend(anywhere(fs.open(&large).await?, "", Some((&blocks, [60, 150]))).await?);
     let small = small_files(&servers, &fs, &data).await?;
     figures.push(small.each("opened and read one by one", &fs).await?);
-    figures.extend(small.together("by a client of another host", &fs, None).await?);
+    figures.extend(small.together("by a remote client", &fs, None).await?);
 
     servers.show_socket()?;
     let near = FileSystem::connect(servers.config()).await?;
@@ -105,12 +105,12 @@ async fn anywhere(reader: Reader, place: &str, floor: Option<(&[PathBuf], [u64; 
                 let began = Instant::now();
                 let read = reader.read_at(at, bytes).await?;
                 times.push(began.elapsed());
-                ensure!(u64::try_from(read.len())? == bytes, "{} of {bytes} bytes came", read.len());
+                ensure!(u64::try_from(read.len())? == bytes, "received {} of {bytes} bytes", read.len());
             }
             Ok(median(&mut times))
         };
         let middle = as_task(reads).await?;
-        let what = format!("{} KiB anywhere{place}, warm, p50", bytes >> 10);
+        let what = format!("random {} KiB read{place}, warm, p50", bytes >> 10);
         figures.push(match floor {
             Some((blocks, most)) => {
                 let (blocks, most) = (blocks.to_vec(), Duration::from_micros(most[size]));
@@ -261,7 +261,7 @@ impl SmallFiles<'_> {
 
     fn figure(&self, how: &str, spent: Duration, least: Option<f64>) -> Figure {
         let rate = float(SMALL_FILES) / spent.as_secs_f64();
-        let what = format!("{SMALL_FILES} files of 100 KiB, warm, {how}, per CPU-second of all");
+        let what = format!("{SMALL_FILES} files of 100 KiB, warm, {how}, per total CPU-second");
         let figure = Figure::shown(POINT, what, format!("{rate:.0}"));
         match least {
             Some(least) => figure.held(format!("≥ {least:.0}"), rate >= least),
@@ -274,7 +274,7 @@ impl SmallFiles<'_> {
         let before = self.cpu()?;
         for path in &self.paths {
             let bytes = fs.open(path).await?.read_at(0, SMALL_BYTES).await?.len();
-            ensure!(u64::try_from(bytes)? == SMALL_BYTES, "{bytes} of {SMALL_BYTES} bytes came");
+            ensure!(u64::try_from(bytes)? == SMALL_BYTES, "received {bytes} of {SMALL_BYTES} bytes");
         }
         Ok(self.figure(how, self.cpu()?.saturating_sub(before), None))
     }
@@ -286,10 +286,10 @@ impl SmallFiles<'_> {
             let before = self.cpu()?;
             let mut contents = Box::pin(fs.read_many(stream::iter(self.paths.clone())));
             while let Some((_, content)) = contents.next().await {
-                ensure!(u64::try_from(content?.len())? == SMALL_BYTES, "a file is short");
+                ensure!(u64::try_from(content?.len())? == SMALL_BYTES, "short read");
             }
             let spent = self.cpu()?.saturating_sub(before);
-            figures.push(self.figure(&format!("read together {whose}, the {time} time"), spent, least));
+            figures.push(self.figure(&format!("batch read {whose}, {time} pass"), spent, least));
         }
         Ok(figures)
     }

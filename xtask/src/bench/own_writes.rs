@@ -21,7 +21,7 @@ use testkit::data::Data;
 use tokio::sync::Barrier;
 use types::{GfsPath, WriteType};
 
-const POINT: &str = "data 6";
+const POINT: &str = "native";
 /// Writes of each kind; the middle one counts.
 const ROUNDS: u64 = 5;
 const SLOW_ROUNDS: u64 = 3;
@@ -161,7 +161,7 @@ async fn streams(servers: &Servers, fs: &FileSystem) -> Result<Vec<Figure>> {
             while let Some(chunk) = reader.next_chunk().await? {
                 bytes += chunk.len();
             }
-            ensure!(bytes == STREAM_BYTES, "{bytes} of {STREAM_BYTES} bytes came");
+            ensure!(bytes == STREAM_BYTES, "received {bytes} of {STREAM_BYTES} bytes");
             Ok(began.elapsed())
         })
     });
@@ -173,16 +173,16 @@ async fn streams(servers: &Servers, fs: &FileSystem) -> Result<Vec<Figure>> {
     };
     let mut times = times.into_iter().collect::<Result<Vec<Duration>>>()?;
     let sent = servers.sent_bytes()? - sent_before;
-    ensure!(sent >= STREAMS * u64::try_from(STREAM_BYTES)?, "{sent} bytes came from the worker, the others past it");
+    ensure!(sent >= STREAMS * u64::try_from(STREAM_BYTES)?, "the worker sent only {sent} bytes; the rest bypassed it");
     // By their rates: who takes longest is slowest.
     let (middle, slow) = (median(&mut times), quantile(&mut times, 90));
     let share = middle.as_secs_f64() / slow.as_secs_f64();
     let most = most.into_inner();
     let words = format!("{:.0} % ({:.1} against {:.1} s)", share * 100.0, slow.as_secs_f64(), middle.as_secs_f64());
     Ok(vec![
-        Figure::shown(POINT, "1000 readers at once: rate of the slowest tenth, of the median", words)
+        Figure::shown(POINT, "1000 concurrent readers: 10th percentile rate against the median", words)
             .held("≥ 80 %", share >= 0.8),
-        Figure::shown(POINT, "memory of the worker meanwhile", format!("{:.0} MiB", float(most >> 20)))
+        Figure::shown(POINT, "the same: worker memory", format!("{:.0} MiB", float(most >> 20)))
             .held("≤ 1 GiB", most <= BUDGET_BYTES),
     ])
 }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use types::GfsPath;
 
-const POINT: &str = "data 7";
+const POINT: &str = "fallback";
 /// Of each kind; the middle one counts.
 const ROUNDS: u64 = 5;
 /// An overloaded worker: of each round it has the second part.
@@ -49,12 +49,12 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
     let figure = |what: &str, took: Duration| {
         let share = took.as_secs_f64() / direct;
         let measured = format!("{share:.3} ×: {:.2} against {direct:.2} s", took.as_secs_f64());
-        Figure::shown(POINT, format!("1 GiB of a store (20 ms, 200 MB/s) while its worker {what}"), measured)
+        Figure::shown(POINT, format!("fallback read of 1 GiB (20 ms, 200 MB/s) while the worker {what}"), measured)
             .held("≤ 1.05 ×", share <= 1.05)
     };
     Ok(vec![
-        figure("hangs from the middle on", median(&mut hung)),
-        figure("runs for 3 ms of 50", median(&mut slow)),
+        figure("freezes halfway", median(&mut hung)),
+        figure("runs for 3 ms in every 50", median(&mut slow)),
         small(&world, &FileSystem::connect(config()).await?).await?,
     ])
 }
@@ -64,7 +64,7 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
 async fn small(world: &World, fs: &FileSystem) -> Result<Figure> {
     let directory = GfsPath::parse(&world.directory())?.parent().context("it has one")?;
     let files = fs.list_all(&GfsPath::parse(&format!("{directory}/small"))?).await?;
-    ensure!(files.len() == usize::try_from(FILES)?, "{} files are there", files.len());
+    ensure!(files.len() == usize::try_from(FILES)?, "found {} files", files.len());
     let read = async {
         let (mut opened, mut past, mut direct) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
         for n in 0..FILES {
@@ -75,14 +75,14 @@ async fn small(world: &World, fs: &FileSystem) -> Result<Figure> {
             let began = Instant::now();
             let data = reader.read_at(0, FILE_BYTES).await?;
             past += began.elapsed();
-            ensure!(u64::try_from(data.len())? == FILE_BYTES, "{path} is short");
+            ensure!(u64::try_from(data.len())? == FILE_BYTES, "short read of {path}");
             direct += world.direct(&format!("small/{n}"), FILE_BYTES).await?.1;
         }
         Ok([opened, past, direct].map(|took| took.as_secs_f64()))
     };
     let [opened, past, direct] = beside(&world.servers, true, read)?;
     let share = past / direct;
-    let what = format!("{FILES} files of 100 KB, one after the other, while their worker runs for 3 ms of 50");
+    let what = format!("{FILES} files of 100 KB, read in sequence while the worker runs for 3 ms in every 50");
     let measured = format!("{share:.3} ×: {past:.2} against {direct:.2} s; and {opened:.2} s to open them");
     Ok(Figure::shown(POINT, what, measured).held("≤ 1.05 ×", share <= 1.05))
 }
@@ -132,5 +132,5 @@ fn beside<T>(servers: &Servers, is_slow: bool, read: impl Future<Output = Result
         read
     });
     worker.resume()?;
-    read.context("read past the worker")
+    read.context("read with under-store fallback")
 }

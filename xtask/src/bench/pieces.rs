@@ -12,7 +12,7 @@ use testkit::Chance;
 use testkit::proxy::Stats;
 use types::GfsPath;
 
-const POINT: &str = "data 3";
+const POINT: &str = "random";
 pub(super) const READ_BYTES: u64 = 256 << 10;
 /// A file that is read here and there while it is cold.
 const LONG_BYTES: u64 = 10 << 30;
@@ -43,7 +43,7 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
         let places = (0..READS).map(|_| chance.word() % ((LONG_BYTES - READ_BYTES) / align) * align);
         let (_, stats) = read_each(&world, &file, places.map(|at| (at, READ_BYTES))).await?;
         let share = float(stats.down_bytes) / float(READS * READ_BYTES);
-        let what = format!("{READS} cold reads of 256 KiB anywhere in 10 GiB, {what}: fetched for each byte");
+        let what = format!("{READS} random cold reads of 256 KiB in 10 GiB, {what}: read amplification");
         let figure = Figure::shown(POINT, what, format!("{share:.2} in {} requests", stats.of("GET")));
         figures.push(figure.held(format!("≤ {most}"), share <= most));
     }
@@ -91,7 +91,7 @@ async fn read_each(
         let began = Instant::now();
         let came = file.read_at(at, bytes).await?.len();
         times.push(began.elapsed());
-        ensure!(u64::try_from(came)? == bytes, "{came} of {bytes} bytes came");
+        ensure!(u64::try_from(came)? == bytes, "received {came} of {bytes} bytes");
     }
     Ok((times, settled(world).await))
 }
@@ -101,7 +101,7 @@ async fn side_by_side(world: &World) -> Result<Figure> {
     world.proxy.reset_stats();
     try_join_all((0..READERS).map(|n| file.read_at(n * READ_BYTES, READ_BYTES))).await?;
     let requests = settled(world).await.of("GET");
-    let what = format!("{READERS} readers at once, each 256 KiB behind another: requests to the store");
+    let what = format!("{READERS} concurrent readers, 256 KiB apart: store requests");
     Ok(Figure::shown(POINT, what, requests.to_string()).held("≤ 16", requests <= 16))
 }
 
@@ -115,7 +115,7 @@ async fn table(world: &World) -> Result<Figure> {
     let (mut times, stats) = read_each(world, &file, parts.iter().copied()).await?;
     let share = float(stats.down_bytes) / float(parts.iter().map(|(_, bytes)| bytes).sum());
     let middle = median(&mut times);
-    let what = "a table of 1 GiB, cold: its end, then 3 columns of 51 groups of rows: fetched for each byte";
+    let what = "cold 1 GiB table, footer and 3 columns of 51 row groups: read amplification";
     let measured =
         format!("{share:.2} in {} requests for {} reads, p50 {:.1} ms", stats.of("GET"), parts.len(), ms(middle));
     Ok(Figure::shown(POINT, what, measured).held("≤ 1.2", share <= 1.2))
@@ -132,7 +132,7 @@ async fn warm(world: &World, is_far: bool) -> Result<Vec<Figure>> {
 }
 
 async fn again_and_again(fs: FileSystem, path: GfsPath, is_far: bool) -> Result<Vec<Figure>> {
-    let place = if is_far { "by the network" } else { "on the worker's host" };
+    let place = if is_far { "over the network" } else { "on the worker's host" };
     let (mut onward, mut anywhere) = (Vec::new(), UNDER_WAY.map(|_| Vec::new()));
     // The first time it is cold.
     for round in 0..=ROUNDS {
@@ -154,7 +154,7 @@ async fn again_and_again(fs: FileSystem, path: GfsPath, is_far: bool) -> Result<
     let figures = UNDER_WAY.into_iter().zip(anywhere).map(|(under_way, mut times)| {
         let (share, rate) = (share(&times, &onward), rate(&mut times));
         let what =
-            format!("warm reads of 256 KiB anywhere {place}, one thread, {under_way} under way, against reading on");
+            format!("random warm reads of 256 KiB {place}, one thread, {under_way} in flight, against sequential");
         let measured = format!("{:.0} %: {rate:.2} against {onward_rate:.2} GB/s", share * 100.0);
         Figure::shown(POINT, what, measured).held("≥ 50 %", share >= 0.5)
     });

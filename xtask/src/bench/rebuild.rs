@@ -45,7 +45,7 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
     let quiet = load.watch(pid, nothing).await?;
     let lost = (0..3).find(|n| *n != leader).context("three masters")?;
     let address = masters.at(lost, Port::Journal).to_string();
-    masters.processes[lost].take().context("it runs")?.kill9()?;
+    masters.processes[lost].take().context("the master is running")?.kill9()?;
     std::fs::remove_dir_all(masters.place(lost))?;
     let formatted = masters.spawn_with("formatMaster", lost, &["--join"])?.wait_exit(super::group::PATIENCE)?;
     anyhow::ensure!(formatted.success(), "goosefs formatMaster --join failed");
@@ -72,15 +72,15 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
     let more = busy.each / quiet.each * 100.0 - 100.0;
     Ok(vec![
         Figure::shown(
-            "HA 3.3",
-            format!("a follower rebuilt from nothing, {} files", ground.files),
+            "rebuild",
+            format!("rebuild of an empty follower, {} files", ground.files),
             format!("{:.1} s, {:.0} MB of metadata", took.as_secs_f64(), bytes as f64 / 1e6),
         ),
         Figure::shown(
-            "HA 1.1",
-            "the leader's CPU for a create meanwhile, without the threads that send the snapshot, against before",
+            "rebuild",
+            "leader CPU per create during the rebuild against before, excluding snapshot threads",
             format!(
-                "{:.0} against {:.0} µs at {:.0} and {:.0} a second: {more:+.0} % (those threads: {:.1} s)",
+                "{:.0} against {:.0} µs at {:.0}/s and {:.0}/s: {more:+.0} % (snapshot threads: {:.1} s)",
                 busy.each,
                 quiet.each,
                 busy.per_second,
@@ -167,7 +167,7 @@ async fn at_rest(pid: u32) -> Result<()> {
             return Ok(());
         }
     }
-    anyhow::bail!("the leader does not come to rest")
+    anyhow::bail!("the leader did not become idle")
 }
 
 fn bytes_below(dir: &Path) -> Result<u64> {

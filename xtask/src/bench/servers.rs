@@ -131,7 +131,7 @@ impl Servers {
     pub fn sent_bytes(&self) -> Result<u64> {
         let (_, text) = http_get(self.web(4), "/metrics/json")?;
         let figures: serde_json::Value = serde_json::from_str(&text)?;
-        figures["read_bytes"].as_u64().context("a worker counts what it sends")
+        figures["read_bytes"].as_u64().context("read the worker's sent-bytes metric")
     }
 
     fn web(&self, index: usize) -> std::net::SocketAddr {

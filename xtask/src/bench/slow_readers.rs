@@ -62,5 +62,5 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
     let mb = |bytes: u64| float(bytes) / 1024.0 / 1024.0;
     let measured = format!("{:.0} MiB at most, {:.0} MiB before", mb(most), mb(before));
     let what = format!("{STREAMS} blocks streamed to slow readers: the worker's memory, budget {BUDGET_MB} MiB");
-    Ok(vec![Figure::shown("8.5", what, measured).held(format!("≤ {BUDGET_MB} MiB"), most <= BUDGET_MB << 20)])
+    Ok(vec![Figure::shown("memory", what, measured).held(format!("≤ {BUDGET_MB} MiB"), most <= BUDGET_MB << 20)])
 }

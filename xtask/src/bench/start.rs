@@ -23,7 +23,7 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
     let rate = float(ground.files) / began.elapsed().as_secs_f64();
     let memory = cpu::memory(servers.master()?.pid())?;
     drop(master);
-    servers.master.take().context("it runs")?.terminate(PATIENCE)?;
+    servers.master.take().context("the master is running")?.terminate(PATIENCE)?;
 
     servers.start_master()?;
     let clean = servers.first_answer(&path("files", ground.files / 2)).await?;
@@ -31,7 +31,7 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
     let master = Arc::new(MasterClient::connect(&servers.official()).await?);
     create(&master, "tail", TAIL, IN_FLIGHT).await?;
     drop(master);
-    servers.master.take().context("it runs")?.kill9()?;
+    servers.master.take().context("the master is running")?.kill9()?;
     servers.start_master()?;
     let killed = servers.first_answer(&path("tail", TAIL - 1)).await?;
     let said = servers.master()?.wait_for_line("state opened", PATIENCE)?;
@@ -39,13 +39,13 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
     let files = ground.files;
     Ok(vec![
         Figure::shown(
-            "8.6",
+            "start",
             format!("master with {files} files: start to the first GetStatus, after a clean stop"),
             format!("{:.2} s", clean.as_secs_f64()),
         )
         .held("≤ 2 s", clean <= Duration::from_secs(2)),
         Figure::shown(
-            "8.6",
+            "start",
             "the same after kill −9",
             format!(
                 "{:.2} s; tail {} entries, opened and replayed in {}",
@@ -55,7 +55,7 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
             ),
         ),
         Figure::shown(
-            "8.6",
+            "start",
             format!("creating them, {IN_FLIGHT} in flight; memory of the master with {files} files"),
             format!("{rate:.0}/s; {:.0} MiB", float(memory) / 1024.0 / 1024.0),
         ),

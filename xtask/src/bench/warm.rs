@@ -55,7 +55,7 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
         data.verify(position, &block).map_err(|mismatch| anyhow::anyhow!("{mismatch}"))?;
         position += u64::try_from(block.len())?;
     }
-    ensure!(position == FILE_BYTES, "{position} of {FILE_BYTES} bytes came");
+    ensure!(position == FILE_BYTES, "received {position} of {FILE_BYTES} bytes");
 
     let (bare_pid, worker_pid) = (bare.pid(), servers.worker()?.pid());
     let (mut ours, mut probes) = (Vec::new(), Vec::new());
@@ -67,10 +67,18 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
     let (share, words) = against(&ours, &probes);
     let (rate, bare_rate) = (per_cpu(&ours), per_cpu(&probes));
     Ok(vec![
-        Figure::shown("8.3", "warm sequential read of 1 GiB, official Rust client, against a bare tonic server", words)
-            .held("≥ 95 %", share >= 0.95),
-        Figure::shown("8.3", "the same per CPU-second of both ends", format!("{rate:.2} GB (bare: {bare_rate:.2} GB)"))
-            .held("≥ 0.6 GB", rate >= 0.6),
+        Figure::shown(
+            "warm",
+            "warm sequential read of 1 GiB, official Rust client, against a bare tonic server",
+            words,
+        )
+        .held("≥ 95 %", share >= 0.95),
+        Figure::shown(
+            "warm",
+            "the same per CPU-second of both ends",
+            format!("{rate:.2} GB (bare: {bare_rate:.2} GB)"),
+        )
+        .held("≥ 0.6 GB", rate >= 0.6),
     ])
 }
 
@@ -99,7 +107,7 @@ pub fn per_cpu(costs: &[Cost]) -> f64 {
 pub async fn cost(server: u32, read: impl Future<Output = Result<u64>>) -> Result<Cost> {
     let (before, server_before, began) = (cpu::own(), cpu::of(server)?, Instant::now());
     let bytes = read.await?;
-    ensure!(bytes == FILE_BYTES, "{bytes} of {FILE_BYTES} bytes came");
+    ensure!(bytes == FILE_BYTES, "received {bytes} of {FILE_BYTES} bytes");
     let wall = began.elapsed();
     Ok(Cost { wall, both: (cpu::own() - before) + cpu::of(server)?.saturating_sub(server_before) })
 }

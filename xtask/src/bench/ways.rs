@@ -211,11 +211,11 @@ pub async fn measure(ground: &Ground) -> Result<Vec<Figure>> {
         }
     }
     let figures = ways.iter().map(|(way, _, _, costs)| {
-        let what = format!("1 GiB over a socket, checksummed by who gets it, sent by {way:?}");
-        let measured = format!("{:.2} GB/s, {:.2} GB in a CPU-second of both ends", rate(costs), per_cpu(costs));
-        Figure::shown("data 5", what, measured)
+        let what = format!("1 GiB over a socket, checksummed by the receiver, sent by {way:?}");
+        let measured = format!("{:.2} GB/s, {:.2} GB per CPU-second of both ends", rate(costs), per_cpu(costs));
+        Figure::shown("transport", what, measured)
     });
     let parts = float(FILE_BYTES) / 1e9 / median(&mut parts).as_secs_f64();
-    let what = "the same in parts of 256 KiB anywhere, sent by Sendfile when the one before has come";
-    Ok(figures.chain([Figure::shown("data 5", what, format!("{parts:.2} GB/s"))]).collect())
+    let what = "the same in random 256 KiB parts, sent by Sendfile, one in flight";
+    Ok(figures.chain([Figure::shown("transport", what, format!("{parts:.2} GB/s"))]).collect())
 }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use tonic::transport::Endpoint;
 use types::{GfsPath, WriteType};
 
-const POINT: &str = "scale 7";
+const POINT: &str = "rpc";
 /// Files that are made, looked at, renamed and removed; in the bench of a million files.
 const SHARE: u64 = 25;
 /// Calls of one client alone for one of many at once.
@@ -138,7 +138,7 @@ fn figure(kind: &Kind, in_flight: u64, done: u64, spent: Spent) -> Figure {
     let per_cpu = float(done) / spent.cpu.as_secs_f64();
     let shown = Figure::shown(
         POINT,
-        format!("{}, official client, {in_flight} in flight: in a CPU-second of the master", kind.what),
+        format!("{}, official client, {in_flight} in flight: per master CPU-second", kind.what),
         format!("{per_cpu:.0} ({:.0}/s)", float(done) / spent.time.as_secs_f64()),
     );
     // One at a time every call pays for its own sync and wake-ups: printed.
@@ -160,7 +160,7 @@ async fn bare(dir: &Path, looks: u64) -> Result<Figure> {
     let spent = spent.await?;
     Ok(Figure::shown(
         POINT,
-        format!("GetStatus, a bare tonic server, {IN_FLIGHT} in flight: in a CPU-second of it"),
+        format!("GetStatus, a bare tonic server, {IN_FLIGHT} in flight: per server CPU-second"),
         format!("{:.0} ({:.0}/s)", float(looks) / spent.cpu.as_secs_f64(), float(looks) / spent.time.as_secs_f64()),
     ))
 }
@@ -197,7 +197,7 @@ async fn own(servers: &Servers, in_flight: u64, looks: u64, files: u64) -> Resul
     let per_cpu = float(looks) / spent.cpu.as_secs_f64();
     let shown = Figure::shown(
         POINT,
-        format!("GetStatus, client of ours, {in_flight} in flight: in a CPU-second of both ends"),
+        format!("GetStatus, native client, {in_flight} in flight: per CPU-second of both ends"),
         format!("{per_cpu:.0} ({:.0}/s)", float(looks) / spent.time.as_secs_f64()),
     );
     Ok(if in_flight == 1 { shown } else { shown.held(format!("≥ {OWN_FLOOR:.0}"), per_cpu >= OWN_FLOOR) })
@@ -213,8 +213,9 @@ pub async fn in_process(ground: &Ground) -> Result<Vec<Figure>> {
 
 /// A line of the example: what, and what was measured, apart by a tab.
 fn in_process_figure(line: &str) -> Result<Figure> {
-    let (what, measured) = line.split_once('\t').with_context(|| format!("the example in_process says {line:?}"))?;
-    Ok(Figure::shown(POINT, format!("{what}, in process, {IN_FLIGHT} in flight: in a CPU-second"), measured))
+    let (what, measured) =
+        line.split_once('\t').with_context(|| format!("unexpected output from the example in_process: {line:?}"))?;
+    Ok(Figure::shown(POINT, format!("{what}, in process, {IN_FLIGHT} in flight: per CPU-second"), measured))
 }
 
 #[cfg(test)]

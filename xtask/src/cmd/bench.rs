@@ -165,7 +165,7 @@ impl Bench {
         let binding = figures.iter().filter(|figure| !ADVISORY.contains(&figure.point));
         match binding.filter(|figure| figure.floor.as_ref().is_some_and(|(_, holds)| !holds)).count() {
             0 => Ok(()),
-            missed => bail!("{missed} figures miss their floor"),
+            missed => bail!("{missed} figures miss their target"),
         }
     }
 }
@@ -180,7 +180,7 @@ fn verdict(figure: &Figure) -> (&str, &str) {
 
 fn table(figures: &[Figure]) -> Table {
     let mut table = Table::new();
-    table.load_style(presets::UTF8_BORDERS_ONLY).set_header(vec!["", "what", "measured", "floor", ""]);
+    table.load_style(presets::UTF8_BORDERS_ONLY).set_header(vec!["area", "workload", "measured", "target", ""]);
     for figure in figures {
         let (floor, holds) = verdict(figure);
         table.add_row(vec![figure.point, &figure.what, &figure.measured, floor, holds]);
@@ -194,7 +194,7 @@ fn document(figures: &[Figure], date: &str, commit: &str, machine: &str, took: D
          its loopback. Ratios compare with a bare probe in the same run; CPU is that of the processes named, user and \
          system. Nothing here says how fast another machine is.\n\n\
          | | |\n|---|---|\n| when | {date} |\n| commit | {commit} |\n| machine | {machine} |\n| time | {:.0} min |\n\n\
-         | point | what | measured | floor | |\n|---|---|---|---|---|\n",
+         | area | workload | measured | target | |\n|---|---|---|---|---|\n",
         took.as_secs_f64() / 60.0
     );
     for figure in figures {
@@ -212,17 +212,17 @@ mod tests {
     #[test]
     fn the_document_says_what_was_measured_where_and_whether_it_holds() {
         let figures = [
-            Figure::shown("8.1", "create", "90 µs").held("≤ 120 µs", true),
-            Figure::shown("8.3", "read", "80 %").held("≥ 90 %", false),
-            Figure::shown("8.6", "replay", "1 s"),
+            Figure::shown("metadata", "create", "90 µs").held("≤ 120 µs", true),
+            Figure::shown("warm", "read", "80 %").held("≥ 90 %", false),
+            Figure::shown("start", "replay", "1 s"),
         ];
         let text = document(&figures, "2030-01-02", "abc", "2 × cpu", Duration::from_secs(600));
         for part in [
             "| commit | abc |",
             "10 min",
-            "| 8.1 | create | 90 µs | ≤ 120 µs | holds |",
+            "| metadata | create | 90 µs | ≤ 120 µs | holds |",
             "≥ 90 % | MISSED |",
-            "| 8.6 | replay | 1 s |  |  |",
+            "| start | replay | 1 s |  |  |",
         ] {
             assert!(text.contains(part), "{part} in {text}");
         }

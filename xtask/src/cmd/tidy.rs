@@ -48,7 +48,7 @@ impl fmt::Display for Problem {
 
 impl Tidy {
     pub fn run(self) -> Result<()> {
-        if self.is_clean(&tree::root()?)? { Ok(()) } else { bail!("tidy found what must be mended") }
+        if self.is_clean(&tree::root()?)? { Ok(()) } else { bail!("tidy found problems; fix those listed above") }
     }
 
     /// Prints the problems; whether there are none.

@@ -43,7 +43,7 @@ impl Plan {
             match name.as_str() {
                 "--files" => plan.files = value.parse().expect("--files takes a whole number"),
                 "--dir" => plan.dir = value.into(),
-                _ => panic!("{name} is not known; see the head of this example"),
+                _ => panic!("unknown option {name}; see this example's module documentation"),
             }
         }
         plan

@@ -43,8 +43,8 @@ pub fn measure(plan: &Plan, tree: &Tree) {
         "heartbeats per CPU-second, the bitmap against look-ups through RANDOM, {} entries for {} files",
         plan.capacity, plan.files
     );
-    plan.figure("scale 2", &what, &format!("{ratio:.1} ×"), Some(("≥ 6 ×", ratio >= 6.0)));
-    plan.figure("scale 2", "the same against look-ups through LRU", &format!("{:.1} ×", lru / ours), None);
+    plan.figure("metacache", &what, &format!("{ratio:.1} ×"), Some(("≥ 6 ×", ratio >= 6.0)));
+    plan.figure("metacache", "the same against look-ups through LRU", &format!("{:.1} ×", lru / ours), None);
 }
 
 /// Microseconds of CPU of one heartbeat.
@@ -85,7 +85,7 @@ fn run(plan: &Plan, tree: &Tree, name: &str, eviction: Eviction, asks: Asks) -> 
     let looked = match asks {
         Asks::Cache => format!("hits {:.1} %", counts.hit_ratio() * 100.0),
         Asks::Bitmap => {
-            format!("{} bytes of bitmap, {} looks into the cache", front.live_bytes(), counts.hits + counts.misses)
+            format!("{} bytes of bitmap, {} cache lookups", front.live_bytes(), counts.hits + counts.misses)
         }
     };
     let us = |time: Duration| time.as_secs_f64() * 1e6;
@@ -97,7 +97,7 @@ fn run(plan: &Plan, tree: &Tree, name: &str, eviction: Eviction, asks: Asks) -> 
     );
     eprintln!("heartbeats by {name}: {each:.0} µs");
     let what = format!("a heartbeat with {BLOCKS} added and {BLOCKS} removed blocks by {name}: CPU of the master");
-    plan.figure("scale 2", &what, &text, None);
+    plan.figure("metacache", &what, &text, None);
     drop(front);
     tree.remove(&copy);
     each

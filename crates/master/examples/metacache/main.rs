@@ -48,7 +48,7 @@ impl Plan {
                 "--beats" => plan.beats = number(),
                 "--dir" => plan.dir = arguments.next().expect("--dir takes a directory").into(),
                 "--figures" => plan.figures = true,
-                _ => panic!("{name} is not known; see the head of this example"),
+                _ => panic!("unknown option {name}; see this example's module documentation"),
             }
         }
         if plan.capacity == 0 {

@@ -64,9 +64,9 @@ pub fn measure(plan: &Plan, tree: &Tree) {
     let what =
         format!("renames per CPU-second, LRU against RANDOM, {capacity} entries for {files} files, journal included");
     let ratio = random / lru;
-    plan.figure("scale 2", &what, &format!("{ratio:.1} ×"), Some(("≥ 5 ×", ratio >= 5.0)));
+    plan.figure("metacache", &what, &format!("{ratio:.1} ×"), Some(("≥ 5 ×", ratio >= 5.0)));
     let alone = format!("{:.2} ×", drawn / lru);
-    plan.figure("scale 2", "of that, by the hit ratio alone (RANDOM without its walk)", &alone, None);
+    plan.figure("metacache", "of that, by the hit ratio alone (RANDOM without its walk)", &alone, None);
     let names: Vec<_> = runners.drain(..).map(|runner| runner.name).collect();
     names.into_iter().for_each(|name| tree.remove(name));
 }
@@ -76,7 +76,7 @@ fn tell(plan: &Plan, runner: &mut Runner) {
     let (each, renames) = (runner.cpu_us(), runner.renames());
     let evicting = counts
         .evicting
-        .map_or("not told".to_owned(), |evicting| format!("{:.2} µs", us_each(evicting, counts.evictions.max(1))));
+        .map_or("not reported".to_owned(), |evicting| format!("{:.2} µs", us_each(evicting, counts.evictions.max(1))));
     let us = |time: Duration| time.as_secs_f64() * 1e6;
     let batches = &mut runner.batches;
     let disk = us(runner.synced) / crate::float(renames / BATCH);
@@ -90,7 +90,7 @@ fn tell(plan: &Plan, runner: &mut Runner) {
         us(quantile(batches, 990)),
         us(quantile(batches, 999)),
     );
-    plan.figure("scale 2", &format!("a rename behind {}: CPU of the master", runner.name), &text, None);
+    plan.figure("metacache", &format!("rename with {}: master CPU", runner.name), &text, None);
 }
 
 impl Runner {

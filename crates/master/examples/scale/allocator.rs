@@ -30,8 +30,8 @@ pub fn measure(plan: &Plan, dir: &Path) {
     drop(world);
     let as_product = process::AS_PRODUCT.to_str().expect("plain letters");
     let mut ways: Vec<(String, Vec<(&str, &str)>)> = vec![
-        ("as the product has it".to_owned(), vec![(as_product, "1")]),
-        ("glibc as it is".to_owned(), Vec::new()),
+        ("production settings".to_owned(), vec![(as_product, "1")]),
+        ("glibc defaults".to_owned(), Vec::new()),
         ("glibc, two arenas".to_owned(), vec![("MALLOC_ARENA_MAX", "2")]),
         (
             "glibc, trim and map thresholds of 128 KiB".to_owned(),
@@ -53,12 +53,12 @@ pub fn measure(plan: &Plan, dir: &Path) {
         let shown: Vec<String> =
             (0..plan.rounds).rev().step_by(usize::try_from(every).expect("few")).map(resident).collect();
         let text = format!(
-            "{} MiB after each {every} rounds, from the last back; {:.0} thousand reads a CPU-second, {:.0} million of them",
+            "{} MiB every {every} rounds, latest first; {:.0} thousand reads per CPU-second, {:.0} million in total",
             shown.join(", "),
             float(said.number("reads")) / said.time("cpu").as_secs_f64() / 1e3,
             float(said.number("reads")) / 1e6,
         );
-        plan.figure("3", name, &text, None);
+        plan.figure("tuning", name, &text, None);
     }
 }
 

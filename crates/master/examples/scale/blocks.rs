@@ -45,12 +45,12 @@ pub fn measure(plan: &Plan, ground: &Ground, served: &mut Served, containers: &[
     let each = growth_each(before, process::allocated_bytes(), blocks);
     let of_table = crate::float(served.metric("Master.BlockLocationBytes")) / crate::float(blocks.max(1));
     let anonymous = growth_each(resident, process::resident_bytes(), blocks);
-    let what = format!("bytes of a block location, {blocks} on {WORKERS} workers, of the allocator");
+    let what = format!("heap bytes per block location, {blocks} on {WORKERS} workers");
     let text = format!("{each:.1} (the table counts {of_table:.1}; {anonymous:.1} of anonymous pages)");
-    plan.figure("6", &what, &text, Some(("≤ 24", each <= 24.0)));
-    let what = "registering them all: CPU of the master for a million";
+    plan.figure("locations", &what, &text, Some(("≤ 24", each <= 24.0)));
+    let what = "registration: master CPU per million blocks";
     let million = cpu.as_secs_f64() * 1e6 / crate::float(blocks.max(1));
-    plan.figure("6", what, &format!("{million:.2} s ({:.1} s by the clock)", took.as_secs_f64()), None);
+    plan.figure("locations", what, &format!("{million:.2} s ({:.1} s elapsed)", took.as_secs_f64()), None);
 
     registration(plan, ground, served, containers);
     disorder(plan, served, &mut reporters[0].0, containers);
@@ -62,7 +62,7 @@ pub fn measure(plan: &Plan, ground: &Ground, served: &mut Served, containers: &[
     std::thread::sleep(ROUNDS);
     let drift = served.metric("Master.BlockLocationDrift");
     let text = format!("{drift} (a pass over the table takes {:.0} s)", pass.as_secs_f64() / 2.0);
-    plan.figure("6", "drift the self-audit found after all that", &text, Some(("0", drift == 0)));
+    plan.figure("locations", "location drift found by the final audit", &text, Some(("0", drift == 0)));
 }
 
 /// A worker with a million blocks, which registers again and again.
@@ -81,19 +81,14 @@ fn registration(plan: &Plan, ground: &Ground, served: &mut Served, containers: &
     register(served);
     let [(first, took), (again, _)] = used[..] else { unreachable!("it registered twice") };
     let what = format!("full registration of {} blocks: CPU of the master", held.len());
-    let text = format!(
-        "{:.0} ms ({:.0} ms by the clock; a second one, which drops the first: {:.0} ms)",
-        ms(first),
-        ms(took),
-        ms(again)
-    );
-    plan.figure("6", &what, &text, Some(("≤ 1 s", first <= Duration::from_secs(1))));
+    let text = format!("{:.0} ms ({:.0} ms elapsed; re-registration: {:.0} ms)", ms(first), ms(took), ms(again));
+    plan.figure("locations", &what, &text, Some(("≤ 1 s", first <= Duration::from_secs(1))));
     let list: Vec<u8> = held.iter().flat_map(|container| container.0.to_be_bytes()).collect();
     std::fs::write(ground.home().join(HELD), list).expect("room");
     let address = master.to_string();
     let floor = Some(("≤ 10 ms", Duration::from_millis(10)));
-    let what = "what others feel of registrations one after the other: excess p99.9 of 1000 requests a second";
-    felt(plan, served, "6", what, floor, |_| {
+    let what = "added p99.9 latency at 1000 requests/s during consecutive registrations";
+    felt(plan, served, "locations", what, floor, |_| {
         ask("registrations", ground.home(), ground.cluster, plan.files, &[(MASTER, &address)]);
     });
 }
@@ -126,24 +121,19 @@ fn disorder(plan: &Plan, served: &mut Served, reporter: &mut Reporter, container
     let told = served.ours.block_on(async {
         let mut freed = reporter.beat(&stale, &[]).await.free;
         let repeated = reporter.beat_as(reporter.sequence(), &stale, &[]).await;
-        assert_eq!(repeated.free, freed, "a repeated heartbeat is answered alike");
+        assert_eq!(repeated.free, freed, "a repeated heartbeat gets the same response");
         while freed.len() < stale.len() {
             let more = reporter.beat(&[], &[]).await.free;
             assert!(!more.is_empty(), "told to free {} of {}", freed.len(), stale.len());
             freed.extend(more);
         }
         let skipped = reporter.beat_as(reporter.sequence() + 5, &[], &[]).await;
-        assert!(skipped.register, "a heartbeat that skips one has it register again");
+        assert!(skipped.register, "a skipped heartbeat forces re-registration");
         freed.len()
     });
     let after = served.metric("Master.BlockLocations");
     let text = format!("{told} of {} are to be freed, {} rows more than before", stale.len(), after - before);
-    plan.figure(
-        "6",
-        "blocks of files that are gone, reported, and reported again",
-        &text,
-        Some(("0 rows", after == before)),
-    );
+    plan.figure("locations", "blocks of deleted files, reported twice", &text, Some(("0 rows", after == before)));
 }
 
 /// CPU of all threads but this one, which is who calls.

@@ -25,7 +25,7 @@ pub struct Said(BTreeMap<String, u64>);
 
 impl Said {
     pub fn number(&self, name: &str) -> u64 {
-        *self.0.get(name).unwrap_or_else(|| panic!("the child says nothing of {name}"))
+        *self.0.get(name).unwrap_or_else(|| panic!("the child process did not report {name}"))
     }
     /// A time it said in nanoseconds.
     pub fn time(&self, name: &str) -> Duration {
@@ -75,7 +75,7 @@ pub fn run() {
         "replay" => crate::replay::run(&ground),
         "churn" => crate::allocator::run(&ground, files),
         "registrations" => crate::blocks::run(&ground),
-        _ => panic!("no child does {what:?}"),
+        _ => panic!("unknown child task {what:?}"),
     }
 }
 

@@ -28,10 +28,10 @@ pub fn measure(plan: &Plan, ground: &Ground) {
     let rate = 1e6 / each;
     let what =
         format!("{} objects of one directory loaded in pages of 1000, applied and published: CPU each", plan.files);
-    plan.figure("5", &what, &format!("{each:.1} µs, {rate:.0} per CPU-second, RocksDB's among it"), None);
+    plan.figure("directories", &what, &format!("{each:.1} µs, {rate:.0} per CPU-second, including RocksDB"), None);
     let disk = float(world.compacted_bytes() - before) / float(plan.files);
-    let what = "disk bytes of a loaded inode after compaction, entity tags of 32 digits among them";
-    plan.figure("4", what, &format!("{disk:.1}"), Some(("≤ 90", disk <= 90.0)));
+    let what = "disk bytes per loaded inode after compaction, including a 32-digit ETag";
+    plan.figure("inodes", what, &format!("{disk:.1}"), Some(("≤ 90", disk <= 90.0)));
 
     world.make_directory(SMALL);
     let small = |n: u64| child(SMALL, n);
@@ -90,7 +90,7 @@ fn operations(plan: &Plan, world: &mut World) {
         let ratio = large / small;
         let what = format!("{what} in a directory of {} children against one of {SMALL_CHILDREN}: CPU", plan.files);
         let text = format!("{ratio:.2} × ({large:.1} against {small:.1} µs)");
-        plan.figure("5", &what, &text, Some(("≤ 1.2 ×", ratio <= 1.2)));
+        plan.figure("directories", &what, &text, Some(("≤ 1.2 ×", ratio <= 1.2)));
     }
 }
 
@@ -108,7 +108,7 @@ fn cold_status(plan: &Plan, world: &World) {
     });
     let what = "stat of any child of the large directory against any file of the tree: CPU";
     let text = format!("{:.2} × ({large:.1} against {tree:.1} µs)", large / tree);
-    plan.figure("5", what, &text, None);
+    plan.figure("directories", what, &text, None);
 }
 
 /// A tree, and an empty directory, there and back.
@@ -127,5 +127,5 @@ fn moves(plan: &Plan, world: &mut World) {
     let ratio = tree / empty;
     let what = format!("rename of a directory with {} files below it against an empty one: CPU", plan.files);
     let text = format!("{ratio:.2} × ({tree:.1} against {empty:.1} µs)");
-    plan.figure("5", &what, &text, Some(("≤ 1.2 ×", ratio <= 1.2)));
+    plan.figure("directories", &what, &text, Some(("≤ 1.2 ×", ratio <= 1.2)));
 }

@@ -18,30 +18,29 @@ pub fn measure(plan: &Plan, ground: &Ground) {
     if !plan.does("growth") {
         return;
     }
-    let what =
-        format!("resident bytes a cold inode takes beside caches and bitmap, {few} to {all} files, of the allocator");
+    let what = format!("heap bytes per cold inode, excluding caches and bitmap, {few} to {all} files");
     let beside = growth_each(small.cold.number("beside"), grown.cold.number("beside"), all - few);
-    plan.figure("4", &what, &format!("{beside:.2}"), Some(("≤ 8", beside <= 8.0)));
+    plan.figure("inodes", &what, &format!("{beside:.2}"), Some(("≤ 8", beside <= 8.0)));
     let live = growth_each(small.cold.number("live"), grown.cold.number("live"), all - few);
     let resident = growth_each(small.cold.number("resident"), grown.cold.number("resident"), all - few) - live;
-    plan.figure("4", "the same of anonymous pages", &format!("{resident:.2}"), Some(("≤ 8", resident <= 8.0)));
+    plan.figure("inodes", "the same in anonymous pages", &format!("{resident:.2}"), Some(("≤ 8", resident <= 8.0)));
     let per_id = format!("{live:.2} (three container ids are given out for a path of three names)");
-    plan.figure("4", "bytes of the live-container bitmap for an inode", &per_id, None);
+    plan.figure("inodes", "bytes of the live-container bitmap for an inode", &per_id, None);
 
     let cached = ask("cached", ground.home(), ground.cluster, all, &[]);
     let each = float(cached.number("bytes_hit")) / float(cached.number("inodes").max(1));
     let text = format!("{each:.0} (counted against the cache's bound as {})", cached.number("counted"));
-    plan.figure("4", "bytes of a cached inode, of the allocator", &text, Some(("≤ 250", each <= 250.0)));
+    plan.figure("inodes", "heap bytes per cached inode", &text, Some(("≤ 250", each <= 250.0)));
 
     let inodes = all + all / PER_DIRECTORY;
     let disk = float(grown.disk_bytes) / float(inodes);
     let what = "disk bytes of an inode after compaction, names of 30 bytes";
-    plan.figure("4", what, &format!("{disk:.1}"), Some(("≤ 90", disk <= 90.0)));
+    plan.figure("inodes", what, &format!("{disk:.1}"), Some(("≤ 90", disk <= 90.0)));
 
     for (files, said) in [(few, &small.start), (all, &grown.start)] {
         let took = said.time("took");
         let what = format!("start of a master with {files} files and an empty log tail");
-        plan.figure("4", &what, &format!("{:.0} ms", ms(took)), Some(("≤ 3 s", took <= START)));
+        plan.figure("inodes", &what, &format!("{:.0} ms", ms(took)), Some(("≤ 3 s", took <= START)));
     }
 }
 
@@ -58,8 +57,8 @@ fn grow(plan: &Plan, ground: &Ground, from: u64, to: u64) -> Grown {
     world.settle();
     let each = us_each(process::cpu() - before, to - from);
     let what =
-        format!("creating and completing files {from} to {to}, applied and published: CPU each, RocksDB's among it");
-    plan.figure("4", &what, &format!("{each:.1} µs"), None);
+        format!("creating and completing files {from} to {to}, applied and published: CPU each, including RocksDB");
+    plan.figure("inodes", &what, &format!("{each:.1} µs"), None);
     let disk_bytes = world.compacted_bytes();
     ground.adopt(world);
     let cold = ask("cold", ground.home(), ground.cluster, to, &[]);

@@ -56,7 +56,7 @@ impl Plan {
                 "--goosefs" => plan.goosefs = Some(value().into()),
                 "--only" => plan.only.push(value()),
                 "--figures" => plan.figures = true,
-                _ => panic!("{name} is not known; see the head of this example"),
+                _ => panic!("unknown option {name}; see this example's module documentation"),
             }
         }
         for part in &plan.only {
@@ -79,7 +79,7 @@ impl Plan {
     pub fn figure(&self, point: &str, what: &str, measured: &str, floor: Option<(&str, bool)>) {
         let (floor, holds) = floor.map_or(("", ""), |(floor, holds)| (floor, if holds { "holds" } else { "missed" }));
         if self.figures {
-            println!("scale {point}\t{what}\t{measured}\t{floor}\t{holds}");
+            println!("{point}\t{what}\t{measured}\t{floor}\t{holds}");
         } else {
             println!("{point} {what}: {measured} {floor} {holds}");
         }

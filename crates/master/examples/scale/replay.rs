@@ -33,8 +33,8 @@ pub fn measure(plan: &Plan, dir: &Path) {
         let said = ask("replay", &place, cluster, plan.few(), &[(STORE, store), (as_product, "1")]);
         let rate = float(plan.few()) / said.time("cpu").as_secs_f64();
         let what = format!("replay of {} creates over {store}, per CPU-second of the whole start", plan.few());
-        let text = format!("{rate:.0} ({:.1} s by the clock)", said.time("took").as_secs_f64());
-        plan.figure("4", &what, &text, Some((floor, rate >= least)));
+        let text = format!("{rate:.0} ({:.1} s elapsed)", said.time("took").as_secs_f64());
+        plan.figure("inodes", &what, &text, Some((floor, rate >= least)));
         std::fs::remove_dir_all(&place).expect("it was made here");
     }
 }

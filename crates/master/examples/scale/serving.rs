@@ -128,7 +128,7 @@ fn walks(plan: &Plan, served: &mut Served) {
     let (p50, p99) = (quantile(&mut times, 500), quantile(&mut times, 990));
     let what = format!("first page of a listing of {} children, over the wire: p50", plan.files);
     let text = format!("{:.1} ms (p99 {:.1} ms of {PAGES})", ms(p50), ms(p99));
-    plan.figure("5", &what, &text, Some(("≤ 10 ms", p50 <= Duration::from_millis(10))));
+    plan.figure("directories", &what, &text, Some(("≤ 10 ms", p50 <= Duration::from_millis(10))));
     let Some(program) = &plan.goosefs else { return };
     // Fills the master's caches, which have bounds of their own.
     let filled = command(served, program, &["count", LARGE]).status().expect("run goosefs");
@@ -170,7 +170,7 @@ fn walk(plan: &Plan, served: &Served, program: &Path, words: &[&str]) {
     let took = began.elapsed().as_secs_f64();
     let what = format!("goosefs fs {} ({} files): memory of the command", words.join(" "), plan.files);
     let text = format!("{} MiB; the master took {} MiB more; {took:.0} s", mib(own), mib(most - before));
-    plan.figure("5", &what, &text, Some(("≤ 100 MiB each", own.max(most - before) <= WALK_BYTES)));
+    plan.figure("directories", &what, &text, Some(("≤ 100 MiB each", own.max(most - before) <= WALK_BYTES)));
 }
 
 /// A walk that is given up.
@@ -186,7 +186,7 @@ fn cancel(plan: &Plan, served: &mut Served, program: &Path) {
     std::thread::sleep(Duration::from_secs(1));
     let idle = process::cpu() - rest;
     let text = format!("{:.0} ms; the master used {:.0} ms of CPU in the second after", ms(took), ms(idle));
-    plan.figure("5", "goosefs fs ls -R interrupted after a second: ends within", &text, None);
+    plan.figure("directories", "goosefs fs ls -R interrupted after a second: ends within", &text, None);
 }
 
 /// What is felt of `work`: pairs of runs without and with it, the middle one by excess.
@@ -215,9 +215,9 @@ pub fn felt(
 
 /// A snapshot, as another master is sent one: the database is flushed, its files are linked, and leave at a bounded rate.
 fn snapshot(plan: &Plan, ground: &Ground, served: &mut Served) {
-    let what = "what others feel of a snapshot that is made and sent: excess p99.9 of 1000 requests a second";
+    let what = "added p99.9 latency at 1000 requests/s during a snapshot transfer";
     let floor = Some(("≤ 10 ms", Duration::from_millis(10)));
-    felt(plan, served, "4", what, floor, |served| {
+    felt(plan, served, "inodes", what, floor, |served| {
         served.ours.block_on(served.client.checkpoint());
         send(&ground.config.metastore_dir, RUN);
     });
@@ -251,8 +251,13 @@ fn delete(plan: &Plan, ground: &Ground, served: &mut Served) {
     let began = Instant::now();
     served.ours.block_on(served.client.remove_tree("/bench/large"));
     let answered = began.elapsed();
-    let what = format!("delete of a directory of {} children: answered after", plan.files);
-    plan.figure("5", &what, &format!("{:.1} ms", ms(answered)), Some(("≤ 1 s", answered <= Duration::from_secs(1))));
+    let what = format!("delete of a directory of {} children: response time", plan.files);
+    plan.figure(
+        "directories",
+        &what,
+        &format!("{:.1} ms", ms(answered)),
+        Some(("≤ 1 s", answered <= Duration::from_secs(1))),
+    );
     let (before, cpu, began) = (served.metric("Master.CollectedInodes"), process::cpu(), Instant::now());
     let (used, with) = probe::beside(address, plan.files, RUN, || {
         std::thread::sleep(RUN);
@@ -260,22 +265,27 @@ fn delete(plan: &Plan, ground: &Ground, served: &mut Served) {
     });
     let collected = served.metric("Master.CollectedInodes") - before;
     let rate = float(collected) / began.elapsed().as_secs_f64();
-    let what = "inodes collected behind in a second while others are served";
+    let what = "inodes garbage-collected per second under load";
     let share = 100.0 * used.as_secs_f64() / RUN.as_secs_f64();
-    plan.figure("5", what, &format!("{rate:.0}, {share:.0} % of a core for all of it, who asks among it"), None);
+    plan.figure(
+        "directories",
+        what,
+        &format!("{rate:.0}, at {share:.0} % of a core including the load generator"),
+        None,
+    );
     let (text, _) = probe::compare(&with, &without);
-    plan.figure("5", "what others feel of that: excess p99.9 of 1000 requests a second", &text, None);
+    plan.figure("directories", "added p99.9 latency at 1000 requests/s during garbage collection", &text, None);
     let left = served.metric("Master.DetachedDirectories");
     served.restart(ground);
     let began = Instant::now();
     std::thread::sleep(LOOKED);
     served.wait_for("Master.DetachedDirectories", |left| left == 0);
     let rest = served.metric("Master.CollectedInodes");
-    let what = "collected after a restart amid that";
+    let what = "inodes collected after a restart during garbage collection";
     let text = format!(
         "{rest} of {} in {:.0} s; directories left before it: {left}",
         plan.files,
         began.elapsed().as_secs_f64()
     );
-    plan.figure("5", what, &text, None);
+    plan.figure("directories", what, &text, None);
 }

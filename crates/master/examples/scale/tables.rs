@@ -57,7 +57,7 @@ pub fn measure(plan: &Plan, dir: &Path) {
         let copy = dir.join("copy");
         world.state.store().checkpoint(&copy).expect("a copy");
         let text = way(&copy, ground.cluster, files, tables);
-        plan.figure("3", name, &text, None);
+        plan.figure("tuning", name, &text, None);
         std::fs::remove_dir_all(&copy).expect("it was made here");
     }
 }

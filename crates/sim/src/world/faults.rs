@@ -147,7 +147,7 @@ impl World {
     pub(super) fn heal(&mut self) -> Result<(), Failure> {
         self.phase = Phase::Healing;
         self.healing_since_us = self.line.now_us();
-        self.note(format_args!("faults are over"));
+        self.note(format_args!("fault injection ends"));
         let count = self.machines.len();
         self.network = Network {
             cut: vec![vec![0; count]; count],

@@ -14,7 +14,7 @@ impl World {
             match self.machines[master].install_and_break(&self.dice) {
                 Ok(()) => {}
                 Err(NoStart::Disk(why)) => {
-                    self.note(format_args!("master {} loses power while it installs: {why}", master + 1));
+                    self.note(format_args!("master {} loses power during a snapshot install: {why}", master + 1));
                     self.cut_power(master, RESTART_US);
                     return Ok(());
                 }
@@ -47,7 +47,7 @@ impl World {
     fn refuses_to_start(&mut self, master: usize, no: &NoStart) -> Result<(), Failure> {
         let machine = &self.machines[master];
         if !machine.is_wanted && no.is_removal() {
-            self.note(format_args!("master {} stays away: {no}", master + 1));
+            self.note(format_args!("master {} stays down: {no}", master + 1));
         } else if machine.is_rotten && no.is_rot() {
             self.note(format_args!("master {} refuses its log: {no}", master + 1));
             self.statistics.refused += 1;
@@ -72,7 +72,7 @@ impl World {
             if self.crowd.clients[client].is_asking(master) {
                 let attempt = self.crowd.clients[client].attempt;
                 let in_us = self.dice.between(100, 20_000);
-                self.after(in_us, Happening::Broken { client, attempt, why: "the master is gone" });
+                self.after(in_us, Happening::Broken { client, attempt, why: "the master is down" });
             }
         }
         self.break_calls_at(master);
@@ -83,7 +83,7 @@ impl World {
         if self.machines[master].life != life || !self.machines[master].is_paused {
             return Ok(());
         }
-        self.note(format_args!("master {} wakes", master + 1));
+        self.note(format_args!("master {} resumes", master + 1));
         self.machines[master].is_paused = false;
         let is_request = |(_, what): &(_, Inside)| matches!(what, Inside::Request { .. });
         let (requests, mut rest): (Vec<_>, Vec<_>) =
@@ -132,7 +132,7 @@ impl World {
         let Some(process) = &mut machine.process else {
             match what {
                 Inside::Request { client, attempt } => {
-                    self.after(2_000, Happening::Broken { client, attempt, why: "nobody listens" });
+                    self.after(2_000, Happening::Broken { client, attempt, why: "connection refused" });
                 }
                 Inside::FromWorker { call, .. } => self.nobody_listens(call),
                 Inside::Porter { porter, attempt } => self.nobody_listens_to(porter, attempt),
@@ -240,7 +240,7 @@ impl World {
                 return Ok(());
             }
         }
-        Err(Failure::new(Kind::NotHealed, format!("master {} does not come to rest", master + 1)))
+        Err(Failure::new(Kind::NotHealed, format!("master {} does not become idle", master + 1)))
     }
 
     /// Drives calls and jobs as far as they come. True if one ended.
@@ -287,7 +287,7 @@ impl World {
             }
         }
         for why in refused {
-            self.note(format_args!("master {} hears from the store: {why}", master + 1));
+            self.note(format_args!("master {} gets a store error: {why}", master + 1));
         }
         any |= !ended.is_empty() || !replies.is_empty() || !answers.is_empty() || !own.is_empty();
         for (client, attempt, heard) in ended {
@@ -325,7 +325,7 @@ impl World {
                 self.at(master, in_us, Inside::Flush { told: false });
             }
             Action::Purge(below) => {
-                self.note(format_args!("master {} cuts its log below {below}", master + 1));
+                self.note(format_args!("master {} truncates its log below {below}", master + 1));
                 if let Some(process) = &mut self.machines[master].process {
                     // As the writer: what fails here is tried again at the next flush.
                     let _ = process.log.purge_below(below);
@@ -338,7 +338,7 @@ impl World {
                 self.changed = self.changed.max(applied);
             }
             Action::Fetch(offer) => self.fetch(master, offer),
-            Action::Reply(..) | Action::MountsChanged => unreachable!("the rig does these"),
+            Action::Reply(..) | Action::MountsChanged => unreachable!("the harness runs these tasks"),
         }
     }
 
@@ -378,7 +378,7 @@ impl World {
     }
 
     fn job(&mut self, master: usize, id: master::core::JobId, job: Job) {
-        self.note(format_args!("master {} asks {URI}: {job:?}", master + 1));
+        self.note(format_args!("master {} calls {URI}: {job:?}", master + 1));
         let now = self.machines[master].now();
         let Some(process) = &mut self.machines[master].process else { return };
         if self.plan.bug == Some(Bug::CollectorLate)

@@ -163,7 +163,7 @@ impl World {
         if !self.machines[master].is_waiting() || self.machines[master].life != life {
             return Ok(());
         }
-        self.note(format_args!("master {} is taken in as {id}", master + 1));
+        self.note(format_args!("master {} joins as {id}", master + 1));
         self.statistics.admitted += 1;
         self.machines[master].id = id;
         self.start(master)

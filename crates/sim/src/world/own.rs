@@ -15,7 +15,7 @@ impl World {
 
     /// The client of ours has a call to make.
     pub(super) fn own_call(&mut self, client: usize, call: crate::calls::Call) -> Result<(), Failure> {
-        self.note(format_args!("client {client}, of ours, asks {call:?}"));
+        self.note(format_args!("native client {client} calls {call:?}"));
         self.own.get_mut(&client).expect("one of ours").begin(call);
         self.work_own()
     }
@@ -56,7 +56,7 @@ impl World {
             self.send_own(asked);
         }
         for (client, outcome) in ended {
-            self.note(format_args!("client {client}, of ours, is told {outcome:?}"));
+            self.note(format_args!("native client {client} receives {outcome:?}"));
             let rest_us = match outcome {
                 Ok(Some(answer)) => {
                     self.statistics.own_calls += 1;
@@ -68,7 +68,7 @@ impl World {
                     1_000
                 }
                 Err(wrong) => {
-                    return Err(Failure::new(Kind::Answer, format!("client {client}, of ours, was told {wrong}")));
+                    return Err(Failure::new(Kind::Answer, format!("native client {client} received {wrong}")));
                 }
             };
             self.after(rest_us, Happening::Next { client });

@@ -40,7 +40,7 @@ impl World {
                 match outcome {
                     Ok(snapshot) if snapshot.index > applied => self.install(master, &snapshot),
                     Ok(_) => self.note(format_args!("master {} does not need the snapshot any more", master + 1)),
-                    Err(why) => self.note(format_args!("master {} gives the snapshot up: {why}", master + 1)),
+                    Err(why) => self.note(format_args!("master {} abandons the snapshot: {why}", master + 1)),
                 }
             }
         }
@@ -69,7 +69,7 @@ impl World {
                 let life = self.machines[master].life;
                 let what = Inside::Asked { by: master, life, to: from, number, ask };
                 self.after(in_us, Happening::At { master: sender, life: None, what });
-                (SILENT_US, Err("nothing came".to_owned()))
+                (SILENT_US, Err("timed out".to_owned()))
             }
             (Ask::Checkpoint { .. } | Ask::Piece { .. }, _) => {
                 (self.dice.between(20_000, 300_000), Err("the connection broke".to_owned()))
@@ -103,9 +103,9 @@ impl World {
 
     fn answer_of(&mut self, sender: usize, ask: &Ask) -> fetching::Answer {
         let machine = &mut self.machines[sender];
-        let Some(process) = &mut machine.process else { return Err("nobody listens".to_owned()) };
+        let Some(process) = &mut machine.process else { return Err("connection refused".to_owned()) };
         match ask {
-            Ask::Rest(_) => unreachable!("nobody else is asked for that"),
+            Ask::Rest(_) => unreachable!("unexpected snapshot request"),
             Ask::Checkpoint { have } => {
                 if let Some(held) = process.sent.iter().find(|held| held.id == *have) {
                     return Ok(Got::Checkpoint(held.clone()));
@@ -130,7 +130,7 @@ impl World {
             Ask::Piece { id, name, offset } => {
                 let kept = process.sent.iter().any(|held| held.id == *id);
                 let dir = machine.home.metastore.at(&machine.home.sent(id)).filter(|_| kept);
-                let dir = dir.ok_or_else(|| format!("checkpoint {id} is not kept any more"))?;
+                let dir = dir.ok_or_else(|| format!("checkpoint {id} is no longer retained"))?;
                 let bytes = dir.read(name).map_err(|err| err.to_string())?;
                 let offset = usize::try_from(*offset).expect("short").min(bytes.len());
                 let data = bytes[offset..].iter().take(PIECE_BYTES).copied().collect::<Vec<u8>>();

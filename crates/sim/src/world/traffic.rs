@@ -60,11 +60,11 @@ impl World {
         let masters = self.machines.len();
         let (attempt, master) = self.crowd.clients[client].try_again(masters);
         if let Some((room, call, _)) = self.crowd.clients[client].asks(attempt) {
-            self.note(format_args!("client {client} asks master {} in {room}: {call:?}", master + 1));
+            self.note(format_args!("client {client} calls master {} in {room}: {call:?}", master + 1));
         }
         if self.loses(master) {
             let in_us = self.dice.between(50_000, 800_000);
-            return self.after(in_us, Happening::Broken { client, attempt, why: "no way to the master" });
+            return self.after(in_us, Happening::Broken { client, attempt, why: "the master is unreachable" });
         }
         let in_us = self.dice.between(80, 900);
         self.after(in_us, Happening::At { master, life: None, what: Inside::Request { client, attempt } });
@@ -75,13 +75,13 @@ impl World {
         } else {
             self.dice.between(PATIENCE_US.0, PATIENCE_US.1)
         };
-        self.after(patience_us, Happening::Broken { client, attempt, why: "no answer" });
+        self.after(patience_us, Happening::Broken { client, attempt, why: "no response" });
     }
 
     pub(super) fn answer(&mut self, master: usize, client: usize, attempt: u64, heard: Heard) {
         if self.loses(master) {
             let in_us = self.dice.between(10_000, 300_000);
-            return self.after(in_us, Happening::Broken { client, attempt, why: "the answer is lost" });
+            return self.after(in_us, Happening::Broken { client, attempt, why: "the response is lost" });
         }
         let in_us = self.dice.between(80, 900);
         self.after(in_us, Happening::Heard { client, attempt, heard });
@@ -91,7 +91,7 @@ impl World {
         if self.crowd.clients[client].attempt != attempt || !self.crowd.clients[client].is_busy() {
             return Ok(());
         }
-        self.note(format_args!("client {client} hears {heard:?}"));
+        self.note(format_args!("client {client} receives {heard:?}"));
         match heard {
             Heard::Outcome(answer) => {
                 let rest_us = self.crowd.end(client, self.line.now_us(), answer);
@@ -104,7 +104,7 @@ impl World {
             }
             Heard::Wrong(what) => {
                 let call = self.crowd.clients[client].asks(attempt);
-                Err(Failure::new(Kind::Answer, format!("client {client} asked {call:?} and was told {what}")))
+                Err(Failure::new(Kind::Answer, format!("client {client}: {call:?} returned {what}")))
             }
         }
     }

@@ -261,7 +261,7 @@ impl World {
             return Ok(());
         }
         machine.is_paused = false;
-        self.note(format_args!("worker {} wakes", worker + 1));
+        self.note(format_args!("worker {} resumes", worker + 1));
         self.errand_in(0, Errand::Tick { worker, life });
         for errand in std::mem::take(&mut self.yard.mail[worker]) {
             self.errand(errand)?;
@@ -270,7 +270,7 @@ impl World {
     }
 
     fn power_goes(&mut self, worker: usize) {
-        self.note(format_args!("worker {} is dark", worker + 1));
+        self.note(format_args!("worker {} is down", worker + 1));
         self.yard.machines[worker].cut_power(&self.dice);
         self.forget_worker(worker);
     }
@@ -298,7 +298,7 @@ impl World {
         }
         for asker in askers {
             let in_us = self.dice.between(100, 20_000);
-            self.break_off(asker, in_us, "the worker is gone");
+            self.break_off(asker, in_us, "the worker is down");
         }
         let in_us = self.dice.between(RESTART_US, AWAY_US);
         self.errand_in(in_us, Errand::Start { worker });
@@ -379,7 +379,7 @@ impl World {
             process.open.insert(number, (to, tell));
         }
         let (path, bytes) = (request.uri().path().to_owned(), request.body().len());
-        self.note(format_args!("worker {} asks {to:?}: {path}, {bytes} bytes", worker + 1));
+        self.note(format_args!("worker {} calls {to:?}: {path}, {bytes} bytes", worker + 1));
         let is_unheard = matches!(to, To::Master(master) if self.yard.machines[worker].unheard_by == Some(master));
         if is_unheard || self.loses_letter(worker, to) {
             let in_us = self.dice.between(20_000, 800_000);
@@ -436,13 +436,13 @@ impl World {
         }
         for asker in askers {
             let in_us = self.dice.between(100, 20_000);
-            self.break_off(asker, in_us, "the master is gone");
+            self.break_off(asker, in_us, "the master is down");
         }
     }
 
     pub(super) fn nobody_listens(&mut self, call: Option<Call>) {
         if let Some(call) = call {
-            self.break_off(Asker::Worker(call), 2_000, "nobody listens");
+            self.break_off(Asker::Worker(call), 2_000, "connection refused");
         }
     }
 
@@ -452,7 +452,7 @@ impl World {
         let is_deaf = self.yard.machines[call.worker].deaf_to == Some(master);
         if is_deaf || self.loses_letter(call.worker, To::Master(master)) {
             let in_us = self.dice.between(10_000, 300_000);
-            return self.break_off(Asker::Worker(call), in_us, "the answer is lost");
+            return self.break_off(Asker::Worker(call), in_us, "the response is lost");
         }
         let in_us = self.letter_us(call.worker);
         self.errand_in(in_us, Errand::Answer { call, answer });
@@ -474,7 +474,7 @@ impl World {
             let _ = tell.send(answer);
         }
         if let Some(refusal) = refusal {
-            self.note(format_args!("worker {} hears {:?}: {}", call.worker + 1, refusal.code(), refusal.message()));
+            self.note(format_args!("worker {} receives {:?}: {}", call.worker + 1, refusal.code(), refusal.message()));
         }
         self.work_worker(call.worker)
     }
@@ -491,7 +491,7 @@ impl World {
             return Ok(());
         }
         let Some(process) = &mut machine.process else {
-            self.break_off(asker, 2_000, "nobody listens");
+            self.break_off(asker, 2_000, "connection refused");
             return Ok(());
         };
         let served = process.rig.serve(request);
@@ -507,7 +507,7 @@ impl World {
         };
         if is_lost {
             let in_us = self.dice.between(10_000, 300_000);
-            return self.break_off(asker, in_us, "the answer is lost");
+            return self.break_off(asker, in_us, "the response is lost");
         }
         let in_us = self.letter_us(worker);
         match asker {
@@ -538,30 +538,30 @@ impl World {
     fn porter_tries(&mut self, porter: usize) {
         let Some((attempt, ask, master)) = self.yard.crew.try_again(porter, self.machines.len()) else { return };
         let patience_us = self.dice.between(PATIENCE_US.0, PATIENCE_US.1);
-        self.errand_in(patience_us, Errand::Broken { porter, attempt, why: "no answer" });
+        self.errand_in(patience_us, Errand::Broken { porter, attempt, why: "no response" });
         match ask {
             Ask::Master(ask, _) => {
-                self.note(format_args!("porter {porter} asks master {}: {ask:?}", master + 1));
+                self.note(format_args!("data client {porter} calls master {}: {ask:?}", master + 1));
                 if self.loses(master) {
                     let in_us = self.dice.between(50_000, 800_000);
-                    return self.break_off(Asker::Porter { porter, attempt }, in_us, "no way to the master");
+                    return self.break_off(Asker::Porter { porter, attempt }, in_us, "the master is unreachable");
                 }
                 let in_us = self.dice.between(80, 900);
                 self.after(in_us, Happening::At { master, life: None, what: Inside::Porter { porter, attempt } });
             }
             Ask::Worker(worker, ask) => {
-                self.note(format_args!("porter {porter} asks worker {}: {}", worker + 1, ask.name()));
+                self.note(format_args!("data client {porter} calls worker {}: {}", worker + 1, ask.name()));
                 let asker = Asker::Porter { porter, attempt };
                 if self.yard.machines[worker].is_cut_off() || self.dice.per_mille(self.network.rain.0) {
                     let in_us = self.dice.between(20_000, 800_000);
-                    return self.break_off(asker, in_us, "no way to the worker");
+                    return self.break_off(asker, in_us, "the worker is unreachable");
                 }
                 let is_write = matches!(ask, WorkerAsk::Block { .. } | WorkerAsk::Store { .. });
                 let request = request_of(&ask);
                 let request = if is_write && self.phase == Phase::Faults && self.dice.per_mille(TORN) {
                     let bytes = self.dice.index(request.body().len());
                     let in_us = self.dice.between(2_000, 50_000);
-                    self.break_off(asker, in_us, "broken off");
+                    self.break_off(asker, in_us, "interrupted");
                     request.map(|body| post::torn_body(body, bytes))
                 } else {
                     request.map(post::body)
@@ -581,14 +581,14 @@ impl World {
     }
 
     pub(super) fn nobody_listens_to(&mut self, porter: usize, attempt: u64) {
-        self.break_off(Asker::Porter { porter, attempt }, 2_000, "nobody listens");
+        self.break_off(Asker::Porter { porter, attempt }, 2_000, "connection refused");
     }
 
     /// A master has answered a porter.
     pub(super) fn answer_to_porter(&mut self, master: usize, porter: usize, attempt: u64, reply: Reply) {
         if self.loses(master) {
             let in_us = self.dice.between(10_000, 300_000);
-            return self.break_off(Asker::Porter { porter, attempt }, in_us, "the answer is lost");
+            return self.break_off(Asker::Porter { porter, attempt }, in_us, "the response is lost");
         }
         let in_us = self.dice.between(80, 900);
         self.errand_in(in_us, Errand::Heard { porter, attempt, reply });
@@ -611,7 +611,7 @@ impl World {
                 format!("{reply:?}")
             }
         };
-        self.note(format_args!("porter {porter} hears {heard}"));
+        self.note(format_args!("data client {porter} receives {heard}"));
         let then = self.yard.crew.heard(porter, reply)?;
         // Whoever still works for this try sees that nobody waits.
         let is_its = |asker: &Asker| matches!(asker, Asker::Porter { porter: at, .. } if *at == porter);
@@ -792,10 +792,10 @@ impl World {
             let Some(process) = &machine.process else { continue };
             let known: BTreeSet<(BlockId, WorkerId)> = process.rig.locations().into_iter().collect();
             if let Some((block, worker)) = known.difference(&held).next() {
-                misplaced.push(format!("{} knows {block} at {worker}, which does not hold it", machine.id));
+                misplaced.push(format!("{} locates {block} on {worker}, which does not hold it", machine.id));
             }
             if let Some((block, worker)) = held.difference(&known).next() {
-                misplaced.push(format!("{worker} holds {block}, and {} does not know", machine.id));
+                misplaced.push(format!("{worker} holds {block}, but {} lacks that location", machine.id));
             }
             let is_orphan = |block: &BlockId| !process.rig.is_owned(block.container()).unwrap_or(true);
             if let Some((block, worker)) = held.iter().find(|(block, _)| is_orphan(block)) {
@@ -886,7 +886,11 @@ fn reply_of(ask: &WorkerAsk, answer: Result<Whole, Status>) -> Result<Reply, Sta
         WorkerAsk::Block { data, .. } | WorkerAsk::Store { data, .. } => {
             let safe = post::messages::<WriteResponse>(answer)?.last().and_then(|message| message.offset);
             let is_whole = safe.and_then(|safe| usize::try_from(safe).ok()) == Some(data.len());
-            Ok(if is_whole { Reply::Done } else { Reply::Wrong(format!("{safe:?} bytes of {} are safe", data.len())) })
+            Ok(if is_whole {
+                Reply::Done
+            } else {
+                Reply::Wrong(format!("{safe:?} bytes of {} are durable", data.len()))
+            })
         }
         WorkerAsk::Read { .. } => Ok(Reply::Content(post::content_of(answer)?)),
         WorkerAsk::Evict { .. } => post::messages::<RemoveBlockResponse>(answer).map(|_| Reply::Done),

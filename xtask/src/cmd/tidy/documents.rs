@@ -163,10 +163,10 @@ impl Names<'_> {
         }
         let homes: Vec<(&String, &String)> = self.sources.iter().filter(|(_, source)| defines(source, first)).collect();
         if homes.is_empty() {
-            return Some(format!("none of our crates defines {first}; if it is another's, write its whole path"));
+            return Some(format!("no workspace crate defines {first}; for an external item, write its full path"));
         }
         let found = homes.iter().any(|(_, source)| defines(source, last));
-        (!found).then(|| format!("{first} is there ({}), but nothing called {last} is", homes[0].0))
+        (!found).then(|| format!("{first} exists ({}), but {last} does not", homes[0].0))
     }
 }
 
@@ -236,8 +236,8 @@ mod tests {
             ("`crates/placement/src/gone.rs`", "there is no crates/placement/src/gone.rs"),
             ("`crates/placement/src/ring.rs::gone`", "does not define gone"),
             ("`placement::ring::gone`", "the crate placement does not define gone"),
-            ("`Ring::gone`", "nothing called gone"),
-            ("`Gone::new`", "none of our crates defines Gone"),
+            ("`Ring::gone`", "but gone does not"),
+            ("`Gone::new`", "no workspace crate defines Gone"),
             ("`./x gone`", "./x has no command gone"),
             ("`cargo xtask gone`", "cargo xtask has no command gone"),
             ("```sh\n./x gone\n```", "./x has no command gone"),

@@ -80,7 +80,7 @@ pub(super) fn check(crates: &[Crate]) -> Vec<Problem> {
     for krate in crates {
         let manifest = format!("{}/Cargo.toml", krate.dir);
         if row(&krate.name).is_none() {
-            let what = format!("the crate {} has no row: give it one in xtask/src/cmd/tidy/layers.rs", krate.name);
+            let what = format!("the crate {} has no layer: assign one in xtask/src/cmd/tidy/layers.rs", krate.name);
             problems.push(Problem::new(&manifest, 0, what));
             continue;
         }
@@ -102,16 +102,16 @@ fn objection(from: &str, to: &str, kind: Use) -> Option<String> {
     let (below, above) = (row(to)?, row(from)?);
     let name = |row: usize| ROWS[row].0;
     match (from, to) {
-        (_, "xtask") => Some("nothing uses the chores".into()),
+        (_, "xtask") => Some("no crate may depend on the build tools".into()),
         ("xtask", _) => None,
         // A crate's tests may want it with other features.
         _ if from == to && kind == Use::Dev => None,
         (_, "testkit") if kind == Use::Dev => None,
         (_, "testkit") => Some("it is for tests, the demo and the benches (dev-dependencies, or xtask)".into()),
-        ("testkit", _) if name(below) != "words" => Some("testkit knows nothing of the product but words".into()),
+        ("testkit", _) if name(below) != "words" => Some("testkit may depend only on the basic types".into()),
         _ if SIDEWAYS.contains(&(from, to)) || below < above => None,
-        _ if below == above => Some(format!("both are {}, and a row uses only rows below it", name(above))),
-        _ => Some(format!("{} are below {}; a row uses only rows below it", name(above), name(below))),
+        _ if below == above => Some(format!("both are {}, and a layer may use only lower layers", name(above))),
+        _ => Some(format!("{} are below {}; a layer may use only lower layers", name(above), name(below))),
     }
 }
 
@@ -168,6 +168,6 @@ mod tests {
 
     #[test]
     fn a_new_crate_needs_a_row() {
-        assert!(problems(&[("unknown", "")])[0].contains("has no row"));
+        assert!(problems(&[("unknown", "")])[0].contains("has no layer"));
     }
 }

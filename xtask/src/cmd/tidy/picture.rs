@@ -14,14 +14,14 @@ const END: &str = "<!-- crates:end -->";
 pub(super) fn check(tree: &Tree, crates: &[Crate], write: bool) -> Result<Vec<Problem>> {
     let problem = |what: &str| Ok(vec![Problem::new(FILE, 0, what)]);
     if !tree.has(FILE) {
-        return problem("is missing; it holds the picture of the crates");
+        return problem("is missing; it holds the crate diagram");
     }
     let text = tree.text(FILE)?.with_context(|| format!("{FILE} is not UTF-8"))?;
     let Some((before, rest)) = text.split_once(BEGIN) else {
-        return problem(&format!("has no line {BEGIN}, after which the picture of the crates stands"));
+        return problem(&format!("has no line {BEGIN} to start the crate diagram"));
     };
     let Some((_, after)) = rest.split_once(END) else {
-        return problem(&format!("has no line {END}, before which the picture of the crates stands"));
+        return problem(&format!("has no line {END} to end the crate diagram"));
     };
     let drawn = format!("{before}{BEGIN}\n{}{END}{after}", draw(crates));
     if drawn == text {
@@ -31,7 +31,7 @@ pub(super) fn check(tree: &Tree, crates: &[Crate], write: bool) -> Result<Vec<Pr
         std::fs::write(tree.root().join(FILE), drawn).with_context(|| format!("write {FILE}"))?;
         return Ok(Vec::new());
     }
-    problem("the picture of the crates is out of date: cargo xtask tidy --write")
+    problem("the crate diagram is out of date: run cargo xtask tidy --write")
 }
 
 /// The rows, highest first, and what each crate uses.
