@@ -157,9 +157,13 @@ fn location(at: proto::grpc::BlockLocation) -> Option<Location> {
 /// A worker's lifecycle state, as reported by the master.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WorkerState {
+    /// Initialising. The protocol defines this state, but these masters never report it.
     Starting,
+    /// Registered and sending heartbeats.
     Active,
+    /// Not live, for example because its heartbeats have stopped.
     Inactive,
+    /// Filling its cache before it serves. The protocol defines this state, but these masters never report it.
     WarmingUp,
 }
 

@@ -100,6 +100,7 @@ TRANSCRIPTS = {
     **{
         f"fsadmin doctor {category}": [(f"fsadmin doctor {category} --json", f'(?=.*"healthy":true).*"{category}":')]
         for category in [
+            "servers",
             "storage",
             "keys",
             "damage",

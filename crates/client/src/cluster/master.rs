@@ -228,7 +228,12 @@ impl Master {
                     Err((why, kind)) if self.is_proxy_refused(kind) => return Err((why, kind)),
                     Err(why) => sought = why,
                 },
-                Ok(false) => sought = (format!("{host}:{port} is a standby"), ErrorKind::Unavailable),
+                Ok(false) => {
+                    sought = (
+                        format!("{host}:{port} is a standby; electing a leader needs a majority"),
+                        ErrorKind::Unavailable,
+                    )
+                }
                 Err((why, kind)) if kind.is_transient() => sought = (why, kind),
                 Err(last) => return Err(last),
             }

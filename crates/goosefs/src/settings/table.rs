@@ -179,7 +179,7 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.master.metastore.block.location", ONE_DATABASE),
     unneeded("goosefs.master.metastore.block.location{rest}", ONE_DATABASE),
     row("goosefs.master.backup.directory", Text, "/goosefs_backups", Master, "Default directory for `fsadmin backup`, in the root under store."),
-    row("goosefs.master.process.memory.budget", Bytes, "2GB", Master, "Total memory that the master may use for caches, block locations and requests."),
+    row("goosefs.master.process.memory.budget", Bytes, "2GB", Master, "Sizes RocksDB's block cache, which gets a quarter of this value. It does not limit the master's memory."),
     row("goosefs.master.operation.id.retention", Duration, "15min", Master, "How long the master remembers an operation's result, so that a retry does not run it twice."),
     row("goosefs.master.overload.wait", Duration, "1s", Master, "Queueing delay limit. If the average delay exceeds it for twice this duration, the master rejects excess requests with Busy. -1 disables load shedding."),
     row("goosefs.master.request.timeout", Duration, "60s", Master, "Time that a metadata change may take before the client is told to retry."),

@@ -189,6 +189,9 @@ fn only_the_same_content_counts_as_copied_before() {
         assert!(why.contains("/ns/dir/mine"), "{why}");
         // What it says without JSON.
         let told = said(&world.local, world.home(), &["fs", "copyFromLocal", &file, "/ns/same"]);
-        assert_eq!(told, format!("Copied file://{file} to /ns/same\nSkipped 1 file(s) (7B) that were there already\n"));
+        assert_eq!(
+            told,
+            format!("Copied file://{file} to /ns/same\nSkipped 1 file(s) (7B) that were already copied\n")
+        );
     });
 }

@@ -14,7 +14,7 @@ fn a_database_is_compacted_while_it_serves_and_saved_when_its_manifest_is_lost()
     }
     said(&local, home, &["fs", "rm", "-R", "/made/d3"]);
     let shown = said(&local, home, &["fsadmin", "metastore", "compact"]);
-    assert!(shown.starts_with("The tables of the metadata database took "), "{shown}");
+    assert!(shown.starts_with("Compacted the metastore from "), "{shown}");
     assert!(number(&said(&local, home, &["fsadmin", "metastore", "compact", "--json"]), "bytes") > 0);
     let stranger = ["-Dgoosefs.security.login.username=stranger", "fsadmin", "metastore", "compact"];
     let why = refused(&local, home, &stranger);

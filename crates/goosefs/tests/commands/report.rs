@@ -39,7 +39,7 @@ fn the_report_on_metadata_follows_what_there_is_and_says_of_when_it_is() {
     );
 
     let shown = said(&local, home, &["fsadmin", "report", "metadata"]);
-    for words in ["    Files: 3\n", "    Figures Of Files: as of ", "    30  /many\n", "    Stalls: none\n"] {
+    for words in ["    Files: 3\n", "    File Statistics: as of ", "    30  /many\n", "    Stalls: none\n"] {
         assert!(shown.contains(words), "{words:?} is missing from: {shown}");
     }
     let why = refused(&local, home, &["-Dgoosefs.security.login.username=stranger", "fsadmin", "report", "metadata"]);

@@ -24,7 +24,7 @@ fn what_is_damaged_and_nowhere_else_is_named() {
     said(&local, home, &["fs", "copyFromLocal", source, "/d/written"]);
     assert_eq!(
         said(&local, home, &["fs", "verify", "/d"]),
-        "/d verified: 1 right, 1 readable without a checksum, 0 bad; 585.94KB\n"
+        "/d verified: 1 intact, 1 readable without a checksum, 0 failed; 585.94KB\n"
     );
 
     said(&local, home, &["fs", "freeWorker", "127.0.0.1"]);

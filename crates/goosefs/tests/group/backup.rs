@@ -34,7 +34,7 @@ fn restore(group: &mut Group, from: &str, running: bool) {
         group.format_master(n, &["--join"]);
         group.start_master(n);
         let added = group.run(&["fsadmin", "journal", "quorum", "add", "-address", &group.journal_address(n)]);
-        assert!(added.contains("has caught up and votes"), "{added}");
+        assert!(added.contains("has caught up and is now a voter"), "{added}");
     }
 }
 

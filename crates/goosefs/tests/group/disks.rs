@@ -227,8 +227,8 @@ async fn one_failed_write_to_the_next_file_of_the_log_is_made_good_and_nobody_en
 /// Waits until the report says, or no longer says, that this disk of the sick master is short of room. The others are on the machine's
 /// own disk, which may be nearly full.
 fn is_reported(group: &Group, disk: Option<&str>) {
-    let sick = format!("Short Of Room: {}:", group.journal_address(SICK));
-    let wanted = disk.map(|disk| format!("{sick} the disk of the {disk}"));
+    let sick = format!("Low Disk Space: {}:", group.journal_address(SICK));
+    let wanted = disk.map(|disk| format!("{sick} {disk} disk"));
     eventually(PATIENCE, || {
         let report = group.run(&["fsadmin", "report"]);
         let lines: Vec<&str> = report.lines().map(str::trim).filter(|line| line.starts_with(&sick)).collect();

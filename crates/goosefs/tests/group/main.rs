@@ -184,7 +184,7 @@ async fn the_lead_is_shown_and_handed_over_and_a_new_leader_knows_where_blocks_a
     let sdk = official(&group).await;
     assert!(read(&sdk, "/cached").await == data);
     let report = group.run(&["fsadmin", "report"]);
-    assert!(report.contains(&format!("Journal Member: {} (leads)", group.journal_address(next))), "{report}");
+    assert!(report.contains(&format!("Journal Member: {} (leader)", group.journal_address(next))), "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

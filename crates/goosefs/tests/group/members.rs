@@ -91,7 +91,7 @@ async fn a_master_that_lost_its_disk_is_replaced_by_one_command_while_the_others
     let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let maker = tokio::spawn(write_and_count(fs.clone(), stop.clone(), done.clone()));
     let replaced = group.run(&["fsadmin", "journal", "quorum", "replace", "-address", &address]);
-    assert!(replaced.contains("has caught up and votes"), "{replaced}");
+    assert!(replaced.contains("has caught up and is now a voter"), "{replaced}");
     stop.store(true, Ordering::Relaxed);
     let made = usize::try_from(maker.await.expect("no call failed")).expect("few");
     let info = group.run(&["fsadmin", "journal", "quorum", "info", "--json"]);
@@ -266,7 +266,7 @@ async fn a_survivor_of_three_goes_on_alone_by_an_operators_word_and_takes_new_ma
         group.format_master(n, &["--join"]);
         group.start_master(n);
         let added = group.run(&["fsadmin", "journal", "quorum", "add", "-address", &group.journal_address(n)]);
-        assert!(added.contains("has caught up and votes"), "{added}");
+        assert!(added.contains("has caught up and is now a voter"), "{added}");
     }
     // They are a group again: the survivor may go, and comes back without a flag.
     group.kill9(survivor);

@@ -143,7 +143,7 @@ impl TaskError {
 
 impl From<TaskError> for crate::error::Error {
     fn from(err: TaskError) -> crate::error::Error {
-        // A store that says no is a precondition of ours (CONTRACTS "Status codes").
+        // These errors concern the mount, not the caller's identity or path, so report a failed precondition.
         let kind = match err.kind {
             ErrorKind::Denied | ErrorKind::Unauthenticated | ErrorKind::NotFound => ErrorKind::Precondition,
             kind => kind,

@@ -499,7 +499,7 @@ impl MasterLink {
             )));
         }
         let refused = |error: rpc::Error| {
-            WorkerError::Refused(format!("master {address}: {error}; give master and worker the same key file"))
+            WorkerError::Refused(format!("master {address}: {error} (see goosefs.security.secret.key.file)"))
         };
         let transcript = Transcript {
             versions: (VERSION, answer.version),

@@ -108,7 +108,7 @@ fn layout(from: &str, to: &str, tally: Tally) -> String {
     let mut out = format!("Copied {from} to {to}\n");
     if tally.skipped > 0 {
         let (files, size) = (tally.skipped, output::size(tally.skipped_bytes));
-        out.push_str(&format!("Skipped {files} file(s) ({size}) that were there already\n"));
+        out.push_str(&format!("Skipped {files} file(s) ({size}) that were already copied\n"));
     }
     out
 }
@@ -135,7 +135,7 @@ mod tests {
         let resumed = Tally { skipped: 2, skipped_bytes: 10 << 20, ..whole };
         assert_eq!(
             layout("file:///d", "/d", resumed),
-            "Copied file:///d to /d\nSkipped 2 file(s) (10.00MB) that were there already\n"
+            "Copied file:///d to /d\nSkipped 2 file(s) (10.00MB) that were already copied\n"
         );
         assert_eq!(
             document("file:///d", "/d", resumed).to_string(),

@@ -5,7 +5,7 @@ use client::Free;
 use std::process::ExitCode;
 
 #[derive(clap::Args, Debug)]
-#[command(after_help = "Example:\n  goosefs fs free /data/old")]
+#[command(after_help = "Example:\n  goosefs fs free /data/old\n\nUnpersisted files stay in the cache.")]
 pub struct Args {
     #[arg(value_name = "PATH")]
     pub(super) path: PathArg,

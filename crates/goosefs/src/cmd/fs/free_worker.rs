@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  goosefs fs freeWorker worker3\n  goosefs fs freeWorker worker3:9203\n\nUnpersisted blocks and blocks that are being read are kept."
+    after_help = "Examples:\n  goosefs fs freeWorker worker3\n  goosefs fs freeWorker worker3:9203\n\nKeeps blocks that are pinned, being read, awaiting upload or written with MUST_CACHE.\nUnpersisted TRY_CACHE and NONE files are lost, as in any eviction; persist them first."
 )]
 pub struct Args {
     /// Worker host, or host:port if the host runs several workers

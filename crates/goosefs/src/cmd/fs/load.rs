@@ -201,7 +201,7 @@ pub async fn run(args: &Args, context: &Context) -> Done {
 }
 
 fn there_already(work: &Work) -> String {
-    if work.cached.files == 0 { String::new() } else { format!("; {} were there already", work.cached.words()) }
+    if work.cached.files == 0 { String::new() } else { format!("; {} already cached", work.cached.words()) }
 }
 
 fn say_plan(args: &Args, work: &Work, places: &[Place], short: &[Short<'_>]) -> ExitCode {
@@ -222,7 +222,7 @@ fn say_plan(args: &Args, work: &Work, places: &[Place], short: &[Short<'_>]) -> 
     } else {
         println!("{path} would be loaded: {}{}", work.missing.words(), there_already(work));
         let verdict = if short.is_empty() { "it fits".to_owned() } else { words(short) };
-        println!("All workers together have room for {}: {verdict}", output::size(room_bytes));
+        println!("Usable cache capacity is {}: {verdict}", output::size(room_bytes));
     }
     ExitCode::SUCCESS
 }

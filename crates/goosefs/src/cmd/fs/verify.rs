@@ -69,7 +69,7 @@ pub async fn run(args: &Args, context: &Context) -> Done {
     } else {
         bad.iter().for_each(|(path, why)| println!("{path}: {why}"));
         let unknown = if readable == 0 { String::new() } else { format!(", {readable} readable without a checksum") };
-        println!("{path} verified: {right} right{unknown}, {} bad; {}", bad.len(), output::size(bytes));
+        println!("{path} verified: {right} intact{unknown}, {} failed; {}", bad.len(), output::size(bytes));
     }
     Ok(if bad.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -6,6 +6,7 @@ mod leftovers;
 mod metadata;
 mod persists;
 mod quarantine;
+mod servers;
 mod settings;
 mod storage;
 mod stores;
@@ -17,7 +18,7 @@ use std::process::ExitCode;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Without a category, runs every check except metadata, which reads every record.\n\nExamples:\n  goosefs fsadmin doctor\n  goosefs fsadmin doctor storage --json\n  goosefs fsadmin doctor metadata\n  goosefs fsadmin doctor metadata --repair\n\nCtrl-C stops a metadata audit; completed repairs are kept.\n\nExits with 0 if nothing is wrong, with 1 if something is."
+    after_help = "Without a category, runs every check except metadata, which reads every record.\n\nExamples:\n  goosefs fsadmin doctor\n  goosefs fsadmin doctor storage --json\n  goosefs fsadmin doctor metadata\n  goosefs fsadmin doctor metadata --repair\n\nCtrl-C stops a metadata audit; completed repairs are kept.\n\nExits with 1 if it finds a problem. The categories servers and settings only warn."
 )]
 pub struct Args {
     /// The check to run; by default all except metadata
@@ -33,6 +34,8 @@ pub struct Args {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Debug)]
 enum Category {
+    /// Unavailable masters and lost workers; they do not affect the exit code
+    Servers,
     /// Storage directories that workers have taken out of service
     Storage,
     /// Objects of under stores that cannot be shown, because their key is not a valid path or is shadowed
@@ -82,6 +85,7 @@ pub async fn run(args: &Args, context: &Context) -> Done {
             continue;
         }
         let finding = match category {
+            Category::Servers => ("servers", servers::finding(&fs.master_info().await?)),
             Category::Storage => ("storage", storage::look(&fs).await?),
             Category::Keys => ("keys", keys::look(&fs).await?),
             Category::Damage => ("damage", damage::look(&fs).await?),
@@ -120,7 +124,7 @@ fn layout(findings: &[(&str, Finding)]) -> String {
         return wrong.join("\n");
     }
     let well: Vec<&str> = findings.iter().map(|(_, finding)| finding.well).collect();
-    format!("Nothing is wrong: {}.\n", well.join(", and "))
+    format!("Nothing is wrong: {}.\n", well.join("; "))
 }
 
 fn document(findings: &[(&str, Finding)], is_healthy: bool) -> serde_json::Value {
@@ -142,7 +146,7 @@ mod tests {
     #[test]
     fn a_healthy_cluster_gets_one_sentence_and_an_ill_one_only_what_is_wrong() {
         let well = [("storage", finding("all work", "")), ("keys", finding("all are shown", ""))];
-        assert_eq!(layout(&well), "Nothing is wrong: all work, and all are shown.\n");
+        assert_eq!(layout(&well), "Nothing is wrong: all work; all are shown.\n");
         assert_eq!(document(&well, true).to_string(), "{\"healthy\":true,\"keys\":[],\"storage\":[]}");
         let ill = [("storage", finding("all work", "one is lost\n")), ("keys", finding("all are shown", ""))];
         assert_eq!(layout(&ill), "one is lost\n");

@@ -23,7 +23,7 @@ impl Command {
         match self {
             Command::Checkpoint(Checkpoint {}) => {
                 let index = context.connect().await?.checkpoint_now().await?;
-                println!("Everything up to {index} is flushed");
+                println!("Checkpointed the journal up to index {index}");
                 Ok(ExitCode::SUCCESS)
             }
             Command::Quorum(command) => command.run(context).await,

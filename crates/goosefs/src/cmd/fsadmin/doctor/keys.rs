@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 pub async fn look(fs: &FileSystem) -> anyhow::Result<Finding> {
     let keys = fs.skipped_keys().await?;
-    let well = "every store key that was listed since the master started is shown as a path";
+    let well = "listings have found no hidden store keys";
     Ok(Finding::of(well, layout(&keys), document(&keys)))
 }
 

@@ -10,7 +10,7 @@ const SHOWN: usize = 10;
 
 pub async fn look(fs: &FileSystem) -> anyhow::Result<Finding> {
     let (files, not_listed) = fs.quarantined().await?;
-    let well = "every cached block belongs to a file of this namespace";
+    let well = "no block is quarantined";
     let document = json!({ "files": files.iter().map(document).collect::<Vec<_>>(), "blocksNotListed": not_listed });
     Ok(Finding::of(well, layout(&files, not_listed), document))
 }
@@ -40,8 +40,9 @@ fn layout(files: &[QuarantinedFile], not_listed: u64) -> String {
         out.push_str(&format!("    and {not_listed} blocks that the master does not list\n"));
     }
     out.push_str(
-        "Their metadata was lost in a forced quorum recovery or a restore from backup. If they are not needed, \
-         stop the worker, run goosefs formatWorker and start it again.\n",
+        "Their metadata was lost in a forced quorum recovery or a restore from backup. To discard them, stop the \
+         worker, run goosefs formatWorker --force and start it again. That erases its whole cache, so first upload \
+         unpersisted files with goosefs fs persist.\n",
     );
     out
 }

@@ -146,7 +146,7 @@ async fn joined(args: &Join, fs: &FileSystem) -> Done {
         if let [only] = here[..]
             && !only.learner
         {
-            println!("{address} has caught up and votes");
+            println!("{address} has caught up and is now a voter");
             return Ok(ExitCode::SUCCESS);
         }
         if here.is_empty() {
@@ -164,7 +164,7 @@ async fn joined(args: &Join, fs: &FileSystem) -> Done {
 
 fn layout(info: &MasterInfo) -> String {
     if info.members.is_empty() {
-        return format!("This master is alone: {}\n", info.rpc_address);
+        return format!("Single master: {}\n", info.rpc_address);
     }
     let mut out = format!("Journal quorum: term {}, committed {}\n", info.term, info.committed_index);
     for member in &info.members {

@@ -41,7 +41,7 @@ impl fmt::Display for Other {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Other::Policy(class) => f.write_str(class.trim_end_matches("Annotator")),
-            Other::Capacity(percent) => write!(f, "{percent}% Room"),
+            Other::Capacity(percent) => write!(f, "{percent}% Capacity"),
         }
     }
 }
@@ -131,17 +131,17 @@ fn layout(all: &Hits, caches: &[(WorkerStatus, Hits)]) -> String {
     let mut out = String::from("GooseFS caches:\n");
     let mut field = |name: &str, value: String| out.push_str(&format!("    {name}: {value}\n"));
     field("Reads", all.reads.to_string());
-    field("Found Their Block", all.percent(all.hits));
+    field("Hit Ratio", all.percent(all.hits));
     let advice = all.advice();
-    field("Advice", advice.clone().unwrap_or_else(|| "none: nothing else is clearly better".to_owned()));
+    field("Advice", advice.clone().unwrap_or_else(|| "none: no other policy or capacity is clearly better".to_owned()));
     for (worker, hits) in caches {
         // Only what is not said of all.
         if let Some(own) = hits.advice().filter(|_| advice.is_none()) {
             field(&format!("Advice For {}", address(worker)), own);
         }
     }
-    out.push_str("\nReads that found their block, and estimates of those that would have:\n");
-    let mut heads = vec!["Worker".to_owned(), "Reads".to_owned(), "Found".to_owned()];
+    out.push_str("\nHit ratios, with estimates for other policies and capacities:\n");
+    let mut heads = vec!["Worker".to_owned(), "Reads".to_owned(), "Actual".to_owned()];
     heads.extend(all.others.keys().map(Other::to_string));
     let row = |name: String, hits: &Hits| {
         let mut row = vec![name, hits.reads.to_string(), hits.percent(hits.hits)];

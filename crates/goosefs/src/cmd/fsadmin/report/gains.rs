@@ -39,7 +39,7 @@ fn add(sum: &mut NamespaceUse, one: &NamespaceUse) {
 pub fn layout(reports: &Reports) -> String {
     let share = |part: u64, whole: u64| if whole == 0 { "-".to_owned() } else { format!("{}%", percent(part, whole)) };
     let heads =
-        ["Namespace", "Here", "Reads", "Found", "Bytes Found", "Store Gave", "Store Was Spared", "Blocks That Left"];
+        ["Namespace", "Cached", "Reads", "Hits", "Byte Hits", "Store Traffic", "Traffic Saved", "Blocks Removed"];
     let mut rows = vec![heads.map(str::to_owned).to_vec()];
     let each = namespaces(reports);
     let mut all = NamespaceUse { path: "all".to_owned(), ..NamespaceUse::default() };
@@ -57,8 +57,8 @@ pub fn layout(reports: &Reports) -> String {
             if left.is_empty() { "-".to_owned() } else { left.join(", ") },
         ]
     }));
-    let mut out = format!("\nNamespaces, since their workers started:\n{}", columns(&rows));
-    let heads = ["Worker", "Medium", "Directory", "Used", "In The Last Hour", "In The Last Day"];
+    let mut out = format!("\nNamespace statistics since worker start-up:\n{}", columns(&rows));
+    let heads = ["Worker", "Medium", "Directory", "Used", "Accessed Last Hour", "Accessed Last Day"];
     let mut rows = vec![heads.map(str::to_owned).to_vec()];
     for (worker, report) in reports {
         rows.extend(report.directories.iter().map(|one| {
@@ -72,10 +72,7 @@ pub fn layout(reports: &Reports) -> String {
             ]
         }));
     }
-    out.push_str(&format!(
-        "\nBytes in storage directories, and how many of them clients used lately:\n{}",
-        columns(&rows)
-    ));
+    out.push_str(&format!("\nStorage directory usage:\n{}", columns(&rows)));
     out
 }
 

@@ -53,14 +53,14 @@ fn layout(report: &MetadataReport, zone: &TimeZone) -> String {
             field("Unreadable Records", census.unreadable.to_string());
         }
     }
-    field("Figures Of Files", freshness(report, zone));
+    field("File Statistics", freshness(report, zone));
     let disk = disk_bytes(report);
-    field("Size On Disk", format!("{} ({} bytes an inode)", output::size(disk), per_inode(disk, report)));
+    field("Size On Disk", format!("{} ({} bytes per inode)", output::size(disk), per_inode(disk, report)));
     let cached: u64 = report.caches.iter().map(|cache| cache.entries).sum();
     field(
         "Cache",
         format!(
-            "{} of {}, {cached} of {} entries ({} bytes an entry)",
+            "{} of {}, {cached} of {} entries ({} bytes per entry)",
             output::size(report.cache_bytes),
             output::size(report.cache_capacity_bytes),
             report.cache_capacity_entries,
@@ -75,7 +75,7 @@ fn layout(report: &MetadataReport, zone: &TimeZone) -> String {
     out.push_str(&indented(&families(report)));
     out.push_str(&database(report));
     if let Some(census) = &report.census {
-        out.push_str("\nFiles by time since they were modified:\n");
+        out.push_str("\nFiles by time since last modification:\n");
         out.push_str(&indented(&ages(census)));
         out.push_str("\nLargest directories:\n");
         let rows: Vec<Vec<String>> =
@@ -89,18 +89,18 @@ fn layout(report: &MetadataReport, zone: &TimeZone) -> String {
 fn freshness(report: &MetadataReport, zone: &TimeZone) -> String {
     let last = report.census.as_ref().map(|census| {
         let took = milliseconds(census.began_unix_ms, census.ended_unix_ms);
-        format!("as of {}, from a walk of {} s", output::time(UnixMs(census.ended_unix_ms), zone), took.as_secs())
+        format!("as of {}, from a scan of {} s", output::time(UnixMs(census.ended_unix_ms), zone), took.as_secs())
     });
     let began = UnixMs(report.walk_began_unix_ms);
     let walking = (began.0 > 0).then(|| {
         let (seen, all) = (report.walk_inodes, report.inodes);
-        format!("a walk that began {} has seen {seen} of {all} inodes", output::time(began, zone))
+        format!("a scan that began {} has seen {seen} of {all} inodes", output::time(began, zone))
     });
     match (last, walking) {
         (Some(last), Some(walking)) => format!("{last}; {walking}"),
         (Some(one), None) => one,
         (None, Some(walking)) => format!("none yet: {walking}"),
-        (None, None) => "none: goosefs.master.metadata.walk.rate is 0, or no walk has begun yet".to_owned(),
+        (None, None) => "none: goosefs.master.metadata.walk.rate is 0, or no scan has started yet".to_owned(),
     }
 }
 
@@ -130,7 +130,7 @@ fn caches(report: &MetadataReport) -> Vec<Vec<String>> {
 }
 
 fn families(report: &MetadataReport) -> Vec<Vec<String>> {
-    let mut rows = vec![heads(["Family", "Keys", "On Disk", "Memtables", "To Be Compacted", "Top Level Files"])];
+    let mut rows = vec![heads(["Family", "Keys", "On Disk", "Memtables", "To Be Compacted", "Level 0 Files"])];
     for family in &report.families {
         rows.push(row([
             family.name.clone(),
@@ -149,7 +149,7 @@ fn database(report: &MetadataReport) -> String {
     let stalls = match (report.stopped, report.delayed_to_bytes_per_s) {
         (true, _) => "commits wait until compaction has caught up".to_owned(),
         (false, 0) => "none".to_owned(),
-        (false, rate) => format!("commits are slowed down to {} a second", output::size(rate)),
+        (false, rate) => format!("commits are throttled to {}/s", output::size(rate)),
     };
     let mut out = format!(
         "    Block Cache: {} of {}\n    Stalls: {stalls}\n",
@@ -315,9 +315,9 @@ mod tests {
     Directories: 10
     File Size: 10.00MB
     File States: 980 persisted, 10 lost
-    Figures Of Files: as of 11-22-2025 19:00:12:000, from a walk of 12 s
-    Size On Disk: 78.12KB (80 bytes an inode)
-    Cache: 3000B of 256.00MB, 10 of 1000000 entries (300 bytes an entry)
+    File Statistics: as of 11-22-2025 19:00:12:000, from a scan of 12 s
+    Size On Disk: 78.12KB (80 bytes per inode)
+    Cache: 3000B of 256.00MB, 10 of 1000000 entries (300 bytes per entry)
     Containers: 0B of memory
     Block Locations: 0 in 0B of memory
 
@@ -326,12 +326,12 @@ Caches:
     edges  10       3     1       75%        2
 
 Database (ROCKS):
-    Family  Keys  On Disk  Memtables  To Be Compacted  Top Level Files
+    Family  Keys  On Disk  Memtables  To Be Compacted  Level 0 Files
     edges   1000  78.12KB  4096B      0B               1
     Block Cache: 1024.00KB of 8.00MB
     Stalls: none
 
-Files by time since they were modified:
+Files by time since last modification:
     Days       Files  Share  Size
     0 to 1     495    50%    1024.00KB
     1 or more  495    50%    9.00MB
@@ -350,7 +350,7 @@ Largest directories:
         let shown = layout(&report, &TimeZone::UTC);
         assert!(
             shown.contains(
-                "Figures Of Files: none yet: a walk that began 11-22-2025 19:00:00:000 has seen 400 of 1000 inodes\n"
+                "File Statistics: none yet: a scan that began 11-22-2025 19:00:00:000 has seen 400 of 1000 inodes\n"
             ),
             "{shown}"
         );

@@ -35,18 +35,18 @@ fn layout(info: &MasterInfo, zone: &TimeZone) -> String {
     field("Uptime", output::uptime(uptime));
     for member in &info.members {
         let state = if member.leads {
-            "leads"
+            "leader"
         } else if member.active {
-            "follows"
+            "follower"
         } else {
-            "away"
+            "unavailable"
         };
         field("Journal Member", format!("{} ({state})", member.address));
     }
     for short in &info.short_of_room {
         for (disk, _) in [("journal", short.journal), ("metadata", short.metastore)].iter().filter(|(_, short)| *short)
         {
-            field("Short Of Room", format!("{}: the disk of the {disk}", short.master));
+            field("Low Disk Space", format!("{}: {disk} disk", short.master));
         }
     }
     field("Version", info.version.clone());
@@ -138,9 +138,9 @@ mod tests {
         let info = MasterInfo { short_of_room, ..MasterInfo::default() };
         let shown = layout(&info, &TimeZone::UTC);
         for line in [
-            "    Short Of Room: m1:9202: the disk of the journal\n",
-            "    Short Of Room: m2:9202: the disk of the metadata\n",
-            "    Short Of Room: m3:9202: the disk of the journal\n    Short Of Room: m3:9202: the disk of the metadata\n",
+            "    Low Disk Space: m1:9202: journal disk\n",
+            "    Low Disk Space: m2:9202: metadata disk\n",
+            "    Low Disk Space: m3:9202: journal disk\n    Low Disk Space: m3:9202: metadata disk\n",
         ] {
             assert!(shown.contains(line), "{line} in {shown}");
         }

@@ -1,0 +1,45 @@
+//! Unavailable masters and lost workers. Both are normal during maintenance, so they do not affect the exit code.
+
+use super::Finding;
+use client::MasterInfo;
+use serde_json::json;
+
+pub fn finding(info: &MasterInfo) -> Finding {
+    let unavailable = info.members.iter().filter(|member| !member.leads && !member.active);
+    let masters: Vec<&str> = unavailable.map(|member| member.address.as_str()).collect();
+    let mut workers: Vec<String> = info.lost.iter().map(|lost| format!("{}:{}", lost.host, lost.rpc_port)).collect();
+    workers.sort();
+    let mut text = String::new();
+    if !masters.is_empty() {
+        text.push_str(&format!("Unavailable masters: {}\n", masters.join(", ")));
+        text.push_str("Restart or replace them; see docs/losing-a-master.md.\n");
+    }
+    if !workers.is_empty() {
+        text.push_str(&format!("Lost workers: {}\n", workers.join(", ")));
+        text.push_str("Check their logs and restart them, unless they were removed on purpose.\n");
+    }
+    let document = json!({ "unavailableMasters": masters, "lostWorkers": workers });
+    Finding { well: "no server is known to be down", is_well: true, text, document }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proto::admin::{LostWorker, Member};
+
+    #[test]
+    fn names_only_the_servers_that_are_down() {
+        let member =
+            |address: &str, leads, active| Member { address: address.into(), leads, active, ..Member::default() };
+        let members = vec![member("m1:9202", true, false), member("m2:9202", false, true)];
+        let mut info = MasterInfo { members, ..MasterInfo::default() };
+        assert_eq!(finding(&info).text, "");
+
+        info.members.push(member("m3:9202", false, false));
+        info.lost.push(LostWorker { host: "w1".into(), rpc_port: 9203, ..LostWorker::default() });
+        let Finding { is_well, text, document, .. } = finding(&info);
+        assert!(is_well);
+        assert!(text.contains("Unavailable masters: m3:9202\n") && text.contains("Lost workers: w1:9203\n"), "{text}");
+        assert_eq!(document, json!({ "unavailableMasters": ["m3:9202"], "lostWorkers": ["w1:9203"] }));
+    }
+}
