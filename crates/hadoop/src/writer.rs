@@ -21,7 +21,7 @@ pub async fn create(fs: &FileSystem, request: &mut Request) -> Result<()> {
     let write = WriteOptions {
         recursive: request.flag(),
         mode: Mode::new(request.number()),
-        block_bytes: request.optional(),
+        block_bytes: Some(request.number()),
         write_type: request.flag().then_some(WriteType::CacheThrough),
     };
     let draft = fs.files().begin(&path, Begin { write, condition, ..Begin::default() }).await?;

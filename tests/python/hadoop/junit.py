@@ -32,7 +32,8 @@ def run(classes, properties, actions=None, **runtime):
             for line in process.stdout:
                 output += line
                 if line.startswith("perform "):
-                    actions[line.split()[1]]()
+                    _, action, *operands = line.split()
+                    actions[action](*operands)
                     print("done", file=process.stdin, flush=True)
             process.wait()
         finally:

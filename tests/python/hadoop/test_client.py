@@ -5,6 +5,7 @@ import subprocess
 
 import pytest
 
+from conftest import eventually
 from hadoop import junit
 
 QUICK_CONTRACTS = ["Create", "Open", "Rename", "Delete", "Unbuffer"]
@@ -20,6 +21,7 @@ def run(cluster, classes, directory="/test", **runtime):
     actions = {
         "pause": lambda: cluster.process.send_signal(signal.SIGSTOP),
         "resume": lambda: cluster.process.send_signal(signal.SIGCONT),
+        "await_location": lambda path: eventually(lambda: "127.0.0.1" in cluster.cli("fs", "location", path)),
     }
     properties = {"uri": f"gfs://{cluster.address}/", "directory": directory, "store": cluster.store}
     junit.run(classes, properties, actions, **runtime)

@@ -16,11 +16,8 @@ impl FileSystem {
 
     /// Returns how much of `block` a read would find in the cache. An unreachable worker counts as holding nothing.
     ///
-    /// Cost: one worker call if the block has no reported location.
+    /// Cost: one worker call, because the master also lists workers that hold only part of a block.
     pub async fn cached_bytes(&self, block: &BlockStatus) -> u64 {
-        if !block.locations.is_empty() {
-            return block.length;
-        }
         let Ok(worker) = self.first_source(block).await else { return 0 };
         self.held_at(&worker, &[block.block]).await.first().map_or(0, |(_, held)| held.bytes)
     }

@@ -41,6 +41,17 @@ public class OfsTest extends Fixture {
   }
 
   @Test
+  public void aCachedFooterDoesNotMakeTheWholeFileCountAsCached() throws Exception {
+    byte[] data = data(4 * MIB);
+    Path file = write("file", data);
+    try (FSDataInputStream in = fs.open(file)) {
+      in.readFully(data.length - 8, new byte[8]);
+    }
+    perform("await_location " + file.toUri().getPath());
+    assertTrue(counted(Counter.FETCHED, data, fs.open(file)) >= 3 * MIB);
+  }
+
+  @Test
   public void aChangeReachesGfsReaders() throws Exception {
     read(write("first", data(1)));
     Path directory = Path.getPathWithoutSchemeAndAuthority(path(""));
