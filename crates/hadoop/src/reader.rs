@@ -143,6 +143,7 @@ impl Reader {
             let known = self.unread_cached_bytes.lock().get(&block.block).copied();
             let initial = match known {
                 Some(bytes) => bytes,
+                None if self.file.status().cached_percent == 100 => block.length,
                 None => self.query(block.clone()).await?,
             };
             let wanted = overlap(range, &(block.offset..block.offset + block.length));
