@@ -135,15 +135,20 @@ def test_closing_one_file_system_leaves_the_others_working(job, start_job, bucke
 def test_hadoop_and_the_master_count_the_bytes(job, servers, bucket, scheme):
     objects = {"file": DATA, "during-outage": content(2, 700)}
     bucket.put_many(objects)
-    statistics = job.java.org.apache.hadoop.fs.FileSystem.getStatistics(scheme, job.fs.getClass())
-    before = statistics.getBytesRead()
+
+    def bytes_read():
+        # Hadoop-COS counts in an inner file system, so add up all classes, as Spark and MapReduce do.
+        everything = job.java.org.apache.hadoop.fs.FileSystem.getAllStatistics()
+        return sum(each.getBytesRead() for each in everything.toArray() if each.getScheme() == scheme)
+
+    before = bytes_read()
     with counting(job.java) as counted:
         for _ in range(3):
             job.read("file")
         with servers.outage("worker-dead"):
             job.read("during-outage")
     assert counted == {"cached": 2 * len(DATA), "fetched": len(DATA), "fallback": 700}
-    assert statistics.getBytesRead() - before == sum(counted.values())
+    assert bytes_read() - before == sum(counted.values())
 
     def reported():
         return {source: servers.metric(f"Client_BytesRead{source.title()}") for source in counted}

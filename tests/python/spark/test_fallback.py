@@ -49,7 +49,7 @@ def test_an_open_stream_survives_an_outage(outage, servers, job, bucket, direct)
         def is_back_in_the_cache():
             with counting(job.java) as counted:
                 assert job.java.Reads.positioned(stream, 5, 1000) == data[5:1005]
-            return counted["cached"]
+            return counted["cached"] + counted["fetched"] == 1000
 
         eventually(is_back_in_the_cache, 60, "the stream's return to the cache")
 
@@ -60,8 +60,9 @@ def test_a_stream_never_mixes_two_versions(servers, job, bucket):
     bucket.put("large", data)
     with open_in_the_cache(job, "large", data) as stream, servers.outage("worker-dead"):
         bucket.put("large", data[::-1])
-        with raises("java.io.IOException", "large"):
-            stream.readAllBytes()
+        for call in (stream.readAllBytes, stream.close):
+            with raises("java.io.IOException", "large changed in the store"):
+                call()
 
 
 def test_an_overwrite_during_an_outage_is_not_read_stale_afterwards(servers, job, bucket):

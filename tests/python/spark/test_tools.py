@@ -23,13 +23,15 @@ def hadoop(cluster, tmp_path):
         "mapreduce.jobtracker.staging.root.dir": tmp_path / "staging",
         "mapreduce.client.completion.pollinterval": 100,
     }
-    java = ["java", *QUICK_START, "-cp", f"{HERE}:{jar()}:{classpath('hadoop', 'distcp')}"]
+    properties = (f"<property><name>{key}</name><value>{value}</value></property>" for key, value in settings.items())
+    site = f"<configuration>{''.join(properties)}</configuration>"
+    for name in ("core-site.xml", "mapred-site.xml"):
+        (tmp_path / name).write_text(site)
+    java = ["java", *QUICK_START, "-cp", f"{HERE}:{tmp_path}:{jar()}:{classpath('hadoop', 'distcp')}"]
 
     def run(tool, *arguments, status=0):
-        command = [*java, f"org.apache.hadoop.{tool}", *(f"-D{key}={value}" for key, value in settings.items())]
-        done = subprocess.run(
-            [*command, *arguments], env=cluster.environment, cwd=tmp_path, capture_output=True, timeout=180
-        )
+        command = [*java, f"org.apache.hadoop.{tool}", *arguments]
+        done = subprocess.run(command, env=cluster.environment, cwd=tmp_path, capture_output=True, timeout=180)
         assert done.returncode == status, done.stderr.decode()
         return done.stderr if status else done.stdout
 
