@@ -53,6 +53,7 @@ pub use proto::admin::{Leftover, TreeOperation};
 pub use read::Reader;
 pub use read::fallback::StoreAccess;
 pub use status::{BlockStatus, FileStatus, Location, WorkerState, WorkerStatus};
+pub use transport::{LocalCopy, VerifiedCopy};
 pub use write::{WriteOptions, Writer};
 
 /// The result of a client operation.

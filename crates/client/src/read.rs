@@ -9,6 +9,7 @@ mod hedge;
 mod hint;
 pub(crate) mod latency;
 mod locality;
+mod long_lived;
 mod many;
 pub(crate) mod next_files;
 mod plan;

@@ -26,6 +26,7 @@ use proto::grpc::block::block_worker_client::BlockWorkerClient;
 use proto::grpc::block::{AsyncCacheRequest, FreeWorkerRequest, SyncCacheRequest};
 use proto::shared::dataserver::{CreateUfsFileOptions, OpenUfsBlockOptions};
 use rpc::Connection;
+pub use short_circuit::local_copy::{LocalCopy, VerifiedCopy};
 pub(crate) use short_circuit::{Answer, FdLease};
 use std::sync::Arc;
 use std::time::Duration;

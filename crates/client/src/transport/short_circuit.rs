@@ -2,6 +2,8 @@
 //!
 //! Data is verified against its stored checksums. A lease is released when its last reader is dropped.
 
+pub(super) mod local_copy;
+
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use rpc::{Borrower, Identity, LOANS_AT_ONCE, Lent};

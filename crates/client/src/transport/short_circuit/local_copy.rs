@@ -1,0 +1,85 @@
+//! A worker's block file, leased for as long as the caller needs it.
+
+use super::{FdLease, ShortCircuitRead};
+use parking_lot::Mutex;
+use rpc::Lent;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until};
+use types::BlockId;
+
+/// Well within the five minutes that a lease lasts.
+const RENEW_AFTER: Duration = Duration::from_secs(120);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A read-only descriptor of a file's whole content in the local worker's cache.
+///
+/// The content matched its checksums once; reads from the descriptor are not verified. The lease is renewed until this
+/// is dropped, so that the worker keeps the block and counts it against its quota.
+pub struct LocalCopy {
+    lent: Arc<Lent>,
+    verified: VerifiedCopy,
+    _renewal: JoinSet<()>,
+}
+
+/// Identifies a block file that was verified, so that it need not be read again while it is unchanged.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct VerifiedCopy {
+    block: BlockId,
+    device: u64,
+    inode: u64,
+    changed: (i64, i64),
+}
+
+impl LocalCopy {
+    /// Returns the value to pass to the next [`crate::FileSystem::local_copy`] of this file.
+    pub fn verified(&self) -> VerifiedCopy {
+        self.verified
+    }
+
+    pub(crate) async fn new(
+        lease: Arc<FdLease>,
+        block: BlockId,
+        length: u64,
+        known: Option<VerifiedCopy>,
+    ) -> io::Result<LocalCopy> {
+        let lent = lease.lent().ok_or(io::ErrorKind::NotConnected)?;
+        let file = lent.file.metadata()?;
+        if file.len() != length {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let changed = (file.ctime(), file.ctime_nsec());
+        let verified = VerifiedCopy { block, device: file.dev(), inode: file.ino(), changed };
+        if known != Some(verified) {
+            let (mut reader, mut offset) = (ShortCircuitRead::new(lease.clone()), 0);
+            while offset < length {
+                offset += u64::try_from(reader.read(offset, length - offset).await?.len()).expect("a chunk is small");
+            }
+        }
+        let mut renewal = JoinSet::new();
+        renewal.spawn(renew(lease, block));
+        Ok(LocalCopy { lent, verified, _renewal: renewal })
+    }
+}
+
+impl AsFd for LocalCopy {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.lent.file.as_fd()
+    }
+}
+
+/// Takes each new lease before releasing the previous one, so that the block is never evictable.
+async fn renew(mut lease: Arc<FdLease>, block: BlockId) {
+    loop {
+        sleep_until(lease.since + RENEW_AFTER).await;
+        let (counter, since) = (lease.counter.clone(), Instant::now());
+        match counter.borrow(&[block]).await.and_then(|mut leases| leases.pop()?) {
+            Some(lent) => lease = Arc::new(FdLease { counter, since, lent: Mutex::new(Some(Arc::new(lent))) }),
+            None => sleep(RETRY_INTERVAL).await,
+        }
+    }
+}
