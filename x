@@ -61,6 +61,12 @@ missing_packages() {
     # For the network partition tests, which run only as root.
     [ "$(id -u)" != 0 ] || command -v ip >/dev/null || echo iproute2
   fi
+  case $1 in fuse*)
+    command -v fusermount3 >/dev/null || echo fuse3
+    command -v rsync >/dev/null || echo rsync
+    [ "$1" = fuse ] || command -v fio >/dev/null || echo fio
+    ;;
+  esac
 }
 
 install_packages() {
@@ -232,6 +238,14 @@ prepare_minio() {
   export GOOSEFS_TEST_MINIO
 }
 
+# Optional too, so a failure only prints the remedy.
+prepare_fuse() {
+  case "$* " in
+    nightly* | test*" --full "*) (install_packages fuse-full) || : ;;
+    test* | bench*) (install_packages fuse) || : ;;
+  esac
+}
+
 prepare_rclone() {
   GOOSEFS_TEST_RCLONE=${GOOSEFS_TEST_RCLONE:-$(conda_program rclone rclone 1.73.3 || :)}
   export GOOSEFS_TEST_RCLONE
@@ -275,6 +289,7 @@ build_xtask() {
 
 command=${1:-help}
 [ $# -eq 0 ] || shift
+prepare_fuse "$command" "$@"
 case $command in
   demo | bench | package)
     if [ "$command" = package ]; then prepare package; else prepare build; fi

@@ -100,6 +100,7 @@ def install_tarball(host, packages):
 
 
 def check_contents(host, prefix):
+    assert "mount_point" in host.run("goosefs-fuse stat")
     sections = host.run(f"readelf --sections --wide {prefix}/bin/goosefs")
     assert ".text" in sections and ".symtab" not in sections and ".debug_info" not in sections
     assert not host.succeeds(f"test -r {SITE_FILE}", "nobody"), "the site file may hold credentials"

@@ -6,6 +6,7 @@ mod format;
 mod fs;
 mod fsadmin;
 mod fsck;
+mod fuse;
 mod get_conf;
 mod local;
 mod master;
@@ -68,6 +69,9 @@ enum Command {
     /// Read, write and manage files
     #[command(subcommand)]
     Fs(fs::Command),
+    /// Mount GooseFS as a local file system
+    #[command(subcommand)]
+    Fuse(fuse::Command),
     /// Manage namespaces (mounted under stores)
     #[command(subcommand)]
     Ns(ns::Command),
@@ -113,6 +117,7 @@ impl Cli {
             Command::Format(args) => format::run(&args, &settings),
             Command::FormatMaster(args) => format::run_master(&args, &settings),
             Command::FormatWorker(args) => format::run_worker(&args, &settings),
+            Command::Fuse(command) => command.run(settings),
             Command::Fs(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Ns(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Fsadmin(command) => with_client(settings, async |context| command.run(&context).await),

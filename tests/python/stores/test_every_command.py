@@ -12,6 +12,7 @@ import uuid
 import pytest
 
 from conftest import Group, eventually
+from fuse.mount import Mount, why_unavailable
 from stores.cluster import Cluster, store_flags
 
 # Each row is a transcript: commands, each followed by a pattern that its output must contain, or by its exit code.
@@ -185,6 +186,16 @@ def test_command(name, shared, tmp_path_factory):
             eventually(lambda step=step: passes(*step), what=step)
         else:
             assert passes(*step), step
+
+
+@covers("fuse mount", "fuse stat", "fuse umount")
+def test_fuse_commands(shared):
+    if reason := why_unavailable():
+        pytest.skip(reason)
+    with Mount(shared, "/") as mount:
+        assert re.search(f"^{mount.pid} +{mount.path} +/ +running$", shared.cli("fuse", "stat"), re.MULTILINE)
+        shared.cli("fuse", "umount", mount.path)
+        assert str(mount.path) not in shared.cli("fuse", "stat", "--json")
 
 
 @covers("ns update")

@@ -43,6 +43,8 @@ pub enum Part {
     Past,
     /// Random reads: bytes fetched when cold, and speed when warm
     Pieces,
+    /// Reads through a FUSE mount against a local file and rclone, and its memory; about 4 minutes
+    Fuse,
     /// Memory under slow readers
     SlowReaders,
     /// CPU cost of the cache advisor
@@ -137,6 +139,7 @@ impl Bench {
                     Part::Spark => script::measure("spark", &ground, &self.remote),
                     Part::Past => Box::pin(past::measure(&ground)).await,
                     Part::Pieces => Box::pin(pieces::measure(&ground)).await,
+                    Part::Fuse => script::measure("fuse", &ground, &self.remote),
                     Part::SlowReaders => Box::pin(slow_readers::measure(&ground)).await,
                     Part::Advisor => Box::pin(advisor::measure(&ground)).await,
                     Part::Start => Box::pin(start::measure(&ground)).await,

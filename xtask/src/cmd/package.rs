@@ -116,6 +116,7 @@ impl Builder<'_> {
     fn stage(&self, dir: &Path, prefix: &str, zsh_dir: &str) -> Result<()> {
         write(&dir.join("bin/goosefs"), read(&self.binary)?, EXECUTABLE)?;
         write(&dir.join("share/goosefs/goosefs-hadoop.jar"), read(&self.jar)?, DATA)?;
+        write(&dir.join("bin/goosefs-fuse"), self.source("goosefs-fuse")?, EXECUTABLE)?;
         for (name, mode) in [(SITE_FILE, DATA), ("setup-host", EXECUTABLE)] {
             write(&dir.join("share/goosefs").join(name), self.source(name)?, mode)?;
         }

@@ -27,6 +27,14 @@ where
 {
     let directory = log_dir.map(Path::to_owned).or_else(|| settings.word_if_set("goosefs.logs.dir").map(Into::into));
     logging::start("info", directory.as_deref(), name)?;
+    run_logged(settings, serve)
+}
+
+/// Like [`run`], for a server that has started its own log.
+pub fn run_logged<F>(settings: &Settings, serve: impl FnOnce() -> anyhow::Result<F>) -> anyhow::Result<ExitCode>
+where
+    F: Future<Output = anyhow::Result<()>>,
+{
     // Several crates bring TLS; this is the one provider. A second call cannot happen: a process runs one role.
     let _ = rustls::crypto::ring::default_provider().install_default();
     open_all_files();

@@ -128,7 +128,6 @@ const fn unneeded(key: &'static str, why: &'static str) -> Setting {
 const ONE_DATABASE: &str = "inodes are always stored in one metastore, and block locations in memory.";
 const POOLS: &str = "connections are multiplexed and opened on demand.";
 const JOBS: &str = "there is no job service yet.";
-const FUSE: &str = "there is no FUSE mount yet.";
 const HADOOP: &str = "set it in the Hadoop configuration instead.";
 const PAGE_CACHE: &str = "this client has no local page cache.";
 const NO_TTL: &str = "TTLs are not supported.";
@@ -266,7 +265,7 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.worker.network.block.reader.threads.max", "reads are tasks; set goosefs.worker.process.memory.budget."),
     row("goosefs.worker.data.server.domain.socket.address", Path, "", Worker, "Unix socket for short-circuit reads, or an existing directory to create it in. Set it for containers that share a volume but no network namespace. If unset, an abstract socket is used."),
     unneeded("goosefs.worker.data.server.domain.socket.as.uuid", "clients get the socket's address from the worker."),
-    unneeded("goosefs.worker.fuse.{rest}", FUSE),
+    unneeded("goosefs.worker.fuse.{rest}", "workers do not mount; run `goosefs fuse mount` beside the worker."),
     // security
     row("goosefs.security.authentication.type", Choice(&["SIMPLE", "NOSASL", "CUSTOM", "KERBEROS"]), "SIMPLE", All, "Authentication method. Only SIMPLE and NOSASL are supported; neither verifies the user's identity."),
     row("goosefs.security.authentication.strict.channel", Bool, "false", Servers, "Reject requests on channels that a restarted server does not recognise, instead of running them as the login user."),
@@ -364,19 +363,25 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.job.master.rpc.addresses", JOBS),
     unneeded("goosefs.job.master.embedded.journal.addresses", JOBS),
     unneeded("goosefs.job.master.embedded.journal.port", JOBS),
-    unneeded("goosefs.fuse.cached.paths.max", FUSE),
-    unneeded("goosefs.fuse.debug.enabled", FUSE),
-    unneeded("goosefs.fuse.fs.name", FUSE),
-    unneeded("goosefs.fuse.jnifuse.enabled", FUSE),
-    unneeded("goosefs.fuse.shared.caching.reader.enabled", FUSE),
-    unneeded("goosefs.fuse.logging.threshold", FUSE),
-    unneeded("goosefs.fuse.maxwrite.bytes", FUSE),
-    unneeded("goosefs.fuse.user.group.translation.enabled", FUSE),
-    unneeded("goosefs.fuse.web.enabled", FUSE),
-    unneeded("goosefs.fuse.web.port", FUSE),
-    unneeded("goosefs.fuse.list.entries.cache.{rest}", FUSE),
-    unneeded("goosefs.fuse.async.release.wait_time.max.ms", FUSE),
-    unneeded("goosefs.fuse.umount.timeout", FUSE),
+    // FUSE
+    row("goosefs.fuse.memory.budget", Bytes, "512MB", Client, "Memory of one mount's daemon, at least 128MB. The kernel's page cache is not counted."),
+    row("goosefs.fuse.spool.dir", Path, "${goosefs.home}/fuse-spool", Client, "Local directory for files that are being changed through a mount. Mounts may share it."),
+    row("goosefs.fuse.spool.quota", Bytes, "10GB", Client, "Total length of the files in one mount's spool. Beyond it, appends, truncations and random writes fail with ENOSPC."),
+    row("goosefs.fuse.request.timeout", Duration, "60s", Client, "How long a mount waits for a master or worker before a request fails with EIO."),
+    row("goosefs.fuse.umount.timeout", Duration, "120s", Client, "How long `fuse umount`, or a daemon that received SIGTERM, waits for open files to be closed."),
+    row("goosefs.fuse.fs.name", Text, "goosefs-fuse", Client, "Name of a mount in the output of `mount` and `df`."),
+    row("goosefs.fuse.debug.enabled", Bool, "false", Client, "Whether a mount logs every request."),
+    row("goosefs.fuse.logging.threshold", Duration, "10s", Client, "A mount logs requests that take longer than this. -1 disables the warning."),
+    row("goosefs.fuse.web.enabled", Bool, "false", Client, "Whether a mount serves metrics over HTTP."),
+    row("goosefs.fuse.web.bind.host", Text, "0.0.0.0", Client, "Address that a mount's web port listens on."),
+    row("goosefs.fuse.web.port", PORT, "9213", Client, "HTTP port of a mount, for health checks and metrics."),
+    unneeded("goosefs.fuse.cached.paths.max", "goosefs.fuse.memory.budget limits the cached paths."),
+    unneeded("goosefs.fuse.jnifuse.enabled", "the mount does not use Java."),
+    unneeded("goosefs.fuse.shared.caching.reader.enabled", "readers share the kernel's page cache."),
+    unneeded("goosefs.fuse.maxwrite.bytes", "a mount always accepts writes of up to 1 MiB."),
+    unneeded("goosefs.fuse.user.group.translation.enabled", "a mount always translates user and group names."),
+    unneeded("goosefs.fuse.list.entries.cache.{rest}", "use the mount options entry_timeout and attr_timeout."),
+    unneeded("goosefs.fuse.async.release.wait_time.max.ms", "a file is complete when close returns."),
     // under stores
     row("goosefs.underfs.s3.{rest}", Text, "", Master, "S3 option for the root store."),
     row("fs.cosn.userinfo.secretId", Text, "", Master, "COS SecretId for the root store.").secret(),

@@ -1,0 +1,35 @@
+//! The configuration of a mount.
+
+use crate::Options;
+use client::ClientConfig;
+use std::path::PathBuf;
+use std::time::Duration;
+use types::GfsPath;
+
+/// The configuration of a [`crate::Mount`]. Defaults are listed in `docs/settings.md`.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The cluster and the daemon's user. Its timeouts are capped by `timeout`.
+    pub client: ClientConfig,
+    /// The GooseFS directory to mount.
+    pub root: GfsPath,
+    pub mount_point: PathBuf,
+    /// The first column of the mount table.
+    pub source: String,
+    pub options: Options,
+    /// At least [`Config::MEMORY_BYTES_MIN`].
+    pub memory_bytes: u64,
+    pub spool_dir: PathBuf,
+    pub spool_bytes: u64,
+    /// How long a request waits for an unresponsive master or worker.
+    pub timeout: Duration,
+    /// Requests that take longer are logged.
+    pub slow_request: Option<Duration>,
+    /// The host and port of the metrics server.
+    pub web: Option<(String, u16)>,
+}
+
+impl Config {
+    /// The smallest budget in which every kind of buffer fits.
+    pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
+}

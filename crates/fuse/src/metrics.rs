@@ -1,0 +1,71 @@
+//! Metrics, and the HTTP server that exports them.
+
+use crate::vfs::Vfs;
+use axum::Router;
+use axum::extract::State;
+use axum::http::header;
+use axum::response::IntoResponse;
+use axum::routing::get;
+use fuser::Errno;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::Registry;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(crate) struct Metrics {
+    pub read_bytes: Counter,
+    pub written_bytes: Counter,
+    pub passthrough_opens: Counter,
+    durations: Family<[(&'static str, &'static str); 1], Histogram>,
+    errors: Family<[(&'static str, String); 2], Counter>,
+}
+
+impl Metrics {
+    pub fn new() -> Metrics {
+        Metrics {
+            read_bytes: Counter::default(),
+            written_bytes: Counter::default(),
+            passthrough_opens: Counter::default(),
+            durations: Family::new_with_constructor(|| Histogram::new(exponential_buckets(25e-6, 4.0, 12))),
+            errors: Family::default(),
+        }
+    }
+
+    pub fn record(&self, operation: &'static str, duration: Duration, error: Option<Errno>) {
+        self.durations.get_or_create(&[("operation", operation)]).observe(duration.as_secs_f64());
+        if let Some(errno) = error {
+            let name = format!("{:?}", nix::errno::Errno::from_raw(errno.code()));
+            self.errors.get_or_create(&[("operation", operation.to_owned()), ("errno", name)]).inc();
+        }
+    }
+}
+
+pub(crate) fn router(vfs: Arc<Vfs>) -> Router {
+    Router::new()
+        .route("/healthz", get(|| async { "alive\n" }))
+        .route("/metrics/prometheus", get(prometheus))
+        .route("/metrics/prometheus/", get(prometheus))
+        .with_state(vfs)
+}
+
+async fn prometheus(State(vfs): State<Arc<Vfs>>) -> impl IntoResponse {
+    let (metrics, mut registry) = (&vfs.metrics, Registry::with_prefix("goosefs_fuse"));
+    registry.register("request_seconds", "Duration of requests", metrics.durations.clone());
+    registry.register("errors", "Requests that failed", metrics.errors.clone());
+    registry.register("read_bytes", "Bytes read through the daemon", metrics.read_bytes.clone());
+    registry.register("written_bytes", "Bytes written", metrics.written_bytes.clone());
+    registry.register("passthrough_opens", "Opens that used passthrough", metrics.passthrough_opens.clone());
+    registry.register("open_handles", "Open files and directories", gauge(vfs.handles.count()));
+    registry.register("inode_bytes", "Estimated memory of cached inodes", gauge(vfs.nodes.bytes()));
+    registry.register("spool_bytes", "Spool space in use", gauge(vfs.spool.used_bytes()));
+    let mut text = String::new();
+    prometheus_client::encoding::text::encode(&mut text, &registry).expect("writing to a string cannot fail");
+    ([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text)
+}
+
+fn gauge(value: impl TryInto<i64>) -> ConstGauge {
+    ConstGauge::new(value.try_into().unwrap_or(i64::MAX))
+}

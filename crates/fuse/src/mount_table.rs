@@ -1,0 +1,180 @@
+//! Finds and unmounts the GooseFS mounts of this host. The kernel's mount table is the only record of them.
+
+use crate::Error;
+use nix::errno::Errno;
+use nix::mount::{MntFlags, umount2};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use std::ffi::OsString;
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+use std::{fs, io, thread};
+
+/// The file-system type is `fuse.` and this, which is also the program that mount(8) runs for it.
+pub(crate) const SUBTYPE: &str = "goosefs-fuse";
+/// An attribute of the root with the daemon's process id and the mounted path. The kernel checks no permission in
+/// this namespace, so reading it needs no master.
+pub(crate) const DAEMON_XATTR: &str = "system.goosefs.daemon";
+const MOUNT_TABLE: &str = "/proc/self/mountinfo";
+const DAEMON_TIMEOUT: Duration = Duration::from_secs(3);
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A GooseFS entry in the mount table.
+#[derive(PartialEq, Eq, Debug)]
+pub struct Mounted {
+    pub mount_point: PathBuf,
+    /// `major:minor`.
+    device: String,
+}
+
+/// The state of a mount's daemon.
+#[derive(PartialEq, Eq, Debug)]
+pub enum Daemon {
+    Running {
+        pid: i32,
+        path: String,
+    },
+    Exited,
+    /// It does not respond, or the mount belongs to another user.
+    Unknown,
+}
+
+/// Lists the GooseFS mounts in this mount namespace.
+pub fn mounts() -> Result<Vec<Mounted>, Error> {
+    let table =
+        fs::read(MOUNT_TABLE).map_err(|source| Error::System { verb: "read", path: MOUNT_TABLE.into(), source })?;
+    Ok(table.split(|byte| *byte == b'\n').filter_map(parse_line).collect())
+}
+
+impl Mounted {
+    /// Finds the mount at a path. Errors: [`Error::NotMounted`].
+    pub fn at(mount_point: &Path) -> Result<Mounted, Error> {
+        let path = resolve(mount_point);
+        mounts()?.into_iter().rfind(|mounted| mounted.mount_point == path).ok_or(Error::NotMounted(path))
+    }
+
+    /// Queries the daemon. If it hangs, a thread stays blocked.
+    pub fn daemon(&self) -> Daemon {
+        let (path, (sender, receiver)) = (self.mount_point.clone(), mpsc::sync_channel(1));
+        thread::spawn(move || sender.send(query_daemon(&path)));
+        receiver.recv_timeout(DAEMON_TIMEOUT).ok().flatten().unwrap_or(Daemon::Unknown)
+    }
+
+    /// Waits up to `timeout` for open files to be closed, unmounts, and waits briefly for the daemon to exit.
+    pub fn unmount(&self, timeout: Duration) -> Result<(), Error> {
+        let process = match self.daemon() {
+            Daemon::Exited => return self.force_unmount(),
+            Daemon::Running { pid, .. } => Pid::from_raw(pid).and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok()),
+            Daemon::Unknown => None,
+        };
+        let started = Instant::now();
+        loop {
+            match self.try_unmount(MntFlags::empty(), "-u") {
+                Err(Error::Busy(_)) if started.elapsed() < timeout => thread::sleep(BUSY_INTERVAL),
+                outcome => break outcome?,
+            }
+        }
+        if let Some(process) = process {
+            // Best effort: the daemon stays while the mount has a copy elsewhere, such as in a container.
+            let wait = PollTimeout::try_from(DAEMON_TIMEOUT).unwrap_or(PollTimeout::MAX);
+            let _ = poll(&mut [PollFd::new(process.as_fd(), PollFlags::POLLIN)], wait);
+        }
+        Ok(())
+    }
+
+    /// Unmounts at once. For root, this also fails all requests on open files.
+    pub fn force_unmount(&self) -> Result<(), Error> {
+        self.try_unmount(MntFlags::MNT_FORCE | MntFlags::MNT_DETACH, "-uz")
+    }
+
+    /// Sets the kernel's readahead for this mount, if the process is privileged.
+    pub(crate) fn set_readahead(&self, bytes: u32) {
+        let setting = format!("/sys/class/bdi/{}/read_ahead_kb", self.device);
+        if let Err(error) = fs::write(setting, (bytes >> 10).to_string()) {
+            tracing::debug!(%error, "cannot raise the kernel's readahead");
+        }
+    }
+
+    fn try_unmount(&self, flags: MntFlags, fusermount_flags: &str) -> Result<(), Error> {
+        let path = self.mount_point.clone();
+        let outcome = match umount2(&path, flags) {
+            Err(Errno::EPERM) => fusermount(fusermount_flags, &path),
+            outcome => outcome.map_err(io::Error::from),
+        };
+        outcome.map_err(|error| match error.kind() {
+            io::ErrorKind::ResourceBusy => Error::Busy(path),
+            _ => Error::of_fusermount("unmount", path, error),
+        })
+    }
+}
+
+/// Makes a mount point absolute, even if it is stale.
+pub(crate) fn resolve(mount_point: &Path) -> PathBuf {
+    let path: PathBuf = std::path::absolute(mount_point).as_deref().unwrap_or(mount_point).components().collect();
+    let through_parent = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+    path.canonicalize().ok().or_else(through_parent).unwrap_or(path)
+}
+
+fn query_daemon(mount_point: &Path) -> Option<Daemon> {
+    let mut value = [0; 2 * types::MAX_PATH_BYTES];
+    let length = match rustix::fs::getxattr(mount_point, DAEMON_XATTR, &mut value[..]) {
+        Err(rustix::io::Errno::NOTCONN | rustix::io::Errno::CONNABORTED) => return Some(Daemon::Exited),
+        outcome => outcome.ok()?,
+    };
+    let (pid, path) = str::from_utf8(&value[..length]).ok()?.split_once(' ')?;
+    Some(Daemon::Running { pid: pid.parse().ok().filter(|pid| *pid > 0)?, path: path.to_owned() })
+}
+
+fn fusermount(flags: &str, mount_point: &Path) -> io::Result<()> {
+    let output = Command::new("fusermount3").env("LC_ALL", "C").args([flags, "--"]).arg(mount_point).output()?;
+    match String::from_utf8_lossy(&output.stderr).trim() {
+        _ if output.status.success() => Ok(()),
+        message if message.ends_with("busy") => Err(io::ErrorKind::ResourceBusy.into()),
+        message => Err(io::Error::other(message)),
+    }
+}
+
+/// Parses a line of proc_pid_mountinfo(5), if it describes a GooseFS mount.
+fn parse_line(line: &[u8]) -> Option<Mounted> {
+    let mut fields = line.split(|byte| *byte == b' ');
+    let (device, mount_point) = (fields.nth(2)?, fields.nth(1)?);
+    let subtype = fields.skip_while(|field| *field != b"-").nth(1)?.strip_prefix(b"fuse.")?;
+    (subtype == SUBTYPE.as_bytes())
+        .then(|| Mounted { mount_point: unescape(mount_point), device: String::from_utf8_lossy(device).into() })
+}
+
+/// Decodes octal escapes such as `\040`.
+fn unescape(mut field: &[u8]) -> PathBuf {
+    let mut path = Vec::new();
+    while let Some((&first, rest)) = field.split_first() {
+        let digits = rest.get(..3).filter(|_| first == b'\\');
+        let escaped = digits.and_then(|digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 8).ok());
+        path.push(escaped.unwrap_or(first));
+        field = if escaped.is_some() { &rest[3..] } else { rest };
+    }
+    OsString::from_vec(path).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LINE: &[u8] = br"36 25 0:52 / /mnt/a\040b\134 rw,nosuid shared:7 - fuse.goosefs-fuse /data rw,user_id=0";
+
+    #[test]
+    fn only_goosefs_mounts_are_listed() {
+        assert_eq!(parse_line(LINE), Some(Mounted { mount_point: r"/mnt/a b\".into(), device: "0:52".into() }));
+        assert_eq!(parse_line(b"36 25 0:52 / /mnt rw - fuse.rclone fuse.goosefs-fuse rw"), None);
+    }
+
+    #[test]
+    fn fuzz_mount_table() {
+        testkit::fuzz::fuzz("mount_table", &[LINE.to_vec()], |line| {
+            assert!(parse_line(line).is_none_or(|mounted| mounted.mount_point.as_os_str().len() < line.len()));
+        });
+    }
+}

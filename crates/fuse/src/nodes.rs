@@ -1,0 +1,176 @@
+//! The table of nodes that the kernel has looked up and not yet forgotten.
+//!
+//! A node's id is normally the file's inode number. If the kernel still holds that id for an older generation, the
+//! new node gets an alias. Lock order: the table before any node's state.
+
+use crate::error::Result;
+use crate::node::Node;
+use client::files::Entry;
+use fuser::{Errno, INodeNo};
+use parking_lot::Mutex;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::sync::Notify;
+use types::{GfsPath, InodeId};
+
+const FIRST_ALIAS: u64 = 1 << 62;
+
+pub(crate) struct Nodes {
+    table: Mutex<Table>,
+    limit_bytes: usize,
+    /// Signalled while the table is above seven eighths of its limit.
+    pub nearly_full: Notify,
+}
+
+#[derive(Default)]
+struct Table {
+    slots: HashMap<INodeNo, Slot>,
+    /// The newest node of each inode whose id is an alias.
+    aliases: HashMap<InodeId, INodeNo>,
+    alias_count: u64,
+    bytes: usize,
+}
+
+struct Slot {
+    node: Arc<Node>,
+    lookups: u64,
+    used: Instant,
+    bytes: usize,
+}
+
+/// Returns `st_ino`, which is the same on every mount. FUSE reserves 0 and 1.
+pub(crate) fn inode_number(inode: InodeId) -> INodeNo {
+    INodeNo(inode.0 + 2)
+}
+
+impl Nodes {
+    pub fn new(root: Entry, limit_bytes: usize) -> Nodes {
+        let mut table = Table::default();
+        table.insert(Node::new(INodeNo::ROOT, INodeNo::ROOT, Arc::new(root), Instant::now()));
+        Nodes { table: Mutex::new(table), limit_bytes, nearly_full: Notify::new() }
+    }
+
+    pub fn get(&self, id: INodeNo) -> Result<Arc<Node>> {
+        let mut table = self.table.lock();
+        let slot = table.slots.get_mut(&id).ok_or(Errno::ESTALE)?;
+        slot.used = Instant::now();
+        Ok(slot.node.clone())
+    }
+
+    pub fn newest(&self, inode: InodeId) -> Option<Arc<Node>> {
+        self.table.lock().newest(inode).map(|slot| slot.node.clone())
+    }
+
+    /// Returns the node for metadata that was requested at `asked`, and counts one kernel reference to it.
+    pub fn remember(&self, parent: INodeNo, entry: Arc<Entry>, asked: Instant) -> Arc<Node> {
+        let mut table = self.table.lock();
+        if let Some(slot) = table.newest(entry.inode).filter(|slot| slot.node.update(&entry, asked)) {
+            slot.lookups += 1;
+            slot.used = Instant::now();
+            slot.node.state.lock().parent = parent;
+            return slot.node.clone();
+        }
+        let node = Node::new(table.allocate_id(entry.inode), parent, entry, asked);
+        table.insert(node.clone());
+        if table.bytes > self.limit_bytes / 8 * 7 {
+            self.nearly_full.notify_one();
+        }
+        node
+    }
+
+    pub fn forget(&self, id: INodeNo, lookups: u64) {
+        let mut table = self.table.lock();
+        let Some(slot) = table.slots.get_mut(&id) else { return };
+        slot.lookups = slot.lookups.saturating_sub(lookups);
+        if slot.lookups == 0 {
+            let (inode, bytes) = (slot.node.inode, slot.bytes);
+            table.slots.remove(&id);
+            table.bytes -= bytes;
+            if table.aliases.get(&inode) == Some(&id) {
+                table.aliases.remove(&inode);
+            }
+        }
+    }
+
+    /// Updates the paths below a renamed directory. Cost: one pass over the table.
+    pub fn move_children(&self, from: &GfsPath, to: &GfsPath) {
+        for slot in self.table.lock().slots.values() {
+            let mut state = slot.node.state.lock();
+            let moved = state.entry.status.path.below(from).map(|rest| GfsPath::parse(&format!("{to}/{rest}")));
+            if let Some(Ok(path)) = moved {
+                state.move_to(path);
+            }
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.table.lock().bytes
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.bytes() > self.limit_bytes
+    }
+
+    /// Chooses closed nodes without children whose eviction leaves the table three quarters full. Files go before
+    /// directories, least recently used first.
+    pub fn victims(&self) -> Vec<INodeNo> {
+        let table = self.table.lock();
+        let mut excess_bytes = table.bytes.saturating_sub(self.limit_bytes / 4 * 3);
+        let (mut closed, mut parents) = (Vec::new(), HashSet::new());
+        for (id, slot) in &table.slots {
+            let state = slot.node.state.lock();
+            parents.insert(state.parent);
+            if state.handles == 0 {
+                closed.push(((state.entry.status.folder, slot.used), *id, slot.bytes));
+            }
+        }
+        drop(table);
+        closed.sort_unstable_by_key(|(rank, ..)| *rank);
+        let leaves = closed.into_iter().filter(|(_, id, _)| !parents.contains(id));
+        leaves
+            .map_while(|(_, id, bytes)| {
+                excess_bytes = excess_bytes.checked_sub(bytes)?;
+                Some(id)
+            })
+            .collect()
+    }
+}
+
+impl Table {
+    fn newest(&mut self, inode: InodeId) -> Option<&mut Slot> {
+        self.slots.get_mut(self.aliases.get(&inode).unwrap_or(&inode_number(inode)))
+    }
+
+    fn allocate_id(&mut self, inode: InodeId) -> INodeNo {
+        if !self.slots.contains_key(&inode_number(inode)) {
+            self.aliases.remove(&inode);
+            return inode_number(inode);
+        }
+        self.alias_count += 1;
+        let alias = INodeNo(FIRST_ALIAS + self.alias_count);
+        self.aliases.insert(inode, alias);
+        alias
+    }
+
+    fn insert(&mut self, node: Arc<Node>) {
+        let bytes = estimate_bytes(&node.entry());
+        self.bytes += bytes;
+        self.slots.insert(node.id, Slot { node, lookups: 1, used: Instant::now(), bytes });
+    }
+}
+
+/// Estimates the memory of a node, with its share of the table.
+fn estimate_bytes(entry: &Entry) -> usize {
+    const BLOCK_BYTES: usize = 256;
+    const ATTRIBUTE_BYTES: usize = 256;
+    let status = &entry.status;
+    let link = status.symlink.as_deref().unwrap_or_default();
+    let text = [status.path.as_str(), &status.ufs_path, &status.fingerprint, &status.owner, &status.group, link];
+    let xattrs = status.xattr.iter().map(|(name, value)| name.len() + value.len());
+    let headers = entry.headers.iter().flatten().map(|(name, value)| name.len() + value.len());
+    size_of::<(Node, Entry, [Slot; 3])>()
+        + text.map(str::len).iter().sum::<usize>()
+        + xattrs.chain(headers).map(|bytes| bytes + ATTRIBUTE_BYTES).sum::<usize>()
+        + status.blocks.len() * BLOCK_BYTES
+}

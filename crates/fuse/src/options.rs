@@ -1,0 +1,139 @@
+//! Parses the comma-separated options of `-o` and fstab.
+
+use crate::Error;
+use crate::budget::REQUEST_BYTES;
+use fuser::{MountOption, SessionACL};
+use std::str::FromStr;
+use std::time::Duration;
+
+/// Options that are meant for mount(8), or that ask for the mount's only behaviour. `mount.fuse3` adds `dev` and
+/// `suid` by itself, but a mount is always `nodev,nosuid`.
+const WITHOUT_EFFECT: &str = "defaults auto noauto user users nouser nofail _netdev atime noatime relatime nodiratime \
+                              dev nodev suid nosuid async dirsync kernel_cache auto_cache big_writes nonempty";
+
+/// Mount options, as listed in `docs/fuse.md`. Of two conflicting options, the later one wins.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Options {
+    /// The `goosefs.KEY=VALUE` options, which the caller applies to its settings.
+    pub settings: Vec<(String, String)>,
+    pub(crate) read_only: bool,
+    pub(crate) acl: SessionACL,
+    /// The kernel checks permissions. Always set if other users have access, because cached data bypasses the daemon.
+    pub(crate) default_permissions: bool,
+    pub(crate) direct_io: bool,
+    pub(crate) passthrough: bool,
+    pub(crate) nocto: bool,
+    pub(crate) attr_timeout: Duration,
+    pub(crate) entry_timeout: Duration,
+    pub(crate) max_readahead: u32,
+    max_read: Option<u32>,
+    noexec: bool,
+    sync: bool,
+    auto_unmount: bool,
+}
+
+impl FromStr for Options {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Options, Error> {
+        let second = Duration::from_secs(1);
+        let mut options =
+            Options { attr_timeout: second, entry_timeout: second, max_readahead: REQUEST_BYTES, ..Options::default() };
+        for option in text.split(',').map(str::trim).filter(|option| !option.is_empty() && !option.starts_with("x-")) {
+            let applied = match option.split_once('=') {
+                Some((name, value)) => options.set_value(name, value),
+                None => options.set_flag(option),
+            };
+            applied.map_err(|problem| Error::Option { option: option.to_owned(), problem })?;
+        }
+        if options.passthrough && !options.read_only {
+            return Err(Error::Option { option: "passthrough".into(), problem: "needs a read-only mount; add ro" });
+        }
+        options.default_permissions |= options.acl != SessionACL::Owner;
+        Ok(options)
+    }
+}
+
+const UNKNOWN: &str = "is not supported; `goosefs fuse mount --help` lists the options";
+
+impl Options {
+    fn set_flag(&mut self, name: &str) -> Result<(), &'static str> {
+        match name {
+            "ro" | "rw" => self.read_only = name == "ro",
+            "exec" | "noexec" => self.noexec = name == "noexec",
+            "allow_other" => self.acl = SessionACL::All,
+            "allow_root" => self.acl = SessionACL::RootAndOwner,
+            "default_permissions" => self.default_permissions = true,
+            "direct_io" => self.direct_io = true,
+            "passthrough" => self.passthrough = true,
+            "nocto" => self.nocto = true,
+            "sync" => self.sync = true,
+            "auto_unmount" => self.auto_unmount = true,
+            _ if WITHOUT_EFFECT.split(' ').any(|known| known == name) => {}
+            _ => return Err(UNKNOWN),
+        }
+        Ok(())
+    }
+
+    fn set_value(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
+        let bytes = value.parse().map_err(|_| "needs a number of bytes below 4 GiB, such as 131072");
+        let seconds = value.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        let seconds = seconds.ok_or("needs a number of seconds, such as 60 or 0.5");
+        match name {
+            "attr_timeout" => self.attr_timeout = seconds?,
+            "entry_timeout" => self.entry_timeout = seconds?,
+            "max_readahead" => self.max_readahead = bytes?,
+            "max_read" => self.max_read = Some(bytes?),
+            "fsname" => self.settings.push(("goosefs.fuse.fs.name".into(), value.into())),
+            // A libfuse tuning option that is common in GooseFS deployments.
+            "max_idle_threads" => {}
+            _ if name.starts_with("goosefs.") => self.settings.push((name.into(), value.into())),
+            _ => return Err(UNKNOWN),
+        }
+        Ok(())
+    }
+
+    /// Returns the options that the kernel or `fusermount3` applies.
+    pub(crate) fn for_kernel(&self) -> impl Iterator<Item = MountOption> {
+        let options = [
+            Some(MountOption::NoAtime),
+            self.read_only.then_some(MountOption::RO),
+            self.default_permissions.then_some(MountOption::DefaultPermissions),
+            self.noexec.then_some(MountOption::NoExec),
+            self.sync.then_some(MountOption::Sync),
+            self.auto_unmount.then_some(MountOption::AutoUnmount),
+            self.max_read.map(|bytes| MountOption::CUSTOM(format!("max_read={bytes}"))),
+        ];
+        options.into_iter().flatten()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fstab_options_are_accepted_and_the_last_one_wins() {
+        let options: Options = "ro,_netdev,x-systemd.after=a,suid,rw, attr_timeout=0.5,goosefs.a=b=c,".parse().unwrap();
+        assert_eq!(options.for_kernel().collect::<Vec<_>>(), [MountOption::NoAtime]);
+        assert_eq!(options.attr_timeout, Duration::from_millis(500));
+        assert_eq!(options.settings, [("goosefs.a".to_owned(), "b=c".to_owned())]);
+    }
+
+    #[test]
+    fn an_invalid_option_is_named() {
+        for option in ["allow_others", "attr_timeout=-1", "entry_timeout=nan", "max_read=1M", "ro=1", "passthrough"] {
+            assert!(option.parse::<Options>().unwrap_err().to_string().contains(option));
+        }
+    }
+
+    #[test]
+    fn fuzz_mount_options() {
+        let samples = [b"ro,passthrough,allow_other,attr_timeout=1.5,max_read=4096,goosefs.a=b".to_vec()];
+        testkit::fuzz::fuzz("mount_options", &samples, |bytes| {
+            let Ok(options) = String::from_utf8_lossy(bytes).parse::<Options>() else { return };
+            assert!(options.read_only || !options.passthrough);
+            assert!(options.default_permissions || options.acl == SessionACL::Owner);
+        });
+    }
+}

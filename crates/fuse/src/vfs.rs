@@ -1,0 +1,104 @@
+//! The file-system operations, and the state that they share.
+
+mod attributes;
+mod list;
+mod maintenance;
+mod names;
+mod open;
+mod passthrough;
+mod read;
+mod rename;
+mod write;
+mod xattr;
+
+pub(crate) use attributes::{Attributes, SetAttributes, now};
+pub(crate) use list::Listing;
+pub(crate) use open::Opened;
+pub(crate) use passthrough::Passthrough;
+pub(crate) use read::Reading;
+
+use crate::Config;
+use crate::budget::Budget;
+use crate::error::{Result, errno};
+use crate::handle::Handles;
+use crate::metrics::Metrics;
+use crate::node::Node;
+use crate::nodes::Nodes;
+use crate::spool::Spool;
+use crate::users::Users;
+use client::FileSystem;
+use client::files::Entry;
+use fuser::Errno;
+use std::ffi::OsStr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use tokio::sync::watch;
+use types::{GfsPath, Name};
+
+pub(crate) struct Vfs {
+    pub config: Config,
+    pub budget: Budget,
+    pub nodes: Nodes,
+    pub handles: Handles,
+    pub spool: Arc<Spool>,
+    pub metrics: Metrics,
+    /// Passthrough was requested, and the kernel has not refused it.
+    pub may_pass_through: AtomicBool,
+    fs: FileSystem,
+    users: Users,
+    reopens: open::Reopens,
+    /// The sources of renames in progress.
+    moving: watch::Sender<Vec<GfsPath>>,
+}
+
+/// The thread that made a request.
+#[derive(Clone, Copy)]
+pub(crate) struct Caller {
+    pub uid: u32,
+    pub gid: u32,
+    pub pid: u32,
+}
+
+impl Vfs {
+    pub fn new(config: Config, fs: FileSystem, root: Entry) -> Vfs {
+        let budget = Budget::new(config.memory_bytes);
+        Vfs {
+            nodes: Nodes::new(root, budget.node_bytes),
+            handles: Handles::default(),
+            spool: Spool::new(config.spool_dir.clone(), config.spool_bytes),
+            metrics: Metrics::new(),
+            may_pass_through: AtomicBool::new(config.options.passthrough),
+            users: Users::new(&fs.config().user),
+            reopens: open::Reopens::default(),
+            moving: watch::Sender::default(),
+            config,
+            budget,
+            fs,
+        }
+    }
+
+    /// Returns the path of a node once no local rename affects it.
+    pub async fn settled_path(&self, node: &Node) -> GfsPath {
+        let is_settled = |moving: &Vec<GfsPath>| !moving.iter().any(|source| node.path().is_within(source));
+        drop(self.moving.subscribe().wait_for(is_settled).await);
+        node.path()
+    }
+
+    async fn child_path(&self, parent: &Node, name: &OsStr) -> Result<GfsPath> {
+        let name = Name::new(utf8(name)?).map_err(errno)?;
+        self.settled_path(parent).await.join(&name).map_err(errno)
+    }
+
+    /// Returns a client that acts as the caller.
+    fn client(&self, caller: Caller) -> FileSystem {
+        if caller.uid == self.users.own_uid {
+            self.fs.clone()
+        } else {
+            self.fs.as_user(&self.users.user_name(caller.uid))
+        }
+    }
+}
+
+fn utf8(text: &OsStr) -> Result<&str> {
+    text.to_str().ok_or(Errno::EILSEQ)
+}

@@ -1,0 +1,235 @@
+//! `getattr`, `setattr`, `access` and `statfs`.
+
+use super::{Caller, Vfs};
+use crate::budget::length_of;
+use crate::edit::Editor;
+use crate::error::{Result, errno, inode_errno};
+use crate::node::{Link, Node};
+use crate::nodes::inode_number;
+use client::files::{Change, Entry, Lookup, Time};
+use fuser::{Errno, FileAttr, FileHandle, FileType, INodeNo, TimeOrNow};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use types::{Mode, Right, UnixMs};
+
+const DIRECTORY_BYTES: u64 = 4096;
+const SETUID_AND_SETGID: u16 = 0o6000;
+/// Programs size their buffers by `st_blksize`, and read that much at every seek.
+const PREFERRED_IO_BYTES: u32 = 128 << 10;
+
+/// Attributes, and how long the kernel may cache them and the name.
+pub(crate) struct Attributes {
+    pub attr: FileAttr,
+    pub attr_ttl: Duration,
+    pub entry_ttl: Duration,
+}
+
+pub(crate) struct SetAttributes {
+    pub mode: Option<Mode>,
+    pub uid: Option<u32>,
+    pub gid: Option<u32>,
+    pub size: Option<u64>,
+    pub atime: Option<TimeOrNow>,
+    pub mtime: Option<TimeOrNow>,
+    pub handle: Option<FileHandle>,
+}
+
+impl Vfs {
+    pub async fn getattr(&self, caller: Caller, id: INodeNo) -> Result<Attributes> {
+        let node = self.nodes.get(id)?;
+        let is_self_contained = {
+            let state = node.state.lock();
+            if matches!(state.link, Link::Failed(_)) {
+                return Err(Errno::ESTALE);
+            }
+            // Reads send getattr too, and must not wait for a master. Lookups still refresh an open file.
+            state.handles > 0 && !state.entry.status.folder
+        };
+        if !is_self_contained {
+            self.refresh(caller, &node).await?;
+        }
+        Ok(self.attributes(&node))
+    }
+
+    pub async fn setattr(&self, caller: Caller, id: INodeNo, set: SetAttributes) -> Result<Attributes> {
+        let node = self.nodes.get(id)?;
+        let mut content = node.content.write().await;
+        match (set.size, set.handle) {
+            (Some(size), Some(handle)) => {
+                Editor::new(self, &self.handles.get(handle)?.fs, &node, &mut content)?.truncate(size).await?;
+            }
+            (Some(size), None) => self.truncate_by_name(caller, &node, &mut content, size).await?,
+            (None, _) => {}
+        }
+        // A truncation has set the modification time already.
+        let mtime = set.mtime.filter(|_| set.size.is_none());
+        if set.mode.is_some() || set.uid.or(set.gid).is_some() || set.atime.or(mtime).is_some() {
+            let change = Change {
+                mode: set.mode,
+                owner: set.uid.map(|uid| self.users.user_name(uid)),
+                group: set.gid.map(|gid| self.users.group_name(gid)),
+                modified: mtime.map(time_to_set),
+                accessed: set.atime.map(time_to_set),
+            };
+            self.change(caller, &node, change).await?;
+        }
+        Ok(self.attributes(&node))
+    }
+
+    pub async fn access(&self, caller: Caller, id: INodeNo, mask: i32) -> Result<()> {
+        let node = self.nodes.get(id)?;
+        let Some(right) = u8::try_from(mask).ok().filter(|bits| *bits != 0).and_then(Right::from_bits) else {
+            return Ok(());
+        };
+        let status = &self.fetch(caller, &node, right).await?.status;
+        // The master grants the superuser everything, but execution needs an execute bit.
+        let is_executable = status.folder || status.mode.bits() & 0o111 != 0;
+        if mask & libc::X_OK == 0 || is_executable { Ok(()) } else { Err(Errno::EACCES) }
+    }
+
+    pub async fn cached_bytes(&self) -> Result<u64> {
+        self.fs.used_bytes().await.map_err(errno)
+    }
+
+    /// Returns the entry that is now at the node's path, if the caller has the permission `right` on it.
+    pub(super) async fn fetch(&self, caller: Caller, node: &Node, right: Right) -> Result<Arc<Entry>> {
+        // The kernel's check is better, if there is one: it knows the groups of the process.
+        let access = Some(right).filter(|_| !self.config.options.default_permissions);
+        let (path, lookup) = (self.settled_path(node).await, Lookup { access, ..Lookup::default() });
+        self.client(caller).files().entry_with(&path, lookup).await.map(Arc::new).map_err(inode_errno)
+    }
+
+    /// Fetches expired attributes. The node of a replaced file keeps its last ones until the name is looked up again.
+    pub(super) async fn refresh(&self, caller: Caller, node: &Node) -> Result<()> {
+        if node.link() != Link::Current || !node.state.lock().valid_for(self.config.options.attr_timeout).is_zero() {
+            return Ok(());
+        }
+        let (asked, files) = (Instant::now(), self.client(caller).files());
+        if node.id == INodeNo::ROOT {
+            // By path, so that the mount survives the replacement of its directory.
+            let entry = files.entry(&self.config.root).await.map_err(errno)?;
+            let entry = entry.status.folder.then(|| Arc::new(entry)).ok_or(Errno::ENOTDIR)?;
+            let mut state = node.state.lock();
+            (state.entry, state.fetched) = (entry, asked);
+        } else {
+            let entry = files.entry_by_inode(node.inode).await.map_err(inode_errno)?;
+            if !entry.status.path.is_within(&self.config.root) {
+                return Err(Errno::ESTALE);
+            }
+            node.update(&Arc::new(entry), asked);
+        }
+        Ok(())
+    }
+
+    /// Returns the attributes for a reply that names a node.
+    ///
+    /// `fuser` sends one number as both the node id and `st_ino`. The attributes of an alias therefore expire at
+    /// once, and `stat` gets the real inode number from `getattr`.
+    pub(super) fn entry_attributes(&self, node: &Node) -> Attributes {
+        let mut attributes = self.attributes(node);
+        if attributes.attr.ino != node.id {
+            (attributes.attr.ino, attributes.attr_ttl) = (node.id, Duration::ZERO);
+        }
+        attributes
+    }
+
+    pub(super) fn attributes(&self, node: &Node) -> Attributes {
+        let (options, state) = (&self.config.options, node.state.lock());
+        let (entry, dirty, link, length) = (state.entry.clone(), state.dirty, state.link, state.length());
+        // Uncommitted attributes are not cached, because the commit may fail.
+        let attr_ttl = if dirty.is_some() { Duration::ZERO } else { state.valid_for(options.attr_timeout) };
+        let entry_ttl = options.entry_timeout.saturating_sub(state.fetched.elapsed());
+        drop(state);
+        let status = &entry.status;
+        let (kind, size) = match &status.symlink {
+            Some(target) => (FileType::Symlink, length_of(target.as_bytes())),
+            None if status.folder => (FileType::Directory, DIRECTORY_BYTES),
+            None => (FileType::RegularFile, length),
+        };
+        let attr = FileAttr {
+            ino: inode_number(node.inode),
+            size,
+            blocks: size.div_ceil(512),
+            atime: system_time(entry.accessed),
+            mtime: system_time(dirty.map_or(status.modified, |dirty| dirty.modified)),
+            ctime: system_time(dirty.map_or(entry.changed, |dirty| dirty.changed.max(entry.changed))),
+            crtime: system_time(status.created),
+            kind,
+            perm: status.mode.bits(),
+            // For a directory, 1 tells programs such as find that subdirectories are not counted.
+            nlink: u32::from(link != Link::Unlinked),
+            uid: self.users.uid(&status.owner),
+            gid: self.users.gid(&status.group),
+            rdev: 0,
+            blksize: PREFERRED_IO_BYTES,
+            flags: 0,
+        };
+        Attributes { attr, attr_ttl, entry_ttl }
+    }
+
+    async fn change(&self, caller: Caller, node: &Node, change: Change) -> Result<()> {
+        let modified = change.modified.map(resolve);
+        if node.link() == Link::Unlinked {
+            change_locally(Arc::make_mut(&mut node.state.lock().entry), change);
+        } else {
+            let path = self.settled_path(node).await;
+            let mut changed = self.client(caller).files().change(&path, change.clone()).await.map_err(inode_errno);
+            // The kernel clears these bits on behalf of a writer, who need not be the owner.
+            if matches!(changed, Err(Errno::EPERM)) && only_clears_setuid(&change, node.entry().status.mode) {
+                changed = self.fs.files().change(&path, change).await.map_err(inode_errno);
+            }
+            if !node.update(&Arc::new(changed?), Instant::now()) {
+                node.invalidate();
+            }
+        }
+        if let (Some(dirty), Some(modified)) = (&mut node.state.lock().dirty, modified) {
+            dirty.modified = modified;
+        }
+        Ok(())
+    }
+}
+
+fn only_clears_setuid(change: &Change, old: Mode) -> bool {
+    let Change { mode: Some(new), owner: None, group: None, modified: None, accessed: None } = change else {
+        return false;
+    };
+    *new != old && new.bits() | (old.bits() & SETUID_AND_SETGID) == old.bits()
+}
+
+fn change_locally(entry: &mut Entry, change: Change) {
+    let status = &mut entry.status;
+    status.mode = change.mode.unwrap_or(status.mode);
+    status.owner = change.owner.unwrap_or_else(|| status.owner.clone());
+    status.group = change.group.unwrap_or_else(|| status.group.clone());
+    status.modified = change.modified.map_or(status.modified, resolve);
+    entry.accessed = change.accessed.map_or(entry.accessed, resolve);
+    entry.changed = now();
+}
+
+pub(crate) fn now() -> UnixMs {
+    unix_ms(SystemTime::now())
+}
+
+fn resolve(time: Time) -> UnixMs {
+    match time {
+        Time::Now => now(),
+        Time::At(time) => time,
+    }
+}
+
+fn time_to_set(time: TimeOrNow) -> Time {
+    match time {
+        TimeOrNow::Now => Time::Now,
+        TimeOrNow::SpecificTime(time) => Time::At(unix_ms(time)),
+    }
+}
+
+fn unix_ms(time: SystemTime) -> UnixMs {
+    let millis = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
+    UnixMs(time.duration_since(UNIX_EPOCH).map_or_else(|before| -millis(before.duration()), millis))
+}
+
+fn system_time(time: UnixMs) -> SystemTime {
+    let span = Duration::from_millis(time.0.unsigned_abs());
+    if time.0 < 0 { UNIX_EPOCH - span } else { UNIX_EPOCH + span }
+}

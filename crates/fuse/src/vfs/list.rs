@@ -1,0 +1,110 @@
+//! `readdirplus`. A handle holds one page of the directory, however large that is.
+
+use super::{Attributes, Vfs};
+use crate::error::{Result, errno};
+use crate::handle::Handle;
+use client::files::{Entry, List};
+use fuser::FileHandle;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Instant;
+
+const PAGE_ENTRIES: usize = 256;
+/// The offset of the first entry after `.` and `..`.
+const FIRST_OFFSET: u64 = 2;
+
+/// The position of a directory handle.
+#[derive(Default)]
+pub(crate) struct Listing {
+    /// The number of entries that the caller has consumed, and the name of the last one.
+    consumed: u64,
+    after: Option<String>,
+    /// The names in the last reply. The next request's offset shows how many of them fitted the caller's buffer.
+    sent: Vec<String>,
+    /// The entries after `sent`. They can be dropped at any time.
+    pub(super) page: Option<Page>,
+}
+
+pub(super) struct Page {
+    entries: VecDeque<Arc<Entry>>,
+    next: Option<String>,
+    asked: Instant,
+}
+
+impl Vfs {
+    /// Passes entries from `offset` to `add`, each with the offset of its successor, until `add` reports a full reply.
+    pub async fn readdir(
+        &self,
+        handle: FileHandle,
+        offset: u64,
+        mut add: impl FnMut(u64, &str, &Attributes) -> bool,
+    ) -> Result<()> {
+        let handle = self.handles.get(handle)?;
+        let (directory, mut listing) = (&handle.node, handle.listing.lock().await);
+        let parent = directory.state.lock().parent;
+        let parent = self.nodes.get(parent).unwrap_or_else(|_| directory.clone());
+        for (next, name, node) in [(1, ".", directory), (FIRST_OFFSET, "..", &parent)] {
+            if offset < next && add(next, name, &self.attributes(node)) {
+                return Ok(());
+            }
+        }
+        let mut offset = offset.max(FIRST_OFFSET);
+        let mut page = self.seek(&handle, &mut listing, offset - FIRST_OFFSET).await?;
+        while let Some(entry) = page.entries.front() {
+            let (name, node) =
+                (entry.status.path.file_name(), self.nodes.remember(directory.id, entry.clone(), page.asked));
+            offset += 1;
+            if add(offset, name, &self.entry_attributes(&node)) {
+                self.nodes.forget(node.id, 1);
+                break;
+            }
+            listing.sent.push(name.to_owned());
+            page.entries.pop_front();
+            // Short replies slow the caller down to the pace of eviction.
+            if self.nodes.is_full() {
+                break;
+            }
+        }
+        listing.page = Some(page);
+        Ok(())
+    }
+
+    /// Returns the entries from the one at `index`. The page is empty only at the end of the directory.
+    async fn seek(&self, handle: &Handle, listing: &mut Listing, index: u64) -> Result<Page> {
+        if index == 0 || index < listing.consumed {
+            *listing = Listing::default();
+        }
+        for name in std::mem::take(&mut listing.sent) {
+            if listing.consumed == index {
+                listing.page = None;
+                break;
+            }
+            (listing.consumed, listing.after) = (listing.consumed + 1, Some(name));
+        }
+        // An older page would bring back names that this mount has removed.
+        let invalidated = handle.node.state.lock().invalidated;
+        let mut page = match listing.page.take().filter(|page| Some(page.asked) > invalidated) {
+            Some(page) => page,
+            None => self.page(handle, listing.after.clone()).await?,
+        };
+        loop {
+            while listing.consumed < index
+                && let Some(skipped) = page.entries.pop_front()
+            {
+                listing.consumed += 1;
+                listing.after = Some(skipped.status.path.file_name().to_owned());
+            }
+            if !page.entries.is_empty() || page.next.is_none() {
+                return Ok(page);
+            }
+            page = self.page(handle, page.next).await?;
+        }
+    }
+
+    async fn page(&self, handle: &Handle, after: Option<String>) -> Result<Page> {
+        let (path, asked) = (self.settled_path(&handle.node).await, Instant::now());
+        let options = List { after, limit: PAGE_ENTRIES, locations: true, ..List::default() };
+        let page = handle.fs.files().list(&path, &options).await.map_err(errno)?;
+        Ok(Page { entries: page.entries.into_iter().map(Arc::new).collect(), next: page.next, asked })
+    }
+}

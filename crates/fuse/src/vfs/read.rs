@@ -1,0 +1,104 @@
+//! `read`: from the spool, the prefetcher or a positioned read.
+
+use super::Vfs;
+use crate::budget::Reservation;
+use crate::error::{Result, inode_errno};
+use crate::handle::Handle;
+use crate::node::{Content, Link, Node};
+use crate::prefetch::{Prefetcher, Run};
+use bytes::Bytes;
+use client::Reader;
+use fuser::{Errno, FileHandle};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::RwLockReadGuard;
+use types::Backoff;
+
+const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+
+/// A handle's state for reading one generation.
+pub(crate) struct Reading {
+    reader: Arc<Reader>,
+    run: Run,
+    prefetcher: Option<Prefetcher>,
+}
+
+impl Vfs {
+    /// Returns the data in parts, with the reservation that covers it.
+    pub async fn read(&self, handle: FileHandle, offset: u64, size: u64) -> Result<(Vec<Bytes>, Reservation)> {
+        let handle = self.handles.get(handle)?;
+        let content = self.readable(&handle.node).await?;
+        let length = size.min(handle.node.state.lock().length().saturating_sub(offset));
+        let memory = self.budget.reads.reserve(length).await;
+        let parts = match content.spooled() {
+            _ if length == 0 => Vec::new(),
+            Some(copy) => vec![copy.read(offset, length)?],
+            None => self.read_committed(&handle, offset..offset + length).await?,
+        };
+        self.metrics.read_bytes.inc_by(length);
+        Ok((parts, memory))
+    }
+
+    /// Locks the content for reading. Data that exists only in a stream has to be committed first.
+    async fn readable<'a>(&self, node: &'a Node) -> Result<RwLockReadGuard<'a, Content>> {
+        let content = node.content.read().await;
+        node.check()?;
+        if content.spooled().is_some() || node.dirty().is_none_or(|dirty| dirty.length == 0) {
+            return Ok(content);
+        }
+        drop(content);
+        let mut content = node.content.write().await;
+        if node.link() == Link::Unlinked {
+            return Err(Errno::ESTALE);
+        }
+        self.commit_as_writer(node, &mut content).await?;
+        Ok(content.downgrade())
+    }
+
+    async fn read_committed(&self, handle: &Handle, range: Range<u64>) -> Result<Vec<Bytes>> {
+        let (entry, started) = (handle.node.entry(), Instant::now());
+        let open = || handle.fs.open_pinned(entry.status.clone()).map_err(inode_errno);
+        let mut slot = handle.reading.lock().await;
+        let reading = match slot.take().filter(|reading| reading.reader.status().file == entry.status.file) {
+            Some(reading) => reading,
+            None => Reading { reader: Arc::new(open()?), run: Run::default(), prefetcher: None },
+        };
+        let reading = slot.insert(reading);
+        let is_covered = reading.prefetcher.as_ref().is_some_and(|prefetcher| prefetcher.covers(range.start));
+        if is_covered {
+            reading.run = Run::default();
+        } else if reading.run.advance(&range, entry.status.length) {
+            reading.prefetcher = None;
+            reading.prefetcher = Prefetcher::start(open()?, range.start, &self.budget.prefetch);
+        }
+        if let Some(prefetcher) = reading.prefetcher.as_mut().filter(|prefetcher| prefetcher.covers(range.start)) {
+            match prefetcher.read(&range).await {
+                Some(parts) => return Ok(parts),
+                None => reading.prefetcher = None,
+            }
+        }
+        let reader = reading.reader.clone();
+        drop(slot);
+        let data = Box::pin(self.read_with_retries(&reader, range, started)).await;
+        // Even with nocto, the next open must look for a newer version.
+        data.map(|data| vec![data]).inspect_err(|_| handle.node.invalidate())
+    }
+
+    /// Retries until the timeout, to outlast an election or the restart of the only worker.
+    async fn read_with_retries(&self, reader: &Reader, range: Range<u64>, started: Instant) -> Result<Bytes> {
+        let mut retries = 0;
+        loop {
+            match reader.read_at(range.start, range.end - range.start).await {
+                Err(error)
+                    if error.kind().is_transient() && !error.is_stale() && started.elapsed() < self.config.timeout =>
+                {
+                    tracing::debug!(%error, "retrying a read");
+                }
+                outcome => return outcome.map_err(inode_errno),
+            }
+            tokio::time::sleep(RETRY.delay(retries)).await;
+            retries += 1;
+        }
+    }
+}

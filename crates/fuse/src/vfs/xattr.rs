@@ -1,0 +1,57 @@
+//! Extended attributes. Only the `user.` namespace is supported, which also hides GooseFS's own attributes.
+
+use super::{Caller, Vfs, utf8};
+use crate::error::{Result, inode_errno};
+use crate::mount_table::DAEMON_XATTR;
+use crate::node::Link;
+use client::files::XattrMode;
+use fuser::{Errno, INodeNo};
+use std::ffi::OsStr;
+
+const NAMESPACE: &str = "user.";
+
+impl Vfs {
+    pub async fn getxattr(&self, caller: Caller, id: INodeNo, name: &OsStr) -> Result<Vec<u8>> {
+        if id == INodeNo::ROOT && name == DAEMON_XATTR {
+            return Ok(format!("{} {}", std::process::id(), self.config.root).into_bytes());
+        }
+        let (name, node) = (supported(name)?, self.nodes.get(id)?);
+        self.refresh(caller, &node).await?;
+        node.entry().status.xattr.get(name).cloned().ok_or(Errno::NO_XATTR)
+    }
+
+    /// Returns the names, each terminated by NUL.
+    pub async fn listxattr(&self, caller: Caller, id: INodeNo) -> Result<Vec<u8>> {
+        let node = self.nodes.get(id)?;
+        self.refresh(caller, &node).await?;
+        let entry = node.entry();
+        let names = entry.status.xattr.keys().filter(|name| name.starts_with(NAMESPACE) && !name.contains('\0'));
+        Ok(names.flat_map(|name| name.bytes().chain([0])).collect())
+    }
+
+    /// Sets an attribute, or removes it if `value` is `None`.
+    pub async fn change_xattr(
+        &self,
+        caller: Caller,
+        id: INodeNo,
+        name: &OsStr,
+        value: Option<(&[u8], XattrMode)>,
+    ) -> Result<()> {
+        let (name, node) = (supported(name)?, self.nodes.get(id)?);
+        let _content = node.content.write().await;
+        if node.link() != Link::Current {
+            return Err(Errno::ESTALE);
+        }
+        let (path, files) = (self.settled_path(&node).await, self.client(caller).files());
+        let changed = match value {
+            Some((value, mode)) => files.set_xattr(&path, name, value, mode).await,
+            None => files.remove_xattr(&path, name).await,
+        };
+        node.invalidate();
+        changed.map_err(inode_errno)
+    }
+}
+
+fn supported(name: &OsStr) -> Result<&str> {
+    Some(utf8(name)?).filter(|name| name.starts_with(NAMESPACE)).ok_or(Errno::EOPNOTSUPP)
+}

@@ -1,0 +1,82 @@
+//! `goosefs fuse`
+
+mod config;
+mod daemon;
+mod mount;
+
+use super::Done;
+use crate::output;
+use crate::settings::Settings;
+use ::fuse::{Daemon, Mounted};
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+const UMOUNT_TIMEOUT: &str = "goosefs.fuse.umount.timeout";
+
+#[derive(clap::Subcommand, Debug)]
+pub enum Command {
+    /// Mount a GooseFS directory, and return when it is ready
+    Mount(mount::Args),
+    /// Unmount, waiting up to goosefs.fuse.umount.timeout for open files to be closed
+    #[command(visible_alias = "unmount", after_help = "Example:\n  goosefs fuse umount /mnt/data")]
+    Umount {
+        /// Unmount at once; open files may lose their uncommitted changes
+        #[arg(short, long)]
+        force: bool,
+        /// Wait for open files (the default)
+        #[arg(short = 's', conflicts_with = "force")]
+        wait: bool,
+        /// The mounted local directory
+        #[arg(value_name = "MOUNTPOINT")]
+        mount_point: PathBuf,
+    },
+    /// List the mounts on this host
+    #[command(after_help = "Example:\n  goosefs fuse stat")]
+    Stat {
+        /// Print one JSON object per mount
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+impl Command {
+    pub fn run(self, settings: Settings) -> Done {
+        match self {
+            Command::Mount(args) => return mount::run(args, settings),
+            Command::Umount { force: true, mount_point, .. } => Mounted::at(&mount_point)?.force_unmount()?,
+            Command::Umount { mount_point, .. } => {
+                Mounted::at(&mount_point)?.unmount(settings.duration(UMOUNT_TIMEOUT)?)?
+            }
+            Command::Stat { json } => stat(json)?,
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+fn stat(json: bool) -> anyhow::Result<()> {
+    let mut out = std::io::stdout().lock();
+    let mut rows = vec![["pid", "mount_point", "goosefs_path", "state"].map(String::from).to_vec()];
+    for mounted in ::fuse::mounts()? {
+        let mount_point = mounted.mount_point.display().to_string();
+        let (state, pid, path) = match mounted.daemon() {
+            Daemon::Running { pid, path } => ("running", Some(pid), Some(path)),
+            Daemon::Exited => ("stale", None, None),
+            Daemon::Unknown => ("unknown", None, None),
+        };
+        if json {
+            writeln!(
+                out,
+                "{}",
+                serde_json::json!({"pid": pid, "mountPoint": mount_point, "path": path, "state": state})
+            )?;
+        } else {
+            let [pid, path] = [pid.map(|pid| pid.to_string()), path].map(|cell| cell.unwrap_or_else(|| "-".into()));
+            rows.push(vec![pid, mount_point, path, state.into()]);
+        }
+    }
+    if !json {
+        write!(out, "{}", output::columns(&rows))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,52 @@
+//! Runs the current command again as a detached daemon.
+//!
+//! Until it is ready, the daemon's errors reach the user through a pipe. It then reports success on standard output and
+//! redirects both streams to its log.
+
+use crate::cmd::Done;
+use anyhow::{Context, anyhow, bail};
+use nix::unistd::{dup2_stderr, dup2_stdout, setsid};
+use std::env;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+use std::process::{Command, ExitCode, Stdio};
+
+/// Set in the daemon's environment.
+const MARKER: &str = "_GOOSEFS_FUSE_DAEMON";
+const READY: &str = "ready\n";
+
+pub fn is_this_process() -> bool {
+    env::var_os(MARKER).is_some()
+}
+
+/// Starts the daemon, and waits until it is ready or has failed.
+pub fn spawn() -> Done {
+    let mut command = Command::new(env::current_exe().context("cannot find the goosefs binary")?);
+    command.args(env::args_os().skip(1)).env(MARKER, "1");
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut daemon = command.spawn().context("cannot start the daemon")?;
+    io::copy(&mut daemon.stderr.take().expect("it is piped"), &mut io::stderr())?;
+    if io::read_to_string(daemon.stdout.take().expect("it is piped"))? == READY {
+        return Ok(ExitCode::SUCCESS);
+    }
+    match daemon.wait()? {
+        status if status.code() == Some(1) => Ok(ExitCode::FAILURE),
+        status => bail!("the daemon ended before the mount was ready ({status}); retry with --foreground"),
+    }
+}
+
+pub fn open_log(directory: &Path) -> anyhow::Result<File> {
+    let path = directory.join("fuse.log");
+    fs::create_dir_all(directory)
+        .and_then(|()| File::options().create(true).append(true).open(&path))
+        .map_err(|error| anyhow!("cannot write the log {}: {error}; set goosefs.logs.dir", path.display()))
+}
+
+/// Leaves the terminal's session and the working directory, and lets the parent return.
+pub fn detach(log: &File) -> io::Result<()> {
+    setsid()?;
+    env::set_current_dir("/")?;
+    io::stdout().write_all(READY.as_bytes())?;
+    Ok(dup2_stdout(log).and_then(|()| dup2_stderr(log))?)
+}

@@ -1,0 +1,204 @@
+"""Reads through a mount, beside a local file, `rclone mount` and the remote store, and the daemon's memory."""
+
+import concurrent.futures
+import contextlib
+import functools
+import http.client
+import json
+import multiprocessing
+import os
+import random
+import re
+import resource
+import statistics
+import subprocess
+import tempfile
+import zlib
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+
+from bench import harness
+from bench.harness import Figure, Run
+from conftest import eventually
+from fuse.mount import Mount, why_unavailable
+from stores.cluster import Cluster
+from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY, clean_environment
+
+MIB = 1 << 20
+LOADERS = 8
+CACHE = {"goosefs.worker.tieredstore.level0.dirs.quota": "8GB"}
+TUNED = "ro,nocto,attr_timeout=3600,entry_timeout=3600"
+BUDGET_MIB = 512
+
+
+def mount(run: Run, cluster: Cluster, options: str = "") -> Mount:
+    mounted = Mount(cluster, options=options, lifetime=1200)
+    run.cleanup.enter_context(mounted)
+    return mounted
+
+
+def rclone(run: Run) -> dict[str, Path]:
+    """Mounts the remote bucket with rclone, if it is installed."""
+    if not (program := os.environ.get("GOOSEFS_TEST_RCLONE")):
+        return {}
+    path = run.directory / "rclone"
+    path.mkdir()
+    command = [program, "mount", f":s3:{run.bucket.name}", str(path), "--config=", "--quiet", "--vfs-cache-mode=full"]
+    command += [f"--cache-dir={path}-cache", "--use-server-modtime", "--s3-provider=Minio", f"--s3-region={REGION}"]
+    command += [f"--s3-endpoint={run.remote.endpoint}", f"--s3-access-key-id={ACCESS_KEY}"]
+    process = subprocess.Popen([*command, f"--s3-secret-access-key={SECRET_KEY}"], env=clean_environment())
+    run.cleanup.enter_context(process)
+    run.cleanup.callback(process.kill)
+    run.cleanup.callback(subprocess.run, ["fusermount3", "-uzq", str(path)])
+    eventually(path.is_mount, what="rclone to mount")
+    return {"rclone": path}
+
+
+def medians(run: Run, paths: Mapping[str, Path], work: Callable[[Path], object]) -> dict[str, float]:
+    """Returns the median seconds of `work` on each path. The rounds are interleaved."""
+    os.sync()
+    rounds = [
+        {name: harness.timed(functools.partial(work, path))[0] for name, path in paths.items()}
+        for _ in range(run.rounds)
+    ]
+    return {name: statistics.median(seconds[name] for seconds in rounds) for name in paths}
+
+
+def chunks(path: Path, size: int = MIB) -> Iterator[memoryview]:
+    buffer = memoryview(bytearray(size))
+    with open(path, "rb", buffering=0) as file:
+        while count := file.readinto(buffer):
+            yield buffer[:count]
+
+
+def checksum(path: Path, size: int = 64 << 10) -> int:
+    return functools.reduce(lambda crc, chunk: zlib.crc32(chunk, crc), chunks(path, size), 0)
+
+
+def samples(count: int, size: int) -> dict[str, bytes]:
+    rng = random.Random(0)
+    return {f"{number // 1000}/{number}": rng.randbytes(size) for number in range(count)}
+
+
+def sequential(run: Run) -> Iterator[Figure]:
+    mebibytes, rng, cluster = run.scaled(512), random.Random(0), run.cluster(CACHE)
+    # Passthrough needs a file of one block.
+    writer = mount(run, cluster, "goosefs.user.block.size.bytes.default=512MB")
+    with open(run.directory / "f", "wb") as local, open(writer / "f", "wb") as remote:
+        for data in map(rng.randbytes, [MIB] * mebibytes):
+            local.write(data)
+            remote.write(data)
+    options = {"kernel cache": "", "passthrough": "ro,passthrough", "daemon": "direct_io"}
+    mounts = {name: mount(run, cluster, option) for name, option in options.items()}
+    paths = {"local": run.directory} | {name: mounted.path for name, mounted in mounts.items()} | rclone(run)
+    assert len({checksum(path / "f", MIB) for path in paths.values()}) == 1
+    if not mounts["passthrough"].metric("passthrough_opens_total"):
+        del paths["passthrough"]
+        yield Figure("warm sequential read, passthrough", "skipped: needs root and Linux 6.9")
+    passes = 4
+    seconds = medians(run, paths, lambda path: [sum(map(len, chunks(path / "f"))) for _ in range(passes)])
+    for name, took in seconds.items():
+        share, target = seconds["local"] / took, {"kernel cache": 0.9, "passthrough": 0.9, "daemon": 0.5}.get(name, 0)
+        measured = f"{passes * mebibytes / took:,.0f} MiB/s, {share:.0%} of local"
+        yield Figure(f"warm sequential read, {name}", measured, f"≥ {target:.0%}" if target else "", share >= target)
+
+
+def small(run: Run) -> Iterator[Figure]:
+    files, cluster = samples(run.scaled(1000), 64 << 10), run.cluster(CACHE)
+    run.bucket.put_many(files)
+    for name, data in files.items():
+        (run.directory / name).parent.mkdir(exist_ok=True)
+        (run.directory / name).write_bytes(data)
+    paths = {"local": run.directory, "default": mount(run, cluster).path, "nocto": mount(run, cluster, TUNED).path}
+    paths |= rclone(run)
+
+    def read(root: Path, name: str) -> None:
+        file = os.open(f"{root}/{name}", os.O_RDONLY)
+        assert os.read(file, 64 << 10) == files[name]
+        os.close(file)
+
+    with concurrent.futures.ThreadPoolExecutor(LOADERS) as pool:
+        for path in paths.values():
+            list(pool.map(functools.partial(read, path), files))
+    seconds = medians(run, paths, lambda path: list(map(functools.partial(read, path), files)))
+    for name, took in seconds.items():
+        what, rate = f"open, read and close of 64 KiB, {name}", f"{len(files) / took:,.0f} files/s"
+        if name in ("default", "nocto") and "rclone" in seconds:
+            ratio = seconds["rclone"] / took
+            yield Figure(what, f"{rate}, {ratio:.1f}× rclone", "≥ 2×", ratio >= 2)
+        else:
+            yield Figure(what, rate)
+
+
+def load_files(root: Path, share: list[tuple[str, int]]) -> None:
+    for name, crc in share:
+        assert zlib.crc32((root / name).read_bytes()) == crc
+
+
+def transfer(port: int, bucket: str, share: list[tuple[str, int]] | list[tuple[str, bytes]]) -> None:
+    """Uploads contents, or downloads and compares checksums. An SDK would add its own CPU time to the baseline."""
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port)) as connection:
+        for name, value in share:
+            body = value if isinstance(value, bytes) else None
+            connection.request("PUT" if body else "GET", f"/{bucket}/{name}", body)
+            response = connection.getresponse()
+            data = response.read()
+            assert response.status == 200 and (body or zlib.crc32(data) == value)
+
+
+def epoch(run: Run) -> Iterator[Figure]:
+    files, bucket, rng = samples(run.scaled(20_000), 16 << 10), run.bucket, random.Random(0)
+    public = {"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": f"arn:aws:s3:::{bucket.name}/*"}
+    policy = json.dumps({"Version": "2012-10-17", "Statement": [public]})
+    bucket.client.put_bucket_policy(Bucket=bucket.name, Policy=policy)
+    order = [(name, zlib.crc32(data)) for name, data in files.items()]
+    pool = run.cleanup.enter_context(multiprocessing.get_context("spawn").Pool(LOADERS))
+    uploads = [list(files.items())[n::LOADERS] for n in range(LOADERS)]
+    pool.map(functools.partial(transfer, bucket.server.port, bucket.name), uploads)
+
+    def one_epoch(load: Callable[[list[tuple[str, int]]], None]) -> float:
+        rng.shuffle(order)
+        return harness.timed(lambda: pool.map(load, [order[n::LOADERS] for n in range(LOADERS)]))[0]
+
+    direct = one_epoch(functools.partial(transfer, run.remote.port, bucket.name))
+    yield Figure(f"epoch of {len(files):,} files with {LOADERS} loaders, remote store", f"{direct:.1f} s")
+    cluster = run.cluster(CACHE)
+    for name, options in {"default": "", "nocto": TUNED}.items():
+        path = mount(run, cluster, options).path
+        # The first epoch is not timed, so it may use more readers.
+        with concurrent.futures.ThreadPoolExecutor(64) as warmers:
+            assert len(list(warmers.map(checksum, path.glob("*/*")))) == len(files)
+        took = one_epoch(functools.partial(load_files, path))
+        yield Figure(
+            f"second epoch, {name}", f"{took:.1f} s, {direct / took:.1f}× faster", "≥ 10×", direct >= 10 * took
+        )
+
+
+def memory(run: Run) -> Iterator[Figure]:
+    entries, handles = run.scaled(1_000_000), run.scaled(1000)
+    store = Path(run.cleanup.enter_context(tempfile.TemporaryDirectory(prefix="goosefs-", dir="/dev/shm")))
+    for number in range(entries):
+        if number % 10_000 == 0:
+            (store / str(number // 10_000)).mkdir()
+        os.mknod(f"{store}/{number // 10_000}/{number}")
+    data = random.Random(0).randbytes(16 * MIB)
+    (store / "large").write_bytes(data)
+    cluster = run.cleanup.enter_context(contextlib.closing(Cluster(run.directory / "cluster", CACHE)))
+    cluster.start().cli("ns", "create", "data", store)
+    mounted = mount(run, cluster, "direct_io")
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    files = [run.cleanup.enter_context(open(mounted / "large", "rb", buffering=0)) for _ in range(handles)]
+    assert sum(len(names) for _, _, names in os.walk(mounted.path)) == entries + 1
+    with concurrent.futures.ThreadPoolExecutor(64) as pool:
+        assert all(pool.map(lambda file: file.read(4 * MIB) == data[: 4 * MIB], files))
+    [peak_kib] = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{mounted.pid}/status").read_text())
+    what, peak = f"peak resident memory, {entries:,} entries and {handles:,} open files", int(peak_kib) / 1024
+    yield Figure(what, f"{peak:.0f} MiB", f"≤ {BUDGET_MIB} MiB", peak <= BUDGET_MIB)
+
+
+def skipped(_: Run) -> Iterator[Figure]:
+    yield Figure("FUSE", f"skipped: {why_unavailable()}")
+
+
+if __name__ == "__main__":
+    harness.main({row.__name__: skipped if why_unavailable() else row for row in (sequential, small, epoch, memory)})

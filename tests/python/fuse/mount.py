@@ -1,0 +1,87 @@
+"""A mount whose daemon is killed after a time limit, which fails every call that hangs in it."""
+
+import contextlib
+import os
+import re
+import shutil
+import signal
+import subprocess
+import tempfile
+from pathlib import Path
+
+from conftest import START_SECONDS, eventually, free_ports, get
+from stores.s3 import clean_environment
+
+LIFETIME_SECONDS = 300
+
+
+def why_unavailable():
+    if not os.access("/dev/fuse", os.R_OK | os.W_OK):
+        return "/dev/fuse is missing or not accessible"
+    return None if shutil.which("fusermount3") else "fusermount3 is not installed"
+
+
+class Mount:
+    """Mounts `root` of a cluster at `path` inside a `with` block. `mount / name` is a path in it."""
+
+    def __init__(self, cluster, root="/data", options="", lifetime=LIFETIME_SECONDS):
+        # Not in pytest's directory, which other users cannot enter.
+        self.home = Path(tempfile.mkdtemp(prefix="goosefs-fuse-"))
+        self.home.chmod(0o755)
+        self.path = self.home / "mnt"
+        self.path.mkdir()
+        [self.port] = free_ports(1)
+        web = f"goosefs.fuse.web.enabled=true,goosefs.fuse.web.bind.host=127.0.0.1,goosefs.fuse.web.port={self.port}"
+        self._command = ["timeout", "--foreground", "--signal=KILL", str(lifetime), cluster.binary, "fuse", "mount"]
+        self._command += ["--foreground", "-o", web, "-o", options, self.path, f"gfs://{cluster.address}{root}"]
+
+    def __enter__(self):
+        environment = clean_environment() | {"GOOSEFS_HOME": str(self.home), "GOOSEFS_CONFIG_FILE": os.devnull}
+        with open(self.home / "log", "wb") as log:
+            self.process = subprocess.Popen(self._command, env=environment, stderr=log, start_new_session=True)
+        with contextlib.ExitStack() as on_failure:
+            on_failure.push(self)
+            eventually(lambda: self.process.poll() is not None or ": mounted" in self.log(), START_SECONDS, "a mount")
+            assert self.process.poll() is None, self.log()
+            self.pid = int(os.getxattr(self.path, "system.goosefs.daemon").split()[0])
+            on_failure.pop_all()
+        return self
+
+    def __exit__(self, *_):
+        self.kill()
+        subprocess.run(["fusermount3", "-uzq", self.path], stderr=subprocess.DEVNULL, timeout=60)
+        self.path.rmdir()
+        shutil.rmtree(self.home)
+
+    def __truediv__(self, name):
+        return self.path / name
+
+    def kill(self):
+        if self.process.poll() is None:
+            os.killpg(self.process.pid, signal.SIGKILL)
+            self.process.wait()
+
+    def log(self):
+        return (self.home / "log").read_text(errors="replace")
+
+    def metric(self, name):
+        page = eventually(lambda: get(self.port, "/metrics/prometheus"))
+        found = re.search(f"^goosefs_fuse_{re.escape(name)} (.*)$", page, re.MULTILINE)
+        return float(found[1]) if found else 0
+
+    def requests(self, operation):
+        return self.metric(f'request_seconds_count{{operation="{operation}"}}')
+
+    def wait_until_closed(self):
+        """The kernel releases a file some time after `close` has returned."""
+        eventually(lambda: self.metric("open_handles") == 0)
+
+    def sh(self, script, *arguments, **options):
+        """Runs a bash script in the mount, and returns its output."""
+        command = ["bash", "-euo", "pipefail", "-c", script, "bash", *arguments]
+        environment = clean_environment() | {"LC_ALL": "C", "HOME": str(self.home), "GIT_CONFIG_NOSYSTEM": "1"}
+        done = subprocess.run(
+            command, cwd=self.path, env=environment, capture_output=True, text=True, timeout=LIFETIME_SECONDS, **options
+        )
+        assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]
+        return done.stdout

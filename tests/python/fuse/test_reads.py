@@ -1,0 +1,148 @@
+"""Reads, listings, caching and consistency between mounts."""
+
+import concurrent.futures
+import contextlib
+import ctypes
+import errno
+import mmap
+import os
+import random
+import resource
+
+import pytest
+
+from conftest import eventually
+from fuse.conftest import MIB, content, fails, needs_root
+
+LONG_TIMEOUTS = "attr_timeout=600,entry_timeout=600"
+
+
+@pytest.mark.parametrize("options", ["", "direct_io"])
+def test_threads_read_a_cold_object(cluster, bucket, start_mount, options):
+    data = content(12 * MIB + 123)
+    bucket.put("d/f", data)
+    path = start_mount(cluster, options=options) / "d/f"
+    with open(path, "rb") as file, concurrent.futures.ThreadPoolExecutor(8) as pool:
+        whole = [pool.submit(path.read_bytes) for _ in range(2)]
+        offsets = random.Random(1).sample(range(len(data) + MIB), 60)
+        assert all(pool.map(lambda at: os.pread(file.fileno(), 70_000, at) == data[at : at + 70_000], offsets))
+        assert all(read.result() == data for read in whole)
+
+
+def test_the_page_cache_is_kept_until_another_mount_closes_a_new_version(start_scratch):
+    writer, reader = start_scratch(), start_scratch(LONG_TIMEOUTS)
+    inodes = set()
+    for seed, size in enumerate([MIB, MIB, 2 * MIB, 10]):
+        data, before = content(size, seed), reader.metric("read_bytes_total")
+        (writer / "f").write_bytes(data)
+        assert (reader / "f").read_bytes() == data
+        with open(reader / "f", "rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as mapping:
+            assert mapping[:] == data
+        assert reader.metric("read_bytes_total") - before == size
+        inodes |= {(mount / "f").stat().st_ino for mount in (reader, writer)}
+    assert len(inodes) == 1
+    (writer / "f").unlink()
+    with fails(errno.ENOENT):
+        (reader / "f").read_bytes()
+
+
+def test_an_open_file_keeps_its_version(start_scratch):
+    writer, reader = start_scratch(), start_scratch("attr_timeout=0,entry_timeout=0")
+    old, new = content(6 * MIB), content(5 * MIB, 1)
+    (writer / "f").write_bytes(old)
+    with open(reader / "f", "rb", buffering=0) as file:
+        head = file.read(100)
+        (writer / "f").write_bytes(new)
+        assert (reader / "f").read_bytes() == new
+        assert head + file.read() == old
+
+
+def test_an_uncached_range_of_an_overwritten_object_is_stale(mount, bucket):
+    bucket.put("f", content(16 * MIB))
+    with open(mount / "f", "rb", buffering=0) as file:
+        file.read(1)
+        bucket.put("f", content(16 * MIB, 1))
+        with fails(errno.ESTALE):
+            os.pread(file.fileno(), 1, 15 * MIB)
+    assert (mount / "f").read_bytes() == content(16 * MIB, 1)
+
+
+def test_opens_succeed_while_another_mount_rewrites_the_file(start_scratch):
+    writer, reader = start_scratch(), start_scratch()
+    (writer / "f").write_bytes(b"\1")
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        writing = pool.submit(lambda: [(writer / "f").write_bytes(bytes([n]) * n) for n in range(2, 40)])
+        while not writing.done():
+            data = (reader / "f").read_bytes()
+            assert data == data[:1] * data[0]
+        writing.result()
+
+
+@pytest.fixture
+def mount_tree(start_local, start_mount, tmp_path):
+    """Mounts a local store whose files contain their own names."""
+
+    def start(names, options):
+        for name in names:
+            (tmp_path / "store" / name).parent.mkdir(parents=True, exist_ok=True)
+            (tmp_path / "store" / name).write_text(name)
+        cluster = start_local()
+        cluster.cli("ns", "create", "data", tmp_path / "store")
+        return start_mount(cluster, options=options)
+
+    return start
+
+
+def test_a_listing_carries_attributes_and_can_be_resumed(mount_tree):
+    names = sorted(f"{n} é{'x' * (n % 90)}" for n in range(700))
+    mount = mount_tree(names, LONG_TIMEOUTS)
+    listed = [(entry.name, entry.stat().st_size) for entry in os.scandir(mount.path)]
+    assert listed == [(name, len(name.encode())) for name in names]
+    assert mount.requests("readdir") > 0 and mount.requests("lookup") == 0
+
+    directory, buffer = os.open(mount.path, os.O_RDONLY), ctypes.create_string_buffer(128)
+    for index in [600, 3, 4, 300, 0]:
+        os.lseek(directory, index + 2, os.SEEK_SET)
+        assert ctypes.CDLL(None).getdents64(directory, buffer, len(buffer)) > 0
+        assert buffer.raw[19:].split(b"\0")[0].decode() == names[index]
+    os.close(directory)
+
+
+@pytest.mark.full
+def test_a_walk_with_a_thousand_open_files_evicts_idle_inodes(mount_tree):
+    names = [f"{'d' * 250}/{'e' * 250}/{n // 10_000}/{n:0250}" for n in range(20_000)]
+    mount = mount_tree(names, "goosefs.fuse.memory.budget=128MB")
+    resource.setrlimit(resource.RLIMIT_NOFILE, resource.getrlimit(resource.RLIMIT_NOFILE)[1:] * 2)
+    inode = (mount / names[1000]).stat().st_ino
+    with contextlib.ExitStack() as stack:
+        files = [stack.enter_context(open(mount / name)) for name in names[:1000]]
+        unevicted_bytes = mount.metric("inode_bytes") / len(files) * len(names)
+        assert sorted(mount.sh("find * -type f -size +0").split()) == names
+        eventually(lambda: mount.metric("inode_bytes") < unevicted_bytes * 0.75)
+        assert [file.read() for file in files] == names[:1000]
+    assert (mount / names[1000]).stat().st_ino == inode
+
+
+@needs_root
+def test_passthrough_serves_only_verified_single_blocks(cluster, start_mount):
+    writer = start_mount(cluster, options="goosefs.user.block.size.bytes.default=2MB")
+    reader = start_mount(cluster, options="ro,passthrough")
+    if "passthrough is unavailable" in reader.log():
+        pytest.skip("the kernel lacks FUSE passthrough")
+    old, new, large = content(MIB), content(MIB + 1, 1), content(3 * MIB, 2)
+    (writer / "f").write_bytes(old)
+    with open(reader / "f", "rb") as file:
+        assert (reader / "f").read_bytes() == old
+        (writer / "f").write_bytes(new)
+        assert (reader / "f").read_bytes() == new
+        assert file.read() == old
+    assert (reader.metric("passthrough_opens_total"), reader.metric("read_bytes_total")) == (3, 0)
+
+    reader.wait_until_closed()
+    [block] = (path for path in cluster.directory.rglob("*.data") if path.stat().st_size == len(new))
+    with open(block, "r+b") as file:
+        os.pwrite(file.fileno(), b"corrupt", MIB // 2)
+    (writer / "large").write_bytes(large)
+    assert (reader / "f").read_bytes() == new
+    assert (reader / "large").read_bytes() == large
+    assert reader.metric("passthrough_opens_total") == 3

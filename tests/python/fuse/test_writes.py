@@ -1,0 +1,188 @@
+"""Writes, their durability, and attributes."""
+
+import concurrent.futures
+import errno
+import fcntl
+import mmap
+import os
+import stat
+
+import pytest
+
+from conftest import eventually
+from fuse.conftest import MIB, NOBODY, content, fails, needs_root
+
+
+def test_close_and_fsync_upload_the_file(mount, bucket, proxy):
+    with open(mount / "f", "wb", buffering=0) as file:
+        file.write(b"one")
+        assert (os.listdir(mount.path), (mount / "f").read_bytes(), bucket.keys()) == (["f"], b"one", [])
+        os.fsync(file)
+        assert bucket.get("f") == b"one"
+        file.write(b" two")
+    assert bucket.get("f") == b"one two"
+    assert len(proxy.requests("PutObject")) == 2
+    mount.sh("printf ' three' >>f; printf O | dd of=f conv=notrunc; touch empty")
+    os.truncate(mount / "f", 9)
+    assert bucket.contents() == {"f": b"One two t", "empty": b""}
+    eventually(lambda: mount.metric("spool_bytes") == 0)
+
+
+def test_only_sequential_files_may_exceed_the_spool(cluster, bucket, start_mount):
+    mount, data = start_mount(cluster, options="goosefs.fuse.spool.quota=1MB"), content(10 * MIB)
+    (mount / "d").mkdir()
+    with open(mount / "d/f", "wb", buffering=0) as file:
+        file.write(data[: 3 * MIB])
+        with fails(errno.ENOSPC):
+            os.pwrite(file.fileno(), b"x", 0)
+        (mount / "d").rename(mount / "e")
+        file.write(data[3 * MIB :])
+    mount.wait_until_closed()
+    with open(mount / "e/f", "ab", buffering=0) as file, fails(errno.ENOSPC):
+        file.write(b"x")
+    assert bucket.contents() == {"e/f": data}
+    os.truncate(mount / "e/f", 5)
+    assert bucket.get("e/f") == data[:5]
+
+
+@pytest.mark.parametrize("quota", ["1GB", "8MB"])
+def test_a_stream_can_be_read_and_patched(start_scratch, quota):
+    mount, data = start_scratch(f"direct_io,goosefs.fuse.spool.quota={quota}"), content(7 * MIB)
+    with open(mount / "f", "w+b", buffering=0) as file:
+        file.write(data[: 6 * MIB])
+        assert os.pread(file.fileno(), 10, 5) == data[5:15]
+        file.write(data[6 * MIB :])
+        os.pwrite(file.fileno(), b"header", 0)
+    assert (start_scratch() / "f").read_bytes() == b"header" + data[6:]
+
+
+def test_a_refused_upload_fails_close_and_keeps_the_old_content(mount, bucket, proxy):
+    (mount / "f").write_bytes(b"old")
+    with proxy.refuse("PutObject"), fails(errno.EACCES, errno.EIO):
+        (mount / "f").write_bytes(b"refused")
+    assert (mount / "f").stat().st_size == 3
+    assert (mount / "f").read_bytes() == bucket.get("f") == b"old"
+    (mount / "f").write_bytes(b"new")
+    assert bucket.get("f") == b"new"
+
+
+def test_an_append_does_not_overwrite_another_programs_object(mount, bucket):
+    (mount / "f").write_bytes(b"old")
+    mount.wait_until_closed()
+    with fails(errno.ESTALE), open(mount / "f", "ab", buffering=0) as file:
+        file.write(b" appended")
+        bucket.put("f", b"outside")
+    assert bucket.get("f") == b"outside"
+    eventually(lambda: (mount / "f").read_bytes() == b"outside")
+
+
+def test_a_killed_daemon_leaves_the_last_committed_content(mount, cluster, bucket, start_mount):
+    bucket.put("streamed", b"old")
+    streamed, spooled, new = files = [open(mount / name, "wb", buffering=0) for name in ["streamed", "spooled", "new"]]
+    streamed.write(content(10 * MIB))
+    spooled.write(b"synced")
+    os.fsync(spooled)
+    spooled.write(b"lost")
+    new.write(b"lost")
+    mount.kill()
+    for file in files:
+        with fails(errno.ENOTCONN, errno.ECONNABORTED):
+            file.close()
+    again = start_mount(cluster)
+    assert bucket.contents() == {"streamed": b"old", "spooled": b"synced"}
+    assert {path.name: path.read_bytes() for path in again.path.iterdir()} == bucket.contents() | {"new": b""}
+    (again / "streamed").write_bytes(b"next")
+    assert bucket.get("streamed") == b"next"
+
+
+def test_open_files_survive_rename_and_unlink(mount, bucket):
+    bucket.put_many({"target": b"replaced", "doomed": b"removed", "cold": b"moved"})
+    with (
+        open(mount / "target", "rb") as target,
+        open(mount / "cold", "rb") as cold,
+        open(mount / "doomed", "a+b", buffering=0) as doomed,
+        open(mount / "temporary", "wb", buffering=0) as temporary,
+    ):
+        temporary.write(b"before")
+        (mount / "temporary").replace(mount / "target")
+        temporary.write(b" after")
+        (mount / "cold").rename(mount / "elsewhere")
+        (mount / "doomed").unlink()
+        doomed.write(b"!")
+        assert (target.read(), cold.read(), os.pread(doomed.fileno(), 99, 0)) == (b"replaced", b"moved", b"removed!")
+        assert os.fstat(doomed.fileno()).st_nlink == 0
+    assert bucket.contents() == {"target": b"before after", "elsewhere": b"moved"}
+    eventually(lambda: mount.metric("spool_bytes") == 0)
+
+
+def test_exclusive_creation_has_one_winner_across_mounts(start_scratch):
+    def create(path):
+        try:
+            with open(path, "x") as file:
+                file.write(str(path))
+        except FileExistsError:
+            return None
+        return str(path)
+
+    mounts = [start_scratch(), start_scratch()]
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        for name in map(str, range(10)):
+            [winner] = filter(None, pool.map(create, [mount / name for mount in mounts]))
+            assert [(mount / name).read_text() for mount in mounts] == [winner] * 2
+            list(pool.map(lambda path: path.write_text("same"), [mount / f"shared{name}" for mount in mounts]))
+
+
+def test_attributes_reach_other_mounts(scratch, start_scratch):
+    path = scratch / "f"
+    with open(path, "w+b", buffering=0) as file:
+        file.truncate(4)
+        with mmap.mmap(file.fileno(), 0) as mapping:
+            mapping[:] = b"data"
+        file.write(b"D")
+        os.utime(path, (1_000_000_000, 1_234_567_890.5))
+        path.chmod(0o1640)
+        os.setxattr(path, "user.kept", b"\0\xff")
+    os.setxattr(path, "user.gone", b"")
+    os.removexattr(path, "user.gone")
+    (scratch / "link").symlink_to("f")
+    link = start_scratch() / "link"
+    found = link.stat()
+    assert (stat.S_IMODE(found.st_mode), found.st_atime, found.st_mtime) == (0o1640, 1_000_000_000, 1_234_567_890.5)
+    assert (os.readlink(link), link.read_bytes()) == ("f", b"Data")
+    assert {name: os.getxattr(link, name) for name in os.listxattr(link)} == {"user.kept": b"\0\xff"}
+
+
+def test_conventional_errors(scratch):
+    path = scratch / "f"
+    path.touch()
+    os.setxattr(path, "user.a", b"1")
+    with open(path) as first, open(path) as second:
+        fcntl.flock(first, fcntl.LOCK_EX)
+        for expected, call, *arguments in [
+            (errno.EAGAIN, fcntl.flock, second, fcntl.LOCK_EX | fcntl.LOCK_NB),
+            (errno.EPERM, os.link, path, scratch / "hard"),
+            (errno.EPERM, os.mkfifo, scratch / "fifo"),
+            (errno.EPERM, os.mknod, scratch / "null", stat.S_IFCHR, os.makedev(1, 3)),
+            (errno.ENAMETOOLONG, os.mkdir, scratch / ("n" * 256)),
+            (errno.EILSEQ, os.mkdir, bytes(scratch.path) + b"/\xff"),
+            (errno.EEXIST, os.setxattr, path, "user.a", b"2", os.XATTR_CREATE),
+            (errno.ENODATA, os.setxattr, path, "user.b", b"2", os.XATTR_REPLACE),
+            (errno.ENODATA, os.removexattr, path, "user.b"),
+            (errno.ENOTSUP, os.setxattr, path, "innerWriteType", b"MUST_CACHE"),
+            (errno.ENOSPC, os.truncate, path, 1 << 60),
+        ]:
+            with fails(expected):
+                call(*arguments)
+
+
+@needs_root
+def test_allow_other_enforces_each_callers_permissions_on_cached_data(start_scratch):
+    mount, other = start_scratch("allow_other,attr_timeout=600,entry_timeout=600"), start_scratch()
+    mount.sh("chmod 1777 .; mkdir -m 700 d; echo data | tee public secret d/f; chmod 600 secret; cat public secret d/f")
+    assert mount.sh("cat public; umask 222; echo mine >own; stat -c %u:%g own", **NOBODY) == "data\n65534:65534\n"
+    (other / "public").chmod(0o600)
+    for command in ["cat public", "cat secret", "cat d/f", "ls d", "echo >>own", "rm -f secret", "chown 0 own"]:
+        output = mount.sh(f"! ({command}) 2>&1", **NOBODY)
+        assert "Permission denied" in output or "not permitted" in output
+    os.chown(mount / "own", 54321, 54322)
+    assert other.sh("stat -c %u:%g own") == "54321:54322\n"
