@@ -29,8 +29,11 @@ impl Run<'_, '_, '_> {
         let (&TreeKind::Delete(scope), Some(top)) = (&self.tree.kind, self.top()?) else { return Ok(None) };
         let source = &self.tree.source;
         let is_below = |object: &&RecordedObject| object.key != source.key && object.key.starts_with(&source.key);
+        // An object with a directory's key is only a marker if it has no content.
+        let keeps_content = scope == DeleteScope::Empty && self.step.is_native();
+        let has_content = |object: &RecordedObject| object.key.ends_with('/') && object.version.length > 0;
         let mut stale = Vec::new();
-        for object in objects.iter().filter(is_below) {
+        for object in objects.iter().filter(|object| is_below(object) || (keeps_content && has_content(object))) {
             match (scope, object.role) {
                 (DeleteScope::All, _) | (_, ObjectRole::Temporary) | (DeleteScope::Listed, ObjectRole::Unlisted) => {}
                 (DeleteScope::Empty, _) => stale.push((top.last().clone(), &object.key)),
