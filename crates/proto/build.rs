@@ -28,6 +28,7 @@ const FILES: &[&str] = &[
     "goosefs/internal.proto",
     "goosefs/peers.proto",
     "goosefs/trees.proto",
+    "goosefs/access_keys.proto",
 ];
 
 /// Services whose methods with one answer our own clients, or masters among each other, call by frames.
@@ -42,6 +43,7 @@ const CALLED: &[&str] = &[
     "Generations",
     "Peers",
     "TreeOperations",
+    "AccessKeys",
 ];
 
 /// The service whose streams carry a word each way and stay open for as long as their client does.

@@ -33,6 +33,7 @@ pub use cluster::master_transport::{MasterTransport, MasterTransport as Way};
 pub use config::{Auth, ClientConfig};
 pub use error::Error;
 pub use file_system::FileSystem;
+pub use op::access_keys::AccessKeySecret;
 pub use op::batch::ForPath;
 pub use op::cluster::{LostStorage, MetricValue, Mount};
 pub use op::free::Free;
@@ -42,6 +43,7 @@ pub use op::namespace::{NamespaceChange, NewNamespace};
 pub use op::remove::Remove;
 pub use op::set_attributes::SetAttributes;
 pub use op::status::Freshness;
+pub use proto::admin::AccessKey;
 pub use proto::admin::{
     AuditFinding, AuditMetadataResponse as AuditReport, BackupResponse as Backup, CacheReportResponse as CacheReport,
     DamagedFile, LeftBlocks, MasterInfoResponse as MasterInfo, MetadataReportResponse as MetadataReport, Namespace,

@@ -1,5 +1,6 @@
 //! One operation of [`crate::FileSystem`] per file.
 
+pub(crate) mod access_keys;
 pub(crate) mod batch;
 pub(crate) mod cluster;
 mod counters;

@@ -1,5 +1,6 @@
 //! The master's network services: adapters between protocol messages and internal operations.
 
+pub mod access_keys;
 pub mod admin;
 pub mod batches;
 mod doctor;

@@ -562,6 +562,8 @@ fn state_record(key: &[u8], value: &Bytes) -> Result<(), Odd> {
         read_record::<Used>(value).map(drop)
     } else if key.starts_with(MANIFEST_PREFIX) {
         read_record::<ManifestPage>(value).map(drop)
+    } else if key.starts_with(crate::access_keys::ACCESS_KEY_PREFIX) {
+        read_record::<crate::AccessKey>(value).map(drop)
     } else if key == LEFTOVERS_KEY {
         read_record::<Leftovers>(value).map(drop)
     } else {

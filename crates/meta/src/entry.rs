@@ -109,6 +109,7 @@ pub enum Op {
     /// A recursive [`Remove`] that fails if a directory has gained objects in the store since it was listed.
     RemoveListed(Remove),
     Native(NativeOp),
+    AccessKey(crate::AccessKeyOp),
 }
 
 /// The result of one step of a rename or delete. Done::Pending while the operation continues. Ids: 1 with copies.

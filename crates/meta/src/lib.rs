@@ -6,6 +6,7 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
+mod access_keys;
 mod audit;
 mod effect;
 mod entry;
@@ -39,6 +40,7 @@ mod tests;
 static ALLOCATOR: testkit::fuzz::Metered = testkit::fuzz::Metered;
 
 #[cfg(any(test, feature = "test-support"))]
+pub use access_keys::{AccessKey, AccessKeyOp, access_key, access_keys};
 pub use audit::plant;
 pub use audit::{Audit, Fault, Place};
 pub use effect::{Applied, Done, Effect};

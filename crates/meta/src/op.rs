@@ -95,6 +95,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Op) -> Outcome {
         Op::NoteUse(op) => note_use::apply(step, op),
         Op::Expire(op) => expire::apply(step, op),
         Op::Pin(op) => pin::apply(step, op),
+        Op::AccessKey(op) => crate::access_keys::apply(step, op),
         Op::RestrictCache(op) => restrict_cache::apply(step, op),
         Op::ShareCache(op) => share_cache::apply(step, op),
         // The namespace takes a batch apart: each item sees what those before it did.

@@ -152,6 +152,10 @@ fn content(entry: &LogEntry, place: &str) -> Result<Content, Error> {
         Op::CreateMount(op) => Some(&mut op.spec.secrets),
         Op::UpdateMount(op) => op.secrets.as_mut(),
         Op::UpdateRootMount(op) => Some(&mut op.secrets),
+        Op::AccessKey(meta::AccessKeyOp::Create { secret, .. }) => {
+            secret.clear();
+            None
+        }
         Op::CreateFile(_)
         | Op::CompleteFile(_)
         | Op::CreateDirectory(_)
@@ -188,6 +192,7 @@ fn content(entry: &LogEntry, place: &str) -> Result<Content, Error> {
         | Op::Expire(_)
         | Op::Batch(_)
         | Op::RestrictCache(_)
+        | Op::AccessKey(meta::AccessKeyOp::Revoke { .. })
         | Op::ShareCache(_)
         | Op::AdvanceTree(_)
         | Op::Native(_)

@@ -100,6 +100,7 @@ fn count(op: &Op) -> u32 {
         | Op::NoteUse(_)
         | Op::Expire(_)
         | Op::RestrictCache(_)
+        | Op::AccessKey(_)
         | Op::ShareCache(_)
         | Op::Pin(_) => 0,
     };

@@ -5,6 +5,7 @@ use crate::config::{GroupConfig, MasterConfig};
 use crate::error::Error;
 use crate::fs::FileSystem;
 use crate::ha::peers::{MAX_FETCHES, MESSAGE_BYTES};
+use crate::service::access_keys::AccessKeyService;
 use crate::service::admin::AdminService;
 use crate::service::batches::Batches;
 use crate::service::files::Files;
@@ -13,6 +14,8 @@ use crate::service::trees::Trees;
 use crate::service::version::Version;
 use crate::service::worker_manager::WorkerManager;
 use crate::shared::Shared;
+use proto::admin::access_keys_calls;
+use proto::admin::access_keys_server::AccessKeysServer;
 use proto::admin::admin_server::AdminServer;
 use proto::admin::batches_server::BatchesServer;
 use proto::admin::file_system_server::FileSystemServer;
@@ -82,6 +85,7 @@ pub(super) fn serve_clients(
     };
     let version = Arc::new(Version(shared.clone()));
     let managers = Arc::new(WorkerManager(shared.clone()));
+    let keys = Arc::new(AccessKeyService { handle: fs.handle.clone(), key: fs.key.clone() });
     let metrics = Arc::new(ClientMetrics(shared.clone()));
     let files = Arc::new(Files { fs: fs.clone(), stores: operators.stores.clone() });
     let batches = Arc::new(Batches(fs.clone()));
@@ -94,6 +98,7 @@ pub(super) fn serve_clients(
     let frames = service_version_client_service_calls(&version, frames);
     let frames = file_system_master_client_service_calls(&fs, frames);
     let frames = worker_manager_master_client_service_calls(&managers, frames);
+    let frames = access_keys_calls(&keys, frames);
     let frames = metrics_master_client_service_calls(&metrics, frames);
     let frames = file_system_calls(&files, frames);
     let frames = generations_calls(&fs, frames);
@@ -112,6 +117,7 @@ pub(super) fn serve_clients(
         .service(ServiceVersionClientServiceServer::from_arc(version))
         .service(file_system)
         .service(WorkerManagerMasterClientServiceServer::from_arc(managers))
+        .service(AccessKeysServer::from_arc(keys))
         .service(metrics)
         .service(FileSystemServer::from_arc(files))
         .service(generations)

@@ -202,6 +202,7 @@ fn ops() -> Vec<(&'static str, Op)> {
         advance(TreeStep::Stop, Some(TreeFailure::refused("w".into()))),
         Op::RemoveListed(Remove { path: path("/a"), recursive: true, goosefs_only: false }),
         Op::Native(NativeOp::CreateStaging),
+        Op::AccessKey(crate::AccessKeyOp::Create { id: "i".into(), user: "u".into(), secret: vec![1] }),
     ];
     ops.into_iter().map(|op| (op_name(&op), op)).collect()
 }
@@ -292,6 +293,7 @@ fn op_name(op: &Op) -> &'static str {
         Op::RestrictCache(_) => "RestrictCache",
         Op::ShareCache(_) => "ShareCache",
         Op::Pin(_) => "Pin",
+        Op::AccessKey(_) => "AccessKey",
         Op::AdvanceTree(_) => "AdvanceTree",
         Op::RemoveListed(_) => "RemoveListed",
         Op::Native(_) => "Native",

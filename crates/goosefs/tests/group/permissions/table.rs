@@ -31,6 +31,7 @@ macro_rules! message {
 pub fn rows(private: &Files, public: &Files, store: &NewNamespace, ports: &Ports) -> Vec<Row> {
     let mut table = Table::default();
     open_to_all(&mut table);
+    access_keys(&mut table);
     unimplemented(&mut table);
     cluster_key_only(&mut table);
     superuser_only(&mut table, ports);
@@ -161,6 +162,15 @@ fn namespaces(table: &mut Table, store: &NewNamespace) {
     table.denied(message!(admin::SetPolicyRequest { name: "lake", write_policy: 1 }));
     table.denied(message!(admin::SetCacheShareRequest { name: "lake" }));
     table.denied(message!(admin::RestrictCacheRequest { paths: ["/lake/public".to_owned()] }));
+}
+
+fn access_keys(table: &mut Table) {
+    let (id, secret) = ("I".repeat(20), "S".repeat(40));
+    table.denied(message!(admin::CreateAccessKeyRequest { id: id, user: "another", secret: secret }));
+    table.denied(message!(admin::ListAccessKeysRequest { user: "another" }));
+    table.denied(admin::ResolveAccessKeyRequest::default());
+    // The gateway's tests cover revoking another user's existing key.
+    table.empty(Code::InvalidArgument, "/goosefs.v1.AccessKeys", "RevokeAccessKey");
 }
 
 fn lookups(table: &mut Table, path: &str) {

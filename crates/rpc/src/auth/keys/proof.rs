@@ -85,6 +85,11 @@ impl WorkerToken {
         SessionKey(Sealer::new(&self.0.derive(&transcript.bytes(), "goosefs session 1")))
     }
 
+    /// Derives the key for one access-key lookup by an S3 gateway, which chooses a new `challenge` each time.
+    pub fn gateway_session(&self, challenge: &[u8]) -> SessionKey {
+        SessionKey(Sealer::new(&self.0.derive(challenge, "goosefs gateway session 1")))
+    }
+
     fn proof_key(&self) -> hmac::Key {
         let key = self.0.derive(b"", "goosefs proof 1");
         const _: () = assert!(KEY_BYTES == 32);
