@@ -326,7 +326,7 @@ case $command in
     install_packages java
     prepare_python
     [ "$command" = lint ] || prepare_nextest
-    case "$command $* " in nightly* | *" --full "*) prepare_minio ;; esac
+    case "$command $* " in nightly* | *" --full "*) prepare_minio && prepare_rclone ;; esac
     build_xtask
     exec "$CARGO_TARGET_DIR/debug/xtask" "$command" "$@" </dev/null
     ;;

@@ -71,7 +71,8 @@ def test_the_deb_installs_serves_a_file_and_keeps_data_when_purged(host, package
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
 def test_systemd_accepts_the_units(host, packages):
     install_tarball(host, packages)
-    assert "goosefs" not in host.run("systemd-analyze verify goosefs-master.service goosefs-worker.service 2>&1")
+    units = "goosefs-master.service goosefs-worker.service goosefs-proxy.service"
+    assert "goosefs" not in host.run(f"systemd-analyze verify {units} 2>&1")
 
 
 def test_every_example_in_the_site_file_is_a_valid_setting(host, packages):

@@ -11,8 +11,10 @@ mod get_conf;
 mod local;
 mod master;
 mod ns;
+mod proxy;
 mod read_journal;
 mod role;
+mod s3key;
 mod version;
 mod which_worker;
 mod worker;
@@ -56,7 +58,9 @@ enum Command {
     Master(master::Args),
     /// Run a worker in the foreground
     Worker(worker::Args),
-    /// Run a master and a worker in one process
+    /// Run an S3 gateway in the foreground
+    Proxy(proxy::Args),
+    /// Run a master, a worker and an S3 gateway in one process
     Local(local::Args),
     /// Format the master and worker directories for a new cluster
     Format(format::Args),
@@ -78,6 +82,9 @@ enum Command {
     /// Administer the cluster
     #[command(subcommand)]
     Fsadmin(fsadmin::Command),
+    /// Manage the access keys of the S3 gateway
+    #[command(subcommand)]
+    S3key(s3key::Command),
     /// Check and repair the journal and metastore of a stopped master
     Fsck(fsck::Args),
     /// Print a master's journal, one entry per line
@@ -113,6 +120,8 @@ impl Cli {
             Command::Fsck(args) => fsck::run(&args, &settings),
             Command::Master(args) => master::run(args, settings),
             Command::Worker(args) => worker::run(args, inputs, settings),
+            Command::Proxy(args) => proxy::run(&args, &settings),
+            Command::S3key(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Local(args) => local::run(args, inputs, settings),
             Command::Format(args) => format::run(&args, &settings),
             Command::FormatMaster(args) => format::run_master(&args, &settings),

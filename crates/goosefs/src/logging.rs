@@ -15,6 +15,8 @@ use types::remedy;
 /// Errors: the directory or file cannot be made.
 pub fn start(default: &str, directory: Option<&Path>, role: &str) -> anyhow::Result<()> {
     let filter = EnvFilter::try_from_default_env().or_else(|_| EnvFilter::try_new(default))?;
+    // `s3s` logs every refused request as an error, and signatures at lower levels.
+    let filter = filter.add_directive("s3s=off".parse()?);
     let (writer, colours) = match directory {
         None => (BoxMakeWriter::new(std::io::stderr), std::io::stderr().is_terminal()),
         Some(directory) => {

@@ -12,6 +12,8 @@ mod nearest;
 mod network;
 mod properties;
 #[cfg(feature = "servers")]
+pub mod proxy;
+#[cfg(feature = "servers")]
 pub mod roles;
 mod security;
 mod source;

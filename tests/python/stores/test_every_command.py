@@ -13,6 +13,7 @@ import pytest
 
 from conftest import Group, eventually
 from fuse.mount import Mount, why_unavailable
+from s3.gateway import Endpoint, proxy_process
 from stores.cluster import Cluster, store_flags
 
 # Each row is a transcript: commands, each followed by a pattern that its output must contain, or by its exit code.
@@ -227,6 +228,18 @@ def test_offline_commands(start_local):
     assert cluster.run("format", work).returncode == 1
     cluster.cli("format", "--force", work)
     assert cluster.start().cli("fs", "ls", "/") == ""
+
+
+@covers("proxy", "s3key create", "s3key ls", "s3key revoke")
+def test_s3_commands(shared):
+    with proxy_process(shared, shared.address) as (process, port):
+        endpoint = Endpoint.create_key(shared.cli, port, "ann")
+        assert endpoint.client().list_buckets()["Owner"]["ID"] == "ann"
+        process.terminate()
+        assert process.wait(60) == 0
+    assert re.search(f"{endpoint.key_id} +ann", shared.cli("s3key", "ls"))
+    shared.cli("s3key", "revoke", endpoint.key_id)
+    assert "there is no access key" in shared.run("s3key", "revoke", endpoint.key_id).stderr
 
 
 @covers("formatMaster", "master", "worker")

@@ -37,6 +37,8 @@ pub enum Part {
     Cold,
     /// Transfers and renames on MinIO behind the standard remote store; about 4 minutes
     Remote,
+    /// The S3 gateway beside MinIO: warm reads, listings and upload memory
+    S3,
     /// Spark queries and an ETL job on MinIO, against the bare connector; about 6 minutes
     Spark,
     /// Under-store fallback with a hung or slow worker, against a direct GET
@@ -136,6 +138,7 @@ impl Bench {
                     Part::OwnWrites => Box::pin(own_writes::measure(&ground)).await,
                     Part::Cold => Box::pin(cold::measure(&ground)).await,
                     Part::Remote => Box::pin(remote::measure(&ground, &self.remote)).await,
+                    Part::S3 => script::measure("s3", &ground, &self.remote),
                     Part::Spark => script::measure("spark", &ground, &self.remote),
                     Part::Past => Box::pin(past::measure(&ground)).await,
                     Part::Pieces => Box::pin(pieces::measure(&ground)).await,

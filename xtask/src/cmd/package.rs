@@ -120,7 +120,7 @@ impl Builder<'_> {
         for (name, mode) in [(SITE_FILE, DATA), ("setup-host", EXECUTABLE)] {
             write(&dir.join("share/goosefs").join(name), self.source(name)?, mode)?;
         }
-        for role in ["master", "worker"] {
+        for role in ["master", "worker", "proxy"] {
             let unit = self.source("goosefs.service.in")?.replace("@ROLE@", role).replace("@PREFIX@", prefix);
             write(&dir.join(format!("lib/systemd/system/goosefs-{role}.service")), unit, DATA)?;
         }

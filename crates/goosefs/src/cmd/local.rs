@@ -1,12 +1,13 @@
-//! `goosefs local`: master and worker in one process.
+//! `goosefs local`: a master, a worker and an S3 gateway in one process.
 
 use super::role::{self, DRAIN, Stop};
 use super::{Done, ServerArgs, format};
-use crate::settings::{Inputs, Settings, roles, value};
+use crate::settings::{Inputs, Settings, proxy, roles, value};
 use ::master::{Master, MasterConfig};
 use ::worker::{Env, Worker, WorkerConfig};
 use anyhow::{Context as _, bail};
 use rpc::{SystemClock, SystemEntropy};
+use s3::{Gateway, GatewayConfig};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ const PLACES: [(&str, &str); 5] = [
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  goosefs local --dir /tmp/goose\n  goosefs local --dir /tmp/goose --root-ufs s3://bucket/ -Ds3a.accessKeyId=... -Ds3a.secretKey=...\n\nListens on 127.0.0.1 unless goosefs.master.bind.host and goosefs.worker.bind.host are set.\n\n--dir overrides the site file and the environment for the work directory, journal, metastore, level 0 cache, key file and logs. Use -D to place one of them elsewhere."
+    after_help = "Examples:\n  goosefs local --dir /tmp/goose\n  goosefs local --dir /tmp/goose --root-ufs s3://bucket/ -Ds3a.accessKeyId=... -Ds3a.secretKey=...\n\nListens on 127.0.0.1 unless goosefs.master.bind.host, goosefs.worker.bind.host and goosefs.proxy.web.bind.host are set. If the S3 port (9211) is taken, the gateway uses a free one and prints it.\n\n--dir overrides the site file and the environment for the work directory, journal, metastore, level 0 cache, key file and logs. Use -D to place one of them elsewhere."
 )]
 pub struct Args {
     /// Directory for all state; created and formatted on first start
@@ -51,17 +52,18 @@ pub fn run(args: Args, inputs: Inputs, mut settings: Settings) -> Done {
         let worker = roles::worker(&settings)?;
         worker.setting_warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         prepare(&master, &settings, &directory)?;
+        let gateway = proxy::config(&settings).map_err(Into::into);
         let now = move || {
             let mut now = Settings::load(&inputs)?;
             arrange(&args, &mut now)?;
             Ok(now)
         };
         let env = Env { settings: roles::rereads(&settings, now), ..Env::system() };
-        Ok(serve(master, worker, env, directory))
+        Ok(serve(master, worker, gateway, env, directory))
     })
 }
 
-/// Puts all state below the directory and both roles on this machine. Returns the directory, absolute.
+/// Puts all state below the directory and all roles on this machine. Returns the directory, absolute.
 fn arrange(args: &Args, settings: &mut Settings) -> anyhow::Result<PathBuf> {
     let directory = value::absolute_path(&args.dir).with_context(|| format!("cannot use {}", args.dir.display()))?;
     let text =
@@ -86,6 +88,7 @@ fn arrange(args: &Args, settings: &mut Settings) -> anyhow::Result<PathBuf> {
         "worker.hostname",
         "worker.bind.host",
         "worker.web.bind.host",
+        "proxy.web.bind.host",
     ] {
         settings.set_default(&format!("goosefs.{key}"), "127.0.0.1")?;
     }
@@ -106,9 +109,15 @@ fn prepare(master: &MasterConfig, settings: &Settings, directory: &std::path::Pa
     Ok(())
 }
 
-async fn serve(config: MasterConfig, worker: WorkerConfig, env: Env, directory: PathBuf) -> anyhow::Result<()> {
+async fn serve(
+    config: MasterConfig,
+    worker: WorkerConfig,
+    gateway: anyhow::Result<GatewayConfig>,
+    env: Env,
+    directory: PathBuf,
+) -> anyhow::Result<()> {
     let mut stop = Stop::listen()?;
-    let root_ufs = config.root_ufs.clone();
+    let (root_ufs, superuser) = (config.root_ufs.clone(), config.superuser.clone());
     let master = Master::start(config, Arc::new(SystemClock), Arc::new(SystemEntropy)).await?;
     let worker = WorkerConfig { masters: vec![reachable(master.internal_addr()).to_string()], ..worker };
     let worker = match Worker::start(worker, env).await {
@@ -118,14 +127,23 @@ async fn serve(config: MasterConfig, worker: WorkerConfig, env: Env, directory: 
             return Err(error.into());
         }
     };
+    // The master and the worker are useful without the gateway.
+    let gateway = start_gateway(gateway, reachable(master.rpc_addr()), superuser).await;
+    let s3 = match &gateway {
+        Ok(gateway) => gateway.url().to_owned(),
+        Err(error) => format!("not started: {}", types::sentence(error.as_ref())),
+    };
     let asked = match registered(&master, &worker).await {
         Ok(()) => {
-            println!("{}", welcome(&master, &worker, &root_ufs, &directory));
+            println!("{}", welcome(&master, &worker, &s3, &root_ufs, &directory));
             stop.asked(master.failed()).await
         }
         Err(error) => Err(error),
     };
     let stopping = async {
+        if let Ok(gateway) = gateway {
+            gateway.stop(DRAIN).await;
+        }
         // The worker first: it still tells the master what it finished.
         worker.stop(DRAIN).await;
         master.stop(DRAIN).await?;
@@ -134,6 +152,25 @@ async fn serve(config: MasterConfig, worker: WorkerConfig, env: Env, directory: 
     let stopped = stop.while_stopping(stopping).await;
     asked?;
     stopped
+}
+
+/// Starts the gateway on its configured port, or else on a free one.
+async fn start_gateway(
+    config: anyhow::Result<GatewayConfig>,
+    master: SocketAddr,
+    superuser: String,
+) -> anyhow::Result<Gateway> {
+    let mut config = config?;
+    config.client.masters = vec![(master.ip().to_string(), master.port())];
+    config.client.user = superuser;
+    match Gateway::start(config.clone()).await {
+        Err(s3::Error::Listen { address, source }) => {
+            tracing::info!(%address, cause = %source, "the S3 port is not available; using a free one");
+            config.listen.set_port(0);
+            Ok(Gateway::start(config).await?)
+        }
+        started => Ok(started?),
+    }
 }
 
 async fn registered(master: &Master, worker: &Worker) -> anyhow::Result<()> {
@@ -159,13 +196,14 @@ fn reachable(address: SocketAddr) -> SocketAddr {
     }
 }
 
-fn welcome(master: &Master, worker: &Worker, root_ufs: &str, directory: &std::path::Path) -> String {
+fn welcome(master: &Master, worker: &Worker, s3: &str, root_ufs: &str, directory: &std::path::Path) -> String {
     let rpc = reachable(master.rpc_addr());
     format!(
         "GooseFS is ready.
   clients     gfs://{rpc}/        GOOSEFS_MASTER_ADDR={rpc}
   worker      {}
   health      http://{}/readyz  http://{}/readyz
+  S3          {s3}
   root store  {root_ufs}
   state       {}
 Try: goosefs -Dgoosefs.master.rpc.addresses={rpc} fs ls /

@@ -335,7 +335,7 @@ pub fn rereads(
 fn is_of_worker(key: &str) -> bool {
     table::find(key).is_some_and(|row| match row.role {
         Role::Worker | Role::Servers | Role::All => true,
-        Role::Master | Role::Client | Role::Nobody => false,
+        Role::Master | Role::Proxy | Role::Client | Role::Nobody => false,
     })
 }
 

@@ -9,6 +9,8 @@ use super::value::{COUNT, Kind, PORT};
 pub enum Role {
     Master,
     Worker,
+    /// The S3 gateway.
+    Proxy,
     /// Master and worker.
     Servers,
     /// Commands and whatever else reads and writes files.
@@ -23,6 +25,7 @@ impl Role {
         match self {
             Role::Master => "master",
             Role::Worker => "worker",
+            Role::Proxy => "proxy",
             Role::Servers => "master, worker",
             Role::Client => "client",
             Role::All => "all",
@@ -112,7 +115,7 @@ fn contains_any(key: &str, words: &[&str]) -> bool {
 }
 
 use Kind::{Addresses, Bool, Bytes, Choice, Duration, List, Path, Ratio, Text};
-use Role::{All, Client, Master, Nobody, Servers, Worker};
+use Role::{All, Client, Master, Nobody, Proxy, Servers, Worker};
 
 const WRITE_TYPES: Kind = Choice(&["MUST_CACHE", "TRY_CACHE", "CACHE_THROUGH", "THROUGH", "ASYNC_THROUGH", "NONE"]);
 
@@ -214,6 +217,17 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.master.rpc.executor.max.pool.size", "the thread count is fixed by goosefs.master.rpc.executor.core.pool.size."),
     row("goosefs.master.security.impersonation.{name}.users", Text, "", Servers, "Users that the named proxy user may act as, separated by commas, or * for all. Set it on masters and workers."),
     row("goosefs.master.security.impersonation.{name}.groups", Text, "", Servers, "Groups whose members the named proxy user may act as, separated by commas, or * for all. Set it on masters and workers."),
+    // S3 gateway
+    row("goosefs.proxy.web.bind.host", Text, "0.0.0.0", Proxy, "Address that the S3 gateway listens on."),
+    row("goosefs.proxy.web.port", PORT, "9211", Proxy, "Gateway port for S3 requests, health checks and metrics."),
+    row("goosefs.proxy.tls.certificate.file", Path, "", Proxy, "PEM certificate chain. If set, the gateway serves HTTPS instead of HTTP."),
+    row("goosefs.proxy.tls.key.file", Path, "", Proxy, "PEM private key of the certificate."),
+    row("goosefs.proxy.s3.domains", Kind::List, "localhost", Proxy, "Domains for virtual-host addressing, in which `BUCKET.DOMAIN` names a bucket."),
+    row("goosefs.proxy.s3.region", Text, "us-east-1", Proxy, "Region reported for every bucket. Requests may be signed for any region."),
+    row("goosefs.proxy.s3.anonymous.user", Text, "", Proxy, "User whose permissions unsigned requests have. If unset, they are refused."),
+    row("goosefs.proxy.s3.memory.size", Kind::Bytes, "1GB", Proxy, "Memory budget for request and response bodies, at least 32MB. Requests beyond it get SlowDown."),
+    row("goosefs.proxy.s3.connections.max", Kind::Int { min: 1, max: 1_000_000 }, "4096", Proxy, "Client connections served at once. Further ones get SlowDown."),
+    row("goosefs.proxy.s3.idle.timeout", Kind::Duration, "60s", Proxy, "Time after which the gateway disconnects a client that neither sends nor receives."),
     // worker: addresses
     row("goosefs.worker.hostname", Text, "", Worker, "Host name or IP address that clients use to reach the worker. Defaults to this machine's name, or its address with goosefs.network.ip.address.used."),
     row("goosefs.worker.bind.host", Text, "0.0.0.0", Worker, "Address that the worker's RPC port listens on. Defaults to `::` if the worker advertises an IPv6 address."),
@@ -274,7 +288,7 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.security.authorization.permission.enabled", Bool, "true", Master, "Enforce POSIX permissions."),
     row("goosefs.security.authorization.permission.supergroup", Text, "supergroup", Servers, "Group whose members are superusers."),
     row("goosefs.security.authorization.permission.umask", Text, "022", All, "Octal umask for new files and directories."),
-    row("goosefs.security.secret.key.file", Path, "${goosefs.work.dir}/secret.key", Servers, "Cluster key, which encrypts stored credentials and authenticates workers. Created by `format`; must be the same on every server."),
+    row("goosefs.security.secret.key.file", Path, "${goosefs.work.dir}/secret.key", Servers, "Cluster key, which encrypts stored credentials and authenticates workers and S3 gateways. Created by `format`; must be the same on every server."),
     unneeded("goosefs.security.authorization.permission.type", "only POSIX permissions are supported; CUSTOM is rejected."),
     unneeded("goosefs.security.authorization.custom.provider.class", "it applies only to permission type CUSTOM, which is rejected."),
     unneeded("goosefs.security.authorization.capability.enabled", "workers always check permissions with the master."),
@@ -353,7 +367,6 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.zookeeper.address", "masters elect their leader among themselves."),
     unneeded("goosefs.config.manager.rpc.addresses", "there is no configuration manager."),
     unneeded("goosefs.config.rpc.port", "there is no configuration manager."),
-    unneeded("goosefs.proxy.web.port", "there is no S3 gateway yet."),
     unneeded("goosefs.job.master.finished.job.retention.time", JOBS),
     unneeded("goosefs.job.worker.max.active.task.num", JOBS),
     unneeded("goosefs.job.worker.threadpool.size", JOBS),

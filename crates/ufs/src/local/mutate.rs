@@ -136,7 +136,8 @@ pub(super) fn set_attributes(dir: &Dir, key: &Key, attributes: &Attributes) -> R
         chown(&path, uid, gid).map_err(fail)?;
     }
     if let Some(mode) = attributes.mode {
-        let permissions = if path.is_dir() { Permissions::from_mode(mode.bits().into()) } else { file_permissions(mode) };
+        let permissions =
+            if path.is_dir() { Permissions::from_mode(mode.bits().into()) } else { file_permissions(mode) };
         fs::set_permissions(&path, permissions).map_err(fail)?;
     }
     File::open(&path).and_then(|file| file.sync_all()).or_else(|error| match error.kind() {

@@ -11,7 +11,7 @@ pub(super) const ROWS: [(&str, &[&str]); 7] = [
     ("cores", &["meta", "tier", "placement"]),
     ("plumbing", &["rpc", "journal", "store", "ufs"]),
     ("access", &["client"]),
-    ("roles", &["master", "worker", "fuse"]),
+    ("roles", &["master", "worker", "fuse", "s3"]),
     ("binary", &["goosefs", "hadoop"]),
     ("beside", &["sim", "testkit", "xtask"]),
 ];

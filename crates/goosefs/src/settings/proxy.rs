@@ -1,0 +1,51 @@
+//! Builds the configuration of the S3 gateway.
+
+use super::{Error, Settings, network, roles};
+use client::ClientConfig;
+use s3::{GatewayConfig, TlsFiles};
+
+const CERTIFICATE: &str = "goosefs.proxy.tls.certificate.file";
+const KEY: &str = "goosefs.proxy.tls.key.file";
+const DOMAINS: &str = "goosefs.proxy.s3.domains";
+const MEMORY: &str = "goosefs.proxy.s3.memory.size";
+/// The largest single reservation must fit.
+const MEMORY_BYTES_MIN: u64 = 32 << 20;
+
+pub fn config(settings: &Settings) -> Result<GatewayConfig, Error> {
+    settings.check_for_server()?;
+    if settings.bytes(MEMORY) < MEMORY_BYTES_MIN {
+        return Err(settings.unusable(MEMORY, "it must be at least 32MB"));
+    }
+    let master = network::master_hostname(settings);
+    Ok(GatewayConfig {
+        listen: network::listen(settings, &master, "goosefs.proxy.web.bind.host", "goosefs.proxy.web.port")?,
+        // A shared site file must neither override the namespaces' write policies nor supply store credentials.
+        client: ClientConfig { write_type: None, stores: Vec::new(), ..roles::client(settings)? },
+        key_file: settings.path("goosefs.security.secret.key.file"),
+        tls: tls(settings)?,
+        domains: domains(settings)?,
+        region: settings.word("goosefs.proxy.s3.region"),
+        anonymous_user: settings.word_if_set("goosefs.proxy.s3.anonymous.user"),
+        umask: roles::umask(settings)?,
+        memory_bytes: settings.bytes(MEMORY),
+        connections_max: settings.count("goosefs.proxy.s3.connections.max").try_into().expect("the table bounds it"),
+        idle_timeout: settings.duration("goosefs.proxy.s3.idle.timeout")?,
+    })
+}
+
+fn tls(settings: &Settings) -> Result<Option<TlsFiles>, Error> {
+    match (settings.word_if_set(CERTIFICATE), settings.word_if_set(KEY)) {
+        (None, None) => Ok(None),
+        (Some(_), Some(_)) => Ok(Some(TlsFiles { certificate: settings.path(CERTIFICATE), key: settings.path(KEY) })),
+        (Some(_), None) => Err(settings.unusable(CERTIFICATE, format!("HTTPS also needs {KEY}"))),
+        (None, Some(_)) => Err(settings.unusable(KEY, format!("HTTPS also needs {CERTIFICATE}"))),
+    }
+}
+
+fn domains(settings: &Settings) -> Result<Vec<String>, Error> {
+    let domains = settings.list(DOMAINS);
+    if domains.iter().any(|domain| domain.starts_with('.') || domain.contains([':', '/', '*', ' '])) {
+        return Err(settings.unusable(DOMAINS, "list host names such as s3.example.com, without a scheme or port"));
+    }
+    Ok(domains.iter().map(|domain| domain.to_ascii_lowercase()).collect())
+}

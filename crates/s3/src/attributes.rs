@@ -1,0 +1,100 @@
+//! The content headers, user metadata and tags of an object.
+
+use crate::call::{Call, header};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use client::files::Entry;
+use http::HeaderMap;
+use s3s::{S3Result, s3_error};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+pub(crate) const CONTENT_HEADERS: [&str; 6] =
+    ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"];
+const METADATA_PREFIX: &str = "x-amz-meta-";
+const METADATA_BYTES_MAX: usize = 2048;
+const TAGS_MAX: usize = 10;
+const TAG_KEY_CHARS_MAX: usize = 128;
+const TAG_VALUE_CHARS_MAX: usize = 256;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Attributes {
+    pub headers: BTreeMap<String, String>,
+    pub tags: Tags,
+}
+
+impl Attributes {
+    pub fn of_request(call: &Call) -> S3Result<Attributes> {
+        let tags = form_urlencoded::parse(call.header("x-amz-tagging").unwrap_or_default().as_bytes());
+        Ok(Attributes { headers: stored_headers(&call.headers)?, tags: Tags::new(tags.into_owned())? })
+    }
+
+    pub fn of(entry: &Entry) -> Attributes {
+        let mut headers = entry.headers.clone().unwrap_or_default();
+        headers.retain(|name, _| is_stored(name));
+        let tags = entry.status.xattr.get(Tags::XATTR).and_then(|json| serde_json::from_slice(json).ok());
+        Attributes { headers, tags: tags.unwrap_or_default() }
+    }
+}
+
+fn is_stored(name: &str) -> bool {
+    CONTENT_HEADERS.contains(&name) || name.starts_with(METADATA_PREFIX)
+}
+
+fn stored_headers(request: &HeaderMap) -> S3Result<BTreeMap<String, String>> {
+    let (mut stored, mut metadata_bytes) = (BTreeMap::new(), 0);
+    for name in request.keys().map(|name| name.as_str()).filter(|name| is_stored(name)) {
+        let mut value = header(request, name).unwrap_or_default().to_owned();
+        if name == "content-encoding" {
+            let codings: Vec<_> = value.split(',').filter(|coding| coding.trim() != "aws-chunked").collect();
+            value = codings.join(",").trim().to_owned();
+        }
+        if let Some(key) = name.strip_prefix(METADATA_PREFIX) {
+            metadata_bytes += key.len() + value.len();
+            if !value.is_ascii() {
+                // RFC 2047, the form in which S3 returns such values.
+                value = format!("=?UTF-8?B?{}?=", BASE64_STANDARD.encode(&value));
+            }
+        } else if value.is_empty() {
+            continue;
+        }
+        stored.insert(name.to_owned(), value);
+    }
+    if metadata_bytes > METADATA_BYTES_MAX {
+        return Err(s3_error!(MetadataTooLarge, "the user metadata exceeds {METADATA_BYTES_MAX} bytes"));
+    }
+    Ok(stored)
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Tags(pub BTreeMap<String, String>);
+
+impl Tags {
+    pub const XATTR: &str = "s3.tags";
+
+    /// Checks S3's limits on tags.
+    pub fn new(pairs: impl Iterator<Item = (String, String)>) -> S3Result<Tags> {
+        let fits = |text: &str, limit| text.chars().count() <= limit && !text.contains(char::is_control);
+        let mut tags = BTreeMap::new();
+        for (key, value) in pairs {
+            if key.is_empty() || !fits(&key, TAG_KEY_CHARS_MAX) || !fits(&value, TAG_VALUE_CHARS_MAX) {
+                return Err(s3_error!(
+                    InvalidTag,
+                    "a tag has 1 to {TAG_KEY_CHARS_MAX} printable characters, and its value up to {TAG_VALUE_CHARS_MAX}"
+                ));
+            }
+            if tags.insert(key, value).is_some() || tags.len() > TAGS_MAX {
+                return Err(s3_error!(InvalidTag, "an object has at most {TAGS_MAX} tags, with distinct keys"));
+            }
+        }
+        Ok(Tags(tags))
+    }
+
+    /// Returns the value of the extended attribute, or `None` if there are no tags.
+    pub fn encode(&self) -> Option<Vec<u8>> {
+        (!self.0.is_empty()).then(|| to_json(self))
+    }
+}
+
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("all map keys are strings")
+}

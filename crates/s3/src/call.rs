@@ -1,0 +1,115 @@
+//! The context in which an operation runs.
+
+use crate::GatewayConfig;
+use crate::buckets::Buckets;
+use crate::error::to_s3;
+use crate::exchange::{Budget, Exchange};
+use crate::keys::Keys;
+use crate::metrics::Metrics;
+use client::files::{Entry, Files, List};
+use client::{FileSystem, WriteOptions};
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
+use http::{HeaderMap, Uri};
+use s3s::{S3Error, S3Request, S3Result, TrailingHeaders};
+use std::borrow::Cow;
+use std::sync::Arc;
+use types::{GfsPath, Mode};
+
+/// The parts of a gateway that all requests use.
+pub(crate) struct Shared {
+    pub config: GatewayConfig,
+    pub keys: Keys,
+    pub buckets: Buckets,
+    pub budget: Budget,
+    pub metrics: Metrics,
+    /// Private, so that no operation can run with the gateway's own permissions.
+    fs: FileSystem,
+}
+
+impl Shared {
+    pub fn new(config: GatewayConfig, token: rpc::WorkerToken) -> Shared {
+        let fs = FileSystem::lazy(config.client.clone());
+        Shared {
+            keys: Keys::new(fs.clone(), token),
+            buckets: Buckets::new(fs.clone()),
+            budget: Budget::new(config.memory_bytes),
+            metrics: Metrics::new(),
+            config,
+            fs,
+        }
+    }
+}
+
+/// A request extension with the authenticated user.
+#[derive(Clone)]
+pub(crate) struct User(pub String);
+
+/// An admitted request. `fs` and `files` act as its user.
+pub(crate) struct Call {
+    pub shared: Arc<Shared>,
+    pub exchange: Arc<Exchange>,
+    pub user: String,
+    pub is_anonymous: bool,
+    pub fs: FileSystem,
+    pub files: Files,
+    pub uri: Uri,
+    pub headers: HeaderMap,
+    pub trailers: Option<TrailingHeaders>,
+}
+
+impl Call {
+    /// Separates a request's context from its input.
+    pub fn split<T>(shared: &Arc<Shared>, mut request: S3Request<T>) -> (Call, T) {
+        let User(user) = request.extensions.remove().expect("the access check precedes every operation");
+        let fs = shared.fs.as_user(&user);
+        let call = Call {
+            shared: shared.clone(),
+            exchange: Exchange::of(&request.extensions),
+            user,
+            is_anonymous: request.credentials.is_none(),
+            files: fs.files(),
+            fs,
+            uri: request.uri,
+            headers: request.headers,
+            trailers: request.trailing_headers,
+        };
+        (call, request.input)
+    }
+
+    pub fn header(&self, name: &str) -> Option<&str> {
+        header(&self.headers, name)
+    }
+
+    /// Lists a directory by name, with one page in memory at a time.
+    pub fn entries(&self, directory: GfsPath, options: List) -> BoxStream<'_, S3Result<Entry>> {
+        let pages = stream::try_unfold(Some((directory, options)), move |next| async move {
+            let Some((directory, options)) = next else { return Ok(None) };
+            let page = self.files.list(&directory, &options).await.map_err(to_s3)?;
+            let next = page.next.map(|after| (directory, List { after: Some(after), ..options }));
+            Ok::<_, S3Error>(Some((stream::iter(page.entries).map(Ok), next)))
+        });
+        pages.try_flatten().boxed()
+    }
+
+    pub fn directory_mode(&self) -> Mode {
+        Mode::new(0o777 & !self.shared.config.umask)
+    }
+
+    pub fn write_options(&self) -> WriteOptions {
+        WriteOptions { mode: Mode::new(0o666 & !self.shared.config.umask), ..WriteOptions::default() }
+    }
+}
+
+/// Returns a header's value. The server has already refused values that are not UTF-8.
+pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    str::from_utf8(headers.get(name)?.as_bytes()).ok()
+}
+
+pub(crate) fn parameters(uri: &Uri) -> form_urlencoded::Parse<'_> {
+    form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
+}
+
+pub(crate) fn parameter<'a>(uri: &'a Uri, name: &str) -> Option<Cow<'a, str>> {
+    parameters(uri).find(|(found, _)| found == name).map(|(_, value)| value)
+}

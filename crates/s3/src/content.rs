@@ -1,0 +1,188 @@
+//! Streams object data from requests and files, and into new generations.
+
+use crate::attributes::{Attributes, Tags, to_json};
+use crate::buckets::Location;
+use crate::call::Call;
+use crate::checksum::Digests;
+use crate::error::{sha256_mismatch, to_s3};
+use crate::object::Receipt;
+use bytes::Bytes;
+use client::Reader;
+use client::files::{Begin, Commit, Condition, Draft, Entry, FileError, Reason};
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
+use s3s::dto::StreamingBlob;
+use s3s::{S3Error, S3Result, StdError, s3_error};
+use std::ops::Range;
+
+/// S3's limit for one PutObject or UploadPart.
+const BODY_BYTES_MAX: u64 = 5 << 30;
+/// The memory of a streaming transfer: one chunk each that is arriving, waiting and leaving.
+pub(crate) const STREAM_BYTES: u64 = 3 << 20;
+/// Reads up to this size take one request to a worker.
+const SMALL_READ_BYTES: u64 = 1 << 20;
+/// Inner ranges up to this size are read at once, because a stream would prefetch past their end.
+const RANGE_READ_BYTES: u64 = 8 << 20;
+/// Under stores read such a key as a directory.
+const FOLDER_SUFFIX: &str = "_$folder$";
+/// Lookups of an object that keeps being replaced before its first byte is read.
+pub(crate) const OPEN_ATTEMPTS: usize = 8;
+
+pub(crate) type Content = BoxStream<'static, S3Result<Bytes>>;
+
+impl Call {
+    /// Returns the request body. The stream fails unless it has exactly the declared length.
+    pub async fn receive(&self, body: Option<StreamingBlob>) -> S3Result<Content> {
+        let length = self.declared_length()?;
+        self.exchange.reserve(STREAM_BYTES.min(2 * length)).await?;
+        let (exchange, received) = (self.exchange.clone(), self.shared.metrics.received_bytes.clone());
+        let body = body.unwrap_or_else(|| s3s::Body::empty().into());
+        let checked = stream::try_unfold((body, length), move |(mut body, left)| async move {
+            let chunk = body.try_next().await.map_err(body_error)?;
+            match chunk.map(|chunk| (left.checked_sub(chunk.len() as u64), chunk)) {
+                Some((Some(left), chunk)) => Ok(Some((chunk, (body, left)))),
+                None if left == 0 => Ok(None),
+                _ => Err(s3_error!(IncompleteBody, "the body does not have the declared {length} bytes")),
+            }
+        });
+        let counted = checked.inspect_ok(move |chunk| {
+            exchange.take_buffered();
+            received.inc_by(chunk.len() as u64);
+        });
+        Ok(counted.boxed())
+    }
+
+    fn declared_length(&self) -> S3Result<u64> {
+        let is_chunked = self.header("x-amz-content-sha256").is_some_and(|kind| kind.starts_with("STREAMING-"))
+            || self.headers.contains_key("x-amz-decoded-content-length");
+        if is_chunked && self.trailers.is_none() {
+            return Err(s3_error!(InvalidRequest, "an aws-chunked body needs a SigV4 Authorization header"));
+        }
+        let name = if is_chunked { "x-amz-decoded-content-length" } else { "content-length" };
+        match self.header(name).and_then(|text| text.parse().ok()) {
+            Some(length @ ..=BODY_BYTES_MAX) => Ok(length),
+            Some(_) => Err(s3_error!(EntityTooLarge, "the body exceeds 5 GiB; upload it in smaller parts")),
+            None => Err(s3_error!(MissingContentLength, "the request needs the header {name}")),
+        }
+    }
+
+    /// Opens a range of one generation, or returns `None` if it has been replaced. Reads the first chunk, so that most
+    /// failures come before the response's status.
+    pub async fn read(&self, entry: &Entry, range: Range<u64>) -> S3Result<Option<Content>> {
+        let length = range.end - range.start;
+        if length == 0 {
+            return Ok(Some(stream::empty().boxed()));
+        }
+        let at_once = length <= if range.end == entry.status.length { SMALL_READ_BYTES } else { RANGE_READ_BYTES };
+        self.exchange.reserve(if at_once { 2 * length } else { STREAM_BYTES }).await?;
+        let mut reader = Box::new(self.fs.open_pinned(entry.status.clone()).map_err(to_s3)?);
+        let first = if at_once {
+            Box::pin(reader.read_at(range.start, length)).await.map(Some)
+        } else {
+            reader.seek(range.start);
+            next_chunk(&mut reader, range.end).await
+        };
+        let first = match first.map_err(FileError::from) {
+            Err(error) if matches!(error.reason(), Reason::Stale | Reason::NotFound) => return Ok(None),
+            first => stream::iter(first.map_err(to_s3)?.map(Ok)),
+        };
+        if at_once {
+            return Ok(Some(first.boxed()));
+        }
+        let end = range.end;
+        let rest = stream::try_unfold(reader, move |mut reader| async move {
+            Ok(next_chunk(&mut reader, end).await.map_err(to_s3)?.map(|chunk| (chunk, reader)))
+        });
+        Ok(Some(first.chain(rest).boxed()))
+    }
+
+    /// Starts to replace an object.
+    pub async fn begin(&self, target: &Location, attributes: Attributes, condition: Condition) -> S3Result<Sink> {
+        if target.is_marker() {
+            return Err(marker_with_content(target));
+        }
+        if target.key.ends_with(FOLDER_SUFFIX) {
+            return Err(s3_error!(
+                InvalidArgument,
+                "keys ending in {FOLDER_SUFFIX} are reserved for directory markers"
+            ));
+        }
+        let options = Begin { write: self.write_options(), condition, headers: Some(attributes.headers) };
+        let draft =
+            Box::pin(self.files.begin(&target.path, options)).await.map_err(|error| write_error(self, error))?;
+        Ok(Sink::new(draft, attributes.tags))
+    }
+}
+
+/// A new generation of an object or part. Dropping it leaves the old one intact.
+pub(crate) struct Sink {
+    draft: Box<Draft>,
+    tags: Tags,
+}
+
+impl Sink {
+    pub fn new(draft: Draft, tags: Tags) -> Sink {
+        Sink { draft: Box::new(draft), tags }
+    }
+
+    /// Writes `content`, verifies it against the request's checksums, and commits.
+    pub async fn store(mut self, call: &Call, content: Content, mut digests: Digests) -> S3Result<Entry> {
+        self.append(content, |chunk| digests.update(chunk)).await?;
+        self.commit(call, digests.finish(call)?).await
+    }
+
+    pub async fn append(&mut self, mut content: Content, mut observe: impl FnMut(&[u8])) -> S3Result<()> {
+        while let Some(chunk) = content.try_next().await? {
+            observe(&chunk);
+            Box::pin(self.draft.write(&chunk)).await.map_err(to_s3)?;
+        }
+        Ok(())
+    }
+
+    pub async fn commit(self, call: &Call, receipt: Receipt) -> S3Result<Entry> {
+        let encoded = (receipt.checksum.is_some() || receipt.upload.is_some()).then(|| to_json(&receipt));
+        let xattrs = [(Receipt::XATTR.to_owned(), encoded), (Tags::XATTR.to_owned(), self.tags.encode())].into();
+        let options = Commit { etag: Some(receipt.etag), xattrs, ..Commit::default() };
+        Box::pin(self.draft.commit(options)).await.map_err(|error| write_error(call, error))
+    }
+
+    pub async fn abort(self) -> S3Result<()> {
+        Box::pin(self.draft.abort()).await.map_err(to_s3)
+    }
+}
+
+async fn next_chunk(reader: &mut Reader, end: u64) -> client::Result<Option<Bytes>> {
+    let left = usize::try_from(end.saturating_sub(reader.position())).unwrap_or(usize::MAX);
+    if left == 0 {
+        return Ok(None);
+    }
+    Ok(Box::pin(reader.next_chunk()).await?.map(|chunk| chunk.slice(..left.min(chunk.len()))))
+}
+
+/// Asks for a retry if a condition fails that the client did not set: the source of a copy onto itself has changed, or
+/// the target of a cache-only write has reached the store.
+fn write_error(call: &Call, error: FileError) -> S3Error {
+    if error.reason() == Reason::ConditionFailed && call.header("if-match").is_none() {
+        return s3_error!(SlowDown, "the object changed during the write; retry");
+    }
+    to_s3(error)
+}
+
+/// Classifies by text, because `s3s` does not export the error types of its body decoders.
+fn body_error(error: StdError) -> S3Error {
+    match error.to_string() {
+        text if text.ends_with("Sha256Mismatch") => sha256_mismatch(),
+        text if text.ends_with("SignatureMismatch") => {
+            s3_error!(SignatureDoesNotMatch, "a chunk of the body does not match its signature")
+        }
+        text => s3_error!(IncompleteBody, "the body is truncated or malformed: {text}"),
+    }
+}
+
+pub(crate) fn marker_with_content(target: &Location) -> S3Error {
+    s3_error!(InvalidArgument, "the key {:?} ends in a slash, so it is a directory and cannot have content", target.key)
+}
+
+pub(crate) fn keeps_changing(key: &str) -> S3Error {
+    s3_error!(ServiceUnavailable, "the content of {key:?} was replaced or is unavailable; retry")
+}

@@ -1,0 +1,90 @@
+//! Start-up errors, and the mapping from file-system errors to S3 error codes.
+
+use client::files::{FileError, Reason};
+use http::StatusCode;
+use s3s::{S3Error, S3ErrorCode, S3Result};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use types::ErrorKind;
+
+/// The reason that a gateway cannot start.
+#[derive(thiserror::Error, Debug)]
+pub enum Error {
+    #[error("cannot listen on {address} (see goosefs.proxy.web.bind.host and goosefs.proxy.web.port)")]
+    Listen { address: SocketAddr, source: std::io::Error },
+    #[error("cannot use {} as the PEM {what} for HTTPS", path.display())]
+    Tls { what: &'static str, path: PathBuf, source: s3s::StdError },
+    #[error("the S3 gateway needs a copy of the masters' key file at goosefs.security.secret.key.file")]
+    ClusterKey(#[from] rpc::Error),
+}
+
+impl Error {
+    /// Returns the error category.
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Error::Listen { .. } => ErrorKind::Unavailable,
+            Error::Tls { .. } | Error::ClusterKey(_) => ErrorKind::Invalid,
+        }
+    }
+}
+
+/// Converts a failed operation on an object.
+pub(crate) fn to_s3(error: impl Into<FileError>) -> S3Error {
+    let error = error.into();
+    let message = types::sentence(&error);
+    let code = match (error.reason(), error.kind()) {
+        (Reason::IsDirectory | Reason::NotDirectory, _) => return key_conflict(&message),
+        (Reason::NotFound, _) => S3ErrorCode::NoSuchKey,
+        (Reason::AlreadyExists | Reason::ConditionFailed, _) => S3ErrorCode::PreconditionFailed,
+        (Reason::MountRoot, _) | (_, ErrorKind::Denied) => S3ErrorCode::AccessDenied,
+        (Reason::NameTooLong, _) => S3ErrorCode::KeyTooLongError,
+        (Reason::TooLarge, _) => S3ErrorCode::EntityTooLarge,
+        (Reason::Stale, _) | (_, ErrorKind::Unavailable | ErrorKind::Timeout) => S3ErrorCode::ServiceUnavailable,
+        (Reason::Incomplete, _) => S3ErrorCode::OperationAborted,
+        // Includes refusals by the under store. Clients would take a 409 for a lost race and retry.
+        (_, ErrorKind::Precondition) => S3ErrorCode::InvalidRequest,
+        (_, ErrorKind::Invalid) => S3ErrorCode::InvalidArgument,
+        (_, ErrorKind::Busy) => S3ErrorCode::SlowDown,
+        (_, ErrorKind::Unimplemented) => S3ErrorCode::NotImplemented,
+        (_, ErrorKind::Full) => return custom("InsufficientStorage", StatusCode::INSUFFICIENT_STORAGE, message),
+        _ => S3ErrorCode::InternalError,
+    };
+    S3Error::with_message(code, message)
+}
+
+/// Turns the error for a missing path into `None`.
+pub(crate) fn if_present<T>(result: Result<T, FileError>) -> S3Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.reason(), Reason::NotFound | Reason::NotDirectory) => Ok(None),
+        result => result.map(Some).map_err(to_s3),
+    }
+}
+
+pub(crate) fn key_conflict(cause: &str) -> S3Error {
+    s3s::s3_error!(InvalidRequest, "a name cannot be both an object and a directory of other objects: {cause}")
+}
+
+pub(crate) fn sha256_mismatch() -> S3Error {
+    custom("XAmzContentSHA256Mismatch", StatusCode::BAD_REQUEST, "the body does not match x-amz-content-sha256".into())
+}
+
+/// Recognises an error document that `s3s` has written without a message, and supplies one.
+pub(crate) fn explain(xml: &[u8]) -> Option<S3Error> {
+    let (_, code) = str::from_utf8(xml.strip_suffix(b"</Code></Error>")?).ok()?.rsplit_once('>')?;
+    let message = match code {
+        "SignatureDoesNotMatch" => "the signature is wrong; check the secret key, and that no proxy alters the request",
+        "InvalidBucketName" => "a bucket name starts with a letter or digit, and may also contain `.`, `_` and `-`",
+        "InvalidURI" => "the path and query must be percent-encoded UTF-8",
+        "KeyTooLongError" => "the key exceeds 1,024 bytes",
+        "MalformedXML" => "the body is not the XML document that this operation needs",
+        _ => return None,
+    };
+    Some(S3Error::with_message(code.parse().ok()?, message))
+}
+
+/// Makes an error whose code `s3s` does not define.
+pub(crate) fn custom(code: &'static str, status: StatusCode, message: String) -> S3Error {
+    let mut error = S3Error::with_message(S3ErrorCode::Custom(code.into()), message);
+    error.set_status_code(status);
+    error
+}

@@ -1,0 +1,69 @@
+//! The S3 gateway: serves the file tree over the S3 protocol.
+//!
+//! `server` accepts connections and bounds their time and memory. The `s3s` crate parses requests and verifies their
+//! signatures, `access` admits them, and `op` runs each as its user through [`client::files`]. The gateway stores
+//! nothing and has no credentials for under stores, so any gateway can serve any request.
+
+mod access;
+mod attributes;
+mod buckets;
+mod call;
+mod checksum;
+mod conditions;
+mod content;
+mod error;
+mod exchange;
+mod keys;
+mod metrics;
+mod object;
+mod op;
+mod server;
+mod unsupported;
+mod upload;
+
+pub use error::Error;
+pub use server::Gateway;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: testkit::fuzz::Metered = testkit::fuzz::Metered;
+
+/// The configuration of a [`Gateway`]. Defaults are listed in `docs/settings.md`.
+#[derive(Clone, Debug)]
+pub struct GatewayConfig {
+    /// The address for S3 requests, health checks and metrics.
+    pub listen: SocketAddr,
+    /// The connection to the cluster. Its user must be allowed to act as the owners of access keys.
+    pub client: client::ClientConfig,
+    /// The cluster key or a worker token.
+    pub key_file: PathBuf,
+    /// Serve HTTPS instead of HTTP.
+    pub tls: Option<TlsFiles>,
+    /// Lower-case domains whose subdomains name buckets.
+    pub domains: Vec<String>,
+    /// The region reported for every bucket.
+    pub region: String,
+    /// The user of unsigned requests. `None` refuses them.
+    pub anonymous_user: Option<String>,
+    /// Permission bits removed from new files and directories.
+    pub umask: u16,
+    /// The budget for request and response bodies.
+    pub memory_bytes: u64,
+    /// Connections served at once.
+    pub connections_max: usize,
+    /// How long a client may neither send nor receive.
+    pub idle_timeout: Duration,
+}
+
+/// The PEM files of an HTTPS server.
+#[derive(Clone, Debug)]
+pub struct TlsFiles {
+    /// The certificate chain, leaf first.
+    pub certificate: PathBuf,
+    /// The private key.
+    pub key: PathBuf,
+}

@@ -1,0 +1,120 @@
+//! GetObject and HeadObject.
+
+use crate::attributes::{Attributes, CONTENT_HEADERS};
+use crate::call::{Call, parameters};
+use crate::content::{Content, OPEN_ATTEMPTS, keeps_changing};
+use crate::object::{self, Receipt};
+use crate::{conditions, error};
+use client::files::Entry;
+use futures::TryStreamExt;
+use http::{HeaderValue, StatusCode};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use s3s::{S3Result, dto, s3_error};
+use std::ops::Range;
+
+pub(super) async fn get_object(call: &Call, input: dto::GetObjectInput) -> S3Result<dto::GetObjectOutput> {
+    for _ in 0..OPEN_ATTEMPTS {
+        let entry = call.object(&input.bucket, &input.key).await?;
+        let selection = Selection::new(call, &entry, input.range, input.part_number)?;
+        if let Some(content) = call.read(&entry, selection.range.clone()).await? {
+            selection.set_headers(call, &entry);
+            return Ok(dto::GetObjectOutput { body: Some(response_body(call, content)), ..Default::default() });
+        }
+    }
+    Err(keeps_changing(&input.key))
+}
+
+pub(super) async fn head_object(call: &Call, input: dto::HeadObjectInput) -> S3Result<dto::HeadObjectOutput> {
+    let entry = call.object(&input.bucket, &input.key).await?;
+    Selection::new(call, &entry, input.range, input.part_number)?.set_headers(call, &entry);
+    Ok(dto::HeadObjectOutput::default())
+}
+
+/// The bytes and header overrides that a request selects.
+struct Selection {
+    range: Range<u64>,
+    is_partial: bool,
+    overrides: Vec<(String, String)>,
+}
+
+impl Selection {
+    fn new(call: &Call, entry: &Entry, range: Option<dto::Range>, part: Option<i32>) -> S3Result<Selection> {
+        let overrides = overrides(call)?;
+        if !conditions::is_modified(call, conditions::READ, entry)? {
+            set_validators(call, entry);
+            return Err(s3_error!(NotModified));
+        }
+        let length = object::length(entry);
+        let requested = match (range.filter(|_| conditions::allows_range(call, entry)), part) {
+            (None, None) => 0..0,
+            (None, Some(1)) => 0..length,
+            (Some(range), None) => range.check(length).map_err(|_| {
+                call.exchange.set_header("content-range", &format!("bytes */{length}"));
+                s3_error!(InvalidRange, "the range is outside the object, which has {length} bytes")
+            })?,
+            (Some(_), Some(_)) => return Err(s3_error!(InvalidRequest, "use either Range or partNumber")),
+            (None, Some(_)) => {
+                let message = "every object has one part; use Range instead".to_owned();
+                return Err(error::custom("InvalidPartNumber", StatusCode::RANGE_NOT_SATISFIABLE, message));
+            }
+        };
+        let is_partial = !requested.is_empty();
+        Ok(Selection { range: if is_partial { requested } else { 0..length }, is_partial, overrides })
+    }
+
+    fn set_headers(self, call: &Call, entry: &Entry) {
+        let set = |name: &str, value: &str| call.exchange.set_header(name, value);
+        let (Range { start, end }, Attributes { headers, tags }) = (self.range, Attributes::of(entry));
+        set_validators(call, entry);
+        set("accept-ranges", "bytes");
+        set("content-length", &(end - start).to_string());
+        set("content-type", if entry.status.folder { "application/x-directory" } else { "binary/octet-stream" });
+        headers.into_iter().chain(self.overrides).for_each(|(name, value)| set(&name, &value));
+        if !tags.0.is_empty() {
+            set("x-amz-tagging-count", &tags.0.len().to_string());
+        }
+        if self.is_partial {
+            set("content-range", &format!("bytes {start}-{}/{}", end - 1, entry.status.length));
+        } else if call.header("x-amz-checksum-mode").is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED"))
+            && let Some(checksum) = Receipt::checksum_of(entry)
+        {
+            set(&checksum.algorithm.header(), &checksum.value);
+            set("x-amz-checksum-type", checksum.kind());
+        }
+    }
+}
+
+/// Returns the headers given as `response-*` parameters.
+fn overrides(call: &Call) -> S3Result<Vec<(String, String)>> {
+    let mut overrides = Vec::new();
+    for (parameter, value) in parameters(&call.uri) {
+        let Some(name) = parameter.strip_prefix("response-").filter(|name| CONTENT_HEADERS.contains(name)) else {
+            continue;
+        };
+        if call.is_anonymous || HeaderValue::from_str(&value).is_err() {
+            return Err(s3_error!(InvalidRequest, "{parameter} needs a signed request and a valid header value"));
+        }
+        overrides.push((name.to_owned(), value.into_owned()));
+    }
+    Ok(overrides)
+}
+
+fn set_validators(call: &Call, entry: &Entry) {
+    call.exchange.set_header("etag", &format!("\"{}\"", object::etag(entry).value()));
+    let mut date = Vec::new();
+    if object::timestamp(entry.status.modified).format(dto::TimestampFormat::HttpDate, &mut date).is_ok() {
+        call.exchange.set_header("last-modified", &String::from_utf8_lossy(&date));
+    }
+}
+
+/// An error in `content` closes the connection, so the client sees a short body.
+fn response_body(call: &Call, content: Content) -> dto::StreamingBlob {
+    let (exchange, sent) = (call.exchange.clone(), call.shared.metrics.sent_bytes.clone());
+    let content = content.inspect_err(|error| tracing::warn!(error = ?error.message(), "an S3 download failed"));
+    let frames = content.map_ok(move |chunk| {
+        sent.inc_by(chunk.len() as u64);
+        Frame::data(exchange.attach(chunk))
+    });
+    s3s::Body::http_body_unsync(StreamBody::new(frames)).into()
+}

@@ -1,0 +1,137 @@
+//! ListObjects and ListObjectsV2. The master walks the tree in key order, so a page costs the same anywhere.
+
+use super::paging::Query;
+use crate::buckets::Scope;
+use crate::call::Call;
+use crate::error::if_present;
+use crate::object;
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use client::files::{Entry, List};
+use s3s::{S3Result, dto, s3_error};
+
+pub(super) async fn list_objects(call: &Call, input: dto::ListObjectsInput) -> S3Result<dto::ListObjectsOutput> {
+    let query = Query::new(call, input.max_keys).await?;
+    let marker = input.marker.unwrap_or_default();
+    let page = Page::read(call, &input.bucket, &query, marker.clone()).await?;
+    Ok(dto::ListObjectsOutput {
+        marker: Some(query.encode(&marker)),
+        next_marker: page.is_truncated.then(|| query.encode(&page.last)),
+        is_truncated: Some(page.is_truncated),
+        contents: Some(page.objects),
+        common_prefixes: Some(page.prefixes),
+        name: Some(input.bucket),
+        prefix: Some(query.encode(&query.prefix)),
+        delimiter: query.encoded_delimiter(),
+        max_keys: query.limit.try_into().ok(),
+        encoding_type: input.encoding_type,
+        request_charged: None,
+    })
+}
+
+pub(super) async fn list_objects_v2(call: &Call, input: dto::ListObjectsV2Input) -> S3Result<dto::ListObjectsV2Output> {
+    let query = Query::new(call, input.max_keys).await?;
+    let after = match input.continuation_token.as_deref() {
+        None | Some("") => input.start_after.clone().unwrap_or_default(),
+        Some(token) => decode_token(token)?,
+    };
+    let mut page = Page::read(call, &input.bucket, &query, after).await?;
+    if input.fetch_owner != Some(true) {
+        page.objects.iter_mut().for_each(|object| object.owner = None);
+    }
+    Ok(dto::ListObjectsV2Output {
+        name: Some(input.bucket),
+        prefix: Some(query.encode(&query.prefix)),
+        delimiter: query.encoded_delimiter(),
+        start_after: input.start_after.map(|key| query.encode(&key)),
+        continuation_token: input.continuation_token,
+        encoding_type: input.encoding_type,
+        max_keys: query.limit.try_into().ok(),
+        key_count: page.len().try_into().ok(),
+        next_continuation_token: page.is_truncated.then(|| BASE64_URL_SAFE_NO_PAD.encode(&page.last)),
+        is_truncated: Some(page.is_truncated),
+        contents: Some(page.objects),
+        common_prefixes: Some(page.prefixes),
+        request_charged: None,
+    })
+}
+
+fn decode_token(token: &str) -> S3Result<String> {
+    let key = BASE64_URL_SAFE_NO_PAD.decode(token).ok().and_then(|key| String::from_utf8(key).ok());
+    key.ok_or_else(|| s3_error!(InvalidArgument, "the continuation token is not from a previous page"))
+}
+
+#[derive(Default)]
+struct Page {
+    objects: Vec<dto::Object>,
+    prefixes: Vec<dto::CommonPrefix>,
+    /// The last key or common prefix, or the request's marker while the page is empty.
+    last: String,
+    is_truncated: bool,
+}
+
+impl Page {
+    async fn read(call: &Call, bucket: &str, query: &Query, after: String) -> S3Result<Page> {
+        let scope = call.scope(bucket, &query.prefix).await?;
+        call.bucket_entry(bucket, &scope.root).await?;
+        let mut options = List {
+            prefix: query.prefix[scope.prefix.len()..].to_owned(),
+            after: after.strip_prefix(&scope.prefix).map(str::to_owned),
+            ..List::default()
+        };
+        let mut is_exhausted = query.limit == 0 || (options.after.is_none() && after > scope.prefix);
+        let mut page = Page { last: after, ..Page::default() };
+        let recursive = query.delimiter.as_deref() != Some("/");
+        while !is_exhausted && !page.is_truncated {
+            // One more than fits shows whether the page is the last.
+            options.limit = query.limit - page.len() + 1;
+            let found = if_present(call.files.list_keys(&scope.root, &options, recursive).await)?.unwrap_or_default();
+            found.entries.iter().for_each(|entry| page.add(&scope, query, entry));
+            options.after = found.next.map(|next| page.skip_hidden(&scope, query, next));
+            is_exhausted = options.after.is_none();
+        }
+        Ok(page)
+    }
+
+    fn len(&self) -> usize {
+        self.objects.len() + self.prefixes.len()
+    }
+
+    fn add(&mut self, scope: &Scope, query: &Query, entry: &Entry) {
+        let status = &entry.status;
+        let Some(relative) = status.path.below(&scope.root).filter(|relative| !relative.is_empty()) else { return };
+        let key = [scope.prefix.as_str(), relative, if status.folder { "/" } else { "" }].concat();
+        let common_prefix = query.common_prefix(&key);
+        if common_prefix == Some(&self.last) || scope.is_shadowed(&key[scope.prefix.len()..]) {
+            return;
+        }
+        if self.len() == query.limit {
+            self.is_truncated = true;
+        } else if let Some(prefix) = common_prefix {
+            self.prefixes.push(query.describe_prefix(prefix));
+            self.last = prefix.to_owned();
+        } else {
+            self.objects.push(dto::Object {
+                key: Some(query.encode(&key)),
+                e_tag: Some(object::etag(entry)),
+                size: object::length(entry).try_into().ok(),
+                last_modified: Some(object::timestamp(status.modified)),
+                owner: Some(object::owner(&status.owner)),
+                storage_class: Some(dto::ObjectStorageClass::from_static(dto::ObjectStorageClass::STANDARD)),
+                ..Default::default()
+            });
+            self.last = key;
+        }
+    }
+
+    /// Moves the master's cursor past the rest of a shadowed directory or of the last common prefix.
+    fn skip_hidden(&self, scope: &Scope, query: &Query, cursor: String) -> String {
+        let hidden = if query.delimiter.as_deref() == Some("/") {
+            None
+        } else if scope.is_shadowed(&cursor) {
+            cursor.split_inclusive('/').next()
+        } else {
+            query.common_prefix(&self.last).filter(|prefix| *prefix == self.last).map(|it| &it[scope.prefix.len()..])
+        };
+        hidden.map(|prefix| format!("{prefix}{}", char::MAX)).unwrap_or_default().max(cursor)
+    }
+}

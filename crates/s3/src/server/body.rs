@@ -1,0 +1,103 @@
+//! Reads a request body within the idle timeout and the memory budget.
+
+use crate::exchange::Exchange;
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use parking_lot::Mutex;
+use s3s::{S3Error, S3Result, s3_error};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::time::{Sleep, sleep, timeout};
+
+/// Smaller frames are copied, because each would keep a whole socket buffer allocated.
+const SMALL_FRAME_BYTES: usize = 16 << 10;
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A shared handle: `s3s` reads from one clone, and the handler inspects another afterwards.
+#[derive(Clone)]
+pub(super) struct RequestBody(Arc<Mutex<State>>);
+
+struct State {
+    incoming: Incoming,
+    /// `None` once the rest of the body is being discarded.
+    exchange: Option<Arc<Exchange>>,
+    idle_timeout: Duration,
+    idle: Option<Pin<Box<Sleep>>>,
+    has_started: bool,
+    failure: Option<S3Error>,
+}
+
+impl RequestBody {
+    pub fn new(incoming: Incoming, exchange: Arc<Exchange>, idle_timeout: Duration) -> RequestBody {
+        let exchange = Some(exchange);
+        let state = State { incoming, exchange, idle_timeout, idle: None, has_started: false, failure: None };
+        RequestBody(Arc::new(Mutex::new(state)))
+    }
+
+    /// Returns the reason that reading failed, which `s3s` does not preserve.
+    pub fn take_failure(&self) -> Option<S3Error> {
+        self.0.lock().failure.take()
+    }
+
+    pub fn has_started(&self) -> bool {
+        self.0.lock().has_started
+    }
+
+    /// Discards the rest, and returns whether it reached the end. Closing a socket with unread data resets it, and the
+    /// client would not see the response.
+    pub async fn discard(mut self) -> bool {
+        self.0.lock().exchange = None;
+        let to_end = async {
+            while let Some(frame) = self.frame().await {
+                if frame.is_err() {
+                    return false;
+                }
+            }
+            true
+        };
+        timeout(DISCARD_TIMEOUT, to_end).await.unwrap_or(false)
+    }
+}
+
+impl State {
+    fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<S3Result<Option<Frame<Bytes>>>> {
+        let Poll::Ready(frame) = Pin::new(&mut self.incoming).poll_frame(context) else {
+            let limit = self.idle_timeout;
+            ready!(self.idle.get_or_insert_with(|| Box::pin(sleep(limit))).as_mut().poll(context));
+            return Poll::Ready(Err(s3_error!(RequestTimeout, "no part of the body arrived for {limit:?}")));
+        };
+        self.idle = None;
+        let mut frame =
+            frame.transpose().map_err(|error| s3_error!(IncompleteBody, "the body ended early: {error}"))?;
+        if let (Some(data), Some(exchange)) = (frame.as_mut().and_then(Frame::data_mut), &self.exchange) {
+            self.has_started = true;
+            if data.len() < SMALL_FRAME_BYTES {
+                *data = Bytes::copy_from_slice(data);
+            }
+            exchange.buffer(data.clone())?;
+        }
+        Poll::Ready(Ok(frame))
+    }
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = S3Error;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<S3Result<Frame<Bytes>>>> {
+        let mut state = self.0.lock();
+        let frame = ready!(state.poll_frame(context));
+        Poll::Ready(frame.map_err(|error| S3Error::new(state.failure.insert(error).code().clone())).transpose())
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.lock().incoming.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.lock().incoming.size_hint()
+    }
+}

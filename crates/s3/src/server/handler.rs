@@ -1,0 +1,184 @@
+//! Passes one request through `s3s`, and completes its response.
+
+use super::body::RequestBody;
+use super::health;
+use crate::access::{Access, XML_BYTES_MAX};
+use crate::call::{Shared, header};
+use crate::exchange::Exchange;
+use crate::op::Operations;
+use crate::{error, unsupported};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, stream};
+use http::request::Parts;
+use http::{HeaderValue, Method, Request, StatusCode};
+use http_body_util::StreamBody;
+use hyper::body::{Frame, Incoming};
+use s3s::config::{S3Config, StaticConfigProvider};
+use s3s::service::{S3Service, S3ServiceBuilder};
+use s3s::{Body, HttpResponse, S3Error, S3Result, s3_error};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+use tokio::time::timeout;
+use types::Entropy;
+
+const HEADER_BYTES_MAX: usize = 16 << 10;
+/// Operations whose duration grows with the object, and whose clients expect errors inside a 200 response.
+const LONG_OPERATIONS: [&str; 3] = ["CompleteMultipartUpload", "CopyObject", "UploadPartCopy"];
+/// The AWS SDK for C++ gives up after three seconds at less than one byte per second.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
+const KEEP_ALIVE_PADDING: &[u8] = b"        ";
+const XML_DECLARATION: &[u8] = br#"<?xml version="1.0" encoding="UTF-8"?>"#;
+
+/// Whether a connection is within the limit on connections.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Admission {
+    Served,
+    Excess,
+}
+
+pub(super) struct Handler {
+    shared: Arc<Shared>,
+    service: S3Service,
+    next_request_id: AtomicU64,
+}
+
+impl Handler {
+    pub fn new(shared: Arc<Shared>) -> Arc<Handler> {
+        let mut limits = S3Config::default();
+        limits.xml_max_body_size = XML_BYTES_MAX;
+        let access = Access(shared.clone());
+        let mut service = S3ServiceBuilder::new(Operations(shared.clone()));
+        service.set_config(Arc::new(StaticConfigProvider::new(Arc::new(limits))));
+        service.set_host(access.clone());
+        service.set_validation(access.clone());
+        service.set_auth(access.clone());
+        service.set_access(access);
+        Arc::new(Handler { shared, service: service.build(), next_request_id: rpc::SystemEntropy.next_u64().into() })
+    }
+
+    pub async fn respond(self: Arc<Self>, request: Request<Incoming>, admission: Admission) -> HttpResponse {
+        let (mut head, incoming) = request.into_parts();
+        if let Some(response) = health::respond(&self.shared, &head).await {
+            return response;
+        }
+        let id = self.next_request_id.fetch_add(1, Ordering::Relaxed);
+        let exchange = Exchange::new(self.shared.budget.clone());
+        head.extensions.insert(exchange.clone());
+        let body = RequestBody::new(incoming, exchange.clone(), self.shared.config.idle_timeout);
+        let expects_continue = head.headers.contains_key("expect");
+        let mut pending = self.run(id, head, body.clone(), admission).boxed();
+        let mut response = loop {
+            match timeout(KEEP_ALIVE_INTERVAL, &mut pending).await {
+                Ok(response) => break response,
+                Err(_) if exchange.is_running() && LONG_OPERATIONS.contains(&exchange.operation()) => {
+                    break keep_alive(pending);
+                }
+                Err(_) => {}
+            }
+        };
+        if (expects_continue && !body.has_started()) || !body.discard().await {
+            response.headers_mut().insert("connection", HeaderValue::from_static("close"));
+        }
+        response.headers_mut().insert("x-amz-request-id", id.into());
+        response
+    }
+
+    async fn run(self: Arc<Self>, id: u64, head: Parts, body: RequestBody, admission: Admission) -> HttpResponse {
+        let (started, uri, exchange) = (Instant::now(), head.uri.clone(), Exchange::of(&head.extensions));
+        let mut response = self.dispatch(&exchange, head, body, admission).await.unwrap_or_else(error_response);
+        response.headers_mut().extend(exchange.take_headers());
+        // `s3s` does this only for GetObject.
+        if response.status() == StatusCode::OK && response.headers().contains_key("content-range") {
+            *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+        }
+        let (operation, status, path) = (exchange.operation(), response.status(), uri.path());
+        // Object data is always a stream, so a body in memory is XML.
+        if let Some(xml) = response.body().bytes().filter(|xml| !xml.is_empty()) {
+            if status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED {
+                tracing::warn!(id, operation, path, response = ?String::from_utf8_lossy(&xml), "an S3 request failed");
+            }
+            *response.body_mut() = exchange.attach(escape_control_characters(xml)).into();
+        }
+        tracing::debug!(id, operation, path, status = status.as_u16(), "S3 request");
+        self.shared.metrics.record(operation, status, started.elapsed());
+        response
+    }
+
+    async fn dispatch(
+        &self,
+        exchange: &Exchange,
+        head: Parts,
+        body: RequestBody,
+        admission: Admission,
+    ) -> S3Result<HttpResponse> {
+        if admission == Admission::Excess {
+            return Err(s3_error!(SlowDown, "too many connections; retry, or raise goosefs.proxy.s3.connections.max"));
+        }
+        check_head(&head)?;
+        let response = self.service.call(Request::from_parts(head, Body::http_body(body.clone()))).await;
+        if let Some(failure) = body.take_failure() {
+            return Err(failure);
+        }
+        let response = response.map_err(|error| s3_error!(InternalError, "cannot encode the response: {error:?}"))?;
+        // `s3s` reports an XML body that fails verification as its own fault.
+        if response.status() == StatusCode::INTERNAL_SERVER_ERROR && !exchange.is_running() && body.has_started() {
+            return Err(error::sha256_mismatch());
+        }
+        response.body().bytes().and_then(|xml| error::explain(&xml)).map_or(Ok(response), Err)
+    }
+}
+
+fn check_head(head: &Parts) -> S3Result<()> {
+    let header_bytes: usize = head.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    if header_bytes + head.uri.query().map_or(0, str::len) > HEADER_BYTES_MAX {
+        return Err(s3_error!(RequestHeaderSectionTooLarge, "the headers and query exceed {HEADER_BYTES_MAX} bytes"));
+    }
+    // `s3s` would leave such a header out of the signature.
+    if let Some((name, _)) = head.headers.iter().find(|(_, value)| str::from_utf8(value.as_bytes()).is_err()) {
+        return Err(s3_error!(InvalidArgument, "the header {name} is not UTF-8"));
+    }
+    // `s3s` would read the whole form into memory before any access check.
+    let content_type = header(&head.headers, "content-type").unwrap_or_default();
+    if head.method == Method::POST && content_type.to_ascii_lowercase().starts_with("multipart/form-data") {
+        return Err(unsupported::refusal("form uploads; use a presigned PUT"));
+    }
+    Ok(())
+}
+
+fn error_response(error: S3Error) -> HttpResponse {
+    error.to_http_response().expect("writing XML to memory cannot fail")
+}
+
+/// Answers 200 now, and sends white space until the result or error follows, as S3 does.
+fn keep_alive(pending: BoxFuture<'static, HttpResponse>) -> HttpResponse {
+    let rest = stream::unfold(Some(pending), |pending| async move {
+        let mut pending = pending?;
+        let Ok(response) = timeout(KEEP_ALIVE_INTERVAL, &mut pending).await else {
+            return Some((Bytes::from_static(KEEP_ALIVE_PADDING), Some(pending)));
+        };
+        let xml = response.body().bytes()?;
+        Some((xml.slice_ref(xml.strip_prefix(XML_DECLARATION).unwrap_or(&xml)), None))
+    });
+    let frames = stream::iter([Bytes::from_static(XML_DECLARATION)]).chain(rest).map(Frame::data);
+    let mut response = HttpResponse::new(Body::http_body_unsync(StreamBody::new(frames.map(Ok::<_, Infallible>))));
+    response.headers_mut().insert("content-type", HeaderValue::from_static("application/xml"));
+    response
+}
+
+/// Writes control characters as references, as S3 does. A parser would turn a raw carriage return into a line feed.
+fn escape_control_characters(xml: Bytes) -> Bytes {
+    if xml.iter().all(|byte| *byte >= b' ') {
+        return xml;
+    }
+    let mut escaped = Vec::with_capacity(xml.len());
+    for byte in xml {
+        match byte {
+            ..b' ' => escaped.extend_from_slice(format!("&#x{byte:X};").as_bytes()),
+            _ => escaped.push(byte),
+        }
+    }
+    escaped.into()
+}

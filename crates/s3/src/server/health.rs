@@ -1,0 +1,37 @@
+//! Health checks and metrics. Signed requests never match, so buckets with these names stay usable.
+
+use crate::access::bucket_of_host;
+use crate::call::{Shared, header};
+use http::request::Parts;
+use http::{Method, Response, StatusCode};
+use s3s::HttpResponse;
+use std::time::Duration;
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const TEXT: &str = "text/plain; charset=utf-8";
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// Returns `None` for an S3 request.
+pub(super) async fn respond(shared: &Shared, request: &Parts) -> Option<HttpResponse> {
+    if request.method != Method::GET
+        || request.headers.contains_key("authorization")
+        || request.uri.query().is_some()
+        || bucket_of_host(&shared.config.domains, header(&request.headers, "host").unwrap_or_default()).is_some()
+    {
+        return None;
+    }
+    let (status, content_type, text) = match request.uri.path() {
+        "/healthz" => (StatusCode::OK, TEXT, "ok\n".to_owned()),
+        "/readyz" => match tokio::time::timeout(PROBE_TIMEOUT, Box::pin(shared.keys.probe())).await {
+            Ok(Ok(())) => (StatusCode::OK, TEXT, "ready\n".to_owned()),
+            Ok(Err(error)) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, types::sentence(&error) + "\n"),
+            Err(_) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, "no leading master answers\n".to_owned()),
+        },
+        "/metrics" | "/metrics/prometheus" | "/metrics/prometheus/" => {
+            shared.metrics.reserved_bytes.set(shared.budget.reserved_bytes().try_into().unwrap_or(i64::MAX));
+            (StatusCode::OK, OPEN_METRICS, shared.metrics.encode())
+        }
+        _ => return None,
+    };
+    Response::builder().status(status).header("content-type", content_type).body(text.into()).ok()
+}

@@ -1,0 +1,131 @@
+"""Malformed, unsupported and interrupted requests change nothing."""
+
+import base64
+import hashlib
+import re
+import socket
+
+import botocore.credentials
+import pytest
+from botocore.awsrequest import AWSRequest
+
+from conftest import eventually
+from s3.gateway import MIB, Response, Signer, listed, read
+from stores.s3 import REGION
+
+DELETE = b"<Delete><Object><Key>d/k</Key></Object></Delete>"
+WRONG_MD5 = {"Content-MD5": "A" * 22 + "=="}
+
+
+@pytest.fixture
+def intact(s3, bucket):
+    s3.put_object(Bucket="data", Key="d/k", Body=b"old")
+    yield
+    assert (read(s3, "d/k"), listed(s3)[0], bucket.contents()) == (b"old", ["d/k"], {"d/k": b"old"})
+
+
+def test_keys_that_a_tree_cannot_hold(gateway, intact):
+    for code, keys in {
+        "InvalidArgument": ["../k", "%2E%2E%2Fk", "d/./k", "d//k", "/d/k", "nul%00", "content/", "x_%24folder%24"],
+        "KeyTooLongError": ["n" * 256, "name/" * 205 + "k"],
+        "InvalidRequest": ["d", "d/k/below"],
+        "InvalidURI": ["%FF"],
+    }.items():
+        for key in keys:
+            canonical = "/data/" + key.replace("%2E", ".").replace("%2F", "/")
+            request = gateway.sign("PUT", canonical, b"new").replace(canonical.encode(), f"/data/{key}".encode(), 1)
+            with gateway.connect(request) as connection:
+                assert Response.read(connection).code == code, key
+    assert gateway.request("GET", "/../data/d/k").code == "InvalidBucketName"
+    assert gateway.request("PUT", "/data/c", headers={"x-amz-copy-source": "data/../data/d/k"}).status == 400
+
+
+def test_refused_headers(gateway, intact):
+    for code, headers in [
+        ("BadDigest", WRONG_MD5),
+        ("BadDigest", {"x-amz-checksum-crc32c": "AAAAAA=="}),
+        ("InvalidDigest", {"Content-MD5": "short"}),
+        ("MetadataTooLarge", {"x-amz-meta-a": "v" * 2048}),
+        ("RequestHeaderSectionTooLarge", {"x-other": "v" * 17000}),
+        ("EntityTooLarge", {"Content-Length": str(6 << 30), "Expect": "100-continue"}),
+        ("InvalidTag", {"x-amz-tagging": "a=1&a=2"}),
+        ("NotImplemented", {"x-amz-server-side-encryption": "AES256"}),
+        ("NotImplemented", {"x-amz-server-side-encryption-customer-algorithm": "AES256"}),
+        ("NotImplemented", {"x-amz-object-lock-legal-hold": "ON"}),
+        ("NotImplemented", {"x-amz-acl": "public-read"}),
+        ("NotImplemented", {"x-amz-grant-read": "id=ann"}),
+        ("NotImplemented", {"x-amz-write-offset-bytes": "3"}),
+        ("NotImplemented", {"x-amz-checksum-unknown": "AAAA"}),
+    ]:
+        assert gateway.request("PUT", "/data/d/k", b"new", headers).code == code, headers
+
+
+def test_refused_operations_and_documents(gateway, intact):
+    for code, *request in [
+        ("NotImplemented", "GET", "/data?versions"),
+        ("NotImplemented", "PUT", "/data/d/k?acl"),
+        ("NotImplemented", "PUT", "/data/d/k?renameObject"),
+        ("NotImplemented", "PUT", "/data/d/k?partNumber=1"),
+        ("NotImplemented", "PUT", "/data/d/k?x-amz-acl=public-read"),
+        ("NotImplemented", "DELETE", "/data/d/k?versionId=1"),
+        ("NotImplemented", "DELETE", "/data/d/k", b"", {"If-Match": '"other"'}),
+        ("NotImplemented", "POST", "/data", b"form", {"Content-Type": "multipart/form-data; boundary=b"}),
+        ("InvalidArgument", "GET", "/data?max-keys=-1"),
+        ("InvalidArgument", "GET", "/data?list-type=2&continuation-token=%21"),
+        ("InvalidRequest", "GET", "/data/d/k?response-content-type=a%0D%0Ab"),
+        ("MalformedXML", "POST", "/data?delete", DELETE[:-3]),
+        ("MalformedXML", "POST", "/data?delete", DELETE[:8] + DELETE[8:-9] * 1001 + DELETE[-9:]),
+        ("MaxMessageLengthExceeded", "POST", "/data?delete", DELETE + b" " * 4 * MIB),
+        ("BadDigest", "POST", "/data?delete", DELETE, WRONG_MD5),
+        ("XAmzContentSHA256Mismatch", "POST", "/data?delete", DELETE, {}, "0" * 64),
+        ("XAmzContentSHA256Mismatch", "PUT", "/data/d/k", b"new", {}, "0" * 64),
+    ]:
+        assert gateway.request(*request).code == code, request[:2]
+
+
+def test_short_body_and_dropped_connection(gateway, bucket, intact):
+    request = gateway.sign("PUT", "/data/d/k", bytes(10 * MIB), payload="UNSIGNED-PAYLOAD")[:-1]
+    gateway.connect(request).close()
+    with gateway.connect(request) as connection:
+        connection.shutdown(socket.SHUT_WR)
+        assert Response.read(connection).code == "IncompleteBody"
+    eventually(lambda: not gateway.metric("reserved_bytes") and not bucket.open_uploads(), 60, "the writes to abort")
+
+
+def test_unsigned_chunks_with_a_trailer(gateway, intact):
+    def put(data, length, trailer):
+        headers = {"x-amz-decoded-content-length": str(length), "x-amz-trailer": "x-amz-checksum-sha1"}
+        body = b"%x\r\n%s\r\n0\r\n%s\r\n" % (len(data), data, trailer)
+        return gateway.request("PUT", "/data/d/k", body, headers, "STREAMING-UNSIGNED-PAYLOAD-TRAILER")
+
+    trailer = b"x-amz-checksum-sha1:%s\r\n" % base64.b64encode(hashlib.sha1(b"old").digest())
+    assert put(b"old", 3, trailer).status == 200
+    assert put(b"new", 3, trailer).code == "BadDigest"
+    for length, end in [(3, b""), (2, trailer), (4, trailer)]:
+        assert put(b"new", length, end).code == "IncompleteBody"
+    assert b"exceeds 16 MiB" in put(bytes(18 * MIB), 18 * MIB, trailer).body
+
+
+def test_signed_chunks(gateway, intact):
+    chunks, template = [b"old", b""], b"%x;chunk-signature=%s\r\n%s\r\n"
+    length = sum(len(template % (len(chunk), bytes(64), chunk)) for chunk in chunks)
+    headers = {"Content-Length": str(length), "x-amz-decoded-content-length": "3"}
+    request = gateway.sign("PUT", "/data/d/k", b"", headers, "STREAMING-AWS4-HMAC-SHA256-PAYLOAD")
+    date, signature = (re.search(rf"{name}(\w+)", request.decode())[1] for name in ["X-Amz-Date: ", "Signature="])
+    signer, context = Signer(botocore.credentials.Credentials("", gateway.secret), "s3", REGION), AWSRequest()
+    context.context["timestamp"] = date
+    for chunk in chunks:
+        hashes = [hashlib.sha256(data).hexdigest() for data in [b"", chunk]]
+        lines = ["AWS4-HMAC-SHA256-PAYLOAD", date, signer.credential_scope(context), signature, *hashes]
+        signature = signer.signature("\n".join(lines), context)
+        request += template % (len(chunk), signature.encode(), chunk)
+    with gateway.connect(request) as connection:
+        assert Response.read(connection).status == 200
+        connection.sendall(request.replace(b"\nold", b"\nnew"))
+        assert Response.read(connection).code == "SignatureDoesNotMatch"
+
+
+def test_non_ascii_headers_stay_text(gateway):
+    assert gateway.request("PUT", "/data/k", b"1", {"Content-Disposition": "é"}).code == "InvalidArgument"
+    assert gateway.request("PUT", "/data/k", b"1", {"x-amz-meta-a": "é"}).status == 200
+    assert gateway.request("HEAD", "/data/k").headers["x-amz-meta-a"] == "=?UTF-8?B?w6k=?="
