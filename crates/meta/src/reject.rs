@@ -27,11 +27,11 @@ pub enum Reject {
     IsDirectory(GfsPath),
     #[error("{0} is a file, not a directory")]
     ParentIsFile(GfsPath),
-    #[error("cannot rename {from} to {to}: they are in different stores ({from_store} and {to_store}); copy instead")]
+    #[error("{from} and {to} are in different stores ({from_store} and {to_store}); copy instead")]
     AcrossStores { from: GfsPath, to: GfsPath, from_store: String, to_store: String },
     #[error("{path} cannot be {verb}: it is the root or the root of a namespace")]
     MountRoot { path: GfsPath, verb: &'static str },
-    #[error("cannot rename {from} to {to}, which is inside it")]
+    #[error("{from} cannot move to {to}, which is inside it")]
     IntoItself { from: GfsPath, to: GfsPath },
     #[error("block size {0} is not positive; pass for example 67108864")]
     BlockSize(u64),

@@ -137,7 +137,7 @@ fn parse_size(text: &str) -> Option<u64> {
 fn unknown(scheme: Scheme, name: &str) -> String {
     let shown: String = name.chars().take(NAME_CHARS_MAX).collect();
     match nearest(scheme, name) {
-        Some(nearest) => format!("{} stores know no property {shown:?}; the nearest is {nearest}", scheme.name()),
+        Some(nearest) => format!("{} stores have no property {shown:?}; the nearest is {nearest}", scheme.name()),
         None => format!("{} stores have no properties, but {shown:?} is given", scheme.name()),
     }
 }
@@ -187,7 +187,7 @@ mod tests {
         let error = refused("cosn://b", &[("fs.cosn.userinfo.secretid", "x")]);
         assert!(error.contains("the nearest is fs.cosn.userinfo.secretId"), "{error}");
         assert!(refused("/dir", &[("x", "y")]).contains("file stores have no properties"));
-        assert!(refused("s3://b", &[("fs.cosn.bucket.region", "x")]).contains("s3 stores know no property"));
+        assert!(refused("s3://b", &[("fs.cosn.bucket.region", "x")]).contains("s3 stores have no property"));
         assert_eq!(refused("s3://b", &[("goosefs.underfs.s3.region", "x")]), "");
     }
 

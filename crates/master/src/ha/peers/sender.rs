@@ -123,8 +123,8 @@ impl Task {
                 Ok(line) => {
                     failures = 0;
                     told.clear();
-                    let by_frames = matches!(line, Either::Frames(_));
-                    tracing::info!(to = %self.course.to, address = %self.course.address, what = ?self.course.what, by_frames, "connected to another master");
+                    let native = matches!(line, Either::Frames(_));
+                    tracing::info!(to = %self.course.to, address = %self.course.address, traffic = ?self.course.what, native, "connected to another master");
                     if self.course.what == What::Rest {
                         self.course.inbox.push(Event::Met(self.course.to, line.said())).await;
                     }
