@@ -26,7 +26,9 @@ const FILES: &[&str] = &[
     "goosefs/frames.proto",
     "goosefs/generations.proto",
     "goosefs/internal.proto",
+    "goosefs/jobs.proto",
     "goosefs/peers.proto",
+    "goosefs/tasks.proto",
     "goosefs/trees.proto",
     "goosefs/access_keys.proto",
 ];
@@ -41,6 +43,7 @@ const CALLED: &[&str] = &[
     "Batches",
     "FileSystem",
     "Generations",
+    "Jobs",
     "Peers",
     "TreeOperations",
     "AccessKeys",

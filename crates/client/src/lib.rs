@@ -18,6 +18,7 @@ mod config;
 mod error;
 mod file_system;
 pub mod files;
+pub mod jobs;
 mod op;
 mod proxy;
 mod read;

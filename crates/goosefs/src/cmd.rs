@@ -8,6 +8,7 @@ mod fsadmin;
 mod fsck;
 mod fuse;
 mod get_conf;
+mod job;
 mod local;
 mod master;
 mod ns;
@@ -79,6 +80,9 @@ enum Command {
     /// Manage namespaces (mounted under stores)
     #[command(subcommand)]
     Ns(ns::Command),
+    /// Follow and control background jobs
+    #[command(subcommand)]
+    Job(job::Command),
     /// Administer the cluster
     #[command(subcommand)]
     Fsadmin(fsadmin::Command),
@@ -129,6 +133,7 @@ impl Cli {
             Command::Fuse(command) => command.run(settings),
             Command::Fs(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Ns(command) => with_client(settings, async |context| command.run(&context).await),
+            Command::Job(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Fsadmin(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Completions(_) | Command::Version(_) | Command::Docs(_) => unreachable!("answered above"),
         }

@@ -132,6 +132,8 @@ pub struct MasterConfig {
     pub expiry: Option<ExpiryConfig>,
     /// Files persisted at once.
     pub persist_concurrency: usize,
+    /// `goosefs.master.replication.check.interval`
+    pub replication_check: Option<Duration>,
     /// How long a name the store did not have is remembered as missing; zero: never.
     pub negative_cache: Duration,
     /// How long a worker may keep a principal's right.
@@ -188,6 +190,7 @@ impl MasterConfig {
             incomplete_expiry: Duration::from_secs(3600),
             persist_delay: Duration::from_secs(1),
             persist_concurrency: 4,
+            replication_check: Some(Duration::from_secs(60)),
             walk: Some(WalkConfig { per_second: 10_000, every: Duration::from_secs(60) }),
             expiry: None,
             negative_cache: Duration::ZERO,

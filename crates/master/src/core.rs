@@ -312,6 +312,7 @@ impl Core {
     }
 
     fn tick(&mut self, now: Now) {
+        self.shared.timers.fire(now.mono);
         let lost = self.shared.registry.lock().expire(now.mono, self.config.worker_timeout);
         for (worker, rows) in lost {
             rows.into_iter().for_each(|rows| self.shared.locations.close(rows));

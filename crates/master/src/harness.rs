@@ -9,6 +9,7 @@ use crate::driver::{Inbox, Message, Reply, channel};
 use crate::error::Error;
 use crate::fs::{FileSystem, SyncTimes};
 use crate::service::batches::Batches;
+use crate::service::jobs::JobService;
 use crate::service::version::Version;
 use crate::service::worker_master::WorkerService;
 use crate::shared::Shared;
@@ -119,6 +120,7 @@ impl Harness {
     /// What clients of ours ask by frames, as far as a cluster without a network has it.
     pub fn calls<C: proto::Calls>(&self, calls: C) -> C {
         let calls = service_version_client_service_calls(&Arc::new(Version(self.shared.clone())), calls);
+        let calls = proto::admin::jobs_calls(&Arc::new(JobService(self.fs.clone())), calls);
         let calls = file_system_master_client_service_calls(&Arc::new(self.fs.clone()), calls);
         batches_calls(&Arc::new(Batches(self.fs.clone())), calls)
     }
@@ -130,6 +132,11 @@ impl Harness {
             .max_decoding_message_size(rpc::MAX_MESSAGE_BYTES)
             .call(request);
         Box::pin(async move { answer.await.unwrap_or_else(|never: Infallible| match never {}) })
+    }
+
+    /// The leader's background services. Poll the future after every turn; it never ends.
+    pub fn background(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(crate::background::run(self.fs.clone(), self.stores.clone()))
     }
 
     pub fn step(&mut self, now: Now, event: Event) {

@@ -8,6 +8,7 @@
 //! The master never transfers block data, and acknowledges a mutation only after its entry is durable and applied.
 
 mod admin;
+mod background;
 mod config;
 pub mod core;
 mod driver;
@@ -16,6 +17,7 @@ mod fs;
 mod ha;
 #[cfg(feature = "test-support")]
 pub mod harness;
+mod jobs;
 mod metrics;
 mod server;
 mod service;

@@ -65,7 +65,7 @@ pub struct Master {
     internal: Running,
     web: tokio::task::JoinHandle<()>,
     rooms: tokio::task::JoinHandle<()>,
-    root_update: JoinSet<()>,
+    background: JoinSet<()>,
     web_addr: SocketAddr,
     core: JoinHandle<()>,
     fatal: watch::Receiver<Option<String>>,
@@ -181,11 +181,12 @@ impl Master {
 
         let groups = Groups::system(clock.clone());
         let fs = FileSystem { handle: handle.clone(), checks: Arc::new(SyncTimes::default()), key: key.clone() };
-        let mut root_update = JoinSet::new();
-        root_update.spawn(root_settings::reconcile(fs.clone(), stores.clone()));
-        if alone && tokio::time::timeout(ROOT_UPDATE_WAIT, root_update.join_next()).await.is_err() {
+        let mut background = JoinSet::new();
+        background.spawn(root_settings::reconcile(fs.clone(), stores.clone()));
+        if alone && tokio::time::timeout(ROOT_UPDATE_WAIT, background.join_next()).await.is_err() {
             tracing::warn!("serving with the previous settings of the root store until the new ones are verified");
         }
+        background.spawn(crate::background::run(fs.clone(), stores.clone()));
         let backups = Arc::new(Backups::new(shared.clone(), stores.clone(), key.clone()));
         let audits = Arc::new(Audits::new(handle.clone()));
         let operators = AdminService {
@@ -205,7 +206,7 @@ impl Master {
         let (rpc, internal) = match serve() {
             Ok(serving) => serving,
             Err(why) => {
-                root_update.shutdown().await;
+                background.shutdown().await;
                 end(&handle, core).await?;
                 return Err(why);
             }
@@ -218,7 +219,7 @@ impl Master {
                 tracing::error!(%err, "the web server stopped");
             }
         });
-        Ok(Master { handle, rpc, internal, web, web_addr, rooms, root_update, core, fatal: fatal_seen, fetched })
+        Ok(Master { handle, rpc, internal, web, web_addr, rooms, background, core, fatal: fatal_seen, fetched })
     }
 
     /// Where clients connect, with the real port.
@@ -289,7 +290,7 @@ impl Master {
 
     /// Hands the lead over, stops accepting, lets calls end within `drain`, flushes so that the next start replays nothing, and ends.
     pub async fn stop(mut self, drain: Duration) -> Result<(), Error> {
-        self.root_update.shutdown().await;
+        self.background.shutdown().await;
         if self.hand_over().await {
             tokio::time::sleep(CALLERS_LEAVE_WITHIN).await;
         }

@@ -8,6 +8,7 @@ pub mod file_info;
 pub mod file_system;
 pub mod files;
 mod generations;
+pub mod jobs;
 mod metadata;
 pub mod metrics;
 pub mod namespace;

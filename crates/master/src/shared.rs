@@ -1,6 +1,7 @@
 //! State shared by the core and the services: published metadata, soft state about workers, and the leader lease.
 
 use crate::admin::statistics::Known;
+use crate::background::Timers;
 use crate::config::MasterConfig;
 use crate::core::PeerStatus;
 use crate::driver::admission::Admission;
@@ -9,6 +10,7 @@ use crate::fs::access_tracking::AccessTracker;
 use crate::fs::expiry_guards::ExpiryGuards;
 use crate::fs::yielding::YieldQueue;
 use crate::ha::disk_space::DiskSpace;
+use crate::jobs::Dispatcher;
 use crate::metrics::Metrics;
 use crate::ufs::persist_backoff::PersistBackoff;
 use crate::ufs::skipped_keys::SkippedKeys;
@@ -104,6 +106,8 @@ pub struct Shared {
     pub waits: Admission,
     /// Steps of long calls.
     pub turns: YieldQueue,
+    pub timers: Timers,
+    pub jobs: Dispatcher,
     /// What the leader's walk through all inodes found.
     pub census: Mutex<Known>,
     pub rooms: Arc<DiskSpace>,
@@ -145,6 +149,8 @@ impl Shared {
             holds: ExpiryGuards::default(),
             waits: Admission::new(config.late),
             turns: YieldQueue::new(config.rpc_threads),
+            timers: Timers::default(),
+            jobs: Dispatcher::default(),
             census: Mutex::default(),
             rooms: Arc::default(),
             authority,
@@ -219,6 +225,10 @@ impl Shared {
 
     pub fn check_cache_rules(&self) -> Result<(), Error> {
         self.check_rules("cache rules", meta::CACHE_RULES, "upgrade the other masters first")
+    }
+
+    pub fn check_jobs(&self, what: &str) -> Result<(), Error> {
+        self.check_rules(what, meta::RULES_JOBS, "upgrade the other masters first")
     }
 
     pub fn check_pins(&self) -> Result<(), Error> {

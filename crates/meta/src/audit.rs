@@ -21,6 +21,7 @@ pub mod plant;
 pub use fault::{Fault, Place};
 use look::{Look, counts_of, edge_at, has_entries, owner_of, place_of, reaches_root, stands};
 
+use crate::job;
 use crate::key::{
     ABOVE_ROOT, COUNTERS_KEY, LEFT_OUT_KEY, LEFTOVERS_KEY, MANIFEST_PREFIX, PINS_KEY, ROOT, USES_KEY, container_key,
     edge_of, incomplete_key, incomplete_of, inode_key, is_used_key, mount_key, operation_age_key, operation_age_of,
@@ -566,6 +567,14 @@ fn state_record(key: &[u8], value: &Bytes) -> Result<(), Odd> {
         read_record::<crate::AccessKey>(value).map(drop)
     } else if key == LEFTOVERS_KEY {
         read_record::<Leftovers>(value).map(drop)
+    } else if key == job::JOB_TABLE_KEY {
+        read_record::<job::JobTable>(value).map(drop)
+    } else if key == job::REPLICATION_KEY {
+        read_record::<job::ReplicationRules>(value).map(drop)
+    } else if key.starts_with(job::JOB_PREFIX) {
+        read_record::<job::Job>(value).map(drop)
+    } else if key.starts_with(job::PATHS_PREFIX) {
+        read_record::<job::JobPaths>(value).map(drop)
     } else {
         Ok(())
     }

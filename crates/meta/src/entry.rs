@@ -14,7 +14,7 @@ use types::{
 };
 
 /// Newest version of the rules of `apply` this release knows.
-pub const RULES_VERSION: u32 = 10;
+pub const RULES_VERSION: u32 = 11;
 /// In force until an entry raises them, whatever release began the log.
 pub const FIRST_RULES: u32 = 1;
 /// From these on a persist that waits for another try is tried at once when it is asked for.
@@ -41,6 +41,8 @@ pub const PINS: u32 = 8;
 pub const RULES_UFS_SAFETY: u32 = 9;
 /// Feature level of the native file-system service and of inode record version 3.
 pub const RULES_NATIVE: u32 = 10;
+/// Feature level of background jobs, replication bounds, TTLs and active sync.
+pub const RULES_JOBS: u32 = 11;
 
 /// Ids the leader gives to what an entry may make: `count` inode ids from `inode` and as many containers from
 /// `container`. A rejected entry consumes them too.
@@ -110,6 +112,7 @@ pub enum Op {
     RemoveListed(Remove),
     Native(NativeOp),
     AccessKey(crate::AccessKeyOp),
+    Job(Box<crate::job::JobOp>),
 }
 
 /// The result of one step of a rename or delete. Done::Pending while the operation continues. Ids: 1 with copies.

@@ -13,6 +13,7 @@ mod entry;
 mod extension;
 mod index;
 mod invariants;
+mod job;
 mod kept;
 mod key;
 mod namespace;
@@ -46,6 +47,7 @@ pub use audit::{Audit, Fault, Place};
 pub use effect::{Applied, Done, Effect};
 pub use entry::*;
 pub use extension::{Extension, Headers, Retired};
+pub use job::*;
 pub use key::{
     COUNTERS_KEY, Key, LEFT_OUT_KEY, ROOT, ROOT_MOUNT, container_key, edge_key, edge_range, inode_key, intent_key,
     mount_key, worker_key,

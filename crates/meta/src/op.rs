@@ -23,6 +23,7 @@ pub(crate) mod forget_operations;
 pub(crate) mod format;
 pub(crate) mod grant_persist;
 mod hold_persist;
+mod job;
 pub(crate) mod load_page;
 pub(crate) mod load_path;
 pub(crate) mod mark_lost;
@@ -38,6 +39,7 @@ mod repair;
 mod restrict_cache;
 pub(crate) mod schedule_persist;
 pub(crate) mod set_attribute;
+mod set_replication;
 pub(crate) mod set_xattr;
 mod share_cache;
 pub(crate) mod sync;
@@ -96,6 +98,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Op) -> Outcome {
         Op::Expire(op) => expire::apply(step, op),
         Op::Pin(op) => pin::apply(step, op),
         Op::AccessKey(op) => crate::access_keys::apply(step, op),
+        Op::Job(op) => job::apply(step, op),
         Op::RestrictCache(op) => restrict_cache::apply(step, op),
         Op::ShareCache(op) => share_cache::apply(step, op),
         // The namespace takes a batch apart: each item sees what those before it did.

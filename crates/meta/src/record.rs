@@ -2,6 +2,7 @@
 
 use crate::entry::{Entry, MountSpec, SetAttribute};
 use crate::extension::{Extension, Field};
+use crate::job::{Job, JobPaths, JobTable, ReplicationRules};
 use crate::store::StoreError;
 use crate::tree::{Leftovers, ManifestPage, TreeFailure, TreeOperation};
 use bytes::Bytes;
@@ -549,6 +550,10 @@ records! {
     Counters 1 "counters";
     LeftOut 1 "skipped containers";
     Pins 1 "pins";
+    Job 1 "job";
+    JobPaths 1 "job paths";
+    JobTable 1 "job table";
+    ReplicationRules 1 "replication bounds";
     Uses 1 "tracking periods";
     Used 1 "used containers";
     Entry 1 "log entry";

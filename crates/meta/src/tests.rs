@@ -9,6 +9,7 @@ mod fuzz;
 mod generations;
 mod golden;
 mod intents;
+mod jobs;
 mod loads;
 mod model;
 mod mounts;

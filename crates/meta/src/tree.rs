@@ -64,6 +64,8 @@ pub enum DeleteScope {
     /// All except those that appeared in a directory after it was listed.
     Listed,
     All,
+    /// The delete of a file, whose object must be the version that the namespace knows.
+    Unchanged,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -192,7 +192,8 @@ impl Judge {
     /// Each object version that went was asked to go by a call that was not over when the version came. What is left is
     /// what the last listing showed.
     pub fn store(&self, crowd: &Crowd, under: &Under) -> Result<(), Failure> {
-        for gone in self.gone.iter().filter(|gone| !is_porters(&gone.key)) {
+        for gone in self.gone.iter().filter(|gone| !is_porters(&gone.key) && !gone.key.starts_with(crate::jobs::PREFIX))
+        {
             let (made_us, by) = under.made(&gone.version);
             // A tree is moved after the answer, and an attempt that was broken off is made again over what it left.
             let is_own_copy = gone.verb == Verb::Copy && by == Some(Verb::Copy);
@@ -216,6 +217,7 @@ impl Judge {
                 !key.ends_with('/')
                     && !is_porters(key)
                     && !key.starts_with(outsider::DIRECTORY)
+                    && !key.starts_with(crate::jobs::PREFIX)
                     && !crowd.was_shown(key)
             })
             .collect();

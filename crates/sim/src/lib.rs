@@ -15,6 +15,7 @@ mod dice;
 mod fetching;
 mod history;
 mod home;
+mod jobs;
 mod judge;
 mod machine;
 mod model;
@@ -73,6 +74,8 @@ pub struct Plan {
     pub own_clients: bool,
     /// Another program writes to the last test directory of the store.
     pub outside_writer: bool,
+    /// An operator runs a load, a copy and a move. Needs workers.
+    pub jobs: bool,
     /// Data clients also use the native service: generations, rename with replace, times and extended attributes.
     pub native: bool,
     pub bug: Option<Bug>,
@@ -95,6 +98,7 @@ impl Plan {
             first_rules: false,
             own_clients: false,
             outside_writer: false,
+            jobs: false,
             native: false,
             bug: None,
         }
@@ -114,7 +118,7 @@ impl Plan {
         match seed % 6 {
             0 => Plan { changes: true, log_rot: true, ..plan },
             1 => plan,
-            2 => Plan { workers: 2, ..plan },
+            2 => Plan { workers: 2, jobs: !first_rules && !forgets && seed % 13 >= 9, ..plan },
             3 => Plan { changes: true, workers: 2, ..plan },
             4 => Plan { clocks: Clocks::Wild, workers: 2, ..plan },
             _ => Plan { changes: true, log_rot: true, clocks: Clocks::Wild, workers: 2, ..plan },
@@ -129,7 +133,9 @@ impl Plan {
     /// How long a cluster without faults may take until all is well. What a master waits for, it waits for by its own
     /// clock.
     pub fn heals_within_ms(&self) -> u64 {
-        HEALS_WITHIN_MS * 1000 / self.clocks.slowest()
+        // Jobs wait for abandoned uploads, and failed ones run again.
+        let rounds = if self.jobs { 4 } else { 1 };
+        rounds * HEALS_WITHIN_MS * 1000 / self.clocks.slowest()
     }
 
     /// Machines that are no masters yet.
@@ -182,6 +188,8 @@ pub struct Statistics {
     pub audits: u64,
     /// Acknowledged renames that the outside writer checked.
     pub outside_renames: usize,
+    /// Jobs that completed with the expected result.
+    pub jobs: usize,
     pub healed_after_ms: u64,
 }
 

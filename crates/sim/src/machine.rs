@@ -77,6 +77,8 @@ pub enum Work {
         number: u64,
         answer: BoxFuture<'static, Result<Vec<u8>, tonic::Status>>,
     },
+    /// A call whose caller watches the state instead of the response.
+    Detached(BoxFuture<'static, ()>),
     /// Nobody waits for it: see [`Bug::CollectorLate`].
     Forgotten {
         result: master::rig::Work,
@@ -97,6 +99,7 @@ pub struct Process {
     pub frames: FrameService,
     pub database: Arc<Watched>,
     pub work: Vec<Work>,
+    pub background: BoxFuture<'static, ()>,
     pub applied: LogIndex,
     /// Members it has a connection to, which have said what they know.
     pub met: BTreeSet<MemberId>,
@@ -322,6 +325,7 @@ impl Machine {
         let frames = rig.calls(FrameService::without_identity());
         self.life += 1;
         self.process = Some(Process {
+            background: rig.background(),
             rig,
             log,
             fs,

@@ -45,6 +45,9 @@ struct Cli {
     /// Another program writes to the store
     #[arg(long)]
     outside_writer: bool,
+    /// Run load, copy and move jobs; needs workers
+    #[arg(long, conflicts_with_all = ["first_rules", "plain"])]
+    jobs: bool,
     /// Overwrite and replace files through the native service; needs workers
     #[arg(long, conflicts_with_all = ["first_rules", "plain"])]
     native: bool,
@@ -92,6 +95,7 @@ impl Cli {
             forgets: self.forgets,
             first_rules: self.first_rules,
             outside_writer: self.outside_writer,
+            jobs: self.jobs,
             native: self.native,
             own_clients: self.own_clients,
             changes: self.changes || self.bug.is_some_and(Bug::needs_changes),
@@ -108,6 +112,7 @@ impl Cli {
             self.first_rules,
             self.own_clients,
             self.outside_writer,
+            self.jobs,
             self.native,
             self.wild_clocks,
         ];
@@ -126,6 +131,7 @@ impl Cli {
         flag(changes, " --changes".to_owned());
         flag(plan.forgets, " --forgets".to_owned());
         flag(plan.outside_writer, " --outside-writer".to_owned());
+        flag(plan.jobs, " --jobs".to_owned());
         flag(plan.native, " --native".to_owned());
         flag(plan.first_rules, " --first-rules".to_owned());
         flag(plan.own_clients, " --own-clients".to_owned());

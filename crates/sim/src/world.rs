@@ -13,6 +13,7 @@ use crate::calls::{Heard, perform};
 use crate::clients::Crowd;
 use crate::dice::Dice;
 use crate::fetching::{self, Ask, Fetching, Got};
+use crate::jobs::JobOperator;
 use crate::judge::{Failure, Judge, Kind};
 use crate::machine::{Machine, NoStart, Work};
 use crate::own::{Own, Ways};
@@ -208,6 +209,7 @@ pub struct World {
     own_runtime: tokio::runtime::Runtime,
     own_us: u64,
     yard: Yard,
+    jobs: Option<JobOperator>,
     queue: BTreeMap<(u64, u64), Happening>,
     next: u64,
     phase: Phase,
@@ -251,6 +253,7 @@ impl World {
         let yard = Yard::new(&plan, &line, &under, &key);
         let mut world = World {
             judge: Judge::new(),
+            jobs: plan.jobs.then(|| JobOperator::new(plan.seed, &under)),
             machines,
             mail: (0..count).map(|_| Vec::new()).collect(),
             flushing: vec![false; count],
@@ -324,6 +327,9 @@ impl World {
             self.look_at_leases()?;
         }
         self.statistics.outside_renames = self.crowd.check_outside_writer()?;
+        if let (Some(jobs), Some(leader)) = (&self.jobs, leading_process(&mut self.machines)) {
+            self.statistics.jobs = jobs.check(leader)?;
+        }
         self.judge_workers()?;
         self.judge.histories(&self.crowd)?;
         self.judge.store(&self.crowd, &self.under)
@@ -390,6 +396,9 @@ impl World {
     fn look(&mut self) -> Result<(), Failure> {
         let now_us = self.line.now_us();
         self.after(LOOK_US, Happening::Look);
+        if let (Some(jobs), Some(leader)) = (&mut self.jobs, leading_process(&mut self.machines)) {
+            jobs.act(leader, self.phase == Phase::Healing);
+        }
         match self.phase {
             Phase::Begin => {
                 if self.crowd.rooms_are_ready() {
@@ -481,6 +490,7 @@ impl World {
             restless.push(format!("applied indexes {applied:?} lag behind {}", self.reached));
         }
         restless.extend(self.crowd.busy());
+        restless.extend(self.jobs.iter().flat_map(JobOperator::unfinished));
         restless.extend(self.restless_workers());
         if !self.under.is_idle() {
             restless.push("the store is busy".to_owned());
@@ -491,6 +501,10 @@ impl World {
     fn look_at_leases(&mut self) -> Result<(), Failure> {
         if self.plan.clocks == Clocks::Wild { Ok(()) } else { self.judge.leases(&self.machines) }
     }
+}
+
+fn leading_process(machines: &mut [Machine]) -> Option<&mut crate::machine::Process> {
+    machines.iter_mut().filter_map(|machine| machine.process.as_mut()).find(|process| process.rig.has_lease())
 }
 
 /// One whose clock stands still.

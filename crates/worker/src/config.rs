@@ -95,6 +95,8 @@ pub struct WorkerConfig {
     pub write_parallelism: usize,
     /// Files persisted at once.
     pub persist_concurrency: usize,
+    /// `goosefs.job.worker.threadpool.size`
+    pub job_slots: usize,
     /// How long one call to a master may take.
     pub master_timeout: Duration,
 }
@@ -135,6 +137,7 @@ impl WorkerConfig {
             read_parallelism: 16,
             write_parallelism: 16,
             persist_concurrency: 4,
+            job_slots: 32,
             master_timeout: Duration::from_secs(10),
         }
     }

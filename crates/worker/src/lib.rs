@@ -13,6 +13,7 @@ mod config;
 mod error;
 #[cfg(feature = "test-support")]
 pub mod harness;
+mod jobs;
 mod metrics;
 mod read;
 mod recent;

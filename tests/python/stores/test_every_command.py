@@ -25,6 +25,7 @@ USED = ("fs getUsedBytes", "^Used Bytes: [1-9]")
 AFTER_HEARTBEAT = [CACHED, UNCACHED, USED]
 RESTRICT = [("ns cacheRestrict -apply {tmp}/paths", 0), ("ns cacheRestrictList", "{ns} +{d}/hot")]
 SHARE = ("ns setCacheShare --max 37 {ns}", 0)
+JOB = ("fs distributedLoad {d}", r"COMPLETED: 1 file \(5B\) done")
 TRANSCRIPTS = {
     "version": [("version", r"^\d+\.\d+\.\d+$")],
     "getConf": [("getConf --source goosefs.master.web.port -Dgoosefs.master.web.port=7", r"^7 \(-D\)$")],
@@ -44,6 +45,9 @@ TRANSCRIPTS = {
     "fs copyToLocal": [("fs copyToLocal {d}/f {tmp}", 0), ("!cat {tmp}/f", "^hello$")],
     "fs count": [("fs count {d}", "^1 +1 +5$")],
     "fs cp": [("fs cp {d}/f {d}/g", 0), ("!cat {store}/f {store}/g", "^hellohello$")],
+    "fs distributedCp": [("fs distributedCp {d}/f {d}/g", 0), ("!cat {store}/f {store}/g", "^hellohello$")],
+    "fs distributedLoad": [UNCACHED, JOB, CACHED],
+    "fs distributedMv": [("fs distributedMv {d}/f {d}/g", 0), ("!cat {store}/g", "^hello$"), ("!ls {store}/f", 2)],
     "fs du": [("fs du {d}", r"^5 +0 \(0%\) +{d}/f$")],
     "fs free": [*LOAD, CACHED, ("fs free {d}", 0), UNCACHED],
     "fs freeWorker": [*LOAD, CACHED, ("fs freeWorker 127.0.0.1", 0), UNCACHED],
@@ -72,12 +76,25 @@ TRANSCRIPTS = {
     ],
     "fs pin": [("fs pin {d}/f", 0), ("fs pin", "^{d}/f$"), ("fs free {d}/f", 1)],
     "fs rm": [("fs rm {d}/f", 0), ("!test -e {store}/f", 1)],
+    "fs setReplication": [("fs setReplication --min 1 {d}/f", "replicationMin 1"), CACHED],
     "fs stat": [("fs stat {d}/f", "^length: 5$")],
     "fs tail": [("fs tail -c 2 {d}/f", "^lo$")],
     "fs test": [("fs test -s {d}", 0), ("fs test -f {d}/f", 0), ("fs test -d {d}/f", 1)],
     "fs touch": [("fs touch {d}/g", 0), ("!wc -c {store}/g", "^0 ")],
     "fs unpin": [("fs pin {d}/f", 0), ("fs unpin {d}/f", 0), ("fs free {d}/f", 0)],
     "fs verify": [("fs cp {d}/f {d}/g", 0), ("fs verify --json {d}", '"readable":1,"right":1')],
+    "job cancel": [JOB, ("job cancel 1", "already finished")],
+    "job free": [JOB, ("job free {d}", "1 file"), UNCACHED],
+    "job leader": [("job leader", r":\d+$")],
+    "job ls": [JOB, ("job ls", "LOAD +COMPLETED +100% .* {d}$")],
+    "job persist": [
+        ("fs cp {d}/f {d}/g -Dgoosefs.user.file.writetype.default=MUST_CACHE", 0),
+        ("job persist {d}", 0),
+        ("!cat {store}/g", "^hello$"),
+    ],
+    "job retry": [JOB, ("job retry 1", 1)],
+    "job stat": [JOB, ("job stat 1", "^Status: +COMPLETED$")],
+    "job wait": [JOB, ("job wait 1", "^Job 1 COMPLETED")],
     "ns create": [
         ("!cp -r {store} {tmp}/other", 0),
         ("ns create {ns}b {tmp}/other --readonly", 0),
@@ -124,6 +141,7 @@ TRANSCRIPTS = {
     "fsadmin report ufs": [("fsadmin report ufs", "{store}/? +on +{d} ")],
     "fsadmin report metadata": [("fsadmin report metadata", "Inodes: [1-9]")],
     "fsadmin report cache": [("fsadmin report cache", r"^{worker} +\d+")],
+    "fsadmin report jobservice": [("fsadmin report jobservice", r"^Worker {worker}: \d+ tasks running")],
 }
 
 # Commands that start, stop or reconfigure servers, each with the test that runs it.

@@ -41,6 +41,8 @@ pub enum Part {
     S3,
     /// Spark queries and an ETL job on MinIO, against the bare connector; about 6 minutes
     Spark,
+    /// Load jobs against rclone, their memory, and their effect on warm reads; about 4 minutes
+    Jobs,
     /// Under-store fallback with a hung or slow worker, against a direct GET
     Past,
     /// Random reads: bytes fetched when cold, and speed when warm
@@ -140,6 +142,7 @@ impl Bench {
                     Part::Remote => Box::pin(remote::measure(&ground, &self.remote)).await,
                     Part::S3 => script::measure("s3", &ground, &self.remote),
                     Part::Spark => script::measure("spark", &ground, &self.remote),
+                    Part::Jobs => script::measure("jobs", &ground, &self.remote),
                     Part::Past => Box::pin(past::measure(&ground)).await,
                     Part::Pieces => Box::pin(pieces::measure(&ground)).await,
                     Part::Fuse => script::measure("fuse", &ground, &self.remote),

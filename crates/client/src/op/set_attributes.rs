@@ -21,6 +21,7 @@ pub struct SetAttributes {
 impl FileSystem {
     /// Changes attributes of `path`. Errors: NotFound, Denied.
     pub async fn set_attributes(&self, path: &GfsPath, change: SetAttributes) -> Result<()> {
+        let operation = self.operation_id();
         let request = SetAttributePRequest {
             path: Some(path.to_string()),
             options: Some(SetAttributePOptions {
@@ -28,10 +29,12 @@ impl FileSystem {
                 group: change.group,
                 mode: change.mode.map(convert::mode::to_wire),
                 recursive: Some(change.recursive),
-                common_options: self.mutation(),
+                common_options: super::mutation_as(operation),
                 ..SetAttributePOptions::default()
             }),
         };
-        self.shared.master.ask("change the attributes of", path.as_str(), request).await.map(drop)
+        self.ask_while_progressing("change the attributes of", path.as_str(), request, |id| id == operation)
+            .await
+            .map(drop)
     }
 }

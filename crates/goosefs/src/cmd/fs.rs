@@ -6,6 +6,8 @@ mod checksum;
 mod copy;
 mod count;
 mod cp;
+mod distributed_copy;
+mod distributed_load;
 mod du;
 mod free;
 mod free_worker;
@@ -21,6 +23,7 @@ mod operands;
 mod persist;
 mod pin;
 mod rm;
+mod set_replication;
 mod stat;
 mod tail;
 mod test;
@@ -29,9 +32,10 @@ mod touch;
 mod tree_progress;
 mod verify;
 mod walk;
-mod wildcard;
+pub(super) mod wildcard;
 
 use super::{Context, Done};
+use client::jobs::JobKind;
 
 /// Read, write and manage files
 #[derive(clap::Subcommand, Debug)]
@@ -56,6 +60,15 @@ pub enum Command {
     Count(count::Args),
     /// Copy files within GooseFS; use file:// for a local path
     Cp(cp::Args),
+    /// Copy files with a background job
+    #[command(name = "distributedCp")]
+    DistributedCp(distributed_copy::Args),
+    /// Load files into the cache with a background job
+    #[command(name = "distributedLoad")]
+    DistributedLoad(distributed_load::Args),
+    /// Move files with a background job; each source is removed after its copy is verified
+    #[command(name = "distributedMv")]
+    DistributedMv(distributed_copy::Args),
     /// Show file sizes and cached bytes
     Du(du::Args),
     /// Evict files from the cache; the under store keeps its copy
@@ -90,6 +103,9 @@ pub enum Command {
     Pin(pin::Args),
     /// Remove files and directories
     Rm(rm::Args),
+    /// Set the minimum and maximum number of cached copies
+    #[command(name = "setReplication")]
+    SetReplication(set_replication::Args),
     /// Show the metadata of a file or directory
     Stat(stat::Args),
     /// Print the end of a file
@@ -117,6 +133,9 @@ impl Command {
             Command::CopyToLocal(args) => cp::run_to_local(args, context).await,
             Command::Count(args) => count::run(args, context).await,
             Command::Cp(args) => cp::run(args, context).await,
+            Command::DistributedCp(args) => distributed_copy::run(args, JobKind::Copy, context).await,
+            Command::DistributedLoad(args) => distributed_load::run(args, context).await,
+            Command::DistributedMv(args) => distributed_copy::run(args, JobKind::Move, context).await,
             Command::Du(args) => du::run(args, context).await,
             Command::Free(args) => free::run(args, context).await,
             Command::FreeWorker(args) => free_worker::run(args, context).await,
@@ -132,6 +151,7 @@ impl Command {
             Command::Persist(args) => persist::run(args, context).await,
             Command::Pin(args) => pin::run(args, context).await,
             Command::Rm(args) => rm::run(args, context).await,
+            Command::SetReplication(args) => set_replication::run(args, context).await,
             Command::Stat(args) => stat::run(args, context).await,
             Command::Tail(args) => tail::run(args, context).await,
             Command::Test(args) => test::run(args, context).await,

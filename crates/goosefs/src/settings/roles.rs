@@ -104,6 +104,7 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         expiry: expiry(settings, walk.is_some())?,
         persist_delay: settings.duration("goosefs.master.persistence.initial.wait.time")?,
         persist_concurrency: size(settings, "goosefs.master.persistence.max.concurrent"),
+        replication_check: settings.duration_or_off("goosefs.master.replication.check.interval"),
         negative_cache: settings
             .duration_or_off("goosefs.master.metadata.negative.cache.lifetime")
             .unwrap_or(Duration::ZERO),
@@ -283,6 +284,7 @@ pub fn worker(settings: &Settings) -> Result<WorkerConfig, Error> {
         fetches_per_store: size(settings, "goosefs.worker.ufs.read.concurrency"),
         fetch_timeout: settings.duration("goosefs.worker.ufs.read.timeout")?,
         persist_concurrency: size(settings, "goosefs.worker.persist.concurrency"),
+        job_slots: size(settings, "goosefs.job.worker.threadpool.size"),
         master_timeout: settings.duration("goosefs.worker.master.timeout")?,
     })
 }

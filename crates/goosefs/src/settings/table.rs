@@ -130,7 +130,7 @@ const fn unneeded(key: &'static str, why: &'static str) -> Setting {
 
 const ONE_DATABASE: &str = "inodes are always stored in one metastore, and block locations in memory.";
 const POOLS: &str = "connections are multiplexed and opened on demand.";
-const JOBS: &str = "there is no job service yet.";
+const JOBS: &str = "the job service runs inside the masters and workers.";
 const HADOOP: &str = "set it in the Hadoop configuration instead.";
 const PAGE_CACHE: &str = "this client has no local page cache.";
 const NO_TTL: &str = "TTLs are not supported.";
@@ -210,7 +210,7 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.master.consistent.hash.virtual.node.num.per.worker", Kind::Int { min: 1, max: 10_000 }, "1000", Master, "Number of virtual nodes per worker on the hash ring that places blocks."),
     unneeded("goosefs.master.startup.block.integrity.check.enabled", "blocks without a file are found when workers report them."),
     unneeded("goosefs.master.periodic.block.integrity.check.interval", "blocks without a file are found when workers report them."),
-    unneeded("goosefs.master.replication.check.interval", "replication limits are not supported."),
+    row("goosefs.master.replication.check.interval", Duration, "1min", Master, "Interval between checks of the bounds set by `fs setReplication`. With -1, they are checked only when the bounds, the workers or the leader change."),
     unneeded("goosefs.master.ttl.checker.interval", NO_TTL).alias(&["goosefs.master.ttl.checker.interval.ms"]),
     unneeded("goosefs.master.audit.logging.enabled", "audit logging is not supported; true is rejected."),
     row("goosefs.master.rpc.executor.core.pool.size", Kind::Int { min: 0, max: 1024 }, "0", Master, "Number of RPC threads. 0 means one per core."),
@@ -367,9 +367,9 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.zookeeper.address", "masters elect their leader among themselves."),
     unneeded("goosefs.config.manager.rpc.addresses", "there is no configuration manager."),
     unneeded("goosefs.config.rpc.port", "there is no configuration manager."),
-    unneeded("goosefs.job.master.finished.job.retention.time", JOBS),
-    unneeded("goosefs.job.worker.max.active.task.num", JOBS),
-    unneeded("goosefs.job.worker.threadpool.size", JOBS),
+    unneeded("goosefs.job.master.finished.job.retention.time", "the last 256 finished jobs are kept."),
+    unneeded("goosefs.job.worker.max.active.task.num", "set goosefs.job.worker.threadpool.size instead."),
+    row("goosefs.job.worker.threadpool.size", Kind::Int { min: 1, max: 1024 }, "32", Worker, "Number of job tasks that a worker runs at once. It uses a quarter of them while clients are reading."),
     unneeded("goosefs.job.master.hostname", JOBS),
     unneeded("goosefs.job.master.{name}.port", JOBS),
     unneeded("goosefs.job.worker.{name}.port", JOBS),

@@ -10,6 +10,7 @@ use crate::cluster::{BUCKET, Bucket, path, read_all};
 use crate::support::{Group, PATIENCE};
 use call::{Ports, Row};
 use client::files::{Begin, Draft};
+use client::jobs::{JobKind, NewJob};
 use client::{FileStatus, FileSystem, SetAttributes, WriteOptions};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -43,6 +44,10 @@ async fn every_rpc_refuses_a_user_without_permission_before_any_side_effect() {
     for file in [&public.cached, &public.cold, &public.incomplete] {
         chmod(&root, file.path.as_str(), 0o600).await;
     }
+
+    let job =
+        NewJob { kind: JobKind::Free.into(), paths: vec!["/lake".to_owned()], dry_run: true, ..NewJob::default() };
+    root.submit_job(job).await.expect("submitted");
 
     let ports = Ports::of(&group);
     let rows = table::rows(&private, &public, &bucket.namespace("other"), &ports);

@@ -193,6 +193,7 @@ fn content(entry: &LogEntry, place: &str) -> Result<Content, Error> {
         | Op::Batch(_)
         | Op::RestrictCache(_)
         | Op::AccessKey(meta::AccessKeyOp::Revoke { .. })
+        | Op::Job(_)
         | Op::ShareCache(_)
         | Op::AdvanceTree(_)
         | Op::Native(_)

@@ -38,6 +38,8 @@ impl Core {
             self.shared.check_cache_rules()
         } else if matches!(op, Op::Pin(_)) {
             self.shared.check_pins()
+        } else if matches!(op, Op::Job(_)) {
+            self.shared.check_jobs("jobs")
         } else if matches!(op, Op::Native(_) | Op::AccessKey(_)) {
             self.shared.check_native()
         } else {

@@ -101,6 +101,7 @@ fn count(op: &Op) -> u32 {
         | Op::Expire(_)
         | Op::RestrictCache(_)
         | Op::AccessKey(_)
+        | Op::Job(_)
         | Op::ShareCache(_)
         | Op::Pin(_) => 0,
     };

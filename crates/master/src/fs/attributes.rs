@@ -22,8 +22,8 @@ impl FileSystem {
         op: SetAttribute,
     ) -> Result<(), Error> {
         if op.mode.is_some() || op.owner.is_some() || op.group.is_some() {
-            if op.recursive {
-                self.load_tree(who, &op.path).await?;
+            if op.recursive && self.load_tree(who, &op.path).await? && self.shared().check_jobs("jobs").is_ok() {
+                return Box::pin(self.set_attributes_by_job(who, operation, op)).await;
             }
             self.submit(who, operation, Op::SetAttribute(op)).await?;
         }
@@ -31,16 +31,16 @@ impl FileSystem {
     }
 
     /// Loads the tree below `top`, so that a recursive attribute change also reaches entries that are only in the store.
-    /// Stops where the log will refuse the change.
-    async fn load_tree(&self, principal: &Principal, top: &GfsPath) -> Result<(), Error> {
+    /// Stops where the log will refuse the change. Returns whether the tree is too large for one log entry.
+    async fn load_tree(&self, principal: &Principal, top: &GfsPath) -> Result<bool, Error> {
         let who = self.who(principal);
-        let Ok(status) = self.handle.read(|read| meta::status(read, &who, top)).await? else { return Ok(()) };
+        let Ok(status) = self.handle.read(|read| meta::status(read, &who, top)).await? else { return Ok(false) };
         let mut walk = Walk::new(&self.handle, status.spot);
         for _ in 0..meta::MAX_RECURSIVE_INODES {
-            let Some((path, inode)) = walk.next().await? else { break };
+            let Some((path, inode)) = walk.next().await? else { return Ok(false) };
             let Some(directory) = inode.directory().filter(|it| it.mount.is_none() || path == *top) else { continue };
             if who.check_owner("mode", &inode, &path).is_err() {
-                break;
+                return Ok(false);
             }
             if directory.persisted && !directory.loaded {
                 // The change itself may be what makes a directory readable again.
@@ -51,6 +51,6 @@ impl FileSystem {
             }
             walk.enter(&path, &inode);
         }
-        Ok(())
+        Ok(true)
     }
 }

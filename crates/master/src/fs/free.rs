@@ -64,7 +64,7 @@ impl FileSystem {
         Ok(())
     }
 
-    fn drop_blocks(&self, container: ContainerId) {
+    pub fn drop_blocks(&self, container: ContainerId) {
         for (worker, blocks) in self.shared().locations.remove_container(container) {
             self.shared().registry.lock().free(worker, container, blocks);
         }

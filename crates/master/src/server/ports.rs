@@ -9,6 +9,7 @@ use crate::service::access_keys::AccessKeyService;
 use crate::service::admin::AdminService;
 use crate::service::batches::Batches;
 use crate::service::files::Files;
+use crate::service::jobs::JobService;
 use crate::service::metrics::ClientMetrics;
 use crate::service::trees::Trees;
 use crate::service::version::Version;
@@ -20,6 +21,8 @@ use proto::admin::admin_server::AdminServer;
 use proto::admin::batches_server::BatchesServer;
 use proto::admin::file_system_server::FileSystemServer;
 use proto::admin::generations_server::GenerationsServer;
+use proto::admin::jobs_calls;
+use proto::admin::jobs_server::JobsServer;
 use proto::admin::tree_operations_server::TreeOperationsServer;
 use proto::admin::{admin_calls, batches_calls, file_system_calls, generations_calls, tree_operations_calls};
 use proto::grpc::block::worker_manager_master_client_service_calls;
@@ -89,6 +92,7 @@ pub(super) fn serve_clients(
     let metrics = Arc::new(ClientMetrics(shared.clone()));
     let files = Arc::new(Files { fs: fs.clone(), stores: operators.stores.clone() });
     let batches = Arc::new(Batches(fs.clone()));
+    let jobs = Arc::new(JobService(fs.clone()));
     let trees = Arc::new(Trees { handle: fs.handle.clone(), stores: operators.stores.clone() });
     let fs = Arc::new(fs);
     let operators = Arc::new(operators);
@@ -103,6 +107,7 @@ pub(super) fn serve_clients(
     let frames = file_system_calls(&files, frames);
     let frames = generations_calls(&fs, frames);
     let frames = batches_calls(&batches, frames);
+    let frames = jobs_calls(&jobs, frames);
     let frames = tree_operations_calls(&trees, frames);
     let frames = admin_calls(&operators, frames);
     let generations = GenerationsServer::from_arc(fs.clone());
@@ -122,6 +127,7 @@ pub(super) fn serve_clients(
         .service(FileSystemServer::from_arc(files))
         .service(generations)
         .service(batches)
+        .service(JobsServer::from_arc(jobs).max_decoding_message_size(MAX_MESSAGE_BYTES))
         .service(TreeOperationsServer::from_arc(trees))
         .service(AdminServer::from_arc(operators));
     server

@@ -36,7 +36,9 @@ impl TreeOperations for Trees {
         let who = self.handle.shared.authority.caller(&*caller(&request)?);
         let intents = self.handle.read(meta::intents).await?;
         let is_visible = |intent: &&Intent| who.superuser || intent.tree().is_some_and(|tree| tree.user == who.user);
-        let operations = intents.iter().filter(is_visible).filter_map(progress).take(OPERATIONS_MAX).collect();
+        let jobs = self.handle.read(|read| crate::jobs::attribute_operations(read, &who)).await?;
+        let operations =
+            intents.iter().filter(is_visible).filter_map(progress).chain(jobs).take(OPERATIONS_MAX).collect();
         Ok(Response::new(ListTreeOperationsResponse { operations }))
     }
 

@@ -410,7 +410,28 @@ impl WorkerMaster for WorkerService {
             }
         };
         let mounts_version = shared.registry.lock().mounts_version();
-        Ok(Response::new(HeartbeatResponse { term: shared.term().0, mounts_version, ..answer(commands) }))
+        let has_jobs =
+            beat.job_capacity_bytes.is_some_and(|bytes| shared.jobs.heartbeat(id, bytes, shared.clock.monotonic()));
+        Ok(Response::new(HeartbeatResponse { term: shared.term().0, mounts_version, has_jobs, ..answer(commands) }))
+    }
+
+    async fn poll_tasks(&self, request: Request<PollTasksRequest>) -> Answer<PollTasksResponse> {
+        self.proven(&request)?;
+        let shared = &self.handle.shared;
+        Ok(Response::new(shared.jobs.poll(shared, request.get_ref()).await?))
+    }
+
+    async fn report_tasks(&self, request: Request<ReportTasksRequest>) -> Answer<ReportTasksResponse> {
+        self.proven(&request)?;
+        self.handle.shared.must_lead()?;
+        self.handle.shared.jobs.report(request.into_inner());
+        Ok(Response::new(ReportTasksResponse {}))
+    }
+
+    async fn seal_copy(&self, request: Request<SealCopyRequest>) -> Answer<SealCopyResponse> {
+        self.proven(&request)?;
+        crate::jobs::seal_copy(&self.handle, request.into_inner()).await?;
+        Ok(Response::new(SealCopyResponse {}))
     }
 
     async fn find_copies(&self, request: Request<FindCopiesRequest>) -> Answer<FindCopiesResponse> {
@@ -592,6 +613,7 @@ fn answer(commands: Commands) -> HeartbeatResponse {
         cancel_persist: raw(commands.cancel_persist),
         term: 0,
         mounts_version: 0,
+        has_jobs: false,
         pin: raw(commands.pin),
         report: commands.report,
     }

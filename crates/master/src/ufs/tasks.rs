@@ -5,6 +5,8 @@ mod legacy;
 mod lookup;
 mod tree;
 
+pub use tree::is_commit_marker;
+
 use super::stores::{Stores, refused};
 use crate::core::{TaskError, TaskOutput, UfsTask};
 use lookup::{chain, found, list};

@@ -307,6 +307,10 @@ impl Registry {
         }
     }
 
+    pub fn has_queued_frees(&self, id: WorkerId) -> bool {
+        self.workers.get(&id).is_some_and(|worker| !worker.free.is_empty())
+    }
+
     /// It holds a block of a container that was left out: nobody's to free, nobody's to read.
     pub fn quarantine(&mut self, id: WorkerId, block: BlockId, bytes: u64) {
         let Some(worker) = self.workers.get_mut(&id) else { return };

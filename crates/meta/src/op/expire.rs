@@ -24,7 +24,8 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Expire) -> Outcome {
     let mut used = UsedSince::new(&uses, step.age, op.unused_ms)
         .ok_or_else(|| Reject::Stale(format!("accesses have not been tracked for {} ms yet", op.unused_ms)))?;
     let mut freed = 0;
-    for inode in op.inodes.iter().take(MAX_STEP) {
+    let replicated = crate::job::replication_rules(step.txn)?.0;
+    for inode in op.inodes.iter().take(MAX_STEP).filter(|inode| !replicated.contains_key(inode)) {
         freed += u32::from(expire(step, *inode, &mut used)?);
     }
     Ok(Done::Collected { freed, more: false })

@@ -8,7 +8,7 @@ use crate::record::{Inode, IntentKind, Record};
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
 use crate::store::{Family, Read, StoreError};
-use crate::walk::{Spot, Stop, locate, settle};
+use crate::walk::{Resolved, Spot, Stop, locate, settle};
 use types::InodeId;
 
 /// Inodes one recursive change may touch: a batch of this many records is some megabytes.
@@ -16,6 +16,10 @@ pub const MAX_RECURSIVE_INODES: usize = 10_000;
 
 pub(crate) fn apply(step: &mut Step<'_, '_>, op: &SetAttribute) -> Outcome {
     let resolved = step.walk(&op.path)?;
+    apply_resolved(step, &resolved, op)
+}
+
+pub(super) fn apply_resolved(step: &mut Step<'_, '_>, resolved: &Resolved, op: &SetAttribute) -> Outcome {
     let top = resolved.found(&op.path)?;
     resolved.check_writable()?;
     let spots = affected(step.read(), top, op)?;

@@ -1,5 +1,6 @@
 //! Golden bytes of every record and journal entry. Changing them requires a new format version.
 
+mod jobs;
 mod native;
 
 use super::world::{path, spec};
@@ -203,6 +204,7 @@ fn ops() -> Vec<(&'static str, Op)> {
         Op::RemoveListed(Remove { path: path("/a"), recursive: true, goosefs_only: false }),
         Op::Native(NativeOp::CreateStaging),
         Op::AccessKey(crate::AccessKeyOp::Create { id: "i".into(), user: "u".into(), secret: vec![1] }),
+        Op::Job(Box::new(JobOp::Cancel(JobId(1)))),
     ];
     ops.into_iter().map(|op| (op_name(&op), op)).collect()
 }
@@ -294,6 +296,7 @@ fn op_name(op: &Op) -> &'static str {
         Op::ShareCache(_) => "ShareCache",
         Op::Pin(_) => "Pin",
         Op::AccessKey(_) => "AccessKey",
+        Op::Job(_) => "Job",
         Op::AdvanceTree(_) => "AdvanceTree",
         Op::RemoveListed(_) => "RemoveListed",
         Op::Native(_) => "Native",

@@ -251,6 +251,7 @@ impl World {
         let Some(process) = &mut self.machines[master].process else { return false };
         let mut context = Context::from_waker(Waker::noop());
         let mut any = false;
+        assert!(process.background.as_mut().poll(&mut context).is_pending(), "background services never end");
         for mut work in std::mem::take(&mut process.work) {
             match &mut work {
                 Work::Call { client, attempt, answer } => match answer.as_mut().poll(&mut context) {
@@ -279,6 +280,11 @@ impl World {
                     Poll::Ready(answer) => answers.push((*call, answer)),
                     Poll::Pending => process.work.push(work),
                 },
+                Work::Detached(call) => {
+                    if call.as_mut().poll(&mut context).is_pending() {
+                        process.work.push(work);
+                    }
+                }
                 Work::Forgotten { result } => {
                     if result.as_mut().poll(&mut context).is_pending() {
                         process.work.push(work);

@@ -1,5 +1,6 @@
 //! Simulated clusters under seeds.
 
+mod jobs;
 mod masters;
 mod workers;
 

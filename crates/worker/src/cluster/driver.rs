@@ -8,6 +8,7 @@ use crate::cluster::master_link::{MasterLink, Presence, block_report, damaged_bl
 use crate::cluster::repair::Repairer;
 use crate::cluster::resolve::Resolver;
 use crate::error::WorkerError;
+use crate::jobs::TaskRunner;
 use crate::metrics::Metrics;
 use crate::under_store::mounts::Mounts;
 use crate::under_store::persist::{Persister, Task};
@@ -42,6 +43,7 @@ pub struct Parts {
     pub mounts: Arc<Mounts>,
     pub persister: Arc<Persister>,
     pub healer: Arc<Repairer>,
+    pub jobs: Arc<TaskRunner>,
     pub metrics: Arc<Metrics>,
     pub clock: Arc<dyn Clock>,
     pub scrub_pace: Option<Pace>,
@@ -122,6 +124,7 @@ impl Driver {
         }
         let healer = Arc::clone(&self.parts.healer);
         self.work.spawn(async move { healer.run().await });
+        self.work.spawn(Arc::clone(&self.parts.jobs).run());
         let mut clock = tokio::time::interval(TICK);
         clock.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -244,6 +247,9 @@ impl Driver {
                     let event = match parts.links[seat.0].heartbeat(request).await {
                         Ok(answer) => {
                             parts.metrics.heartbeats.inc();
+                            if answer.has_jobs {
+                                parts.jobs.wake.notify_one();
+                            }
                             if mounts_version.load(Ordering::Acquire) != answer.mounts_version {
                                 parts.mounts.invalidate();
                                 mounts_version.store(answer.mounts_version, Ordering::Release);
@@ -328,6 +334,7 @@ impl Driver {
             metrics: grown.collect(),
             damaged: parts.store.lost().into_iter().map(damaged_block).collect(),
             mounts_version: Some(beating.mounts_version.load(Ordering::Acquire)),
+            job_capacity_bytes: Some(parts.store.cached_room_bytes()),
         };
         beating.beat = Some(request.clone());
         request

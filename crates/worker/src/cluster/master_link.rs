@@ -217,6 +217,30 @@ impl MasterLink {
         .await
     }
 
+    pub async fn poll_tasks(&self, message: wire::PollTasksRequest) -> Result<wire::PollTasksResponse, WorkerError> {
+        let send = |session: Arc<Session>| {
+            let request = session.request(message.clone());
+            async move { session.client.clone().poll_tasks(request).await }
+        };
+        self.call("fetch tasks from the master", self.patience, send).await
+    }
+
+    pub async fn report_tasks(&self, message: &wire::ReportTasksRequest) -> Result<(), WorkerError> {
+        let send = |session: Arc<Session>| {
+            let request = session.request(message.clone());
+            async move { session.client.clone().report_tasks(request).await }
+        };
+        self.call("report tasks to the master", self.patience, send).await.map(drop)
+    }
+
+    pub async fn seal_copy(&self, message: wire::SealCopyRequest) -> Result<(), WorkerError> {
+        let send = |session: Arc<Session>| {
+            let request = session.request(message);
+            async move { session.client.clone().seal_copy(request).await }
+        };
+        self.call("complete a copy", self.patience, send).await.map(drop)
+    }
+
     pub async fn mount(&self, mount: MountId) -> Result<MountInfo, WorkerError> {
         let opened = self
             .call_with("get a mount from the master", self.patience, |session| {

@@ -109,32 +109,32 @@ impl Repairer {
             None => {
                 let place = facts.range_of(block);
                 let length = place.end - place.start;
-                self.copy(facts, block, length, read(0..length).await?).await
+                receive_block(&self.store, facts, block, length, read(0..length).await?).await
             }
         }
     }
+}
 
-    /// All of a block that is not here, or cannot be opened.
-    async fn copy(
-        &self,
-        facts: &ResolvedFile,
-        block: BlockId,
-        length: u64,
-        mut arriving: Arriving,
-    ) -> Result<(), WorkerError> {
-        self.store.set_aside(block).await?;
-        let mut stream = self.store.create(block, facts.mount, class_of(facts.write_type), length).await?;
-        while let Some(data) = arriving.try_next().await? {
-            stream.append(data, Sums::default()).await?;
-        }
-        if stream.written_bytes() < length {
-            return Err(WorkerError::Damaged { block, offset: stream.written_bytes() });
-        }
-        // Once begun it is finished.
-        tokio::spawn(stream.commit()).await.map_err(|_| WorkerError::Stopping)??;
-        self.store.drop_remains(block).await;
-        Ok(())
+/// Stores a block from another worker that is absent here or cannot be opened.
+pub async fn receive_block(
+    store: &BlockStore,
+    facts: &ResolvedFile,
+    block: BlockId,
+    length: u64,
+    mut arriving: Arriving,
+) -> Result<(), WorkerError> {
+    store.set_aside(block).await?;
+    let mut stream = store.create(block, facts.mount, class_of(facts.write_type), length).await?;
+    while let Some(data) = arriving.try_next().await? {
+        stream.append(data, Sums::default()).await?;
     }
+    if stream.written_bytes() < length {
+        return Err(WorkerError::Damaged { block, offset: stream.written_bytes() });
+    }
+    // Once begun it is finished.
+    tokio::spawn(stream.commit()).await.map_err(|_| WorkerError::Stopping)??;
+    store.drop_remains(block).await;
+    Ok(())
 }
 
 async fn mend(lease: &Lease, piece: u32, arriving: Arriving) -> Result<(), WorkerError> {

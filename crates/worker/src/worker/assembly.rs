@@ -11,6 +11,7 @@ use crate::cluster::repair::Repairer;
 use crate::cluster::resolve::Resolver;
 use crate::config::WorkerConfig;
 use crate::error::WorkerError;
+use crate::jobs::TaskRunner;
 use crate::metrics::Metrics;
 use crate::read::Reads;
 use crate::service::grpc::{ASYNC_CACHES_MAX, Operators, Service};
@@ -171,6 +172,11 @@ impl Assembly {
             mounts: Arc::clone(&self.mounts),
             persister: Arc::new(persister),
             healer: Arc::new(healer),
+            jobs: Arc::new(TaskRunner::new(
+                Arc::clone(&self.service),
+                Arc::clone(&self.ways.peers),
+                self.config.job_slots,
+            )),
             metrics: Arc::clone(&self.metrics),
             clock: Arc::clone(&self.ways.clock),
             scrub_pace: self.config.scrub_pace,

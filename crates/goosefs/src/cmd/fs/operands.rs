@@ -75,10 +75,12 @@ impl Command {
             Command::Head(args) => Operands::One(&mut args.path),
             Command::LoadMetadata(args) => Operands::One(&mut args.path),
             Command::Location(args) => Operands::One(&mut args.path),
+            Command::SetReplication(args) => Operands::One(&mut args.path),
             Command::Stat(args) => Operands::One(&mut args.path),
             Command::Tail(args) => Operands::One(&mut args.path),
             Command::Test(args) => Operands::One(&mut args.path),
             Command::Cat(args) => Operands::Existing(&mut args.paths),
+            Command::DistributedLoad(args) => Operands::Existing(&mut args.paths),
             Command::Persist(args) => Operands::Existing(&mut args.paths),
             Command::Pin(args) => Operands::Existing(&mut args.paths),
             Command::Rm(args) => Operands::Existing(&mut args.paths),
@@ -95,6 +97,8 @@ impl Command {
             | Command::Load(_)
             | Command::Ls(_)
             | Command::Verify(_) => Operands::Unchanged,
+            // One job has one source.
+            Command::DistributedCp(_) | Command::DistributedMv(_) => Operands::Unchanged,
             // These take no path.
             Command::FreeWorker(_) | Command::GetCapacityBytes(_) | Command::GetUsedBytes(_) => Operands::Unchanged,
         }

@@ -46,6 +46,8 @@ enum Report {
     Metadata,
     /// Cache hit ratios, with estimates for other eviction policies and capacities
     Cache,
+    /// Jobs by state, and each worker's tasks
+    Jobservice,
 }
 
 pub async fn run(args: &Args, context: &Context) -> Done {
@@ -60,6 +62,7 @@ pub async fn run(args: &Args, context: &Context) -> Done {
         Report::Ufs => stores::run(&fs, args.json).await?,
         Report::Metadata => metadata::run(&fs, args.json).await?,
         Report::Cache => cache::run(&fs, args.json).await?,
+        Report::Jobservice => crate::cmd::job::report(&fs, args.json).await?,
     }
     Ok(ExitCode::SUCCESS)
 }

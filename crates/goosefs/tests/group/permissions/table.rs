@@ -36,6 +36,7 @@ pub fn rows(private: &Files, public: &Files, store: &NewNamespace, ports: &Ports
     cluster_key_only(&mut table);
     superuser_only(&mut table, ports);
     namespaces(&mut table, store);
+    jobs(&mut table);
     for name in ["cached", "tree", "unloaded", "tree/file"] {
         let path = format!("/lake/private/{name}");
         lookups(&mut table, &path);
@@ -65,6 +66,18 @@ pub fn rows(private: &Files, public: &Files, store: &NewNamespace, ports: &Ports
         block_writes(&mut table, &FileStatus { file, ufs_path, ..files.incomplete.clone() });
     }
     table.0
+}
+
+/// Job 1 belongs to root.
+fn jobs(table: &mut Table) {
+    // It lists only the caller's own jobs.
+    table.empty(Code::Ok, "/goosefs.v1.Jobs", "ListJobs");
+    let paths = vec!["/lake/private/unloaded".to_owned()];
+    table.denied(message!(admin::SubmitJobRequest { kind: admin::JobKind::Load, paths: paths }));
+    table.denied(message!(admin::GetJobRequest { id: 1_u64 }));
+    table.denied(message!(admin::CancelJobRequest { id: 1_u64 }));
+    table.denied(message!(admin::RetryJobRequest { id: 1_u64 }));
+    table.denied(message!(admin::SetReplicationRequest { path: "/lake/public/cached", max: 0_i32 }));
 }
 
 /// These reveal no file names or content, and change nothing but metrics.
@@ -118,6 +131,7 @@ fn unimplemented(table: &mut Table) {
 fn cluster_key_only(table: &mut Table) {
     table.empty(Unauthenticated, WORKER_MASTER, "Prove Register Heartbeat FindCopies Resolve ResolveMany Mount");
     table.empty(Unauthenticated, WORKER_MASTER, "CloseStream AbortStream GrantPersist EndPersist ReportChanged");
+    table.empty(Unauthenticated, WORKER_MASTER, "PollTasks ReportTasks SealCopy");
     table.empty(Unauthenticated, PEERS, "Deliver Fetch");
     table.unary(Unauthenticated, internal::PeerProveRequest::default(), |_| Ok(()));
     table.unary(Unauthenticated, internal::PeerNote::default(), |_| Ok(()));

@@ -8,7 +8,7 @@ mod delete;
 mod list;
 mod native;
 
-pub(super) use list::is_commit_marker;
+pub use list::is_commit_marker;
 
 use super::{Stores, not_leader, parse, refused};
 use crate::core::{JobError, JobOk, TreeJob};

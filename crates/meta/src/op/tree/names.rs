@@ -28,6 +28,12 @@ impl Run<'_, '_, '_> {
     pub(super) fn check_scope(&mut self, objects: &[RecordedObject]) -> Result<Option<TreeFailure>, Stop> {
         let (&TreeKind::Delete(scope), Some(top)) = (&self.tree.kind, self.top()?) else { return Ok(None) };
         let source = &self.tree.source;
+        let known = top.last().inode.file().and_then(|file| file.fingerprint.as_ref());
+        if scope == DeleteScope::Unchanged && objects.iter().any(|object| object.version.fingerprint.as_ref() != known)
+        {
+            let message = format!("another program has overwritten {} in the under store; it was kept", source.path);
+            return Ok(Some(TreeFailure::refused(message)));
+        }
         let is_below = |object: &&RecordedObject| object.key != source.key && object.key.starts_with(&source.key);
         // An object with a directory's key is only a marker if it has no content.
         let keeps_content = scope == DeleteScope::Empty && self.step.is_native();
@@ -36,7 +42,7 @@ impl Run<'_, '_, '_> {
         for object in objects.iter().filter(|object| is_below(object) || (keeps_content && has_content(object))) {
             match (scope, object.role) {
                 (DeleteScope::All, _) | (_, ObjectRole::Temporary) | (DeleteScope::Listed, ObjectRole::Unlisted) => {}
-                (DeleteScope::Empty, _) => stale.push((top.last().clone(), &object.key)),
+                (DeleteScope::Empty | DeleteScope::Unchanged, _) => stale.push((top.last().clone(), &object.key)),
                 (DeleteScope::Listed, ObjectRole::Data | ObjectRole::CommitMarker) => {
                     if let Lookup::MissingIn(directory) = self.look_up(&top, &object.key)?
                         && directory.inode.directory().is_some_and(|directory| directory.loaded)
@@ -49,7 +55,7 @@ impl Run<'_, '_, '_> {
         let Some((directory, key)) = stale.first() else { return Ok(None) };
         let message = match scope {
             DeleteScope::Empty => Reject::NotEmpty(source.path.clone()).to_string(),
-            DeleteScope::Listed | DeleteScope::All => format!(
+            DeleteScope::Listed | DeleteScope::All | DeleteScope::Unchanged => format!(
                 "{} has gained objects in the under store since it was listed, such as {key:?}; nothing was deleted: \
                  list it and remove it again, or pass the unchecked option (-U)",
                 directory.path

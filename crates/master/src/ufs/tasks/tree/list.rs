@@ -85,7 +85,7 @@ fn record(object: ObjectVersion) -> RecordedObject {
 }
 
 /// Whether readers take this object as proof that its directory is complete.
-pub(in crate::ufs::tasks) fn is_commit_marker(key: &str) -> bool {
+pub fn is_commit_marker(key: &str) -> bool {
     let name = key.rsplit('/').next().unwrap_or(key);
     name.starts_with("_SUCCESS") || name.starts_with("_committed_")
 }

@@ -1,0 +1,36 @@
+//! `goosefs fs distributedCp` and `distributedMv`
+
+use crate::cmd::job::submit::Options;
+use crate::cmd::{Context, Done, PathArg};
+use client::jobs::{JobKind, NewJob};
+use types::Name;
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = "The contents of a source directory go directly into DST, so repeating a command resumes it. \
+                        Copies are written to the under store.\n\n\
+                        Examples:\n  goosefs fs distributedCp /data/sales /backup/sales\n  \
+                        goosefs fs distributedMv /data/2024 /archive/2024")]
+pub struct Args {
+    #[arg(value_name = "SRC")]
+    from: PathArg,
+    #[arg(value_name = "DST")]
+    to: PathArg,
+    /// Replace destination files whose content differs
+    #[arg(long)]
+    overwrite: bool,
+    #[command(flatten)]
+    options: Options,
+}
+
+pub async fn run(args: &Args, kind: JobKind, context: &Context) -> Done {
+    let fs = context.connect_at(&[&args.from, &args.to]).await?;
+    let (source, mut target) = (&args.from.path, args.to.path.clone());
+    if !fs.status(source).await?.folder
+        && (args.to.trailing_slash || fs.status(&target).await.is_ok_and(|target| target.folder))
+    {
+        target = target.join(&Name::new(source.file_name())?)?;
+    }
+    let (paths, target) = (vec![source.to_string()], target.to_string());
+    let job = NewJob { kind: kind.into(), paths, target, force: args.overwrite, ..NewJob::default() };
+    args.options.submit(&fs, job).await
+}

@@ -1,0 +1,75 @@
+//! `goosefs fs distributedLoad`
+
+use crate::cmd::job::submit::Options;
+use crate::cmd::{Context, Done, PathArg};
+use crate::text_file;
+use anyhow::{Context as _, anyhow, ensure};
+use client::jobs::{JobKind, NewJob};
+use std::num::NonZeroU32;
+use std::path::PathBuf;
+
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Refreshes the metadata first and skips cached blocks. The job continues if this command exits.\n\n\
+                        Examples:\n  goosefs fs distributedLoad /data/sales\n  \
+                        goosefs fs distributedLoad -dryrun --list partitions.txt\n  \
+                        goosefs fs distributedLoad --bandwidth 200MB --async --json /data"
+)]
+pub struct Args {
+    #[arg(required_unless_present = "list", value_name = "PATH")]
+    pub(super) paths: Vec<PathArg>,
+    /// Local file with one path per line; blank lines and lines that start with # are ignored
+    #[arg(long, alias = "index", value_name = "FILE")]
+    list: Option<PathBuf>,
+    /// Number of workers that cache each block
+    #[arg(long, value_name = "N", default_value = "1")]
+    replication: NonZeroU32,
+    /// Load even if the data exceeds the cache capacity, evicting blocks as needed
+    #[arg(long = "ignoreCap", alias = "ignore-cap")]
+    ignore_cap: bool,
+    /// Accepted for compatibility; loads are not atomic
+    #[arg(short = 'A')]
+    atomic: bool,
+    #[command(flatten)]
+    options: Options,
+}
+
+pub async fn run(args: &Args, context: &Context) -> Done {
+    if args.atomic {
+        eprintln!("goosefs: -A has no effect: each block is served from the cache as soon as it is loaded");
+    }
+    let mut paths: Vec<String> = args.paths.iter().map(|it| it.path.to_string()).collect();
+    if let Some(file) = &args.list {
+        let listed = text_file::read(file).map_err(anyhow::Error::from).and_then(|text| parse_list(&text));
+        paths.extend(listed.with_context(|| format!("cannot read the path list {}", file.display()))?);
+    }
+    let (kind, replicas) = (JobKind::Load.into(), Some(args.replication.get()));
+    let job = NewJob { kind, paths, replicas, force: args.ignore_cap, ..NewJob::default() };
+    args.options.submit(&context.connect().await?, job).await
+}
+
+fn parse_list(text: &str) -> anyhow::Result<Vec<String>> {
+    let mut paths = Vec::new();
+    for (line, number) in text.lines().map(str::trim).zip(1_u64..) {
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        // Spreadsheets quote cells, and quotes keep a name's trailing spaces.
+        let quoted = line.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        let path = quoted.map_or_else(|| line.to_owned(), |inner| inner.replace("\"\"", "\""));
+        paths.push(path.parse::<PathArg>().map_err(|why| anyhow!("line {number}: {why}"))?.path.to_string());
+    }
+    ensure!(!paths.is_empty(), "it names no path");
+    Ok(paths)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn fuzz_path_list() {
+        testkit::fuzz::fuzz("path_list", &[b"# list\n/a/b\n\n \"/c \"\"d\"\ngfs://h:1/e".to_vec()], |bytes| {
+            let Ok(paths) = super::parse_list(&String::from_utf8_lossy(bytes)) else { return };
+            assert!(!paths.is_empty() && paths.iter().all(|path| path.starts_with('/')));
+        });
+    }
+}

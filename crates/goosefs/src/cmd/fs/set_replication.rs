@@ -1,0 +1,38 @@
+//! `goosefs fs setReplication`
+
+use crate::cmd::{Context, Done, PathArg};
+use client::jobs::SetReplication;
+use std::process::ExitCode;
+
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Copies are added and removed in the background. Without --min and --max, prints the bounds.\n\n\
+                        Examples:\n  goosefs fs setReplication -R --min 2 /data/hot\n  \
+                        goosefs fs setReplication -R --min 0 --max -1 /data/hot"
+)]
+pub struct Args {
+    #[arg(value_name = "PATH")]
+    pub(super) path: PathArg,
+    /// Minimum number of cached copies of each block
+    #[arg(long, value_name = "N")]
+    min: Option<u32>,
+    /// Maximum number of cached copies; -1 for no limit
+    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = clap::value_parser!(i32).range(-1..))]
+    max: Option<i32>,
+    /// Apply to all present and future files below a directory
+    #[arg(short = 'R', long)]
+    recursive: bool,
+}
+
+pub async fn run(args: &Args, context: &Context) -> Done {
+    let (fs, path) = (context.connect_at(&[&args.path]).await?, &args.path.path);
+    let Args { min, max, recursive, .. } = *args;
+    let change = SetReplication { operation: None, path: path.to_string(), min, max, recursive };
+    let bounds = fs.set_replication(change).await?;
+    println!("{path}: replicationMin {}, replicationMax {}", bounds.min, bounds.max.map_or(-1, i64::from));
+    let workers = fs.master_info().await?.live_workers;
+    if workers < bounds.min {
+        eprintln!("goosefs: each worker holds one copy, and the number of live workers is {workers}");
+    }
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,122 @@
+//! The options of commands that start a job, and their progress display.
+
+use super::show;
+use crate::cmd::Done;
+use crate::progress;
+use crate::settings::value;
+use anyhow::Context as _;
+use client::FileSystem;
+use client::jobs::{JobState, JobStatus, NewJob};
+use indicatif::ProgressFinish;
+use std::num::NonZeroU32;
+use std::process::ExitCode;
+
+#[derive(clap::Args, Debug)]
+pub struct Options {
+    /// Only count the files and bytes; for a load, also check that they fit
+    #[arg(long, alias = "dry-run")]
+    dryrun: bool,
+    /// From -100 to 100; higher runs first
+    #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
+    priority: i32,
+    /// Bytes per second for the whole job, such as 200MB
+    #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
+    bandwidth: Option<u64>,
+    /// Maximum number of tasks that run at once, over all workers
+    #[arg(long, value_name = "N", default_value = "3000")]
+    active_jobs: NonZeroU32,
+    /// Maximum number of files in progress, up to 4096 [default: 1024 for a load, otherwise 64]
+    #[arg(long, value_name = "N")]
+    batch_size: Option<NonZeroU32>,
+    /// Fail the job if it has not finished after this time; -1 for no limit
+    #[arg(long, value_name = "TIME", default_value = "24h", allow_negative_numbers = true, value_parser = parse_lifetime)]
+    expire_time: LifetimeMs,
+    #[command(flatten)]
+    following: Following,
+}
+
+#[derive(clap::Args, Debug)]
+pub struct Following {
+    /// Print the job's id and return without waiting
+    #[arg(long = "async")]
+    detach: bool,
+    /// Print one JSON document
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LifetimeMs(Option<u64>);
+
+fn parse_rate(text: &str) -> Result<u64, &'static str> {
+    let rate = value::bytes(text.strip_suffix("/s").unwrap_or(text));
+    rate.filter(|rate| *rate > 0).ok_or("expected a positive size such as 200MB")
+}
+
+fn parse_lifetime(text: &str) -> Result<LifetimeMs, &'static str> {
+    let lifetime = value::duration(text).ok_or("expected a duration such as 30min, or -1")?;
+    Ok(LifetimeMs(lifetime.and_then(|lifetime| lifetime.as_millis().try_into().ok())))
+}
+
+impl Options {
+    pub async fn submit(&self, fs: &FileSystem, job: NewJob) -> Done {
+        let job = NewJob {
+            priority: self.priority,
+            bytes_per_second: self.bandwidth,
+            tasks_max: Some(self.active_jobs.get()),
+            files_max: self.batch_size.map(NonZeroU32::get),
+            lifetime_ms: self.expire_time.0,
+            dry_run: self.dryrun,
+            ..job
+        };
+        self.following.follow(fs, fs.submit_job(job).await?).await
+    }
+}
+
+impl Following {
+    pub async fn follow(&self, fs: &FileSystem, job: JobStatus) -> Done {
+        if !self.json && (self.detach || !job.dry_run) {
+            println!("Submitted job {0}; it runs until it ends or `goosefs job cancel {0}` stops it", job.id);
+        }
+        if !self.detach {
+            return wait(fs, job, self.json).await;
+        }
+        if self.json {
+            show::print(&job, true)?;
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Shows a job's progress until it ends, and then its result.
+pub async fn wait(fs: &FileSystem, mut job: JobStatus, json: bool) -> Done {
+    let counter = progress::counter("scan").with_finish(ProgressFinish::AndClear);
+    while job.scanning {
+        counter.set_message(show::activity(&job));
+        counter.set_position(job.total.unwrap_or_default().files);
+        job = poll(fs, job.id).await?;
+    }
+    drop(counter);
+    if !show::is_finished(&job) && show::fits(&job) == Some(false) {
+        eprintln!("goosefs: {}", show::capacity(&job));
+    }
+    let bar = progress::bytes(job.total.unwrap_or_default().bytes, "").with_finish(ProgressFinish::AndClear);
+    bar.set_position(job.processed_bytes);
+    bar.reset_eta();
+    while !show::is_finished(&job) {
+        bar.set_message(show::activity(&job));
+        bar.set_position(job.processed_bytes);
+        job = poll(fs, job.id).await?;
+    }
+    drop(bar);
+    if json {
+        show::print(&job, true)?
+    } else {
+        show::print_result(&job)
+    }
+    Ok(if job.state() == JobState::Completed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+async fn poll(fs: &FileSystem, id: u64) -> anyhow::Result<JobStatus> {
+    fs.poll_job(id).await.with_context(|| format!("the job was not canceled (follow it with `goosefs job wait {id}`)"))
+}

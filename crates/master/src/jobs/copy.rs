@@ -1,0 +1,253 @@
+//! Copies and moves files through workers.
+//!
+//! Each copy is a new generation that appears atomically. A destination that already has the source's content counts as
+//! copied, which makes the work repeatable. A move reads the copy back before it removes the source.
+
+use super::failure::{Cause, Failure};
+use super::runner::{Context, Outcome, Pass, length};
+use super::{load, principal};
+use crate::driver::Handle;
+use crate::error::Error;
+use crate::fs::{FileSystem, Freshness};
+use crate::ufs::tasks::is_commit_marker;
+use meta::{
+    BeginGeneration, Checksum, Completion, Condition, CopyWork, CreateDirectory, CreateFile, JobOp, JobPhase, JobWork,
+    NativeOp, Op, Reject, Remove, Status,
+};
+use proto::internal::{CopyTarget, ReadFileTask, SealCopyRequest, job_task::Action};
+use types::{ChecksumKind, ContainerId, Fingerprint, GfsPath, Mode, Principal, Right, WorkerId, WriteType};
+
+/// Refuses a copy that cannot succeed for any file.
+pub async fn check_request(fs: &FileSystem, source: &Status, target: &GfsPath, work: &JobWork) -> Result<(), Error> {
+    let path = &source.spot.path;
+    if target.is_within(path) || path.is_within(target) {
+        return Err(Error::Invalid(format!("{path} and {target} overlap; neither may contain the other")));
+    }
+    if matches!(work, JobWork::Move(_)) && source.mount.read_only {
+        return Err(Reject::ReadOnly(source.mount.path.clone()).into());
+    }
+    let mount = fs.mount_at(target).await?;
+    if mount.read_only { Err(Reject::ReadOnly(mount.path).into()) } else { Ok(()) }
+}
+
+/// Reserves the destination's key just before a worker completes its upload. Refused once the task is withdrawn.
+pub async fn seal_copy(handle: &Handle, request: SealCopyRequest) -> Result<(), Error> {
+    handle.shared.must_lead()?;
+    let withdrawn = || Error::NotFound("the copy was canceled or reassigned".to_owned());
+    let (job, task) = handle.shared.jobs.running_task(WorkerId(request.worker), request.task).ok_or_else(withdrawn)?;
+    let Some(Action::ReadFile(ReadFileTask { target: Some(target), length, .. })) = task.action else {
+        return Err(withdrawn());
+    };
+    let job = handle.read(|read| meta::job(read, job)).await?.ok_or_else(withdrawn)?;
+    let seal = NativeOp::Seal(ContainerId(target.container), completion(target, length, request.crc32c));
+    handle.submit(&principal(&job.submitter), None, Op::Native(seal)).await.map(drop)
+}
+
+pub async fn entry(context: &Context<'_>, pass: Pass, source: &Status, work: &CopyWork) -> Result<Outcome, Failure> {
+    let (fs, who, spot) = (context.fs, &context.principal, &source.spot);
+    let copier = Copier { context, fs, who, work, moves: matches!(context.spec.work, JobWork::Move(_)) };
+    let own_phase = if is_commit_marker(spot.path.as_str()) { JobPhase::CommitMarkers } else { JobPhase::Main };
+    match (spot.inode.is_directory(), pass.phase) {
+        (true, JobPhase::Main) => copier.make_directories(&spot.path).await?,
+        (true, JobPhase::Cleanup) if !pass.follows_failures => copier.remove_directory(source).await?,
+        (false, phase) if phase == own_phase => {
+            // A marker must not vouch for an incomplete copy.
+            let is_withheld = phase == JobPhase::CommitMarkers && pass.follows_failures;
+            return if is_withheld { Ok(Outcome::Skipped) } else { copier.file(source).await };
+        }
+        _ => {}
+    }
+    Ok(Outcome::Uncounted)
+}
+
+struct Copier<'a> {
+    context: &'a Context<'a>,
+    fs: &'a FileSystem,
+    who: &'a Principal,
+    work: &'a CopyWork,
+    moves: bool,
+}
+
+impl Copier<'_> {
+    fn target_of(&self, source: &GfsPath) -> Result<GfsPath, Reject> {
+        let relative = source.below(&self.context.roots[0]).unwrap_or_default();
+        Ok(GfsPath::parse(&format!("{}/{relative}", self.work.target))?)
+    }
+
+    /// Creates the copy of a directory and of its parents. Their modes keep private data private.
+    async fn make_directories(&self, directory: &GfsPath) -> Result<(), Error> {
+        for (_, source) in directory.levels().filter(|(_, path)| path.is_within(&self.context.roots[0])) {
+            let path = self.target_of(&source)?;
+            if self.fs.status(self.who, &path, Freshness::Never).await.is_ok_and(|it| it.spot.inode.is_directory()) {
+                continue;
+            }
+            let mode = self.fs.status(self.who, &source, Freshness::Once).await?.spot.inode.mode;
+            let mode = Mode::new(mode.bits() | 0o700);
+            let op = CreateDirectory { path: path.clone(), recursive: true, allow_exists: true, mode };
+            self.fs.submit_new(self.who, None, &path, Op::CreateDirectory(op)).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove_directory(&self, source: &Status) -> Result<(), Error> {
+        if source.spot.path == source.mount.path {
+            return Ok(());
+        }
+        self.make_directories(&source.spot.path).await?;
+        self.remove(&source.spot.path).await
+    }
+
+    async fn remove(&self, path: &GfsPath) -> Result<(), Error> {
+        let op = Remove { path: path.clone(), recursive: false, goosefs_only: false };
+        unless_gone(self.fs.remove_path(self.who, None, op, false).await)
+    }
+
+    async fn file(&self, source: &Status) -> Result<Outcome, Failure> {
+        let (spot, path) = (&source.spot, self.target_of(&source.spot.path)?);
+        self.fs.who(self.who).check(Right::READ, &spot.inode, &spot.path)?;
+        let file =
+            spot.inode.file().filter(|file| file.complete).ok_or_else(|| Reject::Incomplete(spot.path.clone()))?;
+        self.make_directories(&spot.path.parent().unwrap_or_else(GfsPath::root)).await?;
+        let existing = match self.fs.status(self.who, &path, Freshness::Always).await {
+            Err(Error::Rejected(Reject::NotFound(_))) => None,
+            found => Some(found?),
+        };
+        if let Some(link) = &spot.inode.extension().symlink {
+            return self.symlink(&spot.path, path, link, existing).await;
+        }
+        let condition = match existing {
+            None => Condition::Absent,
+            Some(copy) if self.is_copy(&copy, source).await? => {
+                return if self.moves { self.remove_source(source, &copy).await } else { Ok(Outcome::Skipped) };
+            }
+            Some(other) if self.work.overwrite => Condition::Generation(other.spot.inode.container),
+            Some(_) => {
+                let why = format!("{path} exists and is not a persisted copy; remove it, or pass --overwrite");
+                return Err(Failure::new(Cause::Permanent, why));
+            }
+        };
+        // Set-id bits do not survive a change of owner.
+        let (mode, write_type) = (Mode::new(spot.inode.mode.bits() & 0o777), Some(WriteType::Through));
+        let create = CreateFile { path, block_bytes: file.block_bytes, recursive: true, mode, write_type };
+        let (copy, crc32c) = self.upload(source, create, condition).await?;
+        if !self.moves {
+            return Ok(Outcome::Done);
+        }
+        if self.read(&copy, None).await? != crc32c {
+            let why = format!("{} failed its verification; the source was kept", copy.spot.path);
+            return Err(Failure::new(Cause::Permanent, why));
+        }
+        self.remove_source(source, &copy).await
+    }
+
+    async fn symlink(
+        &self,
+        from: &GfsPath,
+        to: GfsPath,
+        link: &str,
+        found: Option<Status>,
+    ) -> Result<Outcome, Failure> {
+        if found.is_none_or(|found| found.spot.inode.extension().symlink.as_deref() != Some(link)) {
+            self.fs.make_symlink(self.who, None, to, link.to_owned()).await?;
+        }
+        if self.moves {
+            self.remove(from).await?;
+        }
+        Ok(Outcome::Done)
+    }
+
+    async fn is_copy(&self, copy: &Status, source: &Status) -> Result<bool, Failure> {
+        if self.moves && may_be_same_object(copy, source) {
+            let why = format!("{} may be the same object under another name; the source was kept", copy.spot.path);
+            return Err(Failure::new(Cause::Permanent, why));
+        }
+        if !super::runner::is_persisted(copy) || length(copy) != length(source) {
+            return Ok(false);
+        }
+        let (one, other) = futures::try_join!(self.read(copy, None), self.read(source, None))?;
+        Ok(one == other)
+    }
+
+    /// Writes and commits the copy. Returns it with the checksum of the bytes that were read.
+    async fn upload(&self, source: &Status, file: CreateFile, condition: Condition) -> Result<(Status, u32), Failure> {
+        if self.fs.shared().jobs.pool().members.is_empty() {
+            return Err(load::no_worker());
+        }
+        let path = file.path.clone();
+        let changed = || Failure::new(Cause::Transient, format!("{path} was changed during the copy"));
+        let headers = self.fs.headers(self.context.stores, source).await?.filter(|it| ufs::check_headers(it).is_ok());
+        let begin = BeginGeneration { file, condition, headers: Some(headers.unwrap_or_default()) };
+        let (draft, _) = match self.fs.begin_draft(self.who, None, begin).await {
+            // An interrupted attempt may have been committed by recovery.
+            Err(Error::Rejected(Reject::AlreadyExists(_) | Reject::ConditionFailed(_))) => return Err(changed()),
+            begun => begun?,
+        };
+        let container = draft.spot.inode.container;
+        let depth = u32::try_from(path.depth()).expect("paths are bounded");
+        let target = CopyTarget { container: container.0, mount: draft.spot.mount.0, depth };
+        let written = tokio::select! {
+            biased;
+            written = self.read(source, Some(target)) => written,
+            error = self.keep_alive(container) => Err(Failure::new(Cause::Transient, error.to_string())),
+        };
+        if written.is_err() {
+            // If this fails too, the draft expires.
+            self.fs.submit(self.who, None, Op::Native(NativeOp::Abort(container))).await.ok();
+        }
+        let crc32c = written?;
+        let done = completion(target, length(source), crc32c);
+        Ok((self.fs.commit_draft(self.who, None, &path, container, done).await?.ok_or_else(changed)?, crc32c))
+    }
+
+    /// Renews a draft, whose task may be queued for a long time. Returns when that fails.
+    async fn keep_alive(&self, draft: ContainerId) -> Error {
+        loop {
+            self.fs.shared().sleep(crate::shared::STREAM_LIVE / 4).await;
+            if let Err(error) = self.fs.renew_draft(self.who, draft).await {
+                return error;
+            }
+        }
+    }
+
+    /// Has a worker read a file, and returns its CRC32C.
+    async fn read(&self, file: &Status, target: Option<CopyTarget>) -> Result<u32, Failure> {
+        let (shared, container) = (self.fs.shared(), file.spot.inode.container);
+        let pool = shared.jobs.pool();
+        let known = pool.replicas(shared, container);
+        let first = container.block(0).expect("every container has a first block");
+        let worker = pool.place(first, &known.of(first, 0).complete, 1).pop().ok_or_else(load::no_worker)?;
+        let sources = file.blocks().map(|block| load::source(&pool, file, block.id, &known.of(block.id, block.length)));
+        let task = ReadFileTask { blocks: sources.collect::<Result<_, _>>()?, length: length(file), target };
+        self.context.on_worker(worker, Action::ReadFile(task), length(file)).await
+    }
+
+    async fn remove_source(&self, source: &Status, copy: &Status) -> Result<Outcome, Failure> {
+        let (path, copy) = (source.spot.path.clone(), copy.spot.inode.container);
+        unless_gone(self.context.submit(JobOp::RemoveMoved { path, source: source.spot.inode.container, copy }).await)?;
+        Ok(Outcome::Done)
+    }
+}
+
+/// A delete that an earlier leader began may have finished meanwhile.
+fn unless_gone(removed: Result<(), Error>) -> Result<(), Error> {
+    if matches!(removed, Err(Error::Rejected(Reject::NotFound(_)))) { Ok(()) } else { removed }
+}
+
+/// Detects one store that is mounted twice, under two URI schemes or through a link.
+fn may_be_same_object(one: &Status, other: &Status) -> bool {
+    let location = |status: &Status| status.ufs_path().splitn(2, "://").last().map(str::to_owned);
+    let version = |status: &Status| status.spot.inode.file().and_then(|file| file.fingerprint.clone());
+    // Equal content gives equal ETags, but our copy of a local file has its own modification time.
+    let is_local = matches!(version(one), Some(Fingerprint::Stamp { .. }));
+    version(one) == version(other) && (is_local || location(one) == location(other))
+}
+
+fn completion(target: CopyTarget, length: u64, crc32c: u32) -> Completion {
+    let checksum = Some(Checksum { kind: ChecksumKind::Crc32c.number(), value: crc32c });
+    Completion {
+        depth: u16::try_from(target.depth).expect("paths are bounded"),
+        length,
+        checksum,
+        ..Completion::default()
+    }
+}

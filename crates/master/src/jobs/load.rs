@@ -1,0 +1,188 @@
+//! Loads files into the cache, and frees them.
+
+use super::failure::{Cause, Failure};
+use super::pool::{Holders, Pool};
+use super::runner::{Context, Outcome, WINDOW_BLOCKS, is_persisted, length};
+use crate::error::Error;
+use crate::shared::Shared;
+use futures::future::join_all;
+use futures::stream::{FuturesUnordered, TryStreamExt};
+use meta::{CommitLocation, JobProgress, JobWork, Op, Status};
+use proto::internal::{BlockSource, job_task::Action};
+use std::time::Duration;
+use types::{BlockId, Principal, ReadPolicy, Right, WorkerId, size};
+
+/// How long after its start a master waits for the workers that it knows from the log.
+const REGISTRATION_WAIT: Duration = Duration::from_secs(10);
+/// How long a job waits for workers to catch up with frees and block reports.
+const REPORT_WAIT: Duration = Duration::from_secs(3);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Brings every block of a file to at least `replicas` workers.
+pub async fn file(context: &Context<'_>, status: &Status, replicas: u32) -> Result<Outcome, Failure> {
+    let (shared, spot) = (context.fs.shared(), &status.spot);
+    context.fs.who(&context.principal).check(Right::READ, &spot.inode, &spot.path)?;
+    if !is_cacheable(status) {
+        return Ok(Outcome::Skipped);
+    }
+    shared.uses.note(spot.inode.container);
+    let pool = shared.jobs.pool();
+    let (known, wanted) = (pool.replicas(shared, spot.inode.container), pool.attainable(replicas));
+    let (mut loads, mut outcome) = (FuturesUnordered::new(), Outcome::Skipped);
+    for block in status.blocks() {
+        let holders = known.of(block.id, block.length);
+        if holders.complete.len() >= wanted {
+            context.tasks.add_processed(block.length);
+            continue;
+        }
+        outcome = Outcome::Done;
+        loads.push(add_replicas(context, &pool, status, block, holders, wanted));
+        if loads.len() >= WINDOW_BLOCKS as usize {
+            loads.try_next().await?;
+        }
+    }
+    while loads.try_next().await?.is_some() {}
+    Ok(outcome)
+}
+
+async fn add_replicas(
+    context: &Context<'_>,
+    pool: &Pool,
+    status: &Status,
+    block: meta::Block<'_>,
+    holders: Holders,
+    wanted: usize,
+) -> Result<(), Failure> {
+    // Readers ask a worker that has part of a block before they follow the ring.
+    let chosen = pool.place(block.id, &[&holders.complete[..], &holders.partial].concat(), wanted);
+    if chosen.is_empty() {
+        return Err(no_worker());
+    }
+    let source = source(pool, status, block.id, &holders)?;
+    for &worker in &chosen[holders.complete.len()..] {
+        context.on_worker(worker, Action::Cache(source.clone()), block.length).await?;
+        if !is_persisted(status) {
+            Box::pin(journal_location(context, status, block.id, worker)).await?;
+        }
+    }
+    context.tasks.add_processed(block.length);
+    Ok(())
+}
+
+async fn journal_location(context: &Context<'_>, status: &Status, block: BlockId, at: WorkerId) -> Result<(), Error> {
+    let (path, file) = (status.spot.path.clone(), Some(block.container().file()));
+    let op = CommitLocation { path, file, locations: vec![(block, vec![at])] };
+    context.fs.submit(&Principal::system(), None, Op::CommitLocation(op)).await.map(drop)
+}
+
+/// Tells a worker where to read a block: in the store, or else on its holders.
+pub fn source(pool: &Pool, status: &Status, block: BlockId, holders: &Holders) -> Result<BlockSource, Failure> {
+    let mut source = BlockSource { block: block.to_wire().cast_unsigned(), peers: Vec::new() };
+    if !is_persisted(status) {
+        source.peers.extend(holders.complete.iter().filter_map(|worker| pool.address(*worker)));
+        if source.peers.is_empty() {
+            let why = format!("{block} is in no under store and on no live worker; restart the worker that held it");
+            return Err(Failure::new(Cause::Transient, why));
+        }
+    }
+    Ok(source)
+}
+
+pub fn no_worker() -> Failure {
+    Failure::new(Cause::Cluster, "no worker is available")
+}
+
+/// Whether a file has data that workers would keep.
+pub fn is_cacheable(status: &Status) -> bool {
+    let is_kept = status.mount.keeps(&status.spot.path) && status.mount.read_policy != Some(ReadPolicy::NoCache);
+    length(status) > 0 && (is_kept || !is_persisted(status))
+}
+
+/// Drops the cached blocks of a file, unless they are pinned or its only copy.
+pub async fn free(context: &Context<'_>, status: &Status, forced: bool) -> Result<Outcome, Failure> {
+    let (fs, spot) = (context.fs, &status.spot);
+    fs.who(&context.principal).check(Right::READ, &spot.inode, &spot.path)?;
+    if !is_persisted(status)
+        || fs.shared().locations.holders(spot.inode.container).is_empty()
+        || (!forced && fs.handle.read(|read| meta::pins(read)?.hold(read, spot.inode.id)).await?)
+    {
+        return Ok(Outcome::Skipped);
+    }
+    fs.drop_blocks(spot.inode.container);
+    Ok(Outcome::Done)
+}
+
+/// Adds the cache space of one file to the totals of a load.
+pub fn estimate(context: &Context<'_>, status: &Status, progress: &mut JobProgress) {
+    let (JobWork::Load { replicas }, true) = (&context.spec.work, is_cacheable(status)) else { return };
+    let shared = context.fs.shared();
+    let pool = shared.jobs.pool();
+    let (known, wanted) = (pool.replicas(shared, status.spot.inode.container), pool.attainable(*replicas));
+    for block in status.blocks() {
+        let missing = wanted.saturating_sub(known.of(block.id, block.length).complete.len());
+        progress.missing_bytes += block.length * missing as u64;
+        // Unpersisted blocks have been subtracted from the capacity already.
+        progress.required_bytes += block.length * if is_persisted(status) { wanted } else { missing } as u64;
+    }
+}
+
+/// Records the cache space that a load may use, and returns the reason if it must not start.
+pub async fn check_capacity(context: &Context<'_>, progress: &mut JobProgress) -> Result<Option<String>, Error> {
+    if !matches!(context.spec.work, JobWork::Load { .. }) {
+        return Ok(None);
+    }
+    let mounts = context.fs.handle.read(meta::mounts).await?;
+    let holds_all = |mount: &&meta::Mount| context.roots.iter().all(|root| root.is_within(&mount.path));
+    let percent = mounts.iter().filter(holds_all).find_map(|mount| mount.share).map_or(100, |share| share.most_percent);
+    wait_for_workers(context).await;
+    let capacity = context.fs.shared().jobs.capacity_bytes() / 100 * u64::from(percent);
+    progress.capacity_bytes = Some(capacity);
+    let is_refused = progress.missing_bytes > 0 && progress.required_bytes > capacity && !context.spec.ignore_capacity;
+    Ok(is_refused.then(|| {
+        let (required, capacity) = (size(progress.required_bytes), size(capacity));
+        format!("the load needs {required}, but the cache holds {capacity}; load less, add workers, or pass -ignoreCap")
+    }))
+}
+
+/// Whether this master has just started and lacks some workers' blocks.
+pub fn awaits_registrations(shared: &Shared) -> bool {
+    let is_young = shared.clock.monotonic() - shared.started < REGISTRATION_WAIT;
+    is_young && {
+        let available = shared.jobs.refresh_pool(shared).members.len();
+        let registry = shared.registry.lock();
+        available < registry.live() + registry.expected()
+    }
+}
+
+/// Waits until the location table can be trusted, and until a load has a worker.
+pub async fn wait_for_workers(context: &Context<'_>) {
+    let (shared, spec) = (context.fs.shared(), &context.spec);
+    if matches!(spec.work, JobWork::SetAttributes(_) | JobWork::Persist) {
+        return;
+    }
+    let needs_worker = matches!(spec.work, JobWork::Load { .. }) && !spec.dry_run;
+    while awaits_registrations(shared) || (needs_worker && shared.jobs.refresh_pool(shared).members.is_empty()) {
+        shared.sleep(CHECK_INTERVAL).await;
+    }
+    // A free that is still queued would drop what this job loads.
+    shared.timeout(REPORT_WAIT, frees_delivered(shared)).await;
+}
+
+/// Waits until listings and reports show the job's effect on the cache.
+pub async fn wait_for_reports(context: &Context<'_>) {
+    let shared = context.fs.shared();
+    if matches!(context.spec.work, JobWork::Free { .. }) {
+        shared.timeout(REPORT_WAIT, frees_delivered(shared)).await;
+    }
+    if matches!(context.spec.work, JobWork::Load { .. } | JobWork::Free { .. } | JobWork::Replicate) {
+        let workers: Vec<WorkerId> = shared.jobs.pool().members.keys().copied().collect();
+        let reports = workers.into_iter().map(|worker| context.on_worker(worker, Action::ReportBlocks(true), 0));
+        shared.timeout(REPORT_WAIT, join_all(reports)).await;
+    }
+}
+
+async fn frees_delivered(shared: &Shared) {
+    while shared.jobs.pool().members.keys().any(|worker| shared.registry.lock().has_queued_frees(*worker)) {
+        shared.sleep(CHECK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,191 @@
+//! A resumable walk over a job's paths, in name order, with each directory after its entries.
+//!
+//! It holds one page per level of the tree. The directories of a page are listed from the store in parallel. The walk
+//! is no snapshot: entries that appear behind the cursor are missed.
+
+use super::failure::{Cause, Failure, retrying};
+use crate::background::yield_now;
+use crate::fs::yielding::STEP;
+use crate::fs::{FileSystem, Freshness};
+use futures::stream::{self, BoxStream, StreamExt};
+use meta::{JobCursor, Reject, Status};
+use std::collections::VecDeque;
+use types::{GfsPath, Name, Principal, Right};
+
+/// Concurrent lookups and listings in under stores.
+const PARALLEL_LISTINGS: usize = 16;
+
+/// How a walk reads the namespace.
+#[derive(Clone, Copy)]
+pub struct Walker<'a> {
+    pub fs: &'a FileSystem,
+    pub principal: &'a Principal,
+    /// `Never`, `Once` or `Always`.
+    pub freshness: Freshness,
+    pub crosses_mounts: bool,
+    /// Enter the caller's own directories whatever their mode, as a recursive `chmod` must.
+    pub owner_overrides: bool,
+}
+
+pub struct Visit {
+    pub at: JobCursor,
+    /// An error means that the path could not be found or listed.
+    pub status: Result<Status, Failure>,
+    /// The refresh failed, and the walk used the known metadata.
+    pub stale: Option<Failure>,
+}
+
+/// A directory that is being walked.
+struct Level {
+    directory: Visit,
+    ready: VecDeque<Visit>,
+    after: Option<Name>,
+    has_more: bool,
+}
+
+struct Walk<'a> {
+    walker: Walker<'a>,
+    roots: &'a [GfsPath],
+    next_root: usize,
+    ready_roots: VecDeque<Visit>,
+    levels: Vec<Level>,
+}
+
+impl<'a> Walker<'a> {
+    /// Visits everything after `cursor`.
+    pub fn walk(self, roots: &'a [GfsPath], cursor: Option<&JobCursor>) -> BoxStream<'a, Visit> {
+        let next_root = cursor.map_or(0, |cursor| cursor.root + 1);
+        let levels = cursor.and_then(|cursor| Some(levels_above(cursor, roots.get(cursor.root)?))).unwrap_or_default();
+        let walk = Walk { walker: self, roots, next_root, ready_roots: VecDeque::new(), levels };
+        stream::unfold(walk, |mut walk| async move { Some((walk.next().await?, walk)) }).boxed()
+    }
+
+    /// Looks up a path. Asks the store only if the path is unknown.
+    pub async fn status(self, path: &GfsPath) -> Result<Status, Failure> {
+        let reader = self.reader();
+        match self.fs.status(&reader, path, Freshness::Never).await {
+            Err(_) if self.freshness != Freshness::Never => Ok(self.fs.status(&reader, path, Freshness::Once).await?),
+            known => Ok(known?),
+        }
+    }
+
+    fn reader(self) -> Principal {
+        if self.owner_overrides { Principal::system() } else { self.principal.clone() }
+    }
+
+    async fn open_all(self, entries: Vec<(JobCursor, Option<Status>)>) -> VecDeque<Visit> {
+        let opened = stream::iter(entries).map(move |(at, known)| async move {
+            match known {
+                Some(file) if !file.spot.inode.is_directory() => Visit { at, status: Ok(file), stale: None },
+                _ => Box::pin(self.open(at)).await,
+            }
+        });
+        opened.buffered(PARALLEL_LISTINGS).boxed().collect().await
+    }
+
+    /// Brings a path and its entries to the requested freshness.
+    async fn open(self, at: JobCursor) -> Visit {
+        let (shared, path) = (self.fs.shared(), &at.path);
+        let refresh = |_| async move { Ok(self.fs.list(self.principal, path, Freshness::Always).await?) };
+        let stale = if self.freshness == Freshness::Always { retrying(shared, refresh).await.err() } else { None };
+        let status = retrying(shared, |_| self.load(path)).await;
+        Visit { at, status, stale }
+    }
+
+    async fn load(self, path: &GfsPath) -> Result<Status, Failure> {
+        let status = self.status(path).await?;
+        if self.lacks_entries(&status) {
+            self.check_listable(&status)?;
+            self.fs.list(&self.reader(), path, Freshness::Once).await?;
+        }
+        Ok(status)
+    }
+
+    fn lacks_entries(self, status: &Status) -> bool {
+        let is_partial = |it: &meta::Directory| (it.persisted || it.mount.is_some()) && !it.loaded;
+        self.freshness != Freshness::Never && status.spot.inode.directory().is_some_and(is_partial)
+    }
+
+    fn check_listable(self, directory: &Status) -> Result<(), Reject> {
+        let (who, spot) = (self.fs.who(self.principal), &directory.spot);
+        if self.owner_overrides && who.user == spot.inode.owner {
+            return Ok(());
+        }
+        who.check(Right::READ.and(Right::EXECUTE), &spot.inode, &spot.path)
+    }
+
+    async fn page(self, path: &GfsPath, after: Option<&Name>) -> Result<meta::Page, Failure> {
+        // Entries may have expired since the previous page.
+        self.load(path).await?;
+        let who = self.fs.who(&self.reader());
+        let page = self.fs.handle.read(|read| meta::list(read, &who, path, after, STEP)).await??;
+        if !page.parent.spot.inode.is_directory() {
+            return Err(Reject::ParentIsFile(path.clone()).into());
+        }
+        self.check_listable(&page.parent)?;
+        if self.lacks_entries(&page.parent) {
+            return Err(Failure::new(Cause::Transient, "the directory changed while it was listed"));
+        }
+        Ok(page)
+    }
+
+    async fn read_page(self, level: &mut Level) {
+        let JobCursor { root, path } = &level.directory.at;
+        let after = level.after.as_ref();
+        match retrying(self.fs.shared(), |_| self.page(path, after)).await {
+            Ok(mut page) => {
+                page.entries.retain(|entry| !entry.spot.inode.extension().hidden);
+                page.entries.retain(|entry| self.crosses_mounts || entry.spot.mount == page.parent.spot.mount);
+                let locate = |entry: Status| (JobCursor { root: *root, path: entry.spot.path.clone() }, Some(entry));
+                level.ready = self.open_all(page.entries.into_iter().map(locate).collect()).await;
+                (level.directory.status, level.has_more, level.after) =
+                    (Ok(page.parent), page.next.is_some(), page.next);
+            }
+            Err(failure) => (level.directory.status, level.has_more) = (Err(failure), false),
+        }
+        yield_now().await;
+    }
+}
+
+impl Walk<'_> {
+    async fn next(&mut self) -> Option<Visit> {
+        loop {
+            let visit = match self.levels.last_mut() {
+                None => self.next_root().await?,
+                Some(level) => match level.ready.pop_front() {
+                    Some(visit) => visit,
+                    None if level.has_more => {
+                        self.walker.read_page(level).await;
+                        continue;
+                    }
+                    None => return self.levels.pop().map(|level| level.directory),
+                },
+            };
+            if !visit.status.as_ref().is_ok_and(|status| status.spot.inode.is_directory()) {
+                return Some(visit);
+            }
+            self.levels.push(Level { directory: visit, ready: VecDeque::new(), after: None, has_more: true });
+        }
+    }
+
+    async fn next_root(&mut self) -> Option<Visit> {
+        if self.ready_roots.is_empty() {
+            let indexes = self.next_root..self.roots.len().min(self.next_root + STEP);
+            self.next_root = indexes.end;
+            let roots = indexes.map(|root| (JobCursor { root, path: self.roots[root].clone() }, None)).collect();
+            self.ready_roots = self.walker.open_all(roots).await;
+        }
+        self.ready_roots.pop_front()
+    }
+}
+
+/// Rebuilds the directories that were open when the walk passed `cursor`. Their next pages supply their statuses.
+fn levels_above(cursor: &JobCursor, root: &GfsPath) -> Vec<Level> {
+    let level = |(name, entry): (Name, GfsPath)| {
+        let path = entry.parent().filter(|parent| parent.is_within(root))?;
+        let status = Err(Reject::NotFound(path.clone()).into());
+        let directory = Visit { at: JobCursor { root: cursor.root, path }, status, stale: None };
+        Some(Level { directory, ready: VecDeque::new(), after: Some(name), has_more: true })
+    };
+    cursor.path.levels().filter_map(level).collect()
+}

@@ -1,0 +1,319 @@
+//! Records and log entries of background jobs.
+//!
+//! A job is a specification, a cursor and counters. Its size does not depend on the number of files that it visits.
+
+use crate::permission::Caller;
+use crate::store::{Family, Read, StoreError};
+use crate::txn::fetch;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use types::{ContainerId, GfsPath, InodeId, Mode, OperationId, UnixMs};
+
+/// Jobs that are queued or running.
+pub const ACTIVE_JOBS_MAX: usize = 256;
+/// Failures that a job lists. Further ones are only counted.
+pub const JOB_FAILURES_MAX: usize = 100;
+/// Paths of one job, and their total length. They share one log entry.
+pub const JOB_PATHS_MAX: usize = 50_000;
+pub const JOB_PATH_BYTES_MAX: usize = 3 << 20;
+
+pub(crate) const JOB_TABLE_KEY: &[u8] = b"jobs";
+pub(crate) const REPLICATION_KEY: &[u8] = b"replication";
+pub(crate) const JOB_PREFIX: &[u8] = b"job/";
+pub(crate) const PATHS_PREFIX: &[u8] = b"job-paths/";
+
+/// Counts up from 1.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub struct JobId(pub u64);
+
+impl JobId {
+    pub(crate) fn key(self) -> Vec<u8> {
+        [JOB_PREFIX, &self.0.to_be_bytes()].concat()
+    }
+
+    pub(crate) fn paths_key(self) -> Vec<u8> {
+        [PATHS_PREFIX, &self.0.to_be_bytes()].concat()
+    }
+}
+
+impl fmt::Display for JobId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "job {}", self.0)
+    }
+}
+
+/// Proposed only from [`crate::RULES_JOBS`] on. Ids: 0.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum JobOp {
+    /// Queues a job, unless one with this token is known. [`JobTable::find`] gives its id.
+    Submit {
+        token: OperationId,
+        spec: JobSpec,
+        paths: Vec<GfsPath>,
+    },
+    /// Records progress and new failures. Stale unless `version` is the job's.
+    Checkpoint {
+        job: JobId,
+        version: u64,
+        progress: JobProgress,
+        failures: Vec<JobFailure>,
+        end: Option<JobEnd>,
+    },
+    Cancel(JobId),
+    /// Queues a failed or cancelled job again, from its beginning.
+    Retry(JobId),
+    /// Changes one inode of a recursive change. Needs no permission on the directories above it.
+    SetAttributes {
+        inode: InodeId,
+        change: AttributeChange,
+    },
+    /// Removes the source of a move, if it is still the generation that was copied and the copy is in its store.
+    RemoveMoved {
+        path: GfsPath,
+        source: ContainerId,
+        copy: ContainerId,
+    },
+    /// Changes the given bounds of a file, or the bounds that files below a directory inherit.
+    SetReplication {
+        path: GfsPath,
+        min: Option<u32>,
+        max: Option<Option<u32>>,
+    },
+}
+
+/// What a job does to each file.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum JobWork {
+    Load {
+        replicas: u32,
+    },
+    Free {
+        forced: bool,
+    },
+    Persist,
+    Copy(CopyWork),
+    Move(CopyWork),
+    /// Brings the number of cached copies within the bounds in [`ReplicationRules`].
+    Replicate,
+    SetAttributes(AttributeChange),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct CopyWork {
+    /// The path that the job's only path is copied to.
+    pub target: GfsPath,
+    pub overwrite: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct AttributeChange {
+    pub mode: Option<Mode>,
+    pub owner: Option<String>,
+    pub group: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct JobSpec {
+    pub work: JobWork,
+    /// Higher runs first.
+    pub priority: i32,
+    /// For the whole job, over all workers.
+    pub bytes_per_second: Option<u64>,
+    /// Tasks that run on workers at once.
+    pub tasks_max: Option<u32>,
+    /// Files in progress at once.
+    pub files_max: Option<u32>,
+    /// The job fails if it has not finished this long after it was queued.
+    pub lifetime_ms: Option<u64>,
+    /// Ends after the scan.
+    pub dry_run: bool,
+    pub ignore_capacity: bool,
+    /// Submitted by the cluster: refreshes no metadata and ignores missing paths.
+    pub automatic: bool,
+}
+
+impl JobSpec {
+    /// A user's job without limits.
+    pub fn new(work: JobWork) -> JobSpec {
+        JobSpec {
+            work,
+            priority: 0,
+            bytes_per_second: None,
+            tasks_max: None,
+            files_max: None,
+            lifetime_ms: None,
+            dry_run: false,
+            ignore_capacity: false,
+            automatic: false,
+        }
+    }
+
+    /// A job of the cluster itself. Users' jobs go first.
+    pub fn automatic(work: JobWork) -> JobSpec {
+        JobSpec { priority: -1, automatic: true, ..JobSpec::new(work) }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum JobState {
+    Created,
+    Running,
+    Completed,
+    Failed,
+    Canceled,
+}
+
+impl JobState {
+    pub fn is_finished(self) -> bool {
+        !matches!(self, JobState::Created | JobState::Running)
+    }
+}
+
+/// One walk over a job's paths. Each kind of work uses some of them, in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub enum JobPhase {
+    /// Refreshes metadata and computes the totals.
+    #[default]
+    Scan,
+    /// Replicates the files that are in no store.
+    Unpersisted,
+    Main,
+    /// Copies `_SUCCESS` and similar files.
+    CommitMarkers,
+    /// Removes the directories that a move has emptied.
+    Cleanup,
+}
+
+/// Everything up to this entry is finished. A directory comes after its entries, which are in name order.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct JobCursor {
+    /// Index into the job's paths.
+    pub root: usize,
+    pub path: GfsPath,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Tally {
+    pub files: u64,
+    pub bytes: u64,
+}
+
+impl Tally {
+    pub fn add_file(&mut self, bytes: u64) {
+        self.files += 1;
+        self.bytes = self.bytes.saturating_add(bytes);
+    }
+}
+
+/// The counters cover exactly the entries up to the cursor.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct JobProgress {
+    pub phase: JobPhase,
+    pub cursor: Option<JobCursor>,
+    pub total: Tally,
+    pub done: Tally,
+    /// Files that needed no work.
+    pub skipped: Tally,
+    pub failed: Tally,
+    /// The cache space that a load takes, the part of it that was not cached yet, and the space that workers offer.
+    pub required_bytes: u64,
+    pub missing_bytes: u64,
+    pub capacity_bytes: Option<u64>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct JobFailure {
+    pub path: GfsPath,
+    pub reason: String,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum JobEnd {
+    /// All files were visited.
+    Finished,
+    Aborted(String),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Job {
+    pub id: JobId,
+    /// Every change increments it.
+    pub version: u64,
+    pub submitter: Caller,
+    pub spec: JobSpec,
+    pub first_path: GfsPath,
+    pub path_count: usize,
+    pub state: JobState,
+    pub queued: UnixMs,
+    pub updated: UnixMs,
+    pub progress: JobProgress,
+    pub failures: Vec<JobFailure>,
+    /// Why the job as a whole was aborted.
+    pub error: Option<String>,
+}
+
+/// Stored apart from the job, so that a checkpoint does not rewrite them.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct JobPaths(pub Vec<GfsPath>);
+
+/// The index of all jobs. Both lists are in the order of arrival.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct JobTable {
+    pub last_id: JobId,
+    pub active: Vec<JobRow>,
+    pub finished: Vec<JobRow>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct JobRow {
+    pub id: JobId,
+    pub token: OperationId,
+    pub priority: i32,
+    pub automatic: bool,
+}
+
+impl JobTable {
+    pub fn rows(&self) -> impl Iterator<Item = &JobRow> {
+        self.active.iter().chain(&self.finished)
+    }
+
+    pub fn find(&self, token: OperationId) -> Option<JobId> {
+        self.rows().find(|row| row.token == token).map(|row| row.id)
+    }
+}
+
+/// Bounds on the cached copies of each block.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Replication {
+    pub min: u32,
+    pub max: Option<u32>,
+}
+
+/// The inodes that have bounds of their own. Some may have been removed since.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ReplicationRules(pub BTreeMap<InodeId, Replication>);
+
+impl ReplicationRules {
+    /// Returns the bounds of the last inode that has any, given the inodes along a path.
+    pub fn along(&self, spots: &[crate::Spot]) -> Replication {
+        spots.iter().rev().find_map(|spot| self.0.get(&spot.inode.id)).copied().unwrap_or_default()
+    }
+}
+
+pub fn job_table(read: &dyn Read) -> Result<JobTable, StoreError> {
+    Ok(fetch(read, Family::State, JOB_TABLE_KEY)?.unwrap_or_default())
+}
+
+pub fn job(read: &dyn Read, id: JobId) -> Result<Option<Job>, StoreError> {
+    fetch(read, Family::State, id.key())
+}
+
+/// Returns the paths of a job. Those of a completed job are not kept.
+pub fn job_paths(read: &dyn Read, id: JobId) -> Result<Vec<GfsPath>, StoreError> {
+    Ok(fetch::<JobPaths>(read, Family::State, id.paths_key())?.map(|paths| paths.0).unwrap_or_default())
+}
+
+pub fn replication_rules(read: &dyn Read) -> Result<ReplicationRules, StoreError> {
+    Ok(fetch(read, Family::State, REPLICATION_KEY)?.unwrap_or_default())
+}

@@ -1,0 +1,130 @@
+//! Fetches the tasks of background jobs from the leader, runs them and reports their results.
+//!
+//! The worker polls only while heartbeat responses say that jobs are running. While clients are reading, it asks for
+//! fewer tasks and fetches each block with one request at a time.
+
+mod task;
+
+use crate::cluster::master_link::MasterLink;
+use crate::cluster::peers::Peers;
+use crate::service::grpc::Service;
+use parking_lot::Mutex;
+use proto::internal::{JobTask, PollTasksRequest, ReportTasksRequest, TaskResult};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+use types::ErrorKind;
+
+/// Jobs yield for this long after a client's read, and use one in this many slots meanwhile.
+const YIELD_FOR: Duration = Duration::from_secs(1);
+const YIELD_DIVISOR: usize = 4;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Results in one report.
+const RESULTS_MAX: usize = 1_024;
+
+pub struct TaskRunner {
+    service: Arc<Service>,
+    peers: Arc<dyn Peers>,
+    slots: usize,
+    /// A heartbeat response has announced jobs.
+    pub wake: Notify,
+    /// The bytes served to clients at the last check, and when that number last grew.
+    foreground: Mutex<(u64, Option<Instant>)>,
+}
+
+/// Tasks that run, or whose results the leader has not acknowledged.
+type Held = Mutex<BTreeMap<u64, AbortOnDropHandle<()>>>;
+
+impl TaskRunner {
+    pub fn new(service: Arc<Service>, peers: Arc<dyn Peers>, slots: usize) -> TaskRunner {
+        TaskRunner { service, peers, slots, wake: Notify::new(), foreground: Mutex::default() }
+    }
+
+    /// Runs for as long as it is polled. Dropping it aborts the tasks.
+    pub async fn run(self: Arc<Self>) {
+        loop {
+            self.wake.notified().await;
+            *self.foreground.lock() = (self.served_bytes(), None);
+            let (held, (results, finished)) = (Held::default(), mpsc::channel(RESULTS_MAX));
+            tokio::select! {
+                biased;
+                () = self.report(&held, finished) => {}
+                () = self.poll(&held, results) => {}
+            }
+        }
+    }
+
+    /// Starts and cancels tasks until the leader has no jobs or cannot be reached.
+    async fn poll(self: &Arc<Self>, held: &Held, results: mpsc::Sender<TaskResult>) {
+        loop {
+            let slots = if self.must_yield() { self.slots.div_ceil(YIELD_DIVISOR) } else { self.slots };
+            let request = PollTasksRequest {
+                worker: self.worker(),
+                held: held.lock().keys().copied().collect(),
+                slots: u32::try_from(slots).unwrap_or(u32::MAX),
+            };
+            let response = match self.link().poll_tasks(request).await {
+                Ok(response) if response.idle => return,
+                Ok(response) => response,
+                Err(error) => return tracing::debug!(error = %error.sentence(), "cannot fetch tasks"),
+            };
+            let mut held = held.lock();
+            held.retain(|id, _| !response.cancel.contains(id));
+            for task in response.start {
+                let (id, run) = (task.id, Arc::clone(self).run_task(task, results.clone()));
+                held.insert(id, AbortOnDropHandle::new(tokio::spawn(run)));
+            }
+        }
+    }
+
+    async fn run_task(self: Arc<Self>, task: JobTask, results: mpsc::Sender<TaskResult>) {
+        let id = task.id;
+        let result = match task::execute(&self, task).await {
+            Ok(crc32c) => TaskResult { id, crc32c, ..TaskResult::default() },
+            Err(error) => {
+                // The source or the destination may have been replaced: the leader looks them up again.
+                let kind = error.kind();
+                let transient = kind.is_transient()
+                    || matches!(kind, ErrorKind::NotFound | ErrorKind::AlreadyExists)
+                    || error.is_of_the_cluster();
+                TaskResult { id, error: error.sentence(), transient, crc32c: 0 }
+            }
+        };
+        results.send(result).await.ok();
+    }
+
+    async fn report(&self, held: &Held, mut finished: mpsc::Receiver<TaskResult>) {
+        let mut results = Vec::new();
+        while finished.recv_many(&mut results, RESULTS_MAX).await > 0 {
+            let request = ReportTasksRequest { worker: self.worker(), results: std::mem::take(&mut results) };
+            while self.link().report_tasks(&request).await.is_err() {
+                sleep(RETRY_DELAY).await;
+            }
+            held.lock().retain(|id, _| request.results.iter().all(|result| result.id != *id));
+        }
+    }
+
+    fn must_yield(&self) -> bool {
+        let (mut foreground, served_bytes, now) = (self.foreground.lock(), self.served_bytes(), Instant::now());
+        if served_bytes != foreground.0 {
+            *foreground = (served_bytes, Some(now));
+        }
+        foreground.1.is_some_and(|read_at| now - read_at < YIELD_FOR)
+    }
+
+    fn served_bytes(&self) -> u64 {
+        let metrics = &self.service.reads.metrics;
+        metrics.read_bytes.get().wrapping_add(metrics.lent_bytes.get())
+    }
+
+    fn link(&self) -> &MasterLink {
+        self.service.reads.resolver.link()
+    }
+
+    fn worker(&self) -> u64 {
+        self.link().own().worker.map_or(0, |worker| worker.0)
+    }
+}

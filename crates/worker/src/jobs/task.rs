@@ -1,0 +1,175 @@
+//! Executes one task through the worker's ordinary read and write paths.
+
+use super::TaskRunner;
+use crate::cluster::peers::{Arriving, read_within};
+use crate::cluster::repair::receive_block;
+use crate::cluster::resolve::ResolvedFile;
+use crate::error::WorkerError;
+use crate::read::{BlockRead, ReadSpec, Reads};
+use crate::under_store::fetch::RANGE_BYTES;
+use crate::write::{Target, Write};
+use bytes::Bytes;
+use futures::stream::{StreamExt, TryStreamExt, try_unfold};
+use proto::internal::{BlockSource, JobTask, ReadFileTask, SealCopyRequest, job_task::Action};
+use rpc::Sums;
+use std::sync::Arc;
+use std::time::Duration;
+use tier::Class;
+use tokio::time::{Instant, sleep_until};
+use types::{BlockId, ContainerId, MountId, Principal, Proof};
+
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+struct Task<'a> {
+    runner: &'a TaskRunner,
+    reads: &'a Arc<Reads>,
+    id: u64,
+    who: Principal,
+    bytes_per_second: Option<u64>,
+}
+
+/// Returns the checksum of a [`ReadFileTask`], and 0 for other tasks.
+pub async fn execute(runner: &TaskRunner, task: JobTask) -> Result<u32, WorkerError> {
+    let JobTask { id, user, bytes_per_second, action } = task;
+    let proof = if user.is_empty() { Proof::System } else { Proof::Claimed };
+    let who = Principal { user, groups: Vec::new(), proof };
+    let task = Task { runner, reads: &runner.service.reads, id, who, bytes_per_second };
+    match action {
+        Some(Action::ReadFile(file)) => return Box::pin(task.read_file(&file)).await,
+        Some(Action::Cache(source)) => task.cache(&source).await?,
+        Some(Action::Evict(block)) => task.evict(block_id(block)?).await?,
+        Some(Action::ReportBlocks(_)) => runner.service.listeners.masters_heard(REPORT_TIMEOUT).await,
+        None => return Err(WorkerError::Refused("this worker does not know the task; upgrade it".to_owned())),
+    }
+    Ok(0)
+}
+
+impl Task<'_> {
+    async fn cache(&self, source: &BlockSource) -> Result<(), WorkerError> {
+        let (store, block) = (&self.reads.store, block_id(source.block)?);
+        let file = self.reads.resolver.for_read(&self.who, block.container()).await?;
+        let length = block_length(&file, block);
+        if store.resident(block) == Some(length) {
+            return Ok(());
+        }
+        if !source.peers.is_empty() {
+            let arriving = Box::pin(self.open(source)).await?;
+            return Box::pin(receive_block(store, &file, block, length, arriving)).await;
+        }
+        let (started, mut offset) = (Instant::now(), 0);
+        while offset < length {
+            pace(started, offset, self.bytes_per_second).await;
+            let step = if self.loads_in_steps(&file).await? { RANGE_BYTES } else { length };
+            let spec = ReadSpec { offset, length: Some(step), loads: true, ..ReadSpec::whole(block) };
+            let mut read = BlockRead::open(Arc::clone(self.reads), self.who.clone(), spec).await?;
+            while read.next().await?.is_some() {}
+            offset += step;
+        }
+        self.reads.fetcher.settled(block).await;
+        if store.resident(block) != Some(length) {
+            let why = format!("the worker has no space to keep {block}; see `goosefs fsadmin report capacity`");
+            return Err(WorkerError::Refused(why));
+        }
+        Ok(())
+    }
+
+    /// Whether to fetch one range at a time. An object that is verified as a whole is never split.
+    async fn loads_in_steps(&self, file: &ResolvedFile) -> Result<bool, WorkerError> {
+        let is_slowed = self.bytes_per_second.is_some() || self.runner.must_yield();
+        let Some(version) = file.fingerprint.as_ref().filter(|_| is_slowed) else { return Ok(false) };
+        Ok(file.length > file.block_bytes || self.reads.fetcher.splits_whole_read(file.mount, version).await?)
+    }
+
+    async fn evict(&self, block: BlockId) -> Result<(), WorkerError> {
+        if self.reads.store.lease(block).await?.is_some_and(|lease| lease.class() == Class::Evictable) {
+            self.reads.store.remove(block);
+        }
+        Ok(())
+    }
+
+    async fn read_file(&self, file: &ReadFileTask) -> Result<u32, WorkerError> {
+        let Some(target) = file.target else { return self.read_blocks(file, None).await };
+        let path = proto::convert::draft::to_wire(ContainerId(target.container));
+        let target = Target::StoreFile { mount: MountId(target.mount), path };
+        let mut write = Write::open(&self.runner.service.writes, self.who.clone(), &target).await?;
+        let sealed = async {
+            let crc32c = self.read_blocks(file, Some(&mut write)).await?;
+            let request = SealCopyRequest { worker: self.runner.worker(), task: self.id, crc32c };
+            self.runner.link().seal_copy(request).await.map(|()| crc32c)
+        };
+        let sealed = sealed.await;
+        if sealed.is_ok() {
+            // A commit is not cancel-safe.
+            self.runner.service.tasks.spawn(write.commit()).await.map_err(|_| WorkerError::Stopping)??;
+        } else {
+            write.abort().await;
+        }
+        sealed
+    }
+
+    async fn read_blocks(&self, file: &ReadFileTask, mut write: Option<&mut Write>) -> Result<u32, WorkerError> {
+        let (mut crc32c, mut length) = (0, 0);
+        for source in &file.blocks {
+            let mut arriving = self.open(source).await?;
+            while let Some(data) = arriving.try_next().await? {
+                crc32c = crc32c::crc32c_append(crc32c, &data);
+                length += data.len() as u64;
+                if let Some(write) = &mut write {
+                    // An upload that waits for a full part must not hold the readers' memory budget.
+                    let copy = Bytes::copy_from_slice(&data);
+                    drop(data);
+                    write.append(copy, Sums::default()).await?;
+                }
+            }
+        }
+        if length != file.length {
+            return Err(WorkerError::Refused(format!("only {length} of {} bytes could be read", file.length)));
+        }
+        Ok(crc32c)
+    }
+
+    /// Streams a block at the job's rate, without caching it.
+    async fn open(&self, source: &BlockSource) -> Result<Arriving, WorkerError> {
+        let block = block_id(source.block)?;
+        // Task ids are random, so retries spread over the peers.
+        let peer = usize::try_from(self.id).unwrap_or(0).checked_rem(source.peers.len());
+        let arriving = match peer.filter(|_| self.reads.store.resident(block).is_none()) {
+            Some(peer) => {
+                let file = self.reads.resolver.for_read(&self.who, block.container()).await?;
+                let user = if self.who.user.is_empty() { &file.owner } else { &self.who.user };
+                let (budget, range) = (self.reads.store.budget(), 0..block_length(&file, block));
+                read_within(budget, &*self.runner.peers, &source.peers[peer], user, block, range).await?
+            }
+            None => {
+                let spec = ReadSpec { no_cache: true, loads: true, ..ReadSpec::whole(block) };
+                let read = BlockRead::open(Arc::clone(self.reads), self.who.clone(), spec).await?;
+                try_unfold(read, |mut read| async move { Ok(read.next().await?.map(|data| (data, read))) }).boxed()
+            }
+        };
+        let (started, rate, mut bytes) = (Instant::now(), self.bytes_per_second, 0);
+        let paced = arriving.and_then(move |data| {
+            bytes += data.len() as u64;
+            async move {
+                pace(started, bytes, rate).await;
+                Ok(data)
+            }
+        });
+        Ok(paced.boxed())
+    }
+}
+
+/// Waits until a transfer that began at `started` may have moved `bytes`.
+async fn pace(started: Instant, bytes: u64, bytes_per_second: Option<u64>) {
+    if let Some(rate) = bytes_per_second.filter(|_| bytes > 0) {
+        sleep_until(started + Duration::from_millis(bytes.saturating_mul(1_000) / rate.max(1))).await;
+    }
+}
+
+fn block_length(file: &ResolvedFile, block: BlockId) -> u64 {
+    let range = file.range_of(block);
+    range.end - range.start
+}
+
+fn block_id(wire: u64) -> Result<BlockId, WorkerError> {
+    BlockId::from_wire(wire.cast_signed()).ok_or_else(|| WorkerError::Invalid(format!("{wire} is not a block id")))
+}
