@@ -38,6 +38,7 @@ pub use op::access_keys::AccessKeySecret;
 pub use op::batch::ForPath;
 pub use op::cluster::{LostStorage, MetricValue, Mount};
 pub use op::free::Free;
+pub use op::freshness::CheckConsistency;
 pub use op::load::{Held, Loaded};
 pub use op::make_directory::MakeDirectory;
 pub use op::namespace::{NamespaceChange, NewNamespace};
@@ -52,6 +53,7 @@ pub use proto::admin::{
     StorageDirectory,
 };
 pub use proto::admin::{FailedPersist, FailedPersistsResponse as FailedPersists, SettingWarning, StoreFailure};
+pub use proto::admin::{Inconsistency, SyncPoint, TtlAction, TtlRule};
 pub use proto::admin::{Leftover, TreeOperation};
 pub use read::Reader;
 pub use read::fallback::StoreAccess;

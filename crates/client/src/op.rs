@@ -5,6 +5,7 @@ pub(crate) mod batch;
 pub(crate) mod cluster;
 mod counters;
 pub(crate) mod free;
+pub(crate) mod freshness;
 mod list;
 pub(crate) mod load;
 pub(crate) mod make_directory;

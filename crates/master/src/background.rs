@@ -10,15 +10,13 @@ pub use timers::{Timers, yield_now};
 
 use crate::fs::FileSystem;
 use crate::shared::Shared;
-use crate::ufs::stores::Stores;
-use std::sync::Arc;
 use std::time::Duration;
 use types::Term;
 
 const LEADERSHIP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs the services whenever this master leads. Never returns.
-pub async fn run(fs: FileSystem, stores: Arc<Stores>) {
+pub async fn run(fs: FileSystem) {
     let shared = fs.shared();
     loop {
         let term = active_term(shared);
@@ -30,13 +28,13 @@ pub async fn run(fs: FileSystem, stores: Arc<Stores>) {
         tokio::select! {
             biased;
             () = changed => {}
-            () = lead(&fs, &stores), if term.is_some() => {}
+            () = lead(&fs), if term.is_some() => {}
         }
     }
 }
 
-async fn lead(fs: &FileSystem, stores: &Arc<Stores>) {
-    futures::join!(crate::jobs::run(fs, stores));
+async fn lead(fs: &FileSystem) {
+    futures::join!(crate::jobs::run(fs), crate::active_sync::run(fs), crate::ttl::run(fs));
 }
 
 /// The term that this master leads, once the cluster's feature level allows the services' log entries.

@@ -132,6 +132,12 @@ pub struct MasterConfig {
     pub expiry: Option<ExpiryConfig>,
     /// Files persisted at once.
     pub persist_concurrency: usize,
+    /// Time between the starts of two polls of a sync point.
+    pub active_sync_interval: Duration,
+    /// Bearer token of the event webhook. None turns the webhook off.
+    pub active_sync_token: Option<Secret>,
+    /// Time between TTL checks. None turns them off.
+    pub ttl_check_interval: Option<Duration>,
     /// `goosefs.master.replication.check.interval`
     pub replication_check: Option<Duration>,
     /// How long a name the store did not have is remembered as missing; zero: never.
@@ -190,6 +196,9 @@ impl MasterConfig {
             incomplete_expiry: Duration::from_secs(3600),
             persist_delay: Duration::from_secs(1),
             persist_concurrency: 4,
+            active_sync_interval: Duration::from_millis(300),
+            active_sync_token: None,
+            ttl_check_interval: None,
             replication_check: Some(Duration::from_secs(60)),
             walk: Some(WalkConfig { per_second: 10_000, every: Duration::from_secs(60) }),
             expiry: None,

@@ -32,6 +32,7 @@ pub use sync_times::SyncTimes;
 use crate::driver::Handle;
 use crate::error::Error;
 use crate::shared::Shared;
+use crate::ufs::stores::Stores;
 use meta::{Caller, Done, Op};
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +48,7 @@ pub struct FileSystem {
     pub handle: Handle,
     pub checks: Arc<SyncTimes>,
     pub key: Arc<rpc::ClusterKey>,
+    pub stores: Arc<Stores>,
 }
 
 impl FileSystem {

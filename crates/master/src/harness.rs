@@ -97,7 +97,7 @@ impl Harness {
         stores.put(ROOT_MOUNT, under.clone());
         let groups = rpc::Groups::none(shared.clock.clone());
         let gate = Arc::new(WorkerService::new(handle.clone(), stores.clone(), &key, groups));
-        let fs = FileSystem { handle, checks: Arc::new(SyncTimes::default()), key };
+        let fs = FileSystem { handle, checks: Arc::new(SyncTimes::default()), key, stores: stores.clone() };
         let core = Core::new(core_config, node, namespace, shared.clone());
         Ok(Harness { core, shared, stores, under, fs, gate, inbox, waiting: BTreeMap::new() })
     }
@@ -136,7 +136,18 @@ impl Harness {
 
     /// The leader's background services. Poll the future after every turn; it never ends.
     pub fn background(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        Box::pin(crate::background::run(self.fs.clone(), self.stores.clone()))
+        Box::pin(crate::background::run(self.fs.clone()))
+    }
+
+    /// Adds a sync point, as a superuser.
+    pub fn start_sync(&self, path: types::GfsPath) -> impl Future<Output = Result<(), Error>> + use<> {
+        let (fs, op) = (self.fs.clone(), meta::ActiveSyncOp::Start { path, prefetch: false });
+        async move { fs.change_sync_point(&types::Principal::system(), None, op).await }
+    }
+
+    /// Receives an event notification, as the webhook does.
+    pub fn notify(&self, body: &[u8]) -> Result<usize, String> {
+        Ok(self.shared.active_sync.notify(&crate::active_sync::parse_events(body)?))
     }
 
     pub fn step(&mut self, now: Now, event: Event) {

@@ -22,7 +22,6 @@ pub use dispatcher::Dispatcher;
 
 use crate::error::Error;
 use crate::fs::FileSystem;
-use crate::ufs::stores::Stores;
 use futures::future::{AbortHandle, abortable};
 use futures::stream::{FuturesUnordered, StreamExt};
 use meta::{Caller, JobId};
@@ -40,8 +39,8 @@ const SCHEDULE_INTERVAL: Duration = Duration::from_millis(250);
 const RESTART_DELAY: Duration = Duration::from_millis(500);
 
 /// Runs jobs and the replication checker for as long as it is polled.
-pub async fn run(fs: &FileSystem, stores: &Stores) {
-    futures::join!(schedule(fs, stores), replication::check_forever(fs));
+pub async fn run(fs: &FileSystem) {
+    futures::join!(schedule(fs), replication::check_forever(fs));
 }
 
 /// Returns the principal for work on behalf of a journaled caller.
@@ -53,7 +52,7 @@ pub fn principal(caller: &Caller) -> Principal {
     Principal { user: caller.user.to_string(), groups, proof: Proof::Claimed }
 }
 
-async fn schedule(fs: &FileSystem, stores: &Stores) {
+async fn schedule(fs: &FileSystem) {
     let shared = fs.shared();
     let mut running: BTreeMap<JobId, AbortHandle> = BTreeMap::new();
     let mut runs = FuturesUnordered::new();
@@ -65,7 +64,7 @@ async fn schedule(fs: &FileSystem, stores: &Stores) {
         running.iter().filter(|(id, _)| !chosen.contains(id)).for_each(|(_, run)| run.abort());
         for id in chosen {
             running.entry(id).or_insert_with(|| {
-                let (run, handle) = abortable(run_job(fs, stores, id));
+                let (run, handle) = abortable(run_job(fs, id));
                 runs.push(async move { (id, run.await) });
                 handle
             });
@@ -85,8 +84,8 @@ fn choose(fs: &FileSystem) -> Result<Vec<JobId>, Error> {
     Ok(active.iter().take(RUNNING_MAX).map(|row| row.id).collect())
 }
 
-async fn run_job(fs: &FileSystem, stores: &Stores, id: JobId) {
-    if let Err(error) = runner::run(fs, stores, id).await {
+async fn run_job(fs: &FileSystem, id: JobId) {
+    if let Err(error) = runner::run(fs, id).await {
         tracing::info!(job = id.0, %error, "job interrupted; it resumes from its cursor unless it was canceled");
         fs.shared().sleep(RESTART_DELAY).await;
     }

@@ -7,6 +7,7 @@
 //!
 //! The master never transfers block data, and acknowledges a mutation only after its entry is durable and applied.
 
+mod active_sync;
 mod admin;
 mod background;
 mod config;
@@ -22,6 +23,7 @@ mod metrics;
 mod server;
 mod service;
 mod shared;
+mod ttl;
 mod ufs;
 mod workers;
 

@@ -33,6 +33,12 @@ pub struct Metrics {
     pub skipped_keys: AtomicU64,
     /// Inodes forgotten because nobody used them.
     pub metadata_expired: AtomicU64,
+    /// Finished checks of all TTL rules.
+    pub ttl_checks: AtomicU64,
+    /// TTL actions that were applied.
+    pub ttl_expired: AtomicU64,
+    /// TTL actions that failed or were refused.
+    pub ttl_kept: AtomicU64,
     /// Calls that were not begun because more was asked than could be done.
     pub refused: Arc<AtomicU64>,
     /// Of each entry proposed here: from then until it was committed.
@@ -99,6 +105,10 @@ pub fn values(shared: &Shared) -> BTreeMap<String, f64> {
     set("Master.CollectedInodes".into(), shared.metrics.collected.load(Ordering::Relaxed));
     set("Master.StaleFences".into(), shared.metrics.stale_fences.load(Ordering::Relaxed));
     set("Master.MetadataExpired".into(), shared.metrics.metadata_expired.load(Ordering::Relaxed));
+    set("Master.TtlChecks".into(), shared.metrics.ttl_checks.load(Ordering::Relaxed));
+    set("Master.TtlExpiredFiles".into(), shared.metrics.ttl_expired.load(Ordering::Relaxed));
+    set("Master.TtlKeptFiles".into(), shared.metrics.ttl_kept.load(Ordering::Relaxed));
+    shared.active_sync.metrics(shared.clock.monotonic(), &mut set);
     set("Master.RefusedCalls".into(), shared.metrics.refused.load(Ordering::Relaxed));
     set("Master.SkippedStoreKeys".into(), shared.metrics.skipped_keys.load(Ordering::Relaxed));
     let (short, free) = (shared.rooms.own(), &shared.rooms.free);

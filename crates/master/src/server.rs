@@ -180,13 +180,18 @@ impl Master {
         tracing::info!(tail, took = ?(clock.monotonic() - began), applied = shared.applied().0, leads, "state opened");
 
         let groups = Groups::system(clock.clone());
-        let fs = FileSystem { handle: handle.clone(), checks: Arc::new(SyncTimes::default()), key: key.clone() };
+        let fs = FileSystem {
+            handle: handle.clone(),
+            checks: Arc::new(SyncTimes::default()),
+            key: key.clone(),
+            stores: stores.clone(),
+        };
         let mut background = JoinSet::new();
         background.spawn(root_settings::reconcile(fs.clone(), stores.clone()));
         if alone && tokio::time::timeout(ROOT_UPDATE_WAIT, background.join_next()).await.is_err() {
             tracing::warn!("serving with the previous settings of the root store until the new ones are verified");
         }
-        background.spawn(crate::background::run(fs.clone(), stores.clone()));
+        background.spawn(crate::background::run(fs.clone()));
         let backups = Arc::new(Backups::new(shared.clone(), stores.clone(), key.clone()));
         let audits = Arc::new(Audits::new(handle.clone()));
         let operators = AdminService {
@@ -243,7 +248,8 @@ impl Master {
         Error,
     > {
         let key = Arc::new(ClusterKey::load(&self.handle.shared.config.key_file).map_err(start)?);
-        Ok(Arc::new(FileSystem { handle: self.handle.clone(), checks: Arc::default(), key }))
+        let stores = Arc::new(Stores::new(self.handle.shared.clone(), key.clone()));
+        Ok(Arc::new(FileSystem { handle: self.handle.clone(), checks: Arc::default(), key, stores }))
     }
 
     /// Whether clients can work: it leads, or follows who does.

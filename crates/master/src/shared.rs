@@ -1,5 +1,6 @@
 //! State shared by the core and the services: published metadata, soft state about workers, and the leader lease.
 
+use crate::active_sync::ActiveSync;
 use crate::admin::statistics::Known;
 use crate::background::Timers;
 use crate::config::MasterConfig;
@@ -98,6 +99,7 @@ pub struct Shared {
     pub skipped: Mutex<SkippedKeys>,
     pub uploads: Mutex<Uploads>,
     pub pauses: Mutex<PersistBackoff>,
+    pub active_sync: ActiveSync,
     /// Files that were used, if metadata expire.
     pub uses: AccessTracker,
     /// What requests are about to change does not expire meanwhile.
@@ -145,6 +147,7 @@ impl Shared {
             skipped: Mutex::default(),
             uploads: Mutex::default(),
             pauses: Mutex::default(),
+            active_sync: ActiveSync::default(),
             uses: AccessTracker::default(),
             holds: ExpiryGuards::default(),
             waits: Admission::new(config.late),

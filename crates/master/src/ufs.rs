@@ -5,5 +5,5 @@ pub mod persist_backoff;
 pub mod root_settings;
 pub mod skipped_keys;
 pub mod stores;
-mod tasks;
+pub mod tasks;
 pub mod uploads;

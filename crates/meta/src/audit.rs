@@ -565,6 +565,10 @@ fn state_record(key: &[u8], value: &Bytes) -> Result<(), Odd> {
         read_record::<ManifestPage>(value).map(drop)
     } else if key.starts_with(crate::access_keys::ACCESS_KEY_PREFIX) {
         read_record::<crate::AccessKey>(value).map(drop)
+    } else if key == crate::SYNC_POINTS_KEY {
+        read_record::<crate::SyncPoints>(value).map(drop)
+    } else if key.starts_with(crate::TTL_PREFIX) {
+        read_record::<crate::TtlRule>(value).map(drop)
     } else if key == LEFTOVERS_KEY {
         read_record::<Leftovers>(value).map(drop)
     } else if key == job::JOB_TABLE_KEY {

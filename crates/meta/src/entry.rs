@@ -113,6 +113,8 @@ pub enum Op {
     Native(NativeOp),
     AccessKey(crate::AccessKeyOp),
     Job(Box<crate::job::JobOp>),
+    ActiveSync(crate::ActiveSyncOp),
+    Ttl(crate::TtlOp),
 }
 
 /// The result of one step of a rename or delete. Done::Pending while the operation continues. Ids: 1 with copies.

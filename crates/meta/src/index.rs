@@ -227,7 +227,7 @@ fn covering<T: Copy>(places: &BTreeMap<Place, T>, mount: MountId, key: &str) -> 
     next.filter(|((at, place), _)| *at == mount && place.starts_with(key)).map(|(_, found)| *found)
 }
 
-fn places(intent: &Intent) -> Vec<Place> {
+pub(crate) fn places(intent: &Intent) -> Vec<Place> {
     let keys: &[&String] = match &intent.kind {
         IntentKind::DeleteFile { key, .. }
         | IntentKind::DeleteTree { key, .. }

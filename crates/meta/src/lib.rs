@@ -7,6 +7,7 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod access_keys;
+mod active_sync;
 mod audit;
 mod effect;
 mod entry;
@@ -29,6 +30,7 @@ mod step;
 mod store;
 mod system;
 mod tree;
+mod ttl;
 mod txn;
 mod uses;
 mod walk;
@@ -40,6 +42,7 @@ mod tests;
 #[global_allocator]
 static ALLOCATOR: testkit::fuzz::Metered = testkit::fuzz::Metered;
 
+pub use active_sync::*;
 #[cfg(any(test, feature = "test-support"))]
 pub use access_keys::{AccessKey, AccessKeyOp, access_key, access_keys};
 pub use audit::plant;
@@ -64,6 +67,7 @@ pub use seek::entries_from;
 pub use store::{Change, Changes, Family, FamilyUsage, MemoryStore, Read, Store, StoreError, Usage};
 pub use system::SystemDirectory;
 pub use tree::*;
+pub use ttl::*;
 pub use txn::{KEYS_END, after as key_after, for_each_between};
 pub use uses::{USE_WORDS, UsePlace, UsedSince, is_as_loaded, uses};
 pub use walk::{INNER_WRITE_TYPE, Resolved, Spot, resolve};

@@ -2,6 +2,7 @@
 //! Once it starts to write it no longer rejects.
 
 pub(crate) mod abort_load;
+mod active_sync;
 pub(crate) mod announce_stream;
 pub(crate) mod begin_attempt;
 pub(crate) mod begin_incarnation;
@@ -44,6 +45,7 @@ pub(crate) mod set_xattr;
 mod share_cache;
 pub(crate) mod sync;
 mod tree;
+mod ttl;
 pub(crate) mod update_mount;
 mod update_root_mount;
 
@@ -98,6 +100,8 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Op) -> Outcome {
         Op::Expire(op) => expire::apply(step, op),
         Op::Pin(op) => pin::apply(step, op),
         Op::AccessKey(op) => crate::access_keys::apply(step, op),
+        Op::ActiveSync(op) => active_sync::apply(step, op),
+        Op::Ttl(op) => ttl::apply(step, op),
         Op::Job(op) => job::apply(step, op),
         Op::RestrictCache(op) => restrict_cache::apply(step, op),
         Op::ShareCache(op) => share_cache::apply(step, op),

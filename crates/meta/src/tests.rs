@@ -5,6 +5,7 @@ mod batches;
 mod expiry;
 mod fake_store;
 mod files;
+mod freshness;
 mod fuzz;
 mod generations;
 mod golden;

@@ -66,6 +66,8 @@ pub enum DeleteScope {
     All,
     /// The delete of a file, whose object must be the version that the namespace knows.
     Unchanged,
+    /// An expired file, unless its object is newer than this. Used from [`crate::RULES_JOBS`] on.
+    NotModifiedAfter(types::UnixMs),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

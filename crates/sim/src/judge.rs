@@ -5,6 +5,7 @@ use crate::history::Verdict;
 use crate::machine::Machine;
 use crate::outsider;
 use crate::porters::is_porters;
+use crate::synced;
 use crate::under::{Gone, Under};
 use meta::Audit;
 use std::collections::BTreeMap;
@@ -192,8 +193,11 @@ impl Judge {
     /// Each object version that went was asked to go by a call that was not over when the version came. What is left is
     /// what the last listing showed.
     pub fn store(&self, crowd: &Crowd, under: &Under) -> Result<(), Failure> {
-        for gone in self.gone.iter().filter(|gone| !is_porters(&gone.key) && !gone.key.starts_with(crate::jobs::PREFIX))
-        {
+        for gone in self.gone.iter().filter(|gone| {
+            !is_porters(&gone.key)
+                && !gone.key.starts_with(synced::DIRECTORY)
+                && !gone.key.starts_with(crate::jobs::PREFIX)
+        }) {
             let (made_us, by) = under.made(&gone.version);
             // A tree is moved after the answer, and an attempt that was broken off is made again over what it left.
             let is_own_copy = gone.verb == Verb::Copy && by == Some(Verb::Copy);
@@ -217,6 +221,7 @@ impl Judge {
                 !key.ends_with('/')
                     && !is_porters(key)
                     && !key.starts_with(outsider::DIRECTORY)
+                    && !key.starts_with(synced::DIRECTORY)
                     && !key.starts_with(crate::jobs::PREFIX)
                     && !crowd.was_shown(key)
             })

@@ -25,6 +25,7 @@ mod porters;
 mod post;
 mod schedule;
 mod shrink;
+mod synced;
 mod time;
 mod trace;
 mod under;
@@ -74,6 +75,8 @@ pub struct Plan {
     pub own_clients: bool,
     /// Another program writes to the last test directory of the store.
     pub outside_writer: bool,
+    /// Active sync follows a directory that another program and a client both change.
+    pub active_sync: bool,
     /// An operator runs a load, a copy and a move. Needs workers.
     pub jobs: bool,
     /// Data clients also use the native service: generations, rename with replace, times and extended attributes.
@@ -98,6 +101,7 @@ impl Plan {
             first_rules: false,
             own_clients: false,
             outside_writer: false,
+            active_sync: false,
             jobs: false,
             native: false,
             bug: None,
@@ -113,8 +117,9 @@ impl Plan {
     pub fn mixed(seed: u64) -> Plan {
         let (forgets, first_rules, own_clients) = (seed % 5 == 1, seed % 7 == 2, (seed / 6).is_multiple_of(2));
         let outside_writer = !first_rules && seed % 5 >= 3;
+        let active_sync = !first_rules && seed % 5 == 4;
         let native = !first_rules && seed % 11 >= 7;
-        let plan = Plan { native, forgets, first_rules, own_clients, outside_writer, ..Plan::new(seed) };
+        let plan = Plan { native, forgets, first_rules, own_clients, outside_writer, active_sync, ..Plan::new(seed) };
         match seed % 6 {
             0 => Plan { changes: true, log_rot: true, ..plan },
             1 => plan,
@@ -188,6 +193,8 @@ pub struct Statistics {
     pub audits: u64,
     /// Acknowledged renames that the outside writer checked.
     pub outside_renames: usize,
+    /// Acknowledged creates and deletes below a sync point.
+    pub synced_calls: usize,
     /// Jobs that completed with the expected result.
     pub jobs: usize,
     pub healed_after_ms: u64,

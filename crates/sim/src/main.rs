@@ -45,6 +45,9 @@ struct Cli {
     /// Another program writes to the store
     #[arg(long)]
     outside_writer: bool,
+    /// Run active sync on a directory that another program changes
+    #[arg(long, conflicts_with = "first_rules")]
+    active_sync: bool,
     /// Run load, copy and move jobs; needs workers
     #[arg(long, conflicts_with_all = ["first_rules", "plain"])]
     jobs: bool,
@@ -64,7 +67,7 @@ struct Cli {
     #[arg(long, value_parser = clap::value_parser!(u8).range(0..=5))]
     workers: Option<u8>,
     /// Run only masters and metadata clients, without the optional scenarios
-    #[arg(long, conflicts_with_all = ["log_rot", "changes", "forgets", "first_rules", "own_clients", "outside_writer", "wild_clocks", "workers"])]
+    #[arg(long, conflicts_with_all = ["log_rot", "changes", "forgets", "first_rules", "own_clients", "outside_writer", "active_sync", "wild_clocks", "workers"])]
     plain: bool,
     /// Duration of the fault phase, in simulated milliseconds
     #[arg(long, default_value_t = 10_000)]
@@ -95,6 +98,7 @@ impl Cli {
             forgets: self.forgets,
             first_rules: self.first_rules,
             outside_writer: self.outside_writer,
+            active_sync: self.active_sync,
             jobs: self.jobs,
             native: self.native,
             own_clients: self.own_clients,
@@ -112,6 +116,7 @@ impl Cli {
             self.first_rules,
             self.own_clients,
             self.outside_writer,
+            self.active_sync,
             self.jobs,
             self.native,
             self.wild_clocks,
@@ -131,6 +136,7 @@ impl Cli {
         flag(changes, " --changes".to_owned());
         flag(plan.forgets, " --forgets".to_owned());
         flag(plan.outside_writer, " --outside-writer".to_owned());
+        flag(plan.active_sync, " --active-sync".to_owned());
         flag(plan.jobs, " --jobs".to_owned());
         flag(plan.native, " --native".to_owned());
         flag(plan.first_rules, " --first-rules".to_owned());

@@ -109,6 +109,11 @@ impl Under {
         self.note_made(key, None);
     }
 
+    /// Deletes an object from outside, at once.
+    pub fn remove(&self, key: &str) {
+        ready(self.inner.delete(&valid(key), None)).expect("an unconditional delete succeeds");
+    }
+
     /// What stands at a key now.
     pub fn content(&self, key: &str) -> Option<Bytes> {
         let key = Key::parse(key).ok()?;

@@ -18,6 +18,7 @@ use crate::judge::{Failure, Judge, Kind};
 use crate::machine::{Machine, NoStart, Work};
 use crate::own::{Own, Ways};
 use crate::schedule::{Fault, Schedule};
+use crate::synced::SyncWorkload;
 use crate::time::{Clocks, MachineClock, Timeline};
 use crate::trace::Trace;
 use crate::under::{URI, Under};
@@ -202,6 +203,7 @@ pub struct World {
     key: Arc<ClusterKey>,
     network: Network,
     crowd: Crowd,
+    synced: Option<SyncWorkload>,
     /// Those of the crowd that are ours.
     own: BTreeMap<usize, Own>,
     ways: Ways,
@@ -253,6 +255,7 @@ impl World {
         let yard = Yard::new(&plan, &line, &under, &key);
         let mut world = World {
             judge: Judge::new(),
+            synced: plan.active_sync.then(|| SyncWorkload::new(&plan, &under)),
             jobs: plan.jobs.then(|| JobOperator::new(plan.seed, &under)),
             machines,
             mail: (0..count).map(|_| Vec::new()).collect(),
@@ -399,6 +402,10 @@ impl World {
         if let (Some(jobs), Some(leader)) = (&mut self.jobs, leading_process(&mut self.machines)) {
             jobs.act(leader, self.phase == Phase::Healing);
         }
+        if let Some(synced) = &mut self.synced {
+            synced.step(running_leader(&self.machines), self.phase == Phase::Faults)?;
+            self.statistics.synced_calls = synced.settled.len();
+        }
         match self.phase {
             Phase::Begin => {
                 if self.crowd.rooms_are_ready() {
@@ -490,6 +497,9 @@ impl World {
             restless.push(format!("applied indexes {applied:?} lag behind {}", self.reached));
         }
         restless.extend(self.crowd.busy());
+        if let (Some(synced), Some(leader)) = (&self.synced, running_leader(&self.machines)) {
+            restless.extend(synced.disagreement(leader));
+        }
         restless.extend(self.jobs.iter().flat_map(JobOperator::unfinished));
         restless.extend(self.restless_workers());
         if !self.under.is_idle() {
@@ -505,6 +515,12 @@ impl World {
 
 fn leading_process(machines: &mut [Machine]) -> Option<&mut crate::machine::Process> {
     machines.iter_mut().filter_map(|machine| machine.process.as_mut()).find(|process| process.rig.has_lease())
+}
+
+/// The leader of the latest term among the masters that run.
+fn running_leader(machines: &[Machine]) -> Option<&master::harness::Harness> {
+    let running = machines.iter().filter(|machine| !machine.is_paused).filter_map(|machine| machine.process.as_ref());
+    running.map(|process| &process.rig).filter(|master| master.leads()).max_by_key(|master| master.term())
 }
 
 /// One whose clock stands still.

@@ -45,7 +45,8 @@ def s3_client(endpoint):
 class Server:
     """An S3 server process. `kind` is "moto" or "minio"."""
 
-    def __init__(self, kind, directory):
+    def __init__(self, kind, directory, environment=()):
+        self.environment = dict(environment)
         self.kind = kind
         self.directory = directory
         (self.port,) = free_ports(1)
@@ -53,7 +54,7 @@ class Server:
         self.client = s3_client(self.endpoint)
 
     def __enter__(self):
-        environment = clean_environment()
+        environment = clean_environment() | self.environment
         if self.kind == "moto":
             command = [sys.executable, "-m", "moto.server", "--host", "127.0.0.1", "--port", str(self.port)]
             health_path = "/"

@@ -25,6 +25,13 @@ USED = ("fs getUsedBytes", "^Used Bytes: [1-9]")
 AFTER_HEARTBEAT = [CACHED, UNCACHED, USED]
 RESTRICT = [("ns cacheRestrict -apply {tmp}/paths", 0), ("ns cacheRestrictList", "{ns} +{d}/hot")]
 SHARE = ("ns setCacheShare --max 37 {ns}", 0)
+SYNC = [("fs startSync {d}", 0), ("fs getSyncPathList", "^{d} +SYNC"), ("fs stopSync {d}", 0), ("fs stopSync {d}", 1)]
+TTL = [
+    ("fs setTtl {d} 1d", 0),
+    ("fs getTtl", "^{d} +1d +FREE"),
+    ("fs unsetTtl {d}", 0),
+    ("fs getTtl {d}", "^No"),
+]
 JOB = ("fs distributedLoad {d}", r"COMPLETED: 1 file \(5B\) done")
 TRANSCRIPTS = {
     "version": [("version", r"^\d+\.\d+\.\d+$")],
@@ -37,6 +44,13 @@ TRANSCRIPTS = {
         for shell in ["bash", "elvish", "fish", "powershell", "zsh"]
     },
     "fs cat": [("fs cat {d}/f {d}/f", "^hellohello$")],
+    "fs checkConsistency": [
+        UNCACHED,
+        ("!rm {store}/f", 0),
+        ("fs checkConsistency -r {d}", "^{d}/f: deleted .* repaired"),
+    ],
+    **dict.fromkeys(["fs startSync", "fs getSyncPathList", "fs stopSync"], SYNC),
+    **dict.fromkeys(["fs setTtl", "fs getTtl", "fs unsetTtl"], TTL),
     "fs checksum": [("fs checksum {d}/f", hashlib.md5(b"hello").hexdigest())],
     "fs chgrp": [("fs chgrp team {d}/f", 0), ("fs stat {d}/f", "^group: team$")],
     "fs chmod": [("fs chmod 640 {d}/f", 0), ("fs stat {d}/f", "^mode: 640$")],
@@ -104,6 +118,8 @@ TRANSCRIPTS = {
     "ns delete": [("ns delete {ns}", 0), ("fs test -e {d}", 1), ("!cat {store}/f", "^hello$")],
     "ns ls": [("ns ls", "^{ns} +{d} .*{store}")],
     "ns stat": [("ns stat {ns}", "name={ns}, .*wPolicy=CACHE_THROUGH")],
+    "ns setTtl": [("ns setTtl --action delete {ns} 86400000", 0), ("ns ls", "^{ns} .* 86400000 +DELETE$")],
+    "ns unsetTtl": [("ns setTtl {ns} 1d", 0), ("ns unsetTtl {ns}", 0), ("ns stat {ns}", "ttl=-1, ")],
     "ns setPolicy": [("ns setPolicy --wPolicy 1 {ns}", 0), ("ns stat {ns}", "wPolicy=MUST_CACHE")],
     "ns unsetPolicy": [
         ("ns setPolicy --wPolicy 1 {ns}", 0),
@@ -128,11 +144,15 @@ TRANSCRIPTS = {
             "persists",
             "stores",
             "leftovers",
+            "sync",
             "settings",
         ]
     },
     "fsadmin journal checkpoint": [("fsadmin journal checkpoint", "up to .*[1-9]")],
     "fsadmin metastore compact": [("fsadmin metastore compact --json", '"bytes":[1-9]')],
+    "fsadmin persist ls": [("fsadmin persist ls", "^No upload")],
+    "fsadmin persist retry": [("fsadmin persist retry", "no failed upload")],
+    "fsadmin persist resolve": [("fsadmin persist resolve --keep store {d}/f", 1), ("fs cat {d}/f", "^hello$")],
     "fsadmin reloadWorker": [("fsadmin reloadWorker --json", r'"changes":\[\].*{state}/cache')],
     "fsadmin report": [("fsadmin report", "Live Workers: 1$")],
     "fsadmin report summary": [("fsadmin report summary --json", '"liveWorkers":1,')],

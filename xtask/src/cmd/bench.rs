@@ -39,6 +39,8 @@ pub enum Part {
     Remote,
     /// The S3 gateway beside MinIO: warm reads, listings and upload memory
     S3,
+    /// Delay until active sync shows an outside change; about 2 minutes
+    Sync,
     /// Spark queries and an ETL job on MinIO, against the bare connector; about 6 minutes
     Spark,
     /// Load jobs against rclone, their memory, and their effect on warm reads; about 4 minutes
@@ -141,6 +143,7 @@ impl Bench {
                     Part::Cold => Box::pin(cold::measure(&ground)).await,
                     Part::Remote => Box::pin(remote::measure(&ground, &self.remote)).await,
                     Part::S3 => script::measure("s3", &ground, &self.remote),
+                    Part::Sync => script::measure("sync", &ground, &self.remote),
                     Part::Spark => script::measure("spark", &ground, &self.remote),
                     Part::Jobs => script::measure("jobs", &ground, &self.remote),
                     Part::Past => Box::pin(past::measure(&ground)).await,

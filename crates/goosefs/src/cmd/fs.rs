@@ -2,6 +2,7 @@
 
 mod attributes;
 mod cat;
+mod check_consistency;
 mod checksum;
 mod copy;
 mod count;
@@ -20,16 +21,18 @@ mod many;
 mod mkdir;
 mod mv;
 mod operands;
-mod persist;
+pub(super) mod persist;
 mod pin;
 mod rm;
 mod set_replication;
 mod stat;
+pub(super) mod sync;
 mod tail;
 mod test;
 mod totals;
 mod touch;
 mod tree_progress;
+pub(super) mod ttl;
 mod verify;
 mod walk;
 pub(super) mod wildcard;
@@ -42,6 +45,9 @@ use client::jobs::JobKind;
 pub enum Command {
     /// Print files to standard output
     Cat(cat::Args),
+    /// Compare metadata with the under store, and optionally repair it
+    #[command(name = "checkConsistency")]
+    CheckConsistency(check_consistency::Args),
     /// Print a file's MD5 and CRC32C checksums
     Checksum(checksum::Args),
     /// Change the group of a file or directory
@@ -79,6 +85,12 @@ pub enum Command {
     /// Show the total cache capacity in bytes
     #[command(name = "getCapacityBytes")]
     GetCapacityBytes(totals::Args),
+    /// List the sync points with their lag and last error
+    #[command(name = "getSyncPathList")]
+    GetSyncPathList(sync::ListArgs),
+    /// Show the TTL that applies to a path, or list all TTLs
+    #[command(name = "getTtl")]
+    GetTtl(ttl::GetArgs),
     /// Show the total cache usage in bytes
     #[command(name = "getUsedBytes")]
     GetUsedBytes(totals::Args),
@@ -103,11 +115,20 @@ pub enum Command {
     Pin(pin::Args),
     /// Remove files and directories
     Rm(rm::Args),
+    /// Evict or delete files when they reach an age
+    #[command(name = "setTtl")]
+    SetTtl(ttl::SetArgs),
+    /// Keep a directory up to date with changes in the under store
+    #[command(name = "startSync")]
+    StartSync(sync::StartArgs),
     /// Set the minimum and maximum number of cached copies
     #[command(name = "setReplication")]
     SetReplication(set_replication::Args),
     /// Show the metadata of a file or directory
     Stat(stat::Args),
+    /// Stop keeping a directory up to date
+    #[command(name = "stopSync")]
+    StopSync(sync::StopArgs),
     /// Print the end of a file
     Tail(tail::Args),
     /// Test a condition on a path; exit with 0 if it is true, otherwise 1
@@ -116,6 +137,9 @@ pub enum Command {
     Touch(touch::Args),
     /// Allow pinned files to be evicted again
     Unpin(pin::UnpinArgs),
+    /// Remove the TTL of a file or directory
+    #[command(name = "unsetTtl")]
+    UnsetTtl(ttl::UnsetArgs),
     /// Read files and verify their checksums
     Verify(verify::Args),
 }
@@ -125,6 +149,7 @@ impl Command {
     async fn run_once(&self, context: &Context) -> Done {
         match self {
             Command::Cat(args) => cat::run(args, context).await,
+            Command::CheckConsistency(args) => check_consistency::run(args, context).await,
             Command::Checksum(args) => checksum::run(args, context).await,
             Command::Chgrp(args) => args.run(context).await,
             Command::Chmod(args) => args.run(context).await,
@@ -140,6 +165,8 @@ impl Command {
             Command::Free(args) => free::run(args, context).await,
             Command::FreeWorker(args) => free_worker::run(args, context).await,
             Command::GetCapacityBytes(args) => totals::run_capacity(args, context).await,
+            Command::GetSyncPathList(args) => sync::run_list(args, context).await,
+            Command::GetTtl(args) => ttl::run_get(args, context).await,
             Command::GetUsedBytes(args) => totals::run_used(args, context).await,
             Command::Head(args) => head::run(args, context).await,
             Command::Load(args) => load::run(args, context).await,
@@ -151,12 +178,16 @@ impl Command {
             Command::Persist(args) => persist::run(args, context).await,
             Command::Pin(args) => pin::run(args, context).await,
             Command::Rm(args) => rm::run(args, context).await,
+            Command::SetTtl(args) => ttl::run_set(args, context).await,
+            Command::StartSync(args) => sync::run_start(args, context).await,
             Command::SetReplication(args) => set_replication::run(args, context).await,
             Command::Stat(args) => stat::run(args, context).await,
+            Command::StopSync(args) => sync::run_stop(args, context).await,
             Command::Tail(args) => tail::run(args, context).await,
             Command::Test(args) => test::run(args, context).await,
             Command::Touch(args) => touch::run(args, context).await,
             Command::Unpin(args) => pin::run_unpin(args, context).await,
+            Command::UnsetTtl(args) => ttl::run_unset(args, context).await,
             Command::Verify(args) => verify::run(args, context).await,
         }
     }

@@ -4,6 +4,7 @@ mod backup;
 mod doctor;
 mod journal;
 mod metastore;
+mod persist;
 mod reload_worker;
 mod report;
 
@@ -22,6 +23,9 @@ pub enum Command {
     /// Maintain the metadata database
     #[command(subcommand)]
     Metastore(metastore::Command),
+    /// List, retry and resolve failed uploads
+    #[command(subcommand)]
+    Persist(persist::Command),
     /// Reload workers' site files to add, remove or resize cache directories without a restart
     #[command(name = "reloadWorker")]
     ReloadWorker(reload_worker::Args),
@@ -36,6 +40,7 @@ impl Command {
             Command::Doctor(args) => doctor::run(&args, context).await,
             Command::Journal(command) => command.run(context).await,
             Command::Metastore(command) => command.run(context).await,
+            Command::Persist(command) => command.run(context).await,
             Command::ReloadWorker(args) => reload_worker::run(&args, context).await,
             Command::Report(args) => report::run(&args, context).await,
         }

@@ -7,6 +7,7 @@ mod delete;
 mod ls;
 mod policy;
 mod stat;
+mod ttl;
 mod update;
 
 use super::{Context, Done};
@@ -30,6 +31,12 @@ pub enum Command {
     /// Reset policies to the defaults, CACHE_THROUGH and CACHE
     #[command(name = "unsetPolicy")]
     UnsetPolicy(policy::UnsetArgs),
+    /// Evict or delete a namespace's files when they reach an age
+    #[command(name = "setTtl")]
+    SetTtl(ttl::SetArgs),
+    /// Remove a namespace's TTL
+    #[command(name = "unsetTtl")]
+    UnsetTtl(ttl::UnsetArgs),
     /// Restrict caching to the listed paths; other reads bypass the cache
     #[command(name = "cacheRestrict")]
     CacheRestrict(cache_restrict::Args),
@@ -55,6 +62,8 @@ impl Command {
             Command::Stat(args) => stat::run(&args, context).await,
             Command::SetPolicy(args) => policy::run_set(&args, context).await,
             Command::UnsetPolicy(args) => policy::run_unset(&args, context).await,
+            Command::SetTtl(args) => ttl::run_set(&args, context).await,
+            Command::UnsetTtl(args) => ttl::run_unset(&args, context).await,
             Command::CacheRestrict(args) => cache_restrict::run(&args, context).await,
             Command::CacheRestrictList(args) => cache_restrict::run_list(&args, context).await,
             Command::SetCacheShare(args) => cache_share::run_set(&args, context).await,

@@ -104,6 +104,12 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         expiry: expiry(settings, walk.is_some())?,
         persist_delay: settings.duration("goosefs.master.persistence.initial.wait.time")?,
         persist_concurrency: size(settings, "goosefs.master.persistence.max.concurrent"),
+        active_sync_interval: settings.duration("goosefs.master.ufs.active.sync.interval")?,
+        active_sync_token: settings
+            .word_if_set("goosefs.master.ufs.active.sync.webhook.token")
+            .filter(|token| !token.is_empty())
+            .map(types::Secret::new),
+        ttl_check_interval: settings.duration_or_off("goosefs.master.ttl.checker.interval"),
         replication_check: settings.duration_or_off("goosefs.master.replication.check.interval"),
         negative_cache: settings
             .duration_or_off("goosefs.master.metadata.negative.cache.lifetime")

@@ -133,7 +133,7 @@ const POOLS: &str = "connections are multiplexed and opened on demand.";
 const JOBS: &str = "the job service runs inside the masters and workers.";
 const HADOOP: &str = "set it in the Hadoop configuration instead.";
 const PAGE_CACHE: &str = "this client has no local page cache.";
-const NO_TTL: &str = "TTLs are not supported.";
+const NO_TTL: &str = "Set a TTL on the directory with `goosefs fs setTtl`; it applies to each new file.";
 const KERBEROS: &str = "it applies only to authentication type KERBEROS, which is rejected.";
 const METADATA_CACHE: &str = "this client has no metadata cache.";
 const PUSHGATEWAY: &str = "metrics are scraped from /metrics/prometheus/ of master and worker.";
@@ -203,6 +203,9 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.master.metadata.sync.ufs.prefetch.pool.size", "metadata loads are tasks, not threads."),
     row("goosefs.master.persistence.initial.wait.time", Duration, "1s", Master, "Delay between the completion of an ASYNC_THROUGH file and its first upload attempt."),
     row("goosefs.master.persistence.max.concurrent", COUNT, "64", Master, "Maximum number of concurrent asynchronous uploads in the cluster."),
+    row("goosefs.master.ttl.checker.interval", Duration, "1h", Master, "Time between checks for expired files. -1 suspends all TTLs.").alias(&["goosefs.master.ttl.checker.interval.ms"]),
+    row("goosefs.master.ufs.active.sync.interval", Duration, "30s", Master, "Time between the starts of two listings of a sync point."),
+    row("goosefs.master.ufs.active.sync.webhook.token", Text, "", Master, "Bearer token for event notifications sent to /sync/events on the web port. Empty turns the webhook off.").secret(),
     row("goosefs.master.ufs.rename.parallelism", Kind::Int { min: 1, max: 1024 }, "32", Master, "Number of objects that one directory rename copies concurrently."),
     // master: workers
     row("goosefs.master.worker.heartbeat.interval", Duration, "1s", Master, "Interval between a worker's heartbeats."),
@@ -211,7 +214,6 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.master.startup.block.integrity.check.enabled", "blocks without a file are found when workers report them."),
     unneeded("goosefs.master.periodic.block.integrity.check.interval", "blocks without a file are found when workers report them."),
     row("goosefs.master.replication.check.interval", Duration, "1min", Master, "Interval between checks of the bounds set by `fs setReplication`. With -1, they are checked only when the bounds, the workers or the leader change."),
-    unneeded("goosefs.master.ttl.checker.interval", NO_TTL).alias(&["goosefs.master.ttl.checker.interval.ms"]),
     unneeded("goosefs.master.audit.logging.enabled", "audit logging is not supported; true is rejected."),
     row("goosefs.master.rpc.executor.core.pool.size", Kind::Int { min: 0, max: 1024 }, "0", Master, "Number of RPC threads. 0 means one per core."),
     unneeded("goosefs.master.rpc.executor.max.pool.size", "the thread count is fixed by goosefs.master.rpc.executor.core.pool.size."),

@@ -190,6 +190,8 @@ fn content(entry: &LogEntry, place: &str) -> Result<Content, Error> {
         | Op::Repair(_)
         | Op::NoteUse(_)
         | Op::Expire(_)
+        | Op::ActiveSync(_)
+        | Op::Ttl(_)
         | Op::Batch(_)
         | Op::RestrictCache(_)
         | Op::AccessKey(meta::AccessKeyOp::Revoke { .. })

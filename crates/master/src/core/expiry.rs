@@ -150,7 +150,9 @@ impl Core {
         if !meta::is_as_loaded(inode) || self.shared.uses.has(inode.container) {
             return;
         }
-        if let Ok(false) = used.has(&self.shared.state.latest(), inode) {
+        if let Ok(false) = used.has(&self.shared.state.latest(), inode)
+            && let Ok(false) = meta::is_synced_or_has_ttl(&self.shared.state.latest(), inode.id)
+        {
             self.expiry.waiting.push_back((inode.id, inode.container));
         }
     }

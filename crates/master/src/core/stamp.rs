@@ -65,6 +65,7 @@ fn count(op: &Op) -> u32 {
         Op::CreateDirectory(op) => op.path.depth(),
         Op::LoadPage(op) => op.items.len(),
         Op::LoadPath(op) => op.chain.len(),
+        Op::ActiveSync(op) => op.id_count(),
         Op::Batch(op) => op.items.iter().map(|item| item_count(&item.op)).sum(),
         Op::AdvanceTree(op) => usize::from(matches!(op.step, meta::TreeStep::Copied { .. })),
         Op::Native(op) => op.id_count(),
@@ -99,6 +100,7 @@ fn count(op: &Op) -> u32 {
         | Op::HoldPersist(_)
         | Op::NoteUse(_)
         | Op::Expire(_)
+        | Op::Ttl(_)
         | Op::RestrictCache(_)
         | Op::AccessKey(_)
         | Op::Job(_)

@@ -175,7 +175,7 @@ impl Copier<'_> {
         }
         let path = file.path.clone();
         let changed = || Failure::new(Cause::Transient, format!("{path} was changed during the copy"));
-        let headers = self.fs.headers(self.context.stores, source).await?.filter(|it| ufs::check_headers(it).is_ok());
+        let headers = self.fs.headers(&self.fs.stores, source).await?.filter(|it| ufs::check_headers(it).is_ok());
         let begin = BeginGeneration { file, condition, headers: Some(headers.unwrap_or_default()) };
         let (draft, _) = match self.fs.begin_draft(self.who, None, begin).await {
             // An interrupted attempt may have been committed by recovery.

@@ -10,7 +10,6 @@ use crate::background::yield_now;
 use crate::error::Error;
 use crate::fs::yielding::STEP;
 use crate::fs::{FileSystem, Freshness};
-use crate::ufs::stores::Stores;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use meta::{JOB_FAILURES_MAX, Job, JobEnd, JobFailure, JobId, JobOp, JobPhase, JobSpec, JobState, JobWork, Op, Status};
@@ -30,7 +29,6 @@ const REASON_CHARS_MAX: usize = 500;
 /// What the work on a file needs to know of its job.
 pub struct Context<'a> {
     pub fs: &'a FileSystem,
-    pub stores: &'a Stores,
     pub spec: JobSpec,
     pub principal: Principal,
     pub roots: Vec<GfsPath>,
@@ -63,7 +61,7 @@ struct Runner<'a> {
 }
 
 /// Runs a job to its end. Errors: a checkpoint was not committed.
-pub async fn run(fs: &FileSystem, stores: &Stores, id: JobId) -> Result<(), Error> {
+pub async fn run(fs: &FileSystem, id: JobId) -> Result<(), Error> {
     let (job, roots) = fs.handle.read(|read| Ok((meta::job(read, id)?, meta::job_paths(read, id)?))).await?;
     let job = job.ok_or_else(|| Error::NotFound(format!("{id} does not exist")))?;
     let shared = fs.shared();
@@ -71,7 +69,7 @@ pub async fn run(fs: &FileSystem, stores: &Stores, id: JobId) -> Result<(), Erro
     let time_left = Duration::from_millis(job.spec.lifetime_ms.unwrap_or(u64::MAX).saturating_sub(age_ms));
     let tasks = shared.jobs.open(id, &job.spec);
     tasks.add_processed(job.progress.done.bytes + job.progress.skipped.bytes + job.progress.failed.bytes);
-    let context = Context { fs, stores, spec: job.spec.clone(), principal: principal(&job.submitter), roots, tasks };
+    let context = Context { fs, spec: job.spec.clone(), principal: principal(&job.submitter), roots, tasks };
     let mut runner = Runner { context: &context, job: Job { failures: Vec::new(), ..job }, is_dirty: false };
     let end = if time_left.is_zero() { None } else { shared.timeout(time_left, runner.run_phases()).await };
     let expired = || JobEnd::Aborted("it did not finish within its --expire-time".to_owned());

@@ -19,12 +19,15 @@ use proto::admin::access_keys_calls;
 use proto::admin::access_keys_server::AccessKeysServer;
 use proto::admin::admin_server::AdminServer;
 use proto::admin::batches_server::BatchesServer;
+use proto::admin::data_freshness_server::DataFreshnessServer;
 use proto::admin::file_system_server::FileSystemServer;
 use proto::admin::generations_server::GenerationsServer;
 use proto::admin::jobs_calls;
 use proto::admin::jobs_server::JobsServer;
 use proto::admin::tree_operations_server::TreeOperationsServer;
-use proto::admin::{admin_calls, batches_calls, file_system_calls, generations_calls, tree_operations_calls};
+use proto::admin::{
+    admin_calls, batches_calls, data_freshness_calls, file_system_calls, generations_calls, tree_operations_calls,
+};
 use proto::grpc::block::worker_manager_master_client_service_calls;
 use proto::grpc::block::worker_manager_master_client_service_server::WorkerManagerMasterClientServiceServer;
 use proto::grpc::file::file_system_master_client_service_calls;
@@ -107,10 +110,12 @@ pub(super) fn serve_clients(
     let frames = file_system_calls(&files, frames);
     let frames = generations_calls(&fs, frames);
     let frames = batches_calls(&batches, frames);
+    let frames = data_freshness_calls(&fs, frames);
     let frames = jobs_calls(&jobs, frames);
     let frames = tree_operations_calls(&trees, frames);
     let frames = admin_calls(&operators, frames);
     let generations = GenerationsServer::from_arc(fs.clone());
+    let freshness = DataFreshnessServer::from_arc(fs.clone());
     let file_system = FileSystemMasterClientServiceServer::from_arc(fs)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(ANSWER_BYTES);
@@ -127,6 +132,7 @@ pub(super) fn serve_clients(
         .service(FileSystemServer::from_arc(files))
         .service(generations)
         .service(batches)
+        .service(freshness)
         .service(JobsServer::from_arc(jobs).max_decoding_message_size(MAX_MESSAGE_BYTES))
         .service(TreeOperationsServer::from_arc(trees))
         .service(AdminServer::from_arc(operators));

@@ -2,6 +2,7 @@
 
 mod damage;
 mod fuzz;
+mod official_rpcs;
 
 use super::leadership::ReplayProgress;
 use super::*;

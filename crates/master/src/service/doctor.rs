@@ -25,7 +25,7 @@ pub async fn failed_persists(handle: &Handle) -> Result<FailedPersistsResponse, 
         let page = handle.read(|read| meta::persists(read, after, STEP)).await?;
         after = page.get(STEP - 1).map(|(container, _)| *container);
         for (container, persist) in page {
-            if !persist.is_parked() && persist.failures < REPEATED_FAILURES {
+            if !has_failed(&persist) {
                 continue;
             }
             if response.files.len() == LISTED_FILES {
@@ -39,6 +39,10 @@ pub async fn failed_persists(handle: &Handle) -> Result<FailedPersistsResponse, 
         }
         handle.shared.turns.next().await;
     }
+}
+
+pub fn has_failed(persist: &Persist) -> bool {
+    persist.is_parked() || persist.failures >= REPEATED_FAILURES
 }
 
 pub fn failed_persist(path: &GfsPath, persist: Persist) -> FailedPersist {

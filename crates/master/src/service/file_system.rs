@@ -1,13 +1,14 @@
 //! FileSystemMasterClientService: translates the official protocol to and from [`FileSystem`] operations.
 
 use super::file_info::{file_info, mount_point_info};
-use super::{caller, path};
+use super::freshness::{inconsistent_paths, sync_point_info};
+use super::{caller, path, persistence};
 use crate::driver::LONG_CALL;
 use crate::error::Error;
 use crate::fs::{FileSystem, Freshness, Listing, persist_delay};
 use crate::shared::Shared;
 use futures::stream::{self, StreamExt};
-use meta::{Checksum, CreateDirectory, CreateFile, Done, Op, Remove, Rename, SetAttribute};
+use meta::{ActiveSyncOp, Checksum, CreateDirectory, CreateFile, Done, Op, Remove, Rename, SetAttribute};
 use prost::Message;
 use proto::convert;
 use proto::grpc::file::file_system_master_client_service_server::FileSystemMasterClientService;
@@ -300,6 +301,60 @@ impl FileSystemMasterClientService for FileSystem {
             self.submit(&who, operation, Op::SchedulePersist(op)).await?;
         }
         Ok(Response::new(ScheduleAsyncPersistencePResponse {}))
+    }
+
+    async fn check_persistence_done(
+        &self,
+        request: Request<CheckPersistenceDonePRequest>,
+    ) -> Answer<CheckPersistenceDonePResponse> {
+        Ok(Response::new(persistence::check_done(self, &*caller(&request)?).await?))
+    }
+
+    async fn retry_failed_persistence(
+        &self,
+        request: Request<RetryFailedPersistencePRequest>,
+    ) -> Answer<RetryFailedPersistencePResponse> {
+        Ok(Response::new(persistence::retry_failed(self, &*caller(&request)?).await?))
+    }
+
+    async fn count_failed_persistence(
+        &self,
+        request: Request<CountFailedPersistencePRequest>,
+    ) -> Answer<CountFailedPersistencePResponse> {
+        Ok(Response::new(persistence::count_failed(self, &*caller(&request)?, request.into_inner()).await?))
+    }
+
+    async fn list_failed_persistence(
+        &self,
+        request: Request<ListFailedPersistencePRequest>,
+    ) -> Answer<ListFailedPersistencePResponse> {
+        Ok(Response::new(persistence::list_failed(self, &*caller(&request)?, request.into_inner()).await?))
+    }
+
+    async fn start_sync(&self, request: Request<StartSyncPRequest>) -> Answer<StartSyncPResponse> {
+        let (who, request) = (caller(&request)?, request.into_inner());
+        let op = ActiveSyncOp::Start { path: path(request.path.as_deref())?, prefetch: false };
+        self.change_sync_point(&who, operation(request.options.unwrap_or_default().common_options.as_ref())?, op)
+            .await?;
+        Ok(Response::new(StartSyncPResponse {}))
+    }
+
+    async fn stop_sync(&self, request: Request<StopSyncPRequest>) -> Answer<StopSyncPResponse> {
+        let (who, request) = (caller(&request)?, request.into_inner());
+        let op = ActiveSyncOp::Stop { path: path(request.path.as_deref())? };
+        self.change_sync_point(&who, operation(request.options.unwrap_or_default().common_options.as_ref())?, op)
+            .await?;
+        Ok(Response::new(StopSyncPResponse {}))
+    }
+
+    async fn get_sync_path_list(&self, request: Request<GetSyncPathListPRequest>) -> Answer<GetSyncPathListPResponse> {
+        let sync_paths = self.sync_points(&*caller(&request)?).await?.into_iter().map(sync_point_info).collect();
+        Ok(Response::new(GetSyncPathListPResponse { sync_paths }))
+    }
+
+    async fn check_consistency(&self, request: Request<CheckConsistencyPRequest>) -> Answer<CheckConsistencyPResponse> {
+        let (who, request) = (caller(&request)?, request.into_inner());
+        Ok(Response::new(inconsistent_paths(self, &who, path(request.path.as_deref())?).await?))
     }
 
     async fn free(&self, request: Request<FreePRequest>) -> Answer<FreePResponse> {

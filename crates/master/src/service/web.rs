@@ -1,10 +1,10 @@
-//! The web port: health probes and Prometheus metrics.
+//! The web port: health probes, Prometheus metrics and the event webhook.
 
 use crate::shared::Shared;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Json};
-use axum::routing::get;
+use axum::routing::{get, post};
 use std::sync::Arc;
 
 /// The routes of the web port.
@@ -16,6 +16,7 @@ pub fn routes(shared: Arc<Shared>) -> axum::Router {
         .route("/metrics/json/", get(json))
         .route("/metrics/prometheus", get(prometheus))
         .route("/metrics/prometheus/", get(prometheus))
+        .route("/sync/events", post(super::webhook::receive))
         .with_state(shared)
 }
 

@@ -2,7 +2,7 @@
 
 mod attributes;
 mod legacy;
-mod lookup;
+pub mod lookup;
 mod tree;
 
 pub use tree::is_commit_marker;

@@ -38,7 +38,8 @@ fn expire(step: &mut Step<'_, '_>, inode: InodeId, used: &mut UsedSince) -> Resu
     let owner = Owner::of(&resolved);
     let is_free = step.index.covering(spot.mount, &spot.key).is_none()
         && step.index.granted(spot.mount, &spot.key).is_none()
-        && !step.index.loads.contains_key(&inode);
+        && !step.index.loads.contains_key(&inode)
+        && !crate::is_synced_or_has_ttl(step.read(), inode)?;
     if !is_free || !is_as_loaded(&spot.inode) || !owner.is_of(&spot.inode) || used.has(step.txn, &spot.inode)? {
         return Ok(false);
     }

@@ -33,7 +33,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Sync) -> Outcome {
     }
 }
 
-fn is_the_stores(file: &File) -> bool {
+pub(crate) fn is_the_stores(file: &File) -> bool {
     file.complete && file.persistence == PersistenceState::Persisted
 }
 
@@ -57,7 +57,7 @@ pub(super) fn sync_file(step: &mut Step<'_, '_>, resolved: &Resolved, file: &Fil
 }
 
 /// Whether the object is the one we know: by its version if both have one, else by length and time.
-fn is_same(inode: &Inode, file: &File, found: &Found) -> bool {
+pub(crate) fn is_same(inode: &Inode, file: &File, found: &Found) -> bool {
     match (&file.fingerprint, &found.fingerprint) {
         (Some(ours), Some(theirs)) => ours == theirs,
         (None, _) | (_, None) => file.length == found.length && Some(inode.modified) == found.modified,

@@ -205,6 +205,8 @@ fn ops() -> Vec<(&'static str, Op)> {
         Op::Native(NativeOp::CreateStaging),
         Op::AccessKey(crate::AccessKeyOp::Create { id: "i".into(), user: "u".into(), secret: vec![1] }),
         Op::Job(Box::new(JobOp::Cancel(JobId(1)))),
+        Op::ActiveSync(ActiveSyncOp::Start { path: path("/a"), prefetch: true }),
+        Op::Ttl(TtlOp::Remove { container: ContainerId(5) }),
     ];
     ops.into_iter().map(|op| (op_name(&op), op)).collect()
 }
@@ -296,6 +298,8 @@ fn op_name(op: &Op) -> &'static str {
         Op::ShareCache(_) => "ShareCache",
         Op::Pin(_) => "Pin",
         Op::AccessKey(_) => "AccessKey",
+        Op::ActiveSync(_) => "ActiveSync",
+        Op::Ttl(_) => "Ttl",
         Op::Job(_) => "Job",
         Op::AdvanceTree(_) => "AdvanceTree",
         Op::RemoveListed(_) => "RemoveListed",
@@ -353,6 +357,24 @@ fn entries_are_pinned() {
     let anonymous = Entry { operation: None, ..entry(Op::RaiseRules(RaiseRules { version: 1 })) };
     text += &line("no-operation", &anonymous);
     expect_file!["../../golden/entries.txt"].assert_eq(&text);
+}
+
+#[test]
+fn sync_and_ttl_formats_are_pinned() {
+    let (path, mount, owner) = (path("/a"), MountId(3), Caller::system());
+    let observations = vec![Observation { path: path.clone(), found: None, seen: LogIndex(6) }];
+    let mut text = line("Stop", &entry(Op::ActiveSync(ActiveSyncOp::Stop { path: path.clone() })));
+    text += &line("Apply", &entry(Op::ActiveSync(ActiveSyncOp::Apply { mount, observations })));
+    text += &line("Forget", &entry(Op::Ttl(TtlOp::Forget { inodes: vec![InodeId(9)] })));
+    for action in [TtlAction::Free, TtlAction::DeleteOnlyGoosefs, TtlAction::Delete] {
+        let ttl = Ttl { lifetime_ms: 7, action };
+        text += &line(&format!("Set-{action:?}"), &entry(Op::Ttl(TtlOp::Set { path: path.clone(), ttl: Some(ttl) })));
+        text += &line(&format!("TtlRule-{action:?}"), &TtlRule { ttl, owner: owner.clone() });
+    }
+    text +=
+        &line("SyncPoints", &SyncPoints(vec![SyncPoint { path, mount, prefetch: true, owner, created: UnixMs(8) }]));
+    expect_file!["../../golden/freshness.txt"].assert_eq(&text);
+    assert_eq!(postcard::to_allocvec(&DeleteScope::NotModifiedAfter(UnixMs(8))).expect("plain values"), [4, 16]);
 }
 
 #[test]

@@ -121,6 +121,16 @@ fn an_outside_writer_loses_nothing_and_no_acknowledged_rename_is_undone() {
     assert!(renames > 2 * seeds(), "only {renames} renames were acknowledged");
 }
 
+#[test]
+fn active_sync_converges_and_undoes_nothing() {
+    let mut calls = 0;
+    for seed in 1..=seeds() / 2 {
+        let plan = Plan { active_sync: true, outside_writer: seed % 2 == 0, forgets: seed % 3 == 0, ..Plan::new(seed) };
+        calls += must_hold(plan, &plan.schedule()).synced_calls as u64;
+    }
+    assert!(calls > 2 * seeds(), "only {calls} creates and deletes were acknowledged");
+}
+
 /// Below feature level 9, trees are renamed and deleted after the call has returned.
 #[test]
 fn the_outside_writer_detects_work_that_follows_the_answer() {

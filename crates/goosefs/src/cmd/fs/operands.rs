@@ -79,6 +79,10 @@ impl Command {
             Command::Stat(args) => Operands::One(&mut args.path),
             Command::Tail(args) => Operands::One(&mut args.path),
             Command::Test(args) => Operands::One(&mut args.path),
+            Command::CheckConsistency(args) => Operands::One(&mut args.path),
+            Command::SetTtl(args) => Operands::One(&mut args.path),
+            Command::StartSync(args) => Operands::One(&mut args.path),
+            Command::UnsetTtl(args) => Operands::One(&mut args.path),
             Command::Cat(args) => Operands::Existing(&mut args.paths),
             Command::DistributedLoad(args) => Operands::Existing(&mut args.paths),
             Command::Persist(args) => Operands::Existing(&mut args.paths),
@@ -99,8 +103,13 @@ impl Command {
             | Command::Verify(_) => Operands::Unchanged,
             // One job has one source.
             Command::DistributedCp(_) | Command::DistributedMv(_) => Operands::Unchanged,
+            // These take their path literally: a sync point may outlive its directory.
+            Command::GetTtl(_) | Command::StopSync(_) => Operands::Unchanged,
             // These take no path.
-            Command::FreeWorker(_) | Command::GetCapacityBytes(_) | Command::GetUsedBytes(_) => Operands::Unchanged,
+            Command::FreeWorker(_)
+            | Command::GetSyncPathList(_)
+            | Command::GetCapacityBytes(_)
+            | Command::GetUsedBytes(_) => Operands::Unchanged,
         }
     }
 }

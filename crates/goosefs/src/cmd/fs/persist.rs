@@ -59,7 +59,7 @@ pub async fn run(args: &Args, context: &Context) -> Done {
 }
 
 /// Waits until the file is persisted or parked. Returns the reason if it is parked.
-async fn await_persisted(fs: &FileSystem, path: &GfsPath, limit: Duration) -> anyhow::Result<Option<String>> {
+pub async fn await_persisted(fs: &FileSystem, path: &GfsPath, limit: Duration) -> anyhow::Result<Option<String>> {
     let deadline = Instant::now() + limit;
     loop {
         match fs.status(path).await?.persistence {

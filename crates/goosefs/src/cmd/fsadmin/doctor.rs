@@ -4,12 +4,13 @@ mod damage;
 mod keys;
 mod leftovers;
 mod metadata;
-mod persists;
+pub(super) mod persists;
 mod quarantine;
 mod servers;
 mod settings;
 mod storage;
 mod stores;
+mod sync;
 
 use crate::cmd::{Context, Done};
 use clap::ValueEnum;
@@ -50,6 +51,8 @@ enum Category {
     Stores,
     /// Objects that a rename or delete left in an under store
     Leftovers,
+    /// Sync points that fail or lag
+    Sync,
     /// Start-up warnings about settings; they do not affect the exit code
     Settings,
     /// Inconsistent metadata records; runs only on request
@@ -57,14 +60,14 @@ enum Category {
 }
 
 /// What one category found.
-struct Finding {
+pub struct Finding {
     /// What was looked at and is well; shown when it is.
     well: &'static str,
     /// Whether nothing is wrong, or not any more.
     is_well: bool,
     /// What is wrong and what to do, or was done; empty: nothing.
-    text: String,
-    document: serde_json::Value,
+    pub text: String,
+    pub document: serde_json::Value,
 }
 
 impl Finding {
@@ -93,6 +96,7 @@ pub async fn run(args: &Args, context: &Context) -> Done {
             Category::Persists => ("persists", if_supported(fs.failed_persists().await, persists::finding)?),
             Category::Stores => ("stores", if_supported(fs.check_stores().await, stores::finding)?),
             Category::Leftovers => ("leftovers", if_supported(fs.leftovers().await, leftovers::finding)?),
+            Category::Sync => ("sync", if_supported(fs.sync_points().await, sync::finding)?),
             Category::Settings => ("settings", if_supported(fs.setting_warnings().await, settings::finding)?),
             Category::Metadata => ("metadata", metadata::look(&fs, args.repair).await?),
         };

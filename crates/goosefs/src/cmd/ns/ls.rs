@@ -1,5 +1,6 @@
 //! `goosefs ns ls`
 
+use super::ttl::ShownTtl;
 use super::{read_name, write_name};
 use crate::cmd::{Context, Done};
 use crate::output;
@@ -36,7 +37,8 @@ enum Order {
 }
 
 pub async fn run(args: &Args, context: &Context) -> Done {
-    let mut all = context.connect().await?.namespaces().await?;
+    let fs = context.connect().await?;
+    let mut all = fs.namespaces().await?;
     match args.sort {
         Order::Name => all.sort_by(|a, b| a.name.cmp(&b.name)),
         Order::CreationTime => all.sort_by_key(|namespace| namespace.created_unix_ms),
@@ -44,10 +46,11 @@ pub async fn run(args: &Args, context: &Context) -> Done {
     if args.reverse {
         all.reverse();
     }
+    let ttls = futures::future::try_join_all(all.iter().map(|namespace| ShownTtl::of(&fs, namespace))).await?;
     if args.json {
-        all.iter().for_each(|namespace| println!("{}", document(namespace)));
+        all.iter().zip(ttls).for_each(|(namespace, ttl)| println!("{}", document(namespace, ttl)));
     } else {
-        print!("{}", table(&all, args.timestamp, &TimeZone::system()));
+        print!("{}", table(&all, &ttls, args.timestamp, &TimeZone::system()));
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -57,10 +60,10 @@ pub fn shown_name(namespace: &Namespace) -> &str {
     if namespace.name.is_empty() { "/" } else { &namespace.name }
 }
 
-fn table(all: &[Namespace], timestamp: bool, zone: &TimeZone) -> String {
+fn table(all: &[Namespace], ttls: &[ShownTtl], timestamp: bool, zone: &TimeZone) -> String {
     let head = ["namespace", "mountPoint", "ufsPath", "creationTime", "wPolicy", "rPolicy", "TTL", "ttlAction"];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
-    rows.extend(all.iter().map(|namespace| {
+    rows.extend(all.iter().zip(ttls).map(|(namespace, ttl)| {
         let created = UnixMs(namespace.created_unix_ms);
         vec![
             shown_name(namespace).to_owned(),
@@ -69,15 +72,15 @@ fn table(all: &[Namespace], timestamp: bool, zone: &TimeZone) -> String {
             if timestamp { created.0.to_string() } else { output::time(created, zone) },
             write_name(namespace.write_policy).to_owned(),
             read_name(namespace.read_policy).to_owned(),
-            "-1".into(),
-            "FREE".into(),
+            ttl.ms.to_string(),
+            ttl.action.into(),
         ]
     }));
     output::columns(&rows)
 }
 
 /// A namespace as JSON; of secrets only the names.
-pub fn document(namespace: &Namespace) -> serde_json::Value {
+pub fn document(namespace: &Namespace, ttl: ShownTtl) -> serde_json::Value {
     json!({
         "name": shown_name(namespace),
         "path": namespace.path,
@@ -88,6 +91,8 @@ pub fn document(namespace: &Namespace) -> serde_json::Value {
         "rPolicy": read_name(namespace.read_policy),
         "readOnly": namespace.read_only,
         "shared": namespace.shared,
+        "ttl": ttl.ms,
+        "ttlAction": ttl.action,
         "properties": namespace.properties.iter().collect::<std::collections::BTreeMap<_, _>>(),
         "secrets": namespace.secret_names,
         "cachedPaths": namespace.cached_paths,
@@ -125,7 +130,7 @@ pub mod tests {
     fn layout() {
         let root = Namespace { name: String::new(), path: "/".into(), ufs_uri: "file:///r".into(), ..namespace() };
         assert_eq!(
-            table(&[root, namespace()], false, &TimeZone::UTC),
+            table(&[root, namespace()], &[ShownTtl::NONE; 2], false, &TimeZone::UTC),
             "namespace  mountPoint  ufsPath       creationTime             wPolicy        rPolicy           TTL  ttlAction\n\
              /          /           file:///r     11-22-2025 19:00:00:007  CACHE_THROUGH  CACHE_CONSISTENT  -1   FREE\n\
              lake       /lake       s3://bucket/  11-22-2025 19:00:00:007  CACHE_THROUGH  CACHE_CONSISTENT  -1   FREE\n"

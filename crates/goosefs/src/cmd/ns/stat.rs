@@ -1,6 +1,7 @@
 //! `goosefs ns stat`
 
 use super::ls::document;
+use super::ttl::ShownTtl;
 use super::{find, read_name, write_name};
 use crate::cmd::{Context, Done};
 use crate::settings::HIDDEN;
@@ -21,23 +22,25 @@ pub struct Args {
 }
 
 pub async fn run(args: &Args, context: &Context) -> Done {
-    let namespace = find(&context.connect().await?, &args.name).await?;
+    let fs = context.connect().await?;
+    let namespace = find(&fs, &args.name).await?;
+    let ttl = ShownTtl::of(&fs, &namespace).await?;
     if args.json {
-        println!("{}", document(&namespace));
+        println!("{}", document(&namespace, ttl));
     } else {
-        println!("{}", layout(&namespace));
+        println!("{}", layout(&namespace, ttl));
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn layout(namespace: &Namespace) -> String {
+fn layout(namespace: &Namespace, ttl: ShownTtl) -> String {
     let secrets = namespace.secret_names.iter().map(|name| (name.as_str(), HIDDEN));
     let properties = namespace.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let all: BTreeMap<&str, &str> = properties.chain(secrets).collect();
     let all: Vec<String> = all.into_iter().map(|(name, value)| format!("{name}={value}")).collect();
     format!(
         "NamespaceStatus{{name={}, path={}, ufsPath={}, mountId={}, creationTimeMs={}, wPolicy={}, rPolicy={}, \
-         readOnly={}, shared={}, ttl=-1, ttlAction=FREE, properties={{{}}}}}",
+         readOnly={}, shared={}, ttl={}, ttlAction={}, properties={{{}}}}}",
         namespace.name,
         namespace.path,
         namespace.ufs_uri,
@@ -47,6 +50,8 @@ fn layout(namespace: &Namespace) -> String {
         read_name(namespace.read_policy),
         namespace.read_only,
         namespace.shared,
+        ttl.ms,
+        ttl.action,
         all.join(", ")
     )
 }
@@ -59,7 +64,7 @@ mod tests {
     #[test]
     fn layout_hides_secrets() {
         assert_eq!(
-            layout(&namespace()),
+            layout(&namespace(), ShownTtl::NONE),
             "NamespaceStatus{name=lake, path=/lake, ufsPath=s3://bucket/, mountId=2, creationTimeMs=1763838000007, \
              wPolicy=CACHE_THROUGH, rPolicy=CACHE_CONSISTENT, readOnly=false, shared=true, ttl=-1, ttlAction=FREE, \
              properties={goosefs.underfs.s3.region=r, s3a.secretKey=******}}"

@@ -33,6 +33,7 @@ pub fn rows(private: &Files, public: &Files, store: &NewNamespace, ports: &Ports
     open_to_all(&mut table);
     access_keys(&mut table);
     unimplemented(&mut table);
+    freshness(&mut table);
     cluster_key_only(&mut table);
     superuser_only(&mut table, ports);
     namespaces(&mut table, store);
@@ -106,10 +107,9 @@ fn unimplemented(table: &mut Table) {
     let mut absent = |service, methods| table.empty(Unimplemented, service, methods);
     absent(
         FILE_SYSTEM,
-        "CheckConsistency GetSyncPathList Mount SetAcl StartSync StopSync Unmount
+        "Mount SetAcl Unmount
          UpdateMount UpdateUfsMode GetStateLockHolders GetDelegationToken RenewDelegationToken CancelDelegationToken
-         CreateSymlink GetLinkTarget checkPersistenceDone retryFailedPersistence countFailedPersistence
-         listFailedPersistence",
+         CreateSymlink GetLinkTarget",
     );
     absent(
         WORKER_MANAGER,
@@ -126,6 +126,21 @@ fn unimplemented(table: &mut Table) {
         "/com.qcloud.cos.goosefs.grpc.block.WorkerManagerMasterWorkerService",
         "BlockHeartbeat GetWorkerId RegisterWorker BlockApplyRate",
     );
+}
+
+fn freshness(table: &mut Table) {
+    table.empty(PermissionDenied, FILE_SYSTEM, "GetSyncPathList checkPersistenceDone retryFailedPersistence");
+    table.empty(PermissionDenied, FILE_SYSTEM, "countFailedPersistence listFailedPersistence");
+    table.denied(admin::ListSyncPointsRequest {});
+    table.denied(admin::ListTtlsRequest::default());
+    table.denied(message!(StartSyncPRequest { path: "/lake/public" }));
+    table.denied(message!(StopSyncPRequest { path: "/lake/public" }));
+    table.denied(message!(admin::AddSyncPointRequest { path: "/lake/public" }));
+    table.denied(message!(admin::SetTtlRequest { path: "/lake/public", ttl_ms: 1_u64 }));
+    table.denied(message!(admin::GetTtlRequest { path: "/lake/private/cached" }));
+    table.denied(message!(CheckConsistencyPRequest { path: "/lake/private" }));
+    let compare = message!(admin::CompareWithStoreRequest { path: "/lake/private", repair: true });
+    table.grpc(PermissionDenied, "/goosefs.v1.DataFreshness", "CompareWithStore", compare);
 }
 
 fn cluster_key_only(table: &mut Table) {

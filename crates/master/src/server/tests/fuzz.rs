@@ -179,8 +179,7 @@ fn fuzz_calls_of_a_client() {
         "calls_of_a_client",
         |_, _| samples(),
         |master, key, bytes| {
-            let (handle, checks) = (master.handle.clone(), Arc::new(SyncTimes::default()));
-            let fs = FileSystem { handle, checks, key: key.clone() };
+            let fs = super::official_rpcs::file_system(master, key.clone());
             tokio::runtime::Handle::current().block_on(make_call(&fs, bytes))
         },
     );

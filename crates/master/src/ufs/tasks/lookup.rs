@@ -33,7 +33,7 @@ pub(super) async fn list(
 }
 
 /// What stands at `key` with its parents: each level is asked for, so that a file in the middle is seen.
-pub(super) async fn chain(store: &dyn UnderStore, key: &Key) -> Result<Vec<Found>, TaskError> {
+pub async fn chain(store: &dyn UnderStore, key: &Key) -> Result<Vec<Found>, TaskError> {
     let Some(last) = store.stat(key).await.map_err(refused)? else { return Ok(Vec::new()) };
     let trimmed = key.as_str().trim_end_matches('/');
     let mut out = Vec::new();
@@ -48,7 +48,7 @@ pub(super) async fn chain(store: &dyn UnderStore, key: &Key) -> Result<Vec<Found
 }
 
 /// None for what cannot be a name of ours.
-pub(super) fn found(info: &ObjectInfo) -> Option<Found> {
+pub fn found(info: &ObjectInfo) -> Option<Found> {
     Some(Found {
         name: Name::new(info.key.name()).ok()?,
         directory: info.kind == ObjectKind::Dir,

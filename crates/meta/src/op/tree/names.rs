@@ -34,6 +34,12 @@ impl Run<'_, '_, '_> {
             let message = format!("another program has overwritten {} in the under store; it was kept", source.path);
             return Ok(Some(TreeFailure::refused(message)));
         }
+        if let DeleteScope::NotModifiedAfter(cutoff) = scope {
+            let is_newer =
+                |object: &RecordedObject| object.version.mtime_ns.is_none_or(|ns| ns / 1_000_000 > cutoff.0.into());
+            let why = format!("{} has not expired: its object was written within the TTL", source.path);
+            return Ok(objects.iter().any(is_newer).then(|| TreeFailure::refused(why)));
+        }
         let is_below = |object: &&RecordedObject| object.key != source.key && object.key.starts_with(&source.key);
         // An object with a directory's key is only a marker if it has no content.
         let keeps_content = scope == DeleteScope::Empty && self.step.is_native();
@@ -41,7 +47,9 @@ impl Run<'_, '_, '_> {
         let mut stale = Vec::new();
         for object in objects.iter().filter(|object| is_below(object) || (keeps_content && has_content(object))) {
             match (scope, object.role) {
-                (DeleteScope::All, _) | (_, ObjectRole::Temporary) | (DeleteScope::Listed, ObjectRole::Unlisted) => {}
+                (DeleteScope::All | DeleteScope::NotModifiedAfter(_), _)
+                | (_, ObjectRole::Temporary)
+                | (DeleteScope::Listed, ObjectRole::Unlisted) => {}
                 (DeleteScope::Empty | DeleteScope::Unchanged, _) => stale.push((top.last().clone(), &object.key)),
                 (DeleteScope::Listed, ObjectRole::Data | ObjectRole::CommitMarker) => {
                     if let Lookup::MissingIn(directory) = self.look_up(&top, &object.key)?
@@ -55,11 +63,13 @@ impl Run<'_, '_, '_> {
         let Some((directory, key)) = stale.first() else { return Ok(None) };
         let message = match scope {
             DeleteScope::Empty => Reject::NotEmpty(source.path.clone()).to_string(),
-            DeleteScope::Listed | DeleteScope::All | DeleteScope::Unchanged => format!(
-                "{} has gained objects in the under store since it was listed, such as {key:?}; nothing was deleted: \
+            DeleteScope::Listed | DeleteScope::All | DeleteScope::Unchanged | DeleteScope::NotModifiedAfter(_) => {
+                format!(
+                    "{} has gained objects in the under store since it was listed, such as {key:?}; nothing was deleted: \
                  list it and remove it again, or pass the unchecked option (-U)",
-                directory.path
-            ),
+                    directory.path
+                )
+            }
         };
         for (directory, _) in &stale {
             self.step.edit_directory(directory, |directory| directory.loaded = false)?;

@@ -1,0 +1,104 @@
+//! Active sync, consistency checks and TTLs.
+
+use super::mutation_as;
+use crate::{Error, FileSystem, Result};
+use proto::admin::data_freshness_client::DataFreshnessClient;
+use proto::admin::{
+    AddSyncPointRequest, CompareWithStoreRequest, GetTtlRequest, Inconsistency, ListSyncPointsRequest, ListTtlsRequest,
+    SetTtlRequest, SyncPoint, TtlAction, TtlRule,
+};
+use proto::convert::operation_id::to_admin;
+use proto::grpc::file::{RetryFailedPersistencePRequest, StopSyncPOptions, StopSyncPRequest};
+use std::time::Duration;
+use types::GfsPath;
+
+/// Options for [`FileSystem::check_consistency`].
+#[derive(Clone, Copy, Default, Debug)]
+pub struct CheckConsistency {
+    /// Update the namespace from the under store, which is never modified.
+    pub repair: bool,
+    /// Concurrent lookups in the under store. 0 selects the master's default.
+    pub concurrency: u32,
+}
+
+impl FileSystem {
+    /// Makes a directory a sync point, or changes its options. With `prefetch`, new files are loaded into the cache.
+    ///
+    /// Errors: NotFound, Denied except for superusers, Precondition if it overlaps another sync point.
+    pub async fn start_sync(&self, path: &GfsPath, prefetch: bool) -> Result<()> {
+        let request =
+            AddSyncPointRequest { path: path.to_string(), prefetch, operation: Some(to_admin(self.operation_id())) };
+        self.shared.master.ask("start syncing", path.as_str(), request).await.map(drop)
+    }
+
+    /// Removes a sync point. Errors: Denied except for superusers, Precondition if there is none at `path`.
+    pub async fn stop_sync(&self, path: &GfsPath) -> Result<()> {
+        let options = Some(StopSyncPOptions { common_options: mutation_as(self.operation_id()) });
+        let request = StopSyncPRequest { path: Some(path.to_string()), options };
+        self.shared.master.ask("stop syncing", path.as_str(), request).await.map(drop)
+    }
+
+    /// Lists the sync points in path order. Errors: Denied except for superusers.
+    pub async fn sync_points(&self) -> Result<Vec<SyncPoint>> {
+        Ok(self.shared.master.ask("list", "sync points", ListSyncPointsRequest {}).await?.points)
+    }
+
+    /// Compares a file or tree with its under store, and passes each difference to `report`. Errors: NotFound, Denied.
+    pub async fn check_consistency(
+        &self,
+        path: &GfsPath,
+        options: CheckConsistency,
+        mut report: impl FnMut(Inconsistency),
+    ) -> Result<()> {
+        let CheckConsistency { repair, concurrency } = options;
+        let call = |service| async move {
+            let request = CompareWithStoreRequest { path: path.to_string(), repair, concurrency };
+            DataFreshnessClient::new(service).compare_with_store(request).await.map(tonic::Response::into_inner)
+        };
+        let mut steps = self.shared.master.call("check", path.as_str(), call).await?;
+        while let Some(step) =
+            steps.message().await.map_err(|status| Error::refused("check", path.as_str(), &status))?
+        {
+            step.found.into_iter().for_each(&mut report);
+        }
+        Ok(())
+    }
+
+    /// Sets or removes the TTL of a file, or of the files below a directory. Errors: NotFound, Denied except for the owner.
+    pub async fn set_ttl(&self, path: &GfsPath, ttl: Option<(Duration, TtlAction)>) -> Result<()> {
+        let request = SetTtlRequest {
+            path: path.to_string(),
+            ttl_ms: ttl.map(|(lifetime, _)| u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX)),
+            action: ttl.unwrap_or_default().1.into(),
+            operation: Some(to_admin(self.operation_id())),
+        };
+        self.shared.master.ask("change the TTL of", path.as_str(), request).await.map(drop)
+    }
+
+    /// Returns the TTL that applies to a path: its own, or an inherited one. Errors: NotFound, Denied.
+    pub async fn ttl(&self, path: &GfsPath) -> Result<Option<TtlRule>> {
+        Ok(self
+            .shared
+            .master
+            .ask("get the TTL of", path.as_str(), GetTtlRequest { path: path.to_string() })
+            .await?
+            .rule)
+    }
+
+    /// Lists all TTLs in path order. Errors: Denied except for superusers.
+    pub async fn ttls(&self) -> Result<Vec<TtlRule>> {
+        let (mut rules, mut next) = (Vec::new(), Some(0));
+        while let Some(cursor) = next {
+            let page = self.shared.master.ask("list", "TTLs", ListTtlsRequest { cursor }).await?;
+            rules.extend(page.rules);
+            next = page.next;
+        }
+        rules.sort_by(|a, b| a.path.cmp(&b.path));
+        Ok(rules)
+    }
+
+    /// Retries all failed and parked uploads now, and returns whether there were any. Errors: Denied except for superusers.
+    pub async fn retry_failed_persists(&self) -> Result<bool> {
+        Ok(self.shared.master.ask("retry", "failed uploads", RetryFailedPersistencePRequest {}).await?.effective())
+    }
+}

@@ -1,0 +1,18 @@
+//! Sync points that fail or lag.
+
+use super::Finding;
+use crate::cmd::fs::sync::{document, table};
+use client::SyncPoint;
+
+pub fn finding(mut points: Vec<SyncPoint>) -> Finding {
+    let documents = points.iter().map(document).collect();
+    points.retain(|point| point.overdue || !point.last_error.is_empty());
+    let text = match points.is_empty() {
+        true => String::new(),
+        false => format!(
+            "Sync points that may show outdated files:\n{}Check the under store and its credential. The master keeps trying.\n",
+            table(&points)
+        ),
+    };
+    Finding::of("no sync point fails or lags", text, documents)
+}

@@ -1,0 +1,61 @@
+//! `goosefs ns setTtl` and `unsetTtl`. A namespace's TTL is that of its root directory.
+
+use super::find;
+use crate::cmd::fs::ttl::{Rule, action_name, unset};
+use crate::cmd::{Context, Done};
+use client::{FileSystem, Namespace};
+use types::{ErrorKind, GfsPath};
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = "The TTL applies to each file. Files that are already older expire at the next check.\n\n\
+                        Example:\n  goosefs ns setTtl --action free lake 7d")]
+pub struct SetArgs {
+    #[arg(value_name = "NAMESPACE", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: String,
+    #[command(flatten)]
+    rule: Rule,
+}
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Example:\n  goosefs ns unsetTtl lake")]
+pub struct UnsetArgs {
+    #[arg(value_name = "NAMESPACE")]
+    name: String,
+}
+
+pub async fn run_set(args: &SetArgs, context: &Context) -> Done {
+    let fs = context.connect().await?;
+    args.rule.set(&fs, &GfsPath::parse(&find(&fs, &args.name).await?.path)?).await
+}
+
+pub async fn run_unset(args: &UnsetArgs, context: &Context) -> Done {
+    let fs = context.connect().await?;
+    unset(&fs, &GfsPath::parse(&find(&fs, &args.name).await?.path)?).await
+}
+
+/// A TTL as `ns ls` and `ns stat` show it.
+#[derive(Clone, Copy)]
+pub struct ShownTtl {
+    pub ms: i64,
+    pub action: &'static str,
+}
+
+impl ShownTtl {
+    pub const NONE: ShownTtl = ShownTtl { ms: -1, action: "FREE" };
+
+    pub async fn of(fs: &FileSystem, namespace: &Namespace) -> anyhow::Result<ShownTtl> {
+        let rule = match fs.ttl(&GfsPath::parse(&namespace.path)?).await {
+            // Anybody may list namespaces, also on a master of an earlier release and during an unmount.
+            Err(error)
+                if matches!(error.kind(), ErrorKind::Denied | ErrorKind::Unimplemented | ErrorKind::NotFound) =>
+            {
+                None
+            }
+            rule => rule?,
+        };
+        Ok(rule.map_or(ShownTtl::NONE, |rule| ShownTtl {
+            ms: rule.ttl_ms.try_into().unwrap_or(i64::MAX),
+            action: action_name(&rule),
+        }))
+    }
+}

@@ -1,0 +1,131 @@
+//! Active sync: keeps the namespace below each sync point equal to its under store.
+//!
+//! The leader runs three loops per sync point. One polls the store with a recursive listing, one looks up the paths
+//! that event notifications name, and one prefetches new files. Only the sync points are journaled: a new leader starts
+//! with a poll, which makes up for lost notifications. See `docs/design/0032-active-sync-and-ttl.md`.
+
+mod check;
+mod events;
+mod outline;
+mod reconcile;
+mod scan;
+mod watch;
+
+pub use check::{ConsistencyCheck, Inconsistency};
+pub use events::parse_events;
+pub use watch::SyncStatus;
+
+use crate::error::Error;
+use crate::fs::{FileSystem, Freshness};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use meta::{ActiveSyncOp, Op, SyncPoint};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::{Notify, Semaphore};
+use types::{GfsPath, Monotonic, OperationId, Principal};
+use watch::Watch;
+
+/// Sync points that are polled at the same time.
+const CONCURRENT_POLLS: usize = 8;
+/// How soon a change of the sync points is noticed if nobody announces it, as after an unmount.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The leader's soft state.
+#[derive(Default)]
+pub struct ActiveSync {
+    /// Each lives only as long as its loops run.
+    watches: Mutex<Vec<Weak<Watch>>>,
+    points_changed: Notify,
+    changes: AtomicU64,
+    errors: AtomicU64,
+    events: AtomicU64,
+    dropped: AtomicU64,
+}
+
+/// Runs the loops of all sync points. Never returns.
+pub async fn run(fs: &FileSystem) {
+    let (shared, polls) = (fs.shared(), Semaphore::new(CONCURRENT_POLLS));
+    let (mut watches, mut running) = (BTreeMap::<GfsPath, Arc<Watch>>::new(), FuturesUnordered::new());
+    loop {
+        if let Ok(points) = shared.read_any(meta::sync_points) {
+            watches.extract_if(.., |_, watch| !points.contains(&watch.point)).for_each(|(_, watch)| watch.stop());
+            for point in points {
+                if !watches.contains_key(&point.path)
+                    && let Ok(Some(mount)) = shared.read_any(|read| meta::mount(read, point.mount))
+                {
+                    let watch = Arc::new(Watch::new(point, mount, shared.clock.monotonic()));
+                    running.push(watch.clone().run(fs, &polls));
+                    watches.insert(watch.point.path.clone(), watch);
+                }
+            }
+            *shared.active_sync.watches.lock() = watches.values().map(Arc::downgrade).collect();
+        }
+        tokio::select! {
+            biased;
+            _ = shared.timeout(RELOAD_INTERVAL, shared.active_sync.points_changed.notified()) => {}
+            Some(()) = running.next() => {}
+        }
+    }
+}
+
+impl ActiveSync {
+    /// Queues a lookup of each object that lies below a sync point, and returns their number.
+    pub fn notify(&self, objects: &[events::Object]) -> usize {
+        count(&self.events, objects.len());
+        self.watches().iter().map(|watch| watch.notify(objects, self)).sum()
+    }
+
+    pub fn metrics(&self, now: Monotonic, set: &mut impl FnMut(String, u64)) {
+        let statuses: Vec<SyncStatus> = self.watches().iter().map(|watch| watch.status(now)).collect();
+        let lag = statuses.iter().map(|status| status.lag).max().unwrap_or_default();
+        let mut set = |name: &str, value| set(format!("Master.ActiveSync{name}"), value);
+        set("Points", statuses.len() as u64);
+        set("FailingPoints", statuses.iter().filter(|status| status.last_error.is_some()).count() as u64);
+        set("LagMs", u64::try_from(lag.as_millis()).unwrap_or(u64::MAX));
+        set("Changes", self.changes.load(Ordering::Relaxed));
+        set("Errors", self.errors.load(Ordering::Relaxed));
+        set("Events", self.events.load(Ordering::Relaxed));
+        set("Dropped", self.dropped.load(Ordering::Relaxed));
+    }
+
+    fn watches(&self) -> Vec<Arc<Watch>> {
+        self.watches.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+}
+
+impl FileSystem {
+    /// Starts or stops a sync point.
+    pub async fn change_sync_point(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        op: ActiveSyncOp,
+    ) -> Result<(), Error> {
+        self.who(principal).check_superuser("start or stop active sync")?;
+        if let ActiveSyncOp::Start { path, .. } = &op {
+            self.status(principal, path, Freshness::Once).await?;
+        }
+        self.submit(principal, operation, Op::ActiveSync(op)).await?;
+        self.shared().active_sync.points_changed.notify_one();
+        Ok(())
+    }
+
+    pub async fn sync_points(&self, principal: &Principal) -> Result<Vec<(SyncPoint, SyncStatus)>, Error> {
+        self.who(principal).check_superuser("list the sync points")?;
+        let points = self.handle.read(meta::sync_points).await?;
+        let (watches, now) = (self.shared().active_sync.watches(), self.shared().clock.monotonic());
+        let with_status = |point| {
+            let status = watches.iter().find(|watch| watch.point == point).map(|watch| watch.status(now));
+            (point, status.unwrap_or_default())
+        };
+        Ok(points.into_iter().map(with_status).collect())
+    }
+}
+
+fn count(counter: &AtomicU64, amount: usize) {
+    counter.fetch_add(amount as u64, Ordering::Relaxed);
+}

@@ -1,0 +1,97 @@
+//! Finds, and optionally repairs, the paths at which clients see something other than the under store.
+
+use super::reconcile::Reconciler;
+use super::scan::Scan;
+use crate::error::Error;
+use crate::fs::{FileSystem, Freshness};
+use meta::{Caller, Difference, Observation, Read, StoreError};
+use types::{GfsPath, Principal, Right};
+
+const CONCURRENCY_MAX: usize = 256;
+
+pub struct Inconsistency {
+    pub path: GfsPath,
+    pub difference: Difference,
+    pub repaired: bool,
+}
+
+pub struct ConsistencyCheck {
+    tree: Reconciler,
+    who: Caller,
+    repair: bool,
+    /// The observations of a single file.
+    file: Option<Vec<Observation>>,
+    scan: Option<Scan>,
+}
+
+impl ConsistencyCheck {
+    /// Needs read permission, also for a repair, which changes no more than a forced listing does.
+    pub async fn new(
+        fs: &FileSystem,
+        principal: &Principal,
+        path: GfsPath,
+        repair: bool,
+    ) -> Result<ConsistencyCheck, Error> {
+        let (status, who) = (fs.status(principal, &path, Freshness::Once).await?, fs.who(principal));
+        who.check(Right::READ, &status.spot.inode, &path)?;
+        let tree = Reconciler::new(fs.clone(), status.mount, path.clone());
+        let (file, scan) = match status.spot.inode.is_directory() {
+            true => (None, Some(Scan::new(tree.clone()).await?)),
+            false => (Some(tree.observe(&[path]).await?), None),
+        };
+        Ok(ConsistencyCheck { tree, who, repair, file, scan })
+    }
+
+    /// Sets the number of concurrent lookups. 0 keeps the default.
+    pub fn set_concurrency(&mut self, lookups: usize) {
+        if lookups > 0 {
+            self.tree.concurrency = lookups.min(CONCURRENCY_MAX);
+        }
+    }
+
+    /// Returns the findings of the next step, which may be none.
+    pub async fn next(&mut self) -> Result<Option<Vec<Inconsistency>>, Error> {
+        let Some(listed) = self.next_observations().await? else { return Ok(None) };
+        // A second look rules out the files that clients changed during the listing.
+        let suspects: Vec<GfsPath> = self.inconsistencies(&listed).await?.into_iter().map(|it| it.path).collect();
+        let confirmed = self.tree.observe(&suspects).await?;
+        let mut found = self.inconsistencies(&confirmed).await?;
+        if self.repair {
+            let overtaken = self.tree.apply(&confirmed).await?.overtaken;
+            let left = self.tree.refresh(overtaken).await?.overtaken;
+            found.iter_mut().for_each(|it| it.repaired = !left.contains(&it.path));
+        }
+        Ok(Some(found))
+    }
+
+    async fn next_observations(&mut self) -> Result<Option<Vec<Observation>>, Error> {
+        let Some(scan) = &mut self.scan else { return Ok(self.file.take()) };
+        match scan.next().await? {
+            None if scan.is_truncated() => Err(Error::Refused(format!(
+                "more paths below {} were deleted in the store than one check covers; repair them and check again",
+                self.tree.top
+            ))),
+            next => Ok(next),
+        }
+    }
+
+    async fn inconsistencies(&self, observations: &[Observation]) -> Result<Vec<Inconsistency>, Error> {
+        let mut found = Vec::new();
+        for (Observation { path, .. }, difference) in self.tree.differences(observations).await? {
+            if difference != Difference::NotLoaded
+                && self.tree.fs.handle.read(|read| self.is_visible(read, &path)).await?
+            {
+                found.push(Inconsistency { path, difference, repaired: false });
+            }
+        }
+        Ok(found)
+    }
+
+    /// Whether the caller could find the path by listing directories from the top.
+    fn is_visible(&self, read: &dyn Read, path: &GfsPath) -> Result<bool, StoreError> {
+        let Ok(resolved) = meta::resolve(read, &self.who, path)? else { return Ok(false) };
+        let mut above = resolved.spots.iter().filter(|spot| spot.path.is_within(&self.tree.top) && spot.path != *path);
+        Ok(resolved.missing.len() <= 1
+            && above.all(|spot| self.who.check(Right::READ, &spot.inode, &spot.path).is_ok()))
+    }
+}

@@ -1,0 +1,160 @@
+//! Looks up paths in the under store, and journals the observations that differ from the namespace.
+
+use crate::background::yield_now;
+use crate::core::{LoadRequest, TaskError};
+use crate::error::Error;
+use crate::fs::FileSystem;
+use crate::fs::yielding::STEP;
+use crate::ufs::tasks::lookup::chain;
+use futures::future::try_join_all;
+use meta::{ActiveSyncOp, Caller, Difference, Mount, Observation, Op, Reject, Spot};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use types::{GfsPath, Principal};
+use ufs::{Key, UnderStore};
+
+/// Observations in one log entry. With the longest paths it has about 2 MiB.
+pub(super) const BATCH: usize = 500;
+const CONCURRENT_LOOKUPS: usize = 32;
+/// Lookups of a path that clients keep overtaking.
+const LOOKUP_ROUNDS: usize = 3;
+
+/// Works on the tree at `top`, and never removes `top` itself if it is a directory.
+#[derive(Clone)]
+pub(super) struct Reconciler {
+    pub fs: FileSystem,
+    pub top: GfsPath,
+    pub concurrency: usize,
+    mount: Arc<Mount>,
+}
+
+#[derive(Default)]
+pub(super) struct Progress {
+    pub applied: Vec<Observation>,
+    /// Paths that still differ, because the namespace changed after the store was asked.
+    pub overtaken: Vec<GfsPath>,
+}
+
+impl Reconciler {
+    pub fn new(fs: FileSystem, mount: Arc<Mount>, top: GfsPath) -> Reconciler {
+        Reconciler { fs, top, concurrency: CONCURRENT_LOOKUPS, mount }
+    }
+
+    pub fn store(&self) -> Result<Arc<dyn UnderStore>, TaskError> {
+        self.fs.stores.get(self.mount.id)
+    }
+
+    /// Returns None if the store cannot hold the path.
+    pub fn key(&self, path: &GfsPath) -> Option<Key> {
+        Key::parse(path.below(&self.mount.path)?).ok()
+    }
+
+    /// Returns the directory at `path`, if there is one in this mount.
+    pub async fn directory(&self, path: &GfsPath) -> Result<Option<Spot>, Error> {
+        let status = self.fs.handle.read(|read| meta::status(read, &Caller::system(), path)).await?;
+        Ok(status
+            .ok()
+            .map(|status| status.spot)
+            .filter(|spot| spot.mount == self.mount.id && spot.inode.is_directory()))
+    }
+
+    /// Loads the top directory and its ancestors again if a client has removed them.
+    pub async fn restore_top(&self) -> Result<(), Error> {
+        if self.directory(&self.top).await?.is_none() {
+            self.refresh(vec![self.top.clone()]).await?;
+        }
+        Ok(())
+    }
+
+    pub async fn differences(&self, observations: &[Observation]) -> Result<Vec<(Observation, Difference)>, Error> {
+        let mut found = Vec::new();
+        for step in observations.chunks(STEP) {
+            found.extend(self.fs.handle.read(|read| meta::differences(read, self.mount.id, step)).await?);
+            yield_now().await;
+        }
+        Ok(found)
+    }
+
+    /// Journals the observations that differ. Directories must precede their entries.
+    pub async fn apply(&self, observations: &[Observation]) -> Result<Progress, Error> {
+        let mut applied: Vec<Observation> =
+            self.differences(observations).await?.into_iter().map(|(it, _)| it).collect();
+        if applied.is_empty() {
+            return Ok(Progress::default());
+        }
+        // A removal would overtake the insertions into its directory that follow it.
+        applied.sort_by_key(|observation| observation.found.is_none());
+        for batch in applied.chunks(BATCH) {
+            let op = ActiveSyncOp::Apply { mount: self.mount.id, observations: batch.to_vec() };
+            self.fs.submit(&Principal::system(), None, Op::ActiveSync(op)).await?;
+        }
+        let overtaken: BTreeSet<GfsPath> =
+            self.differences(observations).await?.into_iter().map(|(it, _)| it.path).collect();
+        applied.retain(|observation| !overtaken.contains(&observation.path));
+        Ok(Progress { applied, overtaken: overtaken.into_iter().collect() })
+    }
+
+    /// Brings paths up to date with one lookup each, and repeats the lookups that clients overtake.
+    pub async fn refresh(&self, mut paths: Vec<GfsPath>) -> Result<Progress, Error> {
+        let mut applied = Vec::new();
+        for round in 1..=LOOKUP_ROUNDS {
+            let observations = self.observe(&paths).await?;
+            let progress = self.apply(&observations).await?;
+            applied.extend(progress.applied);
+            paths = progress.overtaken;
+            if round == LOOKUP_ROUNDS - 1 {
+                self.reload_parents(&observations).await?;
+            }
+        }
+        Ok(Progress { applied, overtaken: paths })
+    }
+
+    /// Any delete in a directory overtakes all lookups of new names in it, so constant deletes would starve them. A
+    /// load session is immune, because it records the deleted names.
+    async fn reload_parents(&self, observations: &[Observation]) -> Result<(), Error> {
+        let mut added = self.differences(observations).await?;
+        added.retain(|(_, difference)| *difference == Difference::Added);
+        let parents: BTreeSet<GfsPath> = added.iter().filter_map(|(it, _)| it.path.parent()).collect();
+        for parent in parents {
+            let Some(Spot { inode, mount, key, .. }) = self.directory(&parent).await? else { continue };
+            let request = LoadRequest::Directory { inode: inode.id, mount, key: key.to_string(), compare: true };
+            // If the load fails, the paths remain for the last round and the next poll.
+            while let Ok(false) = self.fs.handle.want_listing(request.clone()).await {}
+        }
+        Ok(())
+    }
+
+    /// Asks the store about each path. The result is sorted, and includes the missing ancestors of new objects.
+    pub async fn observe(&self, paths: &[GfsPath]) -> Result<Vec<Observation>, Error> {
+        let mut observations = Vec::new();
+        for group in paths.chunks(self.concurrency) {
+            let lookups: Vec<_> = group.iter().map(|path| self.observe_one(path)).collect();
+            observations.extend(try_join_all(lookups).await?.into_iter().flatten());
+        }
+        observations.sort_by(|a, b| a.path.cmp(&b.path));
+        observations.dedup_by(|a, b| a.path == b.path);
+        Ok(observations)
+    }
+
+    async fn observe_one(&self, path: &GfsPath) -> Result<Vec<Observation>, Error> {
+        let seen = self.fs.shared().applied();
+        let (path, levels, may_vanish) =
+            match self.fs.handle.read(|read| meta::resolve(read, &Caller::system(), path)).await? {
+                Ok(resolved) => {
+                    let inode = &resolved.last().inode;
+                    let is_top = *path == self.top && inode.is_directory();
+                    (path.clone(), resolved.missing.len().max(1), inode.is_in_store() && !is_top)
+                }
+                // The store decides whether the file still hides the keys below its name.
+                Err(Reject::ParentIsFile(file)) => (file, 1, true),
+                Err(reject) => return Err(reject.into()),
+            };
+        let Some(key) = self.key(&path).filter(|key| !key.is_root()) else { return Ok(Vec::new()) };
+        let found = chain(&*self.store()?, &key).await?;
+        if found.is_empty() && may_vanish {
+            return Ok(vec![Observation { path, found: None, seen }]);
+        }
+        let upwards = std::iter::successors(Some(path), GfsPath::parent).zip(found.into_iter().rev());
+        Ok(upwards.take(levels).map(|(path, found)| Observation { path, found: Some(found), seen }).collect())
+    }
+}

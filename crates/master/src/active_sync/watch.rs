@@ -1,0 +1,213 @@
+//! The loops and the status of one sync point.
+
+use super::events::Object;
+use super::reconcile::{Progress, Reconciler};
+use super::scan::Scan;
+use super::{ActiveSync, count};
+use crate::error::Error;
+use crate::fs::FileSystem;
+use futures::future::join3;
+use meta::{JobSpec, JobWork, Mount, Observation, SyncPoint};
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, Semaphore};
+use types::{GfsPath, Monotonic, UnixMs};
+use ufs::StoreUri;
+
+/// Paths that wait for a lookup, and paths that wait for a prefetch. Further ones are dropped and counted.
+const QUEUED_MAX: usize = 100_000;
+const HINT_BATCH: usize = 128;
+/// Even the longest paths stay within the size limit of a job.
+const PREFETCH_BATCH: usize = 500;
+const JOB_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// A sync point is overdue after three polling periods plus this time.
+const OVERDUE_MARGIN: Duration = Duration::from_secs(60);
+
+/// The state of a sync point under the current leader.
+#[derive(Clone, Default)]
+pub struct SyncStatus {
+    /// The start of the last successful poll.
+    pub synced: Option<UnixMs>,
+    /// The time since then, or since polling began.
+    pub lag: Duration,
+    /// Cleared by the next successful poll.
+    pub last_error: Option<String>,
+    pub polls: u64,
+    pub changes: u64,
+    lag_from: Monotonic,
+    poll_duration: Duration,
+}
+
+impl SyncStatus {
+    /// The first poll is never overdue, because the size of the tree is unknown.
+    pub fn is_overdue(&self, interval: Duration) -> bool {
+        self.polls > 0 && self.lag > 3 * interval.max(self.poll_duration) + OVERDUE_MARGIN
+    }
+}
+
+pub(super) struct Watch {
+    pub point: SyncPoint,
+    mount: Arc<Mount>,
+    status: Mutex<SyncStatus>,
+    hints: PathQueue,
+    new_files: PathQueue,
+    stopped: Notify,
+}
+
+impl Watch {
+    pub fn new(point: SyncPoint, mount: Arc<Mount>, now: Monotonic) -> Watch {
+        let status = Mutex::new(SyncStatus { lag_from: now, ..SyncStatus::default() });
+        Watch {
+            point,
+            mount,
+            status,
+            hints: PathQueue::default(),
+            new_files: PathQueue::default(),
+            stopped: Notify::new(),
+        }
+    }
+
+    pub fn status(&self, now: Monotonic) -> SyncStatus {
+        let status = self.status.lock().clone();
+        SyncStatus { lag: now.max(status.lag_from) - status.lag_from, ..status }
+    }
+
+    pub fn stop(&self) {
+        self.stopped.notify_one();
+    }
+
+    /// Queues the objects that lie below this sync point, and returns their number.
+    pub fn notify(&self, objects: &[Object], totals: &ActiveSync) -> usize {
+        let Ok(store) = StoreUri::parse(&self.mount.uri) else { return 0 };
+        let paths = objects.iter().filter_map(|object| object.path(&store, &self.mount.path));
+        self.hints.push(paths.filter(|path| path.is_within(&self.point.path)), totals)
+    }
+
+    /// Runs until [`Watch::stop`].
+    pub async fn run(self: Arc<Self>, fs: &FileSystem, polls: &Semaphore) {
+        let tree = Reconciler::new(fs.clone(), self.mount.clone(), self.point.path.clone());
+        tokio::select! {
+            biased;
+            () = self.stopped.notified() => {}
+            _ = join3(self.poll_regularly(&tree, polls), self.follow_hints(&tree), self.prefetch_new_files(fs)) => {}
+        }
+    }
+
+    async fn poll_regularly(&self, tree: &Reconciler, polls: &Semaphore) {
+        let shared = tree.fs.shared();
+        loop {
+            let permit = polls.acquire().await;
+            let (began, wall) = (shared.clock.monotonic(), shared.clock.unix());
+            let polled = self.poll(tree).await;
+            drop(permit);
+            let took = shared.clock.monotonic() - began;
+            match polled {
+                Ok(true) => {
+                    let mut status = self.status.lock();
+                    (status.synced, status.lag_from, status.poll_duration) = (Some(wall), began, took);
+                    status.last_error = None;
+                    status.polls += 1;
+                }
+                Ok(false) => {}
+                Err(error) => self.record_error(&tree.fs, "polling", &error),
+            }
+            shared.sleep(shared.config.active_sync_interval.saturating_sub(took)).await;
+        }
+    }
+
+    /// Compares the whole tree with the store. Returns false if some deletions are left for the next poll.
+    async fn poll(&self, tree: &Reconciler) -> Result<bool, Error> {
+        // The first poll also finds the files that predate the sync point.
+        let new_from = (self.status.lock().polls == 0).then_some(self.point.created);
+        tree.restore_top().await?;
+        let mut scan = Scan::new(tree.clone()).await?;
+        while let Some(observations) = scan.next().await? {
+            let Progress { applied, overtaken } = tree.apply(&observations).await?;
+            self.record_changes(&tree.fs, applied, new_from);
+            self.record_changes(&tree.fs, tree.refresh(overtaken).await?.applied, new_from);
+        }
+        Ok(!scan.is_truncated())
+    }
+
+    /// A notification only names a path. The store is asked for its state, so the order of events is irrelevant.
+    async fn follow_hints(&self, tree: &Reconciler) {
+        loop {
+            match tree.refresh(self.hints.take(HINT_BATCH).await).await {
+                Ok(progress) => self.record_changes(&tree.fs, progress.applied, None),
+                Err(error) => self.record_error(&tree.fs, "following a notification", &error),
+            }
+        }
+    }
+
+    /// Runs one job at a time, so that a busy bucket cannot fill the job queue.
+    async fn prefetch_new_files(&self, fs: &FileSystem) {
+        loop {
+            let paths = self.new_files.take(PREFETCH_BATCH).await;
+            if let Err(error) = self.prefetch(fs, paths.clone()).await {
+                self.record_error(fs, "prefetching", &error);
+                self.new_files.push(paths.into_iter(), &fs.shared().active_sync);
+                fs.shared().sleep(fs.shared().config.active_sync_interval).await;
+            }
+        }
+    }
+
+    async fn prefetch(&self, fs: &FileSystem, paths: Vec<GfsPath>) -> Result<(), Error> {
+        let owner = crate::jobs::principal(&self.point.owner);
+        let id = fs.submit_job(&owner, None, JobSpec::automatic(JobWork::Load { replicas: 1 }), paths).await?;
+        while fs.job(&owner, id).await.is_ok_and(|job| !job.state.is_finished()) {
+            fs.shared().sleep(JOB_CHECK_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    fn record_changes(&self, fs: &FileSystem, applied: Vec<Observation>, new_from: Option<UnixMs>) {
+        let totals = &fs.shared().active_sync;
+        count(&totals.changes, applied.len());
+        self.status.lock().changes += applied.len() as u64;
+        if self.point.prefetch {
+            let is_new_data = |it: &Observation| {
+                it.found.as_ref().is_some_and(|found| found.length > 0 && found.modified >= new_from)
+            };
+            self.new_files.push(applied.into_iter().filter(is_new_data).map(|it| it.path), totals);
+        }
+    }
+
+    fn record_error(&self, fs: &FileSystem, activity: &str, error: &Error) {
+        count(&fs.shared().active_sync.errors, 1);
+        if self.status.lock().last_error.replace(format!("{activity}: {error}")).is_none() {
+            tracing::warn!(path = ?self.point.path.as_str(), activity, %error, "active sync failed and will try again");
+        }
+    }
+}
+
+/// A bounded queue with one consumer.
+#[derive(Default)]
+struct PathQueue {
+    paths: Mutex<VecDeque<GfsPath>>,
+    filled: Notify,
+}
+
+impl PathQueue {
+    /// Returns the number of paths that fit.
+    fn push(&self, mut paths: impl Iterator<Item = GfsPath>, totals: &ActiveSync) -> usize {
+        let mut queued = self.paths.lock();
+        let before = queued.len();
+        queued.extend(paths.by_ref().take(QUEUED_MAX - before));
+        count(&totals.dropped, paths.count());
+        self.filled.notify_one();
+        queued.len() - before
+    }
+
+    /// Waits for a path, and returns up to `limit` distinct ones.
+    async fn take(&self, limit: usize) -> Vec<GfsPath> {
+        while self.paths.lock().is_empty() {
+            self.filled.notified().await;
+        }
+        let mut batch: Vec<GfsPath> = std::iter::from_fn(|| self.paths.lock().pop_front()).take(limit).collect();
+        batch.sort();
+        batch.dedup();
+        batch
+    }
+}

@@ -1,0 +1,110 @@
+//! The official RPCs for active sync and failed persists, which no official client library exposes.
+
+use super::*;
+use proto::grpc::file::file_system_master_client_service_server::FileSystemMasterClientService;
+use proto::grpc::file::*;
+
+fn request<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.extensions_mut().insert(Arc::new(Principal::system()));
+    request
+}
+
+pub(super) fn file_system(master: &Master, key: Arc<ClusterKey>) -> FileSystem {
+    let stores = Arc::new(Stores::new(master.handle.shared.clone(), key.clone()));
+    FileSystem { handle: master.handle.clone(), checks: Arc::default(), key, stores }
+}
+
+async fn started(dir: &Path) -> (Master, FileSystem) {
+    let config = MasterConfig::for_tests().below(dir);
+    let master = start(&config).await;
+    let fs = file_system(&master, Arc::new(ClusterKey::load(&config.key_file).expect("the cluster's key")));
+    until(&fs, async || fs.shared().check_jobs("sync points").is_ok()).await;
+    (master, fs)
+}
+
+async fn until(fs: &FileSystem, condition: impl AsyncFn() -> bool) {
+    let poll = async {
+        while !condition().await {
+            fs.handle.pause(Duration::ZERO).await.expect("the leader");
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), poll).await.expect("the condition holds in time");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sync_resolves_what_a_consistency_check_finds() {
+    let dir = tempfile::tempdir().unwrap();
+    let (master, fs) = started(dir.path()).await;
+    let path = || Some("/".to_owned());
+    let check = async || {
+        fs.check_consistency(request(CheckConsistencyPRequest { path: path(), options: None }))
+            .await
+            .unwrap()
+            .into_inner()
+            .inconsistent_paths
+    };
+    let points =
+        async || fs.get_sync_path_list(request(GetSyncPathListPRequest {})).await.unwrap().into_inner().sync_paths;
+    fs.list(&Principal::system(), &GfsPath::root(), crate::fs::Freshness::Once).await.unwrap();
+    std::fs::write(dir.path().join("ufs/new"), "x").unwrap();
+    assert_eq!(check().await, ["/new"]);
+
+    fs.start_sync(request(StartSyncPRequest { path: path(), options: None })).await.unwrap();
+    until(&fs, async || points().await[0].sync_status() == SyncPointStatus::InitiallySynced).await;
+    assert!(check().await.is_empty());
+    fs.stop_sync(request(StopSyncPRequest { path: path(), options: None })).await.unwrap();
+    assert!(points().await.is_empty());
+    master.stop(Duration::from_secs(10)).await.unwrap();
+}
+
+async fn park(fs: &FileSystem, path: &str) {
+    let (who, path) = (Principal::system(), GfsPath::parse(path).expect("a valid path"));
+    let submit = async |op| fs.submit(&who, None, op).await.expect("accepted");
+    let (mode, write_type) = (Mode::new(0o644), Some(WriteType::MustCache));
+    submit(Op::CreateFile(CreateFile {
+        path: path.clone(),
+        block_bytes: BLOCK_BYTES,
+        recursive: false,
+        mode,
+        write_type,
+    }))
+    .await;
+    fs.complete_file(request(CompleteFilePRequest { path: Some(path.to_string()), ..Default::default() }))
+        .await
+        .expect("completed");
+    let container = fs.status(&who, &path, crate::fs::Freshness::Never).await.expect("created").spot.inode.container;
+    submit(Op::SchedulePersist(meta::SchedulePersist { path, after_ms: 3_600_000 })).await;
+    let (attempt, retry_after_ms) = (types::Attempt(0), meta::FailPersist::PARK);
+    submit(Op::FailPersist(meta::FailPersist { container, attempt, retry_after_ms, error: "conflict".into() })).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_persists_are_counted_listed_in_pages_and_retried() {
+    let dir = tempfile::tempdir().unwrap();
+    let (master, fs) = started(dir.path()).await;
+    let is_done = async || fs.check_persistence_done(request(Default::default())).await.unwrap().get_ref().done();
+    let retry = async || fs.retry_failed_persistence(request(Default::default())).await.unwrap().get_ref().effective();
+    assert!(is_done().await && !retry().await);
+    for path in ["/a", "/b", "/c"] {
+        park(&fs, path).await;
+    }
+    for (max_traverse_count, expected) in [(None, (3, true)), (Some(3), (3, true)), (Some(2), (2, false))] {
+        let count = fs.count_failed_persistence(request(CountFailedPersistencePRequest { max_traverse_count }));
+        let count = count.await.unwrap().into_inner();
+        assert_eq!((count.traversed_count(), count.traverse_finished()), expected);
+    }
+    let list = |marker| {
+        fs.list_failed_persistence(request(ListFailedPersistencePRequest { max_files_count: Some(2), marker }))
+    };
+    let first = list(None).await.unwrap().into_inner();
+    let second = list(first.next_marker.clone()).await.unwrap().into_inner();
+    assert!(first.truncated() && !second.truncated());
+    assert_eq!([first.failed_files, second.failed_files].concat(), ["/a", "/b", "/c"]);
+    assert_eq!(list(Some("x".into())).await.unwrap_err().code(), tonic::Code::InvalidArgument);
+
+    assert!(!is_done().await && retry().await);
+    let pending = fs.handle.read(|read| meta::persists(read, None, 10)).await.unwrap();
+    assert!(pending.len() == 3 && pending.iter().all(|(_, persist)| !persist.is_parked()));
+    master.stop(Duration::from_secs(10)).await.unwrap();
+}

@@ -1,0 +1,161 @@
+//! goosefs.v1.DataFreshness, and the official RPCs for active sync and consistency checks.
+
+use super::{caller, path};
+use crate::active_sync::{ConsistencyCheck, Inconsistency, SyncStatus};
+use crate::error::Error;
+use crate::fs::{FileSystem, Freshness};
+use futures::stream;
+use meta::{ActiveSyncOp, Difference, Op, Read, StoreError, Ttl, TtlOp};
+use proto::admin::data_freshness_server::DataFreshness;
+use proto::admin::{self as wire, TtlAction};
+use proto::convert::operation_id::from_admin;
+use proto::grpc::file::{CheckConsistencyPResponse, SyncPointInfo, SyncPointStatus};
+use tonic::codegen::BoxStream;
+use tonic::{Request, Response, Status};
+use types::{GfsPath, InodeId, Principal};
+
+/// Rules in one response. With the longest paths it stays below the message limit.
+const TTL_PAGE: usize = 500;
+/// Official clients refuse messages of 4 MiB.
+const INCONSISTENT_BYTES_MAX: usize = 2 << 20;
+
+type Answer<T> = Result<Response<T>, Status>;
+
+#[tonic::async_trait]
+impl DataFreshness for FileSystem {
+    async fn add_sync_point(&self, request: Request<wire::AddSyncPointRequest>) -> Answer<wire::AddSyncPointResponse> {
+        let (who, request) = (caller(&request)?, request.into_inner());
+        let op = ActiveSyncOp::Start { path: path(Some(&request.path))?, prefetch: request.prefetch };
+        self.change_sync_point(&who, request.operation.map(from_admin), op).await?;
+        Ok(Response::new(wire::AddSyncPointResponse {}))
+    }
+
+    async fn list_sync_points(
+        &self,
+        request: Request<wire::ListSyncPointsRequest>,
+    ) -> Answer<wire::ListSyncPointsResponse> {
+        let points = self.sync_points(&*caller(&request)?).await?.into_iter().map(|(point, status)| wire::SyncPoint {
+            path: point.path.to_string(),
+            prefetch: point.prefetch,
+            synced_unix_ms: status.synced.map(|time| time.0),
+            lag_ms: u64::try_from(status.lag.as_millis()).unwrap_or(u64::MAX),
+            overdue: status.is_overdue(self.shared().config.active_sync_interval),
+            last_error: status.last_error.unwrap_or_default(),
+            polls: status.polls,
+            changes: status.changes,
+        });
+        Ok(Response::new(wire::ListSyncPointsResponse { points: points.collect() }))
+    }
+
+    async fn compare_with_store(
+        &self,
+        request: Request<wire::CompareWithStoreRequest>,
+    ) -> Answer<BoxStream<wire::CompareWithStoreResponse>> {
+        let (who, request) = (caller(&request)?, request.into_inner());
+        let mut check = ConsistencyCheck::new(self, &who, path(Some(&request.path))?, request.repair).await?;
+        check.set_concurrency(request.concurrency as usize);
+        Ok(Response::new(Box::pin(stream::try_unfold(check, next_findings))))
+    }
+
+    async fn set_ttl(&self, request: Request<wire::SetTtlRequest>) -> Answer<wire::SetTtlResponse> {
+        let (who, request) = (caller(&request)?, request.into_inner());
+        let action = match TtlAction::try_from(request.action) {
+            Ok(TtlAction::Free) => meta::TtlAction::Free,
+            Ok(TtlAction::DeleteOnlyGoosefs) => meta::TtlAction::DeleteOnlyGoosefs,
+            Ok(TtlAction::Delete) => meta::TtlAction::Delete,
+            Err(_) => {
+                return Err(Error::Invalid(format!("{} is not a TTL action; pass 0, 1 or 2", request.action)).into());
+            }
+        };
+        let (path, operation) = (path(Some(&request.path))?, request.operation.map(from_admin));
+        let looked = self.prepare(&who, operation, &path).await;
+        let op = TtlOp::Set { path, ttl: request.ttl_ms.map(|lifetime_ms| Ttl { lifetime_ms, action }) };
+        self.submit_after(looked, &who, operation, Op::Ttl(op)).await?;
+        Ok(Response::new(wire::SetTtlResponse {}))
+    }
+
+    async fn get_ttl(&self, request: Request<wire::GetTtlRequest>) -> Answer<wire::GetTtlResponse> {
+        let (principal, path) = (caller(&request)?, path(Some(&request.get_ref().path))?);
+        self.status(&principal, &path, Freshness::Once).await?;
+        let who = self.who(&principal);
+        let resolved = self.handle.read(|read| meta::resolve(read, &who, &path)).await?.map_err(Error::from)?;
+        let rule = self.handle.read(|read| meta::effective_ttl(read, &resolved)).await?;
+        Ok(Response::new(wire::GetTtlResponse { rule: rule.map(|(path, rule)| ttl_rule(&path, &rule)) }))
+    }
+
+    async fn list_ttls(&self, request: Request<wire::ListTtlsRequest>) -> Answer<wire::ListTtlsResponse> {
+        self.who(&*caller(&request)?).check_superuser("list all TTLs").map_err(Error::from)?;
+        let last = InodeId(request.get_ref().cursor);
+        Ok(Response::new(self.handle.read(|read| ttl_page(read, last)).await?))
+    }
+}
+
+async fn next_findings(
+    mut check: ConsistencyCheck,
+) -> Result<Option<(wire::CompareWithStoreResponse, ConsistencyCheck)>, Status> {
+    let to_wire = |Inconsistency { path, difference, repaired }| {
+        let change = match difference {
+            Difference::NotLoaded | Difference::Added => "added",
+            Difference::Changed => "changed",
+            Difference::Deleted => "deleted",
+        };
+        wire::Inconsistency { path: path.to_string(), change: change.to_owned(), repaired }
+    };
+    let found = check.next().await?;
+    Ok(found.map(|found| (wire::CompareWithStoreResponse { found: found.into_iter().map(to_wire).collect() }, check)))
+}
+
+fn ttl_page(read: &dyn Read, last: InodeId) -> Result<wire::ListTtlsResponse, StoreError> {
+    let (page, mut rules) = (meta::ttl_rules(read, last, TTL_PAGE)?, Vec::new());
+    for (inode, rule) in &page {
+        rules.extend(meta::by_inode(read, *inode)?.map(|status| ttl_rule(&status.spot.path, rule)));
+    }
+    Ok(wire::ListTtlsResponse { rules, next: page.get(TTL_PAGE - 1).map(|(inode, _)| inode.0) })
+}
+
+fn ttl_rule(path: &GfsPath, rule: &meta::TtlRule) -> wire::TtlRule {
+    let action = match rule.ttl.action {
+        meta::TtlAction::Free => TtlAction::Free,
+        meta::TtlAction::DeleteOnlyGoosefs => TtlAction::DeleteOnlyGoosefs,
+        meta::TtlAction::Delete => TtlAction::Delete,
+    };
+    wire::TtlRule {
+        path: path.to_string(),
+        ttl_ms: rule.ttl.lifetime_ms,
+        action: action.into(),
+        user: rule.owner.user.to_string(),
+    }
+}
+
+pub fn sync_point_info((point, status): (meta::SyncPoint, SyncStatus)) -> SyncPointInfo {
+    let state = match (status.synced, status.last_error) {
+        (Some(_), _) => SyncPointStatus::InitiallySynced,
+        (None, None) => SyncPointStatus::Syncing,
+        (None, Some(_)) => SyncPointStatus::NotInitiallySynced,
+    };
+    SyncPointInfo {
+        sync_point_uri: Some(point.path.to_string()),
+        sync_status: Some(state.into()),
+        timestamp_sec: status.synced.map(|time| time.0 / 1000),
+    }
+}
+
+/// Serves the official CheckConsistency, whose result must fit one message.
+pub async fn inconsistent_paths(
+    fs: &FileSystem,
+    who: &Principal,
+    path: GfsPath,
+) -> Result<CheckConsistencyPResponse, Error> {
+    let mut check = ConsistencyCheck::new(fs, who, path.clone(), false).await?;
+    let (mut inconsistent_paths, mut bytes) = (Vec::new(), 0);
+    while let Some(found) = check.next().await? {
+        bytes += found.iter().map(|it| it.path.as_str().len()).sum::<usize>();
+        if bytes > INCONSISTENT_BYTES_MAX {
+            let why =
+                format!("{path} has too many inconsistencies for one response; use `goosefs fs checkConsistency`");
+            return Err(Error::Refused(why));
+        }
+        inconsistent_paths.extend(found.iter().map(|it| it.path.to_string()));
+    }
+    Ok(CheckConsistencyPResponse { inconsistent_paths })
+}

@@ -1,0 +1,114 @@
+//! The official RPCs that report and retry failed persists. They cover the whole cluster, so only superusers may call them.
+
+use super::doctor::has_failed;
+use crate::error::Error;
+use crate::fs::FileSystem;
+use crate::fs::yielding::STEP;
+use futures::future::join_all;
+use meta::{Op, SchedulePersist};
+use proto::grpc::file::*;
+use types::{ContainerId, GfsPath, Principal};
+
+/// Files in one response. With the longest paths it stays below the message limit.
+const PAGE: usize = 500;
+
+/// Reports whether no file waits for its upload. Parked files count as waiting.
+pub async fn check_done(fs: &FileSystem, who: &Principal) -> Result<CheckPersistenceDonePResponse, Error> {
+    authorize(fs, who)?;
+    let first = fs.handle.read(|read| meta::persists(read, None, 1)).await?;
+    Ok(CheckPersistenceDonePResponse { done: Some(first.is_empty()) })
+}
+
+pub async fn count_failed(
+    fs: &FileSystem,
+    who: &Principal,
+    request: CountFailedPersistencePRequest,
+) -> Result<CountFailedPersistencePResponse, Error> {
+    authorize(fs, who)?;
+    let (limit, mut count, mut after) = (limit(request.max_traverse_count), 0, None);
+    loop {
+        let (paths, next) = failed_page(fs, after, PAGE.min(limit - count)).await?;
+        (count, after) = (count + paths.len(), next);
+        if after.is_none() || count == limit {
+            return Ok(CountFailedPersistencePResponse {
+                traversed_count: count.try_into().ok(),
+                traverse_finished: Some(after.is_none()),
+            });
+        }
+    }
+}
+
+pub async fn list_failed(
+    fs: &FileSystem,
+    who: &Principal,
+    request: ListFailedPersistencePRequest,
+) -> Result<ListFailedPersistencePResponse, Error> {
+    authorize(fs, who)?;
+    let after = request.marker.filter(|marker| !marker.is_empty()).map(|marker| marker.parse().map(ContainerId));
+    let after =
+        after.transpose().map_err(|_| Error::Invalid("invalid marker; pass the previous next_marker".to_owned()))?;
+    let (paths, next) = failed_page(fs, after, PAGE.min(limit(request.max_files_count))).await?;
+    Ok(ListFailedPersistencePResponse {
+        failed_files: paths.iter().map(ToString::to_string).collect(),
+        truncated: Some(next.is_some()),
+        next_marker: next.map(|container| container.0.to_string()),
+    })
+}
+
+/// Makes every failed persist due now. A file whose conflict remains is parked again.
+pub async fn retry_failed(fs: &FileSystem, who: &Principal) -> Result<RetryFailedPersistencePResponse, Error> {
+    authorize(fs, who)?;
+    let (mut effective, mut after) = (false, None);
+    loop {
+        let (paths, next) = failed_page(fs, after, PAGE).await?;
+        let retry = |path| fs.submit(who, None, Op::SchedulePersist(SchedulePersist { path, after_ms: 0 }));
+        for result in join_all(paths.into_iter().map(retry)).await {
+            match result {
+                Ok(_) => effective = true,
+                // The file was removed, or its namespace is read-only.
+                Err(Error::Rejected(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        after = next;
+        if after.is_none() {
+            return Ok(RetryFailedPersistencePResponse { effective: Some(effective) });
+        }
+    }
+}
+
+/// Returns up to `limit` failed files, and the position to continue from if there are more.
+async fn failed_page(
+    fs: &FileSystem,
+    mut after: Option<ContainerId>,
+    limit: usize,
+) -> Result<(Vec<GfsPath>, Option<ContainerId>), Error> {
+    let mut paths = Vec::new();
+    loop {
+        let pending = fs.handle.read(|read| meta::persists(read, after, STEP)).await?;
+        if pending.is_empty() {
+            return Ok((paths, None));
+        }
+        for (container, persist) in pending {
+            if has_failed(&persist)
+                && let Some(file) = fs.handle.read(|read| meta::by_container(read, container)).await?
+            {
+                if paths.len() == limit {
+                    return Ok((paths, after));
+                }
+                paths.push(file.spot.path);
+            }
+            after = Some(container);
+        }
+        fs.shared().turns.next().await;
+    }
+}
+
+/// A limit that is absent or not positive means none.
+fn limit(requested: Option<i64>) -> usize {
+    requested.and_then(|limit| limit.try_into().ok()).filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+}
+
+fn authorize(fs: &FileSystem, who: &Principal) -> Result<(), Error> {
+    Ok(fs.who(who).check_superuser("inspect or retry all persists")?)
+}

@@ -1,0 +1,165 @@
+//! Sync points, and the comparison of the namespace with observations of an under store.
+
+use crate::entry::Found;
+use crate::index::places;
+use crate::op::sync::{is_same, is_the_stores};
+use crate::permission::Caller;
+use crate::read::{by_inode, intents, mount};
+use crate::record::{Node, Record};
+use crate::store::{Family, Read, StoreError};
+use crate::system::SystemDirectory;
+use crate::ttl::own_ttl;
+use crate::txn::fetch;
+use crate::walk::resolve;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use types::{GfsPath, InodeId, LogIndex, MountId, UnixMs};
+
+/// The key of [`SyncPoints`] in [`Family::State`].
+pub(crate) const SYNC_POINTS_KEY: &[u8] = b"sync-points";
+
+/// Proposed only from [`crate::RULES_JOBS`] on.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum ActiveSyncOp {
+    /// Adds a sync point, or changes its options.
+    Start {
+        path: GfsPath,
+        prefetch: bool,
+    },
+    Stop {
+        path: GfsPath,
+    },
+    /// Applies observations in order, and skips those that the namespace has overtaken. Ids: one for each.
+    Apply {
+        mount: MountId,
+        observations: Vec<Observation>,
+    },
+}
+
+/// A directory that the leader keeps equal to its under store. It stays at its path if the directory is removed.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SyncPoint {
+    pub path: GfsPath,
+    pub mount: MountId,
+    /// Load new and overwritten files into the cache, as `owner`.
+    pub prefetch: bool,
+    pub owner: Caller,
+    pub created: UnixMs,
+}
+
+/// Sorted by path.
+#[derive(Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct SyncPoints(pub Vec<SyncPoint>);
+
+impl Record for SyncPoints {
+    const VERSION: u8 = 1;
+    const WHAT: &'static str = "sync points";
+}
+
+/// The state of one path in the under store.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Observation {
+    pub path: GfsPath,
+    pub found: Option<Found>,
+    /// The applied index before the request was sent to the store.
+    pub seen: LogIndex,
+}
+
+/// How the under store differs from the namespace at one path.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Difference {
+    /// The namespace lacks the information, but a lookup or listing would load it.
+    NotLoaded,
+    /// The entry is missing from a directory that is considered complete.
+    Added,
+    /// The store has another version, or a file in place of a directory or the reverse.
+    Changed,
+    Deleted,
+}
+
+impl ActiveSyncOp {
+    /// The number of ids that the leader must reserve.
+    pub fn id_count(&self) -> usize {
+        if let ActiveSyncOp::Apply { observations, .. } = self { observations.len() } else { 0 }
+    }
+}
+
+impl SyncPoint {
+    pub fn covers(&self, mount: MountId, path: &GfsPath) -> bool {
+        self.mount == mount && path.is_within(&self.path)
+    }
+}
+
+/// Returns the sync points of the mounted stores, sorted by path.
+pub fn sync_points(read: &dyn Read) -> Result<Vec<SyncPoint>, StoreError> {
+    let mut mounted = Vec::new();
+    for point in fetch::<SyncPoints>(read, Family::State, SYNC_POINTS_KEY)?.unwrap_or_default().0 {
+        if mount(read, point.mount)?.is_some() {
+            mounted.push(point);
+        }
+    }
+    Ok(mounted)
+}
+
+/// Whether an inode must not expire for lack of use: it would lose its TTL, or the next poll would load it again.
+pub fn is_synced_or_has_ttl(read: &dyn Read, inode: InodeId) -> Result<bool, StoreError> {
+    let points = sync_points(read)?;
+    let status = if points.is_empty() { None } else { by_inode(read, inode)? };
+    let is_synced = status.is_some_and(|it| points.iter().any(|point| point.covers(it.spot.mount, &it.spot.path)));
+    Ok(is_synced || own_ttl(read, inode)?.is_some())
+}
+
+/// Returns the observations that call for a change. Keys that GooseFS is itself changing in the store never do.
+pub fn differences(
+    read: &dyn Read,
+    id: MountId,
+    observations: &[Observation],
+) -> Result<Vec<(Observation, Difference)>, StoreError> {
+    let Some(mount) = mount(read, id)? else { return Ok(Vec::new()) };
+    let reserved: BTreeSet<String> =
+        intents(read)?.iter().filter(|intent| intent.mount == id).flat_map(places).map(|(_, key)| key).collect();
+    let is_reserved = |key: &str| {
+        key.match_indices('/').map(|(at, _)| at).chain([0, key.len()]).any(|end| reserved.contains(&key[..end]))
+    };
+    let mut found = Vec::new();
+    for observation in observations {
+        if let Some(difference) = difference(read, id, observation)?
+            && !observation.path.below(&mount.path).is_some_and(is_reserved)
+        {
+            found.push((observation.clone(), difference));
+        }
+    }
+    Ok(found)
+}
+
+/// Compares one path. An unpersisted file never differs, and a directory is deleted only after all its entries.
+pub(crate) fn difference(
+    read: &dyn Read,
+    mount: MountId,
+    observation: &Observation,
+) -> Result<Option<Difference>, StoreError> {
+    let Observation { path, found, .. } = observation;
+    let Ok(resolved) = resolve(read, &Caller::system(), path)? else { return Ok(None) };
+    if resolved.mount.id != mount || resolved.is_hidden() {
+        return Ok(None);
+    }
+    let inode = &resolved.last().inode;
+    if !resolved.missing.is_empty() {
+        let is_reserved = path.names().next() == SystemDirectory::Staging.path().names().next();
+        let is_listed = inode.directory().is_some_and(|directory| directory.loaded);
+        let difference = if is_listed { Difference::Added } else { Difference::NotLoaded };
+        return Ok((found.is_some() && !is_reserved).then_some(difference));
+    }
+    let differs = match (&inode.node, found) {
+        (Node::File(file), Some(found)) => is_the_stores(file) && (found.directory || !is_same(inode, file, found)),
+        (Node::File(file), None) => is_the_stores(file),
+        (Node::Directory(directory), _) if directory.mount.is_some() => false,
+        (Node::Directory(directory), Some(found)) if found.directory => {
+            return Ok((!directory.persisted).then_some(Difference::NotLoaded));
+        }
+        (Node::Directory(directory), _) => {
+            directory.persisted && directory.children == 0 && (found.is_some() || own_ttl(read, inode.id)?.is_none())
+        }
+    };
+    Ok(differs.then_some(if found.is_some() { Difference::Changed } else { Difference::Deleted }))
+}

@@ -1,0 +1,61 @@
+//! Sets TTL rules and removes expired files.
+
+use crate::entry::Remove;
+use crate::op::{NOTHING, remove};
+use crate::read::pins;
+use crate::reject::Reject;
+use crate::step::{Outcome, Step};
+use crate::store::Family;
+use crate::tree::DeleteScope;
+use crate::ttl::{Ttl, TtlAction, TtlOp, TtlRule, effective_ttl, ttl_key};
+use types::{ContainerId, GfsPath};
+
+pub(crate) fn apply(step: &mut Step<'_, '_>, op: &TtlOp) -> Outcome {
+    match op {
+        TtlOp::Set { path, ttl } => set(step, path, *ttl),
+        TtlOp::Remove { container } => remove_expired(step, *container),
+        TtlOp::Forget { inodes } => {
+            for inode in inodes {
+                if step.locate(*inode)?.is_none() {
+                    step.txn.delete(Family::State, ttl_key(*inode));
+                }
+            }
+            NOTHING
+        }
+    }
+}
+
+fn set(step: &mut Step<'_, '_>, path: &GfsPath, ttl: Option<Ttl>) -> Outcome {
+    let resolved = step.walk(path)?;
+    let spot = resolved.found(path)?;
+    if step.who.user != spot.inode.owner {
+        step.who.check_superuser("change the TTL of another user's file or directory")?;
+    }
+    let Some(ttl) = ttl else {
+        step.txn.delete(Family::State, ttl_key(spot.inode.id));
+        return NOTHING;
+    };
+    if ttl.action == TtlAction::Delete {
+        resolved.check_writable()?;
+    }
+    if ttl.action != TtlAction::Free && !spot.inode.is_directory() {
+        step.check_removable(resolved.parent(), spot)?;
+    }
+    step.txn.put(Family::State, ttl_key(spot.inode.id), &TtlRule { ttl, owner: step.who.clone() });
+    NOTHING
+}
+
+/// Decides again from the current state: the file or its rule may have changed since the leader looked.
+fn remove_expired(step: &mut Step<'_, '_>, container: ContainerId) -> Outcome {
+    let stale = || Reject::Stale(format!("{} is no longer expired", container.file()));
+    let resolved = step.locate_container(container)?.ok_or_else(stale)?;
+    let (_, TtlRule { ttl, owner }) = effective_ttl(step.read(), &resolved)?.ok_or_else(stale)?;
+    let spot = resolved.last();
+    let is_due = ttl.action != TtlAction::Free && owner.user == step.who.user && ttl.is_due(&spot.inode, step.wall);
+    if !is_due || pins(step.read())?.hold(step.read(), spot.inode.id)? {
+        return Err(stale().into());
+    }
+    // Only a recursive delete has a scope. The path is a file, so nothing else is affected.
+    let op = Remove { path: spot.path.clone(), recursive: true, goosefs_only: ttl.action != TtlAction::Delete };
+    remove::apply(step, &op, DeleteScope::NotModifiedAfter(ttl.cutoff(step.wall)))
+}

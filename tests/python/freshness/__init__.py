@@ -1,0 +1,1 @@
+"""Active sync, consistency checks and TTLs."""
