@@ -80,7 +80,8 @@ async fn schedule(fs: &FileSystem) {
 /// Returns the jobs that should run, by priority and then in the order of arrival.
 fn choose(fs: &FileSystem) -> Result<Vec<JobId>, Error> {
     let mut active = fs.shared().read_any(meta::job_table)?.active;
-    active.sort_by_key(|row| Reverse(row.priority));
+    // Users' jobs of the highest priority must not keep a repair waiting.
+    active.sort_by_key(|row| Reverse((row.priority, row.automatic)));
     Ok(active.iter().take(RUNNING_MAX).map(|row| row.id).collect())
 }
 

@@ -97,12 +97,10 @@ impl Check<'_> {
     /// Applies the action if it is due.
     async fn expire(&self, path: GfsPath, inode: Inode) -> Result<(), Error> {
         let (shared, container) = (self.fs.shared(), inode.container);
-        let only_frees = match self.rule.ttl.action {
-            TtlAction::Free => true,
-            // The next poll would load the metadata again.
-            TtlAction::DeleteOnlyGoosefs => self.synced.iter().any(|point| point.covers(self.mount, &path)),
-            TtlAction::Delete => false,
-        };
+        // Below a sync point, the next poll would load the metadata again.
+        let would_return = self.rule.ttl.action == TtlAction::DeleteOnlyGoosefs
+            && self.synced.iter().any(|point| point.covers(self.mount, &path));
+        let only_frees = would_return || !self.rule.ttl.removes(&inode);
         if !self.is_due(&inode) || (only_frees && shared.locations.of(container).is_empty()) {
             return Ok(());
         }

@@ -4,13 +4,13 @@ use crate::entry::Found;
 use crate::index::places;
 use crate::op::sync::{is_same, is_the_stores};
 use crate::permission::Caller;
-use crate::read::{by_inode, intents, mount};
+use crate::read::{by_inode, intents, mount, pins};
 use crate::record::{Node, Record};
 use crate::store::{Family, Read, StoreError};
 use crate::system::SystemDirectory;
 use crate::ttl::own_ttl;
 use crate::txn::fetch;
-use crate::walk::resolve;
+use crate::walk::{Resolved, resolve};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use types::{GfsPath, InodeId, LogIndex, MountId, UnixMs};
@@ -158,8 +158,15 @@ pub(crate) fn difference(
             return Ok((!directory.persisted).then_some(Difference::NotLoaded));
         }
         (Node::Directory(directory), _) => {
-            directory.persisted && directory.children == 0 && (found.is_some() || own_ttl(read, inode.id)?.is_none())
+            directory.persisted && directory.children == 0 && (found.is_some() || !protects_entries(read, &resolved)?)
         }
     };
     Ok(differs.then_some(if found.is_some() { Difference::Changed } else { Difference::Deleted }))
+}
+
+/// Whether a directory has a TTL, a pin or a restrictive mode that future files would lack if it were loaded again.
+fn protects_entries(read: &dyn Read, directory: &Resolved) -> Result<bool, StoreError> {
+    let inode = &directory.last().inode;
+    let is_private = !directory.mount.has_modes() && inode.mode.bits() & 0o555 != 0o555;
+    Ok(is_private || own_ttl(read, inode.id)?.is_some() || pins(read)?.inodes.contains(&inode.id))
 }

@@ -42,9 +42,9 @@ mod tests;
 #[global_allocator]
 static ALLOCATOR: testkit::fuzz::Metered = testkit::fuzz::Metered;
 
+pub use access_keys::{AccessKey, AccessKeyOp, access_key, access_keys};
 pub use active_sync::*;
 #[cfg(any(test, feature = "test-support"))]
-pub use access_keys::{AccessKey, AccessKeyOp, access_key, access_keys};
 pub use audit::plant;
 pub use audit::{Audit, Fault, Place};
 pub use effect::{Applied, Done, Effect};

@@ -11,7 +11,7 @@ pub enum Reject {
     AlreadyExists(GfsPath),
     #[error("{user} may not {right} {path}; ask its owner or a member of the supergroup for permission")]
     Denied { user: String, right: Right, path: GfsPath },
-    #[error("{user} may not change the {what} of {path}: only its owner (for mode and group) or a superuser can")]
+    #[error("{user} may not change the {what} of {path}: only its owner or a superuser can")]
     NotOwner { user: String, what: &'static str, path: GfsPath },
     #[error("{user} may not remove or rename {path}: the directory is sticky and belongs to another user")]
     Sticky { user: String, path: GfsPath },

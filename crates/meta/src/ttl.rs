@@ -57,6 +57,16 @@ impl Ttl {
         UnixMs(now.0.saturating_sub_unsigned(self.lifetime_ms))
     }
 
+    /// Whether the action removes this file's inode. One that a reload would make readable to more users, or strip of
+    /// its extended attributes, is only freed.
+    pub fn removes(self, inode: &Inode) -> bool {
+        match self.action {
+            TtlAction::Free => false,
+            TtlAction::DeleteOnlyGoosefs => inode.mode.bits() & 0o444 == 0o444 && inode.xattrs.is_empty(),
+            TtlAction::Delete => true,
+        }
+    }
+
     /// Whether the action is due for this inode. Only [`TtlAction::Delete`] applies to unpersisted files.
     pub fn is_due(self, inode: &Inode, now: UnixMs) -> bool {
         let Some(file) = inode.file().filter(|file| file.complete) else { return false };

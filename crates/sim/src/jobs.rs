@@ -64,7 +64,7 @@ impl JobOperator {
     }
 
     fn overwrite_source(&mut self) {
-        let key = key("move", self.dice.pick(&FILES));
+        let key = key("move", FILES[self.dice.index(FILES.len())]);
         let content = format!("version {}", self.dice.below(1_000_000));
         if self.under.version(&key).is_some() {
             self.under.put(&key, content.clone());

@@ -42,7 +42,7 @@ pub enum WorkerError {
     #[error("another program has changed {key:?} in the under store, so it was not overwritten")]
     WriteConflict { key: String },
     #[error(
-        "another writer's object is at the file's key in the under store; to keep both, rename the file (goosefs fs mv) and run goosefs fs persist; to keep only the object, remove the file (goosefs fs rm)"
+        "another writer's object is at the file's key in the under store; choose a version with goosefs fsadmin persist resolve, or rename the file (goosefs fs mv) and persist it again"
     )]
     PersistConflict,
     #[error("open the under store of mount-{mount}")]

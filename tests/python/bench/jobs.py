@@ -10,11 +10,12 @@ import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from subprocess import DEVNULL, PIPE
 from typing import Any
 
 from bench import harness
 from bench.harness import Figure, Run, timed
-from stores.cluster import Cluster
+from conftest import Group
 from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY
 
 MIB = 1 << 20
@@ -67,39 +68,48 @@ def small(run: Run) -> Iterator[Figure]:
     return against_rclone(run, run.scaled(4000), 64 << 10, streams=32)
 
 
-def heap_mib(cluster: Cluster) -> float:
-    status = Path(f"/proc/{cluster.process.pid}/status").read_text()
+class SingleMaster(Group):
+    """A master and a worker in separate processes."""
+
+    MASTERS = range(1)
+
+
+def heap_mib(cluster: Group) -> float:
+    status = Path(f"/proc/{cluster.processes['master0'].pid}/status").read_text()
     return int(re.findall(r"RssAnon:\s*(\d+)", status)[0]) / 1024
 
 
-def job_memory_mib(cluster: Cluster, files: int) -> float:
+def job_memory_mib(cluster: Group, files: int) -> float:
     # The dry run loads the metadata, and the restart returns the memory that it used. `count` refills the caches.
-    cluster.cli(*LOAD, "-dryrun", "/tree")
-    cluster.stop()
-    cluster.start().cli("fs", "count", "/tree")
+    cluster.run(*LOAD, "-dryrun", "/tree")
+    cluster.stop_master(0)
+    cluster.start_master(0)
+    cluster.leader()
+    cluster.run("fs", "count", "/tree")
     before = peak = heap_mib(cluster)
-    command = cluster.spawn(*LOAD, "/tree")
+    command = subprocess.Popen(cluster.command([*LOAD, "/tree"], "client"), stdout=PIPE, stderr=DEVNULL)
     while command.poll() is None:
         peak = max(peak, heap_mib(cluster))
         time.sleep(0.02)
-    job = json.load(command.stdout)
+    job = json.loads(command.communicate()[0])
     assert job["status"] == "COMPLETED" and job["total"]["files"] == files, job
     return peak - before
 
 
 def memory(run: Run) -> Iterator[Figure]:
     """Only the first 2,000 files have data. They fill the job's window, without a million blocks in the worker."""
-    for directories in [run.scaled(100), run.scaled(1000)]:
-        cluster = run.cluster(CACHE)
+    for directories in sorted({run.scaled(100), run.scaled(1000)}):
+        cluster = SingleMaster(run.directory / str(directories))
+        run.cleanup.callback(cluster.stop)
         for number in range(directories):
-            directory = cluster.store / "tree" / f"{number:04}"
+            directory = cluster.directory / "ufs" / "tree" / f"{number:04}"
             directory.mkdir(parents=True)
             (directory / "0").write_bytes(b"data" if number < 2 else b"")
             for name in range(1, 1000):
                 os.link(f"{directory}/0", f"{directory}/{name}")
-        growth = job_memory_mib(cluster, directories * 1000)
-        cluster.stop()
-        what = f"memory of a load of {directories * 1000:,} files"
+        growth = job_memory_mib(cluster.start(), directories * 1000)
+        cluster.kill(0)
+        what = f"master memory for a load of {directories * 1000:,} files"
         yield Figure(what, f"{growth:.1f} MiB", "at most 64 MiB", growth <= 64)
 
 
@@ -129,7 +139,9 @@ def reads(run: Run) -> Iterator[Figure]:
         cluster.cli("job", "free", "/data/cold")
     before, during = statistics.median(idle), statistics.median(busy)
     what = f"p99 of warm 1 MiB reads during a load at {rate / MIB:.0f} MiB/s"
-    yield Figure(what, f"{during:.2f} ms, idle {before:.2f} ms: {during / before:.2f}x", "at most 2x", during <= 2 * before)
+    yield Figure(
+        what, f"{during:.2f} ms, idle {before:.2f} ms: {during / before:.2f}x", "at most 2x", during <= 2 * before
+    )
 
 
 if __name__ == "__main__":

@@ -33,6 +33,7 @@ def test_a_copy_keeps_other_content_and_publishes_its_marker_last(cluster, bucke
     assert files(bucket, "out/") == files(bucket, "in/") == FILES
     assert bucket.head("out/a")["ContentType"] == "text/csv"
     assert "overlap" in cluster.run(*COPY[:3], "/data/in/sub").stderr
+    assert "mkdir" in cluster.run(*MOVE[:3], "/mistyped/out").stderr
 
 
 def test_a_move_between_stores_takes_unpersisted_files_and_empty_directories(cluster, bucket):
@@ -58,6 +59,15 @@ def test_a_move_keeps_a_source_that_is_unverified_or_was_overwritten(cluster, bu
     assert files(bucket, "in/") == FILES | {"a": b"newer"}
     run_job(cluster, "job", "retry", job_id)
     assert (files(bucket, "out/"), bucket.keys("in/")) == (FILES | {"a": b"newer"}, [])
+
+
+def test_a_move_keeps_a_source_whose_copy_is_replaced_during_verification(cluster, bucket, proxy):
+    with proxy.hold("GetObject", "out/a", after=True) as verification:
+        job_id = start_job(cluster, *MOVE)
+        verification.wait()
+        bucket.put("out/a", b"foreign")
+    run_job(cluster, "job", "wait", job_id, status="FAILED")
+    assert (bucket.get("in/a"), bucket.get("out/a")) == (FILES["a"], b"foreign")
 
 
 def test_free_spares_the_only_copy_and_persist_reports_a_conflict(cluster, bucket):

@@ -161,7 +161,7 @@ TRANSCRIPTS = {
     "fsadmin report ufs": [("fsadmin report ufs", "{store}/? +on +{d} ")],
     "fsadmin report metadata": [("fsadmin report metadata", "Inodes: [1-9]")],
     "fsadmin report cache": [("fsadmin report cache", r"^{worker} +\d+")],
-    "fsadmin report jobservice": [("fsadmin report jobservice", r"^Worker {worker}: \d+ tasks running")],
+    "fsadmin report jobservice": [("fsadmin report jobservice", r"^Worker {worker}: \d+ running")],
 }
 
 # Commands that start, stop or reconfigure servers, each with the test that runs it.

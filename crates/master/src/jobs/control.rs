@@ -27,7 +27,7 @@ impl FileSystem {
         if let ([path], false) = (&paths[..], spec.automatic) {
             let source = self.status(principal, path, Freshness::Once).await?;
             if let JobWork::Copy(work) | JobWork::Move(work) = &spec.work {
-                copy::check_request(self, &source, &work.target, &spec.work).await?;
+                copy::check_request(self, principal, &source, &work.target, &spec.work).await?;
             }
         }
         self.control_job(principal, None, JobOp::Submit { token, spec, paths }).await?;

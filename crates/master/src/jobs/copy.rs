@@ -18,13 +18,29 @@ use proto::internal::{CopyTarget, ReadFileTask, SealCopyRequest, job_task::Actio
 use types::{ChecksumKind, ContainerId, Fingerprint, GfsPath, Mode, Principal, Right, WorkerId, WriteType};
 
 /// Refuses a copy that cannot succeed for any file.
-pub async fn check_request(fs: &FileSystem, source: &Status, target: &GfsPath, work: &JobWork) -> Result<(), Error> {
+pub async fn check_request(
+    fs: &FileSystem,
+    who: &Principal,
+    source: &Status,
+    target: &GfsPath,
+    work: &JobWork,
+) -> Result<(), Error> {
     let path = &source.spot.path;
     if target.is_within(path) || path.is_within(target) {
         return Err(Error::Invalid(format!("{path} and {target} overlap; neither may contain the other")));
     }
     if matches!(work, JobWork::Move(_)) && source.mount.read_only {
         return Err(Reject::ReadOnly(source.mount.path.clone()).into());
+    }
+    // A mistyped namespace must not send the data to the root store.
+    let parent = target.parent().unwrap_or_else(GfsPath::root);
+    match fs.status(who, &parent, Freshness::Once).await {
+        Err(Error::Rejected(Reject::NotFound(_))) => {
+            return Err(Error::NotFound(format!(
+                "the parent of {target} does not exist; create it with `goosefs fs mkdir`"
+            )));
+        }
+        found => drop(found?),
     }
     let mount = fs.mount_at(target).await?;
     if mount.read_only { Err(Reject::ReadOnly(mount.path).into()) } else { Ok(()) }
@@ -94,7 +110,14 @@ impl Copier<'_> {
             return Ok(());
         }
         self.make_directories(&source.spot.path).await?;
-        self.remove(&source.spot.path).await
+        let not_empty = Reject::NotEmpty(source.spot.path.clone()).to_string();
+        match self.remove(&source.spot.path).await {
+            // Both the log and the store report this with the advice to delete recursively, which would lose files.
+            Err(error) if error.to_string().starts_with(&not_empty) => {
+                Err(Error::Refused("it has gained files during the move; retry the job to move them".to_owned()))
+            }
+            removed => removed,
+        }
     }
 
     async fn remove(&self, path: &GfsPath) -> Result<(), Error> {
@@ -122,7 +145,7 @@ impl Copier<'_> {
             }
             Some(other) if self.work.overwrite => Condition::Generation(other.spot.inode.container),
             Some(_) => {
-                let why = format!("{path} exists and is not a persisted copy; remove it, or pass --overwrite");
+                let why = format!("{path} has other content or is not persisted; remove it, or pass --overwrite");
                 return Err(Failure::new(Cause::Permanent, why));
             }
         };
@@ -222,6 +245,8 @@ impl Copier<'_> {
     }
 
     async fn remove_source(&self, source: &Status, copy: &Status) -> Result<Outcome, Failure> {
+        // Another program may have replaced the copy while it was read. The log then refuses the delete.
+        self.fs.status(self.who, &copy.spot.path, Freshness::Always).await?;
         let (path, copy) = (source.spot.path.clone(), copy.spot.inode.container);
         unless_gone(self.context.submit(JobOp::RemoveMoved { path, source: source.spot.inode.container, copy }).await)?;
         Ok(Outcome::Done)

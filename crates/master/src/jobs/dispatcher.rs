@@ -25,8 +25,11 @@ const MISSED_HEARTBEATS: u32 = 5;
 const SILENCE_MIN: Duration = Duration::from_secs(3);
 /// Unused bandwidth that a job may catch up on. Timers are coarser than the gaps between small files.
 const BURST: Duration = Duration::from_millis(50);
-/// Keeps a poll's response below the message limit.
+/// Tasks that may start beyond a worker's slots while tasks of lower priority occupy them.
+const EXTRA_SLOTS: usize = 32;
+/// Together these keep a poll's response below the workers' message limit of 4 MiB.
 const RESPONSE_BYTES: usize = 1 << 20;
+const TASK_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Default)]
 pub struct Dispatcher {
@@ -60,6 +63,7 @@ struct Queue {
 
 struct Task {
     job: JobId,
+    priority: i32,
     message: JobTask,
     bytes: u64,
     result: oneshot::Sender<TaskResult>,
@@ -184,13 +188,17 @@ impl State {
         let Some(queue) = self.workers.get_mut(&WorkerId(request.worker)) else {
             return PollTasksResponse { start: Vec::new(), cancel: request.held.clone(), idle: true };
         };
-        for _ in queue.running.len()..usize::try_from(request.slots).unwrap_or(0) {
+        let slots = usize::try_from(request.slots).unwrap_or(0);
+        for _ in queue.running.len()..slots + EXTRA_SLOTS {
             if !self.jobs.values().any(|budget| budget.allows(now)) {
                 break;
             }
             let is_allowed = |task: &Task| self.jobs.get(&task.job).is_some_and(|budget| budget.allows(now));
             let rank = queue.waiting.iter().find(|(_, task)| is_allowed(task)).map(|(rank, _)| *rank);
-            let Some(task) = rank.and_then(|rank| queue.waiting.remove(&rank)) else { break };
+            let has_slot = |(Reverse(priority), _): &Rank| {
+                queue.running.values().filter(|task| task.priority >= *priority).count() < slots
+            };
+            let Some(task) = rank.filter(has_slot).and_then(|rank| queue.waiting.remove(&rank)) else { break };
             self.jobs.entry(task.job).and_modify(|budget| {
                 budget.free_slots -= 1;
                 budget.spend(task.bytes, now);
@@ -246,9 +254,17 @@ impl Budget {
 impl Submitter<'_> {
     /// Runs a task that transfers `bytes` on a worker, and returns its checksum if it has one. Cancel-safe.
     pub async fn run(&self, worker: WorkerId, message: JobTask, bytes: u64) -> Result<u32, Failure> {
+        if prost::Message::encoded_len(&message) > TASK_BYTES_MAX {
+            return Err(Failure::new(
+                Cause::Permanent,
+                "the file has too many blocks for one task; use `goosefs fs cp`",
+            ));
+        }
         let gone = || Failure::new(Cause::Cluster, format!("{worker} does not respond"));
         let (result, finished) = oneshot::channel();
-        let _withdrawal = self.enqueue(worker, Task { job: self.job, message, bytes, result }).ok_or_else(gone)?;
+        let _withdrawal = self
+            .enqueue(worker, Task { job: self.job, priority: self.priority, message, bytes, result })
+            .ok_or_else(gone)?;
         match finished.await.map_err(|_| gone())? {
             TaskResult { error, crc32c, .. } if error.is_empty() => Ok(crc32c),
             TaskResult { error, transient: true, .. } => Err(Failure::new(Cause::Transient, error)),

@@ -243,7 +243,9 @@ impl Context<'_> {
     fn reports_walk_failure(&self, pass: Pass, visit: &Visit, cause: Cause) -> bool {
         if cause == Cause::Missing {
             let was_named = !self.spec.automatic && self.roots[visit.at.root] == visit.at.path;
-            return was_named && pass.phase == JobPhase::Scan;
+            // A resumed move may have removed its path itself.
+            let must_remain = !pass.follows_failures && !matches!(self.spec.work, JobWork::Move(_));
+            return was_named && (pass.phase == JobPhase::Scan || must_remain);
         }
         match pass.phase {
             JobPhase::Scan | JobPhase::Unpersisted => self.spec.dry_run,

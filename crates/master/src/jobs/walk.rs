@@ -14,6 +14,8 @@ use types::{GfsPath, Name, Principal, Right};
 
 /// Concurrent lookups and listings in under stores.
 const PARALLEL_LISTINGS: usize = 16;
+/// A local store has little latency to hide, and each of its listings occupies a thread with its own heap.
+const PARALLEL_LOCAL_LISTINGS: usize = 2;
 
 /// How a walk reads the namespace.
 #[derive(Clone, Copy)]
@@ -74,13 +76,16 @@ impl<'a> Walker<'a> {
     }
 
     async fn open_all(self, entries: Vec<(JobCursor, Option<Status>)>) -> VecDeque<Visit> {
+        let store = entries.first().and_then(|(_, known)| self.fs.stores.get(known.as_ref()?.spot.mount).ok());
+        let is_local = store.is_some_and(|store| store.capabilities().directories);
+        let parallelism = if is_local { PARALLEL_LOCAL_LISTINGS } else { PARALLEL_LISTINGS };
         let opened = stream::iter(entries).map(move |(at, known)| async move {
             match known {
                 Some(file) if !file.spot.inode.is_directory() => Visit { at, status: Ok(file), stale: None },
                 _ => Box::pin(self.open(at)).await,
             }
         });
-        opened.buffered(PARALLEL_LISTINGS).boxed().collect().await
+        opened.buffered(parallelism).boxed().collect().await
     }
 
     /// Brings a path and its entries to the requested freshness.

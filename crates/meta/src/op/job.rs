@@ -89,7 +89,7 @@ fn retry(step: &mut Step<'_, '_>, id: JobId) -> Outcome {
     let job = own_job(step, id)?;
     let mut table = job_table(step.read())?;
     let position = table.finished.iter().position(|row| row.id == id).filter(|_| job.state != JobState::Completed);
-    let refusal = || Reject::Refused(format!("{id} cannot be retried: it has neither failed nor been canceled"));
+    let refusal = || Reject::Refused(format!("{id} has neither failed nor been canceled"));
     let row = table.finished.remove(position.ok_or_else(refusal)?);
     enqueue(step, table, row)?;
     // The submitter's groups may have changed.

@@ -51,7 +51,7 @@ fn remove_expired(step: &mut Step<'_, '_>, container: ContainerId) -> Outcome {
     let resolved = step.locate_container(container)?.ok_or_else(stale)?;
     let (_, TtlRule { ttl, owner }) = effective_ttl(step.read(), &resolved)?.ok_or_else(stale)?;
     let spot = resolved.last();
-    let is_due = ttl.action != TtlAction::Free && owner.user == step.who.user && ttl.is_due(&spot.inode, step.wall);
+    let is_due = ttl.removes(&spot.inode) && owner.user == step.who.user && ttl.is_due(&spot.inode, step.wall);
     if !is_due || pins(step.read())?.hold(step.read(), spot.inode.id)? {
         return Err(stale().into());
     }

@@ -46,6 +46,21 @@ fn sync_leaves_unpersisted_files_and_their_directories_alone() {
 }
 
 #[test]
+fn an_emptied_directory_keeps_its_pin_ttl_or_restrictive_mode() {
+    let mut world = World::with("/plain/f! /pinned/f! /ttl/f! /private/f!");
+    world.run(Op::Pin(Pin { path: path("/pinned"), pinned: true }));
+    set_ttl(&mut world, "/ttl", 10, TtlAction::Free);
+    world.must("chmod 700 /private");
+    for directory in ["/plain", "/pinned", "/ttl", "/private"] {
+        for absent in [format!("-{directory}/f"), format!("-{directory}")] {
+            let seen = world.namespace.applied();
+            observe(&mut world, seen, &absent);
+        }
+        assert_eq!(world.find(directory).is_ok(), directory != "/plain", "{directory}");
+    }
+}
+
+#[test]
 fn an_old_listing_does_not_bring_back_a_deleted_file() {
     for commands in [&["rm /d/e/f"][..], &["rm /d/e/f", "done"], &["rm -r /d", "done", "mkdir -p /d/e"]] {
         let mut world = World::with("/d/e/f!");
@@ -68,14 +83,15 @@ fn an_old_listing_does_not_remove_a_file_completed_since() {
 
 #[test]
 fn expiry_follows_the_nearest_rule_at_the_time_of_the_entry() {
-    let mut world = World::with("/d/stored! /d/cached /d/open? /d/young! /d/freed! /d/pinned!");
+    let mut world = World::with("/d/stored! /d/cached /d/open? /d/young! /d/freed! /d/pinned! /d/private!");
+    world.must("chmod 600 /d/private");
     assert_eq!(expire(&mut world, "/d/stored"), "Stale");
     set_ttl(&mut world, "/d", 10, TtlAction::DeleteOnlyGoosefs);
     set_ttl(&mut world, "/d/young", u64::MAX, TtlAction::Delete);
     set_ttl(&mut world, "/d/freed", 10, TtlAction::Free);
     world.run(Op::Pin(Pin { path: path("/d/pinned"), pinned: true }));
     world.wall = Some(UnixMs(1_000_000));
-    for kept in ["/d", "/d/cached", "/d/open", "/d/young", "/d/freed", "/d/pinned"] {
+    for kept in ["/d", "/d/cached", "/d/open", "/d/young", "/d/freed", "/d/pinned", "/d/private"] {
         assert_eq!(expire(&mut world, kept), "Stale", "{kept}");
     }
     assert_eq!(expire(&mut world, "/d/stored"), "ok");

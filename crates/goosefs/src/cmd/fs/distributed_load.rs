@@ -45,7 +45,9 @@ pub async fn run(args: &Args, context: &Context) -> Done {
     }
     let (kind, replicas) = (JobKind::Load.into(), Some(args.replication.get()));
     let job = NewJob { kind, paths, replicas, force: args.ignore_cap, ..NewJob::default() };
-    args.options.submit(&context.connect().await?, job).await
+    let fs = context.connect().await?;
+    super::set_replication::warn_if_unattainable(&fs, args.replication.get()).await?;
+    args.options.submit(&fs, job).await
 }
 
 fn parse_list(text: &str) -> anyhow::Result<Vec<String>> {

@@ -30,9 +30,14 @@ pub async fn run(args: &Args, context: &Context) -> Done {
     let change = SetReplication { operation: None, path: path.to_string(), min, max, recursive };
     let bounds = fs.set_replication(change).await?;
     println!("{path}: replicationMin {}, replicationMax {}", bounds.min, bounds.max.map_or(-1, i64::from));
-    let workers = fs.master_info().await?.live_workers;
-    if workers < bounds.min {
-        eprintln!("goosefs: each worker holds one copy, and the number of live workers is {workers}");
-    }
+    warn_if_unattainable(&fs, bounds.min).await?;
     Ok(ExitCode::SUCCESS)
+}
+
+pub(super) async fn warn_if_unattainable(fs: &client::FileSystem, copies: u32) -> client::Result<()> {
+    let workers = fs.master_info().await?.live_workers;
+    if workers < copies {
+        eprintln!("goosefs: the replication ({copies}) is limited by the number of live workers ({workers})");
+    }
+    Ok(())
 }

@@ -104,11 +104,14 @@ async fn upload(fs: &FileSystem, path: &GfsPath) -> anyhow::Result<Option<String
 /// Writes the file through as a new generation, so that the object is replaced atomically or not at all.
 async fn overwrite(fs: &FileSystem, path: &GfsPath) -> anyhow::Result<()> {
     let write = WriteOptions { write_type: Some(WriteType::CacheThrough), ..WriteOptions::default() };
+    let generation = fs.status(path).await?.file;
     let mut reader = fs.open(path).await?;
     let mut draft = fs.files().begin(path, Begin { write, ..Begin::default() }).await?;
     while let Some(chunk) = reader.next_chunk().await? {
         draft.write(&chunk).await?;
     }
+    // A generation condition would also apply in the store, and refuse to replace the other object.
+    anyhow::ensure!(fs.status(path).await?.file == generation, "{path} was rewritten meanwhile; nothing was changed");
     draft.commit(Commit::default()).await?;
     Ok(())
 }

@@ -38,7 +38,7 @@ pub async fn report(fs: &FileSystem, json: bool) -> anyhow::Result<()> {
     writeln!(out, "Leader: {leader}\nJobs: {}", counts.map(|(state, count)| format!("{count} {state}")).join(", "))?;
     for worker in &list.workers {
         let JobWorker { address, running_tasks, queued_tasks } = worker;
-        writeln!(out, "Worker {address}: {running_tasks} tasks running, {queued_tasks} queued")?;
+        writeln!(out, "Worker {address}: {running_tasks} running and {queued_tasks} queued tasks")?;
     }
     Ok(write!(out, "\nRunning and recently failed jobs:\n{}", table(running.chain(failed)))?)
 }

@@ -54,7 +54,9 @@ fn parse_rate(text: &str) -> Result<u64, &'static str> {
 }
 
 fn parse_lifetime(text: &str) -> Result<LifetimeMs, &'static str> {
-    let lifetime = value::duration(text).ok_or("expected a duration such as 30min, or -1")?;
+    let lifetime = value::duration(text)
+        .filter(|lifetime| lifetime.is_none_or(|it| !it.is_zero()))
+        .ok_or("expected a positive duration such as 30min, or -1")?;
     Ok(LifetimeMs(lifetime.and_then(|lifetime| lifetime.as_millis().try_into().ok())))
 }
 
