@@ -26,11 +26,12 @@ WORKLOADS = {"TPC-H": (list(QUERIES.values()), 0.71), "ETL": ([ETL], 0.71), "sca
 OVERHEAD_TARGET = 1.1
 
 
-def queries(scheme: str, run: Run) -> Iterator[Figure]:
+def queries(scheme: str, names: list[str], run: Run) -> Iterator[Figure]:
     warehouse = Warehouse(run, scheme, SCALE / run.shrink)
-    for workload, _ in WORKLOADS.values():
-        one_round(warehouse, workload)  # Warms up the JVM.
-    for name, (workload, warm_target) in WORKLOADS.items():
+    for name in names:
+        workload, warm_target = WORKLOADS[name]
+        for query in workload:
+            warehouse.warm_up(query, save=query == ETL)
         rounds = [one_round(warehouse, workload) for _ in range(run.rounds)]
         yield Figure(f"{scheme}, {name}, direct", describe([modes["direct"] for modes in rounds]))
         for mode, target in {"cold": OVERHEAD_TARGET, "warm": warm_target, "cluster down": OVERHEAD_TARGET}.items():
@@ -44,12 +45,13 @@ def one_round(warehouse: Warehouse, workload: list[str]) -> dict[str, list[Sampl
     modes: dict[str, list[Sample]] = {"direct": [], "cold": [], "warm": [], "cluster down": []}
     for query in workload:
         measure = functools.partial(warehouse.measure, query, save=query == ETL)
-        modes["direct"].append(measure())
         with warehouse.empty_cache() as cluster:
             modes["cold"].append(measure())
             modes["warm"].append(measure())
             cluster.kill()
             modes["cluster down"].append(measure())
+        # Last, so that further JIT compilation favours the baseline.
+        modes["direct"].append(measure())
     if not all(sample.bytes_by_source["fetched"] for sample in modes["cold"]):
         raise AssertionError("a cold run bypassed GooseFS")
     return modes
@@ -103,6 +105,6 @@ def anonymous_bytes(pid: int) -> int:
 
 
 if __name__ == "__main__":
-    harness.main(
-        {"cosn": functools.partial(queries, "cosn"), "s3a": functools.partial(queries, "s3a"), "memory": memory}
-    )
+    cosn = functools.partial(queries, "cosn", list(WORKLOADS))
+    s3a = functools.partial(queries, "s3a", ["scan"])
+    harness.main({"cosn": cosn, "s3a": s3a, "memory": memory})

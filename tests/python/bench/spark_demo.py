@@ -17,9 +17,7 @@ def show(run: Run, scale: float) -> None:
     print("Store: MinIO behind a COS adapter, 20 ms per request, 40 MB/s per connection (simulates a remote bucket).")
     print("Warming up the JVM.", flush=True)
     for query in QUERIES.values():
-        warehouse.measure(query)
-        with warehouse.empty_cache():
-            warehouse.measure(query)
+        warehouse.warm_up(query)
 
     print(f"\n{'query':<7}{'run':<8}{'seconds':>8}{'requests':>10}{'GETs':>6}{'MB from store':>15}")
     for name, query in QUERIES.items():

@@ -88,6 +88,12 @@ class Warehouse:
             yield cluster
             self.use(None)
 
+    def warm_up(self, query: str, save: bool = False) -> None:
+        """Lets the JVM compile both read paths. The direct run provides the expected result."""
+        self.measure(query, save)
+        with self.empty_cache():
+            self.measure(query, save)
+
     def measure(self, query: str, save: bool = False) -> Sample:
         """Times a query, and checks its result against its first run. `save` writes the result to the bucket."""
         self._outputs += 1

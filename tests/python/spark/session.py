@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import signal
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
@@ -49,13 +50,16 @@ def spark_session(directory: Path, settings: Mapping[str, str], java_options: It
         "spark.ui.enabled": "false",
         "spark.ui.showConsoleProgress": "false",
     }
+    on_interrupt = signal.getsignal(signal.SIGINT)
     with mock.patch.dict(os.environ, environment, clear=True):
         spark = SparkSession.builder.config(map={**defaults, **settings}).getOrCreate()
-    with contextlib.ExitStack() as cleanup:
-        # PySpark would keep the JVM, with its old options, for the next session.
-        cleanup.callback(_end_jvm, SparkContext)
-        cleanup.callback(spark.stop)
+    signal.signal(signal.SIGINT, on_interrupt)  # PySpark installs its own handler.
+    try:
         yield spark
+        spark.stop()
+    finally:
+        # PySpark would keep the JVM, with its old options, for the next session.
+        _end_jvm(SparkContext)
 
 
 def configure(spark: Any, settings: Mapping[str, str], uri: str) -> None:
@@ -75,6 +79,6 @@ def _configures_hadoop(variable: str) -> bool:
 def _end_jvm(context_class: Any) -> None:
     gateway = context_class._gateway
     context_class._gateway = context_class._jvm = None
-    gateway.shutdown()
+    gateway.close()
     gateway.proc.kill()
     gateway.proc.wait()
