@@ -75,7 +75,7 @@ impl From<client::Error> for Exception {
 
 impl From<crate::settings::Error> for Exception {
     fn from(error: crate::settings::Error) -> Exception {
-        Exception::io(error)
+        Exception::io(crate::session::name_source(error))
     }
 }
 

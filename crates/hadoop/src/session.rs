@@ -24,8 +24,10 @@ impl Session {
         inputs.directories.extend(class_path_directory.map(PathBuf::from));
         inputs.directories.retain(|directory| !is_private(&directory.join(SITE_FILE)));
         if let Some(authority) = authority {
-            let configured = client(&Settings::load(&inputs)?)?.masters;
-            inputs.flags.extend(setting_for(&authority, &configured));
+            let settings = Settings::load(&inputs)?;
+            let masters =
+                other_masters(&authority, &client(&settings)?.masters, settings.port("goosefs.master.rpc.port"));
+            inputs.flags.extend(masters.map(|masters| (ADDRESSES.into(), masters)));
         }
         let mut settings = Settings::load(&inputs)?;
         settings.set_default("goosefs.security.login.username", user)?;
@@ -38,13 +40,19 @@ fn is_private(file: &Path) -> bool {
     File::open(file).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
 }
 
-/// Translates the authority of a `gfs://` URI. One of the configured masters stands for all of them.
-fn setting_for(authority: &str, configured: &[(String, u16)]) -> Option<(String, String)> {
+/// Returns the masters that a `gfs://` authority names. Returns `None` for a configured master, which stands for all.
+fn other_masters(authority: &str, configured: &[(String, u16)], default_port: u16) -> Option<String> {
     match value::address(authority) {
         Some(master) if configured.contains(&master) => None,
-        None if !authority.contains(':') => Some(("goosefs.master.hostname".into(), authority.into())),
-        Some(_) | None => Some((ADDRESSES.into(), authority.replace([';', '+'], ","))),
+        None if configured.iter().any(|(host, _)| host == authority) => None,
+        None if !authority.contains(':') => Some(format!("{authority}:{default_port}")),
+        Some(_) | None => Some(authority.replace([';', '+'], ",")),
     }
+}
+
+/// Corrects the source in a message about a setting: the Hadoop configuration takes the place of `-D` flags.
+pub fn name_source(message: impl ToString) -> String {
+    message.to_string().replace("(-D)", "(Hadoop configuration)")
 }
 
 /// Rereads the site file, and writes the fields of `Settings.java`.
@@ -53,8 +61,10 @@ pub fn settings(session: &Session, response: &mut Response) -> Result<()> {
     let key = |name: &str| format!("goosefs.user.client.transparent_acceleration.{name}");
     let millis = |key: &str| settings.duration(key).map(|duration| duration.as_millis().max(1));
     let masters: Vec<_> = config.masters.iter().map(|(host, port)| format!("{host}:{port}")).collect();
+    let misspelled = settings.not_applied().into_iter().filter(|(name, _)| name.starts_with(&key("")));
+    let warnings: Vec<_> = misspelled.map(|(_, warning)| warning).chain(settings.warnings()).map(name_source).collect();
     response
-        .texts(&settings.warnings())
+        .texts(&warnings)
         .bytes(masters.join(","))
         .number(config.block_bytes)
         .number(settings.switch(&key("enabled")))
@@ -76,10 +86,10 @@ mod tests {
 
     #[test]
     fn an_authority_overrides_the_masters_unless_it_is_one_of_them() {
-        let setting = |authority| setting_for(authority, &[("m1".into(), 9200), ("m2".into(), 9200)]);
-        assert_eq!(setting("m2:9200"), None);
-        assert_eq!(setting("m3:9200"), Some((ADDRESSES.into(), "m3:9200".into())));
-        assert_eq!(setting("a:1;b:2"), Some((ADDRESSES.into(), "a:1,b:2".into())));
-        assert_eq!(setting("m3"), Some(("goosefs.master.hostname".into(), "m3".into())));
+        let masters = |authority| other_masters(authority, &[("m1".into(), 9200), ("m2".into(), 9200)], 9200);
+        assert_eq!((masters("m2:9200"), masters("m2")), (None, None));
+        for (authority, expected) in [("m2:1", "m2:1"), ("a:1;b:2", "a:1,b:2"), ("m3", "m3:9200")] {
+            assert_eq!(masters(authority).as_deref(), Some(expected));
+        }
     }
 }

@@ -18,7 +18,13 @@ def suites(contracts):
 
 
 def run(cluster, classes, directory="/test", **runtime):
+    def create_namespace(name):
+        store = cluster.directory.with_name(name)
+        store.mkdir()
+        cluster.cli("ns", "create", name, store)
+
     actions = {
+        "create_namespace": create_namespace,
         "pause": lambda: cluster.process.send_signal(signal.SIGSTOP),
         "resume": lambda: cluster.process.send_signal(signal.SIGCONT),
         "await_location": lambda path: eventually(lambda: "127.0.0.1" in cluster.cli("fs", "location", path)),

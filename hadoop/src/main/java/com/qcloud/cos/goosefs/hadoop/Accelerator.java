@@ -65,7 +65,7 @@ final class Accelerator {
   /** Starts without waiting for the cluster. */
   void start(Configuration conf, Trait... connectorTraits) throws IOException {
     try {
-      session = Session.acquire(conf, null);
+      session = Session.acquire(this, conf, null);
     } catch (IOException e) {
       // Writing directly to the store of an exclusive namespace would leave its other users with stale metadata.
       if (e instanceof InterruptedIOException || !conf.getTrimmed(Settings.EXCLUSIVE_NAMESPACES, "").isEmpty()) {
@@ -82,7 +82,7 @@ final class Accelerator {
 
   void close() {
     if (started.getAndSet(false)) {
-      session.release();
+      session.release(this);
     }
   }
 
@@ -174,12 +174,12 @@ final class Accelerator {
   }
 
   boolean delete(Path path, boolean recursive, IoCall<Boolean> store) throws IOException {
-    String mapped = mapForChange(path);
+    String mapped = mapTreeForChange(path);
     return mapped == null ? hintAfter(store, path) : naming(path, () -> operations.delete(mapped, recursive));
   }
 
   boolean rename(Path source, Path target, IoCall<Boolean> store) throws IOException {
-    String from = mapForChange(source);
+    String from = mapTreeForChange(source);
     String to = mapForChange(target);
     if (from == null && to == null) {
       return hintAfter(store, source, target);
@@ -347,10 +347,35 @@ final class Accelerator {
   }
 
   private String mapForChange(Path path) throws IOException {
-    if (hasExclusiveNamespaces() && monitor.mounts() == null) {
+    if (!hasExclusiveNamespaces() || knowsExclusiveNamespaces()) {
+      return mapExclusive(path);
+    }
+    monitor.reload();
+    if (!monitor.isConnected()) {
       throw new UnavailableException("cannot change " + path + ": it may be in an exclusive namespace, and GooseFS at "
           + session.settings().masters + " is unavailable; retry when it has recovered");
     }
+    if (!knowsExclusiveNamespaces()) {
+      Log.warnOnce(Settings.EXCLUSIVE_NAMESPACES + " = " + session.settings().exclusiveNamespaces
+          + " names a namespace that does not exist; compare it with `goosefs ns ls`");
+    }
     return mapExclusive(path);
+  }
+
+  /** Like mapForChange, and refuses a directory above an exclusive namespace, which only the store could change. */
+  private String mapTreeForChange(Path path) throws IOException {
+    String mapped = mapForChange(path);
+    if (mapped == null && hasExclusiveNamespaces()
+        && monitor.mounts().hasBelow(qualify(path), session.settings().exclusiveNamespaces)) {
+      throw new IOException("cannot move or delete " + path + ": it contains an exclusive GooseFS namespace;"
+          + " delete the namespace first");
+    }
+    return mapped;
+  }
+
+  private boolean knowsExclusiveNamespaces() throws IOException {
+    MountTable mounts = monitor.mounts();
+    return mounts != null && session.settings().exclusiveNamespaces.stream()
+        .allMatch(name -> mounts.namespaceOf("/" + name).equals(name));
   }
 }

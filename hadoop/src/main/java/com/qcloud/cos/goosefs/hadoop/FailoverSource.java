@@ -120,8 +120,9 @@ final class FailoverSource implements Source {
         compareVersions();
       }
     } catch (FileNotFoundException e) {
-      // Jobs may move or delete their input before they close it.
-      Log.LOG.debug("{} was removed after it was read", path);
+      // The object may have been replaced before it was removed.
+      changed = true;
+      throw e;
     }
     unverified = false;
   }

@@ -59,7 +59,7 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
     String user = UserGroupInformation.getCurrentUser().getShortUserName();
     home = new Path(uri.getScheme(), uri.getAuthority(), "/user/" + user);
     workingDirectory = home;
-    session = Session.acquire(conf, name.getAuthority());
+    session = Session.acquire(this, conf, name.getAuthority());
     operations = new Operations(session, false);
     open.set(true);
   }
@@ -320,7 +320,7 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
       super.close();
     } finally {
       if (open.getAndSet(false)) {
-        session.release();
+        session.release(this);
       }
     }
   }

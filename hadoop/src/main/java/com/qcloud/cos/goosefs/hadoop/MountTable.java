@@ -32,8 +32,7 @@ final class MountTable {
 
   /** Returns the GooseFS path of a qualified path, or null if it is in no namespace. */
   String resolve(Path path) {
-    URI uri = path.toUri();
-    String full = canonical(uri.getScheme() + "://" + uri.getAuthority() + uri.getPath());
+    String full = canonical(path);
     for (int end = full.length(); end > 0; end = full.lastIndexOf('/', end - 1)) {
       String directory = directories.get(full.substring(0, end));
       if (directory != null) {
@@ -55,8 +54,20 @@ final class MountTable {
     return top.length() > 1 && mountPoints.contains(top) ? top.substring(1) : "/";
   }
 
+  /** Returns whether the store of one of these namespaces lies below a qualified path. */
+  boolean hasBelow(Path path, List<String> namespaces) {
+    String prefix = canonical(path) + "/";
+    return directories.entrySet().stream()
+        .anyMatch(entry -> entry.getKey().startsWith(prefix) && namespaces.contains(namespaceOf(entry.getValue())));
+  }
+
   private void add(String uri, String directory) {
     directories.put(canonical(uri), canonical(directory));
+  }
+
+  private static String canonical(Path path) {
+    URI uri = path.toUri();
+    return canonical(uri.getScheme() + "://" + uri.getAuthority() + uri.getPath());
   }
 
   private static String canonical(String uri) {

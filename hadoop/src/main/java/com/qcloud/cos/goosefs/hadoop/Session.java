@@ -5,10 +5,13 @@ import java.io.IOException;
 import java.net.URI;
 import java.net.URL;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.TreeMap;
+import java.util.WeakHashMap;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.ThreadFactory;
@@ -35,9 +38,9 @@ final class Session {
   private final AtomicLongArray unreported = new AtomicLongArray(Counter.values().length);
   private volatile Settings settings;
   private volatile Monitor monitor;
-  // Guarded by SESSIONS.
-  private int references;
-  private long releasedAt;
+  // Guarded by SESSIONS. The set is weak because FileContext never closes its file systems.
+  private final Set<Object> owners = Collections.newSetFromMap(new WeakHashMap<>());
+  private long lastOwnedAt = System.nanoTime();
 
   private Session(List<Object> key, Handle handle, Request connect) throws IOException {
     this.key = key;
@@ -48,10 +51,14 @@ final class Session {
   }
 
   /** Returns the current user's session without contacting the cluster. The authority may be null. */
-  static Session acquire(Configuration conf, String authority) throws IOException {
+  static Session acquire(Object owner, Configuration conf, String authority) throws IOException {
     Counter.register();
     String user = UserGroupInformation.getCurrentUser().getShortUserName();
     Map<String, String> overrides = new TreeMap<>(conf.getPropsWithPrefix("goosefs."));
+    if (!user.equals(UserGroupInformation.getLoginUser().getShortUserName())) {
+      // The setting replaces only the process's own user, or it would defeat Hive's impersonation.
+      overrides.put("security.login.username", user);
+    }
     String siteDirectory = siteDirectory(conf);
     List<Object> key = Arrays.asList(user, authority, siteDirectory, overrides);
     synchronized (SESSIONS) {
@@ -63,7 +70,7 @@ final class Session {
         session = handle.fill(() -> new Session(key, handle, connect));
         SESSIONS.put(key, session);
       }
-      session.references++;
+      session.owners.add(owner);
       return session;
     }
   }
@@ -75,11 +82,11 @@ final class Session {
     return isLocal ? new File(URI.create(file.toString().replace(" ", "%20"))).getParent() : null;
   }
 
-  void release() {
+  void release(Object owner) {
     report();
     synchronized (SESSIONS) {
-      references--;
-      releasedAt = System.nanoTime();
+      owners.remove(owner);
+      lastOwnedAt = System.nanoTime();
     }
   }
 
@@ -125,7 +132,9 @@ final class Session {
   private void heartbeat() {
     report();
     synchronized (SESSIONS) {
-      if (references == 0 && System.nanoTime() - releasedAt > LINGER_NANOS) {
+      if (!owners.isEmpty()) {
+        lastOwnedAt = System.nanoTime();
+      } else if (System.nanoTime() - lastOwnedAt > LINGER_NANOS) {
         SESSIONS.remove(key);
         background.shutdownNow();
         handle.close();

@@ -123,6 +123,7 @@ public class FileSystemTest extends Fixture {
 
   @Test
   public void theHadoopUserIsTheGooseFsUser() throws Exception {
+    conf.set("goosefs.security.login.username", System.getProperty("user.name"));
     Path file = write("file", data(10));
     try (org.apache.hadoop.fs.FileSystem other = FileSystem.newInstance(URI_OF_CLUSTER, conf, "guest")) {
       assertArrayEquals(data(10), drain(other.open(file)));
@@ -136,6 +137,6 @@ public class FileSystemTest extends Fixture {
   public void anInvalidSettingIsNamed() {
     conf.set("goosefs.user.block.size.bytes.default", "large");
     String message = assertThrows(IOException.class, this::connect).getMessage();
-    assertTrue(message, message.contains("goosefs.user.block.size.bytes.default") && message.contains("64MB"));
+    assertTrue(message, message.contains("goosefs.user.block.size.bytes.default = \"large\" (Hadoop configuration)"));
   }
 }

@@ -3,11 +3,13 @@ package com.qcloud.cos.goosefs.hadoop;
 import static org.junit.Assert.assertArrayEquals;
 import static org.junit.Assert.assertEquals;
 import static org.junit.Assert.assertThrows;
+import static org.junit.Assert.assertTrue;
 
 import java.io.IOException;
 import java.io.InputStream;
 import java.net.URI;
 import java.util.Arrays;
+import org.apache.hadoop.fs.FSDataInputStream;
 import org.apache.hadoop.fs.FileContext;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.StorageStatistics;
@@ -26,7 +28,7 @@ public class OfsTest extends Fixture {
     conf.set("fs.ofs.impl", CHDFSHadoopFileSystem.class.getName());
     conf.set("fs.AbstractFileSystem.ofs.impl", CHDFSDelegateFS.class.getName());
     conf.set("goosefs.master.rpc.addresses", URI_OF_CLUSTER.getAuthority());
-    conf.set(Settings.PREFIX + "aliases", OFS + "=/");
+    conf.setIfUnset(Settings.PREFIX + "aliases", OFS + "=/");
     conf.setIfUnset(Settings.PREFIX + "timeout", "1min");
     fs = FileSystem.newInstance(OFS, conf);
   }
@@ -60,6 +62,20 @@ public class OfsTest extends Fixture {
       write("second", data(1));
       eventually(() -> gfs.listStatus(directory).length == 2);
     }
+  }
+
+  @Test
+  public void anExclusiveNamespaceIsProtectedAsSoonAsItExists() throws IOException {
+    conf.set(Settings.EXCLUSIVE_NAMESPACES, "late");
+    conf.set(Settings.PREFIX + "aliases", path("parent/table") + "=/late");
+    disconnect();
+    connect();
+    write("parent/other", data(1));
+    perform("create_namespace late");
+    Path file = write("parent/table/file", data(10));
+    assertEquals(10, counted(Counter.CACHED, data(10), fs.open(file)));
+    assertThrows(IOException.class, () -> fs.delete(path("parent"), true));
+    assertThrows(IOException.class, () -> fs.rename(path("parent"), path("moved")));
   }
 
   @Test
