@@ -9,12 +9,13 @@ use crate::error::{Result, inode_errno, upload_errno};
 use crate::node::{Content, Dirty, Link, Node};
 use crate::spool::SpoolFile;
 use crate::vfs::{Vfs, now};
-use client::files::{Begin, Commit, Condition, Draft, Entry};
-use client::{FileSystem, WriteOptions};
+use client::files::{Begin, Commit, Condition, Draft, Entry, Lookup};
+use client::{FileSystem, Freshness, WriteOptions};
 use fuser::Errno;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Instant;
+use types::GfsPath;
 
 /// Length at which a sequential file starts to stream.
 const STREAM_AFTER_BYTES: u64 = 4 << 20;
@@ -30,12 +31,18 @@ const TRANSFER_BYTES: u64 = 2 * CHUNK_BYTES;
 #[derive(Default)]
 pub(crate) struct Edit {
     pub copy: Option<SpoolFile>,
-    /// The mutex is never locked; it only makes the draft `Sync`.
-    stream: Option<(Box<Mutex<Draft>>, Reservation)>,
+    stream: Option<Box<Upload>>,
     /// Every write since the file was empty has been an append.
     is_sequential: bool,
     /// The content does not derive from the committed generation, so a commit need not check for other writers.
     overwrites: bool,
+}
+
+struct Upload {
+    /// The mutex is never locked; it only makes the draft `Sync`.
+    draft: Mutex<Draft>,
+    path: GfsPath,
+    _memory: Reservation,
 }
 
 /// Exclusive access to a file's content on behalf of one user.
@@ -80,6 +87,7 @@ impl<'a> Editor<'a> {
     pub async fn commit(&mut self) -> Result<()> {
         let Some(dirty) = self.node.dirty().filter(|_| self.node.link() != Link::Unlinked) else { return Ok(()) };
         let entry = Box::pin(self.upload(dirty)).await.map_err(|errno| self.fail(errno))?;
+        self.edit.overwrites &= dirty.length == 0;
         let mut state = self.node.state.lock();
         if entry.inode != self.node.inode {
             state.link = Link::Superseded;
@@ -110,12 +118,11 @@ impl<'a> Editor<'a> {
                 return Ok(());
             }
             if let Some(memory) = self.vfs.budget.streams.try_reserve(TRANSFER_BYTES) {
-                let draft = Box::pin(self.begin()).await.map_err(|errno| self.fail(errno))?;
-                self.edit.stream = Some((Box::new(Mutex::new(draft)), memory));
+                self.edit.stream = Some(Box::pin(self.begin(memory)).await.map_err(|errno| self.fail(errno))?);
             }
         }
-        let Some((draft, _)) = &mut self.edit.stream else { return self.spooled().await?.write(offset, data) };
-        let written = Box::pin(draft.get_mut().write(data)).await;
+        let Some(stream) = &mut self.edit.stream else { return self.spooled().await?.write(offset, data) };
+        let written = Box::pin(stream.draft.get_mut().write(data)).await;
         written.map_err(|error| self.fail(upload_errno(error)))?;
         self.edit.copy.take_if(|copy| offset >= COPY_BYTES_MAX || is_spool_scarce || copy.write(offset, data).is_err());
         Ok(())
@@ -153,20 +160,34 @@ impl<'a> Editor<'a> {
     }
 
     async fn upload(&mut self, dirty: Dirty) -> Result<Entry> {
-        let (draft, _memory) = match self.edit.stream.take() {
-            Some((draft, memory)) => (draft.into_inner(), memory),
+        // A draft does not follow a rename by another client.
+        if let Some(stream) = &self.edit.stream
+            && self.vfs.locate(self.fs, self.node).await? != stream.path
+        {
+            self.edit.copy.as_ref().ok_or(Errno::ESTALE)?;
+            self.edit.stream = None;
+        }
+        let upload = match self.edit.stream.take() {
+            Some(stream) => stream,
             None => {
                 let memory = self.vfs.budget.copies.reserve(2 * dirty.length.min(CHUNK_BYTES)).await;
-                (Box::pin(self.begin()).await?, memory)
+                Box::pin(self.begin(memory)).await?
             }
         };
+        let Upload { draft, path, _memory } = *upload;
         let commit = Commit { modified: Some(dirty.modified), ..Commit::default() };
-        Box::pin(draft.commit(commit)).await.map_err(upload_errno)
+        let committed = Box::pin(draft.into_inner().commit(commit)).await.map_err(upload_errno);
+        if matches!(committed, Err(Errno::ESTALE)) {
+            // Makes the master notice a change in the store, so that the next open can succeed.
+            let lookup = Lookup { freshness: Some(Freshness::NOW), ..Lookup::default() };
+            drop(self.fs.files().entry_with(&path, lookup).await);
+        }
+        committed
     }
 
     /// Starts a generation and sends it the current content.
-    async fn begin(&self) -> Result<Draft> {
-        let (path, entry) = (self.vfs.settled_path(self.node).await, self.node.entry());
+    async fn begin(&self, memory: Reservation) -> Result<Box<Upload>> {
+        let (path, entry) = (self.vfs.locate(self.fs, self.node).await?, self.node.entry());
         // An owner may replace a read-only file only by naming its generation.
         let overwrites = self.edit.overwrites && entry.status.mode.bits() & 0o200 != 0;
         let condition = if overwrites { Condition::Any } else { Condition::Generation(entry.status.file) };
@@ -182,7 +203,7 @@ impl<'a> Editor<'a> {
             draft.write(&chunk).await.map_err(upload_errno)?;
             offset += length_of(&chunk);
         }
-        Ok(draft)
+        Ok(Box::new(Upload { draft: Mutex::new(draft), path, _memory: memory }))
     }
 
     fn committed(&self) -> Result<client::Reader> {

@@ -8,7 +8,7 @@ use fuser::{Errno, FileHandle};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 pub(crate) struct Handle {
@@ -17,6 +17,8 @@ pub(crate) struct Handle {
     /// The client of the user who opened it.
     pub fs: FileSystem,
     pub is_writable: bool,
+    /// The kernel opened the file to execute it.
+    pub is_program: AtomicBool,
     pub opened: Instant,
     pub used: Mutex<Instant>,
     pub reading: tokio::sync::Mutex<Option<Reading>>,
@@ -36,8 +38,18 @@ impl Handles {
         state.writers += u32::from(is_writable);
         drop(state);
         let (id, opened) = (FileHandle(self.next_id.fetch_add(1, Ordering::Relaxed)), Instant::now());
-        let (reading, listing) = Default::default();
-        let handle = Arc::new(Handle { id, node, fs, is_writable, opened, used: Mutex::new(opened), reading, listing });
+        let (is_program, reading, listing) = Default::default();
+        let handle = Arc::new(Handle {
+            id,
+            node,
+            fs,
+            is_writable,
+            is_program,
+            opened,
+            used: Mutex::new(opened),
+            reading,
+            listing,
+        });
         self.open.lock().insert(id, handle.clone());
         handle
     }

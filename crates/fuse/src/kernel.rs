@@ -299,7 +299,7 @@ impl Filesystem for Kernel {
 
     fn opendir(&self, request: &Request, id: INodeNo, _: OpenFlags, reply: ReplyOpen) {
         let caller = caller(request);
-        self.serve("opendir", reply, |vfs| async move { vfs.opendir(caller, id) });
+        self.serve("opendir", reply, |vfs| async move { vfs.opendir(caller, id).await });
     }
 
     fn readdirplus(&self, _: &Request, _: INodeNo, handle: FileHandle, offset: u64, mut reply: ReplyDirectoryPlus) {

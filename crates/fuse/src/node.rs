@@ -96,18 +96,18 @@ impl Node {
         self.state.lock().invalidated = Some(Instant::now());
     }
 
-    /// Applies metadata that was requested at `asked`. Returns false if it needs another node.
-    pub fn update(&self, entry: &Arc<Entry>, asked: Instant) -> bool {
+    /// Applies metadata that was requested at `requested`. Returns false if it needs another node.
+    pub fn update(&self, entry: &Arc<Entry>, requested: Instant) -> bool {
         let mut state = self.state.lock();
         if entry.inode != self.inode || state.link != Link::Current {
             return false;
         }
-        if asked < state.fetched {
+        if requested < state.fetched {
             return true;
         }
         let version = |entry: &Entry| (entry.status.file, entry.status.completed, entry.status.length);
         if entry.status.folder || version(entry) == version(&state.entry) {
-            (state.entry, state.fetched) = (entry.clone(), asked);
+            (state.entry, state.fetched) = (entry.clone(), requested);
         } else if state.dirty.is_none() {
             // A dirty node stays: the generation may come from its own commit, which also detects conflicts.
             state.link = Link::Superseded;

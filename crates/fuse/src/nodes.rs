@@ -62,16 +62,16 @@ impl Nodes {
         self.table.lock().newest(inode).map(|slot| slot.node.clone())
     }
 
-    /// Returns the node for metadata that was requested at `asked`, and counts one kernel reference to it.
-    pub fn remember(&self, parent: INodeNo, entry: Arc<Entry>, asked: Instant) -> Arc<Node> {
+    /// Returns the node for metadata that was requested at `requested`, and counts one kernel reference to it.
+    pub fn remember(&self, parent: INodeNo, entry: Arc<Entry>, requested: Instant) -> Arc<Node> {
         let mut table = self.table.lock();
-        if let Some(slot) = table.newest(entry.inode).filter(|slot| slot.node.update(&entry, asked)) {
+        if let Some(slot) = table.newest(entry.inode).filter(|slot| slot.node.update(&entry, requested)) {
             slot.lookups += 1;
             slot.used = Instant::now();
             slot.node.state.lock().parent = parent;
             return slot.node.clone();
         }
-        let node = Node::new(table.allocate_id(entry.inode), parent, entry, asked);
+        let node = Node::new(table.allocate_id(entry.inode), parent, entry, requested);
         table.insert(node.clone());
         if table.bytes > self.limit_bytes / 8 * 7 {
             self.nearly_full.notify_one();

@@ -81,7 +81,10 @@ impl SpoolFile {
         let Spool { used_bytes, limit_bytes, .. } = &*self.spool;
         let growth = new_length.saturating_sub(self.length);
         let grow = |used: u64| used.checked_add(growth).filter(|used| used <= limit_bytes);
-        used_bytes.fetch_update(Relaxed, Relaxed, grow).map_err(|_| Errno::ENOSPC)?;
+        if let Err(used_bytes) = used_bytes.fetch_update(Relaxed, Relaxed, grow) {
+            tracing::warn!(used_bytes, needed_bytes = growth, "the spool is full; raise goosefs.fuse.spool.quota");
+            return Err(Errno::ENOSPC);
+        }
         if let Err(error) = block_in_place(|| apply(&self.file)) {
             used_bytes.fetch_sub(growth, Relaxed);
             self.file.set_len(self.length)?;

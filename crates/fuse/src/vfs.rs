@@ -6,6 +6,7 @@ mod maintenance;
 mod names;
 mod open;
 mod passthrough;
+mod paths;
 mod read;
 mod rename;
 mod write;
@@ -19,10 +20,9 @@ pub(crate) use read::Reading;
 
 use crate::Config;
 use crate::budget::Budget;
-use crate::error::{Result, errno};
+use crate::error::Result;
 use crate::handle::Handles;
 use crate::metrics::Metrics;
-use crate::node::Node;
 use crate::nodes::Nodes;
 use crate::spool::Spool;
 use crate::users::Users;
@@ -33,7 +33,7 @@ use std::ffi::OsStr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tokio::sync::watch;
-use types::{GfsPath, Name};
+use types::GfsPath;
 
 pub(crate) struct Vfs {
     pub config: Config,
@@ -75,18 +75,6 @@ impl Vfs {
             budget,
             fs,
         }
-    }
-
-    /// Returns the path of a node once no local rename affects it.
-    pub async fn settled_path(&self, node: &Node) -> GfsPath {
-        let is_settled = |moving: &Vec<GfsPath>| !moving.iter().any(|source| node.path().is_within(source));
-        drop(self.moving.subscribe().wait_for(is_settled).await);
-        node.path()
-    }
-
-    async fn child_path(&self, parent: &Node, name: &OsStr) -> Result<GfsPath> {
-        let name = Name::new(utf8(name)?).map_err(errno)?;
-        self.settled_path(parent).await.join(&name).map_err(errno)
     }
 
     /// Returns a client that acts as the caller.

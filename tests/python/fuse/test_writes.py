@@ -115,6 +115,37 @@ def test_open_files_survive_rename_and_unlink(mount, bucket):
     eventually(lambda: mount.metric("spool_bytes") == 0)
 
 
+@pytest.mark.parametrize("size", [10, 6 * MIB])
+def test_descriptors_follow_a_rename_by_another_mount(start_scratch, size):
+    mount, other = start_scratch("attr_timeout=600,entry_timeout=600"), start_scratch()
+    mount.sh("mkdir d; touch d/doomed")
+    directory = os.open(mount / "d", os.O_RDONLY)
+    with open(mount / "d/f", "wb", buffering=0) as file:
+        file.write(content(size))
+        (other / "d").rename(other / "moved")
+        (other / "d").mkdir()
+        for name in ["d/f", "d/doomed"]:
+            (other / name).touch(0o600)
+        os.fchmod(file.fileno(), 0o666)
+        os.unlink("doomed", dir_fd=directory)
+    os.close(directory)
+    assert other.sh("stat -c %n:%a:%s */*").split() == ["d/doomed:600:0", "d/f:600:0", f"moved/f:666:{size}"]
+    assert (other / "moved/f").read_bytes() == content(size)
+
+
+def test_close_does_not_bring_back_a_file_that_was_removed_elsewhere(mount, bucket, fs):
+    with fails(errno.ESTALE), open(mount / "f", "wb", buffering=0) as file:
+        file.write(b"data")
+        fs.delete("/data/f")
+    (mount / "g").write_bytes(b"old")
+    with fails(errno.ESTALE), open(mount / "g", "ab", buffering=0) as file:
+        file.write(b" appended")
+        bucket.delete("g")
+    assert bucket.keys() == []
+    mount.sh("printf new >>g")
+    assert bucket.contents() == {"g": b"new"}
+
+
 def test_exclusive_creation_has_one_winner_across_mounts(start_scratch):
     def create(path):
         try:
@@ -184,5 +215,8 @@ def test_allow_other_enforces_each_callers_permissions_on_cached_data(start_scra
     for command in ["cat public", "cat secret", "cat d/f", "ls d", "echo >>own", "rm -f secret", "chown 0 own"]:
         output = mount.sh(f"! ({command}) 2>&1", **NOBODY)
         assert "Permission denied" in output or "not permitted" in output
+    mount.sh("touch setuid; chmod 4666 setuid")
+    mount.sh("echo >>setuid", **NOBODY)
+    assert other.sh("stat -c %a setuid") == "666\n"
     os.chown(mount / "own", 54321, 54322)
     assert other.sh("stat -c %u:%g own") == "54321:54322\n"

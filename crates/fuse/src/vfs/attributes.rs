@@ -104,19 +104,15 @@ impl Vfs {
         if node.link() != Link::Current || !node.state.lock().valid_for(self.config.options.attr_timeout).is_zero() {
             return Ok(());
         }
-        let (asked, files) = (Instant::now(), self.client(caller).files());
+        let (requested, fs) = (Instant::now(), self.client(caller));
         if node.id == INodeNo::ROOT {
             // By path, so that the mount survives the replacement of its directory.
-            let entry = files.entry(&self.config.root).await.map_err(errno)?;
+            let entry = fs.files().entry(&self.config.root).await.map_err(errno)?;
             let entry = entry.status.folder.then(|| Arc::new(entry)).ok_or(Errno::ENOTDIR)?;
             let mut state = node.state.lock();
-            (state.entry, state.fetched) = (entry, asked);
+            (state.entry, state.fetched) = (entry, requested);
         } else {
-            let entry = files.entry_by_inode(node.inode).await.map_err(inode_errno)?;
-            if !entry.status.path.is_within(&self.config.root) {
-                return Err(Errno::ESTALE);
-            }
-            node.update(&Arc::new(entry), asked);
+            self.locate(&fs, node).await?;
         }
         Ok(())
     }
@@ -172,14 +168,20 @@ impl Vfs {
         if node.link() == Link::Unlinked {
             change_locally(Arc::make_mut(&mut node.state.lock().entry), change);
         } else {
-            let path = self.settled_path(node).await;
-            let mut changed = self.client(caller).files().change(&path, change.clone()).await.map_err(inode_errno);
-            // The kernel clears these bits on behalf of a writer, who need not be the owner.
-            if matches!(changed, Err(Errno::EPERM)) && only_clears_setuid(&change, node.entry().status.mode) {
-                changed = self.fs.files().change(&path, change).await.map_err(inode_errno);
-            }
-            if !node.update(&Arc::new(changed?), Instant::now()) {
-                node.invalidate();
+            let fs = self.client(caller);
+            let path = self.locate(&fs, node).await?;
+            match fs.files().change(&path, change.clone()).await.map_err(inode_errno) {
+                // The kernel asks for this on behalf of any writer. The master clears the bits at the commit.
+                Err(Errno::EPERM)
+                    if only_clears_setuid(&change, node.entry().status.mode) && node.state.lock().writers > 0 =>
+                {
+                    change_locally(Arc::make_mut(&mut node.state.lock().entry), change);
+                }
+                changed => {
+                    if !node.update(&Arc::new(changed?), Instant::now()) {
+                        node.invalidate();
+                    }
+                }
             }
         }
         if let (Some(dirty), Some(modified)) = (&mut node.state.lock().dirty, modified) {

@@ -28,7 +28,7 @@ pub(crate) struct Listing {
 pub(super) struct Page {
     entries: VecDeque<Arc<Entry>>,
     next: Option<String>,
-    asked: Instant,
+    requested: Instant,
 }
 
 impl Vfs {
@@ -52,7 +52,7 @@ impl Vfs {
         let mut page = self.seek(&handle, &mut listing, offset - FIRST_OFFSET).await?;
         while let Some(entry) = page.entries.front() {
             let (name, node) =
-                (entry.status.path.file_name(), self.nodes.remember(directory.id, entry.clone(), page.asked));
+                (entry.status.path.file_name(), self.nodes.remember(directory.id, entry.clone(), page.requested));
             offset += 1;
             if add(offset, name, &self.entry_attributes(&node)) {
                 self.nodes.forget(node.id, 1);
@@ -83,7 +83,7 @@ impl Vfs {
         }
         // An older page would bring back names that this mount has removed.
         let invalidated = handle.node.state.lock().invalidated;
-        let mut page = match listing.page.take().filter(|page| Some(page.asked) > invalidated) {
+        let mut page = match listing.page.take().filter(|page| Some(page.requested) > invalidated) {
             Some(page) => page,
             None => self.page(handle, listing.after.clone()).await?,
         };
@@ -102,9 +102,9 @@ impl Vfs {
     }
 
     async fn page(&self, handle: &Handle, after: Option<String>) -> Result<Page> {
-        let (path, asked) = (self.settled_path(&handle.node).await, Instant::now());
+        let (path, requested) = (self.locate(&handle.fs, &handle.node).await?, Instant::now());
         let options = List { after, limit: PAGE_ENTRIES, locations: true, ..List::default() };
         let page = handle.fs.files().list(&path, &options).await.map_err(errno)?;
-        Ok(Page { entries: page.entries.into_iter().map(Arc::new).collect(), next: page.next, asked })
+        Ok(Page { entries: page.entries.into_iter().map(Arc::new).collect(), next: page.next, requested })
     }
 }

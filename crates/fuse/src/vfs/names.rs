@@ -17,11 +17,11 @@ const SETGID: u16 = 0o2000;
 
 impl Vfs {
     pub async fn lookup(&self, caller: Caller, parent: INodeNo, name: &OsStr) -> Result<Attributes> {
-        let path = self.child_path(&*self.nodes.get(parent)?, name).await?;
-        let asked = Instant::now();
+        let path = self.cached_child_path(caller, &*self.nodes.get(parent)?, name).await?;
+        let requested = Instant::now();
         let entry = self.client(caller).files().entry(&path).await.map_err(errno);
         let entry = entry.inspect_err(|_| self.reopens.cancel(caller))?;
-        Ok(self.entry_attributes(&self.nodes.remember(parent, Arc::new(entry), asked)))
+        Ok(self.entry_attributes(&self.nodes.remember(parent, Arc::new(entry), requested)))
     }
 
     pub fn readlink(&self, id: INodeNo) -> Result<String> {
@@ -30,7 +30,7 @@ impl Vfs {
 
     pub async fn mkdir(&self, caller: Caller, parent: INodeNo, name: &OsStr, mode: Mode) -> Result<Attributes> {
         let parent = self.nodes.get(parent)?;
-        let path = self.child_path(&parent, name).await?;
+        let path = self.child_path(caller, &parent, name).await?;
         let mode = Mode::new(mode.bits() | (parent.entry().status.mode.bits() & SETGID));
         let options = MakeDirectory { recursive: false, allow_exists: false, mode };
         let entry = self.client(caller).files().make_directory(&path, options).await.map_err(errno)?;
@@ -39,7 +39,7 @@ impl Vfs {
 
     pub async fn symlink(&self, caller: Caller, parent: INodeNo, name: &OsStr, target: &OsStr) -> Result<Attributes> {
         let parent = self.nodes.get(parent)?;
-        let path = self.child_path(&parent, name).await?;
+        let path = self.child_path(caller, &parent, name).await?;
         let entry = self.client(caller).files().symlink(&path, utf8(target)?).await.map_err(errno)?;
         Ok(self.entry_attributes(&*self.adopt(caller, &parent, entry).await))
     }
@@ -51,7 +51,7 @@ impl Vfs {
     /// Serves `unlink` and `rmdir`, which differ in the expected `kind`.
     pub async fn remove(&self, caller: Caller, parent: INodeNo, name: &OsStr, kind: FileType) -> Result<()> {
         let parent = self.nodes.get(parent)?;
-        let (path, files) = (self.child_path(&parent, name).await?, self.client(caller).files());
+        let (path, files) = (self.child_path(caller, &parent, name).await?, self.client(caller).files());
         let entry = files.entry(&path).await.map_err(errno)?;
         if entry.status.folder != (kind == FileType::Directory) {
             return Err(if entry.status.folder { Errno::EISDIR } else { Errno::ENOTDIR });
@@ -89,7 +89,7 @@ impl Vfs {
         write_type: Option<WriteType>,
     ) -> Result<Arc<Node>> {
         let parent = self.nodes.get(parent)?;
-        let path = self.child_path(&parent, name).await?;
+        let path = self.child_path(caller, &parent, name).await?;
         let write = WriteOptions { write_type, mode, recursive: false, block_bytes: None };
         let begin = Begin { write, condition: Condition::Absent, ..Begin::default() };
         let draft = self.client(caller).files().begin(&path, begin).await.map_err(errno)?;

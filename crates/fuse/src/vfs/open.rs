@@ -11,9 +11,12 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use types::{GfsPath, Mode, Right, WriteType};
 
+/// The open flag with which the kernel loads a program.
+const FMODE_EXEC: i32 = 0x20;
 /// How long the kernel's retry of a call is expected.
 const REOPEN_WITHIN: Duration = Duration::from_secs(5);
 
@@ -66,7 +69,13 @@ impl Vfs {
         }
         let fs = self.client(caller);
         if !is_writable && !options.passthrough {
-            return Ok(self.opened(self.handles.open(node, fs, false).id, FopenFlags::FOPEN_NOFLUSH));
+            let handle = self.handles.open(node, fs, false);
+            handle.is_program.store(flags.0 & FMODE_EXEC != 0, Relaxed);
+            return Ok(self.opened(handle.id, FopenFlags::FOPEN_NOFLUSH));
+        }
+        // For O_RDONLY | O_TRUNC, the kernel checks this only after the truncation.
+        if truncates && flags.acc_mode() == OpenAccMode::O_RDONLY && self.is_running(id) {
+            return Err(Errno::ETXTBSY);
         }
         let mut content = node.content.write().await;
         if truncates {
@@ -89,11 +98,15 @@ impl Vfs {
         flags: OpenFlags,
     ) -> Result<(Attributes, Opened)> {
         let is_exclusive = flags.0 & libc::O_EXCL != 0;
-        let asked = Instant::now();
+        let requested = Instant::now();
         let node = match self.create_empty(caller, parent, name, mode, Some(WriteType::MustCache)).await {
             // Another client was faster. The kernel's retry checks the permissions of that file and opens it.
             Err(Errno::EEXIST) if !is_exclusive => {
-                self.reopens.expect(caller, self.child_path(&*self.nodes.get(parent)?, name).await?, asked);
+                self.reopens.expect(
+                    caller,
+                    self.cached_child_path(caller, &*self.nodes.get(parent)?, name).await?,
+                    requested,
+                );
                 return Err(Errno::ESTALE);
             }
             created => created?,
@@ -109,8 +122,10 @@ impl Vfs {
         Ok((self.entry_attributes(&node), self.opened(handle, FopenFlags::empty())))
     }
 
-    pub fn opendir(&self, caller: Caller, id: INodeNo) -> Result<Opened> {
-        let handle = self.handles.open(self.nodes.get(id)?, self.client(caller), false).id;
+    pub async fn opendir(&self, caller: Caller, id: INodeNo) -> Result<Opened> {
+        let node = self.nodes.get(id)?;
+        self.directory_path(caller, &node).await?;
+        let handle = self.handles.open(node, self.client(caller), false).id;
         Ok(Opened { handle, flags: FopenFlags::empty(), backing: None })
     }
 
@@ -139,17 +154,21 @@ impl Vfs {
         if node.link() == Link::Unlinked && node.state.lock().handles > 0 {
             return Ok(());
         }
-        let (is_retry, known, asked) = (self.reopens.take(caller, node), node.entry(), Instant::now());
+        let (is_retry, known, requested) = (self.reopens.take(caller, node), node.entry(), Instant::now());
         let is_current = match self.fetch(caller, node, right).await {
-            Ok(entry) => node.update(&entry, asked) && permissions(&entry) == permissions(&known),
+            Ok(entry) => node.update(&entry, requested) && permissions(&entry) == permissions(&known),
             Err(Errno::ESTALE) => false,
             Err(errno) => return Err(errno),
         };
         if is_current || is_retry {
             return Ok(());
         }
-        self.reopens.expect(caller, node.path(), asked);
+        self.reopens.expect(caller, node.path(), requested);
         Err(Errno::ESTALE)
+    }
+
+    fn is_running(&self, id: INodeNo) -> bool {
+        !self.handles.matching(|handle| handle.node.id == id && handle.is_program.load(Relaxed)).is_empty()
     }
 
     fn opened(&self, handle: FileHandle, flags: FopenFlags) -> Opened {

@@ -21,7 +21,10 @@ impl Vfs {
         existing: Existing,
     ) -> Result<()> {
         let (old_parent, new_parent) = (self.nodes.get(old_parent)?, self.nodes.get(new_parent)?);
-        let (from, to) = (self.child_path(&old_parent, old_name).await?, self.child_path(&new_parent, new_name).await?);
+        let (from, to) = (
+            self.child_path(caller, &old_parent, old_name).await?,
+            self.child_path(caller, &new_parent, new_name).await?,
+        );
         let files = self.client(caller).files();
         let source = files.entry(&from).await.map_err(errno)?;
 
@@ -69,9 +72,9 @@ impl Vfs {
             state.handles > 0
         };
         // getattr does not refresh open files.
-        let asked = Instant::now();
+        let requested = Instant::now();
         if is_open && let Ok(entry) = self.client(caller).files().entry(to).await {
-            node.update(&Arc::new(entry), asked);
+            node.update(&Arc::new(entry), requested);
         }
     }
 }

@@ -42,7 +42,8 @@ impl Vfs {
         if node.link() != Link::Current {
             return Err(Errno::ESTALE);
         }
-        let (path, files) = (self.settled_path(&node).await, self.client(caller).files());
+        let fs = self.client(caller);
+        let (path, files) = (self.locate(&fs, &node).await?, fs.files());
         let changed = match value {
             Some((value, mode)) => files.set_xattr(&path, name, value, mode).await,
             None => files.remove_xattr(&path, name).await,

@@ -63,6 +63,10 @@ pub fn run(args: Args, mut settings: Settings) -> Done {
     // fuser warns about each optional request that it declines for us.
     let is_debug = settings.switch("goosefs.fuse.debug.enabled");
     logging::start(if is_debug { "info,fuse=debug,fuser=debug" } else { "info,fuser=error" }, None, "fuse")?;
+    // Huge pages would round the heap of each thread up to several MiB, outside the memory budget.
+    if let Err(error) = nix::sys::prctl::set_thp_disable(true) {
+        tracing::debug!(%error, "cannot disable transparent huge pages");
+    }
     role::run_logged(&settings, || Ok(serve(config, log, drain)))
 }
 

@@ -1,0 +1,66 @@
+//! Finds the path of a node.
+//!
+//! The kernel names inodes, but the master changes paths. Another client may have renamed a node and reused its path,
+//! so every change first asks the master where the inode is.
+
+use super::{Caller, Vfs, utf8};
+use crate::error::{Result, errno, inode_errno};
+use crate::node::Node;
+use client::FileSystem;
+use fuser::{Errno, INodeNo};
+use std::ffi::OsStr;
+use std::sync::Arc;
+use std::time::Instant;
+use types::{GfsPath, Name};
+
+impl Vfs {
+    /// Returns the last known path of a node, once no local rename affects it.
+    pub(super) async fn settled_path(&self, node: &Node) -> GfsPath {
+        let is_settled = |moving: &Vec<GfsPath>| !moving.iter().any(|source| node.path().is_within(source));
+        drop(self.moving.subscribe().wait_for(is_settled).await);
+        node.path()
+    }
+
+    /// Refreshes a node and returns its current path. Errors: `ESTALE` if it was removed or has left the mount.
+    pub async fn locate(&self, fs: &FileSystem, node: &Node) -> Result<GfsPath> {
+        let known = self.settled_path(node).await;
+        if node.id == INodeNo::ROOT {
+            return Ok(known);
+        }
+        let requested = Instant::now();
+        let entry = Arc::new(fs.files().entry_by_inode(node.inode).await.map_err(inode_errno)?);
+        if !entry.status.path.is_within(&self.config.root) {
+            return Err(Errno::ESTALE);
+        }
+        node.update(&entry, requested);
+        Ok(entry.status.path.clone())
+    }
+
+    /// Returns the verified path of a directory.
+    ///
+    /// Errors: `ESTALE` once if it has moved. The kernel's retry finds the new directory if the caller gave a
+    /// path, and the moved one if it gave a descriptor.
+    pub(super) async fn directory_path(&self, caller: Caller, directory: &Node) -> Result<GfsPath> {
+        let known = self.settled_path(directory).await;
+        if self.locate(&self.client(caller), directory).await? == known { Ok(known) } else { Err(Errno::ESTALE) }
+    }
+
+    /// Returns the path of a name that is about to change.
+    pub(super) async fn child_path(&self, caller: Caller, parent: &Node, name: &OsStr) -> Result<GfsPath> {
+        join(&self.directory_path(caller, parent).await?, name)
+    }
+
+    /// Like [`Vfs::child_path`], but trusts the parent's path for the entry timeout.
+    pub(super) async fn cached_child_path(&self, caller: Caller, parent: &Node, name: &OsStr) -> Result<GfsPath> {
+        let is_recent = parent.state.lock().fetched.elapsed() < self.config.options.entry_timeout;
+        if is_recent {
+            join(&self.settled_path(parent).await, name)
+        } else {
+            self.child_path(caller, parent, name).await
+        }
+    }
+}
+
+fn join(directory: &GfsPath, name: &OsStr) -> Result<GfsPath> {
+    directory.join(&Name::new(utf8(name)?).map_err(errno)?).map_err(errno)
+}
