@@ -219,6 +219,10 @@ impl Shared {
         if in_force >= rules {
             return Ok(());
         }
+        // A new group raises its level within moments. Clients have no fallback for these features, so they should retry.
+        if rules >= meta::RULES_NATIVE && self.group.lock().met.values().all(|peer| peer.rules >= rules) {
+            return Err(Error::Starting("it must hear from every other master before it raises the feature level"));
+        }
         Err(Error::NotYet(format!("{what} require feature level {rules}, but the cluster is at {in_force}; {instead}")))
     }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use master::harness::Operations;
 use meta::{BeginGeneration, Completion, Condition, CreateFile, NativeOp, NewTime, Op, Rename, SetXattr, XattrMode};
 use std::collections::{BTreeMap, BTreeSet};
-use tonic::{Code, Status};
+use tonic::Status;
 use types::{ContainerId, Entropy, GfsPath, Mode, OperationId, WriteType};
 
 type Contents = BTreeMap<i64, Content>;
@@ -204,11 +204,7 @@ impl NativeRequest {
             }
             op => fs.submit(&who, operation, Op::Native(op)).await.map(|_| Reply::Done),
         };
-        match done.map_err(Status::from) {
-            // A new group raises its feature level only after all masters have met.
-            Err(status) if status.code() == Code::Unimplemented => Ok(Reply::Again(status.message().to_owned())),
-            done => done,
-        }
+        done.map_err(Status::from)
     }
 }
 
