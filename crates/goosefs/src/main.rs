@@ -8,7 +8,6 @@ mod logging;
 mod output;
 mod progress;
 mod settings;
-mod text_file;
 
 /// A master's work is a fifth cheaper by it (docs/design/0013-rocksdb-settings.md). RocksDB has the system's.
 #[cfg(not(test))]

@@ -73,8 +73,8 @@ impl From<client::Error> for Exception {
     }
 }
 
-impl From<crate::settings::Error> for Exception {
-    fn from(error: crate::settings::Error) -> Exception {
+impl From<settings::Error> for Exception {
+    fn from(error: settings::Error) -> Exception {
         Exception::io(crate::session::name_source(error))
     }
 }

@@ -14,15 +14,6 @@ mod runtime;
 mod session;
 mod writer;
 
-/// The command line's settings code, so that a site file means the same to both.
-#[path = "../../goosefs/src"]
-#[allow(dead_code, unused_imports, unexpected_cfgs, reason = "only the client settings are used here")]
-mod command_line {
-    pub mod settings;
-    pub mod text_file;
-}
-use command_line::{settings, text_file};
-
 #[cfg(test)]
 #[global_allocator]
 static ALLOCATOR: testkit::fuzz::Metered = testkit::fuzz::Metered;

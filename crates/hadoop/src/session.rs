@@ -2,8 +2,8 @@
 
 use crate::error::Result;
 use crate::message::{Request, Response};
-use crate::settings::{Inputs, SITE_FILE, Settings, client::client, value};
 use client::FileSystem;
+use settings::{Inputs, SITE_FILE, Settings, client::client, value};
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

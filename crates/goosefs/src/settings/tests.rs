@@ -1,6 +1,8 @@
 mod site_files;
 
 use super::*;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 fn pairs(list: &[(&str, &str)]) -> Vec<(String, String)> {
     list.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect()

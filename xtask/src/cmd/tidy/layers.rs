@@ -10,14 +10,14 @@ pub(super) const ROWS: [(&str, &[&str]); 7] = [
     ("words", &["types", "proto", "durable"]),
     ("cores", &["meta", "tier", "placement"]),
     ("plumbing", &["rpc", "journal", "store", "ufs"]),
-    ("access", &["client"]),
+    ("access", &["client", "settings"]),
     ("roles", &["master", "worker", "fuse", "s3"]),
     ("binary", &["goosefs", "hadoop"]),
     ("beside", &["sim", "testkit", "xtask"]),
 ];
 
 /// Arrows within a row that are meant.
-const SIDEWAYS: [(&str, &str); 1] = [("proto", "types")];
+const SIDEWAYS: [(&str, &str); 2] = [("proto", "types"), ("settings", "client")];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Use {

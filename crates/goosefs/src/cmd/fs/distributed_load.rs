@@ -2,7 +2,7 @@
 
 use crate::cmd::job::submit::Options;
 use crate::cmd::{Context, Done, PathArg};
-use crate::text_file;
+use crate::settings::text_file;
 use anyhow::{Context as _, anyhow, ensure};
 use client::jobs::{JobKind, NewJob};
 use std::num::NonZeroU32;

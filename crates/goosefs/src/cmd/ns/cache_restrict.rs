@@ -38,7 +38,7 @@ pub struct ListArgs {
 
 pub async fn run(args: &Args, context: &Context) -> Done {
     let file = args.apply.display();
-    let text = crate::text_file::read(&args.apply).with_context(|| format!("cannot read {file}"))?;
+    let text = crate::settings::text_file::read(&args.apply).with_context(|| format!("cannot read {file}"))?;
     let paths = parse(&text).with_context(|| format!("cannot use {file}"))?;
     anyhow::ensure!(!paths.is_empty(), "{file} lists no paths; to cache a whole namespace, list its mount point");
     context.connect().await?.restrict_cache(&paths).await?;

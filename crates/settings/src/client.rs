@@ -5,15 +5,15 @@ use super::{Error, Role, Settings, security, stores};
 use client::{Auth, ClientConfig};
 use types::{ChecksumKind, LoadMetadata, WriteType};
 
-pub(super) const CHECKSUM: &str = "goosefs.user.streaming.writer.checksum.type";
-pub(super) const READ_TYPE: &str = "goosefs.user.file.readtype.default";
-pub(super) const READ_CHUNK: &str = "goosefs.user.streaming.reader.chunk.size.bytes";
+pub const CHECKSUM: &str = "goosefs.user.streaming.writer.checksum.type";
+pub const READ_TYPE: &str = "goosefs.user.file.readtype.default";
+pub const READ_CHUNK: &str = "goosefs.user.streaming.reader.chunk.size.bytes";
 pub(super) const WRITE_CHUNK: &str = "goosefs.user.network.data.transfer.chunk.size";
 /// A chunk travels in one message, and the official servers reject messages of 4 MiB.
 pub(super) const CHUNK_BYTES_MAX: u64 = (4 << 20) - (64 << 10);
 pub(super) const AUTH: &str = "goosefs.security.authentication.type";
 const REPLICAS_MIN: &str = "goosefs.user.file.replication.durable.min";
-pub(super) const LOGIN: &str = "goosefs.security.login.username";
+pub const LOGIN: &str = "goosefs.security.login.username";
 
 /// Builds the configuration of a command or of the Hadoop client.
 pub fn client(settings: &Settings) -> Result<ClientConfig, Error> {
@@ -64,11 +64,11 @@ pub fn client(settings: &Settings) -> Result<ClientConfig, Error> {
     })
 }
 
-pub(super) fn size(settings: &Settings, key: &str) -> usize {
+pub fn size(settings: &Settings, key: &str) -> usize {
     usize::try_from(settings.count(key)).unwrap_or(usize::MAX)
 }
 
-pub(super) fn small(settings: &Settings, key: &str) -> u32 {
+pub fn small(settings: &Settings, key: &str) -> u32 {
     u32::try_from(settings.count(key)).unwrap_or(u32::MAX)
 }
 
@@ -79,7 +79,7 @@ fn chunk(settings: &Settings, key: &str) -> Result<usize, Error> {
     }
 }
 
-pub(super) fn is_nosasl(settings: &Settings) -> Result<bool, Error> {
+pub fn is_nosasl(settings: &Settings) -> Result<bool, Error> {
     match settings.word(AUTH).as_str() {
         "NOSASL" => Ok(true),
         "SIMPLE" => Ok(false),

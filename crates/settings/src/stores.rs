@@ -13,7 +13,7 @@ const ROOT_OPTION: &str = "goosefs.master.mount.table.root.option.";
 type Options = (BTreeMap<String, String>, BTreeMap<String, Secret>);
 
 /// Returns the root store's address. A local path may be relative or contain redundant slashes.
-pub(super) fn root_uri(settings: &Settings) -> Result<String, Error> {
+pub fn root_uri(settings: &Settings) -> Result<String, Error> {
     let uri = settings.word(ROOT);
     if uri.contains(":/") || StoreUri::parse(&uri).is_ok() {
         return Ok(uri);
@@ -25,7 +25,7 @@ pub(super) fn root_uri(settings: &Settings) -> Result<String, Error> {
 /// Collects the root store's options. `goosefs.master.mount.table.root.option.*` overrides the site-wide ones.
 ///
 /// Fails on a security option that the store does not support.
-pub(super) fn root_properties(settings: &Settings, uri: &str) -> Result<Options, Error> {
+pub fn root_properties(settings: &Settings, uri: &str) -> Result<Options, Error> {
     let scheme = scheme_of(uri);
     let specific = settings.below(ROOT_OPTION);
     let mut all = site_wide(settings, scheme);

@@ -4,7 +4,7 @@ use super::{Error, Settings, Source};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
-pub(super) const GROUP: &str = "goosefs.master.embedded.journal.addresses";
+pub const GROUP: &str = "goosefs.master.embedded.journal.addresses";
 
 /// Returns the configured master addresses, else the journal members' hosts or the single master's host with `port_key`.
 pub fn masters(settings: &Settings, port_key: &str) -> Vec<(String, u16)> {

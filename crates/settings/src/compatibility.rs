@@ -5,7 +5,7 @@
 use super::client::{CHECKSUM, CHUNK_BYTES_MAX, READ_CHUNK, READ_TYPE, WRITE_CHUNK};
 use super::{Role, Settings, stores, table};
 
-pub(super) const JOURNAL_TYPE: &str = "goosefs.master.journal.type";
+pub const JOURNAL_TYPE: &str = "goosefs.master.journal.type";
 
 impl Settings {
     /// Returns the key and a warning for each setting that has no effect, or whose value is adjusted.

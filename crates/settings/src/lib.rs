@@ -1,0 +1,415 @@
+//! Loads settings from three sources and validates them before anything starts.
+//!
+//! Applies precedence, expands `${key}` references, and records each value's source for error messages. All defaults
+//! are in the settings table.
+
+pub mod client;
+pub mod compatibility;
+mod document;
+mod nearest;
+pub mod network;
+mod properties;
+pub mod security;
+mod source;
+pub mod stores;
+pub mod table;
+pub mod text_file;
+pub mod value;
+
+pub use document::markdown;
+pub use source::{Inputs, SITE_FILE, Source};
+pub use table::Role;
+pub use value::Value;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// How deep `${key}` may lead to another `${key}`.
+const MAX_REFERENCES: usize = 8;
+/// What is shown instead of a secret.
+pub const HIDDEN: &str = "******";
+
+/// Why settings cannot be used.
+#[derive(thiserror::Error, Debug)]
+pub enum Error {
+    #[error("cannot read settings from {}: {source}; fix or remove the file", path.display())]
+    Unreadable { path: PathBuf, source: std::io::Error },
+    #[error("{}:{line} is not valid properties syntax: {why}", path.display())]
+    BadLine { path: PathBuf, line: usize, why: &'static str },
+    #[error("setting {key} = \"{value}\" ({source}) is not valid: expected {expected}", source = .from)]
+    BadValue { key: String, value: String, from: Source, expected: String },
+    #[error("setting {key} ({source}) is not known{}; correct or remove it", suggestion(.nearest), source = .from)]
+    Unknown { key: String, from: Source, nearest: Option<&'static str> },
+    #[error("setting {key} is not known{}", suggestion(.nearest))]
+    NoSuchKey { key: String, nearest: Option<&'static str> },
+    #[error("setting {key} ({source}) refers to ${{{reference}}}, which {why}", source = .from)]
+    Reference { key: String, from: Source, reference: String, why: &'static str },
+    #[error("{first} and {second} both set {key}, to different values; keep one")]
+    Conflict { key: String, first: Source, second: Source },
+    #[error("setting {key} is required but not set; {hint}")]
+    Missing { key: String, hint: &'static str },
+    #[error("setting {key} = \"{value}\" ({source}) cannot be used: {why}", source = .from)]
+    Unusable { key: String, value: String, from: Source, why: String },
+}
+
+fn suggestion(key: &Option<&'static str>) -> String {
+    key.map_or(String::new(), |key| format!("; the closest match is {key}"))
+}
+
+/// One value and who set it.
+#[derive(Clone, Debug)]
+struct Entry {
+    text: String,
+    source: Source,
+}
+
+/// All settings of one process. Every value parses and every reference leads somewhere: checked by [`Settings::load`].
+#[derive(Clone, Debug)]
+pub struct Settings {
+    set: BTreeMap<String, Entry>,
+    warnings: Vec<String>,
+    /// Values from the site file or the environment that a command's option replaced.
+    replaced: BTreeMap<String, Entry>,
+}
+
+impl Settings {
+    /// Reads and checks everything. Unknown keys are kept: whether they matter depends on the role,
+    /// see [`Settings::check_for_server`].
+    pub fn load(inputs: &Inputs) -> Result<Settings, Error> {
+        let (mut found, warnings) = inputs.collect()?;
+        // Within one source a key takes precedence over its aliases. Flags keep their order.
+        found.sort_by_key(|f| (f.source.rank(), f.source != Source::Flag && canonical(&f.key) != f.key));
+        let mut settings = Settings { set: BTreeMap::new(), warnings, replaced: BTreeMap::new() };
+        for f in found {
+            let key = canonical(&f.key);
+            match settings.set.get(&key) {
+                None => {
+                    settings.set.insert(key, Entry { text: f.text, source: f.source });
+                }
+                Some(earlier) if earlier.source.rank() == f.source.rank() => {
+                    if f.source == Source::Flag {
+                        settings.set.insert(key, Entry { text: f.text, source: f.source });
+                    } else if earlier.text != f.text && f.key != key {
+                        let (alias, source) = (f.key, f.source);
+                        let warning = format!("setting {alias} ({source}) has no effect: {key} takes precedence");
+                        settings.warnings.push(warning);
+                    } else if earlier.text != f.text {
+                        return Err(Error::Conflict { key, first: earlier.source.clone(), second: f.source });
+                    }
+                }
+                Some(_) => {}
+            }
+        }
+        settings.check_values()?;
+        Ok(settings)
+    }
+
+    fn check_values(&self) -> Result<(), Error> {
+        for key in self.set.keys() {
+            if let Some(row) = table::find(key).filter(|row| row.role != Role::Nobody) {
+                self.parse(key, row)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails on an unknown `goosefs.master.*`, `goosefs.worker.*` or `goosefs.security.*` key.
+    pub fn check_for_server(&self) -> Result<(), Error> {
+        let unknown = self.unknown().find(|(key, _)| is_server_key(key));
+        match unknown {
+            Some((key, entry)) => {
+                Err(Error::Unknown { key: key.clone(), from: entry.source.clone(), nearest: nearest_key(key) })
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn unknown(&self) -> impl Iterator<Item = (&String, &Entry)> {
+        self.set.iter().filter(|(key, _)| table::find(key).is_none())
+    }
+
+    /// Sentences about keys and variables that have no effect because nobody knows them.
+    pub fn warnings(&self) -> Vec<String> {
+        let unknown = self.unknown().map(|(key, entry)| {
+            format!("setting {key} ({}) is not known and has no effect{}", entry.source, suggestion(&nearest_key(key)))
+        });
+        self.warnings.iter().cloned().chain(unknown).collect()
+    }
+
+    /// Warnings about the paths that a command's option overrides.
+    pub fn overridden(&self) -> Vec<String> {
+        let warning = |(key, Entry { text, source }): (&String, &Entry)| {
+            let (option, used) = (self.source(key), self.shown_text(key));
+            (Path::new(&value::expand_home(text)) != Path::new(&used)).then(|| {
+                format!(
+                    "setting {key} = \"{text}\" ({source}) is overridden by {option}, which sets it to {used}; to use \
+                     the configured value, stop the server, move any existing data there and pass -D{key}={text}"
+                )
+            })
+        };
+        self.replaced.iter().filter_map(warning).collect()
+    }
+
+    /// Builds the error for a well-formed value that cannot be used.
+    pub fn unusable(&self, key: &str, why: impl Into<String>) -> Error {
+        Error::Unusable { key: key.to_owned(), value: self.shown_text(key), from: self.source(key), why: why.into() }
+    }
+
+    /// Keys whose values are not those of `earlier`, in order.
+    pub fn changed_since(&self, earlier: &Settings) -> Vec<String> {
+        let keys: BTreeSet<&String> = self.set.keys().chain(earlier.set.keys()).collect();
+        let is_other = |key: &&String| {
+            let text = |settings: &Settings| settings.resolve(key, MAX_REFERENCES).unwrap_or_default();
+            text(self) != text(earlier)
+        };
+        keys.into_iter().filter(is_other).cloned().collect()
+    }
+
+    /// Sets what a command's own option says. Only `-D` is stronger.
+    pub fn set_by_option(&mut self, option: &'static str, key: &str, text: impl Into<String>) -> Result<(), Error> {
+        self.insert(key, text.into(), Source::Option(option))
+    }
+
+    /// Sets a default of one command. Anything somebody set is stronger.
+    pub fn set_default(&mut self, key: &str, text: impl Into<String>) -> Result<(), Error> {
+        self.insert(key, text.into(), Source::Default)
+    }
+
+    fn insert(&mut self, key: &str, text: String, source: Source) -> Result<(), Error> {
+        let yields = |old: &Entry| old.source >= source || (source == Source::Default && old.text.is_empty());
+        if self.set.get(key).is_none_or(yields) {
+            let old = Entry { text: self.shown_text(key), source: self.source(key) };
+            if source != Source::Default && old.source != Source::Default {
+                self.replaced.insert(key.to_owned(), old);
+            }
+            self.set.insert(key.to_owned(), Entry { text, source });
+        }
+        self.check_values()
+    }
+
+    /// Who set `key`.
+    pub fn source(&self, key: &str) -> Source {
+        self.set.get(&canonical(key)).map_or(Source::Default, |entry| entry.source.clone())
+    }
+
+    /// The text of `key` with references filled in; None when unset and without default.
+    /// Errors: an unknown key, a reference that leads nowhere.
+    pub fn text(&self, key: &str) -> Result<Option<String>, Error> {
+        let key = canonical(key);
+        if table::find(&key).is_none() && !self.set.contains_key(&key) {
+            return Err(Error::NoSuchKey { nearest: nearest_key(&key), key });
+        }
+        let text = self.resolve(&key, MAX_REFERENCES)?;
+        Ok((!text.is_empty()).then_some(text))
+    }
+
+    fn resolve(&self, key: &str, depth: usize) -> Result<String, Error> {
+        let row = table::find(key);
+        // `key=` selects the default, except for a list, which may be empty.
+        let is_list = row.is_some_and(|row| row.kind == value::Kind::List);
+        let entry = self.set.get(key).filter(|entry| is_list || !entry.text.trim().is_empty());
+        let text = entry.map_or(row.map_or("", |row| row.default), |entry| &entry.text);
+        let bad = |reference: &str, why| Error::Reference {
+            key: key.to_owned(),
+            from: self.source(key),
+            reference: reference.to_owned(),
+            why,
+        };
+        let mut out = String::with_capacity(text.len());
+        let mut rest = text;
+        while let Some((before, after)) = rest.split_once("${") {
+            let Some((reference, after)) = after.split_once('}') else { break };
+            if depth == 0 {
+                return Err(bad(reference, "refers back to itself or is nested too deeply"));
+            }
+            if table::find(reference).is_none() && !self.set.contains_key(reference) {
+                return Err(bad(reference, "is not a known setting"));
+            }
+            out.push_str(before);
+            out.push_str(&self.resolve(&canonical(reference), depth - 1)?);
+            rest = after;
+        }
+        out.push_str(rest);
+        Ok(out)
+    }
+
+    fn parse(&self, key: &str, row: &table::Setting) -> Result<Option<Value>, Error> {
+        let text = self.resolve(key, MAX_REFERENCES)?;
+        if text.trim().is_empty() {
+            return Ok(None);
+        }
+        let hide = |text: String| if table::is_secret(key) { HIDDEN.to_owned() } else { text };
+        row.kind.parse(&text).map(Some).map_err(|expected| Error::BadValue {
+            key: key.to_owned(),
+            value: hide(text),
+            from: self.source(key),
+            expected,
+        })
+    }
+
+    /// The checked value of a key of the table; None when unset.
+    pub fn value(&self, key: &str) -> Option<Value> {
+        let key = canonical(key);
+        let row = table::find(&key).expect("roles ask for keys of the table only; a test asks for all of them");
+        self.parse(&key, row).expect("load checked every value, and a test every default")
+    }
+
+    /// Keys set by somebody, or having a default, in order, with the text a user may see and its source.
+    pub fn shown(&self) -> Vec<(String, String, Source)> {
+        let mut keys: Vec<String> =
+            table::TABLE.iter().filter(|row| !row.is_pattern()).map(|row| row.key.to_owned()).collect();
+        for level in 0..self.count("goosefs.worker.tieredstore.levels") {
+            let instances = table::TABLE.iter().filter(|row| row.key.contains("level{x}"));
+            keys.extend(instances.map(|row| row.key.replace("{x}", &level.to_string())));
+        }
+        keys.extend(self.set.keys().cloned());
+        keys.sort();
+        keys.dedup();
+        keys.into_iter()
+            .map(|key| {
+                let (text, source) = (self.shown_text(&key), self.source(&key));
+                (key, text, source)
+            })
+            .collect()
+    }
+
+    /// The text of `key` as a user may see it.
+    pub fn shown_text(&self, key: &str) -> String {
+        let text = self.resolve(&canonical(key), MAX_REFERENCES).unwrap_or_default();
+        if table::is_secret(key) && !text.is_empty() { HIDDEN.to_owned() } else { text }
+    }
+
+    /// Every key below `prefix` that is set, without the prefix, and its text.
+    pub fn below(&self, prefix: &str) -> BTreeMap<String, String> {
+        let keys = self.set.keys().filter_map(|key| Some((key.strip_prefix(prefix)?, key)));
+        keys.map(|(rest, key)| (rest.to_owned(), self.resolve(key, MAX_REFERENCES).unwrap_or_default())).collect()
+    }
+}
+
+/// Typed access for the roles. Each takes a key of the table whose kind it is.
+impl Settings {
+    /// A size; None when unset.
+    pub fn bytes_if_set(&self, key: &str) -> Option<u64> {
+        self.value(key).map(|value| match value {
+            Value::Bytes(bytes) => bytes,
+            other => wrong_kind(key, &other),
+        })
+    }
+
+    /// A size of a key that has a default.
+    pub fn bytes(&self, key: &str) -> u64 {
+        self.bytes_if_set(key).unwrap_or_else(|| no_default(key))
+    }
+
+    /// A time; None when switched off with -1.
+    pub fn duration_or_off(&self, key: &str) -> Option<Duration> {
+        match self.value(key) {
+            Some(Value::Duration(time)) => time,
+            Some(other) => wrong_kind(key, &other),
+            None => no_default(key),
+        }
+    }
+
+    /// A time that cannot be switched off. Error: it is -1.
+    pub fn duration(&self, key: &str) -> Result<Duration, Error> {
+        self.duration_or_off(key).ok_or_else(|| Error::BadValue {
+            key: key.to_owned(),
+            value: "-1".into(),
+            from: self.source(key),
+            expected: "a duration; this setting cannot be disabled".into(),
+        })
+    }
+
+    pub fn switch(&self, key: &str) -> bool {
+        match self.value(key) {
+            Some(Value::Bool(on)) => on,
+            Some(other) => wrong_kind(key, &other),
+            None => no_default(key),
+        }
+    }
+
+    /// A number of a key whose range begins at 0 or above.
+    pub fn count(&self, key: &str) -> u64 {
+        match self.value(key) {
+            Some(Value::Int(number)) => u64::try_from(number).expect("the table's range begins at 0 or above"),
+            Some(other) => wrong_kind(key, &other),
+            None => no_default(key),
+        }
+    }
+
+    pub fn port(&self, key: &str) -> u16 {
+        u16::try_from(self.count(key)).expect("the table bounds ports")
+    }
+
+    pub fn ratio(&self, key: &str) -> f64 {
+        match self.value(key) {
+            Some(Value::Ratio(ratio)) => ratio,
+            Some(other) => wrong_kind(key, &other),
+            None => no_default(key),
+        }
+    }
+
+    /// A text, path or word; None when unset.
+    pub fn word_if_set(&self, key: &str) -> Option<String> {
+        self.value(key).map(|value| match value {
+            Value::Text(text) => text,
+            other => wrong_kind(key, &other),
+        })
+    }
+
+    /// A text, path or word of a key that has a default.
+    pub fn word(&self, key: &str) -> String {
+        self.word_if_set(key).unwrap_or_else(|| no_default(key))
+    }
+
+    pub fn path(&self, key: &str) -> PathBuf {
+        self.word(key).into()
+    }
+
+    /// Values separated by commas; empty when unset.
+    pub fn list(&self, key: &str) -> Vec<String> {
+        match self.value(key) {
+            Some(Value::List(items)) => items,
+            Some(other) => wrong_kind(key, &other),
+            None => Vec::new(),
+        }
+    }
+
+    /// Addresses; empty when unset.
+    pub fn addresses(&self, key: &str) -> Vec<(String, u16)> {
+        match self.value(key) {
+            Some(Value::Addresses(addresses)) => addresses,
+            Some(other) => wrong_kind(key, &other),
+            None => Vec::new(),
+        }
+    }
+}
+
+fn wrong_kind(key: &str, value: &Value) -> ! {
+    panic!("{key} is read as a different type than the settings table declares: {value:?}")
+}
+
+fn no_default(key: &str) -> ! {
+    panic!("{key} is required, but has no default in the settings table")
+}
+
+/// The table's own spelling: aliases become the key they stand for.
+fn canonical(key: &str) -> String {
+    match table::find(key) {
+        Some(row) if !row.is_pattern() => row.key.to_owned(),
+        Some(_) | None => key.to_owned(),
+    }
+}
+
+fn is_server_key(key: &str) -> bool {
+    ["goosefs.master.", "goosefs.worker.", "goosefs.security."].iter().any(|prefix| key.starts_with(prefix))
+}
+
+fn nearest_key(key: &str) -> Option<&'static str> {
+    nearest::nearest(key, table::TABLE.iter().map(|row| row.key))
+}
+
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: testkit::fuzz::Metered = testkit::fuzz::Metered;
