@@ -11,6 +11,8 @@ use testkit::eventually_async;
 
 /// The database's files are written early and often.
 const OFTEN: &str = "goosefs.master.journal.checkpoint.period.entries=100";
+/// A new leader's inode scan would fill the block cache before the fault is armed.
+const NO_SCAN: &str = "goosefs.master.metadata.walk.rate=0";
 /// Directories made before anything fails: more than one block of the database's files.
 const MADE: usize = 600;
 
@@ -35,7 +37,7 @@ fn leads_with_nothing_in_memory(group: &mut Group, n: usize) {
 
 /// A group that has made [`MADE`] directories; the next read of its leader's database fails.
 async fn leader_whose_database_fails_next(dir: &Path) -> (Group, FileSystem, usize) {
-    let (mut group, fs) = start(dir, &[OFTEN]).await;
+    let (mut group, fs) = start(dir, &[OFTEN, NO_SCAN]).await;
     make(&fs, "a", MADE).await;
     let sick = group.leader();
     leads_with_nothing_in_memory(&mut group, sick);
