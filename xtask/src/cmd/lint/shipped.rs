@@ -8,7 +8,7 @@ use std::process::Command;
 
 /// Our test doubles, and tokio's pausable clock.
 const TEST_FEATURES: [&str; 2] = ["test-support", "test-util"];
-const TEST_CRATES: [&str; 4] = ["proptest", "s3s", "sim", "testkit"];
+const TEST_CRATES: [&str; 3] = ["proptest", "sim", "testkit"];
 
 /// Returns a message for each test crate or test feature that `./x package` would compile into `goosefs`.
 pub fn test_code(root: &Path) -> Result<BTreeSet<String>> {
