@@ -4,7 +4,6 @@ import contextlib
 import http.client
 import json
 import shutil
-import subprocess
 
 import pytest
 from goosefs import WriteType
@@ -152,8 +151,7 @@ def test_a_local_store_keeps_its_links_and_survives_being_unmounted(start_local,
 def test_a_new_leader_continues_to_sync(group, tmp_path):
     (tmp_path / "store").mkdir()
     group.run("ns", "create", "data", tmp_path / "store")
-    start = group.command(["fs", "startSync", "/data"], "fs")
-    eventually(lambda: subprocess.run(start).returncode == 0, what="the new group to raise its feature level")
+    group.run("fs", "startSync", "/data")
     eventually(lambda: "SYNCED" in group.run("fs", "getSyncPathList"))
     (tmp_path / "store/new").touch()
     group.kill(group.leader())

@@ -13,8 +13,6 @@ from fuse.conftest import MIB, content, fails
 
 @pytest.fixture
 def mount_group(group, start_mount):
-    # A new group takes a moment to raise its feature level. The mkdir is committed after that entry.
-    eventually(lambda: "raising the feature level" in (group.directory / f"master{group.leader()}.log").read_text())
     group.run("fs", "mkdir", "/ready")
     cluster = types.SimpleNamespace(binary=group.binary, address=group.addresses("rpc"))
     return lambda options="": start_mount(cluster, "/", f"direct_io,{options}")

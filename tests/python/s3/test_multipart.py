@@ -8,7 +8,6 @@ import hashlib
 import http.client
 import io
 import random
-import subprocess
 import zlib
 from xml.etree import ElementTree
 
@@ -97,8 +96,6 @@ def test_unfinished_uploads_free_their_space(cluster, connect, end):
 
 
 def test_upload_survives_a_gateway_restart_and_a_master_failover(group):
-    first_key = group.command(["s3key", "create", "ann"], "client")
-    eventually(lambda: subprocess.run(first_key).returncode == 0, 60, "the new group to raise its feature level")
     with proxy_process(group, group.addresses("rpc")) as (_, port):
         gateway = Endpoint.create_key(group.run, port, getpass.getuser())
         gateway.client().create_bucket(Bucket="data")
