@@ -3,12 +3,15 @@
 use super::{current, enter, enter_new};
 use std::fs::File;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 use std::process::Command;
+use std::time::Duration;
 
 /// What a test's own network namespace is taken for; nodes follow.
 const HOST: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
+/// How long a new link may take to carry its first connection.
+const LINK_UP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Nodes with one network card each, reachable from the namespace in which it was made and from one another.
 pub struct Lan {
@@ -43,7 +46,15 @@ impl Lan {
                 ip(&["link", "set", "card0", "up"])
             })?;
         }
+        lan.wait_for_links(nodes)?;
         Ok(lan)
+    }
+
+    /// The kernel activates a link up to a second after `ip` returns, and drops its packets until then.
+    fn wait_for_links(&self, nodes: u8) -> io::Result<()> {
+        let listener = TcpListener::bind((HOST, 0))?;
+        let address = listener.local_addr()?;
+        (0..nodes).try_for_each(|n| self.within(n, || TcpStream::connect_timeout(&address, LINK_UP_TIMEOUT)).map(drop))
     }
 
     /// Where a node is reached.
@@ -102,8 +113,7 @@ fn ip(args: &[&str]) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::netns::{available, isolated};
-    use std::net::{SocketAddr, TcpListener, TcpStream};
-    use std::time::Duration;
+    use std::net::SocketAddr;
 
     #[test]
     fn nodes_reach_each_other_until_a_cable_is_pulled() {
@@ -114,14 +124,15 @@ mod tests {
             let lan = Lan::new(2).expect("a bridge and two nodes");
             let at = |node| SocketAddr::from((Lan::address(node), 700));
             let server = lan.within(0, || TcpListener::bind(at(0))).expect("its own address");
-            let reach = || TcpStream::connect_timeout(&at(0), Duration::from_millis(200));
+            let reach = || TcpStream::connect_timeout(&at(0), LINK_UP_TIMEOUT);
+            let probe = || TcpStream::connect_timeout(&at(0), Duration::from_millis(200));
             reach().expect("from where the bridge is");
             lan.within(1, reach).expect("from the other node");
             lan.cut(1).expect("cut");
-            lan.within(1, reach).expect_err("nothing gets through");
+            lan.within(1, probe).expect_err("nothing gets through");
             reach().expect("the others are as before");
             lan.mend(1).expect("mended");
-            crate::eventually(Duration::from_secs(20), || lan.within(1, reach));
+            crate::eventually(Duration::from_secs(20), || lan.within(1, probe));
             drop(server);
         })
         .expect("a namespace");
