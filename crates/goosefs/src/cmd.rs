@@ -200,6 +200,9 @@ impl std::str::FromStr for PathArg {
     type Err = String;
     fn from_str(text: &str) -> Result<PathArg, String> {
         let rest = ["gfs://", "goosefs://"].iter().find_map(|scheme| text.strip_prefix(scheme));
+        if rest.is_none() && !text.starts_with('/') && text.contains("://") {
+            return Err("expected a GooseFS path, not a store's URI; `goosefs ns ls` shows each store's path".into());
+        }
         let (authority, path) = match rest {
             Some(rest) => rest.split_at(rest.find('/').unwrap_or(rest.len())),
             None => ("", text),

@@ -214,6 +214,8 @@ def test_check_consistency_reports_and_repairs(cluster, fs, bucket):
     public = {"/data/changed": "changed", "/data/new": "added"}
     assert check("/data") == public | {"/data/private/gone": "deleted"}
     assert check("/data", user="stranger") == public
+    assert "namespaces were not checked" in cluster.run("fs", "checkConsistency", "/").stderr
+    assert check("/*") == check("/data")
     assert check("/data/changed") == {"/data/changed": "changed"}
     assert known(cluster) == before
     cluster.cli("fs", "checkConsistency", "-r", "/data")

@@ -18,6 +18,8 @@ fn a_wrong_call_names_the_word_and_shows_how_it_is_called() {
         (&["worker", "extra"], &["unexpected argument 'extra'", "Usage: goosefs worker"]),
         (&["ns", "create", "a", "s3://b", "--wPolicy", "7"], &["'7'", "--wPolicy", "--help"]),
         (&["fs", "ls", "a/b"], &["'a/b'", "<PATH>", "not absolute", "begin it with /"]),
+        (&["fs", "ls", "s3://bucket/a"], &["'s3://bucket/a'", "not a store's URI", "goosefs ns ls"]),
+        (&["fs", "distributedLoad", "--replication", "0", "/a"], &["--replication", "0 is not in 1.."]),
         (&["fs", "ls", "/a/../b"], &["\"..\"", "a name must not be empty, . or .."]),
         (&["-Dnovalue", "version"], &["'novalue'", "key=value"]),
     ] {

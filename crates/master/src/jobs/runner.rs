@@ -66,13 +66,14 @@ pub async fn run(fs: &FileSystem, id: JobId) -> Result<(), Error> {
     let job = job.ok_or_else(|| Error::NotFound(format!("{id} does not exist")))?;
     let shared = fs.shared();
     let age_ms = u64::try_from(shared.clock.unix().0 - job.queued.0).unwrap_or(0);
-    let time_left = Duration::from_millis(job.spec.lifetime_ms.unwrap_or(u64::MAX).saturating_sub(age_ms));
+    let lifetime = Duration::from_millis(job.spec.lifetime_ms.unwrap_or(u64::MAX));
+    let time_left = lifetime.saturating_sub(Duration::from_millis(age_ms));
     let tasks = shared.jobs.open(id, &job.spec);
     tasks.add_processed(job.progress.done.bytes + job.progress.skipped.bytes + job.progress.failed.bytes);
     let context = Context { fs, spec: job.spec.clone(), principal: principal(&job.submitter), roots, tasks };
     let mut runner = Runner { context: &context, job: Job { failures: Vec::new(), ..job }, is_dirty: false };
     let end = if time_left.is_zero() { None } else { shared.timeout(time_left, runner.run_phases()).await };
-    let expired = || JobEnd::Aborted("it did not finish within its --expire-time".to_owned());
+    let expired = || JobEnd::Aborted(format!("it did not finish within its --expire-time of {lifetime:?}"));
     let end = end.transpose()?.unwrap_or_else(expired);
     runner.checkpoint(Some(end.clone())).await?;
     let progress = &runner.job.progress;

@@ -44,9 +44,13 @@ pub async fn run(args: &Args, context: &Context) -> Done {
     context.connect_at(&[&args.path]).await?.check_consistency(path, options, report).await?;
     match (found, left) {
         _ if args.json => {}
+        (0, _) if path.is_root() => println!("/ is consistent with the root store."),
         (0, _) => println!("{path} is consistent with the under store."),
         (_, 0) => println!("Repaired {found} path(s)."),
         _ => println!("{left} path(s) are inconsistent; run the command again with -r to repair them."),
+    }
+    if path.is_root() {
+        eprintln!("goosefs: namespaces were not checked; to check them, use the path '/*'");
     }
     Ok(if left == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

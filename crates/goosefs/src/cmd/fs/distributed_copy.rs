@@ -7,7 +7,7 @@ use types::Name;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "The contents of a source directory go directly into DST, so repeating a command resumes it. \
-                        Copies are written to the under store.\n\n\
+                        Copies are written to the under store. SRC takes no wildcards.\n\n\
                         Examples:\n  goosefs fs distributedCp /data/sales /backup/sales\n  \
                         goosefs fs distributedMv /data/2024 /archive/2024")]
 pub struct Args {

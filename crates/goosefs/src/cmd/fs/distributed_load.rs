@@ -5,7 +5,6 @@ use crate::cmd::{Context, Done, PathArg};
 use crate::settings::text_file;
 use anyhow::{Context as _, anyhow, ensure};
 use client::jobs::{JobKind, NewJob};
-use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 #[derive(clap::Args, Debug)]
@@ -18,12 +17,12 @@ use std::path::PathBuf;
 pub struct Args {
     #[arg(required_unless_present = "list", value_name = "PATH")]
     pub(super) paths: Vec<PathArg>,
-    /// Local file with one path per line; blank lines and lines that start with # are ignored
+    /// Local file with one path per line, without wildcards; blank lines and lines that start with # are ignored
     #[arg(long, alias = "index", value_name = "FILE")]
     list: Option<PathBuf>,
     /// Number of workers that cache each block
-    #[arg(long, value_name = "N", default_value = "1")]
-    replication: NonZeroU32,
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    replication: u32,
     /// Load even if the data exceeds the cache capacity, evicting blocks as needed
     #[arg(long = "ignoreCap", alias = "ignore-cap")]
     ignore_cap: bool,
@@ -43,10 +42,10 @@ pub async fn run(args: &Args, context: &Context) -> Done {
         let listed = text_file::read(file).map_err(anyhow::Error::from).and_then(|text| parse_list(&text));
         paths.extend(listed.with_context(|| format!("cannot read the path list {}", file.display()))?);
     }
-    let (kind, replicas) = (JobKind::Load.into(), Some(args.replication.get()));
+    let (kind, replicas) = (JobKind::Load.into(), Some(args.replication));
     let job = NewJob { kind, paths, replicas, force: args.ignore_cap, ..NewJob::default() };
     let fs = context.connect().await?;
-    super::set_replication::warn_if_unattainable(&fs, args.replication.get()).await?;
+    super::set_replication::warn_if_unattainable(&fs, args.replication).await?;
     args.options.submit(&fs, job).await
 }
 

@@ -8,7 +8,6 @@ use anyhow::Context as _;
 use client::FileSystem;
 use client::jobs::{JobState, JobStatus, NewJob};
 use indicatif::ProgressFinish;
-use std::num::NonZeroU32;
 use std::process::ExitCode;
 
 #[derive(clap::Args, Debug)]
@@ -23,12 +22,12 @@ pub struct Options {
     #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
     bandwidth: Option<u64>,
     /// Maximum number of tasks that run at once, over all workers
-    #[arg(long, value_name = "N", default_value = "3000")]
-    active_jobs: NonZeroU32,
+    #[arg(long, value_name = "N", default_value_t = 3000, value_parser = clap::value_parser!(u32).range(1..))]
+    active_jobs: u32,
     /// Maximum number of files in progress, up to 4096 [default: 1024 for a load, otherwise 64]
-    #[arg(long, value_name = "N")]
-    batch_size: Option<NonZeroU32>,
-    /// Fail the job if it has not finished after this time; -1 for no limit
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    batch_size: Option<u32>,
+    /// Fail the job if it has not finished after this time, such as 30min; -1 for no limit
     #[arg(long, value_name = "TIME", default_value = "24h", allow_negative_numbers = true, value_parser = parse_lifetime)]
     expire_time: LifetimeMs,
     #[command(flatten)]
@@ -65,8 +64,8 @@ impl Options {
         let job = NewJob {
             priority: self.priority,
             bytes_per_second: self.bandwidth,
-            tasks_max: Some(self.active_jobs.get()),
-            files_max: self.batch_size.map(NonZeroU32::get),
+            tasks_max: Some(self.active_jobs),
+            files_max: self.batch_size,
             lifetime_ms: self.expire_time.0,
             dry_run: self.dryrun,
             ..job

@@ -63,7 +63,8 @@ impl Run<'_, '_, '_> {
         } else if self.tree.target().is_some() {
             // A retry would only find its target taken.
             let cause = if cause == FailureCause::Interrupted { FailureCause::Refused } else { cause };
-            (cause, format!("{message}; nothing was renamed, and these objects remain at the target: {kept}"))
+            let state = format!("nothing was renamed, and these objects remain at the target: {kept}");
+            (cause, format!("{message}; {state}; check and remove them before you try again"))
         } else {
             (cause, format!("{message}; not deleted: {kept}"))
         };
