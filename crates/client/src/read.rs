@@ -91,6 +91,15 @@ impl FileSystem {
         if status.folder {
             return Err(Error::IsDirectory { verb: "read", path: path() });
         }
+        if let Some(target) = &status.symlink {
+            let message = format!("it is a symbolic link to {target:?}; read the target, or use a FUSE mount");
+            return Err(Error::Refused {
+                verb: "read",
+                subject: path(),
+                kind: types::ErrorKind::Precondition,
+                message,
+            });
+        }
         if !status.completed {
             return Err(Error::Incomplete { verb: "read", path: path() });
         }

@@ -192,7 +192,8 @@ impl<'a> Editor<'a> {
         let overwrites = self.edit.overwrites && entry.status.mode.bits() & 0o200 != 0;
         let condition = if overwrites { Condition::Any } else { Condition::Generation(entry.status.file) };
         let write = WriteOptions { mode: entry.status.mode, recursive: false, ..WriteOptions::default() };
-        let begin = Begin { write, condition, ..Begin::default() };
+        // The old object's headers describe its content: tools such as rclone keep a checksum and a time there.
+        let begin = Begin { write, condition, headers: Some(Default::default()) };
         let mut draft = self.fs.files().begin(&path, begin).await.map_err(inode_errno)?;
         let (mut committed, mut offset) = (self.committed()?, 0);
         while offset < self.length() {

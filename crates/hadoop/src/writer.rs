@@ -24,7 +24,8 @@ pub async fn create(fs: &FileSystem, request: &mut Request) -> Result<()> {
         block_bytes: Some(request.number()),
         write_type: request.flag().then_some(WriteType::CacheThrough),
     };
-    let draft = fs.files().begin(&path, Begin { write, condition, ..Begin::default() }).await?;
+    // As with the stores' own connectors, an overwrite does not keep the old object's headers.
+    let draft = fs.files().begin(&path, Begin { write, condition, headers: Some(Default::default()) }).await?;
     handle.fill(Writer { path, draft: Mutex::new(Some(draft)) });
     Ok(())
 }

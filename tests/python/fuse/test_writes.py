@@ -3,6 +3,7 @@
 import concurrent.futures
 import errno
 import fcntl
+import getpass
 import mmap
 import os
 import stat
@@ -11,6 +12,7 @@ import pytest
 
 from conftest import eventually
 from fuse.conftest import MIB, NOBODY, content, fails, needs_root
+from s3.gateway import Endpoint, local_port
 
 
 def test_close_and_fsync_upload_the_file(mount, bucket, proxy):
@@ -26,6 +28,22 @@ def test_close_and_fsync_upload_the_file(mount, bucket, proxy):
     os.truncate(mount / "f", 9)
     assert bucket.contents() == {"f": b"One two t", "empty": b""}
     eventually(lambda: mount.metric("spool_bytes") == 0)
+
+
+@pytest.mark.parametrize("redirection", [">", ">>"])
+def test_a_write_drops_the_headers_that_describe_the_old_content(cluster, mount, bucket, redirection):
+    gateway = Endpoint.create_key(cluster.cli, local_port(cluster), getpass.getuser())
+    gateway.client().put_object(Bucket="data", Key="f", Body=b"old", Metadata={"mtime": "1"})
+    assert bucket.head("f")["Metadata"] == {"mtime": "1"}
+    mount.sh(f"printf new {redirection}f")
+    assert (bucket.get("f")[-3:], bucket.head("f")["Metadata"]) == (b"new", {})
+
+
+def test_other_clients_do_not_read_a_link_as_an_empty_file(cluster, mount):
+    mount.sh("printf data >f; ln -s f link")
+    assert cluster.cli("fs", "ls", "/data/link").startswith("l")
+    refused = cluster.run("fs", "cat", "/data/link")
+    assert refused.returncode == 1 and 'symbolic link to "f"' in refused.stderr
 
 
 def test_only_sequential_files_may_exceed_the_spool(cluster, bucket, start_mount):

@@ -140,7 +140,11 @@ fn line(args: &Args, status: &FileStatus, zone: &TimeZone) -> String {
 }
 
 fn layout(status: &FileStatus, at: UnixMs, human: bool, zone: &TimeZone) -> String {
-    let kind = if status.folder { 'd' } else { '-' };
+    let kind = match (status.folder, &status.symlink) {
+        (true, _) => 'd',
+        (false, Some(_)) => 'l',
+        (false, None) => '-',
+    };
     let permissions = format!("{kind}{}", status.mode);
     let size = if status.folder { status.length.to_string() } else { output::size_or_bytes(status.length, human) };
     let cached = if status.folder { "DIR".into() } else { format!("{}%", status.cached_percent) };
