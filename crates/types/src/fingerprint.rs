@@ -24,7 +24,20 @@ impl fmt::Display for Fingerprint {
     }
 }
 
+/// Begins the version id of a provisional fingerprint.
+const PROVISIONAL: &str = "provisional:";
+
 impl Fingerprint {
+    /// Identifies a file that another program may still be writing, so that its length may not be final.
+    pub fn provisional(mtime_ns: i128, length: u64) -> Fingerprint {
+        Fingerprint::Version(format!("{PROVISIONAL}{mtime_ns}:{length}"))
+    }
+
+    /// Returns whether metadata with this fingerprint must be checked against the store before each use.
+    pub fn is_provisional(&self) -> bool {
+        matches!(self, Fingerprint::Version(id) if id.starts_with(PROVISIONAL))
+    }
+
     /// Reads back what `Display` wrote. None for anything else.
     pub fn parse(text: &str) -> Option<Fingerprint> {
         let (kind, value) = text.split_once(':')?;

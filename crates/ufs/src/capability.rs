@@ -27,6 +27,8 @@ pub struct Capabilities {
     /// The store itself checks a [`crate::Condition`] when a write becomes visible. Otherwise a look just before does:
     /// somebody who writes in between is overwritten.
     pub conditional_write: bool,
+    /// Of concurrent writes with [`crate::Condition::Absent`], at most one succeeds.
+    pub exclusive_create: bool,
     /// The store itself compares the fingerprint of what it deletes. Otherwise a look just before does.
     pub conditional_delete: bool,
     /// Objects have an owner, a group and permission bits of their own, and [`crate::UnderStore::set_attributes`] works.

@@ -1,6 +1,6 @@
 //! Under stores: the durable storage behind a namespace.
 //!
-//! [`UnderStore`] is implemented for local directories, S3-compatible stores, COS and memory. [`Layered`] adds
+//! [`UnderStore`] is implemented for local directories, S3-compatible stores, COS, HDFS and memory. [`Layered`] adds
 //! timeouts, retries, concurrency limits and metrics to any of them. This crate manages connections, unfinished uploads
 //! and listing cursors, but caches no data or metadata. It never prints credentials or reports a failure as an empty
 //! result.
@@ -11,7 +11,9 @@ pub mod conformance;
 mod error;
 #[cfg(feature = "test-support")]
 pub mod fault;
+mod hdfs;
 mod headers;
+mod hierarchy;
 mod key;
 mod layered;
 mod local;

@@ -228,6 +228,7 @@ impl UnderStore for LocalStore {
             versions: false,
             conditional_read: true,
             conditional_write: false,
+            exclusive_create: true,
             conditional_delete: false,
             modes: true,
             directories: true,

@@ -205,6 +205,7 @@ impl UnderStore for MemoryStore {
             versions: false,
             conditional_read: true,
             conditional_write: true,
+            exclusive_create: true,
             conditional_delete: true,
             modes: false,
             directories: false,

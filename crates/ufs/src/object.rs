@@ -224,6 +224,7 @@ impl UnderStore for ObjectStore {
             versions: true,
             conditional_read: true,
             conditional_write: self.bucket.dialect == Dialect::S3,
+            exclusive_create: self.bucket.dialect == Dialect::S3,
             conditional_delete: self.bucket.is_aws,
             modes: false,
             directories: false,

@@ -1,6 +1,7 @@
 //! Opens an under store from its URI and properties.
 
 use crate::error::UfsError;
+use crate::hdfs::HdfsStore;
 use crate::local::LocalStore;
 use crate::memory::MemoryStore;
 use crate::object::{CosOptions, ObjectStore, S3Options};
@@ -29,6 +30,7 @@ pub fn open(
         Scheme::Memory => MemoryStore::named(&uri),
         Scheme::S3 => Arc::new(ObjectStore::s3(S3Options::from_properties(&properties)?)?),
         Scheme::Cos => Arc::new(ObjectStore::cos(CosOptions::from_properties(&properties)?)?),
+        Scheme::Hdfs => Arc::new(HdfsStore::open(&properties)?),
     })
 }
 
@@ -47,6 +49,7 @@ mod tests {
         let s3 = [("goosefs.underfs.s3.endpoint", "http://127.0.0.1:9"), ("goosefs.underfs.s3.region", "r")];
         assert_eq!(attempt("s3a://b/p/", &s3, &[]).as_deref(), Ok("s3://b/p"));
         assert_eq!(attempt("cos://b-1/p", &[("fs.cosn.bucket.region", "ap-x")], &[]).as_deref(), Ok("cosn://b-1/p"));
+        assert_eq!(attempt("hdfs://127.0.0.1:9/p/", &[], &[]).as_deref(), Ok("hdfs://127.0.0.1:9/p"));
         assert_eq!(attempt("/tmp", &[], &[]).as_deref(), Ok("file:///tmp"));
         assert_eq!(attempt("mem://open-test", &[], &[]).as_deref(), Ok("mem://open-test"));
     }
@@ -58,6 +61,9 @@ mod tests {
             assert!(error.contains(expected), "{error}");
             assert!(!error.contains("hush"), "{error}");
         };
+        check("hdfs://no-such-nameservice", &[], &[], "add the NameNode's port");
+        check("hdfs://n:1", &[("goosefs.underfs.hdfs.keytab.file", "/k")], &[], "kerberos.principal is required");
+        check("hdfs://n:1", &[("hadoop.rpc.protection", "privacy")], &[], "affects security");
         check("cosn://b-1", &[], &[], "fs.cosn.bucket.region");
         check(
             "s3://b",

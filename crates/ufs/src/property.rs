@@ -5,7 +5,7 @@ mod table;
 
 use crate::error::{Failure, UfsError, Verb};
 use crate::uri::{Scheme, StoreUri};
-pub(crate) use classify::{CredentialSource, credential_sources};
+pub(crate) use classify::{CredentialSource, credential_sources, is_hdfs_client_option};
 pub use classify::{PropertyUse, classify_property, property_prefixes};
 use std::collections::BTreeMap;
 use table::PROPERTIES;
@@ -91,6 +91,10 @@ impl<'a> Properties<'a> {
 
     pub fn text(&self, setting: Setting) -> Option<&'a str> {
         self.values.get(self.name(setting)).copied()
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.values.iter().map(|(name, value)| (*name, *value))
     }
 
     pub fn flag(&self, setting: Setting) -> Result<Option<bool>, UfsError> {

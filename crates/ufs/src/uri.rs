@@ -12,6 +12,8 @@ pub enum Scheme {
     S3,
     /// `cosn://bucket-appid/prefix`, also `cos://`.
     Cos,
+    /// `hdfs://host:port/dir` or `hdfs://nameservice/dir`.
+    Hdfs,
     /// `mem://name`: in this process, for tests.
     Memory,
 }
@@ -23,6 +25,7 @@ impl Scheme {
             Scheme::Local => "file",
             Scheme::S3 => "s3",
             Scheme::Cos => "cosn",
+            Scheme::Hdfs => "hdfs",
             Scheme::Memory => "mem",
         }
     }
@@ -32,7 +35,7 @@ impl Scheme {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct StoreUri {
     pub scheme: Scheme,
-    /// Empty for local directories.
+    /// Empty for local directories. For HDFS, the NameNode's `host:port` or a nameservice.
     pub bucket: String,
     /// Below the bucket, without slashes at either end; for local directories the absolute path.
     pub base: String,
@@ -45,7 +48,7 @@ impl StoreUri {
             Some((scheme, rest)) => (scheme, rest),
             None if text.starts_with('/') => ("file", text),
             None => {
-                return Err(bad(text, "expected /dir, file:///dir, s3://bucket/prefix or cosn://bucket/prefix"));
+                return Err(bad(text, "expected an absolute path, or a URI such as s3://bucket/prefix"));
             }
         };
         let authority = rest.split('/').next().unwrap_or("");
@@ -56,8 +59,9 @@ impl StoreUri {
             "file" => Scheme::Local,
             "s3" | "s3a" => Scheme::S3,
             "cosn" | "cos" => Scheme::Cos,
+            "hdfs" => Scheme::Hdfs,
             "mem" => Scheme::Memory,
-            _ => return Err(bad(text, "known schemes are file, s3 (s3a), cosn (cos) and mem")),
+            _ => return Err(bad(text, "known schemes are file, s3 (s3a), cosn (cos), hdfs and mem")),
         };
         if scheme == Scheme::Local {
             if !rest.starts_with('/') {
@@ -66,14 +70,25 @@ impl StoreUri {
             let base = clean(text, rest)?;
             return Ok(StoreUri { scheme, bucket: String::new(), base: format!("/{base}") });
         }
-        if authority.is_empty() {
-            return Err(bad(text, "the bucket is missing"));
+        let (what, name) = match (scheme, authority.split_once(':')) {
+            (Scheme::Hdfs, Some((_, port))) if !is_port(port) => {
+                return Err(bad(text, "the port must be a number from 1 to 65535"));
+            }
+            (Scheme::Hdfs, split) => ("host", split.map_or(authority, |(host, _)| host)),
+            (Scheme::Local | Scheme::S3 | Scheme::Cos | Scheme::Memory, _) => ("bucket", authority),
+        };
+        if name.is_empty() {
+            return Err(bad(text, &format!("the {what} is missing")));
         }
-        if !authority.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)) {
-            return Err(bad(text, "a bucket name may contain only letters, digits, '-', '.' and '_'"));
+        if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)) {
+            return Err(bad(text, &format!("a {what} name may contain only letters, digits, '-', '.' and '_'")));
         }
         Ok(StoreUri { scheme, bucket: authority.to_owned(), base: clean(text, &rest[authority.len()..])? })
     }
+}
+
+fn is_port(text: &str) -> bool {
+    text.parse::<u16>().is_ok_and(|port| port > 0 && port.to_string() == text)
 }
 
 /// The path without slashes at its ends, each part checked.
@@ -94,11 +109,8 @@ fn bad(text: &str, why: &str) -> UfsError {
 impl fmt::Display for StoreUri {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}://{}", self.scheme.name(), self.bucket)?;
-        match self.scheme {
-            Scheme::Local => f.write_str(&self.base),
-            Scheme::S3 | Scheme::Cos | Scheme::Memory if self.base.is_empty() => Ok(()),
-            Scheme::S3 | Scheme::Cos | Scheme::Memory => write!(f, "/{}", self.base),
-        }
+        let slash = if self.scheme == Scheme::Local || self.base.is_empty() { "" } else { "/" };
+        write!(f, "{slash}{}", self.base)
     }
 }
 
@@ -113,6 +125,10 @@ mod tests {
         assert_eq!(shown("file:///data").as_deref(), Ok("file:///data"));
         assert_eq!(shown("s3a://b/p/q/").as_deref(), Ok("s3://b/p/q"));
         assert_eq!(shown("cos://b-125/").as_deref(), Ok("cosn://b-125"));
+        assert_eq!(shown("hdfs://name-node:8020/a/").as_deref(), Ok("hdfs://name-node:8020/a"));
+        for wrong in ["hdfs:///a", "hdfs://:1/a", "hdfs://n:0", "hdfs://n:x", "hdfs://n:+1", "s3://b:1"] {
+            assert!(shown(wrong).is_err(), "{wrong} was accepted");
+        }
         for wrong in ["data", "ftp://x/y", "s3:///x", "s3://b/a//b", "s3://b/../c", "file://x", "s3://b?x=1/", "s3://"]
         {
             assert!(shown(wrong).is_err(), "{wrong} was taken");
@@ -128,7 +144,7 @@ mod tests {
 
     #[test]
     fn fuzz_store_uri() {
-        let samples = ["s3://b/p/q", "cosn://b-125", "file:///data", "/data/x/", "mem://x"];
+        let samples = ["s3://b/p/q", "cosn://b-125", "file:///data", "/data/x/", "mem://x", "hdfs://n:8020/a"];
         testkit::fuzz::fuzz("store_uri", &samples.map(|text| text.as_bytes().to_vec()), |bytes| {
             let Ok(uri) = StoreUri::parse(&String::from_utf8_lossy(bytes)) else { return };
             assert_eq!(StoreUri::parse(&uri.to_string()).ok().as_ref(), Some(&uri), "what it shows leads back");

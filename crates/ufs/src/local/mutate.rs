@@ -3,6 +3,7 @@
 use super::write::rename_over;
 use super::{Dir, words_of};
 use crate::error::{Failure, UfsError, Verb};
+use crate::hierarchy::check_rename;
 use crate::key::Key;
 use crate::store::{Attributes, Condition, Removal};
 use std::fs::{self, File, Permissions};
@@ -96,12 +97,7 @@ pub(super) fn make_dir(dir: &Dir, verb: Verb, key: &Key, mode: Option<Mode>) -> 
 /// Replaces an existing target only under [`Condition::Any`].
 pub(super) fn rename(dir: &Dir, from: &Key, to: &Key, condition: &Condition) -> Result<(), UfsError> {
     let fail = |error: io::Error| dir.io(Verb::Rename, from, &error);
-    if from.is_root() || to.is_root() || to.to_dir().as_str().starts_with(from.to_dir().as_str()) {
-        let words = format!(
-            "cannot rename {from:?} to {to:?}: the root cannot be renamed, and a directory cannot move into itself"
-        );
-        return Err(dir.error(Verb::Rename, from, Failure::BadRequest { words }));
-    }
+    check_rename(from, to).map_err(|failure| dir.error(Verb::Rename, from, failure))?;
     let source = dir.locate(Verb::Rename, from)?;
     fs::symlink_metadata(&source).map_err(fail)?; // before parents are made for nothing
     if let Some(parent) = to.parent() {

@@ -1,4 +1,4 @@
-//! Decides what happens to an option written for GooseFS, Hadoop-COS or S3A.
+//! Decides what happens to an option written for GooseFS, Hadoop-COS, S3A or HDFS.
 //!
 //! Tuning options of the Java connectors are accepted without effect, so existing configurations keep working. An
 //! option that affects security is honoured or refused, never ignored.
@@ -33,7 +33,7 @@ pub(crate) enum CredentialSource {
 
 /// An unsupported option whose name contains one of these is refused. Domains and access points choose where data goes.
 const SECURITY_WORDS: &str = "accesskey access.key access.grants accesspoint acl auth. authentication cert credential \
-    custom.headers domain encrypt kerberos keytab kms oidc password proxy ranger role secret secur signer signing .sse \
+    custom.headers domain encrypt kerberos keytab kms oidc password protection proxy ranger role secret secur signer signing .sse \
     ssl .sts tls token";
 /// Tuning options that contain a security word.
 const HARMLESS: [&str; 3] = ["ssl.channel.mode", "assumed.role.session.duration", "assumed.role.credentials.provider"];
@@ -46,11 +46,30 @@ const TUNING: &str = "admin. attempts. audit. block bucket.probe buffer. bulk ch
 /// Beginnings of options without effect that belong to no single connector.
 const GENERAL: [&str; 4] = ["fs.AbstractFileSystem.", "fs.ofs.", "fs.emr.", "goosefs.underfs."];
 
+/// Beginnings of the Hadoop options that the HDFS client reads.
+const HDFS_CLIENT: [&str; 9] = [
+    "dfs.nameservices",
+    "dfs.ha.namenodes.",
+    "dfs.namenode.rpc-address.",
+    "dfs.client.failover.",
+    "dfs.client.socket-timeout",
+    "dfs.client.use.datanode.hostname",
+    "dfs.client.block.write.replace-datanode-on-failure.",
+    "dfs.data.transfer.protection",
+    "hadoop.security.authentication",
+];
+
+/// Returns whether a property is passed to the HDFS client under its own name.
+pub(crate) fn is_hdfs_client_option(name: &str) -> bool {
+    HDFS_CLIENT.iter().any(|known| name == *known || (known.ends_with('.') && name.starts_with(known)))
+}
+
 /// Returns the prefixes under which a site file holds the options for a kind of store.
 pub fn property_prefixes(scheme: Scheme) -> &'static [&'static str] {
     match scheme {
         Scheme::S3 => &["goosefs.underfs.s3.", "s3a.", "aws.", "fs.s3a."],
         Scheme::Cos => &["fs.cosn."],
+        Scheme::Hdfs => &["goosefs.underfs.hdfs.", "dfs.", "hadoop."],
         Scheme::Local | Scheme::Memory => &[],
     }
 }
@@ -65,6 +84,9 @@ pub fn classify_property(scheme: Scheme, name: &str, value: &str) -> PropertyUse
             }
             Ok(_) | Err(_) => PropertyUse::Honoured,
         };
+    }
+    if scheme == Scheme::Hdfs && is_hdfs_client_option(name) {
+        return PropertyUse::Honoured;
     }
     let option = property_prefixes(scheme).iter().find_map(|prefix| name.strip_prefix(prefix));
     if option.is_none() && !GENERAL.iter().any(|prefix| name.starts_with(prefix)) {

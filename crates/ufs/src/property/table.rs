@@ -1,6 +1,6 @@
-//! The mount properties that take effect, under their GooseFS, S3A and Hadoop-COS names.
+//! The mount properties that take effect, under their GooseFS, S3A, Hadoop-COS and HDFS names.
 
-use crate::uri::Scheme::{self, Cos, S3};
+use crate::uri::Scheme::{self, Cos, Hdfs, S3};
 
 /// The value that one or more property names set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,6 +28,13 @@ pub(crate) enum Setting {
     ProxyPort,
     ProxyUser,
     ProxyPassword,
+    ConfFiles,
+    User,
+    Principal,
+    Keytab,
+    TicketCache,
+    Replication,
+    BlockSize,
 }
 
 /// One property of a kind of store.
@@ -150,4 +157,31 @@ pub(super) const PROPERTIES: &[Property] = &[
     row(Cos, Setting::ProxyPort, "fs.cosn.http.proxy.port", "Port of the proxy."),
     row(Cos, Setting::ProxyUser, "fs.cosn.http.proxy.username", "User name for the proxy."),
     row(Cos, Setting::ProxyPassword, "fs.cosn.http.proxy.password", "Password for the proxy."),
+    row(
+        Hdfs,
+        Setting::ConfFiles,
+        "goosefs.underfs.hdfs.configuration",
+        "Directory of core-site.xml and hdfs-site.xml, or those files separated by a colon. Default: $HADOOP_CONF_DIR.",
+    ),
+    row(
+        Hdfs,
+        Setting::User,
+        "goosefs.underfs.hdfs.user",
+        "User to act as. Default: $HADOOP_USER_NAME, then the server's account.",
+    ),
+    row(
+        Hdfs,
+        Setting::Principal,
+        "goosefs.underfs.hdfs.kerberos.principal",
+        "Kerberos principal. Default: that of the default ticket cache.",
+    ),
+    row(
+        Hdfs,
+        Setting::TicketCache,
+        "goosefs.underfs.hdfs.ticket.cache",
+        "Kerberos ticket cache. Default: $KRB5CCNAME.",
+    ),
+    row(Hdfs, Setting::Keytab, "goosefs.underfs.hdfs.keytab.file", "Keytab from which tickets are obtained."),
+    row(Hdfs, Setting::Replication, "dfs.replication", "Replication of new files. Default: the NameNode's."),
+    row(Hdfs, Setting::BlockSize, "dfs.blocksize", "Block size of new files. Default: the NameNode's."),
 ];

@@ -1,0 +1,89 @@
+//! Converts HDFS errors to under-store errors.
+
+use crate::error::Failure;
+use hdfs_native::HdfsError;
+use std::io::ErrorKind;
+
+/// Longest text of HDFS that is passed on.
+const WORDS_CHARS_MAX: usize = 400;
+
+pub(super) fn failure_of(error: HdfsError) -> Failure {
+    let words = first_line(&error.to_string());
+    match error {
+        HdfsError::FileNotFound(_) => Failure::NotFound,
+        HdfsError::AlreadyExists(message) if is_not_directory(&first_line(&message)) => Failure::NotDirectory,
+        HdfsError::AlreadyExists(_) => Failure::AlreadyExists,
+        HdfsError::IsADirectoryError(_) => Failure::IsDirectory,
+        HdfsError::RPCError(class, message) | HdfsError::FatalRPCError(class, message) => {
+            of_exception(&class, &message)
+        }
+        HdfsError::SASLError(_) | HdfsError::GSSAPIError(..) | HdfsError::NoSASLMechanism => {
+            Failure::BadCredential { words }
+        }
+        HdfsError::UnsupportedFeature(_) if words.contains("encryption zone") => {
+            Failure::Unsupported { words: "the file is in an HDFS encryption zone".into() }
+        }
+        HdfsError::UnsupportedFeature(_) | HdfsError::UnsupportedErasureCodingPolicy(_) => {
+            Failure::Unsupported { words }
+        }
+        HdfsError::InvalidPath(_) | HdfsError::InvalidArgument(_) => Failure::BadRequest { words },
+        // A secure NameNode closes the connection of a client that does not authenticate.
+        HdfsError::IOError(error) if error.kind() == ErrorKind::ConnectionAborted => Failure::Unreachable {
+            words: "the NameNode closed the connection; if it requires Kerberos, check hadoop.security.authentication"
+                .into(),
+        },
+        _ => Failure::Unreachable { words },
+    }
+}
+
+/// Classifies a Java exception that the NameNode returned.
+fn of_exception(class: &str, message: &str) -> Failure {
+    let (name, line) = (class.rsplit(['.', '$']).next().unwrap_or(class), first_line(message));
+    let words = format!("{}: {line}", first_line(name));
+    match name {
+        "ParentNotDirectoryException" => Failure::NotDirectory,
+        "AccessControlException" if is_not_directory(&line) => Failure::NotDirectory,
+        "FileNotFoundException" if line.starts_with("Path is not a file") => Failure::IsDirectory,
+        "FileNotFoundException" => Failure::NotFound,
+        "PathIsNotEmptyDirectoryException" => Failure::NotEmpty,
+        "AccessControlException" | "AuthorizationException" | "SnapshotAccessControlException" => {
+            Failure::Refused { words }
+        }
+        "SaslException" | "GSSException" | "InvalidToken" => Failure::BadCredential { words },
+        "StandbyException" | "RetriableException" | "SafeModeException" | "NotReplicatedYetException" => {
+            Failure::Busy { words }
+        }
+        "MaxDirectoryItemsExceededException" => Failure::Full { words },
+        _ if name.ends_with("QuotaExceededException") || name.starts_with("QuotaBy") => Failure::Full { words },
+        // No DataNode can take the block.
+        "IOException" if line.contains("could only be written to") => Failure::Unreachable { words },
+        _ => Failure::BadRequest { words },
+    }
+}
+
+fn is_not_directory(line: &str) -> bool {
+    line.ends_with("(is not a directory)")
+        || ["Parent path is not a directory", "Path is not a directory"].iter().any(|start| line.starts_with(start))
+}
+
+/// Drops the stack trace that follows a Java exception's message.
+fn first_line(text: &str) -> String {
+    text.chars().take_while(|c| !c.is_control()).take(WORDS_CHARS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exceptions_are_classified_and_lose_their_stack_trace() {
+        let denied = "org.apache.hadoop.security.AccessControlException";
+        assert_eq!(
+            of_exception(denied, "Permission denied: user=ann\n\tat org.apache"),
+            Failure::Refused { words: "AccessControlException: Permission denied: user=ann".into() }
+        );
+        assert_eq!(of_exception(denied, "/a/f (is not a directory)\n\tat org.apache"), Failure::NotDirectory);
+        assert!(matches!(of_exception("x.DSQuotaExceededException", ""), Failure::Full { .. }));
+        assert!(matches!(of_exception("x.SecretManager$InvalidToken", ""), Failure::BadCredential { .. }));
+    }
+}

@@ -1,0 +1,112 @@
+//! Lists an HDFS directory in key order, with bounded memory.
+//!
+//! The NameNode sorts names differently, and the client library always starts at the first one. Each scan therefore
+//! reads the whole directory and keeps the smallest keys after the start key. For a large directory, that window
+//! serves the following pages for as long as the directory's modification time is unchanged.
+
+use super::{Hdfs, info};
+use crate::error::Failure;
+use crate::hierarchy::Batch;
+use crate::key::Key;
+use crate::store::ObjectInfo;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Entries that one scan keeps; about 20 MiB.
+const WINDOW_ENTRIES: usize = 64 * 1024;
+const WINDOWS_MAX: usize = 4;
+/// Appending to a file does not change its directory's time, so a window must also expire.
+const WINDOW_AGE_MAX: Duration = Duration::from_secs(30);
+
+/// Consecutive entries of a directory.
+struct Window {
+    dir: ObjectInfo,
+    /// The key that the entries follow.
+    start: String,
+    scanned: Batch,
+    since: Instant,
+}
+
+/// The windows of unfinished listings.
+#[derive(Default)]
+pub(super) struct Windows(Mutex<VecDeque<Window>>);
+
+impl Windows {
+    fn take(&self, dir: &Key) -> Option<Window> {
+        let mut windows = self.0.lock();
+        windows.retain(|window| window.since.elapsed() < WINDOW_AGE_MAX);
+        let at = windows.iter().position(|window| window.dir.key == *dir)?;
+        windows.remove(at)
+    }
+
+    fn keep(&self, window: Window) {
+        let mut windows = self.0.lock();
+        windows.retain(|other| other.dir.key != window.dir.key);
+        windows.push_front(window);
+        windows.truncate(WINDOWS_MAX);
+    }
+}
+
+impl Window {
+    fn covers(&self, after: &str) -> bool {
+        self.start.as_str() <= after && (!self.scanned.more || !self.rest(after).is_empty())
+    }
+
+    fn rest(&self, after: &str) -> &[ObjectInfo] {
+        let entries = &self.scanned.entries;
+        &entries[entries.partition_point(|entry| entry.key.as_str() <= after)..]
+    }
+}
+
+pub(super) async fn children(
+    hdfs: &Hdfs,
+    dir: &Key,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Option<Batch>, Failure> {
+    let kept = hdfs.windows.take(dir);
+    let Some(after) = after else { return scan(hdfs, dir, "", limit).await };
+    let Some(current) = hdfs.find(dir).await? else { return Ok(None) };
+    let window = match kept.filter(|window| window.dir == current && window.covers(after)) {
+        Some(window) => window,
+        None => {
+            let Some(scanned) = scan(hdfs, dir, after, WINDOW_ENTRIES).await? else { return Ok(None) };
+            Window { dir: current, start: after.to_owned(), scanned, since: Instant::now() }
+        }
+    };
+    let rest = window.rest(after);
+    let has_more = rest.len() > limit;
+    let batch = Batch { entries: rest.iter().take(limit).cloned().collect(), more: has_more || window.scanned.more };
+    if has_more {
+        hdfs.windows.keep(window);
+    }
+    Ok(Some(batch))
+}
+
+/// Returns the `limit` smallest keys after `after`.
+async fn scan(hdfs: &Hdfs, dir: &Key, after: &str, limit: usize) -> Result<Option<Batch>, Failure> {
+    let Ok(path) = hdfs.path(dir) else { return Ok(None) };
+    let listing = hdfs.namenode.list(&path);
+    let (mut smallest, mut more) = (BTreeMap::new(), false);
+    loop {
+        let status = match listing.next().await {
+            Ok(Some(status)) if status.path != path => status,
+            Ok(None) => return Ok(Some(Batch { entries: smallest.into_values().collect(), more })),
+            Ok(Some(_)) | Err(Failure::NotFound | Failure::NotDirectory) => {
+                return hdfs.base_status().await.map(|_| None);
+            }
+            Err(failure) => return Err(failure),
+        };
+        let key = Key::unchecked(&format!("{dir}{}", status.path.rsplit('/').next().unwrap_or_default()));
+        let entry = info(&key, status);
+        if entry.key.as_str() > after {
+            smallest.insert(entry.key.clone(), entry);
+            if smallest.len() > limit {
+                smallest.pop_last();
+                more = true;
+            }
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Translates mount properties into the configuration of an HDFS client.
+
+use crate::error::UfsError;
+use crate::property::{Properties, Setting, is_hdfs_client_option};
+use hdfs_native::{Client, ClientBuilder, HdfsError};
+use std::collections::BTreeMap;
+use std::path::Path;
+use tokio::runtime::Handle;
+
+/// The files that the client reads from a configuration directory.
+const SITE_FILES: [&str; 2] = ["core-site.xml", "hdfs-site.xml"];
+/// NameNodes that one request tries, and the longest pause between them. Together they fit in an attempt's deadline.
+const FAILOVER_ATTEMPTS: &str = "10";
+const FAILOVER_PAUSE_MS_MAX: &str = "1000";
+
+pub(super) struct Options {
+    /// `host:port`, or the name of a nameservice.
+    authority: String,
+    conf_dir: Option<String>,
+    /// These override the configuration files.
+    overrides: BTreeMap<String, String>,
+    user: Option<String>,
+    principal: Option<String>,
+    keytab: Option<String>,
+    ticket_cache: Option<String>,
+    pub replication: Option<u32>,
+    pub block_bytes: Option<u64>,
+}
+
+impl Options {
+    pub fn from_properties(properties: &Properties<'_>) -> Result<Options, UfsError> {
+        let text = |setting| properties.text(setting).map(str::to_owned);
+        let conf_dir = properties.text(Setting::ConfFiles).map(conf_dir).transpose();
+        let replication = properties.count(Setting::Replication)?.map(u32::try_from).transpose();
+        let mut options = Options {
+            authority: properties.uri.bucket.clone(),
+            conf_dir: conf_dir.map_err(|why| properties.invalid(Setting::ConfFiles, &why))?,
+            overrides: BTreeMap::new(),
+            user: text(Setting::User),
+            principal: text(Setting::Principal),
+            keytab: text(Setting::Keytab),
+            ticket_cache: text(Setting::TicketCache),
+            replication: replication.map_err(|_| properties.invalid(Setting::Replication, "is too large"))?,
+            block_bytes: properties.size(Setting::BlockSize)?,
+        };
+        if options.principal.is_none() && (options.keytab.is_some() || options.ticket_cache.is_some()) {
+            return Err(properties.invalid(Setting::Principal, "is required with a keytab or a ticket cache"));
+        }
+        if options.block_bytes == Some(0) {
+            return Err(properties.invalid(Setting::BlockSize, "must be positive"));
+        }
+        let mut defaults = vec![
+            ("dfs.client.failover.max.attempts", if options.is_nameservice() { FAILOVER_ATTEMPTS } else { "0" }),
+            ("dfs.client.failover.sleep.max.millis", FAILOVER_PAUSE_MS_MAX),
+        ];
+        // A client that replaces one that is stuck on a hung NameNode must not always start with that NameNode.
+        let random_order = format!("dfs.client.failover.random.order.{}", options.authority);
+        defaults.push((random_order.as_str(), "true"));
+        if options.principal.is_some() {
+            defaults.push(("hadoop.security.authentication", "kerberos"));
+        }
+        let given = properties.all().filter(|(name, _)| is_hdfs_client_option(name));
+        for (name, value) in defaults {
+            options.overrides.insert(name.to_owned(), value.to_owned());
+        }
+        options.overrides.extend(given.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        Ok(options)
+    }
+
+    pub fn is_nameservice(&self) -> bool {
+        !self.authority.contains(':')
+    }
+
+    /// Creates a client whose background tasks run on `runtime`. Blocks while it reads the configuration files.
+    pub fn client(&self, runtime: &Handle) -> Result<Client, String> {
+        let mut builder = ClientBuilder::new()
+            .with_url(format!("hdfs://{}", self.authority))
+            .with_config(self.overrides.clone())
+            .with_io_runtime(runtime.clone());
+        if let Some(conf_dir) = &self.conf_dir {
+            builder = builder.with_config_dir(conf_dir);
+        }
+        if let Some(user) = &self.user {
+            builder = builder.with_user(user);
+        }
+        if let Some(principal) = &self.principal {
+            builder = builder.with_kerberos_principal(principal);
+        }
+        if let Some(keytab) = &self.keytab {
+            builder = builder.with_kerberos_keytab(keytab);
+        }
+        if let Some(cache) = &self.ticket_cache {
+            builder = builder.with_kerberos_cache(cache);
+        }
+        builder.build().map_err(|error| match error {
+            HdfsError::InvalidArgument(_) if self.is_nameservice() => format!(
+                "the Hadoop configuration has no nameservice {:?}; add the NameNode's port to the address, or set \
+                 goosefs.underfs.hdfs.configuration to the directory that holds hdfs-site.xml",
+                self.authority
+            ),
+            error => format!("cannot load core-site.xml and hdfs-site.xml: {error}"),
+        })
+    }
+}
+
+/// Returns the directory that a colon-separated list of site files is in. The error continues "property NAME ...".
+fn conf_dir(paths: &str) -> Result<String, String> {
+    let mut dirs = Vec::new();
+    for path in paths.split(':').map(Path::new) {
+        if !path.is_absolute() || !path.exists() {
+            return Err(format!("names {path:?}, which is not an existing absolute path on this host"));
+        }
+        let is_site_file = SITE_FILES.iter().any(|name| path.ends_with(name));
+        dirs.push(path.parent().filter(|_| is_site_file).unwrap_or(path));
+    }
+    dirs.dedup();
+    match dirs[..] {
+        [dir] if SITE_FILES.iter().any(|name| dir.join(name).is_file()) => Ok(dir.display().to_string()),
+        _ => Err("must name core-site.xml and hdfs-site.xml in one directory, or that directory".into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn site_files_or_their_directory_can_be_named() {
+        let temporary = tempfile::tempdir().expect("a directory");
+        let dir = temporary.path().display().to_string();
+        assert!(conf_dir(&dir).is_err_and(|why| why.contains("core-site.xml")), "the directory is empty");
+        for name in ["core-site.xml", "hdfs-site.xml", "other.xml"] {
+            std::fs::write(temporary.path().join(name), "<configuration/>").expect("a file");
+        }
+        assert_eq!(conf_dir(&dir).as_ref(), Ok(&dir));
+        assert_eq!(conf_dir(&format!("{dir}/core-site.xml:{dir}/hdfs-site.xml")).as_ref(), Ok(&dir));
+        for wrong in [format!("{dir}/other.xml"), format!("{dir}/missing"), format!("{dir}:"), "conf".into()] {
+            assert!(conf_dir(&wrong).is_err(), "{wrong}");
+        }
+    }
+}
