@@ -399,6 +399,9 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.fuse.async.release.wait_time.max.ms", "a file is complete when close returns."),
     // under stores
     row("goosefs.underfs.s3.{rest}", Text, "", Master, "S3 option for the root store."),
+    row("goosefs.underfs.hdfs.{rest}", Text, "", Master, "HDFS option for the root store."),
+    row("dfs.{rest}", Text, "", Master, "HDFS client option for the root store."),
+    row("hadoop.security.authentication", Text, "", Master, "simple or kerberos, for a root store in HDFS."),
     row("fs.cosn.userinfo.secretId", Text, "", Master, "COS SecretId for the root store.").secret(),
     row("fs.cosn.userinfo.secretKey", Text, "", Master, "COS SecretKey for the root store.").secret(),
     row("fs.cosn.userinfo.sessionToken", Text, "", Master, "COS session token for the root store.").secret(),

@@ -5,7 +5,7 @@ use crate::core::LoadRequest;
 use crate::error::Error;
 use meta::{Caller, Reject, Status};
 use std::time::Duration;
-use types::{FileId, GfsPath, InodeId, Principal, Right};
+use types::{FileId, Fingerprint, GfsPath, InodeId, Principal, Right};
 
 /// How fresh metadata must be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,6 +38,7 @@ impl FileSystem {
         let who = self.who(principal);
         let known = self.handle.read(|read| meta::status(read, &who, path)).await?;
         let fresh = match &known {
+            Ok(status) if fresh != Freshness::Never && may_still_grow(status) => Freshness::Always,
             Ok(status) => self.effective(status.mount.read_policy, fresh),
             Err(_) => fresh,
         };
@@ -117,6 +118,11 @@ impl FileSystem {
         let status = self.status(principal, path, Freshness::Once).await?;
         Ok(self.who(principal).check(needed, &status.spot.inode, path)?)
     }
+}
+
+/// Whether another program may have had the file open for writing when its length was loaded.
+fn may_still_grow(status: &Status) -> bool {
+    status.spot.inode.file().and_then(|file| file.fingerprint.as_ref()).is_some_and(Fingerprint::is_provisional)
 }
 
 fn want_inode(status: &Status) -> Option<LoadRequest> {

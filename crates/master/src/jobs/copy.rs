@@ -263,7 +263,7 @@ fn may_be_same_object(one: &Status, other: &Status) -> bool {
     let location = |status: &Status| status.ufs_path().splitn(2, "://").last().map(str::to_owned);
     let version = |status: &Status| status.spot.inode.file().and_then(|file| file.fingerprint.clone());
     // Equal content gives equal ETags, but our copy of a local file has its own modification time.
-    let is_local = matches!(version(one), Some(Fingerprint::Stamp { .. }));
+    let is_local = matches!(version(one), Some(Fingerprint::Stamp { .. } | Fingerprint::Version(_)));
     version(one) == version(other) && (is_local || location(one) == location(other))
 }
 
