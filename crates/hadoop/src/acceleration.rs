@@ -55,7 +55,11 @@ pub async fn open_version(fs: &FileSystem, request: &mut Request) -> Result<()> 
     if !matches(&status) {
         status = fs.status_with(&status.path, Freshness::NOW).await?;
     }
-    if !matches(&status) {
+    // The CHDFS connector gives no ETag for a file in a metadata-accelerated bucket. The refresh has then found a version
+    // that is at least as new as the connector's, and a fallback still fails if the two differ.
+    let is_incomparable = tag.starts_with("mtime:") && version_tag(&status).is_some_and(|it| it.starts_with("etag:"));
+    let is_current = matches(&status) || (is_incomparable && status.length == length);
+    if !is_current {
         let (path, found) = (&status.path, &status.fingerprint);
         return Err(Exception::stale(format!("{path} has version {found:?} in GooseFS, but {tag:?} in the store")));
     }

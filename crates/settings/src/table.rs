@@ -400,6 +400,8 @@ pub const TABLE: &[Setting] = &[
     // under stores
     row("goosefs.underfs.s3.{rest}", Text, "", Master, "S3 option for the root store."),
     row("goosefs.underfs.hdfs.{rest}", Text, "", Master, "HDFS option for the root store."),
+    row("goosefs.underfs.ofs.fuse.dir", Text, "", Master, "Mount point of chdfs-fuse, for a root store in CHDFS."),
+    row("goosefs.underfs.cos.metadata.acceleration", Text, "", Master, "Whether a root store in COS is metadata-accelerated. Default: detected."),
     row("dfs.{rest}", Text, "", Master, "HDFS client option for the root store."),
     row("hadoop.security.authentication", Text, "", Master, "simple or kerberos, for a root store in HDFS."),
     row("fs.cosn.userinfo.secretId", Text, "", Master, "COS SecretId for the root store.").secret(),

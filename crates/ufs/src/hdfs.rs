@@ -199,7 +199,7 @@ impl Hierarchy for Hdfs {
         self.find(key).await.map_err(|failure| self.error(verb, key, failure))
     }
 
-    async fn children(&self, dir: &Key, after: Option<&str>, limit: usize) -> Result<Option<Batch>, UfsError> {
+    async fn children(&self, dir: &Key, after: Option<&str>, limit: usize) -> Result<Batch, UfsError> {
         list::children(self, dir, after, limit).await.map_err(|failure| self.error(Verb::List, dir, failure))
     }
 

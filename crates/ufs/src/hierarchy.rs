@@ -24,8 +24,8 @@ pub(crate) trait Hierarchy: Sync {
     /// Returns the file or directory of this name, whether or not `key` ends in a slash.
     async fn entry(&self, verb: Verb, key: &Key) -> Result<Option<ObjectInfo>, UfsError>;
 
-    /// Returns the first `limit` children whose keys sort after `after`, or `None` if `dir` is not a directory.
-    async fn children(&self, dir: &Key, after: Option<&str>, limit: usize) -> Result<Option<Batch>, UfsError>;
+    /// Returns the first `limit` children whose keys sort after `after`. A missing directory has none.
+    async fn children(&self, dir: &Key, after: Option<&str>, limit: usize) -> Result<Batch, UfsError>;
 
     /// Removes a file or an empty directory.
     async fn remove(&self, key: &Key) -> Result<Removal, UfsError>;
@@ -51,10 +51,11 @@ impl dyn Hierarchy + '_ {
 
     pub async fn list(&self, dir: &Key, after: Option<&PageToken>, limit: usize) -> Result<Page, UfsError> {
         let (dir, after) = (dir.to_dir(), after.map(|token| token.0.as_str()));
-        match self.children(&dir, after, limit.clamp(1, LIST_LIMIT_MAX)).await? {
-            None if after.is_none() => Err(self.fail(Verb::List, &dir, Failure::NotFound)),
-            batch => Ok(page_of(batch.unwrap_or_default())),
+        let batch = self.children(&dir, after, limit.clamp(1, LIST_LIMIT_MAX)).await?;
+        if batch.entries.is_empty() && after.is_none() && self.stat(Verb::List, &dir).await?.is_none() {
+            return Err(self.fail(Verb::List, &dir, Failure::NotFound));
         }
+        Ok(page_of(batch))
     }
 
     pub async fn list_recursive(&self, dir: &Key, after: Option<&PageToken>, limit: usize) -> Result<Page, UfsError> {
@@ -127,7 +128,7 @@ impl dyn Hierarchy + '_ {
         limit: usize,
     ) -> Result<Batch, UfsError> {
         let mut stack = resume(top, after.unwrap_or(top.as_str()));
-        let mut prefetched: HashMap<Key, Option<Batch>> = HashMap::new();
+        let mut prefetched: HashMap<Key, Batch> = HashMap::new();
         let mut round_trips = 0;
         while let Some(level) = stack.last_mut() {
             if level.pending.is_empty() && !level.more {
@@ -152,7 +153,7 @@ impl dyn Hierarchy + '_ {
                     round_trips += 1;
                 }
                 let mut below = Level::new(entry.key.as_str(), None);
-                below.fill(prefetched.remove(&entry.key).flatten());
+                below.fill(prefetched.remove(&entry.key).unwrap_or_default());
                 stack.push(below);
             }
             entries.push(entry);
@@ -179,9 +180,7 @@ impl Level {
         Level { dir: Key::unchecked(dir), after: after.map(str::to_owned), pending: VecDeque::new(), more: true }
     }
 
-    /// Takes the next batch. A directory that was removed during the walk counts as empty.
-    fn fill(&mut self, batch: Option<Batch>) {
-        let Batch { entries, more } = batch.unwrap_or_default();
+    fn fill(&mut self, Batch { entries, more }: Batch) {
         self.after = entries.last().map(|last| last.key.to_string());
         (self.pending, self.more) = (entries.into(), more);
     }
@@ -277,12 +276,12 @@ mod tests {
         async fn entry(&self, _: Verb, key: &Key) -> Result<Option<ObjectInfo>, UfsError> {
             Ok(self.0.get(key.as_str()).map(|key| info(key)))
         }
-        async fn children(&self, dir: &Key, after: Option<&str>, limit: usize) -> Result<Option<Batch>, UfsError> {
+        async fn children(&self, dir: &Key, after: Option<&str>, limit: usize) -> Result<Batch, UfsError> {
             let later = self.0.iter().filter(|key| Some(key.as_str()) > after).map(|key| info(key));
             let mut entries: Vec<_> = later.filter(|entry| entry.key.parent().as_ref() == Some(dir)).collect();
             let more = entries.len() > limit;
             entries.truncate(limit);
-            Ok(Some(Batch { entries, more }))
+            Ok(Batch { entries, more })
         }
         async fn remove(&self, _: &Key) -> Result<Removal, UfsError> {
             unreachable!("the test only lists")

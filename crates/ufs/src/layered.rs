@@ -310,6 +310,12 @@ impl UnderStore for Layered {
     fn capabilities(&self) -> Capabilities {
         self.inner.capabilities()
     }
+    async fn detect_capabilities(&self) -> Result<Capabilities, UfsError> {
+        // This almost never sends a request, so it takes no permit and is not counted.
+        let limit = self.core.options.attempt_timeout;
+        let detected = timeout(limit, self.inner.detect_capabilities()).await;
+        detected.unwrap_or_else(|_| Err(self.core.error(Verb::Check, &Key::root(), timed_out(limit))))
+    }
     async fn check(&self) -> Result<(), UfsError> {
         let root = Key::root();
         self.core.call(Verb::Check, &root, || self.inner.check()).await

@@ -5,6 +5,7 @@
 
 mod accounts;
 mod fail;
+mod fuse;
 mod list;
 mod mutate;
 mod read;
@@ -14,6 +15,7 @@ mod write;
 use crate::capability::{Capabilities, Precision};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
+use crate::property::{Properties, Setting};
 use crate::store::{
     Attributes, Condition, ObjectInfo, ObjectKind, Page, PageToken, ReadStream, Removal, UnderStore, WriteOptions,
     Writer,
@@ -22,6 +24,7 @@ use crate::version::{ObjectVersion, VersionPage};
 use accounts::Accounts;
 use async_trait::async_trait;
 use fail::words_of;
+use fuse::FuseMount;
 use parking_lot::Mutex;
 use std::fs::{self, Metadata};
 use std::io;
@@ -48,18 +51,33 @@ struct Dir {
     base: OnceLock<PathBuf>,
     accounts: Accounts,
     cursors: Mutex<list::Cursors>,
+    /// The mount that must contain the base, for CHDFS.
+    fuse: Option<FuseMount>,
 }
 
 impl LocalStore {
     /// The store below `base`, an absolute path. Nothing is touched before the first call.
     pub fn new(base: &Path) -> LocalStore {
-        let uri = format!("file://{}", base.display());
+        LocalStore::named(format!("file://{}", base.display()), base, None)
+    }
+
+    /// Opens an `ofs://` store through the directory at which `chdfs-fuse` mounts the root of that file system.
+    pub(crate) fn chdfs(properties: &Properties<'_>) -> Result<LocalStore, UfsError> {
+        let mount = properties.text(Setting::FuseDir).map(Path::new).filter(|dir| dir.is_absolute());
+        let why = "must be the absolute path at which every master and worker mounts the file system with chdfs-fuse";
+        let mount = mount.ok_or_else(|| properties.invalid(Setting::FuseDir, why))?;
+        let uri = properties.uri;
+        Ok(LocalStore::named(uri.to_string(), &mount.join(&uri.base), Some(FuseMount::new(mount.to_owned()))))
+    }
+
+    fn named(uri: String, base: &Path, fuse: Option<FuseMount>) -> LocalStore {
         let dir = Dir {
             uri: uri.into(),
             given: base.to_owned(),
             base: OnceLock::new(),
             accounts: Accounts::default(),
             cursors: Mutex::default(),
+            fuse,
         };
         LocalStore { dir: Arc::new(dir) }
     }
@@ -80,7 +98,7 @@ async fn run<T: Send + 'static>(
     work: impl FnOnce(&Dir) -> Result<T, UfsError> + Send + 'static,
 ) -> Result<T, UfsError> {
     let inner = dir.clone();
-    match tokio::task::spawn_blocking(move || work(&inner)).await {
+    match tokio::task::spawn_blocking(move || inner.while_mounted(verb, work)).await {
         Ok(outcome) => outcome,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
@@ -95,6 +113,16 @@ async fn run<T: Send + 'static>(
 }
 
 impl Dir {
+    /// Runs `work`, and trusts its result only if the FUSE mount, if any, is present before and after.
+    fn while_mounted<T>(&self, verb: Verb, work: impl FnOnce(&Dir) -> Result<T, UfsError>) -> Result<T, UfsError> {
+        let Some(fuse) = &self.fuse else { return work(self) };
+        let check = || fuse.check().map_err(|failure| UfsError::new(verb, self.uri.clone(), None, failure));
+        check()?;
+        let outcome = work(self);
+        check().map_err(|error| if verb.is_mutation() { error.with_unknown_outcome() } else { error })?;
+        outcome
+    }
+
     fn error(&self, verb: Verb, key: &Key, failure: Failure) -> UfsError {
         UfsError::new(verb, self.uri.clone(), Some(key), failure)
     }
@@ -228,7 +256,8 @@ impl UnderStore for LocalStore {
             versions: false,
             conditional_read: true,
             conditional_write: false,
-            exclusive_create: true,
+            // chdfs-fuse may check for an existing name only in its own cache.
+            exclusive_create: self.dir.fuse.is_none(),
             conditional_delete: false,
             modes: true,
             directories: true,

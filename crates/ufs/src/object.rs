@@ -1,10 +1,12 @@
 //! S3-compatible stores and COS. Directories are key prefixes, made visible by marker objects such as `dir/`.
+//! Metadata-accelerated COS buckets have real directories instead; see `accelerated`.
 //!
 //! Reads and single deletes go through OpenDAL's raw services, which unlike its public API do not normalise keys.
 //! Listings, uploads, copies and bulk deletes need features that OpenDAL lacks (upload ids, streamed bodies, conditional
 //! and part copies, stateless listing on COS), so `request` builds them. Both kinds pass through the same transports:
 //! `transport` validates responses, `sign` adds the credential and `network` sends.
 
+mod accelerated;
 mod copy;
 mod cos;
 mod credential;
@@ -51,6 +53,7 @@ use scan::Depth;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use tokio::sync::OnceCell;
 use types::{Fingerprint, Mode, UnixMs};
 
 /// Longest key, prefix included, that S3 takes; COS takes a little less and says so itself.
@@ -74,6 +77,8 @@ struct Bucket {
     dialect: Dialect,
     /// Other S3 servers, MinIO among them, accept a condition on a delete and ignore it.
     is_aws: bool,
+    /// Empty until the kind of a COS bucket has been detected.
+    is_accelerated: OnceCell<bool>,
     options: BucketOptions,
     transport: HttpTransporter,
     service: Servicer,
@@ -88,6 +93,7 @@ impl ObjectStore {
         service: impl opendal::Builder,
         signed: sign::Signed,
         redactor: Redactor,
+        is_accelerated: Option<bool>,
     ) -> Result<ObjectStore, UfsError> {
         let operator = Operator::new(service).map_err(|error| bad_setting(uri, redactor.clean(error.message())))?;
         let options = signed.options.clone();
@@ -96,6 +102,7 @@ impl ObjectStore {
             uri: uri.to_string().into(),
             name: uri.bucket.clone(),
             is_aws: s3::host_of(&url).is_some_and(|host| host.trim_end_matches(".cn").ends_with(".amazonaws.com")),
+            is_accelerated: OnceCell::new_with(is_accelerated),
             url,
             prefix: operator.info().root()[1..].to_owned(),
             dialect: if uri.scheme == Scheme::Cos { Dialect::Cos } else { Dialect::S3 },
@@ -165,6 +172,12 @@ impl Bucket {
         self.error(verb, key, Failure::Changed { expected: expected.to_string(), found })
     }
 
+    async fn put_marker(&self, dir: &Key) -> Result<(), UfsError> {
+        let call = self.call(Verb::MakeDir, Method::PUT, dir).headers(&self.options.marker_headers());
+        // Buckets with Object Lock require a checksum even for an empty body.
+        part::PartBuffer::new(None).take().attach(call).send().await.map(drop)
+    }
+
     async fn delete(&self, key: &Key, if_match: Option<String>) -> Result<(), UfsError> {
         let fail = |error: opendal::Error| self.failed(Verb::Delete, key, &error);
         let options = DeleteOptions { if_match, ..Default::default() };
@@ -216,32 +229,47 @@ impl UnderStore for ObjectStore {
     }
 
     fn capabilities(&self) -> Capabilities {
+        let is_accelerated = self.bucket.is_accelerated.get() == Some(&true);
         Capabilities {
-            rename: false,
+            rename: is_accelerated,
             append: false,
             mtime_precision: Precision::Second,
             etags: true,
-            versions: true,
+            versions: !is_accelerated,
             conditional_read: true,
             conditional_write: self.bucket.dialect == Dialect::S3,
             exclusive_create: self.bucket.dialect == Dialect::S3,
             conditional_delete: self.bucket.is_aws,
             modes: false,
-            directories: false,
+            directories: is_accelerated,
         }
     }
 
+    async fn detect_capabilities(&self) -> Result<Capabilities, UfsError> {
+        self.bucket.hierarchy(Verb::Check).await?;
+        Ok(self.capabilities())
+    }
+
     async fn check(&self) -> Result<(), UfsError> {
-        self.bucket.has_dir(Verb::Check, &Key::root()).await.map(drop)
+        match self.bucket.hierarchy(Verb::Check).await? {
+            Some(tree) => tree.entry(Verb::Check, &Key::root()).await.map(drop),
+            None => self.bucket.has_dir(Verb::Check, &Key::root()).await.map(drop),
+        }
     }
 
     async fn stat(&self, key: &Key) -> Result<Option<ObjectInfo>, UfsError> {
         self.bucket.refuse_key(Verb::Stat, key)?;
-        list::stat(&self.bucket, key).await
+        match self.bucket.hierarchy(Verb::Stat).await? {
+            Some(tree) => tree.stat(Verb::Stat, key).await,
+            None => list::stat(&self.bucket, key).await,
+        }
     }
 
     async fn list(&self, dir: &Key, after: Option<&PageToken>, limit: usize) -> Result<Page, UfsError> {
-        list::page(&self.bucket, &dir.to_dir(), after, limit, Depth::Level).await
+        match self.bucket.hierarchy(Verb::List).await? {
+            Some(tree) => tree.list(dir, after, limit).await,
+            None => list::page(&self.bucket, &dir.to_dir(), after, limit, Depth::Level).await,
+        }
     }
 
     fn behind(&self, entry: &Key) -> PageToken {
@@ -249,7 +277,10 @@ impl UnderStore for ObjectStore {
     }
 
     async fn list_recursive(&self, dir: &Key, after: Option<&PageToken>, limit: usize) -> Result<Page, UfsError> {
-        list::page(&self.bucket, &dir.to_dir(), after, limit, Depth::Tree).await
+        match self.bucket.hierarchy(Verb::List).await? {
+            Some(tree) => tree.list_recursive(dir, after, limit).await,
+            None => list::page(&self.bucket, &dir.to_dir(), after, limit, Depth::Tree).await,
+        }
     }
 
     async fn read(
@@ -274,6 +305,9 @@ impl UnderStore for ObjectStore {
 
     async fn delete(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<Removal, UfsError> {
         self.bucket.refuse_dir(Verb::Delete, key)?;
+        if let Some(tree) = self.bucket.hierarchy(Verb::Delete).await? {
+            return tree.delete(key, expected).await;
+        }
         let if_match = match expected {
             None => None,
             Some(expected) => match self.bucket.expect(Verb::Delete, key, Some(expected)).await? {
@@ -290,7 +324,10 @@ impl UnderStore for ObjectStore {
             let words = "the root of a store cannot be removed".to_owned();
             return Err(self.bucket.error(Verb::Delete, &dir, Failure::BadRequest { words }));
         }
-        self.bucket.delete(&dir, None).await.map(|()| Removal::Deleted)
+        match self.bucket.hierarchy(Verb::Delete).await? {
+            Some(tree) => tree.delete_dir(&dir).await,
+            None => self.bucket.delete(&dir, None).await.map(|()| Removal::Deleted),
+        }
     }
 
     async fn make_dir(&self, dir: &Key, _: Option<Mode>) -> Result<(), UfsError> {
@@ -299,14 +336,18 @@ impl UnderStore for ObjectStore {
             return Ok(());
         }
         self.bucket.refuse_key(Verb::MakeDir, &dir)?;
-        let call = self.bucket.call(Verb::MakeDir, Method::PUT, &dir).headers(&self.bucket.options.marker_headers());
-        // Buckets with Object Lock require a checksum even for an empty body.
-        part::PartBuffer::new(None).take().attach(call).send().await.map(drop)
+        match self.bucket.hierarchy(Verb::MakeDir).await? {
+            Some(_) => accelerated::make_dir(&self.bucket, &dir).await,
+            None => self.bucket.put_marker(&dir).await,
+        }
     }
 
-    async fn rename(&self, from: &Key, _: &Key) -> Result<(), UfsError> {
-        let words = "an object store renames by copy and delete".to_owned();
-        Err(self.bucket.error(Verb::Rename, from, Failure::Unsupported { words }))
+    async fn rename(&self, from: &Key, to: &Key) -> Result<(), UfsError> {
+        accelerated::rename(self, from, to, false).await
+    }
+
+    async fn rename_over(&self, from: &Key, to: &Key) -> Result<(), UfsError> {
+        accelerated::rename(self, from, to, true).await
     }
 
     async fn copy(&self, from: &Key, to: &Key, expected: Option<&Fingerprint>) -> Result<ObjectInfo, UfsError> {
@@ -324,6 +365,9 @@ impl UnderStore for ObjectStore {
     }
 
     async fn list_versions(&self, dir: &Key, after: Option<&str>, limit: usize) -> Result<VersionPage, UfsError> {
+        if let Some(tree) = self.bucket.hierarchy(Verb::List).await? {
+            return tree.list_versions(dir, after, limit).await;
+        }
         self.bucket.scan(Verb::List, &dir.to_dir(), Depth::Tree, after, limit.clamp(1, VERSION_BATCH_MAX)).await
     }
 
@@ -331,6 +375,9 @@ impl UnderStore for ObjectStore {
         let raw = Key::unchecked(key);
         if self.bucket.refuse_key(Verb::Stat, &raw).is_err() {
             return Ok(None);
+        }
+        if let Some(tree) = self.bucket.hierarchy(Verb::Stat).await? {
+            return tree.stat_version(Verb::Stat, key).await;
         }
         if request::is_addressable(key) && !raw.is_root() {
             return Ok(self.bucket.head(Verb::Stat, &raw).await?.map(|head| head.version));
@@ -341,6 +388,9 @@ impl UnderStore for ObjectStore {
 
     async fn copy_version(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
         let (from, to) = (Key::unchecked(&source.key), Key::unchecked(to));
+        if from.is_dir() && self.detect_capabilities().await?.directories {
+            return accelerated::copy_dir(&self.bucket, &to).await;
+        }
         copy::copy(self, &from, |found| source.check(found), &to, &Condition::Absent).await
     }
 
@@ -369,7 +419,10 @@ impl UnderStore for ObjectStore {
     }
 
     async fn delete_versions(&self, objects: &[ObjectVersion]) -> Result<Vec<Result<Removal, UfsError>>, UfsError> {
-        delete::versions(&self.bucket, objects).await
+        match self.bucket.hierarchy(Verb::Delete).await? {
+            Some(tree) => Ok(tree.delete_versions(objects).await),
+            None => delete::versions(&self.bucket, objects).await,
+        }
     }
 
     async fn abort_upload(&self, key: &Key, id: &str) -> Result<(), UfsError> {

@@ -31,6 +31,7 @@ pub fn open(
         Scheme::S3 => Arc::new(ObjectStore::s3(S3Options::from_properties(&properties)?)?),
         Scheme::Cos => Arc::new(ObjectStore::cos(CosOptions::from_properties(&properties)?)?),
         Scheme::Hdfs => Arc::new(HdfsStore::open(&properties)?),
+        Scheme::Ofs => Arc::new(LocalStore::chdfs(&properties)?),
     })
 }
 
@@ -64,6 +65,7 @@ mod tests {
         check("hdfs://no-such-nameservice", &[], &[], "add the NameNode's port");
         check("hdfs://n:1", &[("goosefs.underfs.hdfs.keytab.file", "/k")], &[], "kerberos.principal is required");
         check("hdfs://n:1", &[("hadoop.rpc.protection", "privacy")], &[], "affects security");
+        check("ofs://f4-x.chdfs.example/p", &[], &[], "goosefs.underfs.ofs.fuse.dir must be the absolute path");
         check("cosn://b-1", &[], &[], "fs.cosn.bucket.region");
         check(
             "s3://b",

@@ -28,6 +28,9 @@ impl UnderStore for ReadOnly {
     fn capabilities(&self) -> Capabilities {
         self.0.capabilities()
     }
+    async fn detect_capabilities(&self) -> Result<Capabilities, UfsError> {
+        self.0.detect_capabilities().await
+    }
     async fn check(&self) -> Result<(), UfsError> {
         self.0.check().await
     }

@@ -229,7 +229,13 @@ pub trait UnderStore: Send + Sync + 'static {
     /// The base, as messages show it: no credential, no trailing slash.
     fn uri(&self) -> &str;
 
+    /// Returns what is known without a request. A COS bucket counts as an ordinary one until its kind is detected.
     fn capabilities(&self) -> Capabilities;
+
+    /// Returns the actual capabilities, with one request if they are not known yet.
+    async fn detect_capabilities(&self) -> Result<Capabilities, UfsError> {
+        Ok(self.capabilities())
+    }
 
     /// Reaches the store with the given credential and says precisely what is wrong, in the store's words.
     /// Cost: one listing of one entry.
@@ -286,8 +292,8 @@ pub trait UnderStore: Send + Sync + 'static {
     /// Copies one object inside the store, replacing what is at `to`; with `expected` only that version of `from`.
     async fn copy(&self, from: &Key, to: &Key, expected: Option<&Fingerprint>) -> Result<ObjectInfo, UfsError>;
 
-    /// Lists every key that begins with `dir`, its own marker included, in byte order after `after`. Skips nothing and
-    /// uses no cached cursor. A page holds at most [`crate::VERSION_BATCH_MAX`] objects; a missing directory is empty.
+    /// Lists every key that begins with `dir`, its own marker included, in byte order after `after`. Skips nothing, and
+    /// sees every earlier create and delete. A page holds at most [`crate::VERSION_BATCH_MAX`] objects; a missing directory is empty.
     ///
     /// A local store lists each directory as `a/b/`, and links and special files as files without a fingerprint. If
     /// `dir` itself is a link, the page is that link alone.

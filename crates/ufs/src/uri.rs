@@ -14,6 +14,8 @@ pub enum Scheme {
     Cos,
     /// `hdfs://host:port/dir` or `hdfs://nameservice/dir`.
     Hdfs,
+    /// `ofs://mount-point/dir`: CHDFS, through `chdfs-fuse`.
+    Ofs,
     /// `mem://name`: in this process, for tests.
     Memory,
 }
@@ -26,6 +28,7 @@ impl Scheme {
             Scheme::S3 => "s3",
             Scheme::Cos => "cosn",
             Scheme::Hdfs => "hdfs",
+            Scheme::Ofs => "ofs",
             Scheme::Memory => "mem",
         }
     }
@@ -60,8 +63,9 @@ impl StoreUri {
             "s3" | "s3a" => Scheme::S3,
             "cosn" | "cos" => Scheme::Cos,
             "hdfs" => Scheme::Hdfs,
+            "ofs" => Scheme::Ofs,
             "mem" => Scheme::Memory,
-            _ => return Err(bad(text, "known schemes are file, s3 (s3a), cosn (cos), hdfs and mem")),
+            _ => return Err(bad(text, "known schemes are file, s3 (s3a), cosn (cos), hdfs, ofs and mem")),
         };
         if scheme == Scheme::Local {
             if !rest.starts_with('/') {
@@ -75,6 +79,7 @@ impl StoreUri {
                 return Err(bad(text, "the port must be a number from 1 to 65535"));
             }
             (Scheme::Hdfs, split) => ("host", split.map_or(authority, |(host, _)| host)),
+            (Scheme::Ofs, _) => ("host", authority),
             (Scheme::Local | Scheme::S3 | Scheme::Cos | Scheme::Memory, _) => ("bucket", authority),
         };
         if name.is_empty() {

@@ -33,7 +33,7 @@ impl Scan {
     pub async fn new(tree: Reconciler) -> Result<Scan, Error> {
         let (top, store) = (&tree.top, tree.store()?);
         let key = tree.key(top).ok_or_else(|| Error::Invalid(format!("{top} is not a valid name in its store")))?;
-        let has_directories = store.capabilities().directories;
+        let has_directories = store.detect_capabilities().await.map_err(refused)?.directories;
         // A link would be listed as an empty directory.
         if has_directories
             && !key.is_root()

@@ -43,8 +43,8 @@ impl FileSystem {
             Err(error) if error.is_changed() || error.is_not_found() => return Ok(None),
             Err(error) => return Err(Error::UnderStore { kind: error.kind(), message: error.to_string() }),
         };
-        // A local store answers without IO, which is cheaper than a log entry.
-        if !store.capabilities().directories
+        // A file system answers without IO, which is cheaper than a log entry.
+        if store.capabilities().etags
             && let Err(error) = self.record_headers(inode.container, headers.clone()).await
         {
             tracing::debug!(path = %status.spot.path, %error, "cannot record headers; the next lookup reads them again");

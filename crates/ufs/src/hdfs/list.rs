@@ -60,19 +60,14 @@ impl Window {
     }
 }
 
-pub(super) async fn children(
-    hdfs: &Hdfs,
-    dir: &Key,
-    after: Option<&str>,
-    limit: usize,
-) -> Result<Option<Batch>, Failure> {
+pub(super) async fn children(hdfs: &Hdfs, dir: &Key, after: Option<&str>, limit: usize) -> Result<Batch, Failure> {
     let kept = hdfs.windows.take(dir);
     let Some(after) = after else { return scan(hdfs, dir, "", limit).await };
-    let Some(current) = hdfs.find(dir).await? else { return Ok(None) };
+    let Some(current) = hdfs.find(dir).await? else { return Ok(Batch::default()) };
     let window = match kept.filter(|window| window.dir == current && window.covers(after)) {
         Some(window) => window,
         None => {
-            let Some(scanned) = scan(hdfs, dir, after, WINDOW_ENTRIES).await? else { return Ok(None) };
+            let scanned = scan(hdfs, dir, after, WINDOW_ENTRIES).await?;
             Window { dir: current, start: after.to_owned(), scanned, since: Instant::now() }
         }
     };
@@ -82,20 +77,20 @@ pub(super) async fn children(
     if has_more {
         hdfs.windows.keep(window);
     }
-    Ok(Some(batch))
+    Ok(batch)
 }
 
 /// Returns the `limit` smallest keys after `after`.
-async fn scan(hdfs: &Hdfs, dir: &Key, after: &str, limit: usize) -> Result<Option<Batch>, Failure> {
-    let Ok(path) = hdfs.path(dir) else { return Ok(None) };
+async fn scan(hdfs: &Hdfs, dir: &Key, after: &str, limit: usize) -> Result<Batch, Failure> {
+    let Ok(path) = hdfs.path(dir) else { return Ok(Batch::default()) };
     let listing = hdfs.namenode.list(&path);
     let (mut smallest, mut more) = (BTreeMap::new(), false);
     loop {
         let status = match listing.next().await {
             Ok(Some(status)) if status.path != path => status,
-            Ok(None) => return Ok(Some(Batch { entries: smallest.into_values().collect(), more })),
+            Ok(None) => return Ok(Batch { entries: smallest.into_values().collect(), more }),
             Ok(Some(_)) | Err(Failure::NotFound | Failure::NotDirectory) => {
-                return hdfs.base_status().await.map(|_| None);
+                return hdfs.base_status().await.map(|_| Batch::default());
             }
             Err(failure) => return Err(failure),
         };

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use rustix::fs::{CWD, RenameFlags, Timespec, Timestamps};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::fchown;
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -92,7 +92,11 @@ impl Staged {
             let words = format!("the directory could not be made durable: {}", super::words_of(&error));
             dir.error(verb, key, Failure::OutcomeUnknown { words })
         })?;
-        Ok(dir.info(key, &metadata))
+        drop(self);
+        // A network file system can set the modification time when the file is closed.
+        let is_ours = |now: &fs::Metadata| (now.ino(), now.len()) == (metadata.ino(), metadata.len());
+        let closed = dir.fuse.as_ref().and_then(|_| fs::metadata(&target).ok()).filter(is_ours);
+        Ok(dir.info(key, &closed.unwrap_or(metadata)))
     }
 }
 

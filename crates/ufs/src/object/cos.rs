@@ -25,6 +25,8 @@ pub struct CosOptions {
     pub endpoint: String,
     /// None: the environment and the provider's chain are asked at the first request.
     pub credential: Option<Credential>,
+    /// Whether the bucket is metadata-accelerated. `None`: the first request detects it.
+    pub is_accelerated: Option<bool>,
     pub common: BucketOptions,
 }
 
@@ -50,6 +52,7 @@ impl CosOptions {
             prefix: properties.uri.base.clone(),
             endpoint: endpoint_url(properties, &endpoint)?,
             credential: Credential::from_properties(properties)?,
+            is_accelerated: properties.flag(Setting::Accelerated)?,
             common: BucketOptions::from_properties(properties, Dialect::Cos)?,
         })
     }
@@ -77,7 +80,7 @@ impl ObjectStore {
     }
 
     fn cos_over(options: CosOptions, transport: Option<HttpTransporter>) -> Result<ObjectStore, UfsError> {
-        let CosOptions { bucket, prefix, endpoint, credential: key, common } = options;
+        let CosOptions { bucket, prefix, endpoint, credential: key, is_accelerated, common } = options;
         let uri = StoreUri { scheme: Scheme::Cos, bucket, base: prefix };
         let endpoint = service_url(&endpoint, &uri.bucket).map_err(|why| bad_setting(&uri, why))?;
         let url = virtual_host(&endpoint, &uri.bucket);
@@ -89,6 +92,6 @@ impl ObjectStore {
         };
         let signer = credential::tencent(credential::context(&network), &common.credential_sources, key.as_ref());
         let signed = Signed { network, signer, options: common };
-        ObjectStore::new(&uri, url, service, signed, Credential::redactor(key.as_ref()))
+        ObjectStore::new(&uri, url, service, signed, Credential::redactor(key.as_ref()), is_accelerated)
     }
 }

@@ -173,7 +173,7 @@ impl ObjectStore {
         let network = network::client(&address.url, common.proxy.as_ref()).map_err(|why| bad_setting(&uri, why))?;
         let signer = credential::aws(credential::context(&network), &common.credential_sources, key, &address.region);
         let signed = Signed { network, signer, options: common };
-        ObjectStore::new(&uri, address.url, service, signed, Credential::redactor(key))
+        ObjectStore::new(&uri, address.url, service, signed, Credential::redactor(key), Some(false))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::request::Dialect;
 use super::{Bucket, fingerprint_of, xml};
-use crate::error::{UfsError, Verb};
+use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::version::{ObjectVersion, VERSION_BATCH_MAX, VersionPage};
 use http::Method;
@@ -59,6 +59,12 @@ impl Bucket {
             for mut entry in entries {
                 if !entry.key.starts_with(&full_prefix) {
                     return Err(call.malformed(&format!("the key {:?} is outside the listed prefix", entry.key)));
+                }
+                // Only a listing of one level has common prefixes, which have no fingerprint.
+                if depth == Depth::Tree && self.dialect == Dialect::Cos && entry.fingerprint.is_none() {
+                    let words = "the bucket does not list recursively, so it seems to be metadata-accelerated; allow \
+                                 HeadBucket, or set goosefs.underfs.cos.metadata.acceleration=true";
+                    return Err(call.error(Failure::BadSetting { words: words.to_owned() }));
                 }
                 entry.key.drain(..self.prefix.len());
                 if after.is_none_or(|after| entry.key.as_str() > after) {

@@ -68,8 +68,9 @@ pub(crate) fn is_hdfs_client_option(name: &str) -> bool {
 pub fn property_prefixes(scheme: Scheme) -> &'static [&'static str] {
     match scheme {
         Scheme::S3 => &["goosefs.underfs.s3.", "s3a.", "aws.", "fs.s3a."],
-        Scheme::Cos => &["fs.cosn."],
+        Scheme::Cos => &["fs.cosn.", "goosefs.underfs.cos."],
         Scheme::Hdfs => &["goosefs.underfs.hdfs.", "dfs.", "hadoop."],
+        Scheme::Ofs => &["goosefs.underfs.ofs."],
         Scheme::Local | Scheme::Memory => &[],
     }
 }

@@ -1,6 +1,6 @@
 //! The mount properties that take effect, under their GooseFS, S3A, Hadoop-COS and HDFS names.
 
-use crate::uri::Scheme::{self, Cos, Hdfs, S3};
+use crate::uri::Scheme::{self, Cos, Hdfs, Ofs, S3};
 
 /// The value that one or more property names set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,6 +35,8 @@ pub(crate) enum Setting {
     TicketCache,
     Replication,
     BlockSize,
+    FuseDir,
+    Accelerated,
 }
 
 /// One property of a kind of store.
@@ -157,6 +159,13 @@ pub(super) const PROPERTIES: &[Property] = &[
     row(Cos, Setting::ProxyPort, "fs.cosn.http.proxy.port", "Port of the proxy."),
     row(Cos, Setting::ProxyUser, "fs.cosn.http.proxy.username", "User name for the proxy."),
     row(Cos, Setting::ProxyPassword, "fs.cosn.http.proxy.password", "Password for the proxy."),
+    row(
+        Cos,
+        Setting::Accelerated,
+        "goosefs.underfs.cos.metadata.acceleration",
+        "Whether the bucket is metadata-accelerated. Default: detected with HeadBucket.",
+    ),
+    row(Ofs, Setting::FuseDir, "goosefs.underfs.ofs.fuse.dir", "Directory at which chdfs-fuse mounts the file system."),
     row(
         Hdfs,
         Setting::ConfFiles,

@@ -62,7 +62,7 @@ pub async fn take_back(
             tracing::warn!(%mount, %key, %error, "cannot delete the object of a removed file; it remains in the under store")
         }
     }
-    if store.capabilities().directories {
+    if store.detect_capabilities().await.is_ok_and(|found| found.directories) {
         take_back_directories(link, store, mount, key).await;
     }
 }

@@ -36,6 +36,7 @@ enum Side {
 
 pub(super) async fn run(stores: &Stores, job: &TreeJob) -> Result<JobOk, JobError> {
     let store = stores.get(job.mount)?;
+    store.detect_capabilities().await.map_err(refused)?;
     let step = Step { stores, store: &*store, tree: &job.tree, page: &job.page, term: stores.shared.term() };
     match &job.tree.phase {
         TreePhase::Listing { after } => step.list(after.as_deref()).await,

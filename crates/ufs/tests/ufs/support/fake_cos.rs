@@ -200,6 +200,7 @@ impl State {
         };
         match (parts.method.as_str(), asks("uploadId")) {
             ("GET", None) if key.is_empty() => self.list(&query),
+            ("HEAD", None) if key.is_empty() => plain(StatusCode::OK),
             ("HEAD" | "GET", None) => self.get(&key, &parts.headers),
             ("PUT", None) => {
                 let body = flipped(body.to_bytes(), &mut self.flip_written);
