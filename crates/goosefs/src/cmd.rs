@@ -16,6 +16,7 @@ mod proxy;
 mod read_journal;
 mod role;
 mod s3key;
+mod ufs_tests;
 mod version;
 mod which_worker;
 mod worker;
@@ -94,6 +95,9 @@ enum Command {
     /// Print a master's journal, one entry per line
     #[command(name = "readJournal")]
     ReadJournal(read_journal::Args),
+    /// Test an under store's behaviour and report its capabilities
+    #[command(name = "runUfsTests")]
+    RunUfsTests(ufs_tests::Args),
     /// Show the effective settings and their sources
     #[command(name = "getConf")]
     GetConf(get_conf::Args),
@@ -122,6 +126,7 @@ impl Cli {
             Command::GetConf(args) => get_conf::run(&args, &settings),
             Command::ReadJournal(args) => read_journal::run(&args, &settings),
             Command::Fsck(args) => fsck::run(&args, &settings),
+            Command::RunUfsTests(args) => with_client(settings, async |_| Box::pin(ufs_tests::run(args)).await),
             Command::Master(args) => master::run(args, settings),
             Command::Worker(args) => worker::run(args, inputs, settings),
             Command::Proxy(args) => proxy::run(&args, &settings),

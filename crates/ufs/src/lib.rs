@@ -6,7 +6,6 @@
 //! result.
 
 mod capability;
-#[cfg(feature = "test-support")]
 pub mod conformance;
 mod error;
 #[cfg(feature = "test-support")]

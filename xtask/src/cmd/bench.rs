@@ -16,7 +16,7 @@ const FILES: u64 = 1_000_000;
 const MANY_FILES: u64 = 10_000_000;
 const FAILOVERS: usize = 50;
 /// The targets of these parts depend on spare cores for MinIO and the proxy, so missing one is not a failure.
-const ADVISORY: &[&str] = &[remote::POINT, "spark", "fuse", "s3", "jobs", "sync"];
+const ADVISORY: &[&str] = &[remote::POINT, "spark", "fuse", "s3", "jobs", "sync", "hdfs"];
 
 /// One group of figures.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -45,6 +45,8 @@ pub enum Part {
     Spark,
     /// Load jobs against rclone, their memory, and their effect on warm reads; about 4 minutes
     Jobs,
+    /// Cold reads from HDFS against Hadoop's own client; about 2 minutes
+    Hdfs,
     /// Under-store fallback with a hung or slow worker, against a direct GET
     Past,
     /// Random reads: bytes fetched when cold, and speed when warm
@@ -146,6 +148,7 @@ impl Bench {
                     Part::Sync => script::measure("sync", &ground, &self.remote),
                     Part::Spark => script::measure("spark", &ground, &self.remote),
                     Part::Jobs => script::measure("jobs", &ground, &self.remote),
+                    Part::Hdfs => script::measure("hdfs", &ground, &self.remote),
                     Part::Past => Box::pin(past::measure(&ground)).await,
                     Part::Pieces => Box::pin(pieces::measure(&ground)).await,
                     Part::Fuse => script::measure("fuse", &ground, &self.remote),

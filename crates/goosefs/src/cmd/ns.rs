@@ -12,6 +12,7 @@ mod update;
 
 use super::{Context, Done};
 use client::{FileSystem, Namespace};
+use std::collections::BTreeMap;
 use types::{ReadPolicy, Secret, WriteType};
 
 /// Manages namespaces
@@ -70,6 +71,27 @@ impl Command {
             Command::UnsetCacheShare(args) => cache_share::run_unset(&args, context).await,
             Command::Update(args) => update::run(args, context).await,
         }
+    }
+}
+
+/// The properties and credentials of an under store.
+#[derive(clap::Args, Debug)]
+pub struct StoreOptions {
+    /// A credential; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_secret)]
+    secret: Vec<(String, Secret)>,
+    /// A property of the store; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = super::key_value)]
+    attribute: Vec<(String, String)>,
+}
+
+impl StoreOptions {
+    /// Returns the plain properties and the credentials, even those given as attributes. Warns about unused options.
+    pub fn into_maps(self, uri: &str) -> (BTreeMap<String, String>, BTreeMap<String, Secret>) {
+        warn_about_unused(uri, &self.attribute, &self.secret);
+        let (secret, plain): (Vec<_>, Vec<_>) = self.attribute.into_iter().partition(|(key, _)| ufs::is_secret(key));
+        let secrets = secret.into_iter().map(|(key, value)| (key, Secret::new(value))).chain(self.secret);
+        (plain.into_iter().collect(), secrets.collect())
     }
 }
 

@@ -1,100 +1,100 @@
-use super::{get, key, names, pages, put};
-use crate::error::Failure;
-use crate::store::{ObjectKind, UnderStore};
-use std::sync::Arc;
+//! Checks of listings and names.
 
-pub(super) async fn an_empty_store_has_only_its_base(store: Arc<dyn UnderStore>) {
-    store.check().await.expect("the store is reached");
-    let root = store.stat(&key("")).await.expect("a look").expect("the base is there");
-    assert_eq!((root.kind, root.key.as_str(), root.length), (ObjectKind::Dir, "", 0));
-    assert_eq!(names(&*store, "", 10, false).await, Vec::<String>::new());
-    assert_eq!(names(&*store, "", 10, true).await, Vec::<String>::new());
-    assert_eq!(store.stat(&key("a")).await.expect("a look"), None);
-    assert_eq!(store.stat(&key("a/")).await.expect("a look"), None);
-    store.sweep(types::UnixMs(i64::MAX / 2_000_000)).await.expect("a sweep of nothing");
+use super::expect::{as_not_found, ensure, equal, fails, present};
+use super::{Outcome, Subject, key};
+use crate::error::Failure;
+use crate::store::ObjectKind;
+
+pub(super) async fn empty_store(store: Subject<'_>) -> Outcome {
+    store.check().await?;
+    let root = store.existing("").await?;
+    equal("the root's status", (root.kind, root.key.as_str(), root.length), (ObjectKind::Dir, "", 0))?;
+    store.expect_listing("", 10, &[]).await?;
+    store.expect_tree("", 10, &[]).await?;
+    store.expect_absent("a").await?;
+    store.expect_absent("a/").await?;
+    store.sweep(types::UnixMs(i64::MAX / 2_000_000)).await?;
+    Ok(())
 }
 
 /// Neighbours of the slash in byte order are where paging and grouping go wrong.
 const LEVEL: &[&str] = &["a!", "a-b", "a/x", "a/y/z", "a0", "b ", "b/c", "zz/1", "zz/2", "é", "ü/x"];
 
-pub(super) async fn one_level_comes_in_key_order_and_exactly_once(store: Arc<dyn UnderStore>) {
+pub(super) async fn directory_listing_order(store: Subject<'_>) -> Outcome {
     for name in LEVEL {
-        put(&*store, name, *name).await;
-        put(&*store, &format!("deep/{name}"), *name).await;
+        store.put(name, *name).await?;
+        store.put(&format!("deep/{name}"), *name).await?;
     }
-    let expected = ["a!", "a-b", "a/", "a0", "b ", "b/", "zz/", "é", "ü/"];
+    let names = ["a!", "a-b", "a/", "a0", "b ", "b/", "zz/", "é", "ü/"].map(|name| format!("deep/{name}"));
+    let expected = names.each_ref().map(String::as_str);
     for limit in [1, 2, 3, 4, 5, 8, 9, 10, 1000] {
-        let deep: Vec<String> = expected.iter().map(|name| format!("deep/{name}")).collect();
-        assert_eq!(names(&*store, "deep/", limit, false).await, deep, "with a limit of {limit}");
+        store.expect_listing("deep/", limit, &expected).await?;
     }
     for (at, name) in expected.iter().enumerate() {
-        let behind = store.behind(&key(&format!("deep/{name}")));
-        let rest = store.list(&key("deep/"), Some(&behind), 1000).await.expect("a page").entries;
-        let rest: Vec<&str> = rest.iter().filter_map(|info| info.key.as_str().strip_prefix("deep/")).collect();
-        assert_eq!(rest, expected[at + 1..], "behind {name}");
+        let page = store.list(&key("deep/"), Some(&store.behind(&key(name))), 1000).await?;
+        let rest: Vec<&str> = page.entries.iter().map(|info| info.key.as_str()).collect();
+        equal(&format!("the listing after {name:?}"), rest, &expected[at + 1..])?;
     }
-    assert_eq!(names(&*store, "", 3, false).await, ["a!", "a-b", "a/", "a0", "b ", "b/", "deep/", "zz/", "é", "ü/"]);
-    for page in pages(&*store, "deep/", 4, false).await {
-        for info in page.entries {
-            let is_dir = info.key.is_dir();
-            assert_eq!(info.kind, if is_dir { ObjectKind::Dir } else { ObjectKind::File }, "{}", info.key);
-            assert_eq!(info.fingerprint.is_none(), is_dir, "{}", info.key);
-            assert!(is_dir || info.mtime_ns.is_some(), "{}", info.key);
-            let content = info.key.as_str().strip_prefix("deep/").expect("below the directory");
-            assert_eq!(info.length, if is_dir { 0 } else { content.len().try_into().expect("short") }, "{}", info.key);
-        }
+    store.expect_listing("", 3, &["a!", "a-b", "a/", "a0", "b ", "b/", "deep/", "zz/", "é", "ü/"]).await?;
+    for info in store.pages("deep/", 4, false).await?.into_iter().flat_map(|page| page.entries) {
+        let (name, is_dir) = (&info.key, info.key.is_dir());
+        let length = if is_dir { 0 } else { name.as_str().len() - "deep/".len() };
+        equal(&format!("the length of {name:?}"), usize::try_from(info.length), Ok(length))?;
+        ensure((info.kind == ObjectKind::Dir) == is_dir, &format!("{name:?} is listed with the wrong kind"))?;
+        ensure(info.fingerprint.is_none() == is_dir, &format!("{name:?}: exactly the files must have fingerprints"))?;
+        ensure(is_dir || info.mtime_ns.is_some(), &format!("{name:?} has no modification time"))?;
     }
+    Ok(())
 }
 
-pub(super) async fn a_tree_comes_in_key_order_and_exactly_once(store: Arc<dyn UnderStore>) {
-    for name in LEVEL {
-        put(&*store, &format!("t/{name}"), *name).await;
+pub(super) async fn recursive_listing_order(store: Subject<'_>) -> Outcome {
+    let files: Vec<String> = LEVEL.iter().map(|name| format!("t/{name}")).collect();
+    for name in &files {
+        store.put(name, "x").await?;
     }
-    store.make_dir(&key("t/empty/"), None).await.expect("a directory");
-    put(&*store, "tt", "not below it").await;
-    let mut expected: Vec<String> = LEVEL.iter().map(|name| format!("t/{name}")).collect();
-    expected.push("t/empty/".into());
+    store.make_dir(&key("t/empty/"), None).await?;
+    store.put("tt", "not below it").await?;
+    let mut expected: Vec<&str> = files.iter().map(String::as_str).chain(["t/empty/"]).collect();
     if store.capabilities().directories {
-        expected.extend(["t/a/", "t/a/y/", "t/b/", "t/zz/", "t/ü/"].map(String::from));
+        expected.extend(["t/a/", "t/a/y/", "t/b/", "t/zz/", "t/ü/"]);
     }
-    expected.sort();
+    expected.sort_unstable();
     for limit in [1, 2, 3, 5, 7, 1000] {
-        assert_eq!(names(&*store, "t/", limit, true).await, expected, "with a limit of {limit}");
+        store.expect_tree("t/", limit, &expected).await?;
     }
-    assert_eq!(names(&*store, "t/zz/", 1, true).await, ["t/zz/1", "t/zz/2"]);
+    store.expect_tree("t/zz/", 1, &["t/zz/1", "t/zz/2"]).await
 }
 
-pub(super) async fn a_missing_directory_is_an_error(store: Arc<dyn UnderStore>) {
-    put(&*store, "f", "x").await;
-    let error = store.list(&key("nowhere/"), None, 10).await.expect_err("there is no such directory");
-    assert_eq!(*error.failure(), Failure::NotFound, "{error}");
-    let error = store.list(&key("f/"), None, 10).await.expect_err("a file is no directory");
-    assert!(matches!(error.failure(), Failure::NotFound | Failure::NotDirectory), "{error}");
+pub(super) async fn listing_a_missing_directory(store: Subject<'_>) -> Outcome {
+    store.put("f", "x").await?;
+    fails("listing a missing directory", store.list(&key("nowhere/"), None, 10).await, as_not_found)?;
+    fails("listing a file", store.list(&key("f/"), None, 10).await, |failure| {
+        matches!(failure, Failure::NotFound | Failure::NotDirectory)
+    })
 }
 
-pub(super) async fn a_page_can_be_asked_for_again(store: Arc<dyn UnderStore>) {
+pub(super) async fn repeating_a_page(store: Subject<'_>) -> Outcome {
     for at in 0..7 {
-        put(&*store, &format!("d/{at}"), "x").await;
+        store.put(&format!("d/{at}"), "x").await?;
     }
     let dir = key("d/");
-    let first = store.list(&dir, None, 3).await.expect("a page");
-    let token = first.next.expect("there is more");
-    let second = store.list(&dir, Some(&token), 3).await.expect("a page");
-    let again = store.list(&dir, Some(&token), 3).await.expect("the same page");
-    assert_eq!(second.entries, again.entries);
+    let token = present("the token of the second page", store.list(&dir, None, 3).await?.next)?;
+    let second = store.list(&dir, Some(&token), 3).await?;
+    let again = store.list(&dir, Some(&token), 3).await?;
+    equal("the repeated page", &again.entries, &second.entries)?;
     let keys: Vec<_> = second.entries.iter().map(|info| info.key.as_str()).collect();
-    assert_eq!(keys, ["d/3", "d/4", "d/5"]);
-    put(&*store, "d/6a", "x").await;
-    let tail = store.list(&dir, again.next.as_ref(), 3).await.expect("the last page");
-    assert!(tail.entries.iter().any(|info| info.key.as_str() == "d/6"), "{:?}", tail.entries);
+    equal("the second page", keys, ["d/3", "d/4", "d/5"])?;
+    store.put("d/6a", "x").await?;
+    let last = store.list(&dir, again.next.as_ref(), 3).await?;
+    ensure(last.entries.iter().any(|info| info.key.as_str() == "d/6"), "a new file made the listing skip another")
 }
 
-pub(super) async fn names_of_every_kind_survive(store: Arc<dyn UnderStore>) {
-    let odd = [
+pub(super) async fn special_characters_in_names(store: Subject<'_>) -> Outcome {
+    let mut names = vec![
         "with blank",
         " blank at both ends ",
         "ünïcödé 文件 🪿",
-        "a+b%20c?d=e&f#g;h:i@j,k",
+        "a+b%20c?d=e&f#g;hi@j,k",
         "quote'\"back\\tick`",
         "paren(s)[b]{c}<d>^|~*$!",
         "...",
@@ -103,22 +103,26 @@ pub(super) async fn names_of_every_kind_survive(store: Arc<dyn UnderStore>) {
         "dir . /file . ",
         " d/ e",
     ];
-    for name in odd {
-        let info = put(&*store, name, name).await;
-        assert_eq!(info.key.as_str(), name);
-        assert_eq!(get(&*store, name).await, name, "content of {name:?}");
+    // HDFS forbids colons. A store may refuse a name, but must not alter it.
+    match store.put("a:b", "a:b").await {
+        Err(error) if store.capabilities().directories && matches!(error.failure(), Failure::BadRequest { .. }) => {}
+        written => names.push(written.map(|_| "a:b")?),
     }
-    let mut expected: Vec<String> = odd.map(String::from).to_vec();
-    expected.sort();
-    let mut found = names(&*store, "", 4, true).await;
+    for name in &names {
+        equal("the key of a new file", store.put(name, *name).await?.key.as_str(), *name)?;
+        store.expect_content(name, *name).await?;
+    }
+    names.sort_unstable();
+    let mut found = store.names("", 4, true).await?;
     found.retain(|name| !name.ends_with('/'));
-    assert_eq!(found, expected);
-    assert_eq!(names(&*store, " d/", 4, false).await, [" d/ e"]);
-    for name in odd {
+    equal("the listed files", &found, &names)?;
+    store.expect_listing(" d/", 4, &[" d/ e"]).await?;
+    for name in names {
         let to = format!("copies/{name}");
-        store.copy(&key(name), &key(&to), None).await.expect("a copy");
-        assert_eq!(get(&*store, &to).await, name, "copy of {name:?}");
-        store.delete(&key(name), None).await.expect("a delete");
-        assert_eq!(store.stat(&key(name)).await.expect("a look"), None, "{name:?} is still there");
+        store.copy(&key(name), &key(&to), None).await?;
+        store.expect_content(&to, name).await?;
+        store.delete(&key(name), None).await?;
+        store.expect_absent(name).await?;
     }
+    Ok(())
 }

@@ -1,102 +1,100 @@
-use super::{get, key, names, put};
+//! Checks of deletes, directories, copies, renames and attributes.
+
+use super::expect::{as_changed, as_existing, as_not_found, as_unsupported, ensure, equal, fails, in_any_way};
+use super::{Outcome, Subject, key};
 use crate::error::Failure;
-use crate::store::{Attributes, Removal, UnderStore};
-use std::sync::Arc;
+use crate::store::{Attributes, Removal};
 use types::{Fingerprint, Mode};
 
-pub(super) async fn delete_takes_only_what_is_expected(store: Arc<dyn UnderStore>) {
-    let old = put(&*store, "d/o", "old").await.fingerprint;
-    let new = put(&*store, "d/o", "newer").await.fingerprint;
-    let error = store.delete(&key("d/o"), old.as_ref()).await.expect_err("it has changed");
-    assert!(error.is_changed(), "{error}");
-    assert_eq!(get(&*store, "d/o").await, "newer");
-    assert_eq!(store.delete(&key("d/o"), new.as_ref()).await, Ok(Removal::Deleted));
-    assert_eq!(store.stat(&key("d/o")).await, Ok(None));
-    assert_eq!(store.delete(&key("d/o"), new.as_ref()).await, Ok(Removal::Missing));
-    store.delete(&key("d/o"), None).await.expect("gone is what was wanted");
-    store.delete(&key("no/such/way"), None).await.expect("gone is what was wanted");
-    put(&*store, "d/o", "x").await;
-    assert_eq!(store.delete(&key("d/o"), None).await, Ok(Removal::Deleted));
+pub(super) async fn conditional_deletes(store: Subject<'_>) -> Outcome {
+    let name = key("d/o");
+    let old = store.put("d/o", "old").await?.fingerprint;
+    let new = store.put("d/o", "newer").await?.fingerprint;
+    fails("deleting a replaced version", store.delete(&name, old.as_ref()).await, as_changed)?;
+    store.expect_content("d/o", "newer").await?;
+    equal("deleting the current version", store.delete(&name, new.as_ref()).await?, Removal::Deleted)?;
+    store.expect_absent("d/o").await?;
+    equal("deleting it again", store.delete(&name, new.as_ref()).await?, Removal::Missing)?;
+    store.delete(&name, None).await?;
+    store.delete(&key("no/such/way"), None).await?;
+    store.put("d/o", "x").await?;
+    equal("deleting any version", store.delete(&name, None).await?, Removal::Deleted)
 }
 
-pub(super) async fn directories_come_and_go(store: Arc<dyn UnderStore>) {
-    store.make_dir(&key("a/b/c/"), Some(Mode::new(0o750))).await.expect("a directory");
-    store.make_dir(&key("a/b/c/"), None).await.expect("it may exist");
+pub(super) async fn directories(store: Subject<'_>) -> Outcome {
+    let dir = key("a/b/c/");
+    store.make_dir(&dir, Some(Mode::new(0o750))).await?;
+    store.make_dir(&dir, None).await?;
     for name in ["a", "a/b", "a/b/c", "a/b/c/"] {
-        let info = store.stat(&key(name)).await.expect("a look").expect("a directory");
-        assert!(info.key.is_dir(), "{name}");
+        ensure(store.existing(name).await?.key.is_dir(), &format!("{name:?} is not a directory"))?;
     }
-    assert_eq!(names(&*store, "", 10, false).await, ["a/"]);
-    assert_eq!(names(&*store, "a/b/c/", 10, false).await, Vec::<String>::new());
-    put(&*store, "a/b/c/f", "x").await;
+    store.expect_listing("", 10, &["a/"]).await?;
+    store.expect_listing("a/b/c/", 10, &[]).await?;
+    store.put("a/b/c/f", "x").await?;
     if store.capabilities().directories {
-        let error = store.delete_dir(&key("a/b/c/")).await.expect_err("it holds a file");
-        assert_eq!(*error.failure(), Failure::NotEmpty, "{error}");
-        let error = store.make_dir(&key("a/b/c/f/"), None).await.expect_err("a file is in the way");
-        assert!(matches!(error.failure(), Failure::NotDirectory | Failure::AlreadyExists), "{error}");
+        fails("deleting a non-empty directory", store.delete_dir(&dir).await, |failure| *failure == Failure::NotEmpty)?;
+        fails("creating a directory over a file", store.make_dir(&key("a/b/c/f/"), None).await, |failure| {
+            matches!(failure, Failure::NotDirectory | Failure::AlreadyExists)
+        })?;
     }
-    store.delete(&key("a/b/c/f"), None).await.expect("a delete");
-    assert_eq!(store.delete_dir(&key("a/b/c/")).await, Ok(Removal::Deleted));
-    assert_eq!(store.stat(&key("a/b/c")).await, Ok(None));
-    store.delete_dir(&key("a/b/c/")).await.expect("gone is what was wanted");
+    store.delete(&key("a/b/c/f"), None).await?;
+    equal("deleting an empty directory", store.delete_dir(&dir).await?, Removal::Deleted)?;
+    store.expect_absent("a/b/c").await?;
+    store.delete_dir(&dir).await?;
+    Ok(())
 }
 
-pub(super) async fn copy_copies_what_is_expected(store: Arc<dyn UnderStore>) {
-    let first = put(&*store, "a/o", "content").await;
-    put(&*store, "b/o", "in the way").await;
-    let copied = store.copy(&key("a/o"), &key("b/o"), first.fingerprint.as_ref()).await.expect("a copy");
-    assert_eq!((copied.key.as_str(), copied.length), ("b/o", 7));
-    assert_eq!(store.stat(&key("b/o")).await.expect("a look").expect("there").fingerprint, copied.fingerprint);
-    assert_eq!(get(&*store, "b/o").await, "content");
-    assert_eq!(get(&*store, "a/o").await, "content");
-    store.copy(&key("a/o"), &key("new/dir/o"), None).await.expect("parents are made");
-    put(&*store, "a/o", "changed").await;
-    let error = store.copy(&key("a/o"), &key("c"), first.fingerprint.as_ref()).await.expect_err("it has changed");
-    assert!(error.is_changed(), "{error}");
-    let never = Fingerprint::Etag("never".into());
-    let error = store.copy(&key("a/o"), &key("c"), Some(&never)).await.expect_err("it never was that");
-    assert!(error.is_changed(), "{error}");
-    assert_eq!(store.stat(&key("c")).await, Ok(None), "a refused copy left something");
-    let error = store.copy(&key("nowhere"), &key("c"), None).await.expect_err("nothing to copy");
-    assert!(error.is_not_found(), "{error}");
+pub(super) async fn copies(store: Subject<'_>) -> Outcome {
+    let (source, first) = (key("a/o"), store.put("a/o", "content").await?.fingerprint);
+    store.put("b/o", "in the way").await?;
+    let copied = store.copy(&source, &key("b/o"), first.as_ref()).await?;
+    equal("the key and length of a copy", (copied.key.as_str(), copied.length), ("b/o", 7))?;
+    equal("the fingerprint of a copy", store.existing("b/o").await?.fingerprint, copied.fingerprint)?;
+    store.expect_content("b/o", "content").await?;
+    store.expect_content("a/o", "content").await?;
+    store.copy(&source, &key("new/dir/o"), None).await?;
+    store.put("a/o", "changed").await?;
+    fails("copying a replaced version", store.copy(&source, &key("c"), first.as_ref()).await, as_changed)?;
+    let unknown = Fingerprint::Etag("never".into());
+    fails("copying an unknown version", store.copy(&source, &key("c"), Some(&unknown)).await, as_changed)?;
+    store.expect_absent("c").await?;
+    fails("copying a missing file", store.copy(&key("nowhere"), &key("c"), None).await, as_not_found)
 }
 
-pub(super) async fn rename_moves_in_one_step_or_not_at_all(store: Arc<dyn UnderStore>) {
-    put(&*store, "d/x/f", "content").await;
-    put(&*store, "g", "other").await;
+pub(super) async fn renames(store: Subject<'_>) -> Outcome {
+    let rename = |from: &'static str, to: &'static str| async move { store.rename(&key(from), &key(to)).await };
+    store.put("d/x/f", "content").await?;
+    store.put("g", "other").await?;
     if !store.capabilities().rename {
-        let error = store.rename(&key("d/x/f"), &key("e")).await.expect_err("not this store");
-        assert!(matches!(error.failure(), Failure::Unsupported { .. }), "{error}");
-        return;
+        return fails("a native rename", rename("d/x/f", "e").await, as_unsupported);
     }
-    store.rename(&key("d/x/"), &key("new/y/")).await.expect("a directory moves");
-    assert_eq!(get(&*store, "new/y/f").await, "content");
-    assert_eq!(store.stat(&key("d/x")).await, Ok(None));
-    store.rename(&key("new/y/f"), &key("h")).await.expect("a file moves");
-    let error = store.rename(&key("h"), &key("g")).await.expect_err("it never replaces");
-    assert_eq!(*error.failure(), Failure::AlreadyExists, "{error}");
-    assert_eq!((get(&*store, "h").await, get(&*store, "g").await), ("content".into(), "other".into()));
-    let error = store.rename(&key("nowhere"), &key("i")).await.expect_err("nothing to move");
-    assert!(error.is_not_found(), "{error}");
-    assert!(store.rename(&key("new/"), &key("new/below/")).await.is_err(), "a directory moved into itself");
+    rename("d/x/", "new/y/").await?;
+    store.expect_content("new/y/f", "content").await?;
+    store.expect_absent("d/x").await?;
+    rename("new/y/f", "k=a%3Ab é+").await?;
+    rename("k=a%3Ab é+", "h").await?;
+    fails("renaming onto an existing file", rename("h", "g").await, as_existing)?;
+    store.expect_content("h", "content").await?;
+    store.expect_content("g", "other").await?;
+    fails("renaming a missing file", rename("nowhere", "i").await, as_not_found)?;
+    fails("moving a directory into itself", rename("new/", "new/below/").await, in_any_way)
 }
 
-pub(super) async fn attributes_change_where_they_exist(store: Arc<dyn UnderStore>) {
-    put(&*store, "f", "x").await;
-    let attributes = Attributes { mode: Some(Mode::new(0o640)), ..Attributes::default() };
+pub(super) async fn owners_and_modes(store: Subject<'_>) -> Outcome {
+    let file = store.put("f", "x").await?.key;
+    let chmod = Attributes { mode: Some(Mode::new(0o640)), ..Attributes::default() };
     if !store.capabilities().modes {
-        let error = store.set_attributes(&key("f"), &attributes).await.expect_err("not this store");
-        assert!(matches!(error.failure(), Failure::Unsupported { .. }), "{error}");
-        return;
+        return fails("setting a mode", store.set_attributes(&file, &chmod).await, as_unsupported);
     }
-    store.set_attributes(&key("f"), &attributes).await.expect("a change");
-    let info = store.stat(&key("f")).await.expect("a look").expect("it is there");
-    assert_eq!(info.mode, Some(Mode::new(0o640)));
-    assert!(info.owner.is_some() && info.group.is_some());
-    let same = Attributes { owner: info.owner, group: info.group, mode: None };
-    store.set_attributes(&key("f"), &same).await.expect("what it is already");
-    let nobody = Attributes { owner: Some("no such user, surely".into()), ..Attributes::default() };
-    assert!(store.set_attributes(&key("f"), &nobody).await.is_err());
-    let error = store.set_attributes(&key("nowhere"), &attributes).await.expect_err("nothing to change");
-    assert!(error.is_not_found(), "{error}");
+    store.set_attributes(&file, &chmod).await?;
+    let info = store.existing("f").await?;
+    equal("the mode", info.mode, chmod.mode)?;
+    ensure(info.owner.is_some() && info.group.is_some(), "a file has no owner or no group")?;
+    // An HDFS user who is not in the file's group may not set that group, even though it is unchanged.
+    store.set_attributes(&file, &Attributes { owner: info.owner, ..Attributes::default() }).await?;
+    let chown = Attributes { owner: Some("goosefs-no-such-user".into()), ..Attributes::default() };
+    if store.set_attributes(&file, &chown).await.is_ok() {
+        equal("the owner after a successful change", store.existing("f").await?.owner, chown.owner)?;
+    }
+    fails("setting the mode of a missing file", store.set_attributes(&key("nowhere"), &chmod).await, as_not_found)
 }

@@ -1,139 +1,161 @@
-//! Listing, copying and deleting recorded versions.
+//! Checks of listing, copying and deleting recorded versions.
 
-use super::{get, key, put, try_put};
-use crate::error::Failure;
-use crate::store::{Removal, UnderStore, WriteOptions};
+use super::expect::{as_changed, as_existing, as_not_found, ensure, equal, fails, in_any_way, present};
+use super::{Outcome, Subject, Violation, key};
+use crate::store::{Removal, WriteOptions};
 use crate::version::ObjectVersion;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// In key order, with siblings that sort just before and after a directory.
 const TREE: [&str; 9] = ["d/", "d/a", "d/a ", "d/b +%&<é", "d/s-1/", "d/s.x", "d/s/", "d/s/x", "d/s0"];
 
-async fn create_tree(store: &dyn UnderStore) {
+async fn create_tree(store: Subject<'_>) -> Outcome {
     for name in TREE.into_iter().chain(["d.x", "d0"]) {
         if name.ends_with('/') {
-            store.make_dir(&key(name), None).await.expect("a directory");
+            store.make_dir(&key(name), None).await?;
         } else {
-            put(store, name, name).await;
+            store.put(name, name).await?;
         }
     }
+    Ok(())
 }
 
-async fn list(store: &dyn UnderStore, dir: &str, limit: usize) -> Vec<ObjectVersion> {
+async fn list(store: Subject<'_>, dir: &str, limit: usize) -> Outcome<Vec<ObjectVersion>> {
     let mut all: Vec<ObjectVersion> = Vec::new();
-    loop {
+    while all.len() <= TREE.len() {
         let after = all.last().map(|last| last.key.as_str());
-        let page = store.list_versions(&key(dir), after, limit).await.expect("a page");
-        assert!(page.objects.len() <= limit && !(page.more && page.objects.is_empty()), "{page:?}");
+        let page = store.list_versions(&key(dir), after, limit).await?;
+        ensure(page.objects.len() <= limit, "a page has more entries than its limit")?;
+        ensure(!page.more || !page.objects.is_empty(), "an empty page announces more entries")?;
         all.extend(page.objects);
         if !page.more {
-            return all;
+            return Ok(all);
         }
     }
+    Err(Violation::Deviates(format!("the listing of {dir:?} has more entries than were written")))
 }
 
-async fn put_version(store: &dyn UnderStore, name: &str, content: &'static str) -> ObjectVersion {
-    put(store, name, content).await;
-    store.stat_version(name).await.expect("a stat").expect("it exists")
+async fn version(store: Subject<'_>, name: &str) -> Outcome<ObjectVersion> {
+    present(&format!("{name:?}"), store.stat_version(name).await?)
 }
 
-pub async fn versions_are_listed_in_key_order_and_agree_with_stat(store: Arc<dyn UnderStore>) {
-    create_tree(&*store).await;
+async fn put_version(store: Subject<'_>, name: &str, content: &'static str) -> Outcome<ObjectVersion> {
+    store.put(name, content).await?;
+    version(store, name).await
+}
+
+fn same_version(one: &ObjectVersion, other: &ObjectVersion) -> Outcome {
+    let message = format!("two requests disagree: {:?} has {one}, but {:?} has {other}", one.key, other.key);
+    ensure(one.key == other.key && one.is_same_version(other), &message)
+}
+
+pub(super) async fn version_listing_order(store: Subject<'_>) -> Outcome {
+    create_tree(store).await?;
     for limit in [1, 2, 3, 1000] {
-        let listed = list(&*store, "d/", limit).await;
-        assert_eq!(listed.iter().map(|object| &object.key).collect::<Vec<_>>(), TREE, "limit {limit}");
+        let keys: Vec<String> = list(store, "d/", limit).await?.into_iter().map(|object| object.key).collect();
+        equal(&format!("the keys in pages of {limit}"), keys, TREE)?;
     }
-    for listed in list(&*store, "d/", 1000).await {
-        let found = store.stat_version(&listed.key).await.expect("a stat").expect("it exists");
-        assert!(found.key == listed.key && found.is_same_version(&listed), "{found:?} {listed:?}");
+    for listed in list(store, "d/", 1000).await? {
+        same_version(&version(store, &listed.key).await?, &listed)?;
     }
     for absent in ["d", "d/a/", "missing"] {
-        assert_eq!(store.stat_version(absent).await, Ok(None), "{absent}");
+        equal(&format!("the version of {absent:?}"), store.stat_version(absent).await?, None)?;
     }
-    assert_eq!((list(&*store, "missing/", 10).await, list(&*store, "d0/", 10).await), (vec![], vec![]));
+    ensure(list(store, "missing/", 10).await?.is_empty(), "a missing directory has entries")?;
+    ensure(list(store, "d0/", 10).await?.is_empty(), "a file has entries")
 }
 
-pub async fn a_tree_moves_by_copying_and_deleting_versions(store: Arc<dyn UnderStore>) {
-    create_tree(&*store).await;
-    let mut sources = list(&*store, "d/", 1000).await;
+pub(super) async fn moving_a_tree_by_copy(store: Subject<'_>) -> Outcome {
+    create_tree(store).await?;
+    let mut sources = list(store, "d/", 1000).await?;
     let mut copies = Vec::new();
     for source in &sources {
-        copies.push(store.copy_version(source, &source.key.replacen('d', "e", 1)).await.expect("a copy"));
+        copies.push(store.copy_version(source, &source.key.replacen('d', "e", 1)).await?);
     }
-    let listed = list(&*store, "e/", 1000).await;
-    assert_eq!(listed.len(), TREE.len());
-    for (copy, listed) in copies.iter().zip(&listed) {
-        assert!(copy.key == listed.key && copy.is_same_version(listed), "{copy:?} {listed:?}");
-    }
+    let listed = list(store, "e/", 1000).await?;
+    equal("the number of copies", listed.len(), TREE.len())?;
+    copies.iter().zip(&listed).try_for_each(|(copy, listed)| same_version(copy, listed))?;
     sources.reverse();
-    assert_eq!(store.delete_versions(&sources).await, Ok(vec![Ok(Removal::Deleted); TREE.len()]));
-    assert_eq!(list(&*store, "d/", 1000).await, []);
-    assert_eq!((get(&*store, "e/s/x").await, get(&*store, "d0").await), ("d/s/x".into(), "d0".into()));
-    assert!(store.delete_versions(&sources).await.expect("a repeated delete").iter().all(Result::is_ok));
-    assert_eq!(store.delete_versions(&[]).await, Ok(vec![]));
-}
-
-pub async fn only_the_recorded_version_is_copied_and_only_to_a_free_key(store: Arc<dyn UnderStore>) {
-    let old = put_version(&*store, "a", "old").await;
-    let new = put_version(&*store, "a", "newer").await;
-    assert!(store.copy_version(&old, "b").await.expect_err("replaced").is_changed());
-    let same_content_earlier = ObjectVersion { mtime_ns: Some(1), ..new.clone() };
-    assert!(store.copy_version(&same_content_earlier, "b").await.expect_err("rewritten").is_changed());
-    let missing = ObjectVersion { key: "missing".into(), ..old };
-    assert!(store.copy_version(&missing, "b").await.expect_err("missing").is_not_found());
-    assert_eq!(store.stat_version("b").await, Ok(None));
-    put(&*store, "b", "taken").await;
-    assert_eq!(*store.copy_version(&new, "b").await.expect_err("taken").failure(), Failure::AlreadyExists);
-    assert_eq!(get(&*store, "b").await, "taken");
-}
-
-pub async fn only_the_recorded_version_is_replaced(store: Arc<dyn UnderStore>) {
-    let (old_source, source) = (put_version(&*store, "a", "1").await, put_version(&*store, "a", "source").await);
-    let (old_target, target) = (put_version(&*store, "b", "2").await, put_version(&*store, "b", "kept").await);
-    for (source, to, replaced) in [(&old_source, "b", &target), (&source, "b", &old_target), (&source, "c", &target)] {
-        assert!(store.replace_version(source, to, replaced).await.expect_err("another version").is_changed());
+    equal("the results of a delete", store.delete_versions(&sources).await?, vec![Ok(Removal::Deleted); TREE.len()])?;
+    ensure(list(store, "d/", 1000).await?.is_empty(), "a deleted tree still has entries")?;
+    store.expect_content("e/s/x", "d/s/x").await?;
+    store.expect_content("d0", "d0").await?;
+    for repeated in store.delete_versions(&sources).await? {
+        repeated?;
     }
-    assert_eq!((get(&*store, "b").await, store.stat_version("c").await), ("kept".into(), Ok(None)));
-    let copy = store.replace_version(&source, "b", &target).await.expect("a copy");
-    assert!(store.stat_version("b").await.expect("a stat").is_some_and(|found| found.is_same_version(&copy)));
-    assert_eq!([get(&*store, "a").await, get(&*store, "b").await], ["source", "source"]);
+    ensure(store.delete_versions(&[]).await?.is_empty(), "deleting nothing has results")
 }
 
-pub async fn a_native_rename_replaces_a_file(store: Arc<dyn UnderStore>) {
-    put(&*store, "a", "source").await;
-    put(&*store, "d/b", "target").await;
-    assert!(store.rename_over(&key("a"), &key("d")).await.is_err(), "a file cannot replace a directory");
-    let is_renamed = store.rename_over(&key("a"), &key("d/b")).await.is_ok();
-    assert_eq!(is_renamed, store.capabilities().rename);
-    assert_eq!(get(&*store, "d/b").await, if is_renamed { "source" } else { "target" });
-    assert_eq!(store.stat_version("a").await.expect("a stat").is_none(), is_renamed);
+pub(super) async fn copying_a_version(store: Subject<'_>) -> Outcome {
+    let old = put_version(store, "a", "old").await?;
+    let new = put_version(store, "a", "newer").await?;
+    fails("copying a replaced version", store.copy_version(&old, "b").await, as_changed)?;
+    let earlier = ObjectVersion { mtime_ns: Some(1), ..new.clone() };
+    fails("copying an earlier version with the same content", store.copy_version(&earlier, "b").await, as_changed)?;
+    let missing = ObjectVersion { key: "missing".into(), ..old };
+    fails("copying a missing file", store.copy_version(&missing, "b").await, as_not_found)?;
+    store.expect_absent("b").await?;
+    store.put("b", "taken").await?;
+    fails("copying onto an existing file", store.copy_version(&new, "b").await, as_existing)?;
+    store.expect_content("b", "taken").await
 }
 
-pub async fn headers_belong_to_one_version(store: Arc<dyn UnderStore>) {
+pub(super) async fn replacing_a_version(store: Subject<'_>) -> Outcome {
+    let (old_source, source) = (put_version(store, "a", "1").await?, put_version(store, "a", "source").await?);
+    let (old_target, target) = (put_version(store, "b", "2").await?, put_version(store, "b", "kept").await?);
+    for (source, to, replaced) in [(&old_source, "b", &target), (&source, "b", &old_target), (&source, "c", &target)] {
+        fails("a copy between outdated versions", store.replace_version(source, to, replaced).await, as_changed)?;
+    }
+    store.expect_content("b", "kept").await?;
+    store.expect_absent("c").await?;
+    let copy = store.replace_version(&source, "b", &target).await?;
+    same_version(&version(store, "b").await?, &copy)?;
+    store.expect_content("a", "source").await?;
+    store.expect_content("b", "source").await
+}
+
+pub(super) async fn renaming_over_a_file(store: Subject<'_>) -> Outcome {
+    store.put("a", "source").await?;
+    store.put("d/b", "target").await?;
+    fails("renaming a file over a directory", store.rename_over(&key("a"), &key("d")).await, in_any_way)?;
+    let renamed = store.rename_over(&key("a"), &key("d/b")).await;
+    if !store.capabilities().rename {
+        fails("a native rename", renamed, in_any_way)?;
+        store.expect_content("a", "source").await?;
+        return store.expect_content("d/b", "target").await;
+    }
+    renamed?;
+    store.expect_content("d/b", "source").await?;
+    store.expect_absent("a").await
+}
+
+pub(super) async fn object_headers(store: Subject<'_>) -> Outcome {
     let headers = [("content-type", "text/csv; charset=utf-8"), ("x-amz-meta-origin", "a b&c")];
     let headers = BTreeMap::from(headers.map(|(name, value)| (name.to_owned(), value.to_owned())));
     for (name, length) in [("single", 1), ("multipart", crate::PART_BYTES_MIN + 1)] {
         let options = WriteOptions { headers: headers.clone(), ..WriteOptions::default() };
-        let written = try_put(&*store, name, vec![0_u8; length], options).await.expect("a write");
-        let read = || store.headers(&written.key, written.fingerprint.as_ref());
-        if store.capabilities().directories {
-            assert_eq!(read().await, Ok(BTreeMap::new()));
-            return;
+        let written = store.put_with(name, vec![0; length].into(), options).await?;
+        let found = store.headers(&written.key, written.fingerprint.as_ref()).await?;
+        if !store.capabilities().etags {
+            return ensure(found.is_empty(), "a file system returned headers");
         }
-        assert_eq!(read().await.as_ref(), Ok(&headers), "{name}");
-        put(&*store, name, "newer").await;
-        assert!(read().await.expect_err("replaced").is_changed());
+        equal(&format!("the headers of {name:?}"), &found, &headers)?;
+        store.put(name, "newer").await?;
+        let outdated = store.headers(&written.key, written.fingerprint.as_ref()).await;
+        fails("reading the headers of a replaced version", outdated, as_changed)?;
     }
-    assert!(store.headers(&key("missing"), None).await.expect_err("missing").is_not_found());
+    fails("reading the headers of a missing file", store.headers(&key("missing"), None).await, as_not_found)
 }
 
-pub async fn a_bulk_delete_keeps_replaced_objects_where_the_store_compares(store: Arc<dyn UnderStore>) {
-    let recorded = [put_version(&*store, "a", "old").await, put_version(&*store, "b", "old").await];
-    put(&*store, "a", "newer").await;
-    let results = store.delete_versions(&recorded).await.expect("a bulk delete");
-    assert_eq!(results[1], Ok(Removal::Deleted));
-    let is_kept = store.stat_version("a").await.expect("a stat").is_some();
-    assert_eq!(results[0].as_ref().is_err_and(|error| error.is_changed()), is_kept, "{results:?}");
-    assert!(is_kept || !(store.capabilities().conditional_delete || store.capabilities().directories));
+pub(super) async fn bulk_deletes(store: Subject<'_>) -> Outcome {
+    let recorded = [put_version(store, "a", "old").await?, put_version(store, "b", "old").await?];
+    store.put("a", "newer").await?;
+    let results = store.delete_versions(&recorded).await?;
+    equal("deleting an unchanged file", results.get(1), Some(&Ok(Removal::Deleted)))?;
+    let is_kept = store.stat_version("a").await?.is_some();
+    let is_refused = results[0].as_ref().is_err_and(|error| error.is_changed());
+    ensure(is_refused == is_kept, "the result of deleting a replaced version is not what happened")?;
+    let capabilities = store.capabilities();
+    let compares = capabilities.conditional_delete || capabilities.directories;
+    ensure(is_kept || !compares, "a replaced version was deleted")
 }

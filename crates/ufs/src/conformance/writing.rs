@@ -1,99 +1,114 @@
-use super::{get, key, names, pattern, put, try_put};
-use crate::store::{Condition, UnderStore, WriteOptions};
+//! Checks of writes.
+
+use super::expect::{as_changed, ensure, equal, fails, in_any_way, present};
+use super::{Outcome, Subject, key, pattern};
+use crate::store::{Condition, WriteOptions, Writer};
 use bytes::Bytes;
-use std::sync::Arc;
+use futures::future::{join_all, try_join_all};
 use types::Fingerprint;
 
 const MIB: usize = 1 << 20;
 
-pub(super) async fn content_of_any_length_comes_back(store: Arc<dyn UnderStore>) {
-    for (at, length) in
-        [0, 1, 4095, MIB - 1, MIB, 8 * MIB - 1, 8 * MIB, 8 * MIB + 1, 21 * MIB + 5].into_iter().enumerate()
-    {
-        let name = format!("made/up/{length}");
-        let content = pattern(length, at.try_into().expect("few"));
-        let mut writer = store.write(&key(&name), WriteOptions::default()).await.expect("a writer");
+async fn begin(store: Subject<'_>, name: &str) -> Outcome<Box<dyn Writer>> {
+    Ok(store.write(&key(name), WriteOptions::default()).await?)
+}
+
+fn on(condition: Condition) -> WriteOptions {
+    WriteOptions { condition, ..WriteOptions::default() }
+}
+
+pub(super) async fn content_round_trip(store: Subject<'_>) -> Outcome {
+    for (seed, length) in (0..).zip([0, 1, 4095, MIB - 1, MIB, 8 * MIB - 1, 8 * MIB, 8 * MIB + 1, 21 * MIB + 5]) {
+        let (name, content) = (format!("made/up/{length}"), pattern(length, seed));
+        let mut writer = begin(store, &name).await?;
         for chunk in content.chunks(700_001) {
-            writer.write(Bytes::copy_from_slice(chunk)).await.expect("a write");
+            writer.write(Bytes::copy_from_slice(chunk)).await?;
         }
-        let written = writer.finish().await.expect("the end");
-        assert_eq!(written.length, u64::try_from(length).expect("small"));
-        assert_eq!(written.key.as_str(), name);
-        let looked = store.stat(&key(&name)).await.expect("a look").expect("it is there");
-        assert_eq!(looked.fingerprint, written.fingerprint, "{length} bytes");
-        assert!(get(&*store, &name).await == content, "{length} bytes came back differently");
+        let written = writer.finish().await?;
+        equal("the length of a new file", usize::try_from(written.length), Ok(length))?;
+        equal("the key of a new file", written.key.as_str(), name.as_str())?;
+        equal(&format!("the fingerprint of {name:?}"), store.existing(&name).await?.fingerprint, written.fingerprint)?;
+        store.expect_content(&name, content).await?;
     }
+    Ok(())
 }
 
-pub(super) async fn nothing_is_seen_before_the_end(store: Arc<dyn UnderStore>) {
-    put(&*store, "old", "as it was").await;
-    let mut fresh = store.write(&key("new"), WriteOptions::default()).await.expect("a writer");
-    let mut over = store.write(&key("old"), WriteOptions::default()).await.expect("a writer");
+pub(super) async fn atomic_visibility(store: Subject<'_>) -> Outcome {
+    store.put("old", "as it was").await?;
+    let (mut fresh, mut over) = (begin(store, "new").await?, begin(store, "old").await?);
     for seed in 0..3 {
-        fresh.write(pattern(8 * MIB, seed)).await.expect("a write");
-        over.write(pattern(8 * MIB, seed)).await.expect("a write");
+        fresh.write(pattern(8 * MIB, seed)).await?;
+        over.write(pattern(8 * MIB, seed)).await?;
     }
-    assert_eq!(names(&*store, "", 10, true).await, ["old"]);
-    assert_eq!(store.stat(&key("new")).await.expect("a look"), None);
-    assert_eq!(get(&*store, "old").await, "as it was");
-    fresh.finish().await.expect("the end");
-    over.finish().await.expect("the end");
-    assert_eq!(names(&*store, "", 10, true).await, ["new", "old"]);
-    assert_eq!(get(&*store, "old").await.len(), 24 * MIB);
+    store.expect_tree("", 10, &["old"]).await?;
+    store.expect_absent("new").await?;
+    store.expect_content("old", "as it was").await?;
+    fresh.finish().await?;
+    over.finish().await?;
+    store.expect_tree("", 10, &["new", "old"]).await?;
+    equal("the length of the replaced file", store.get("old").await?.len(), 24 * MIB)
 }
 
-pub(super) async fn an_abandoned_write_leaves_nothing(store: Arc<dyn UnderStore>) {
+pub(super) async fn abandoned_writes(store: Subject<'_>) -> Outcome {
     for length in [10, 20 * MIB] {
-        let mut aborted = store.write(&key("d/aborted"), WriteOptions::default()).await.expect("a writer");
-        let mut dropped = store.write(&key("d/dropped"), WriteOptions::default()).await.expect("a writer");
+        let (mut aborted, mut dropped) = (begin(store, "d/aborted").await?, begin(store, "d/dropped").await?);
         for chunk in pattern(length, 1).chunks(5 * MIB) {
-            aborted.write(Bytes::copy_from_slice(chunk)).await.expect("a write");
-            dropped.write(Bytes::copy_from_slice(chunk)).await.expect("a write");
+            aborted.write(Bytes::copy_from_slice(chunk)).await?;
+            dropped.write(Bytes::copy_from_slice(chunk)).await?;
         }
-        aborted.abort().await.expect("an end");
-        assert!(aborted.finish().await.is_err(), "an aborted writer finished");
+        aborted.abort().await?;
+        fails("finishing an aborted write", aborted.finish().await, in_any_way)?;
         drop(dropped);
-        assert_eq!(names(&*store, "", 10, true).await, Vec::<String>::new());
+        store.expect_tree("", 10, &[]).await?;
     }
+    Ok(())
 }
 
-pub(super) async fn many_writers_do_not_disturb_each_other(store: Arc<dyn UnderStore>) {
-    let writes = (0..16u8).map(|at| {
-        let store = store.clone();
-        async move { put(&*store, &format!("p/{}/{at}", at % 3), pattern(100_000, at)).await }
-    });
-    futures::future::join_all(writes).await;
-    for at in 0..16u8 {
-        assert!(get(&*store, &format!("p/{}/{at}", at % 3)).await == pattern(100_000, at), "object {at} is mixed up");
+pub(super) async fn concurrent_writes(store: Subject<'_>) -> Outcome {
+    let name = |seed: u8| format!("p/{}/{seed}", seed % 3);
+    try_join_all((0..16).map(|seed| async move { store.put(&name(seed), pattern(100_000, seed)).await })).await?;
+    for seed in 0..16 {
+        store.expect_content(&name(seed), pattern(100_000, seed)).await?;
     }
+    Ok(())
 }
 
-pub(super) async fn a_condition_guards_the_object(store: Arc<dyn UnderStore>) {
+pub(super) async fn conditional_writes(store: Subject<'_>) -> Outcome {
     for length in [3, 17 * MIB] {
         let name = format!("o{length}");
-        let with = |condition| WriteOptions { condition, ..WriteOptions::default() };
-        let write = |fill: u8, condition| {
-            let (store, name) = (store.clone(), name.clone());
-            async move { try_put(&*store, &name, vec![fill; length], with(condition)).await }
-        };
-        let gone = Fingerprint::Etag("gone".into());
-        let error = write(0, Condition::Is(gone)).await.expect_err("there is nothing yet");
-        assert!(error.is_changed(), "{error}");
-        let first = write(1, Condition::Absent).await.expect("nothing is in the way");
-        let error = write(2, Condition::Absent).await.expect_err("it is there");
-        assert!(error.is_changed(), "{error}");
-        assert_eq!(get(&*store, &name).await[0], 1);
-        let known = |fingerprint: Option<Fingerprint>| Condition::Is(fingerprint.expect("a fingerprint"));
-        let second = write(3, known(first.fingerprint.clone())).await.expect("it is the version known");
-        let error = write(4, known(first.fingerprint)).await.expect_err("it has changed");
-        assert!(error.is_changed(), "{error}");
-        assert_eq!(get(&*store, &name).await[0], 3);
-        write(5, known(second.fingerprint)).await.expect("it is the version known");
-        assert!(get(&*store, &name).await == vec![5; length], "the last version is not what was written");
+        let write = |fill: u8, condition| store.put_with(&name, vec![fill; length].into(), on(condition));
+        fails("replacing a missing file", write(0, Condition::Is(Fingerprint::Etag("gone".into()))).await, as_changed)?;
+        let first = present("a fingerprint", write(1, Condition::Absent).await?.fingerprint)?;
+        fails("creating an existing file", write(2, Condition::Absent).await, as_changed)?;
+        store.expect_content(&name, vec![1; length]).await?;
+        let second = present("a fingerprint", write(3, Condition::Is(first.clone())).await?.fingerprint)?;
+        fails("replacing an outdated version", write(4, Condition::Is(first)).await, as_changed)?;
+        store.expect_content(&name, vec![3; length]).await?;
+        write(5, Condition::Is(second)).await?;
+        store.expect_content(&name, vec![5; length]).await?;
     }
+    Ok(())
 }
 
-pub(super) async fn a_directory_cannot_be_written(store: Arc<dyn UnderStore>) {
-    assert!(store.write(&key("d/"), WriteOptions::default()).await.is_err());
-    assert!(store.write(&key(""), WriteOptions::default()).await.is_err());
+/// Races several writers for one name. Where the store makes no promise, it only must not mix their data.
+pub(super) async fn exclusive_create(store: Subject<'_>) -> Outcome {
+    let mut writers = Vec::new();
+    for seed in 0..8 {
+        let mut writer = store.write(&key("contested"), on(Condition::Absent)).await?;
+        writer.write(pattern(1000, seed)).await?;
+        writers.push(writer);
+    }
+    let finishing: Vec<_> = writers.iter_mut().map(|writer| writer.finish()).collect();
+    let outcomes = join_all(finishing).await;
+    let winners: Vec<u8> = (0..).zip(outcomes).filter_map(|(seed, outcome)| outcome.is_ok().then_some(seed)).collect();
+    if store.capabilities().exclusive_create {
+        equal("the number of concurrent writers that created one file", winners.len(), 1)?;
+    }
+    let content = store.get("contested").await?;
+    ensure(winners.into_iter().any(|seed| content == pattern(1000, seed)), "the file holds no successful writer's data")
+}
+
+pub(super) async fn writing_a_directory(store: Subject<'_>) -> Outcome {
+    fails("writing a directory", store.write(&key("d/"), WriteOptions::default()).await, in_any_way)?;
+    fails("writing the root", store.write(&key(""), WriteOptions::default()).await, in_any_way)
 }

@@ -1,0 +1,156 @@
+//! `goosefs runUfsTests`: runs the under-store conformance suite in a scratch directory of a real store.
+
+use super::Done;
+use super::ns::StoreOptions;
+use crate::output;
+use anyhow::{Context as _, bail};
+use rpc::{SystemClock, SystemEntropy};
+use serde_json::json;
+use std::process::ExitCode;
+use std::sync::Arc;
+use tokio::signal::unix::{SignalKind, signal};
+use types::Entropy;
+use ufs::conformance::{CHECKS, Check, Outcome};
+use ufs::{Capabilities, Key, LayerOptions, Layered, Precision, UfsError, UnderStore, VERSION_BATCH_MAX};
+
+const SCRATCH_PREFIX: &str = "goosefs-ufs-tests-";
+/// Rounds of listing and deleting. After an interrupt, a cancelled write can still add a file during the first.
+const CLEANUP_ROUNDS: usize = 3;
+/// The suite writes a few hundred objects, so one listing of them stays far below this.
+const CLEANUP_OBJECTS_MAX: usize = 100_000;
+
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Examples:\n  goosefs runUfsTests --path hdfs://namenode:8020/tmp\n  goosefs runUfsTests --path s3://bucket/scratch --attribute goosefs.underfs.s3.region=us-east-1\n\nNeeds no cluster. Writes about 300 MB below a new directory of URI, and then deletes that directory. Exits with 1 if a check fails."
+)]
+pub struct Args {
+    /// A writable directory or prefix of the under store
+    #[arg(long, value_name = "URI")]
+    path: String,
+    #[command(flatten)]
+    options: StoreOptions,
+    /// Print one JSON document
+    #[arg(long)]
+    json: bool,
+}
+
+pub async fn run(args: Args) -> Done {
+    let (properties, secrets) = args.options.into_maps(&args.path);
+    let open = |uri: &str| -> Result<Layered, UfsError> {
+        let store = ufs::open(uri, &properties, &secrets)?;
+        Ok(Layered::new(store, LayerOptions::default(), Arc::new(SystemClock), Arc::new(SystemEntropy)))
+    };
+    let store = open(&args.path)?;
+    store.check().await?;
+    let capabilities = store.detect_capabilities().await?;
+    let scratch = Key::parse(&format!("{SCRATCH_PREFIX}{:016x}/", SystemEntropy.next_u64()))?;
+    let scratch_uri = uri_of(&store, &scratch);
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    store.make_dir(&scratch, None).await?;
+
+    // Progress goes to standard error: a closed pipe on standard output must not prevent the cleanup.
+    let mut results = Vec::new();
+    let checks = async {
+        for (name, check) in CHECKS {
+            let dir = ufs::conformance::key(&format!("{scratch}{name}/"));
+            let failure = run_check(&store, &dir, *check, &open).await.err().map(|why| why.to_string());
+            eprint!("{}", if failure.is_some() { 'F' } else { '.' });
+            results.push((*name, failure));
+        }
+    };
+    let is_complete = tokio::select! {
+        () = checks => true,
+        _ = interrupt.recv() => false,
+        _ = terminate.recv() => false,
+    };
+    eprintln!();
+    let cleaned = remove_tree(&store, &scratch).await;
+
+    if args.json {
+        println!("{}", json_report(store.uri(), capabilities, &results));
+    } else {
+        print!("{}", text_report(store.uri(), capabilities, &results));
+    }
+    cleaned.with_context(|| format!("cannot remove {scratch_uri}; delete it directly in the store"))?;
+    if !is_complete {
+        bail!("interrupted after {} of {} checks", results.len(), CHECKS.len());
+    }
+    Ok(if results.iter().all(|(_, failure)| failure.is_none()) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Runs a check on a store whose root is the new directory `dir`.
+async fn run_check(
+    parent: &Layered,
+    dir: &Key,
+    check: Check,
+    open: impl Fn(&str) -> Result<Layered, UfsError>,
+) -> Outcome {
+    parent.make_dir(dir, None).await?;
+    let store = open(&uri_of(parent, dir))?;
+    store.detect_capabilities().await?;
+    check(&store).await
+}
+
+fn uri_of(store: &Layered, dir: &Key) -> String {
+    format!("{}/{dir}", store.uri().strip_suffix('/').unwrap_or(store.uri()))
+}
+
+async fn remove_tree(store: &Layered, dir: &Key) -> anyhow::Result<()> {
+    let mut refusal = None;
+    for _ in 0..CLEANUP_ROUNDS {
+        let mut page = store.list_versions(dir, None, VERSION_BATCH_MAX).await?;
+        let mut objects = std::mem::take(&mut page.objects);
+        while page.more && objects.len() < CLEANUP_OBJECTS_MAX {
+            page = store.list_versions(dir, objects.last().map(|last| last.key.as_str()), VERSION_BATCH_MAX).await?;
+            objects.append(&mut page.objects);
+        }
+        if objects.is_empty() {
+            return Ok(());
+        }
+        // In reverse key order, a directory follows its contents.
+        objects.reverse();
+        refusal = store.delete_versions(&objects).await?.into_iter().find_map(Result::err);
+    }
+    Err(refusal.map_or_else(|| anyhow::anyhow!("the store still lists deleted objects"), anyhow::Error::from))
+}
+
+/// Returns each optional capability with its JSON key, its description, and whether the store has it.
+fn flags(found: Capabilities) -> [(&'static str, &'static str, bool); 8] {
+    [
+        ("directories", "Real directories", found.directories),
+        ("rename", "Atomic rename", found.rename),
+        ("modes", "Owners and modes", found.modes),
+        ("etags", "ETags", found.etags),
+        ("conditionalRead", "Conditional read", found.conditional_read),
+        ("exclusiveCreate", "Atomic create if absent", found.exclusive_create),
+        ("conditionalWrite", "Atomic replace of a given version", found.conditional_write),
+        ("conditionalDelete", "Atomic delete of a given version", found.conditional_delete),
+    ]
+}
+
+fn precision(found: Capabilities) -> &'static str {
+    match found.mtime_precision {
+        Precision::Nanosecond => "nanosecond",
+        Precision::Millisecond => "millisecond",
+        Precision::Second => "second",
+    }
+}
+
+fn text_report(uri: &str, found: Capabilities, results: &[(&str, Option<String>)]) -> String {
+    let row = |name: &str, value: &str| vec![format!("  {name}"), value.to_owned()];
+    let mut rows: Vec<_> = flags(found).map(|(_, name, has)| row(name, if has { "yes" } else { "no" })).into();
+    rows.push(row("Modification time precision", precision(found)));
+    let mut report = format!("Capabilities of {uri}:\n{}\n", output::columns(&rows));
+    for (name, failure) in results {
+        report += &failure.as_ref().map_or_else(|| format!("PASS  {name}\n"), |why| format!("FAIL  {name}: {why}\n"));
+    }
+    let failed = results.iter().filter(|(_, failure)| failure.is_some()).count();
+    report + &format!("\n{} passed, {failed} failed\n", results.len() - failed)
+}
+
+fn json_report(uri: &str, found: Capabilities, results: &[(&str, Option<String>)]) -> serde_json::Value {
+    let mut capabilities: serde_json::Value = flags(found).into_iter().map(|(key, _, has)| (key, has)).collect();
+    capabilities["mtimePrecision"] = precision(found).into();
+    let checks = results.iter().map(|(name, why)| json!({ "name": name, "passed": why.is_none(), "error": why }));
+    json!({ "uri": uri, "capabilities": capabilities, "checks": checks.collect::<Vec<_>>() })
+}
