@@ -195,13 +195,13 @@ impl Mount {
     /// The write policy in effect. Namespaces and buckets write through by default. A local root store is mostly scratch
     /// space, so its directories impose no policy.
     pub fn effective_write_policy(&self) -> Option<WriteType> {
-        let is_bucket = ["s3", "cos"].iter().any(|scheme| self.uri.starts_with(scheme));
-        self.write_policy.or((is_bucket || !self.path.is_root()).then_some(WriteType::CacheThrough))
+        let is_remote = ["s3", "cos", "hdfs", "ofs"].iter().any(|scheme| self.uri.starts_with(scheme));
+        self.write_policy.or((is_remote || !self.path.is_root()).then_some(WriteType::CacheThrough))
     }
 
     /// Whether the store keeps owners and modes of its own.
     pub(crate) fn has_modes(&self) -> bool {
-        self.uri.starts_with('/') || self.uri.starts_with("file://")
+        ["/", "file://", "hdfs://", "ofs://"].iter().any(|start| self.uri.starts_with(start))
     }
 
     /// Whether workers keep what stands at `path`, which is of this mount. Cost: a look at each listed path.

@@ -77,7 +77,7 @@ impl<'a> Walker<'a> {
 
     async fn open_all(self, entries: Vec<(JobCursor, Option<Status>)>) -> VecDeque<Visit> {
         let store = entries.first().and_then(|(_, known)| self.fs.stores.get(known.as_ref()?.spot.mount).ok());
-        let is_local = store.is_some_and(|store| store.capabilities().directories);
+        let is_local = store.is_some_and(|store| ["file:", "ofs:"].iter().any(|it| store.uri().starts_with(it)));
         let parallelism = if is_local { PARALLEL_LOCAL_LISTINGS } else { PARALLEL_LISTINGS };
         let opened = stream::iter(entries).map(move |(at, known)| async move {
             match known {
