@@ -24,6 +24,18 @@ public final class Reads {
     return checksum.getValue();
   }
 
+  /** Reads a stream to its end in 1 MiB calls, closes it, and returns its length. */
+  public static long drain(FSDataInputStream stream) throws IOException {
+    try (stream) {
+      byte[] buffer = new byte[1 << 20];
+      long length = 0;
+      for (int count = stream.read(buffer); count >= 0; count = stream.read(buffer)) {
+        length += count;
+      }
+      return length;
+    }
+  }
+
   /** Reads the same bytes as {@link #positioned}, as two adjacent ranges. */
   public static byte[] vectored(FSDataInputStream stream, long offset, int length) throws IOException {
     List<FileRange> ranges = new ArrayList<>();

@@ -103,7 +103,9 @@ public final class MiniDfs {
           appending.put(words[1], fs.exists(path) ? fs.append(path) : fs.create(path));
         }
         Files.copy(new File(words[2]).toPath(), appending.get(words[1]));
-        appending.get(words[1]).hflush();
+        if (Boolean.parseBoolean(words[3])) {
+          appending.get(words[1]).hflush();
+        }
         return "";
       case "close":
         appending.remove(words[1]).close();

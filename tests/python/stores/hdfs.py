@@ -64,9 +64,9 @@ class MiniDfs:
         self._call("read", path, local)
         return local.read_bytes()
 
-    def append(self, path: str, content: bytes) -> None:
-        """Appends and calls hflush. The file stays open until `close_file`."""
-        self._call("append", path, self._staged(content))
+    def append(self, path: str, content: bytes, flush: bool = True) -> None:
+        """Appends to a new or existing file, and calls hflush. The file stays open until `close_file`."""
+        self._call("append", path, self._staged(content), flush)
 
     def close_file(self, path: str) -> None:
         self._call("close", path)

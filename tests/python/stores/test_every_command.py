@@ -37,6 +37,7 @@ TRANSCRIPTS = {
     "version": [("version", r"^\d+\.\d+\.\d+$")],
     "getConf": [("getConf --source goosefs.master.web.port -Dgoosefs.master.web.port=7", r"^7 \(-D\)$")],
     "readJournal": [("readJournal {state}/journal", "{ns}")],
+    "runUfsTests": [("runUfsTests --path {store}", r"^\d+ passed, 0 failed$"), ("!ls -A {store}", r"\Af\n\Z")],
     "docs": [("docs settings", "`goosefs.master.rpc.port`")],
     "completions": [("completions no-such-shell", 2)],
     **{

@@ -1,0 +1,1 @@
+"""hdfs:// namespaces, against a real MiniDFSCluster."""

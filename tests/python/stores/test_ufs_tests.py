@@ -1,0 +1,47 @@
+"""`goosefs runUfsTests` on a bucket. test_every_command.py runs it on a local directory."""
+
+import signal
+
+import pytest
+
+from stores import conformance
+from stores.cluster import store_flags
+
+EXISTING = {"scratch/keep": b"the operator's data"}
+
+
+@pytest.mark.minio
+def test_minio_conforms(bucket):
+    bucket.put_many(EXISTING)
+    found = conformance.capabilities(f"s3://{bucket.name}/scratch", *store_flags(bucket.server.endpoint))
+    assert {"etags", "exclusiveCreate"} <= found and not {"rename", "directories"} & found
+    assert bucket.keys() == list(EXISTING)
+
+
+def test_failures_are_reported_and_the_prefix_is_removed(bucket, proxy):
+    bucket.put_many(EXISTING)
+    # Only small checks may write, which keeps this test quick.
+    for operation in ["CreateMultipartUpload", "CopyObject"]:
+        proxy.refuse(operation)
+    proxy.refuse("PutObject", where=lambda request: request.request_bytes > 1000)
+    code, stdout, stderr = conformance.run(f"s3://{bucket.name}/scratch", *store_flags(proxy.endpoint))
+    assert code == 1 and "panicked" not in stderr
+    assert "PASS  directory_listing_order\n" in stdout
+    assert "FAIL  copies: cannot copy s3://" in stdout and "AccessDenied" in stdout
+    assert bucket.keys() == list(EXISTING)
+
+
+def test_an_interrupted_run_removes_its_prefix(bucket, proxy):
+    with proxy.hold("ListObjects", "*/directory_listing_order/deep/", times=1) as held:
+        process = conformance.start(f"s3://{bucket.name}", *store_flags(proxy.endpoint))
+        held.wait()
+        assert bucket.keys()
+        process.send_signal(signal.SIGINT)
+        _, stderr = process.communicate(timeout=60)
+    assert process.returncode == 1 and "interrupted after 1 of" in stderr
+    assert bucket.keys() == []
+
+
+def test_a_missing_store_is_one_error(tmp_path):
+    code, stdout, stderr = conformance.run(tmp_path / "missing")
+    assert (code, stdout) == (1, "") and "does not exist" in stderr
