@@ -7,6 +7,7 @@ use crate::read::Hedges;
 use crate::read::fallback::Fallbacks;
 use crate::read::next_files::NextFilePrefetcher;
 use crate::{ClientConfig, MasterTransport, Result};
+use election::ZooKeeper;
 use std::sync::Arc;
 
 /// A connection to a cluster. Cheap to clone; clones share connections and the worker list.
@@ -44,15 +45,25 @@ impl FileSystem {
     ///
     /// Errors: [`crate::Error::NoMaster`] if no master responds within about 3 s.
     pub async fn connect(config: ClientConfig) -> Result<FileSystem> {
-        let fs = FileSystem::lazy(config);
+        FileSystem::connect_with(config, None).await
+    }
+
+    /// Like [`FileSystem::connect`]. With `zookeeper`, masters are looked up there instead of in [`ClientConfig::masters`].
+    pub async fn connect_with(config: ClientConfig, zookeeper: Option<ZooKeeper>) -> Result<FileSystem> {
+        let fs = FileSystem::lazy_with(config, zookeeper);
         fs.shared.master.connect().await?;
         Ok(fs)
     }
 
     /// Creates a client that connects at its first call.
     pub fn lazy(config: ClientConfig) -> FileSystem {
+        FileSystem::lazy_with(config, None)
+    }
+
+    /// Like [`FileSystem::lazy`]. With `zookeeper`, masters are looked up there instead of in [`ClientConfig::masters`].
+    pub fn lazy_with(config: ClientConfig, zookeeper: Option<ZooKeeper>) -> FileSystem {
         let config = Arc::new(config);
-        let master = Master::new(config.clone());
+        let master = Master::new(config.clone()).with_zookeeper(zookeeper);
         FileSystem { shared: Shared::new(config, master) }
     }
 
@@ -62,6 +73,18 @@ impl FileSystem {
         let config = Arc::new(config);
         let master = Master::over(config.clone(), way);
         FileSystem { shared: Shared::new(config, master) }
+    }
+
+    /// Returns the host and port of each master: those registered in ZooKeeper, or else the configured ones.
+    ///
+    /// Errors: [`crate::Error::NoMaster`] if ZooKeeper has never responded.
+    pub async fn masters(&self) -> Result<Vec<(String, u16)>> {
+        self.shared.master.list().await
+    }
+
+    /// Returns the ZooKeeper ensemble in which this client looks up masters, if any.
+    pub fn zookeeper(&self) -> Option<&ZooKeeper> {
+        self.shared.master.zookeeper()
     }
 
     /// Returns the client's configuration.

@@ -32,6 +32,7 @@ static ALLOCATOR: testkit::fuzz::Metered = testkit::fuzz::Metered;
 
 pub use cluster::master_transport::{MasterTransport, MasterTransport as Way};
 pub use config::{Auth, ClientConfig};
+pub use election::ZooKeeper;
 pub use error::Error;
 pub use file_system::FileSystem;
 pub use op::access_keys::AccessKeySecret;

@@ -11,6 +11,8 @@ use types::GfsPath;
 pub struct Config {
     /// The cluster and the daemon's user. Its timeouts are capped by `timeout`.
     pub client: ClientConfig,
+    /// Set in ZooKeeper mode.
+    pub zookeeper: Option<client::ZooKeeper>,
     /// The GooseFS directory to mount.
     pub root: GfsPath,
     pub mount_point: PathBuf,

@@ -100,7 +100,7 @@ async fn connect(config: &Config) -> Result<(FileSystem, Entry), Error> {
     client.polling_timeout = config.timeout;
     // The budget assumes this chunk size.
     (client.read_chunk_bytes, client.write_chunk_bytes) = (to_usize(CHUNK_BYTES), to_usize(CHUNK_BYTES));
-    let fs = FileSystem::connect(client).await.map_err(FileError::from)?;
+    let fs = FileSystem::connect_with(client, config.zookeeper.clone()).await.map_err(FileError::from)?;
     let root = fs.files().entry(&config.root).await?;
     // Only a warning: a proxy user may be limited to certain users.
     if config.options.acl != SessionACL::Owner

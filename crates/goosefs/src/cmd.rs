@@ -11,6 +11,7 @@ mod get_conf;
 mod job;
 mod local;
 mod master;
+mod migrate_journal;
 mod ns;
 mod proxy;
 mod read_journal;
@@ -72,6 +73,9 @@ enum Command {
     /// Format the worker's directories for a new cluster
     #[command(name = "formatWorker")]
     FormatWorker(format::RoleArgs),
+    /// Migrate a stopped master from ZooKeeper mode to Raft
+    #[command(name = "migrateJournal")]
+    MigrateJournal(migrate_journal::Args),
     /// Read, write and manage files
     #[command(subcommand)]
     Fs(fs::Command),
@@ -135,6 +139,7 @@ impl Cli {
             Command::Format(args) => format::run(&args, &settings),
             Command::FormatMaster(args) => format::run_master(&args, &settings),
             Command::FormatWorker(args) => format::run_worker(&args, &settings),
+            Command::MigrateJournal(args) => migrate_journal::run(&args, &settings),
             Command::Fuse(command) => command.run(settings),
             Command::Fs(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Ns(command) => with_client(settings, async |context| command.run(&context).await),
@@ -176,13 +181,14 @@ impl Context {
     /// Connects to the configured masters, or else to those of the first path that names any. Later calls share the connection.
     pub async fn connect_at(&self, paths: &[&PathArg]) -> anyhow::Result<FileSystem> {
         let mut config = crate::settings::roles::client(&self.settings)?;
+        let mut zookeeper = crate::settings::zookeeper::ensemble(&self.settings)?;
         let named = ["goosefs.master.rpc.addresses", "goosefs.master.hostname"];
         if named.iter().all(|key| self.settings.source(key) == Source::Default)
             && let Some(path) = paths.iter().find(|path| !path.masters.is_empty())
         {
-            config.masters = path.masters.clone();
+            (config.masters, zookeeper) = (path.masters.clone(), None);
         }
-        Ok(self.connection.get_or_try_init(|| Box::pin(FileSystem::connect(config))).await?.clone())
+        Ok(self.connection.get_or_try_init(|| Box::pin(FileSystem::connect_with(config, zookeeper))).await?.clone())
     }
 }
 

@@ -17,6 +17,8 @@ pub fn start(default: &str, directory: Option<&Path>, role: &str) -> anyhow::Res
     let filter = EnvFilter::try_from_default_env().or_else(|_| EnvFilter::try_new(default))?;
     // `s3s` logs every refused request as an error, and signatures at lower levels.
     let filter = filter.add_directive("s3s=off".parse()?);
+    // The ZooKeeper client logs every connection attempt. `election` reports the outcome.
+    let filter = filter.add_directive("zookeeper_client=off".parse()?);
     let (writer, colours) = match directory {
         None => (BoxMakeWriter::new(std::io::stderr), std::io::stderr().is_terminal()),
         Some(directory) => {

@@ -128,7 +128,7 @@ async fn load_directory(fs: &FileSystem, directory: &GfsPath, freshness: Freshne
 async fn unless_down<T>(fs: &FileSystem, call: impl Future<Output = T>) -> Result<T> {
     let all_refused = async {
         sleep(SLOW_CALL).await;
-        let attempts = join_all(fs.config().masters.clone().into_iter().map(TcpStream::connect)).await;
+        let attempts = join_all(fs.masters().await.ok()?.into_iter().map(TcpStream::connect)).await;
         attempts.into_iter().map(std::io::Result::err).collect::<Option<Vec<_>>>()?.pop()
     };
     tokio::select! {

@@ -3,7 +3,7 @@
 use crate::error::Result;
 use crate::message::{Request, Response};
 use client::FileSystem;
-use settings::{Inputs, SITE_FILE, Settings, client::client, value};
+use settings::{Inputs, SITE_FILE, Settings, client::client, value, zookeeper};
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -27,11 +27,13 @@ impl Session {
             let settings = Settings::load(&inputs)?;
             let masters =
                 other_masters(&authority, &client(&settings)?.masters, settings.port("goosefs.master.rpc.port"));
-            inputs.flags.extend(masters.map(|masters| (ADDRESSES.into(), masters)));
+            if let Some(masters) = masters {
+                inputs.flags.extend([(ADDRESSES.into(), masters), (zookeeper::ENABLED.into(), "false".into())]);
+            }
         }
         let mut settings = Settings::load(&inputs)?;
         settings.set_default("goosefs.security.login.username", user)?;
-        Ok(Session { fs: FileSystem::lazy(client(&settings)?), inputs })
+        Ok(Session { fs: FileSystem::lazy_with(client(&settings)?, zookeeper::ensemble(&settings)?), inputs })
     }
 }
 
@@ -60,7 +62,10 @@ pub fn settings(session: &Session, response: &mut Response) -> Result<()> {
     let (settings, config) = (Settings::load(&session.inputs)?, session.fs.config());
     let key = |name: &str| format!("goosefs.user.client.transparent_acceleration.{name}");
     let millis = |key: &str| settings.duration(key).map(|duration| duration.as_millis().max(1));
-    let masters: Vec<_> = config.masters.iter().map(|(host, port)| format!("{host}:{port}")).collect();
+    let masters: Vec<_> = match session.fs.zookeeper() {
+        Some(ensemble) => vec![format!("{}{}", ensemble.address, ensemble.path)],
+        None => config.masters.iter().map(|(host, port)| format!("{host}:{port}")).collect(),
+    };
     let misspelled = settings.not_applied().into_iter().filter(|(name, _)| name.starts_with(&key("")));
     let warnings: Vec<_> = misspelled.map(|(_, warning)| warning).chain(settings.warnings()).map(name_source).collect();
     response

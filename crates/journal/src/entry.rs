@@ -79,6 +79,12 @@ pub struct Recovered {
 }
 
 impl Recovered {
+    /// An empty log that continues after the committed entry at `index`.
+    pub fn after(cluster: ClusterId, index: LogIndex, term: Term) -> Recovered {
+        let hard_state = HardState { term, vote: None, commit: index };
+        Recovered { cluster, hard_state, terms: TermRuns::after(index.0, term.0), changes: Vec::new(), cut: None }
+    }
+
     /// First readable index; `last + 1` when the log is empty.
     pub fn first(&self) -> LogIndex {
         LogIndex(self.terms.first)

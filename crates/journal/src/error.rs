@@ -74,6 +74,8 @@ pub enum Error {
     LostEntries { leader: MemberId, claimed: LogIndex, last: LogIndex },
     #[error("cannot decode the group membership record: {why}")]
     BadMembership { why: String },
+    #[error("{why}")]
+    Shared { why: String },
     #[error("the journal writer has stopped")]
     WriterStopped,
     #[error("the journal writer was given a batch while one was outstanding")]
@@ -105,7 +107,7 @@ impl Error {
             | Error::AppliedBeyondLog { .. }
             | Error::LostEntries { .. }
             | Error::BadMembership { .. } => ErrorKind::Corrupt,
-            Error::Poisoned | Error::WriterStopped => ErrorKind::Unavailable,
+            Error::Poisoned | Error::WriterStopped | Error::Shared { .. } => ErrorKind::Unavailable,
             Error::TooBig { .. } | Error::Config { .. } | Error::BadMessage { .. } => ErrorKind::Invalid,
             Error::Purged { .. } => ErrorKind::NotFound,
             Error::Beyond { .. } | Error::Gap { .. } => ErrorKind::Internal,

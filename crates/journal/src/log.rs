@@ -33,6 +33,10 @@ pub trait JournalLog: Send {
     fn wants_preparing(&self) -> bool {
         false
     }
+    /// Whether appends wait for the network. They then run only on the writer's own thread.
+    fn is_remote(&self) -> bool {
+        false
+    }
 }
 
 /// Reads entries that were appended.

@@ -10,6 +10,7 @@ mod logger;
 mod output;
 mod pipeline;
 mod reads;
+mod shared;
 mod tail;
 #[cfg(test)]
 mod tests;
@@ -483,6 +484,9 @@ impl Node {
         self.drop_what_was_lost(&mut out);
         let hard_state = self.raft.raft.hard_state();
         out.append = self.pipeline.start(&hard_state);
+        if self.config.is_shared {
+            self.messages.clear();
+        }
         out.messages = std::mem::take(&mut self.messages);
         out.snapshots_wanted = self.raft.store().take_snapshots_wanted();
         out.snapshot_offered = self.offer.take();
@@ -590,7 +594,10 @@ impl Node {
 
     fn start_reads(&mut self) {
         let raft = &self.raft.raft;
+        // raft-rs confirms a single voter at once. Over a shared log, reads wait for the store to renew the lease.
+        let may_confirm = !self.config.is_shared || self.lease.holds(self.now, self.config.lease);
         if raft.state == StateRole::Leader
+            && may_confirm
             && raft.commit_to_current_term()
             && let Some(round) = self.reads.start(raft.term)
         {
@@ -627,6 +634,9 @@ impl Node {
     /// A tick that would start a campaign is withheld while a promise stands or a write is outstanding.
     fn may_tick(&self) -> bool {
         let raft = &self.raft.raft;
+        if self.config.is_shared {
+            return false;
+        }
         let campaigns = raft.state != StateRole::Leader && raft.election_elapsed + 1 >= self.election_timeout;
         let held = self.now < self.quarantine_until || self.now < self.promise_until || !self.pipeline.is_idle();
         !(campaigns && held)
@@ -778,8 +788,9 @@ impl Node {
     }
 }
 
+/// Whether no other master can ever lead. Over a shared log others can, although they have no vote.
 fn is_sole_voter(config: &NodeConfig) -> bool {
-    config.members.voters().eq([config.id])
+    !config.is_shared && config.members.voters().eq([config.id])
 }
 
 /// A step as raft-rs knows it.

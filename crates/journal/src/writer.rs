@@ -154,7 +154,7 @@ impl LogWriter {
         if self.desk.last_flush_us.load(Relaxed) > micros(AT_ONCE) {
             return None;
         }
-        let log = self.desk.log.try_lock()?;
+        let log = self.desk.log.try_lock().filter(|log| !log.is_remote())?;
         Some(Pen { writer: self, log })
     }
 

@@ -52,6 +52,21 @@ pub struct GroupConfig {
     pub recover: bool,
 }
 
+/// High availability with a ZooKeeper election and a shared journal.
+#[derive(Clone, Debug)]
+pub struct ZooKeeperMode {
+    pub election: election::ZooKeeper,
+    pub journal: JournalStore,
+}
+
+/// The location of a shared journal, and the options of its store.
+#[derive(Clone, Debug)]
+pub struct JournalStore {
+    pub uri: String,
+    pub properties: BTreeMap<String, String>,
+    pub secrets: BTreeMap<String, Secret>,
+}
+
 #[derive(Clone, Debug)]
 pub struct MasterConfig {
     /// Start-up warnings about settings, shown by `fsadmin doctor`.
@@ -66,7 +81,9 @@ pub struct MasterConfig {
     pub internal_addr: SocketAddr,
     /// The masters of which this is one; None: it is alone.
     pub group: Option<GroupConfig>,
-    /// `goosefs.master.journal.folder`
+    /// Set instead of `group` in ZooKeeper mode.
+    pub zookeeper: Option<ZooKeeperMode>,
+    /// `goosefs.master.journal.folder`. In ZooKeeper mode there is no local journal, and this is the metastore's directory.
     pub journal_dir: PathBuf,
     /// `goosefs.master.metastore.dir`
     pub metastore_dir: PathBuf,
@@ -152,6 +169,13 @@ pub struct MasterConfig {
     pub virtual_nodes: u32,
 }
 
+impl MasterConfig {
+    /// Whether other masters hold the same state. The metastore is then bound to the cluster key.
+    pub(crate) fn has_peers(&self) -> bool {
+        self.group.is_some() || self.zookeeper.is_some()
+    }
+}
+
 #[cfg(any(test, feature = "test-support"))]
 impl MasterConfig {
     /// Small, quick to time out, and without a place on any disk.
@@ -164,6 +188,7 @@ impl MasterConfig {
             web_addr: any,
             internal_addr: any,
             group: None,
+            zookeeper: None,
             journal_dir: "/none".into(),
             metastore_dir: "/none".into(),
             metastore: Metastore::Heap,

@@ -235,6 +235,9 @@ impl Core {
             Event::HandOver(ticket, to) => self.hand_over(ticket, to),
             Event::Change(ticket, change) => self.change_members(ticket, &change),
             Event::Checkpoint(ticket) => self.checkpoint(ticket),
+            Event::Follow(entries) => self.node.follow(&entries),
+            Event::Lead => self.node.lead(),
+            Event::Confirmed(since) => self.node.confirm(since),
         }
     }
 

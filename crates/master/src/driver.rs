@@ -265,6 +265,11 @@ impl Handle {
         self.queue.put(Message::Event(event))
     }
 
+    /// Like [`Handle::tell`], but ignores the queue's limit. The caller must bound its own events.
+    pub fn notify(&self, event: Event) {
+        self.queue.put_surely(Message::Event(event));
+    }
+
     async fn ask(&self, deadline: Monotonic, event: impl FnOnce(Ticket) -> Event) -> Result<Done, Error> {
         let ticket = Ticket(self.desk.next_ticket.fetch_add(1, Ordering::Relaxed));
         let (reply, answer) = oneshot::channel();
@@ -656,6 +661,8 @@ pub fn on_persisted(handle: &Handle) -> impl Fn(journal::BatchSeq, Result<(), jo
     move |batch, result| {
         queue.put_surely(match result {
             Ok(()) => Message::Event(Event::Persisted(batch)),
+            // The shared journal's supervisor knows, and stops this master.
+            Err(journal::Error::Shared { .. }) => return,
             Err(err) => Message::Failed(unwritable(&err)),
         });
     }

@@ -33,10 +33,12 @@ static ALLOCATOR: testkit::fuzz::Metered = testkit::fuzz::Metered;
 
 pub use admin::backup::{Restored, format_from_backup};
 pub use admin::format::{format, format_to_join};
+pub use admin::format_shared::SharedFormat;
 pub use admin::fsck::{Altered, AlteredRecord, Finding, Fsck};
+pub use admin::migrate::{Migration, migrate_to_raft};
 pub use admin::read_journal::{JournalFilter, JournalLine, read_journal};
 pub use admin::repair::{RepairedMetastore, repair_metastore};
-pub use config::{GroupConfig, MasterConfig, Metastore};
+pub use config::{GroupConfig, JournalStore, MasterConfig, Metastore, ZooKeeperMode};
 pub use core::{ExpiryConfig, WalkConfig};
 pub use error::Error;
 pub use server::{Ended, Master};

@@ -1,6 +1,7 @@
 //! Starts and stops a master: opens its state, runs the core and serves the ports.
 
 mod leadership;
+mod log;
 pub mod membership;
 mod ports;
 pub mod state;
@@ -10,24 +11,25 @@ use crate::admin::backup::Backups;
 use crate::admin::compaction::Compactions;
 use crate::config::MasterConfig;
 use crate::core::{Core, CoreConfig};
-use crate::driver::{Driver, Handle, Progress, channel, on_persisted};
+use crate::driver::{Driver, Handle, Progress, channel};
 use crate::error::Error;
 use crate::fs::{FileSystem, SyncTimes};
 use crate::ha::disk_space::DiskSpace;
 use crate::ha::install::Snapshot;
 use crate::ha::peers::{Peers, PeersConfig};
+use crate::ha::shared_journal::{self, Supervisor};
 use crate::service::admin::AdminService;
 use crate::service::worker_master::WorkerService;
 use crate::ufs::opener::Opener;
 use crate::ufs::root_settings;
 use crate::ufs::stores::Stores;
-use journal::{Boot, JournalLog, LogWriter, Node};
+use journal::{Boot, Node};
 use leadership::wait_for_lead;
 use membership::{join_group, members_of, node_config, reduce_to};
 use ports::{bind, bind_journal, open_channels, serve_clients, serving};
 use proto::internal::worker_master_server::WorkerMasterServer;
 use rpc::{ClusterKey, Groups, MAX_MESSAGE_BYTES, Routes, Running};
-use state::{core_config, open_log, open_state, place, publish, root_mount};
+use state::{core_config, place, publish, root_mount};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,7 +44,7 @@ pub(crate) const STORE_REST: Duration = Duration::from_secs(2);
 
 /// After it callers are told for this long to ask another master, before their connections end: a call that crosses the end of
 /// its connection fails in an official client, and one that is told to go elsewhere does not.
-const CALLERS_LEAVE_WITHIN: Duration = Duration::from_millis(300);
+pub(crate) const CALLERS_LEAVE_WITHIN: Duration = Duration::from_millis(300);
 /// How often it is looked how full the disks are.
 const LOOK_AT_DISKS_EVERY: Duration = Duration::from_secs(1);
 
@@ -54,7 +56,7 @@ const ROOT_UPDATE_WAIT: Duration = Duration::from_secs(5);
 pub enum Ended {
     /// A person must look at it.
     Failed(String),
-    /// A snapshot is here: the next start of this process installs it.
+    /// The process must start again: to install a snapshot, or to rejoin as a standby in ZooKeeper mode.
     Reopen,
 }
 
@@ -70,6 +72,7 @@ pub struct Master {
     core: JoinHandle<()>,
     fatal: watch::Receiver<Option<String>>,
     fetched: watch::Receiver<Option<Snapshot>>,
+    supervisor: Option<Supervisor>,
 }
 
 impl Master {
@@ -85,6 +88,7 @@ impl Master {
         entropy: Arc<dyn Entropy>,
     ) -> Result<Master, Error> {
         let key = Arc::new(ClusterKey::load(&config.key_file).map_err(start)?);
+        let joined = Box::pin(shared_journal::join(&config, &key, &clock, &entropy)).await?;
         let group = join_group(&config, &key, &entropy).await?;
         let began = clock.monotonic();
         let threads = config.rpc_threads;
@@ -109,14 +113,13 @@ impl Master {
         {
             tracing::info!(index = %snapshot.index, term = %snapshot.term, "snapshot installed");
         }
-        let (log, recovered) = open_log(&config, group.as_ref().map(|_| key.group_id()))?;
-        let state = open_state(&config, &config.metastore_dir, recovered.cluster)?;
+        let (log, recovered, state) = log::open(&config, &key, joined)?;
         place.sweep().map_err(start)?;
         let opener = Opener { clock: clock.clone(), entropy: entropy.clone() };
         let root = root_mount(&config, &*state, recovered.last(), &key, &opener).await?;
         let applied = state.applied();
         // The cluster of a group is what the first leader's first entry says.
-        let cluster = if group.is_some() { ClusterId(entropy.next_u128()) } else { recovered.cluster };
+        let cluster = if config.has_peers() { ClusterId(entropy.next_u128()) } else { recovered.cluster };
         let tail = recovered.last().0.saturating_sub(applied.0);
         let (shared, namespace) = publish(&config, state.clone(), clock.clone(), entropy.clone())?;
         let boot = Boot { applied, now: clock.monotonic(), seed: entropy.next_u64() };
@@ -129,7 +132,7 @@ impl Master {
         let rest = node_config.lease + STORE_REST;
         let node = Node::new(node_config, recovered, log.reader(), boot).map_err(start)?;
         let (handle, inbox) = channel(shared.clone());
-        let alone = config.group.is_none();
+        let alone = !config.has_peers();
         let (snapshots, fetched) = watch::channel(None);
         let peers = match (peers, group, &config.group) {
             (Some(server), Some(group), Some(told)) => {
@@ -147,8 +150,7 @@ impl Master {
             }
             _ => Peers::nobody(),
         };
-        let writer = LogWriter::start(log, clock.clone(), on_persisted(&handle))
-            .map_err(|err| Error::Start(format!("cannot start the journal thread: {err}")))?;
+        let (writer, supervisor) = log.start(&handle, rpc.local_addr().port(), internal.local_addr().port())?;
         shared.metrics.watch_journal(writer.stats());
         let stores = Arc::new(Stores::new(shared.clone(), key.clone()));
         let (fatal, fatal_seen) = watch::channel(None);
@@ -224,7 +226,19 @@ impl Master {
                 tracing::error!(%err, "the web server stopped");
             }
         });
-        Ok(Master { handle, rpc, internal, web, web_addr, rooms, background, core, fatal: fatal_seen, fetched })
+        Ok(Master {
+            handle,
+            rpc,
+            internal,
+            web,
+            web_addr,
+            rooms,
+            background,
+            core,
+            fatal: fatal_seen,
+            fetched,
+            supervisor,
+        })
     }
 
     /// Where clients connect, with the real port.
@@ -281,6 +295,9 @@ impl Master {
                 Err(_) => std::future::pending().await,
             }
         };
+        if let Some(supervisor) = &self.supervisor {
+            return supervisor.ended(self.failed()).await;
+        }
         tokio::select! {
             why = self.failed() => Ended::Failed(why),
             snapshot = snapshot => {
@@ -307,6 +324,9 @@ impl Master {
         // They hold the state: who is told that this master ended may open its files again.
         let _ = (self.web.await, self.rooms.await);
         let drained = self.handle.drain(drain.max(Duration::from_secs(10))).await;
+        if let Some(supervisor) = self.supervisor {
+            supervisor.stop().await;
+        }
         end(&self.handle, self.core).await?;
         drained
     }

@@ -11,6 +11,7 @@ use crate::fs::access_tracking::AccessTracker;
 use crate::fs::expiry_guards::ExpiryGuards;
 use crate::fs::yielding::YieldQueue;
 use crate::ha::disk_space::DiskSpace;
+use crate::ha::shared_journal::Status;
 use crate::jobs::Dispatcher;
 use crate::metrics::Metrics;
 use crate::ufs::persist_backoff::PersistBackoff;
@@ -113,6 +114,7 @@ pub struct Shared {
     /// What the leader's walk through all inodes found.
     pub census: Mutex<Known>,
     pub rooms: Arc<DiskSpace>,
+    pub shared_journal: Status,
     pub authority: Authority,
     pub clock: Arc<dyn Clock>,
     pub entropy: Arc<dyn Entropy>,
@@ -156,6 +158,7 @@ impl Shared {
             jobs: Dispatcher::default(),
             census: Mutex::default(),
             rooms: Arc::default(),
+            shared_journal: Status::default(),
             authority,
             started: clock.monotonic(),
             clock,

@@ -29,7 +29,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub fn new(config: GatewayConfig, token: rpc::WorkerToken) -> Shared {
-        let fs = FileSystem::lazy(config.client.clone());
+        let fs = FileSystem::lazy_with(config.client.clone(), config.zookeeper.clone());
         Shared {
             keys: Keys::new(fs.clone(), token),
             buckets: Buckets::new(fs.clone()),

@@ -39,6 +39,8 @@ pub struct GatewayConfig {
     pub listen: SocketAddr,
     /// The connection to the cluster. Its user must be allowed to act as the owners of access keys.
     pub client: client::ClientConfig,
+    /// Set in ZooKeeper mode.
+    pub zookeeper: Option<client::ZooKeeper>,
     /// The cluster key or a worker token.
     pub key_file: PathBuf,
     /// Serve HTTPS instead of HTTP.

@@ -25,7 +25,7 @@ impl Settings {
                 Some("is treated as CACHE; to promote on every read, use `ns setPolicy --rPolicy CACHE_PROMOTE`".into())
             }
             CHECKSUM if self.word(key) == "CRC32" => Some("is treated as CRC32C".into()),
-            JOURNAL_TYPE if self.word(key) == "UFS" => {
+            JOURNAL_TYPE if self.word(key) == "UFS" && !self.switch(super::zookeeper::ENABLED) => {
                 Some("is treated as EMBEDDED; do not share goosefs.master.journal.folder between masters".into())
             }
             _ if tier_level(key).is_some_and(|level| level >= self.count("goosefs.worker.tieredstore.levels")) => {

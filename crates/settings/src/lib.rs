@@ -15,6 +15,7 @@ pub mod stores;
 pub mod table;
 pub mod text_file;
 pub mod value;
+pub mod zookeeper;
 
 pub use document::markdown;
 pub use source::{Inputs, SITE_FILE, Source};

@@ -1,6 +1,6 @@
 //! The addresses that a process connects to, listens on and advertises.
 
-use super::{Error, Settings, Source};
+use super::{Error, Settings, Source, zookeeper};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
@@ -31,7 +31,8 @@ pub fn worker_hostname(settings: &Settings) -> Result<String, Error> {
         return Ok(with_brackets(&host));
     }
     if settings.switch(BY_ADDRESS) {
-        let (host, port) = masters(settings, "goosefs.master.rpc.port").swap_remove(0);
+        let ensemble = settings.addresses(zookeeper::ADDRESS).into_iter().find(|_| settings.switch(zookeeper::ENABLED));
+        let (host, port) = ensemble.unwrap_or_else(|| masters(settings, "goosefs.master.rpc.port").swap_remove(0));
         return source_address(&host, port).map(|ip| with_brackets(&ip.to_string())).map_err(|error| {
             settings.unusable(BY_ADDRESS, format!("no route to master {host} ({error}); set goosefs.worker.hostname"))
         });

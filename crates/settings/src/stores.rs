@@ -10,7 +10,7 @@ const ROOT: &str = "goosefs.master.mount.table.root.ufs";
 const ROOT_OPTION: &str = "goosefs.master.mount.table.root.option.";
 
 /// Plain options and credentials.
-type Options = (BTreeMap<String, String>, BTreeMap<String, Secret>);
+pub(super) type Options = (BTreeMap<String, String>, BTreeMap<String, Secret>);
 
 /// Returns the root store's address. A local path may be relative or contain redundant slashes.
 pub fn root_uri(settings: &Settings) -> Result<String, Error> {
@@ -127,7 +127,7 @@ pub(super) fn of_client(settings: &Settings) -> Result<Vec<StoreAccess>, Error> 
 }
 
 /// Separates credentials from the other options.
-fn split_secrets(all: BTreeMap<String, String>) -> Options {
+pub(super) fn split_secrets(all: BTreeMap<String, String>) -> Options {
     let (secret, plain): (BTreeMap<_, _>, BTreeMap<_, _>) = all.into_iter().partition(|(name, _)| ufs::is_secret(name));
     (plain, secret.into_iter().map(|(name, value)| (name, Secret::new(value))).collect())
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod core;
 pub(crate) mod dial;
+pub(crate) mod discovery;
 pub(crate) mod driver;
 pub(crate) mod master_link;
 pub(crate) mod peers;

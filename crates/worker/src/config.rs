@@ -45,6 +45,8 @@ pub struct WorkerConfig {
     pub domain_socket: Option<PathBuf>,
     /// `host:port` of each master's `goosefs.internal.v1`.
     pub masters: Vec<String>,
+    /// Set in ZooKeeper mode, where it replaces `masters`.
+    pub zookeeper: Option<election::ZooKeeper>,
     pub directories: Vec<DirectoryConfig>,
     /// `goosefs.worker.read.cache.min.ratio`
     pub read_share_min: Permille,
@@ -112,6 +114,7 @@ impl WorkerConfig {
             web_addr: loopback,
             domain_socket: None,
             masters: Vec::new(),
+            zookeeper: None,
             directories,
             read_share_min: Settings::default().read_share_min,
             free_ahead_bytes: 0,

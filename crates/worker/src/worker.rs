@@ -6,7 +6,8 @@ pub(crate) mod reload;
 
 use crate::block_store::BlockStore;
 use crate::block_store::io::BlockIo;
-use crate::cluster::dial::Tcp;
+use crate::cluster::dial::{Dial, Tcp};
+use crate::cluster::discovery::Discovery;
 use crate::cluster::master_link::MasterLink;
 use crate::cluster::peers::Sockets;
 use crate::config::WorkerConfig;
@@ -134,9 +135,16 @@ impl Worker {
             ),
         })?;
 
+        let tcp = Tcp::new(config.master_timeout);
+        let (dial, config): (Arc<dyn Dial>, _) = match config.zookeeper.clone() {
+            Some(zookeeper) => {
+                (Arc::new(Discovery::new(zookeeper, tcp)), WorkerConfig { masters: Discovery::slots(), ..config })
+            }
+            None => (Arc::new(tcp), config),
+        };
         let ways = Transports {
             token: Arc::new(token),
-            dial: Arc::new(Tcp::new(config.master_timeout)),
+            dial,
             opens: Arc::new(open_described),
             peers: Arc::new(Sockets::new(config.nosasl)),
             clock: Arc::clone(&env.clock),

@@ -2,6 +2,7 @@
 
 use crate::cluster::link::{self, Link, RETRIES, Service, kind_of};
 use crate::{ClientConfig, Error, MasterTransport, Result};
+use election::{Directory, ZooKeeper};
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use proto::Unary;
@@ -32,6 +33,8 @@ pub(crate) struct Master {
     identity: Identity,
     /// None: the network.
     way: Option<Arc<dyn MasterTransport>>,
+    /// Set in ZooKeeper mode, where it replaces the configured list of masters.
+    directory: Option<Arc<Directory>>,
     /// The one that led when it was asked last.
     current: Mutex<Option<Arc<Link>>>,
     /// Held while looking for it, so that callers wait for one connection instead of opening many.
@@ -43,7 +46,36 @@ impl Master {
     pub(crate) fn new(config: Arc<ClientConfig>) -> Master {
         let (current, searching, was_connected) =
             (Mutex::default(), tokio::sync::Mutex::default(), AtomicBool::new(false));
-        Master { identity: link::identity(&config), config, way: None, current, searching, was_connected }
+        Master {
+            identity: link::identity(&config),
+            config,
+            way: None,
+            directory: None,
+            current,
+            searching,
+            was_connected,
+        }
+    }
+
+    pub(crate) fn with_zookeeper(self, zookeeper: Option<ZooKeeper>) -> Master {
+        Master { directory: zookeeper.map(|config| Arc::new(Directory::new(config))), ..self }
+    }
+
+    pub(crate) fn zookeeper(&self) -> Option<&ZooKeeper> {
+        self.directory.as_deref().map(Directory::config)
+    }
+
+    pub(crate) async fn list(&self) -> Result<Vec<(String, u16)>> {
+        self.addresses(Instant::now() + self.patience()).await.map_err(|(why, _)| self.no_master(why))
+    }
+
+    async fn addresses(&self, until: Instant) -> std::result::Result<Vec<(String, u16)>, Sought> {
+        let Some(directory) = &self.directory else { return Ok(self.config.masters.clone()) };
+        let members = match timeout_at(until, Box::pin(directory.members())).await {
+            Ok(members) => members.map_err(|error| (error.to_string(), error.kind()))?,
+            Err(_) => return Err(("ZooKeeper does not respond".to_owned(), ErrorKind::Unavailable)),
+        };
+        Ok(members.iter().map(|member| (member.host.trim_matches(['[', ']']).to_owned(), member.rpc_port)).collect())
     }
 
     pub(crate) fn over(config: Arc<ClientConfig>, way: Arc<dyn MasterTransport>) -> Master {
@@ -55,7 +87,13 @@ impl Master {
         let acting_as = Some(config.user.clone());
         let identity = Identity { user: proxy.identity.user.clone(), auth: AuthType::Simple, acting_as };
         let was_connected = AtomicBool::new(proxy.was_connected.load(Ordering::Relaxed));
-        Master { identity, way: proxy.way.clone(), was_connected, ..Master::new(config) }
+        Master {
+            identity,
+            way: proxy.way.clone(),
+            directory: proxy.directory.clone(),
+            was_connected,
+            ..Master::new(config)
+        }
     }
 
     pub(crate) fn identity(&self) -> &Identity {
@@ -200,6 +238,9 @@ impl Master {
     }
 
     fn no_master(&self, why: String) -> Error {
+        if let Some(ZooKeeper { address, path, .. }) = self.zookeeper() {
+            return Error::NoMaster { masters: format!("the addresses in ZooKeeper {address}{path}"), why };
+        }
         let masters: Vec<_> = self.config.masters.iter().map(|(host, port)| format!("{host}:{port}")).collect();
         Error::NoMaster { masters: masters.join(","), why }
     }
@@ -208,19 +249,23 @@ impl Master {
     /// its answers will say so. Error: why the last one was not it; a kind that is not transient ends the search, for what
     /// answers is no master.
     async fn find(&self, round: u32, until: Instant) -> std::result::Result<Arc<Link>, Sought> {
-        let mut sought = (String::from("no address is configured"), ErrorKind::Invalid);
+        let masters = self.addresses(until).await?;
+        let (mut sought, hint) = match self.directory {
+            None => (("no address is configured".to_owned(), ErrorKind::Invalid), "electing a leader needs a majority"),
+            Some(_) => (("none is registered".to_owned(), ErrorKind::Unavailable), "none has taken over yet"),
+        };
         let open = async |host: &str, port: u16| {
             let (config, way) = (&self.config, self.way.as_ref());
             let opened = Link::open(host, port, self.identity.clone(), config, way, until).await.map(Arc::new);
             opened.map_err(|error| (types::sentence(&error), error.kind()))
         };
-        if let [(host, port)] = self.config.masters.as_slice() {
+        if let ([(host, port)], None) = (masters.as_slice(), &self.directory) {
             return open(host, *port).await;
         }
         let patience = self.config.polling_timeout.min(SILENCE * (round + 1));
         let until_answer = until.min(Instant::now() + patience);
         let ask = async |host, port| (host, port, self.leads(host, port, until_answer).await);
-        let mut asked: FuturesUnordered<_> = self.config.masters.iter().map(|(host, port)| ask(host, *port)).collect();
+        let mut asked: FuturesUnordered<_> = masters.iter().map(|(host, port)| ask(host, *port)).collect();
         while let Some((host, port, answer)) = asked.next().await {
             match answer {
                 Ok(true) => match open(host, port).await {
@@ -228,12 +273,7 @@ impl Master {
                     Err((why, kind)) if self.is_proxy_refused(kind) => return Err((why, kind)),
                     Err(why) => sought = why,
                 },
-                Ok(false) => {
-                    sought = (
-                        format!("{host}:{port} is a standby; electing a leader needs a majority"),
-                        ErrorKind::Unavailable,
-                    )
-                }
+                Ok(false) => sought = (format!("{host}:{port} is a standby; {hint}"), ErrorKind::Unavailable),
                 Err((why, kind)) if kind.is_transient() => sought = (why, kind),
                 Err(last) => return Err(last),
             }

@@ -1,5 +1,7 @@
 //! `goosefs format`, `formatMaster` and `formatWorker`
 
+mod shared;
+
 use super::Done;
 use crate::settings::{Settings, roles, value};
 use crate::{output, progress};
@@ -66,7 +68,7 @@ struct How {
     /// Skip directories that are already formatted
     #[arg(short = 's', conflicts_with = "force")]
     skip: bool,
-    /// Delete any existing journal, metadata and cache without confirmation
+    /// Delete any existing local journal, metadata and cache without confirmation. A shared journal is never deleted
     #[arg(long)]
     force: bool,
 }
@@ -115,6 +117,9 @@ pub fn run_worker(args: &RoleArgs, settings: &Settings) -> Done {
 
 fn format_master(how: &How, begin: Begin<'_>, settings: &Settings) -> anyhow::Result<()> {
     let config = roles::master(settings)?;
+    if let Some(mode) = &config.zookeeper {
+        return shared::format(how, begin, &config, &mode.journal, settings);
+    }
     let mut full = None;
     for (directory, key) in [
         (&config.journal_dir, "goosefs.master.journal.folder"),
@@ -179,6 +184,11 @@ fn restore(config: &MasterConfig, force: bool, file: &str) -> anyhow::Result<Clu
     let restored = runtime.block_on(::master::format_from_backup(config, clock, entropy, force, file, show));
     bar.finish_and_clear();
     let restored = restored?;
+    print_restored(&restored);
+    Ok(restored.cluster)
+}
+
+fn print_restored(restored: &::master::Restored) {
     println!(
         "Restored {} records as of {}",
         restored.records,
@@ -198,7 +208,6 @@ fn restore(config: &MasterConfig, force: bool, file: &str) -> anyhow::Result<Clu
         println!("newer version, then run `goosefs fs persist PATH`. They include:");
         restored.held_paths.iter().for_each(|path| println!("  {path}"));
     }
-    Ok(restored.cluster)
 }
 
 fn format_worker(how: &How, settings: &Settings) -> anyhow::Result<()> {

@@ -13,6 +13,7 @@ mod du;
 mod free;
 mod free_worker;
 mod head;
+mod leader;
 mod load;
 mod load_metadata;
 mod location;
@@ -96,6 +97,8 @@ pub enum Command {
     GetUsedBytes(totals::Args),
     /// Print the beginning of a file
     Head(head::Args),
+    /// Show the address of the leading master
+    Leader(leader::Args),
     /// Load files into the cache
     Load(load::Args),
     /// Load directory listings from the under store
@@ -105,6 +108,9 @@ pub enum Command {
     Location(location::Args),
     /// List a directory
     Ls(ls::Args),
+    /// Show the leader, all masters and the high-availability mode
+    #[command(name = "masterInfo")]
+    MasterInfo(leader::InfoArgs),
     /// Create directories and any missing parents
     Mkdir(mkdir::Args),
     /// Rename a file or directory
@@ -169,10 +175,12 @@ impl Command {
             Command::GetTtl(args) => ttl::run_get(args, context).await,
             Command::GetUsedBytes(args) => totals::run_used(args, context).await,
             Command::Head(args) => head::run(args, context).await,
+            Command::Leader(args) => leader::run(args, context).await,
             Command::Load(args) => load::run(args, context).await,
             Command::LoadMetadata(args) => load_metadata::run(args, context).await,
             Command::Location(args) => location::run(args, context).await,
             Command::Ls(args) => ls::run(args, context).await,
+            Command::MasterInfo(args) => leader::run_info(args, context).await,
             Command::Mkdir(args) => mkdir::run(args, context).await,
             Command::Mv(args) => mv::run(args, context).await,
             Command::Persist(args) => persist::run(args, context).await,

@@ -2,7 +2,7 @@
 
 use super::role::{self, DRAIN, Stop};
 use super::{Done, ServerArgs, format};
-use crate::settings::{Inputs, Settings, proxy, roles, value};
+use crate::settings::{Inputs, Settings, proxy, roles, value, zookeeper};
 use ::master::{Master, MasterConfig};
 use ::worker::{Env, Worker, WorkerConfig};
 use anyhow::{Context as _, bail};
@@ -45,6 +45,10 @@ pub struct Args {
 
 pub fn run(args: Args, inputs: Inputs, mut settings: Settings) -> Done {
     let directory = arrange(&args, &mut settings)?;
+    if settings.switch(zookeeper::ENABLED) {
+        let why = "`goosefs local` runs a single master; set it to false, or run `goosefs master`";
+        return Err(settings.unusable(zookeeper::ENABLED, why).into());
+    }
     let log_dir = args.server.log_dir.clone();
     role::run("local", log_dir.as_deref(), &settings, || {
         let master =

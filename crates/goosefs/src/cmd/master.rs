@@ -31,6 +31,7 @@ pub fn run(args: Args, settings: Settings) -> Done {
             }
             None => {}
         }
+        let has_shared_journal = config.zookeeper.is_some();
         Ok(async move {
             let mut stop = Stop::listen()?;
             let starting = Master::start(config, Arc::new(SystemClock), Arc::new(SystemEntropy));
@@ -42,7 +43,7 @@ pub fn run(args: Args, settings: Settings) -> Done {
             let failed = async {
                 match master.ended().await {
                     Ended::Failed(why) => why,
-                    Ended::Reopen => begin_anew(),
+                    Ended::Reopen => begin_anew(has_shared_journal),
                 }
             };
             let asked = stop.asked(failed).await;
@@ -54,17 +55,19 @@ pub fn run(args: Args, settings: Settings) -> Done {
 }
 
 /// Puts this program, with the same arguments, in the place of this process: nothing of the old state is left open, and the
-/// start installs the snapshot. Why that failed, if it did.
-fn begin_anew() -> String {
-    tracing::info!("restarting to install the snapshot");
+/// start installs the snapshot or rejoins the shared journal. Why that failed, if it did.
+fn begin_anew(has_shared_journal: bool) -> String {
+    if !has_shared_journal {
+        tracing::info!("restarting to install the snapshot");
+    }
     let program = match std::env::current_exe() {
         Ok(program) => program,
         Err(error) => {
-            return format!("cannot locate the executable to install a snapshot: {error}; restart the master");
+            return format!("cannot locate the executable for a restart: {error}; restart the master");
         }
     };
     let error = std::process::Command::new(&program)
         .args(std::env::args_os().skip(1).filter(|arg| arg != "--recover-from-quorum-loss"))
         .exec();
-    format!("cannot execute {} to install a snapshot: {error}; restart the master", program.display())
+    format!("cannot execute {} for a restart: {error}; restart the master", program.display())
 }

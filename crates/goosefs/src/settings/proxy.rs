@@ -21,6 +21,7 @@ pub fn config(settings: &Settings) -> Result<GatewayConfig, Error> {
         listen: network::listen(settings, &master, "goosefs.proxy.web.bind.host", "goosefs.proxy.web.port")?,
         // A shared site file must neither override the namespaces' write policies nor supply store credentials.
         client: ClientConfig { write_type: None, stores: Vec::new(), ..roles::client(settings)? },
+        zookeeper: super::zookeeper::ensemble(settings)?,
         key_file: settings.path("goosefs.security.secret.key.file"),
         tls: tls(settings)?,
         domains: domains(settings)?,

@@ -5,8 +5,10 @@ pub use super::client::{client, process_user};
 use super::compatibility::JOURNAL_TYPE;
 use super::network::{GROUP, distinct, join, listen, master_hostname, masters, worker_hostname};
 use super::stores::{self, root_properties};
-use super::{Error, Role, Settings, Source, security, table};
-use master::{CacheConfig, Eviction, ExpiryConfig, GroupConfig, MasterConfig, Metastore, WalkConfig};
+use super::{Error, Role, Settings, Source, security, table, zookeeper};
+use master::{
+    CacheConfig, Eviction, ExpiryConfig, GroupConfig, JournalStore, MasterConfig, Metastore, WalkConfig, ZooKeeperMode,
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +16,7 @@ use tier::{AdmissionRules, Allocator, Medium, Permille, Volatile, Watermarks};
 use types::Ordinal;
 use worker::{DirectoryConfig, Pace, Reread, Rereads, WorkerConfig};
 
+const FOLDER: &str = "goosefs.master.journal.folder";
 const RAMDISK: &str = "goosefs.worker.ramdisk.size";
 const ELECTION: &str = "goosefs.master.embedded.journal.election.timeout";
 const HEARTBEAT: &str = "goosefs.master.embedded.journal.heartbeat.interval";
@@ -43,7 +46,8 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
     let metastore_dir = metastore_dirs.into_iter().next().ok_or_else(|| missing("goosefs.master.metastore.dir"))?;
     let root_ufs = stores::root_uri(settings)?;
     let (root_properties, root_secrets) = root_properties(settings, &root_ufs)?;
-    let journal_dir = journal_dir(settings)?;
+    let zookeeper = zookeeper_mode(settings)?;
+    let journal_dir = if zookeeper.is_some() { PathBuf::from(&metastore_dir) } else { journal_dir(settings)? };
     let hostname = master_hostname(settings);
     let rpc_addr = listen(settings, &hostname, "goosefs.master.bind.host", "goosefs.master.rpc.port")?;
     let web_addr = listen(settings, &hostname, "goosefs.master.web.bind.host", "goosefs.master.web.port")?;
@@ -70,6 +74,7 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         web_addr,
         internal_addr,
         group,
+        zookeeper,
         journal_dir,
         metastore_dir: metastore_dir.into(),
         metastore,
@@ -121,21 +126,56 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
     })
 }
 
-/// Returns the journal directory. A UFS journal is equivalent to an embedded one only for a single master on a local disk.
+/// Returns the settings of ZooKeeper mode, if it is enabled. Fails if they contradict those of Raft.
+fn zookeeper_mode(settings: &Settings) -> Result<Option<ZooKeeperMode>, Error> {
+    if !settings.switch(zookeeper::ENABLED) {
+        return Ok(None);
+    }
+    if settings.word(JOURNAL_TYPE) != "UFS" {
+        let why = format!("ZooKeeper mode needs {JOURNAL_TYPE}=UFS; for Raft, set this to false");
+        return Err(settings.unusable(zookeeper::ENABLED, why));
+    }
+    if settings.addresses(GROUP).len() > 1 {
+        let why = format!("it configures Raft, but {}=true; remove one of the two", zookeeper::ENABLED);
+        return Err(settings.unusable(GROUP, why));
+    }
+    let Some(election) = zookeeper::ensemble(settings)? else { return Ok(None) };
+    if settings.source(FOLDER) == Source::Default {
+        let hint = "with goosefs.zookeeper.enabled=true, set it to a directory or URI that all masters share";
+        return Err(Error::Missing { key: FOLDER.to_owned(), hint });
+    }
+    let folder = settings.word(FOLDER);
+    ufs::StoreUri::parse(&folder).map_err(|error| settings.unusable(FOLDER, error.to_string()))?;
+    Ok(Some(ZooKeeperMode { election, journal: journal_store(settings, folder) }))
+}
+
+/// Returns the shared journal at `uri`, with the configured options of its store.
+pub fn journal_store(settings: &Settings, uri: String) -> JournalStore {
+    let (properties, secrets) = zookeeper::journal_options(settings);
+    JournalStore { uri, properties, secrets }
+}
+
+/// Returns the local journal directory. A UFS journal is equivalent to an embedded one only for a single master on a local disk.
 pub fn journal_dir(settings: &Settings) -> Result<PathBuf, Error> {
-    const FOLDER: &str = "goosefs.master.journal.folder";
-    let has_peers = [GROUP, "goosefs.master.rpc.addresses"].iter().any(|key| settings.addresses(key).len() > 1)
-        || settings.shown_text("goosefs.zookeeper.enabled").eq_ignore_ascii_case("true");
+    if settings.switch(zookeeper::ENABLED) {
+        return Err(settings.unusable(zookeeper::ENABLED, "this command works only on a local journal"));
+    }
+    let has_peers = [GROUP, "goosefs.master.rpc.addresses"].iter().any(|key| settings.addresses(key).len() > 1);
     if has_peers && settings.word(JOURNAL_TYPE) == "UFS" {
-        let why =
-            format!("masters cannot share a journal or use ZooKeeper; set it to EMBEDDED and list them in {GROUP}");
+        let why = format!(
+            "masters can share a journal only with goosefs.zookeeper.enabled=true; for Raft, set it to EMBEDDED and \
+             list them in {GROUP}"
+        );
         return Err(settings.unusable(JOURNAL_TYPE, why));
     }
     let folder = settings.word(FOLDER);
     match folder.split_once("://") {
         None => Ok(folder.into()),
         Some(("file", path)) => Ok(path.into()),
-        Some(_) => Err(settings.unusable(FOLDER, "remote journals are not supported; use a local directory")),
+        Some(_) => Err(settings.unusable(
+            FOLDER,
+            "a remote journal needs goosefs.zookeeper.enabled=true; for Raft, use a local directory",
+        )),
     }
 }
 
@@ -258,6 +298,7 @@ pub fn worker(settings: &Settings) -> Result<WorkerConfig, Error> {
         web_addr,
         domain_socket: domain_socket(settings, rpc_addr.port()),
         masters: internals.into_iter().map(|(host, port)| join(&host, port)).collect(),
+        zookeeper: zookeeper::ensemble(settings)?,
         directories,
         read_share_min: permille(settings.ratio("goosefs.worker.read.cache.min.ratio")),
         free_ahead_bytes: settings.bytes("goosefs.worker.tieredstore.free.ahead.bytes"),

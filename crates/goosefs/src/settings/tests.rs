@@ -139,10 +139,10 @@ fn options_beat_the_file_and_defaults_of_a_command_do_not() {
 
 #[test]
 fn a_key_of_the_real_product_is_known_and_says_it_does_nothing() {
-    let settings = load(&[], &[], "goosefs.zookeeper.enabled=true").expect("good");
+    let settings = load(&[], &[], "goosefs.config.rpc.port=9214").expect("good");
     assert!(settings.warnings().is_empty());
     let (_, warning) = &settings.not_applied()[0];
-    assert!(warning.ends_with("has no effect: masters elect their leader among themselves."), "{warning}");
+    assert!(warning.ends_with("has no effect: there is no configuration manager."), "{warning}");
 }
 
 #[test]

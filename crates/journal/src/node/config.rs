@@ -35,6 +35,8 @@ pub struct NodeConfig {
     pub cache_bytes: usize,
     /// Applied entries kept for members that lack them; who lacks more gets a snapshot.
     pub retained_entries: u64,
+    /// Whether other masters write the same log: see [`crate::Node::follow`].
+    pub is_shared: bool,
 }
 
 /// What differs from start to start.
@@ -64,7 +66,16 @@ impl NodeConfig {
             max_committed_bytes: 4 << 20,
             cache_bytes: 32 << 20,
             retained_entries: 500_000,
+            is_shared: false,
         }
+    }
+
+    /// A member over a shared log, whose store grants leases of this length.
+    pub fn shared(lease: Duration) -> NodeConfig {
+        let single = NodeConfig::new(MemberId(1), vec![MemberId(1)]);
+        // The cache holds every entry that is not applied yet, so the member never reads the log.
+        let cache_bytes = single.max_pending_bytes + 2 * single.max_committed_bytes;
+        NodeConfig { is_shared: true, lease, cache_bytes, retained_entries: 0, ..single }
     }
 
     /// How long a member that answered a heartbeat neither votes nor campaigns: the longest lease that can rest on the

@@ -82,6 +82,11 @@ impl Lease {
         }
     }
 
+    /// Lets the lease run from `since`, unless it already runs from later.
+    pub(super) fn extend(&mut self, since: Monotonic) {
+        self.since = self.since.max(Some(since));
+    }
+
     pub(super) fn holds(&self, now: Monotonic, lease: Duration) -> bool {
         !self.given_up && self.since.is_some_and(|since| now - since < lease)
     }

@@ -48,7 +48,7 @@ pub(super) fn change_entry(index: u64, term: u64, payload: Vec<u8>) -> Entry {
     entry
 }
 
-fn to_raft(entry: &LogEntry) -> Entry {
+pub(super) fn to_raft(entry: &LogEntry) -> Entry {
     if entry.kind == EntryKind::Change {
         return change_entry(entry.index.0, entry.term.0, entry.payload.to_vec());
     }

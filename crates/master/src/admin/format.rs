@@ -125,7 +125,7 @@ pub fn make_work_dir(config: &MasterConfig) -> Result<(), Error> {
     create_dir(&config.work_dir)
 }
 
-fn create_dir(dir: &Path) -> Result<(), Error> {
+pub fn create_dir(dir: &Path) -> Result<(), Error> {
     std::fs::create_dir_all(dir)
         .map_err(|err| Error::Start(format!("cannot create {}: {err}; {}", dir.display(), types::remedy(&err))))
 }

@@ -67,6 +67,7 @@ pub struct Fsck {
     store: Arc<dyn Store>,
     cluster: ClusterId,
     is_member: bool,
+    is_shared: bool,
     journal: Journal,
 }
 
@@ -96,8 +97,12 @@ impl Fsck {
         let cluster = cluster_of(config)?;
         let store = open_state(config, &config.metastore_dir, cluster)?;
         let is_member = Group::open(&config.journal_dir).map_err(start)?.is_some();
-        let journal = Journal::read(&config.journal_dir, cluster, store.applied());
-        Ok(Fsck { store, cluster, is_member, journal })
+        let is_shared = config.zookeeper.is_some();
+        let journal = match is_shared {
+            true => Journal { notes: vec!["the shared journal is not checked".to_owned()], ..Journal::default() },
+            false => Journal::read(&config.journal_dir, cluster, store.applied()),
+        };
+        Ok(Fsck { store, cluster, is_member, is_shared, journal })
     }
 
     pub fn cluster(&self) -> ClusterId {
@@ -148,6 +153,9 @@ impl Fsck {
 
     /// Why nothing here may be repaired; None: it may.
     pub fn objection(&self) -> Option<String> {
+        if self.is_shared {
+            return Some(crate::ha::shared_journal::NO_OFFLINE_REPAIR.to_owned());
+        }
         if self.is_member {
             return Some(
                 "this is one of several masters, and an offline repair would make it diverge from the others. Repair \

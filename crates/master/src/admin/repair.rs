@@ -28,6 +28,9 @@ pub struct RepairedMetastore {
 ///   record.
 pub fn repair_metastore(config: &MasterConfig, progress: impl FnMut(u64)) -> Result<RepairedMetastore, Error> {
     let dir = config.metastore_dir.display();
+    if config.zookeeper.is_some() {
+        return Err(Error::Start(crate::ha::shared_journal::NO_OFFLINE_REPAIR.to_owned()));
+    }
     // Held until the end: no master can start meanwhile.
     let (_log, recovered) = open_log(config, None)?;
     let group = Group::open(&config.journal_dir).map_err(|err| Error::Start(types::sentence(&err)))?;

@@ -76,6 +76,12 @@ pub enum Event {
     Change(Ticket, Change),
     /// Flush the state, cut the log, and say when.
     Checkpoint(Ticket),
+    /// A standby has read these entries from the shared journal.
+    Follow(Vec<journal::LogEntry>),
+    /// This master has taken over the shared journal and applied all of it.
+    Lead,
+    /// The shared journal's store has confirmed that this master had no successor at this time.
+    Confirmed(Monotonic),
 }
 
 #[derive(Debug)]

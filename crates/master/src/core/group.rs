@@ -162,14 +162,15 @@ impl Core {
         let view = GroupView {
             successor: self.successor(now, &followers),
             own: Some(self.node.id()),
-            members: Some(self.group.members.clone()),
+            members: (!self.node.is_shared()).then(|| self.group.members.clone()),
             leader: self.node.leader(),
             term: self.node.term(),
             committed: self.node.committed(),
             followers,
             met: self.group.met.clone(),
         };
-        if self.group.leader != (view.leader, view.term) {
+        // Over a shared journal, member ids do not identify masters.
+        if self.group.leader != (view.leader, view.term) && !self.node.is_shared() {
             self.group.leader = (view.leader, view.term);
             let leader = view.leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string());
             tracing::info!(%leader, term = %view.term, applied = %self.node.applied(), "leader changed");
@@ -330,6 +331,7 @@ impl Core {
         let known =
             |id| if id == own { RULES_VERSION } else { self.group.met.get(&id).map_or(in_force, |said| said.rules) };
         let version = self.group.members.iter().map(|(id, _)| known(id)).min().map_or(0, |all| all.min(RULES_VERSION));
+        let version = version.min(self.shared.shared_journal.feature_level());
         let is_asked = self.group.raising.is_some_and(|at| now.mono - at < self.config.task_timeout);
         if version <= in_force || is_asked || self.namespace.cluster().is_none() {
             return;

@@ -112,6 +112,9 @@ fn open_group(config: &MasterConfig) -> Result<Option<Group>, Error> {
 }
 
 pub(super) fn node_config(config: &MasterConfig, group: Option<&Group>, members: Membership) -> NodeConfig {
+    if config.zookeeper.is_some() {
+        return NodeConfig::shared(sharedlog::LEASE);
+    }
     let (Some(group), Some(told)) = (group, &config.group) else { return NodeConfig::new(MEMBER, vec![MEMBER]) };
     one_of_several(told, group.own, members)
 }

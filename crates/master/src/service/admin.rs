@@ -149,6 +149,10 @@ fn short_of_room(shared: &Arc<Shared>, own_address: &str) -> Vec<ShortOfRoom> {
 
 /// Who the members are; refused by a master alone.
 fn group_of(shared: &Arc<Shared>) -> Result<Arc<Membership>, Error> {
+    if shared.config.zookeeper.is_some() {
+        let why = "in ZooKeeper mode there is no Raft group; start or stop masters to change the members or the leader";
+        return Err(Error::Refused(why.to_owned()));
+    }
     shared.group().members.ok_or_else(|| {
         Error::Refused("this is a single master: it was not formatted as a member of a group".to_owned())
     })
@@ -208,7 +212,7 @@ impl Admin for AdminService {
             uptime_ms,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             safe_mode: registry.live() == 0,
-            zookeeper_enabled: false,
+            zookeeper_enabled: shared.config.zookeeper.is_some(),
             live_workers: u32::try_from(registry.live()).unwrap_or(u32::MAX),
             lost_workers: u32::try_from(registry.lost()).unwrap_or(u32::MAX),
             tiers: registry
@@ -327,6 +331,9 @@ impl Admin for AdminService {
         shared.must_lead()?;
         shared.authority.caller(&who).check_superuser("create a checkpoint").map_err(Error::from)?;
         self.fs.handle.checkpoint().await?;
+        if shared.config.zookeeper.is_some() {
+            shared.shared_journal.checkpoint().await?;
+        }
         Ok(Response::new(CheckpointNowResponse { index: shared.state.store().flushed().0 }))
     }
 

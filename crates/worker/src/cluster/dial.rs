@@ -19,6 +19,11 @@ pub trait Dial: Send + Sync + 'static {
     ///
     /// Errors: what is wrong with the address, or why nobody answers there. Cancel-safe.
     async fn dial(&self, address: &str) -> Result<Wire, WorkerError>;
+
+    /// Returns the current address for an entry in the worker's list of masters, or `None` if it has none.
+    fn resolve(&self, master: &str) -> Option<String> {
+        Some(master.to_owned())
+    }
 }
 
 /// Over TCP.

@@ -256,6 +256,10 @@ impl Driver {
                             }
                             Event::Answered { sequence, orders: orders(answer) }
                         }
+                        // The master has left the ZooKeeper election, perhaps for good.
+                        Err(_) if parts.links[seat.0].is_vacant() => {
+                            Event::NotAnswered { sequence, kind: types::ErrorKind::NotFound }
+                        }
                         Err(error) => {
                             parts.metrics.heartbeat_failures.inc();
                             warn!(error = %error.sentence(), "heartbeat failed");
@@ -356,6 +360,9 @@ async fn describe(parts: Arc<Parts>, mount: MountId) {
 
 /// Tells a master everything, and remembers who that made us.
 async fn register(parts: &Arc<Parts>, seat: MasterIndex, known: Known) -> Event {
+    if parts.links[seat.0].is_vacant() {
+        return Event::NotRegistered(types::ErrorKind::Unavailable);
+    }
     let only = parts.links.len() == 1;
     // What changed so far is part of the list taken next; what changes later is told by heartbeats. Other masters are
     // still to hear of it.

@@ -14,7 +14,7 @@ use proto::convert;
 use proto::internal as wire;
 use proto::internal::worker_master_client::WorkerMasterClient;
 use rpc::{SessionKey, Side, Transcript, WorkerToken};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -128,6 +128,11 @@ impl MasterLink {
     }
     pub fn set_own(&self, own: Identity) {
         *self.own.lock() = own;
+    }
+
+    /// Returns whether no master currently has an address on this link.
+    pub fn is_vacant(&self) -> bool {
+        !self.masters.is_empty() && self.masters.iter().all(|master| self.dial.resolve(master).is_none())
     }
 
     /// Why a master that answers refuses this worker; None while nobody does.
@@ -474,12 +479,13 @@ impl MasterLink {
     /// Handshakes overlap, so that a silent master cannot use up the deadline. They start in order from `first`,
     /// because standbys accept them too: if all started at once, the nearest standby would win every time.
     async fn connect(&self, first: usize, delay: Duration, deadline: Instant) -> Result<(usize, Session), WorkerError> {
-        let mut turns = first..first + self.masters.len();
+        let resolve = |turn: usize| Some((turn, self.dial.resolve(&self.masters[turn % self.masters.len()])?));
+        let mut turns: VecDeque<(usize, String)> = (first..first + self.masters.len()).filter_map(resolve).collect();
         let (mut handshakes, mut failures) = (FuturesUnordered::new(), Vec::new());
         loop {
-            handshakes.extend(turns.next().map(|turn| async move {
-                let address = &self.masters[turn % self.masters.len()];
-                (turn, address, timeout_at(deadline, self.hello(address)).await)
+            handshakes.extend(turns.pop_front().map(|(turn, address)| async move {
+                let outcome = timeout_at(deadline, self.hello(&address)).await;
+                (turn, address, outcome)
             }));
             let finished = tokio::select! {
                 biased;
@@ -494,8 +500,7 @@ impl MasterLink {
                 None => break,
             }
         }
-        let words =
-            if failures.is_empty() { "no master address is configured".to_owned() } else { failures.join("; ") };
+        let words = if failures.is_empty() { "no master address is known".to_owned() } else { failures.join("; ") };
         Err(WorkerError::NoMaster { verb: "connect to a master", words })
     }
 

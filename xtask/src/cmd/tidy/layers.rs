@@ -9,7 +9,7 @@ use toml::{Table, Value};
 pub(super) const ROWS: [(&str, &[&str]); 7] = [
     ("words", &["types", "proto", "durable"]),
     ("cores", &["meta", "tier", "placement"]),
-    ("plumbing", &["rpc", "journal", "store", "ufs"]),
+    ("plumbing", &["rpc", "journal", "store", "ufs", "sharedlog", "election"]),
     ("access", &["client", "settings"]),
     ("roles", &["master", "worker", "fuse", "s3"]),
     ("binary", &["goosefs", "hadoop"]),
@@ -17,7 +17,8 @@ pub(super) const ROWS: [(&str, &[&str]); 7] = [
 ];
 
 /// Arrows within a row that are meant.
-const SIDEWAYS: [(&str, &str); 2] = [("proto", "types"), ("settings", "client")];
+const SIDEWAYS: [(&str, &str); 4] =
+    [("proto", "types"), ("sharedlog", "ufs"), ("sharedlog", "journal"), ("settings", "client")];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Use {

@@ -193,7 +193,9 @@ async fn copy_source(
 /// What tells one copy from all others on this machine.
 fn identity(fs: &FileSystem, from: &Place, to: &Place) -> String {
     let config = fs.config();
-    format!("{:?} {} {from} {to}", config.masters, config.user)
+    let election = fs.zookeeper().map(|ensemble| format!("{}{}", ensemble.address, ensemble.path));
+    let cluster = election.unwrap_or_else(|| format!("{:?}", config.masters));
+    format!("{cluster} {} {from} {to}", config.user)
 }
 
 async fn plan(fs: &FileSystem, from: &Place, recursive: bool) -> anyhow::Result<Plan> {

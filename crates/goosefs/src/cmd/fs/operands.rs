@@ -109,6 +109,8 @@ impl Command {
             Command::FreeWorker(_)
             | Command::GetSyncPathList(_)
             | Command::GetCapacityBytes(_)
+            | Command::Leader(_)
+            | Command::MasterInfo(_)
             | Command::GetUsedBytes(_) => Operands::Unchanged,
         }
     }

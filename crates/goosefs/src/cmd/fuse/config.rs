@@ -25,6 +25,7 @@ pub fn build(settings: &Settings, mount_point: PathBuf, root: GfsPath, options: 
     let web = (settings.word("goosefs.fuse.web.bind.host"), settings.port("goosefs.fuse.web.port"));
     Ok(Config {
         client: roles::client(settings)?,
+        zookeeper: crate::settings::zookeeper::ensemble(settings)?,
         source: settings.word("goosefs.fuse.fs.name"),
         spool_dir: settings.path("goosefs.fuse.spool.dir"),
         spool_bytes: settings.bytes("goosefs.fuse.spool.quota"),

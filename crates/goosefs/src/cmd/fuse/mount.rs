@@ -52,7 +52,7 @@ pub fn run(args: Args, mut settings: Settings) -> Done {
     let mut config = config::build(&settings, args.mount_point, args.path.path, options)?;
     config.spool_dir = std::path::absolute(&config.spool_dir)?;
     if !args.path.masters.is_empty() {
-        config.client.masters = args.path.masters;
+        (config.client.masters, config.zookeeper) = (args.path.masters, None);
     }
     let drain = settings.duration(UMOUNT_TIMEOUT)?;
     if !args.foreground && !daemon::is_this_process() {

@@ -41,9 +41,25 @@ fn a_key_takes_precedence_over_its_alias_in_either_order() {
 }
 
 #[test]
+fn contradictory_zookeeper_settings_are_rejected_by_name() {
+    let valid = "goosefs.zookeeper.enabled=true\ngoosefs.zookeeper.address=z:2181\ngoosefs.master.journal.type=UFS\n\
+                 goosefs.master.journal.folder=/shared\n";
+    assert!(roles::master(&site(valid)).expect("valid settings").zookeeper.is_some());
+    let without = |key: &str| valid.lines().filter(|line| !line.contains(key)).collect::<Vec<_>>().join("\n");
+    for (text, key) in [
+        (without("journal.type"), "goosefs.master.journal.type"),
+        (without("zookeeper.address"), "goosefs.zookeeper.address"),
+        (without("journal.folder"), "goosefs.master.journal.folder"),
+        (format!("{valid}goosefs.master.embedded.journal.addresses=a:1,b:1"), "embedded.journal.addresses"),
+    ] {
+        let error = roles::master(&site(text)).expect_err(key).to_string();
+        assert!(error.contains(key) && error.contains("goosefs.zookeeper.enabled"), "{error}");
+    }
+}
+
+#[test]
 fn a_ufs_journal_is_rejected_for_several_masters() {
-    for peers in ["zookeeper.enabled=true", "master.rpc.addresses=a:1,b:1", "master.embedded.journal.addresses=a:1,b:1"]
-    {
+    for peers in ["master.rpc.addresses=a:1,b:1", "master.embedded.journal.addresses=a:1,b:1"] {
         let error = roles::master(&site(format!("goosefs.master.journal.type=UFS\ngoosefs.{peers}"))).expect_err(peers);
         assert!(error.to_string().contains("set it to EMBEDDED"), "{error}");
     }

@@ -98,7 +98,7 @@ pub async fn format_from_backup(
         false => ClusterKey::create(&config.key_file),
     };
     let key = key.map_err(start("read the cluster key"))?.group_id();
-    let cluster = if config.group.is_some() { key } else { head.cluster };
+    let cluster = if config.has_peers() { key } else { head.cluster };
     format_log(config, cluster, force)?;
 
     let restoring = config.metastore_dir.join(RESTORING);

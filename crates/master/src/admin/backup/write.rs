@@ -124,7 +124,7 @@ impl Source {
         let counters = shared.counters();
         let cluster = counters.and_then(|counters| counters.cluster);
         let cluster = cluster.ok_or(Error::Starting("it has no namespace yet"))?;
-        let bound_to = if shared.config.group.is_some() { self.key } else { cluster };
+        let bound_to = if shared.config.has_peers() { self.key } else { cluster };
         let state = open_state(&shared.config, &place.0, bound_to)?;
         let counters = meta::Namespace::open(&*state)?.counters().clone();
         let head = Head {

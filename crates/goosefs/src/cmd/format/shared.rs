@@ -1,0 +1,59 @@
+//! `formatMaster` in ZooKeeper mode. It creates the shared journal once, and never deletes one.
+
+use super::{Begin, How, is_empty, make_root_store, print_restored};
+use crate::progress;
+use crate::settings::Settings;
+use ::master::{JournalStore, MasterConfig, SharedFormat};
+use anyhow::{Context as _, bail};
+use rpc::{SystemClock, SystemEntropy};
+use std::sync::Arc;
+
+pub(super) fn format(
+    how: &How,
+    begin: Begin<'_>,
+    config: &MasterConfig,
+    store: &JournalStore,
+    settings: &Settings,
+) -> anyhow::Result<()> {
+    if matches!(begin, Begin::Joining) {
+        bail!("--join applies only to Raft; in ZooKeeper mode, copy the cluster key and start the new master");
+    }
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start threads")?;
+    let _entered = runtime.enter();
+    let journal = SharedFormat::new(config, store, Arc::new(SystemClock), Arc::new(SystemEntropy))?;
+    let (uri, metastore) = (journal.uri(), config.metastore_dir.display());
+    if runtime.block_on(journal.exists())? {
+        if how.skip {
+            println!("{uri} is already formatted");
+        } else if how.force && matches!(begin, Begin::Empty) {
+            journal.clear_metastore()?;
+            println!("Cleared {metastore}; the master rebuilds it from {uri}, which is unchanged");
+        } else {
+            bail!(
+                "cannot format the master: {uri} (goosefs.master.journal.folder) already holds a shared journal. A \
+                 master joins it without a format; for a new cluster, choose an empty folder"
+            );
+        }
+        return Ok(());
+    }
+    if !is_empty(&config.metastore_dir)? {
+        if how.skip || !how.may_remove(&format!("the metadata {metastore}"))? {
+            bail!(
+                "cannot format the master: {uri} holds no journal, but {metastore} (goosefs.master.metastore.dir) is \
+                 not empty; check that the journal's store is mounted, or delete the metadata with --force"
+            );
+        }
+        journal.clear_metastore()?;
+    }
+    make_root_store(config, settings)?;
+    if let Begin::From(file) = begin {
+        let bar = progress::written("restore");
+        let restored = runtime.block_on(Box::pin(journal.restore(file, |bytes| bar.set_position(bytes))));
+        bar.finish_and_clear();
+        print_restored(&restored?);
+    } else {
+        runtime.block_on(journal.create())?;
+    }
+    println!("Formatted the shared journal {uri}");
+    Ok(())
+}
