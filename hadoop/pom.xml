@@ -55,6 +55,27 @@
       </dependencies>
     </profile>
     <profile>
+      <!-- The server of the ZooKeeper mode tests. It needs two libraries that it does not declare. -->
+      <id>zookeeper</id>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.zookeeper</groupId>
+          <artifactId>zookeeper</artifactId>
+          <version>3.9.6</version>
+        </dependency>
+        <dependency>
+          <groupId>io.dropwizard.metrics</groupId>
+          <artifactId>metrics-core</artifactId>
+          <version>4.1.12.1</version>
+        </dependency>
+        <dependency>
+          <groupId>org.xerial.snappy</groupId>
+          <artifactId>snappy-java</artifactId>
+          <version>1.1.10.5</version>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
       <id>cosn</id>
       <dependencies>
         <dependency>

@@ -11,10 +11,11 @@ import uuid
 
 import pytest
 
-from conftest import Group, eventually
+from conftest import Group, eventually, free_ports
 from fuse.mount import Mount, why_unavailable
 from s3.gateway import Endpoint, proxy_process
 from stores.cluster import Cluster, store_flags
+from zookeeper.servers import SharedGroup
 
 # Each row is a transcript: commands, each followed by a pattern that its output must contain, or by its exit code.
 # A command that starts with "!" is a system program.
@@ -69,6 +70,8 @@ TRANSCRIPTS = {
     "fs getCapacityBytes": [("fs getCapacityBytes", f"^Capacity Bytes: {256 << 20}$")],
     "fs getUsedBytes": [*LOAD, USED],
     "fs head": [("fs head -c 2 {d}/f", "^he$")],
+    "fs leader": [("fs leader", r"^127.0.0.1:\d+$")],
+    "fs masterInfo": [("fs masterInfo", r"^Current leader master: (.*)\nAll masters: \[\1\]\nMode: SINGLE$")],
     "fs load": [UNCACHED, *LOAD, CACHED],
     "fs loadMetadata": [
         ("fs loadMetadata {d}", 0),
@@ -314,3 +317,19 @@ def test_group_commands(group: Group):
     quorum("add", "-address", addresses[old])
     assert voters()[addresses[old]] == 5
     assert __doc__ in group.run("fs", "cat", "/f")
+
+
+@covers("migrateJournal")
+def test_migrate_journal(tmp_path):
+    group = SharedGroup(tmp_path / "group", free_ports(1)[0], tmp_path / "shared")
+    try:
+        group.format(0)
+        group.uses_raft = True
+        for n in 0, 1:
+            assert "Sealed" in group.migrate(n)
+            group.start_master(n)
+        group.leader()
+        group.run("fs", "mkdir", "/raft")
+        assert "already migrated" in group.migrate(0)
+    finally:
+        group.stop()

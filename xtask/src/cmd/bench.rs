@@ -16,7 +16,7 @@ const FILES: u64 = 1_000_000;
 const MANY_FILES: u64 = 10_000_000;
 const FAILOVERS: usize = 50;
 /// The targets of these parts depend on spare cores for MinIO and the proxy, so missing one is not a failure.
-const ADVISORY: &[&str] = &[remote::POINT, "spark", "fuse", "s3", "jobs", "sync", "hdfs"];
+const ADVISORY: &[&str] = &[remote::POINT, "spark", "fuse", "s3", "jobs", "sync", "hdfs", "zookeeper"];
 
 /// One group of figures.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -25,6 +25,8 @@ pub enum Part {
     Metadata,
     /// Three masters: replication cost and failover time
     Group,
+    /// ZooKeeper mode: journal flush latency against Raft, and failover time; about 2 minutes
+    Zookeeper,
     /// A warm sequential read against a bare server
     Warm,
     /// Warm reads by the native client, against a plain socket
@@ -145,6 +147,7 @@ impl Bench {
                     Part::Cold => Box::pin(cold::measure(&ground)).await,
                     Part::Remote => Box::pin(remote::measure(&ground, &self.remote)).await,
                     Part::S3 => script::measure("s3", &ground, &self.remote),
+                    Part::Zookeeper => script::measure("zookeeper", &ground, &self.remote),
                     Part::Sync => script::measure("sync", &ground, &self.remote),
                     Part::Spark => script::measure("spark", &ground, &self.remote),
                     Part::Jobs => script::measure("jobs", &ground, &self.remote),
