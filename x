@@ -61,6 +61,7 @@ missing_packages() {
     # For the network partition tests, which run only as root.
     [ "$(id -u)" != 0 ] || command -v ip >/dev/null || echo iproute2
   fi
+  [ "$1" != browser ] || command -v chromium >/dev/null || echo chromium fonts-dejavu-core
   case $1 in fuse*)
     command -v fusermount3 >/dev/null || echo fuse3
     command -v rsync >/dev/null || echo rsync
@@ -246,9 +247,33 @@ prepare_fuse() {
   esac
 }
 
+# Optional as well: without Chromium, the browser tests are reported as skipped.
+prepare_browser() {
+  case "$* " in nightly* | test*" --full "*) (install_packages browser) || : ;; esac
+}
+
 prepare_rclone() {
   GOOSEFS_TEST_RCLONE=${GOOSEFS_TEST_RCLONE:-$(conda_program rclone rclone 1.73.3 || :)}
   export GOOSEFS_TEST_RCLONE
+}
+
+# Optional too. Unpacks Debian's packages, because installing them would start a service. conda-forge has no promtool.
+prepare_prometheus() {
+  prefix=$cache/prometheus
+  if [ ! -f "$prefix/complete" ] && command -v apt-get >/dev/null; then
+    (
+      flock 9
+      [ ! -f "$prefix/complete" ] || exit 0
+      say "unpacking Prometheus into $prefix"
+      rm -rf "$prefix" && mkdir -p "$prefix" && cd "$prefix" || exit 1
+      apt-get download -qq prometheus || { apt-get update -qq && apt-get download -qq prometheus; } || exit 1
+      # It is a package of its own from Debian 13 on.
+      apt-get download -qq promtool 2>/dev/null || :
+      for package in *.deb; do dpkg-deb -x "$package" . && rm "$package" || exit 1; done
+      touch complete
+    ) 9>"$cache/prometheus.lock" </dev/null >&2 || say "Prometheus is not available; put prometheus and promtool on PATH"
+  fi
+  [ ! -f "$prefix/complete" ] || PATH=$prefix/usr/bin:$PATH
 }
 
 # --- The Hadoop client ------------------------------------------------------------------------------------------------
@@ -290,6 +315,7 @@ build_xtask() {
 command=${1:-help}
 [ $# -eq 0 ] || shift
 prepare_fuse "$command" "$@"
+prepare_browser "$command" "$@"
 case $command in
   demo | bench | package)
     if [ "$command" = package ]; then prepare package; else prepare build; fi
@@ -326,7 +352,7 @@ case $command in
     install_packages java
     prepare_python
     [ "$command" = lint ] || prepare_nextest
-    case "$command $* " in nightly* | *" --full "*) prepare_minio && prepare_rclone ;; esac
+    case "$command $* " in nightly* | *" --full "*) prepare_minio && prepare_rclone && prepare_prometheus ;; esac
     build_xtask
     exec "$CARGO_TARGET_DIR/debug/xtask" "$command" "$@" </dev/null
     ;;

@@ -29,6 +29,7 @@ const FILES: &[&str] = &[
     "goosefs/internal.proto",
     "goosefs/jobs.proto",
     "goosefs/peers.proto",
+    "goosefs/savings.proto",
     "goosefs/tasks.proto",
     "goosefs/trees.proto",
     "goosefs/access_keys.proto",
@@ -47,6 +48,20 @@ const CALLED: &[&str] = &[
     "Generations",
     "Jobs",
     "Peers",
+    "Savings",
+    "TreeOperations",
+    "AccessKeys",
+];
+
+/// Services that the decorator `Observed` implements. None of their methods takes a stream.
+const OBSERVED: &[&str] = &[
+    "FileSystemMasterClientService",
+    "Admin",
+    "Batches",
+    "DataFreshness",
+    "FileSystem",
+    "Generations",
+    "Jobs",
     "TreeOperations",
     "AccessKeys",
 ];
@@ -63,6 +78,9 @@ impl ServiceGenerator for Calls {
         if CALLED.contains(&service.proto_name.as_str()) {
             calls(&service, out).expect("a string takes everything");
         }
+        if OBSERVED.contains(&service.proto_name.as_str()) {
+            observed(&service, out).expect("a string takes everything");
+        }
         let codec =
             if service.proto_name == QUIET { "crate::codec::UnbufferedCodec" } else { "tonic_prost::ProstCodec" };
         let tonic = tonic_prost_build::configure().generate_default_stubs(true).codec_path(codec);
@@ -70,15 +88,45 @@ impl ServiceGenerator for Calls {
     }
 }
 
-fn calls(service: &Service, out: &mut String) -> std::fmt::Result {
-    let Service { proto_name, package, .. } = service;
-    let module = service.name.chars().fold(String::new(), |mut name, letter| {
+fn module_name(service: &Service) -> String {
+    service.name.chars().fold(String::new(), |mut name, letter| {
         if letter.is_uppercase() && !name.is_empty() {
             name.push('_');
         }
         name.extend(letter.to_lowercase());
         name
-    });
+    })
+}
+
+/// Implements the service for `Observed`. The methods are written as `async_trait` expands them, so that an observer can
+/// return the inner future without boxing it again.
+fn observed(service: &Service, out: &mut String) -> std::fmt::Result {
+    let name = format!("{}_server::{}", module_name(service), service.proto_name);
+    let (mut bounds, mut methods) = (String::new(), String::new());
+    for method in &service.methods {
+        let (request, function, proto_name) = (&method.input_type, &method.name, &method.proto_name);
+        let response = match method.server_streaming {
+            true => format!("tonic::codegen::BoxStream<{}>", method.output_type),
+            false => method.output_type.clone(),
+        };
+        writeln!(bounds, "    O: crate::Observer<{request}, {response}>,")?;
+        writeln!(
+            methods,
+            "    fn {function}<'a, 'b>(&'a self, request: tonic::Request<{request}>) -> crate::Reply<'b, {response}>\n    \
+             where 'a: 'b, Self: 'b {{\n        \
+             crate::Observer::<{request}, {response}>::observe(\
+             &self.observer, {proto_name:?}, request, |request| T::{function}(&self.service, request))\n    }}"
+        )?;
+    }
+    writeln!(
+        out,
+        "impl<T: {name}, O: Send + Sync + 'static> {name} for crate::Observed<T, O>\nwhere\n{bounds}{{\n{methods}}}"
+    )
+}
+
+fn calls(service: &Service, out: &mut String) -> std::fmt::Result {
+    let Service { proto_name, package, .. } = service;
+    let module = module_name(service);
     let unary = || service.methods.iter().filter(|method| !method.client_streaming && !method.server_streaming);
     for method in unary() {
         let (request, answer, name) = (&method.input_type, &method.output_type, &method.proto_name);

@@ -106,6 +106,8 @@ def check_contents(host, prefix):
     assert ".text" in sections and ".symtab" not in sections and ".debug_info" not in sections
     assert not host.succeeds(f"test -r {SITE_FILE}", "nobody"), "the site file may hold credentials"
     assert host.succeeds(f"grep -q libgoosefs_hadoop.so {prefix}/share/goosefs/goosefs-hadoop.jar", "nobody")
+    for name in ["alerts.yml", "dashboard.json"]:
+        assert "Master_IsLeader" in host.run(f"cat {prefix}/share/goosefs/monitoring/{name}", "nobody")
     complete = f"""source {prefix}/share/bash-completion/completions/goosefs
         COMP_WORDS=(goosefs fs copyF); COMP_CWORD=2; _goosefs goosefs copyF fs; echo "${{COMPREPLY[@]}}" """
     assert host.run(complete, "nobody") == "copyFromLocal"

@@ -2,6 +2,7 @@
 //! server or measures CPU time.
 
 pub mod advisor;
+pub mod audit_log;
 pub mod changes;
 pub mod cold;
 pub mod cpu;

@@ -4,7 +4,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
-use testkit::process::Builder;
+use testkit::process::{Builder, http_get};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -25,9 +25,14 @@ fn suggested_commands_work_and_sigterm_cleans_up() {
     let output = demo.output();
     let suggestions = output.lines().filter(|line| line.contains("goosefs.master.rpc.addresses"));
     let results: Vec<_> = suggestions.map(|line| Command::new("sh").args(["-c", line]).output().expect("sh")).collect();
+    let link = output.split_whitespace().find(|word| word.contains("/login?token=")).expect("a login link");
+    let (address, target) = link.trim_start_matches("http://").split_once('/').expect("a URL");
+    let status = |target: &str| http_get(address.parse().expect("an address"), target).expect("a response").0;
+    assert!(output.contains(&format!("Web UI: http://{address}/")));
+    assert_eq!((status("/"), status(&format!("/{target}"))), (200, 303));
 
     assert!(demo.terminate(TIMEOUT).expect("the demo exits").success());
-    assert!(results.len() == 3 && results.iter().all(|result| result.status.success()), "{results:?}");
+    assert!(results.len() == 4 && results.iter().all(|result| result.status.success()), "{results:?}");
     assert!(TcpStream::connect(("127.0.0.1", port)).is_err(), "the server has stopped");
     assert_eq!(std::fs::read_dir(temporary.path()).expect("readable").count(), 0);
 }

@@ -5,6 +5,7 @@ use crate::cluster::workers::Workers;
 use crate::proxy::ProxiedUsers;
 use crate::read::Hedges;
 use crate::read::fallback::Fallbacks;
+use crate::read::fallback_usage::FallbackUsage;
 use crate::read::next_files::NextFilePrefetcher;
 use crate::{ClientConfig, MasterTransport, Result};
 use election::ZooKeeper;
@@ -30,13 +31,16 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub fn new(config: Arc<ClientConfig>, master: Master) -> Arc<Shared> {
-        let fallbacks = Fallbacks::new(config.stores.clone(), config.store_patience);
         let (workers, hedges, next_files) = (
             Workers::with_identity(config.clone(), master.identity()),
             Hedges::default(),
             NextFilePrefetcher::default(),
         );
-        Arc::new(Shared { workers, config, master, fallbacks, hedges, next_files, proxied: ProxiedUsers::default() })
+        Arc::new_cyclic(|client| {
+            let usage = FallbackUsage::new(client.clone());
+            let fallbacks = Fallbacks::new(config.stores.clone(), config.store_patience, usage);
+            Shared { workers, config, master, fallbacks, hedges, next_files, proxied: ProxiedUsers::default() }
+        })
     }
 }
 

@@ -56,6 +56,7 @@ pub use proto::admin::{
 pub use proto::admin::{FailedPersist, FailedPersistsResponse as FailedPersists, SettingWarning, StoreFailure};
 pub use proto::admin::{Inconsistency, SyncPoint, TtlAction, TtlRule};
 pub use proto::admin::{Leftover, TreeOperation};
+pub use proto::admin::{SavingsResponse as Savings, SavingsRow};
 pub use read::Reader;
 pub use read::fallback::StoreAccess;
 pub use status::{BlockStatus, FileStatus, Location, WorkerState, WorkerStatus};

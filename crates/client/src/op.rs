@@ -13,6 +13,7 @@ pub(crate) mod namespace;
 mod persist;
 pub(crate) mod remove;
 mod rename;
+mod savings;
 pub(crate) mod set_attributes;
 pub(crate) mod status;
 mod tree;

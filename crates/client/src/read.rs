@@ -5,6 +5,7 @@
 
 mod batch;
 pub(crate) mod fallback;
+pub(crate) mod fallback_usage;
 mod hedge;
 mod hint;
 pub(crate) mod latency;

@@ -46,6 +46,7 @@ impl Metrics {
 pub(crate) fn router(vfs: Arc<Vfs>) -> Router {
     Router::new()
         .route("/healthz", get(|| async { "alive\n" }))
+        .route("/metrics", get(prometheus))
         .route("/metrics/prometheus", get(prometheus))
         .route("/metrics/prometheus/", get(prometheus))
         .with_state(vfs)

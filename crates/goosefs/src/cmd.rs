@@ -30,6 +30,7 @@ use client::FileSystem;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 use tokio::sync::OnceCell;
 use types::GfsPath;
 
@@ -163,13 +164,18 @@ fn with_client(settings: Settings, command: impl AsyncFnOnce(Context) -> Done) -
         eprintln!("goosefs: these settings are ignored or adjusted (`goosefs getConf` explains why): {keys}");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start threads")?;
-    runtime.block_on(command(Context { settings, connection: OnceCell::new() }))
+    let connection = Arc::<OnceCell<FileSystem>>::default();
+    let done = runtime.block_on(command(Context { settings, connection: connection.clone() }));
+    if let Some(fs) = connection.get() {
+        runtime.block_on(fs.report_fallback_reads());
+    }
+    done
 }
 
 /// What commands that talk to a cluster start from.
 pub struct Context {
     pub settings: Settings,
-    connection: OnceCell<FileSystem>,
+    connection: Arc<OnceCell<FileSystem>>,
 }
 
 impl Context {

@@ -2,6 +2,7 @@
 
 pub mod proxy;
 pub mod roles;
+mod ui;
 
 pub use ::settings::*;
 

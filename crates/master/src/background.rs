@@ -34,7 +34,12 @@ pub async fn run(fs: FileSystem) {
 }
 
 async fn lead(fs: &FileSystem) {
-    futures::join!(crate::jobs::run(fs), crate::active_sync::run(fs), crate::ttl::run(fs));
+    futures::join!(
+        crate::jobs::run(fs),
+        crate::active_sync::run(fs),
+        crate::ttl::run(fs),
+        crate::savings::run(&fs.handle)
+    );
 }
 
 /// The term that this master leads, once the cluster's feature level allows the services' log entries.

@@ -1,6 +1,7 @@
 //! The master's parsed and validated configuration.
 
 use crate::core::{ExpiryConfig, WalkConfig};
+use crate::ui::UiConfig;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 #[cfg(any(test, feature = "test-support"))]
@@ -67,6 +68,15 @@ pub struct JournalStore {
     pub secrets: BTreeMap<String, Secret>,
 }
 
+/// Where the audit log is written, and how much of it is kept.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AuditLogConfig {
+    pub file: PathBuf,
+    /// The file is rotated before it exceeds this size.
+    pub file_bytes_max: u64,
+    pub rotated_files_max: usize,
+}
+
 #[derive(Clone, Debug)]
 pub struct MasterConfig {
     /// Start-up warnings about settings, shown by `fsadmin doctor`.
@@ -75,8 +85,11 @@ pub struct MasterConfig {
     pub hostname: String,
     /// `goosefs.master.rpc.port`: official clients, and `goosefs.v1`.
     pub rpc_addr: SocketAddr,
-    /// `goosefs.master.web.port`: health and metrics.
+    /// `goosefs.master.web.port`: the web UI, health and metrics.
     pub web_addr: SocketAddr,
+    pub ui: UiConfig,
+    /// None turns the audit log off.
+    pub audit_log: Option<AuditLogConfig>,
     /// `goosefs.internal.v1`: workers.
     pub internal_addr: SocketAddr,
     /// The masters of which this is one; None: it is alone.
@@ -155,6 +168,9 @@ pub struct MasterConfig {
     pub active_sync_token: Option<Secret>,
     /// Time between TTL checks. None turns them off.
     pub ttl_check_interval: Option<Duration>,
+    /// Time between two saves of the savings report's counts. None keeps them in memory only.
+    pub savings_save_interval: Option<Duration>,
+    pub prices: crate::Prices,
     /// `goosefs.master.replication.check.interval`
     pub replication_check: Option<Duration>,
     /// How long a name the store did not have is remembered as missing; zero: never.
@@ -186,6 +202,8 @@ impl MasterConfig {
             hostname: "localhost".into(),
             rpc_addr: any,
             web_addr: any,
+            ui: UiConfig { session_lifetime: Duration::from_secs(3600), settings: Vec::new(), doctor: None },
+            audit_log: None,
             internal_addr: any,
             group: None,
             zookeeper: None,
@@ -224,6 +242,8 @@ impl MasterConfig {
             active_sync_interval: Duration::from_millis(300),
             active_sync_token: None,
             ttl_check_interval: None,
+            savings_save_interval: None,
+            prices: crate::Prices::default(),
             replication_check: Some(Duration::from_secs(60)),
             walk: Some(WalkConfig { per_second: 10_000, every: Duration::from_secs(60) }),
             expiry: None,

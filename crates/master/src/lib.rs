@@ -2,13 +2,14 @@
 //!
 //! A request enters through `service`, which decodes it, and `fs`, which implements file-system operations. Mutations
 //! go through `driver` (threads and timers) to [`core::Core`], a state machine without IO. `ha` connects the masters,
-//! `workers` tracks the workers, `ufs` accesses under stores, `admin` holds the operator tools, and `server` assembles
-//! them.
+//! `workers` tracks the workers, `ufs` accesses under stores, `admin` holds the operator tools, `ui` the web pages, and
+//! `server` assembles them.
 //!
 //! The master never transfers block data, and acknowledges a mutation only after its entry is durable and applied.
 
 mod active_sync;
 mod admin;
+mod audit_log;
 mod background;
 mod config;
 pub mod core;
@@ -20,11 +21,13 @@ mod ha;
 pub mod harness;
 mod jobs;
 mod metrics;
+mod savings;
 mod server;
 mod service;
 mod shared;
 mod ttl;
 mod ufs;
+mod ui;
 mod workers;
 
 #[cfg(test)]
@@ -38,11 +41,13 @@ pub use admin::fsck::{Altered, AlteredRecord, Finding, Fsck};
 pub use admin::migrate::{Migration, migrate_to_raft};
 pub use admin::read_journal::{JournalFilter, JournalLine, read_journal};
 pub use admin::repair::{RepairedMetastore, repair_metastore};
-pub use config::{GroupConfig, JournalStore, MasterConfig, Metastore, ZooKeeperMode};
+pub use config::{AuditLogConfig, GroupConfig, JournalStore, MasterConfig, Metastore, ZooKeeperMode};
 pub use core::{ExpiryConfig, WalkConfig};
 pub use error::Error;
+pub use savings::Prices;
 pub use server::{Ended, Master};
 pub use store::{CacheConfig, Eviction};
+pub use ui::{Doctor, DoctorFinding, ShownSetting, UiConfig, without_userinfo};
 
 // The name exported by earlier releases.
 #[cfg(feature = "test-support")]

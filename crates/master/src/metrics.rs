@@ -1,10 +1,14 @@
 //! The master's metrics, named as in Tencent's GooseFS where an equivalent exists.
 
+mod catalog;
+mod exposition;
+
+pub use exposition::{CONTENT_TYPE, prometheus};
+
 use crate::shared::Shared;
 use journal::WriterStats;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -43,6 +47,8 @@ pub struct Metrics {
     pub refused: Arc<AtomicU64>,
     /// Of each entry proposed here: from then until it was committed.
     pub commits: Timings,
+    /// Calls on the client port.
+    pub calls: Arc<rpc::CallLatencies>,
     journal: OnceLock<Arc<WriterStats>>,
 }
 
@@ -110,6 +116,7 @@ pub fn values(shared: &Shared) -> BTreeMap<String, f64> {
     set("Master.TtlKeptFiles".into(), shared.metrics.ttl_kept.load(Ordering::Relaxed));
     shared.active_sync.metrics(shared.clock.monotonic(), &mut set);
     set("Master.RefusedCalls".into(), shared.metrics.refused.load(Ordering::Relaxed));
+    set("Master.AuditLogLostRecords".into(), shared.audit_log.lost());
     set("Master.SkippedStoreKeys".into(), shared.metrics.skipped_keys.load(Ordering::Relaxed));
     let (short, free) = (shared.rooms.own(), &shared.rooms.free);
     set("Master.JournalDiskShort".into(), u64::from(short.journal));
@@ -157,16 +164,6 @@ fn timer(set: &mut impl FnMut(String, u64), name: &str, timings: &Timings) {
     for (suffix, per_mille) in [("P50", 500), ("P95", 950), ("P99", 990), ("P999", 999)] {
         set(format!("{name}.{suffix}Us"), micros(timings.quantile(per_mille)));
     }
-}
-
-/// The same as Prometheus text.
-pub fn prometheus(values: &BTreeMap<String, f64>) -> String {
-    let mut out = String::new();
-    for (name, value) in values {
-        let name: String = name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
-        writeln!(out, "# TYPE {name} gauge\n{name} {value}").expect("writing to a string cannot fail");
-    }
-    out
 }
 
 /// Counts fit a double up to 2^53, far beyond what is counted here.

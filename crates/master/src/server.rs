@@ -9,6 +9,7 @@ pub mod state;
 use crate::admin::audits::Audits;
 use crate::admin::backup::Backups;
 use crate::admin::compaction::Compactions;
+use crate::audit_log;
 use crate::config::MasterConfig;
 use crate::core::{Core, CoreConfig};
 use crate::driver::{Driver, Handle, Progress, channel};
@@ -23,6 +24,7 @@ use crate::service::worker_master::WorkerService;
 use crate::ufs::opener::Opener;
 use crate::ufs::root_settings;
 use crate::ufs::stores::Stores;
+use crate::ui::Ui;
 use journal::{Boot, Node};
 use leadership::wait_for_lead;
 use membership::{join_group, members_of, node_config, reduce_to};
@@ -73,6 +75,7 @@ pub struct Master {
     fatal: watch::Receiver<Option<String>>,
     fetched: watch::Receiver<Option<Snapshot>>,
     supervisor: Option<Supervisor>,
+    _audit_writer: Option<audit_log::Writer>,
 }
 
 impl Master {
@@ -122,6 +125,8 @@ impl Master {
         let cluster = if config.has_peers() { ClusterId(entropy.next_u128()) } else { recovered.cluster };
         let tail = recovered.last().0.saturating_sub(applied.0);
         let (shared, namespace) = publish(&config, state.clone(), clock.clone(), entropy.clone())?;
+        let audit_writer = config.audit_log.clone().map(|it| audit_log::Writer::start(shared.audit_log.clone(), it));
+        let audit_writer = audit_writer.transpose()?;
         let boot = Boot { applied, now: clock.monotonic(), seed: entropy.next_u64() };
         let mut members = members_of(&config, &*state, group.as_ref())?;
         let recover = config.group.as_ref().is_some_and(|group| group.recover);
@@ -141,6 +146,7 @@ impl Master {
                     group,
                     own_address: told.own.clone(),
                     priority: told.priority,
+                    web_port: web_addr.port(),
                     members: Arc::new(members),
                     metastore_dir: config.metastore_dir.clone(),
                     store: config.metastore.name(),
@@ -196,13 +202,16 @@ impl Master {
         background.spawn(crate::background::run(fs.clone()));
         let backups = Arc::new(Backups::new(shared.clone(), stores.clone(), key.clone()));
         let audits = Arc::new(Audits::new(handle.clone()));
-        let operators = AdminService {
+        let operators = Arc::new(AdminService {
             fs: fs.clone(),
             stores: stores.clone(),
             backups,
             audits,
             compactions: Compactions::default(),
-        };
+            web_addr,
+        });
+        let ui = Arc::new(Ui::new(operators.clone()));
+        background.spawn(ui.health().run(rpc.local_addr()));
         let gate = Arc::new(WorkerService::new(handle.clone(), stores, &key, groups.clone()));
         let workers = WorkerMasterServer::from_arc(gate).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let routes = Routes::new().service(workers);
@@ -220,7 +229,8 @@ impl Master {
         };
         let rooms = look_at_disks(shared.rooms.clone(), config.journal_dir.clone(), config.metastore_dir.clone());
         let rooms = tokio::spawn(rooms);
-        let pages = crate::service::web::routes(shared.clone());
+        let pages = crate::service::web::routes(shared.clone()).merge(crate::ui::routes(ui));
+        let pages = pages.into_make_service_with_connect_info::<SocketAddr>();
         let web = tokio::spawn(async move {
             if let Err(err) = axum::serve(web, pages).await {
                 tracing::error!(%err, "the web server stopped");
@@ -238,6 +248,7 @@ impl Master {
             fatal: fatal_seen,
             fetched,
             supervisor,
+            _audit_writer: audit_writer,
         })
     }
 
@@ -314,6 +325,7 @@ impl Master {
     /// Hands the lead over, stops accepting, lets calls end within `drain`, flushes so that the next start replays nothing, and ends.
     pub async fn stop(mut self, drain: Duration) -> Result<(), Error> {
         self.background.shutdown().await;
+        crate::savings::save_before_leaving(&self.handle).await;
         if self.hand_over().await {
             tokio::time::sleep(CALLERS_LEAVE_WITHIN).await;
         }

@@ -15,6 +15,7 @@ pub mod metrics;
 pub mod namespace;
 mod persistence;
 mod responses;
+pub mod savings;
 pub mod sessions;
 pub mod trees;
 pub mod version;

@@ -2,6 +2,7 @@
 
 use crate::active_sync::ActiveSync;
 use crate::admin::statistics::Known;
+use crate::audit_log::AuditLog;
 use crate::background::Timers;
 use crate::config::MasterConfig;
 use crate::core::PeerStatus;
@@ -14,6 +15,7 @@ use crate::ha::disk_space::DiskSpace;
 use crate::ha::shared_journal::Status;
 use crate::jobs::Dispatcher;
 use crate::metrics::Metrics;
+use crate::savings::Ledger;
 use crate::ufs::persist_backoff::PersistBackoff;
 use crate::ufs::skipped_keys::SkippedKeys;
 use crate::ufs::uploads::Uploads;
@@ -116,9 +118,11 @@ pub struct Shared {
     pub rooms: Arc<DiskSpace>,
     pub shared_journal: Status,
     pub authority: Authority,
+    pub audit_log: Arc<AuditLog>,
     pub clock: Arc<dyn Clock>,
     pub entropy: Arc<dyn Entropy>,
     pub metrics: Metrics,
+    pub savings: Ledger,
     pub started: Monotonic,
     counters: RwLock<Option<Arc<meta::Counters>>>,
     applied: AtomicU64,
@@ -160,10 +164,12 @@ impl Shared {
             rooms: Arc::default(),
             shared_journal: Status::default(),
             authority,
+            audit_log: Arc::new(AuditLog::new(config.audit_log.is_some(), clock.clone())),
             started: clock.monotonic(),
             clock,
             entropy,
             metrics: Metrics::default(),
+            savings: Ledger::default(),
             counters: RwLock::default(),
             applied: AtomicU64::new(applied.0),
             leads: AtomicBool::new(false),
@@ -239,6 +245,10 @@ impl Shared {
 
     pub fn check_jobs(&self, what: &str) -> Result<(), Error> {
         self.check_rules(what, meta::RULES_JOBS, "upgrade the other masters first")
+    }
+
+    pub fn check_usage(&self) -> Result<(), Error> {
+        self.check_rules("usage records", meta::RULES_USAGE, "upgrade the other masters first")
     }
 
     pub fn check_pins(&self) -> Result<(), Error> {

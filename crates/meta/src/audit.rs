@@ -569,6 +569,10 @@ fn state_record(key: &[u8], value: &Bytes) -> Result<(), Odd> {
         read_record::<crate::SyncPoints>(value).map(drop)
     } else if key.starts_with(crate::TTL_PREFIX) {
         read_record::<crate::TtlRule>(value).map(drop)
+    } else if key.starts_with(crate::savings::USAGE_PREFIX) {
+        read_record::<crate::UsageBucket>(value).map(drop)
+    } else if key == crate::savings::USAGE_SEQUENCE_KEY {
+        read_record::<crate::savings::UsageSequence>(value).map(drop)
     } else if key == LEFTOVERS_KEY {
         read_record::<Leftovers>(value).map(drop)
     } else if key == job::JOB_TABLE_KEY {

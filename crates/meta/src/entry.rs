@@ -14,7 +14,7 @@ use types::{
 };
 
 /// Newest version of the rules of `apply` this release knows.
-pub const RULES_VERSION: u32 = 11;
+pub const RULES_VERSION: u32 = 12;
 /// In force until an entry raises them, whatever release began the log.
 pub const FIRST_RULES: u32 = 1;
 /// From these on a persist that waits for another try is tried at once when it is asked for.
@@ -43,6 +43,8 @@ pub const RULES_UFS_SAFETY: u32 = 9;
 pub const RULES_NATIVE: u32 = 10;
 /// Feature level of background jobs, replication bounds, TTLs and active sync.
 pub const RULES_JOBS: u32 = 11;
+/// Feature level of the usage history behind the savings report.
+pub const RULES_USAGE: u32 = 12;
 
 /// Ids the leader gives to what an entry may make: `count` inode ids from `inode` and as many containers from
 /// `container`. A rejected entry consumes them too.
@@ -115,6 +117,7 @@ pub enum Op {
     Job(Box<crate::job::JobOp>),
     ActiveSync(crate::ActiveSyncOp),
     Ttl(crate::TtlOp),
+    RecordUsage(crate::RecordUsage),
 }
 
 /// The result of one step of a rename or delete. Done::Pending while the operation continues. Ids: 1 with copies.

@@ -102,6 +102,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Op) -> Outcome {
         Op::AccessKey(op) => crate::access_keys::apply(step, op),
         Op::ActiveSync(op) => active_sync::apply(step, op),
         Op::Ttl(op) => ttl::apply(step, op),
+        Op::RecordUsage(op) => crate::savings::apply(step, op),
         Op::Job(op) => job::apply(step, op),
         Op::RestrictCache(op) => restrict_cache::apply(step, op),
         Op::ShareCache(op) => share_cache::apply(step, op),

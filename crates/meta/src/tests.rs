@@ -20,5 +20,6 @@ mod operations;
 mod permissions;
 mod persists;
 mod reads;
+mod savings;
 mod workers;
 mod world;

@@ -14,6 +14,7 @@ pub mod load_metadata;
 pub mod mode;
 pub mod operation_id;
 pub mod read_policy;
+pub mod usage;
 pub mod write_type;
 
 use types::ErrorKind;

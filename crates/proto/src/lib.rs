@@ -13,8 +13,10 @@ mod generated {
 mod calls;
 mod codec;
 pub mod convert;
+mod observed;
 
 pub use calls::{Calls, Unary};
+pub use observed::{Observed, Observer, Reply};
 
 /// Shared types of the official contract.
 pub use generated::com::qcloud::cos::goosefs::grpc;

@@ -29,12 +29,13 @@ pub use grpc::connect::{CHANNEL_ID, Connection, Identity, Service, connect_apart
 pub use grpc::pool::{MAX_ADDRESSES, Pool};
 pub use grpc::routes::{Answer, Body, Routes};
 pub use native::{
-    BlockConnection, Checksums, Content, Expected, FdLease, Intake, LOANS_AT_ONCE, LeaseClient, LeaseSocket, Lent,
-    MAX_CALLS, NativeConnection, NativeService, Near, Opening, Part, Parts, SEND_BYTES, Turn, Watch, is_in_memory,
-    make_room, wire,
+    BlockConnection, Checksums, Content, Expected, FdLease, Intake, LOANS_AT_ONCE, LeaseClient, LeaseHolder,
+    LeaseSocket, LeaseUse, Lent, MAX_CALLS, NativeConnection, NativeService, Near, Opening, Part, Parts, SEND_BYTES,
+    Turn, Watch, is_in_memory, make_room, wire,
 };
 pub use retry::{RetryPolicy, Try, retry};
 pub use server::calls::calls_here;
+pub use server::latencies::CallLatencies;
 pub use server::load_shedder::LoadShedder;
 pub use server::{Core, MAX_ANSWER_BYTES, MAX_MESSAGE_BYTES, Overload, Paced, Running, Server, ServerConfig, Stopping};
 pub use status::{MAX_STATUS_BYTES, is_answer, is_void, kind_of, status, unanswered, void};

@@ -21,7 +21,7 @@ pub use checksums::{Checksums, Expected};
 pub use client::{NativeConnection, Watch};
 pub use lease_client::{LeaseClient, Lent};
 pub(crate) use lease_server::serve as serve_loans;
-pub use lease_server::{FdLease, LOANS_AT_ONCE, LeaseSocket, is_in_memory};
+pub use lease_server::{FdLease, LOANS_AT_ONCE, LeaseHolder, LeaseSocket, LeaseUse, is_in_memory};
 pub use read_client::{BlockConnection, Near};
 pub use read_server::{Content, Part, Parts, Turn};
 pub use server::NativeService;

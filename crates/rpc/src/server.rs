@@ -7,6 +7,7 @@ pub mod calls;
 mod connection;
 mod core;
 mod dedicated;
+pub mod latencies;
 pub mod load_shedder;
 mod overload;
 mod preface;

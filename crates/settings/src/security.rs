@@ -27,12 +27,6 @@ const UNSUPPORTED: &[Protection] = &[
         feature: "custom group mapping",
     },
     Protection {
-        key: "goosefs.master.audit.logging.enabled",
-        roles: &[Role::Master],
-        accepted: &["false"],
-        feature: "audit logging",
-    },
-    Protection {
         key: "goosefs.master.mount.table.root.readonly",
         roles: &[Role::Master],
         accepted: &["false"],

@@ -136,7 +136,7 @@ const PAGE_CACHE: &str = "this client has no local page cache.";
 const NO_TTL: &str = "Set a TTL on the directory with `goosefs fs setTtl`; it applies to each new file.";
 const KERBEROS: &str = "it applies only to authentication type KERBEROS, which is rejected.";
 const METADATA_CACHE: &str = "this client has no metadata cache.";
-const PUSHGATEWAY: &str = "metrics are scraped from /metrics/prometheus/ of master and worker.";
+const PUSHGATEWAY: &str = "Prometheus scrapes /metrics on every server.";
 
 /// Every key, in the order of the manual.
 #[rustfmt::skip] // one row, one line
@@ -153,7 +153,8 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.master.rpc.port", PORT, "9200", All, "Master port for client requests."),
     row("goosefs.master.rpc.addresses", Addresses, "", All, "All masters, as host:port. If unset, goosefs.master.rpc.port on the hosts of goosefs.master.embedded.journal.addresses, or else on goosefs.master.hostname."),
     row("goosefs.master.web.bind.host", Text, "0.0.0.0", Master, "Address the master's web port listens on."),
-    row("goosefs.master.web.port", PORT, "9201", Master, "Master HTTP port for health checks and metrics."),
+    row("goosefs.master.web.port", PORT, "9201", Master, "Master HTTP port for the web UI, health checks and metrics."),
+    row("goosefs.master.web.session.lifetime", Duration, "12h", Master, "How long a login to the web UI lasts."),
     row("goosefs.master.web.hostname", Text, "", Nobody, "the web server uses goosefs.master.hostname."),
     row("goosefs.master.internal.rpc.port", PORT, "9212", Servers, "Master port for worker requests."),
     row("goosefs.master.internal.rpc.addresses", Addresses, "", Worker, "Worker-facing addresses of all masters, as host:port. If unset, goosefs.master.internal.rpc.port on the hosts of goosefs.master.rpc.addresses."),
@@ -204,6 +205,12 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.master.metadata.sync.ufs.prefetch.pool.size", "metadata loads are tasks, not threads."),
     row("goosefs.master.persistence.initial.wait.time", Duration, "1s", Master, "Delay between the completion of an ASYNC_THROUGH file and its first upload attempt."),
     row("goosefs.master.persistence.max.concurrent", COUNT, "64", Master, "Maximum number of concurrent asynchronous uploads in the cluster."),
+    row("goosefs.master.savings.save.interval", Duration, "1min", Master, "Time between two saves of the savings report's counts. A crash of the leader loses the counts since the last save."),
+    row("goosefs.master.savings.currency", Text, "USD", Master, "Currency of the prices in the savings report. It is only a label."),
+    row("goosefs.master.savings.price.get", Kind::Price, "0.0004", Master, "Price of 1,000 GET or HEAD requests to an under store. The default is an example; set your provider's price."),
+    row("goosefs.master.savings.price.list", Kind::Price, "0.005", Master, "Price of 1,000 LIST requests to an under store. The default is an example."),
+    row("goosefs.master.savings.price.traffic", Kind::Price, "0.02", Master, "Price of reading one GiB from an under store. The default is an example; use 0 if traffic is free."),
+    row("goosefs.master.savings.price.cache", Kind::Price, "0.08", Master, "Price of one GiB of cache capacity for a month. The default is an example; include the share of the hosts."),
     row("goosefs.master.ttl.checker.interval", Duration, "1h", Master, "Time between checks for expired files. -1 suspends all TTLs.").alias(&["goosefs.master.ttl.checker.interval.ms"]),
     row("goosefs.master.ufs.active.sync.interval", Duration, "30s", Master, "Time between the starts of two listings of a sync point."),
     row("goosefs.master.ufs.active.sync.webhook.token", Text, "", Master, "Bearer token for event notifications sent to /sync/events on the web port. Empty turns the webhook off.").secret(),
@@ -215,7 +222,10 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.master.startup.block.integrity.check.enabled", "blocks without a file are found when workers report them."),
     unneeded("goosefs.master.periodic.block.integrity.check.interval", "blocks without a file are found when workers report them."),
     row("goosefs.master.replication.check.interval", Duration, "1min", Master, "Interval between checks of the bounds set by `fs setReplication`. With -1, they are checked only when the bounds, the workers or the leader change."),
-    unneeded("goosefs.master.audit.logging.enabled", "audit logging is not supported; true is rejected."),
+    row("goosefs.master.audit.logging.enabled", Bool, "false", Master, "Whether the master writes one JSON line for each metadata operation."),
+    row("goosefs.master.audit.logging.file", Path, "", Master, "The audit log. If unset, master_audit.log in goosefs.logs.dir, or else in the directory logs below goosefs.work.dir."),
+    row("goosefs.master.audit.logging.max.size", Bytes, "100MB", Master, "Size at which the audit log is rotated. At least 4KB."),
+    row("goosefs.master.audit.logging.max.files", Kind::Int { min: 1, max: 1000 }, "10", Master, "Number of rotated audit logs to keep."),
     row("goosefs.master.rpc.executor.core.pool.size", Kind::Int { min: 0, max: 1024 }, "0", Master, "Number of RPC threads. 0 means one per core."),
     unneeded("goosefs.master.rpc.executor.max.pool.size", "the thread count is fixed by goosefs.master.rpc.executor.core.pool.size."),
     row("goosefs.master.security.impersonation.{name}.users", Text, "", Servers, "Users that the named proxy user may act as, separated by commas, or * for all. Set it on masters and workers."),

@@ -21,6 +21,8 @@ pub enum Kind {
     Ratio,
     /// A number of 1 or more.
     Factor,
+    /// An amount of money, 0 or more.
+    Price,
     Text,
     /// A file or directory; `~` is the home directory.
     Path,
@@ -47,7 +49,7 @@ pub enum Value {
     Duration(Option<Duration>),
     Bool(bool),
     Int(i64),
-    /// Of a factor, too.
+    /// Also a factor or a price.
     Ratio(f64),
     Text(String),
     List(Vec<String>),
@@ -65,6 +67,7 @@ impl Kind {
             Kind::Int { min, max } => text.parse().ok().filter(|number| (min..=max).contains(number)).map(Value::Int),
             Kind::Ratio => text.parse().ok().filter(|ratio| (0.0..=1.0).contains(ratio)).map(Value::Ratio),
             Kind::Factor => text.parse().ok().filter(|factor| (1.0..=1e9).contains(factor)).map(Value::Ratio),
+            Kind::Price => text.parse().ok().filter(|price| (0.0..=1e9).contains(price)).map(Value::Ratio),
             Kind::Text => Some(Value::Text(text.to_owned())),
             Kind::Path => Some(Value::Text(expand_home(text))),
             Kind::List => Some(Value::List(items(text).map(expand_home).collect())),
@@ -90,6 +93,7 @@ impl Kind {
             },
             Kind::Ratio => "a number from 0 to 1".into(),
             Kind::Factor => "a number, 1 or more".into(),
+            Kind::Price => "a price such as 0.01, without a currency".into(),
             Kind::Text => "text".into(),
             Kind::Path => "a path".into(),
             Kind::List => "values separated by commas".into(),
@@ -107,6 +111,7 @@ impl Kind {
             Kind::Int { .. } => "int",
             Kind::Ratio => "ratio",
             Kind::Factor => "factor",
+            Kind::Price => "price",
             Kind::Text => "string",
             Kind::Path => "path",
             Kind::List => "list",

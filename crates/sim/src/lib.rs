@@ -132,7 +132,7 @@ impl Plan {
 
     /// What a master says of itself to others.
     fn said(&self) -> Said {
-        Said { rules: if self.first_rules { meta::FIRST_RULES } else { meta::RULES_VERSION }, priority: 0 }
+        Said { rules: if self.first_rules { meta::FIRST_RULES } else { meta::RULES_VERSION }, priority: 0, web_port: 0 }
     }
 
     /// How long a cluster without faults may take until all is well. What a master waits for, it waits for by its own

@@ -19,6 +19,7 @@ mod size;
 mod text;
 mod time;
 mod timings;
+mod usage;
 
 #[cfg(test)]
 #[global_allocator]
@@ -39,4 +40,5 @@ pub use secret::Secret;
 pub use size::{signed_size, size};
 pub use text::Text;
 pub use time::{AgeMs, Monotonic, UnixMs};
-pub use timings::Timings;
+pub use timings::{Histogram, Timings};
+pub use usage::{Usage, UsageMeter};

@@ -18,6 +18,18 @@ pub struct Timings {
     sum_us: AtomicU64,
 }
 
+/// The bounds of a [`Histogram`] are these powers of two of a microsecond: 16 µs to 67 s.
+const HISTOGRAM_POWERS: std::ops::RangeInclusive<u32> = 4..=26;
+
+/// A snapshot of [`Timings`] with the buckets that are exported to Prometheus.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Histogram {
+    pub sum_seconds: f64,
+    pub count: u64,
+    /// Upper bounds in seconds, the last one infinite, with counts that are not cumulative.
+    pub buckets: Vec<(f64, u64)>,
+}
+
 impl Default for Timings {
     fn default() -> Timings {
         Timings { buckets: [const { AtomicU64::new(0) }; BUCKETS], count: AtomicU64::new(0), sum_us: AtomicU64::new(0) }
@@ -39,6 +51,17 @@ impl Timings {
     /// All of them together.
     pub fn sum(&self) -> Duration {
         Duration::from_micros(self.sum_us.load(Relaxed))
+    }
+
+    pub fn histogram(&self) -> Histogram {
+        let bounds = HISTOGRAM_POWERS.map(|power| (f64::from(1_u32 << power) / 1e6, bucket(1 << power)));
+        let (mut buckets, mut start) = (Vec::new(), 0);
+        for (bound, end) in bounds.chain([(f64::INFINITY, BUCKETS)]) {
+            buckets.push((bound, self.buckets[start..end].iter().map(|count| count.load(Relaxed)).sum::<u64>()));
+            start = end;
+        }
+        let count = buckets.iter().map(|(_, count)| count).sum();
+        Histogram { sum_seconds: self.sum().as_secs_f64(), count, buckets }
     }
 
     /// What `per_mille` of the durations do not exceed, rounded up by an eighth at most; zero without any.
@@ -81,6 +104,15 @@ mod tests {
             assert!(at == 0 || upper(at - 1) < micros, "{micros} is in the first that takes it");
         }
         assert_eq!(bucket(u64::MAX), BUCKETS - 1);
+    }
+
+    #[test]
+    fn a_histogram_counts_each_duration_below_its_bound() {
+        let timings = Timings::default();
+        [0, 15, 16, 1_023, 100_000_000].into_iter().for_each(|micros| timings.record(Duration::from_micros(micros)));
+        let Histogram { count, mut buckets, .. } = timings.histogram();
+        buckets.retain(|(_, count)| *count > 0);
+        assert_eq!((count, buckets), (5, vec![(16e-6, 2), (32e-6, 1), (1024e-6, 1), (f64::INFINITY, 1)]));
     }
 
     #[test]

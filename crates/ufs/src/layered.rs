@@ -136,6 +136,14 @@ impl Layered {
         Layered { transfers: inner.with_request_policy(RequestPolicy(Some(core.clone()))), inner, core }
     }
 
+    /// Counts the store's requests and bytes in `meter`.
+    pub fn metered(self, meter: Arc<types::UsageMeter>) -> Layered {
+        if !self.inner.attach_meter(&meter) {
+            self.core.metrics.attach_meter(meter);
+        }
+        self
+    }
+
     /// What was counted so far; shared and live.
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.core.metrics

@@ -14,6 +14,7 @@ mod delete;
 mod fail;
 mod headers;
 mod list;
+mod metered;
 mod multipart;
 mod network;
 mod options;
@@ -54,7 +55,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
-use types::{Fingerprint, Mode, UnixMs};
+use types::{Fingerprint, Mode, UnixMs, UsageMeter};
 
 /// Longest key, prefix included, that S3 takes; COS takes a little less and says so itself.
 const OBJECT_KEY_BYTES_MAX: usize = 1024;
@@ -81,6 +82,7 @@ struct Bucket {
     is_accelerated: OnceCell<bool>,
     options: BucketOptions,
     transport: HttpTransporter,
+    meter: metered::MeterSlot,
     service: Servicer,
     context: OperationContext,
     redactor: Redactor,
@@ -97,7 +99,9 @@ impl ObjectStore {
     ) -> Result<ObjectStore, UfsError> {
         let operator = Operator::new(service).map_err(|error| bad_setting(uri, redactor.clean(error.message())))?;
         let options = signed.options.clone();
-        let transport = HttpTransporter::new(transport::Strict::new(signed));
+        let meter = metered::MeterSlot::default();
+        let network = HttpTransporter::new(metered::Metered { network: signed.network, meter: meter.clone() });
+        let transport = HttpTransporter::new(transport::Strict::new(sign::Signed { network, ..signed }));
         let bucket = Bucket {
             uri: uri.to_string().into(),
             name: uri.bucket.clone(),
@@ -109,6 +113,7 @@ impl ObjectStore {
             options,
             context: operator.context().with_http_transport(transport.clone()),
             transport,
+            meter,
             service: operator.into_parts().1,
             redactor,
         };
@@ -362,6 +367,10 @@ impl UnderStore for ObjectStore {
 
     fn with_request_policy(&self, policy: RequestPolicy) -> Option<Arc<dyn UnderStore>> {
         Some(Arc::new(ObjectStore { bucket: self.bucket.clone(), policy }))
+    }
+
+    fn attach_meter(&self, meter: &Arc<UsageMeter>) -> bool {
+        self.bucket.meter.set(meter.clone()).is_ok()
     }
 
     async fn list_versions(&self, dir: &Key, after: Option<&str>, limit: usize) -> Result<VersionPage, UfsError> {

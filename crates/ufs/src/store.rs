@@ -346,6 +346,12 @@ pub trait UnderStore: Send + Sync + 'static {
         None
     }
 
+    /// Makes the store count its network requests in `meter`. `false` means that it does not, and [`crate::Layered`]
+    /// counts one request for each operation instead.
+    fn attach_meter(&self, _meter: &Arc<types::UsageMeter>) -> bool {
+        false
+    }
+
     /// Changes owner, group or permission bits, except of a link. `Unsupported` unless [`Capabilities::modes`].
     async fn set_attributes(&self, key: &Key, attributes: &Attributes) -> Result<(), UfsError>;
 

@@ -9,3 +9,4 @@ pub(crate) mod peers;
 pub(crate) mod repair;
 pub(crate) mod resolve;
 pub(crate) mod resolve_batch;
+mod usage;

@@ -4,23 +4,29 @@ pub(crate) mod namespaces;
 
 use crate::block_store::DirectoryReport;
 use crate::metrics::namespaces::Namespaces;
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
+use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet};
+use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use proto::admin::NamespaceUse;
 use std::fmt::Write;
+use std::sync::Arc;
+use std::time::Duration;
+use types::{Histogram, Timings};
 
 macro_rules! metrics {
     (counters { $($counter:ident $counter_name:literal $counter_help:literal;)* }
-     gauges { $($gauge:ident $gauge_name:literal $gauge_help:literal;)* }) => {
+     gauges { $($gauge:ident $gauge_name:literal $gauge_help:literal;)* }
+     latencies { $($latency:ident $latency_name:literal $latency_help:literal;)* }) => {
         /// All of a worker's metrics. Counters never fall while the process lives.
         #[derive(Default)]
         pub struct Metrics {
             $(#[doc = $counter_help] pub $counter: Counter,)*
             $(#[doc = $gauge_help] pub $gauge: Gauge,)*
+            $(#[doc = $latency_help] pub $latency: Latency,)*
             /// The same by namespace, as far as it is counted so.
             pub spaces: Namespaces,
         }
@@ -30,6 +36,7 @@ macro_rules! metrics {
                 let mut registry = Registry::with_prefix("goosefs_worker");
                 $(registry.register($counter_name, $counter_help, self.$counter.clone());)*
                 $(registry.register($gauge_name, $gauge_help, self.$gauge.clone());)*
+                $(registry.register($latency_name, $latency_help, self.$latency.clone());)*
                 registry
             }
 
@@ -99,6 +106,33 @@ metrics! {
         kept_bytes "kept_bytes" "Bytes of non-evictable blocks, including reservations";
         blocks "blocks" "Blocks on this worker";
         registered "registered" "1 while a master accepts this worker's heartbeats";
+    }
+    latencies {
+        read_hit_seconds "read_hit_seconds" "Time from a read request to its first bytes, on a cache hit";
+        read_miss_seconds "read_miss_seconds" "Time from a read request to its first bytes, on a cache miss";
+        fetch_seconds "fetch_seconds" "Time until an under store responds to a ranged read, retries included";
+        heartbeat_seconds "heartbeat_seconds" "Duration of heartbeats that a master acknowledged";
+    }
+}
+
+/// A latency histogram that takes no lock on the read path. Clones share their counts.
+#[derive(Clone, Debug, Default)]
+pub struct Latency(Arc<Timings>);
+
+impl Latency {
+    pub fn record(&self, duration: Duration) {
+        self.0.record(duration);
+    }
+}
+
+impl EncodeMetric for Latency {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> std::fmt::Result {
+        let Histogram { sum_seconds, count, buckets } = self.0.histogram();
+        encoder.encode_histogram::<NoLabelSet>(sum_seconds, count, &buckets, None)
+    }
+
+    fn metric_type(&self) -> MetricType {
+        MetricType::Histogram
     }
 }
 

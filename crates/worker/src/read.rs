@@ -100,6 +100,7 @@ pub struct BlockRead {
     /// Of the file's namespace.
     gains: Arc<NamespaceStats>,
     spec: ReadSpec,
+    opened_at: Instant,
     /// Of the block in its file.
     place: Range<u64>,
     at: u64,
@@ -151,6 +152,7 @@ impl Drop for BlockRead {
         }
         if self.committed && !self.spec.loads {
             self.gains.ended(!self.missed, self.elsewhere());
+            self.gains.count_usage(0, 1, !self.missed, self.elsewhere());
         }
         let (block, unasked, read_to) = (self.spec.block, self.reads.store.unasked(), self.read_to());
         if !self.spec.expected && self.committed {
@@ -174,7 +176,7 @@ impl BlockRead {
         who: impl Into<Arc<Principal>>,
         spec: ReadSpec,
     ) -> Result<BlockRead, WorkerError> {
-        let who = who.into();
+        let (who, opened_at) = (who.into(), Instant::now());
         let facts = reads.resolver.for_read(&who, spec.block.container()).await?;
         let gains = reads.metrics.spaces.of(facts.mount);
         let mut read = BlockRead {
@@ -204,6 +206,7 @@ impl BlockRead {
             facts,
             gains,
             spec,
+            opened_at,
         };
         read.reads.metrics.active_reads.inc();
         read.reads.metrics.read_streams.inc();
@@ -429,6 +432,11 @@ impl BlockRead {
             let counter = if found { &metrics.read_cached_bytes } else { &metrics.read_store_bytes };
             counter.inc_by(count);
             self.gains.gave(count, found, self.elsewhere());
+            self.gains.count_usage(count, 0, found, self.elsewhere());
+            if !self.committed {
+                let latency = if found { &metrics.read_hit_seconds } else { &metrics.read_miss_seconds };
+                latency.record(self.opened_at.elapsed());
+            }
         }
         self.missed |= !found;
     }

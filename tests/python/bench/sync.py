@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from bench import harness
 from bench.harness import Figure, RemoteStore, Run
 from conftest import eventually
-from freshness.support import INTERVAL, WEBHOOK_ONLY, metric, notifying_bucket, start_sync, sync_point
+from freshness.support import INTERVAL, NO_USAGE_ENTRIES, WEBHOOK_ONLY, metric, notifying_bucket, start_sync, sync_point
 from stores.cluster import Cluster
 from stores.s3 import Bucket
 
@@ -31,7 +31,7 @@ def webhook(run: Run) -> Iterator[Figure]:
 def polling(run: Run) -> Iterator[Figure]:
     objects = run.scaled(OBJECTS)
     run.bucket.put_many({f"day={number % 100}/part-{number}": b"x" for number in range(objects)})
-    cluster = run.cluster({INTERVAL: f"{INTERVAL_SECONDS}s"})
+    cluster = run.cluster({INTERVAL: f"{INTERVAL_SECONDS}s"} | NO_USAGE_ENTRIES)
     start_sync(cluster, "/data")
 
     await_next_poll(cluster)

@@ -9,6 +9,7 @@ from stores.s3 import Bucket, Server
 INTERVAL = "goosefs.master.ufs.active.sync.interval"
 TOKEN = "test-webhook-token"
 WEBHOOK_ONLY = {INTERVAL: "1d", "goosefs.master.ufs.active.sync.webhook.token": TOKEN}
+NO_USAGE_ENTRIES = {"goosefs.master.savings.save.interval": "1d"}
 NO_LOAD = "-Dgoosefs.user.file.metadata.load.type=NEVER"
 
 

@@ -12,6 +12,7 @@ from conftest import eventually
 from freshness.support import (
     INTERVAL,
     NO_LOAD,
+    NO_USAGE_ENTRIES,
     TOKEN,
     WEBHOOK_ONLY,
     await_round,
@@ -27,7 +28,7 @@ from freshness.support import (
 
 @pytest.fixture
 def cluster(start_cluster):
-    return start_cluster({INTERVAL: "200ms"})
+    return start_cluster({INTERVAL: "200ms"} | NO_USAGE_ENTRIES)
 
 
 def await_poll(cluster):

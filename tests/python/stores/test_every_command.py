@@ -158,6 +158,7 @@ TRANSCRIPTS = {
     "fsadmin persist retry": [("fsadmin persist retry", "no failed upload")],
     "fsadmin persist resolve": [("fsadmin persist resolve --keep store {d}/f", 1), ("fs cat {d}/f", "^hello$")],
     "fsadmin reloadWorker": [("fsadmin reloadWorker --json", r'"changes":\[\].*{state}/cache')],
+    "fsadmin ui": [("fsadmin ui", r"^http://127.0.0.1:\d+/login\?token=[\w-]+$")],
     "fsadmin report": [("fsadmin report", "Live Workers: 1$")],
     "fsadmin report summary": [("fsadmin report summary --json", '"liveWorkers":1,')],
     "fsadmin report capacity": [("fsadmin report capacity", "^{worker} +LIVE .* 256.00MB")],
@@ -165,6 +166,7 @@ TRANSCRIPTS = {
     "fsadmin report ufs": [("fsadmin report ufs", "{store}/? +on +{d} ")],
     "fsadmin report metadata": [("fsadmin report metadata", "Inodes: [1-9]")],
     "fsadmin report cache": [("fsadmin report cache", r"^{worker} +\d+")],
+    "fsadmin report savings": [("fsadmin report savings --period 1h", "Estimated Saving: .* USD$")],
     "fsadmin report jobservice": [("fsadmin report jobservice", r"^Worker {worker}: \d+ running")],
 }
 

@@ -1,8 +1,8 @@
 //! `cargo xtask bench`: runs the benchmarks, prints the figures, and saves them in the target directory.
 
 use crate::bench::{
-    Figure, Ground, advisor, cold, group, load, metacache, metadata, overload, own_reads, own_writes, past, pieces,
-    rebuild, remote, scale, script, slow_readers, start, warm, ways, wire,
+    Figure, Ground, advisor, audit_log, cold, group, load, metacache, metadata, overload, own_reads, own_writes, past,
+    pieces, rebuild, remote, scale, script, slow_readers, start, warm, ways, wire,
 };
 use crate::{machine, tree};
 use anyhow::{Context, Result, bail};
@@ -15,8 +15,9 @@ use std::time::{Duration, Instant};
 const FILES: u64 = 1_000_000;
 const MANY_FILES: u64 = 10_000_000;
 const FAILOVERS: usize = 50;
-/// The targets of these parts depend on spare cores for MinIO and the proxy, so missing one is not a failure.
-const ADVISORY: &[&str] = &[remote::POINT, "spark", "fuse", "s3", "jobs", "sync", "hdfs", "zookeeper"];
+/// The targets of these parts depend on spare cores for clients, MinIO and the proxy, so missing one is not a failure.
+const ADVISORY: &[&str] =
+    &[remote::POINT, "savings", "spark", "fuse", "s3", "jobs", "web", "audit log", "sync", "hdfs", "zookeeper"];
 
 /// One group of figures.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -43,12 +44,18 @@ pub enum Part {
     S3,
     /// Delay until active sync shows an outside change; about 2 minutes
     Sync,
+    /// File-browser pages by directory size; about 2 minutes
+    Web,
+    /// Metadata throughput with and without the audit log
+    AuditLog,
     /// Spark queries and an ETL job on MinIO, against the bare connector; about 6 minutes
     Spark,
     /// Load jobs against rclone, their memory, and their effect on warm reads; about 4 minutes
     Jobs,
     /// Cold reads from HDFS against Hadoop's own client; about 2 minutes
     Hdfs,
+    /// Store traffic and cost for a skewed mix of ETL, BI and training reads, at four cache sizes; about 2 minutes
+    Savings,
     /// Under-store fallback with a hung or slow worker, against a direct GET
     Past,
     /// Random reads: bytes fetched when cold, and speed when warm
@@ -149,9 +156,12 @@ impl Bench {
                     Part::S3 => script::measure("s3", &ground, &self.remote),
                     Part::Zookeeper => script::measure("zookeeper", &ground, &self.remote),
                     Part::Sync => script::measure("sync", &ground, &self.remote),
+                    Part::Web => script::measure("web", &ground, &self.remote),
+                    Part::AuditLog => Box::pin(audit_log::measure(&ground)).await,
                     Part::Spark => script::measure("spark", &ground, &self.remote),
                     Part::Jobs => script::measure("jobs", &ground, &self.remote),
                     Part::Hdfs => script::measure("hdfs", &ground, &self.remote),
+                    Part::Savings => script::measure("savings", &ground, &self.remote),
                     Part::Past => Box::pin(past::measure(&ground)).await,
                     Part::Pieces => Box::pin(pieces::measure(&ground)).await,
                     Part::Fuse => script::measure("fuse", &ground, &self.remote),

@@ -123,7 +123,8 @@ impl Demo {
         if self.once {
             return Ok(());
         }
-        self.suggest_commands(&cluster, &proxy, &items[0]);
+        let (login, _) = cluster.client().await?.web_login().await.context("request a login link")?;
+        self.suggest_commands(&cluster, &proxy, &items[0], &login);
         std::future::pending().await
     }
 
@@ -200,23 +201,21 @@ impl Demo {
         Ok(passes)
     }
 
-    fn suggest_commands(&self, cluster: &Cluster, proxy: &FaultProxy, example: &Item) {
+    fn suggest_commands(&self, cluster: &Cluster, proxy: &FaultProxy, example: &Item, login: &str) {
         let binary = shell_word(&self.binary.to_string_lossy());
         let option = if cluster.rpc == 9200 {
             String::new()
         } else {
             format!(" -Dgoosefs.master.rpc.addresses=127.0.0.1:{}", cluster.rpc)
         };
-        println!(
-            "\nGooseFS is running: master 127.0.0.1:{}, web http://127.0.0.1:{}, store {}",
-            cluster.rpc,
-            cluster.web,
-            proxy.endpoint()
-        );
+        println!("\nGooseFS is running: master 127.0.0.1:{}, store {}", cluster.rpc, proxy.endpoint());
+        println!("Web UI: http://127.0.0.1:{}/", cluster.web);
+        println!("Log in within 10 minutes: {login}");
         println!("Try:");
         println!("  {binary} fs ls /{BUCKET}{option}");
         println!("  {binary} fs stat {}{option}", shell_word(&format!("/{BUCKET}/{}", example.key)));
         println!("  {binary} fsadmin report{option}");
+        println!("  {binary} fsadmin ui{option}");
         println!("Press Ctrl-C to stop the demo and delete its temporary files.");
     }
 }
@@ -377,7 +376,8 @@ impl Cluster {
     }
 
     async fn client(&self) -> Result<FileSystem> {
-        let user = std::env::var("USER").unwrap_or_else(|_| "root".to_owned());
+        // The master's superuser is the account that runs it, whatever $USER says.
+        let user = crate::machine::said("id", &["-un"]);
         let config =
             ClientConfig { masters: vec![("127.0.0.1".to_owned(), self.rpc)], user, ..ClientConfig::default() };
         FileSystem::connect(config).await.context("connect to the master")

@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const SITE_FILE: &str = "goosefs-site.properties";
+const ALERTS: &str = "monitoring/alerts.yml";
+const DASHBOARD: &str = "monitoring/dashboard.json";
 const DATA: u32 = 0o644;
 const EXECUTABLE: u32 = 0o755;
 
@@ -117,7 +119,7 @@ impl Builder<'_> {
         write(&dir.join("bin/goosefs"), read(&self.binary)?, EXECUTABLE)?;
         write(&dir.join("share/goosefs/goosefs-hadoop.jar"), read(&self.jar)?, DATA)?;
         write(&dir.join("bin/goosefs-fuse"), self.source("goosefs-fuse")?, EXECUTABLE)?;
-        for (name, mode) in [(SITE_FILE, DATA), ("setup-host", EXECUTABLE)] {
+        for (name, mode) in [(SITE_FILE, DATA), ("setup-host", EXECUTABLE), (ALERTS, DATA), (DASHBOARD, DATA)] {
             write(&dir.join("share/goosefs").join(name), self.source(name)?, mode)?;
         }
         for role in ["master", "worker", "proxy"] {

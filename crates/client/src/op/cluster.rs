@@ -264,6 +264,13 @@ impl FileSystem {
         Ok(self.shared.master.ask("list", "warnings about settings", SettingWarningsRequest {}).await?.warnings)
     }
 
+    /// Returns a link that logs in to the leader's web UI, and how long it is valid. Treat it like a password.
+    /// Errors: as [`FileSystem::check_stores`].
+    pub async fn web_login(&self) -> Result<(String, std::time::Duration)> {
+        let link = self.shared.master.ask("request", "a login link", proto::admin::WebLoginRequest {}).await?;
+        Ok((link.url, std::time::Duration::from_millis(link.valid_ms)))
+    }
+
     /// Returns the total cache capacity of the live workers.
     pub async fn capacity_bytes(&self) -> Result<u64> {
         let answer = self.shared.master.ask("request", "the capacity", GetCapacityBytesPOptions {}).await?;

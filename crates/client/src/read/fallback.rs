@@ -3,6 +3,7 @@
 //! It uses only the client's own credentials, and returns only the version of the file that was opened.
 
 use crate::FileStatus;
+use crate::read::fallback_usage::FallbackUsage;
 use crate::read::latency::{Kind, LatencyTracker};
 use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt};
@@ -13,7 +14,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use types::{Fingerprint, Secret};
+use types::{Fingerprint, MountId, Secret, Usage, UsageMeter};
 use ufs::{Key, LayerOptions, Layered, StoreUri, UfsError, UnderStore};
 
 /// How long a read stays away from the workers before it looks whether they are well again, at the next block.
@@ -34,11 +35,14 @@ pub struct StoreAccess {
     pub secrets: BTreeMap<String, Secret>,
 }
 
+type MeteredStore = (Arc<dyn UnderStore>, Arc<UsageMeter>);
+
 pub(crate) struct Fallbacks {
     access: Vec<StoreAccess>,
     patience: Duration,
-    /// By address, bucket included.
-    stores: Mutex<HashMap<String, Arc<dyn UnderStore>>>,
+    /// By mount and bucket address.
+    stores: Mutex<HashMap<(MountId, String), MeteredStore>>,
+    pub(crate) usage: Arc<FallbackUsage>,
     pub(crate) latency: Arc<LatencyTracker>,
 }
 
@@ -48,12 +52,14 @@ pub(crate) struct Fallback {
     key: Key,
     version: Fingerprint,
     mount: i64,
+    usage: Arc<FallbackUsage>,
+    meter: Arc<UsageMeter>,
     latency: Arc<LatencyTracker>,
 }
 
 impl Fallbacks {
-    pub(crate) fn new(access: Vec<StoreAccess>, patience: Duration) -> Fallbacks {
-        Fallbacks { access, patience, stores: Mutex::default(), latency: Arc::default() }
+    pub(crate) fn new(access: Vec<StoreAccess>, patience: Duration, usage: FallbackUsage) -> Fallbacks {
+        Fallbacks { access, patience, stores: Mutex::default(), usage: Arc::new(usage), latency: Arc::default() }
     }
 
     /// How long a worker may give nothing before the store is asked, too. None: there is no way there.
@@ -72,8 +78,9 @@ impl Fallbacks {
         let key = Key::parse(&base).ok()?;
         let uri = StoreUri { scheme, bucket, base: String::new() }.to_string();
         let mut stores = self.stores.lock();
-        let store = match stores.get(&uri) {
-            Some(store) => store.clone(),
+        let mount = MountId(file.mount_id.cast_unsigned());
+        let (store, meter) = match stores.get(&(mount, uri.clone())) {
+            Some(known) => known.clone(),
             None => {
                 let opened = ufs::open(&uri, &access.properties, &access.secrets);
                 let opened = opened
@@ -85,12 +92,13 @@ impl Fallbacks {
                     read_timeout: STORE_TIMEOUT,
                     ..LayerOptions::default()
                 };
-                let store: Arc<dyn UnderStore> = Arc::new(Layered::new(opened, options, clock, entropy));
-                stores.insert(uri, store.clone());
-                store
+                let meter = self.usage.meter(mount);
+                let store = Layered::new(opened, options, clock, entropy).metered(meter.clone());
+                stores.entry((mount, uri)).or_insert((Arc::new(store), meter)).clone()
             }
         };
-        Some(Fallback { store, key, version, mount: file.mount_id, latency: self.latency.clone() })
+        let (usage, latency) = (self.usage.clone(), self.latency.clone());
+        Some(Fallback { store, key, version, mount: file.mount_id, usage, meter, latency })
     }
 }
 
@@ -98,10 +106,12 @@ impl Fallback {
     /// Resolves with the first bytes of `range`.
     pub(crate) async fn begin(self, range: Range<u64>) -> Result<FallbackRead, UfsError> {
         let (since, length) = (Instant::now(), range.end - range.start);
+        self.usage.start_reporting();
         let mut body = self.store.read(&self.key, range, Some(&self.version)).await?.body;
         let first = body.next().await.transpose()?;
         let judged = Kind::of(self.mount, length).map(|kind| (self.latency, kind));
-        Ok(FallbackRead { first, body: Mutex::new(body), since, length, came: 0, waited: since.elapsed(), judged })
+        let (body, meter) = (Mutex::new(body), self.meter);
+        Ok(FallbackRead { first, body, meter, since, length, came: 0, waited: since.elapsed(), judged })
     }
 }
 
@@ -110,6 +120,7 @@ pub(crate) struct FallbackRead {
     first: Option<Bytes>,
     /// Never locked: so a reader that holds one can be used by several threads.
     body: Mutex<BoxStream<'static, Result<Bytes, UfsError>>>,
+    meter: Arc<UsageMeter>,
     since: Instant,
     length: u64,
     came: u64,
@@ -130,7 +141,9 @@ impl FallbackRead {
                 next
             }
         };
-        self.came += next.as_ref().map_or(0, |data| u64::try_from(data.len()).expect("a part is small"));
+        let bytes = next.as_ref().map_or(0, |data| u64::try_from(data.len()).expect("a part is small"));
+        self.meter.add(Usage { direct_requests: u64::from(self.came == 0 && bytes > 0), ..Usage::fallback(bytes) });
+        self.came += bytes;
         if self.came == self.length
             && let Some((latency, kind)) = self.judged.take()
         {

@@ -6,7 +6,7 @@ pub(super) mod local_copy;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use rpc::{Borrower, Identity, LOANS_AT_ONCE, Lent};
+use rpc::{Borrower, Identity, LOANS_AT_ONCE, LeaseUse, Lent};
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
@@ -69,7 +69,7 @@ pub(crate) enum Answer {
 struct Counter {
     borrower: tokio::sync::Mutex<Borrower>,
     /// Loans that are over; the worker does not know yet.
-    returned: Mutex<Vec<u64>>,
+    returned: Mutex<Vec<(u64, LeaseUse)>>,
 }
 
 /// A block that is lent to us.
@@ -78,16 +78,29 @@ pub(crate) struct FdLease {
     since: Instant,
     /// None: it is over.
     lent: Mutex<Option<Arc<Lent>>>,
+    /// Reported to the worker when the lease ends.
+    used: Mutex<LeaseUse>,
 }
 
 impl FdLease {
+    fn new(counter: Arc<Counter>, since: Instant, lent: Lent) -> Arc<FdLease> {
+        Arc::new(FdLease { counter, since, lent: Mutex::new(Some(Arc::new(lent))), used: Mutex::default() })
+    }
+
+    /// Counts bytes that a caller received, and the reads that began with them.
+    fn count(&self, bytes: u64, reads: u64) {
+        let mut used = self.used.lock();
+        used.bytes += bytes;
+        used.reads += reads;
+    }
+
     fn lent(&self) -> Option<Arc<Lent>> {
         self.lent.lock().clone()
     }
 
     fn end(&self) {
         if let Some(lent) = self.lent.lock().take() {
-            self.counter.give_back(lent.loan);
+            self.counter.give_back(lent.loan, *self.used.lock());
         }
     }
 }
@@ -108,8 +121,8 @@ impl Counter {
         timeout(PATIENCE, asked).await.ok().flatten()
     }
 
-    fn give_back(&self, loan: u64) {
-        self.returned.lock().push(loan);
+    fn give_back(&self, loan: u64, used: LeaseUse) {
+        self.returned.lock().push((loan, used));
         // Who asks just now says it afterwards.
         if let Ok(mut borrower) = self.borrower.try_lock() {
             self.say_returned(&mut borrower);
@@ -118,7 +131,7 @@ impl Counter {
 
     fn say_returned(&self, borrower: &mut Borrower) {
         let mut returned = self.returned.lock();
-        if !returned.is_empty() && borrower.give_back(&returned) {
+        if !returned.is_empty() && borrower.give_back_used(&returned) {
             returned.clear();
         }
     }
@@ -205,8 +218,7 @@ impl Books {
             return;
         };
         for (block, lent) in blocks.iter().zip(answer) {
-            let lent = lent.map(|lent| Mutex::new(Some(Arc::new(lent))));
-            let loan = lent.map(|lent| Arc::new(FdLease { counter: counter.clone(), since: Instant::now(), lent }));
+            let loan = lent.map(|lent| FdLease::new(counter.clone(), Instant::now(), lent));
             let now =
                 loan.as_ref().map_or_else(|| Known::Refused(Instant::now()), |loan| Known::Lent(Arc::downgrade(loan)));
             if let Some(Known::Wanted(waiting)) = self.known.insert(*block, now) {
@@ -275,11 +287,12 @@ pub(super) struct ShortCircuitRead {
     loan: Arc<FdLease>,
     /// What was read last: used again if nobody else has it any more.
     room: Bytes,
+    has_read: bool,
 }
 
 impl ShortCircuitRead {
     pub(super) fn new(loan: Arc<FdLease>) -> ShortCircuitRead {
-        ShortCircuitRead { loan, room: Bytes::new() }
+        ShortCircuitRead { loan, room: Bytes::new(), has_read: false }
     }
 
     pub(super) fn loan(&self) -> &Arc<FdLease> {
@@ -296,6 +309,12 @@ impl ShortCircuitRead {
     ///
     /// Errors: the disk's; `InvalidData` for bytes that do not agree with their checksum; `NotConnected` when the loan is over.
     pub(super) async fn read(&mut self, at: u64, most_bytes: u64) -> io::Result<Bytes> {
+        let data = self.read_uncounted(at, most_bytes).await?;
+        self.loan.count(data.len() as u64, u64::from(!std::mem::replace(&mut self.has_read, true)));
+        Ok(data)
+    }
+
+    async fn read_uncounted(&mut self, at: u64, most_bytes: u64) -> io::Result<Bytes> {
         let lent = self.loan.lent().ok_or(io::ErrorKind::NotConnected)?;
         let most_until = at / PIECE_BYTES * PIECE_BYTES + READ_BYTES;
         let end = at.saturating_add(most_bytes).min(lent.sums.bytes()).min(most_until);

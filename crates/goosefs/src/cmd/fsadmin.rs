@@ -1,12 +1,13 @@
 //! `goosefs fsadmin`: one file per command.
 
 mod backup;
-mod doctor;
+pub(super) mod doctor;
 mod journal;
 mod metastore;
 mod persist;
 mod reload_worker;
 mod report;
+mod ui;
 
 use super::{Context, Done};
 
@@ -31,6 +32,8 @@ pub enum Command {
     ReloadWorker(reload_worker::Args),
     /// Show cluster status and statistics
     Report(report::Args),
+    /// Print a link that logs in to the web UI
+    Ui(ui::Args),
 }
 
 impl Command {
@@ -43,6 +46,7 @@ impl Command {
             Command::Persist(command) => command.run(context).await,
             Command::ReloadWorker(args) => reload_worker::run(&args, context).await,
             Command::Report(args) => report::run(&args, context).await,
+            Command::Ui(args) => ui::run(&args, context).await,
         }
     }
 }

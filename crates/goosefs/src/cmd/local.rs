@@ -51,8 +51,9 @@ pub fn run(args: Args, inputs: Inputs, mut settings: Settings) -> Done {
     }
     let log_dir = args.server.log_dir.clone();
     role::run("local", log_dir.as_deref(), &settings, || {
-        let master =
+        let mut master =
             MasterConfig { root_mode: ROOT_MODE, ready_with_worker: true, group: None, ..roles::master(&settings)? };
+        master.ui.doctor = Some(super::fsadmin::doctor::for_web_ui(master.superuser.clone()));
         let worker = roles::worker(&settings)?;
         worker.setting_warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         prepare(&master, &settings, &directory)?;
@@ -192,7 +193,7 @@ async fn registered(master: &Master, worker: &Worker) -> anyhow::Result<()> {
 }
 
 /// An address one can connect to, for one that was listened on.
-fn reachable(address: SocketAddr) -> SocketAddr {
+pub(super) fn reachable(address: SocketAddr) -> SocketAddr {
     match address.ip() {
         ip if !ip.is_unspecified() => address,
         std::net::IpAddr::V4(_) => SocketAddr::from(([127, 0, 0, 1], address.port())),
@@ -201,19 +202,19 @@ fn reachable(address: SocketAddr) -> SocketAddr {
 }
 
 fn welcome(master: &Master, worker: &Worker, s3: &str, root_ufs: &str, directory: &std::path::Path) -> String {
-    let rpc = reachable(master.rpc_addr());
+    let (rpc, web) = (reachable(master.rpc_addr()), reachable(master.web_addr()));
     format!(
         "GooseFS is ready.
   clients     gfs://{rpc}/        GOOSEFS_MASTER_ADDR={rpc}
+  web UI      http://{web}/        log in with: goosefs fsadmin ui
   worker      {}
-  health      http://{}/readyz  http://{}/readyz
+  health      http://{web}/readyz  http://{}/readyz
   S3          {s3}
   root store  {root_ufs}
   state       {}
 Try: goosefs -Dgoosefs.master.rpc.addresses={rpc} fs ls /
 Stop with Ctrl-C.",
         reachable(worker.rpc_addr()),
-        reachable(master.web_addr()),
         reachable(worker.web_addr()),
         directory.display(),
     )

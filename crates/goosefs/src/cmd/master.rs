@@ -22,6 +22,7 @@ pub struct Args {
 pub fn run(args: Args, settings: Settings) -> Done {
     role::run("master", args.server.log_dir.as_deref(), &settings, || {
         let mut config = roles::master(&settings)?;
+        config.ui.doctor = Some(super::fsadmin::doctor::for_web_ui(config.superuser.clone()));
         match &mut config.group {
             Some(group) => group.recover = args.recover_from_quorum_loss,
             None if args.recover_from_quorum_loss => {

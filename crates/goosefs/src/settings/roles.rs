@@ -72,6 +72,8 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         hostname,
         rpc_addr,
         web_addr,
+        ui: super::ui::config(settings)?,
+        audit_log: audit_log(settings)?,
         internal_addr,
         group,
         zookeeper,
@@ -115,6 +117,14 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
             .filter(|token| !token.is_empty())
             .map(types::Secret::new),
         ttl_check_interval: settings.duration_or_off("goosefs.master.ttl.checker.interval"),
+        savings_save_interval: Some(settings.duration("goosefs.master.savings.save.interval")?),
+        prices: master::Prices {
+            currency: settings.word("goosefs.master.savings.currency"),
+            get_per_1000: settings.ratio("goosefs.master.savings.price.get"),
+            list_per_1000: settings.ratio("goosefs.master.savings.price.list"),
+            traffic_per_gib: settings.ratio("goosefs.master.savings.price.traffic"),
+            cache_per_gib_month: settings.ratio("goosefs.master.savings.price.cache"),
+        },
         replication_check: settings.duration_or_off("goosefs.master.replication.check.interval"),
         negative_cache: settings
             .duration_or_off("goosefs.master.metadata.negative.cache.lifetime")
@@ -177,6 +187,25 @@ pub fn journal_dir(settings: &Settings) -> Result<PathBuf, Error> {
             "a remote journal needs goosefs.zookeeper.enabled=true; for Raft, use a local directory",
         )),
     }
+}
+
+/// Returns the audit log's configuration, or None if it is turned off.
+fn audit_log(settings: &Settings) -> Result<Option<master::AuditLogConfig>, Error> {
+    const FILE: &str = "goosefs.master.audit.logging.file";
+    const SIZE: &str = "goosefs.master.audit.logging.max.size";
+    if !settings.switch("goosefs.master.audit.logging.enabled") {
+        return Ok(None);
+    }
+    if settings.bytes(SIZE) < 4 << 10 {
+        return Err(settings.unusable(SIZE, "it must be at least 4KB"));
+    }
+    let path_if_set = |key| settings.value(key).map(|_| settings.path(key));
+    let directory = path_if_set("goosefs.logs.dir").unwrap_or_else(|| settings.path("goosefs.work.dir").join("logs"));
+    Ok(Some(master::AuditLogConfig {
+        file: path_if_set(FILE).unwrap_or_else(|| directory.join("master_audit.log")),
+        file_bytes_max: settings.bytes(SIZE),
+        rotated_files_max: size(settings, "goosefs.master.audit.logging.max.files"),
+    }))
 }
 
 /// The walk through all inodes; None: there is none.

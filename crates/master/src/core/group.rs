@@ -40,6 +40,8 @@ pub struct PeerStatus {
     pub rules: u32,
     /// Of those that have caught up, one with the highest leads.
     pub priority: u32,
+    /// The port of its web UI; 0 if unknown.
+    pub web_port: u16,
 }
 
 /// What a core remembers about its group.

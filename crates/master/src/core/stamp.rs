@@ -101,6 +101,7 @@ fn count(op: &Op) -> u32 {
         | Op::NoteUse(_)
         | Op::Expire(_)
         | Op::Ttl(_)
+        | Op::RecordUsage(_)
         | Op::RestrictCache(_)
         | Op::AccessKey(_)
         | Op::Job(_)

@@ -59,6 +59,7 @@ struct Identity {
     /// Where others reach this master.
     own_address: String,
     priority: u32,
+    web_port: u16,
     cluster: ClusterId,
     token: WorkerToken,
     /// Who the members are, as far as this one has applied.
@@ -87,6 +88,7 @@ impl Identity {
             addresses: group.members.addresses(),
             own_address,
             priority: 0,
+            web_port: 0,
             cluster: key.group_id(),
             token: key.peer_token(),
             members: Mutex::new(members),
@@ -178,6 +180,8 @@ pub struct PeersConfig {
     pub own_address: String,
     /// `goosefs.master.embedded.journal.leader.priority`
     pub priority: u32,
+    /// Sent to the other masters, whose web UI links to this one.
+    pub web_port: u16,
     pub members: Arc<Membership>,
     pub metastore_dir: PathBuf,
     /// `ROCKS` or `HEAP`.
@@ -215,7 +219,7 @@ impl Peers {
         let leads = move || shared.leads();
         let rooms = handle.shared.rooms.clone();
         let identity = Identity::new(config.group, config.own_address, config.members.clone(), key, rooms, leads);
-        let identity = Arc::new(Identity { priority: config.priority, ..identity });
+        let identity = Arc::new(Identity { priority: config.priority, web_port: config.web_port, ..identity });
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("fetch")

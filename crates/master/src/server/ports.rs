@@ -1,6 +1,7 @@
 //! Binds the master's ports and registers the client services for both protocols.
 
 use super::start;
+use crate::audit_log::{Auditor, Interface};
 use crate::config::{GroupConfig, MasterConfig};
 use crate::error::Error;
 use crate::fs::FileSystem;
@@ -11,6 +12,7 @@ use crate::service::batches::Batches;
 use crate::service::files::Files;
 use crate::service::jobs::JobService;
 use crate::service::metrics::ClientMetrics;
+use crate::service::savings::SavingsService;
 use crate::service::trees::Trees;
 use crate::service::version::Version;
 use crate::service::worker_manager::WorkerManager;
@@ -24,6 +26,8 @@ use proto::admin::file_system_server::FileSystemServer;
 use proto::admin::generations_server::GenerationsServer;
 use proto::admin::jobs_calls;
 use proto::admin::jobs_server::JobsServer;
+use proto::admin::savings_calls;
+use proto::admin::savings_server::SavingsServer;
 use proto::admin::tree_operations_server::TreeOperationsServer;
 use proto::admin::{
     admin_calls, batches_calls, data_freshness_calls, file_system_calls, generations_calls, tree_operations_calls,
@@ -81,7 +85,7 @@ pub(super) fn serve_clients(
     shared: &Arc<Shared>,
     channels: Arc<Channels>,
     fs: FileSystem,
-    operators: AdminService,
+    operators: Arc<AdminService>,
     groups: Arc<Groups>,
 ) -> Result<Running, Error> {
     let rules = IdentityRules {
@@ -91,22 +95,25 @@ pub(super) fn serve_clients(
     };
     let version = Arc::new(Version(shared.clone()));
     let managers = Arc::new(WorkerManager(shared.clone()));
-    let keys = Arc::new(AccessKeyService { handle: fs.handle.clone(), key: fs.key.clone() });
+    let auditor = Auditor { log: shared.audit_log.clone(), interface: Interface::Rpc };
+    let keys = auditor.wrap(Arc::new(AccessKeyService { handle: fs.handle.clone(), key: fs.key.clone() }));
     let metrics = Arc::new(ClientMetrics(shared.clone()));
-    let files = Arc::new(Files { fs: fs.clone(), stores: operators.stores.clone() });
-    let batches = Arc::new(Batches(fs.clone()));
-    let jobs = Arc::new(JobService(fs.clone()));
-    let trees = Arc::new(Trees { handle: fs.handle.clone(), stores: operators.stores.clone() });
-    let fs = Arc::new(fs);
-    let operators = Arc::new(operators);
+    let savings = Arc::new(SavingsService(shared.clone()));
+    let files = auditor.wrap(Arc::new(Files { fs: fs.clone(), stores: operators.stores.clone() }));
+    let batches = auditor.wrap(Arc::new(Batches(fs.clone())));
+    let jobs = auditor.wrap(Arc::new(JobService(fs.clone())));
+    let trees = auditor.wrap(Arc::new(Trees { handle: fs.handle.clone(), stores: operators.stores.clone() }));
+    let fs = auditor.wrap(Arc::new(fs));
+    let operators = auditor.wrap(operators);
     let identify = Identify::new(rules.clone(), channels.clone(), groups.clone());
     let impersonation = config.impersonation.clone().for_users(&config.superuser, "*");
-    let frames = NativeService::new(identify.clone(), impersonation.clone());
+    let frames = NativeService::new(identify.clone(), impersonation.clone()).timed(shared.metrics.calls.clone());
     let frames = service_version_client_service_calls(&version, frames);
     let frames = file_system_master_client_service_calls(&fs, frames);
     let frames = worker_manager_master_client_service_calls(&managers, frames);
     let frames = access_keys_calls(&keys, frames);
     let frames = metrics_master_client_service_calls(&metrics, frames);
+    let frames = savings_calls(&savings, frames);
     let frames = file_system_calls(&files, frames);
     let frames = generations_calls(&fs, frames);
     let frames = batches_calls(&batches, frames);
@@ -124,11 +131,13 @@ pub(super) fn serve_clients(
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(ANSWER_BYTES);
     let routes = Routes::new()
+        .timed(shared.metrics.calls.clone())
         .service(ServiceVersionClientServiceServer::from_arc(version))
         .service(file_system)
         .service(WorkerManagerMasterClientServiceServer::from_arc(managers))
         .service(AccessKeysServer::from_arc(keys))
         .service(metrics)
+        .service(SavingsServer::from_arc(savings))
         .service(FileSystemServer::from_arc(files))
         .service(generations)
         .service(batches)

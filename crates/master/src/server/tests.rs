@@ -3,6 +3,7 @@
 mod damage;
 mod fuzz;
 mod official_rpcs;
+mod savings;
 
 use super::leadership::ReplayProgress;
 use super::*;

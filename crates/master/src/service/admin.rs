@@ -18,6 +18,7 @@ use meta::{DeleteMount, Mount, Op, Pin, RestrictCache, ShareCache};
 use proto::admin::admin_server::Admin;
 use proto::admin::*;
 use proto::convert;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::codegen::BoxStream;
@@ -35,6 +36,8 @@ pub struct AdminService {
     pub backups: Arc<Backups>,
     pub audits: Arc<Audits>,
     pub compactions: Compactions,
+    /// The web port, as bound.
+    pub web_addr: SocketAddr,
 }
 
 fn write_policy(number: i32) -> Result<Option<WriteType>, Error> {
@@ -110,7 +113,7 @@ fn skipped_directory(at: &meta::Status, skipped: &ufs::Skipped) -> SkippedDirect
 }
 
 /// The group, as its leader sees it.
-fn members(shared: &Arc<Shared>) -> Vec<Member> {
+pub fn members(shared: &Arc<Shared>) -> Vec<Member> {
     let view = shared.group();
     let member = |(id, seat): (MemberId, &Seat)| {
         let leads = view.leader == Some(id);
@@ -290,6 +293,14 @@ impl Admin for AdminService {
         Ok(Response::new(SettingWarningsResponse { warnings: doctor::setting_warnings(&self.fs.handle.shared) }))
     }
 
+    async fn web_login(&self, request: Request<WebLoginRequest>) -> Answer<WebLoginResponse> {
+        let who = caller(&request)?;
+        self.fs.require_superuser(&who, "log in to the web UI")?;
+        self.fs.shared().must_lead()?;
+        let (url, valid) = crate::ui::login_link(&self.fs, self.web_addr, &who.user);
+        Ok(Response::new(WebLoginResponse { url, valid_ms: u64::try_from(valid.as_millis()).unwrap_or(u64::MAX) }))
+    }
+
     async fn elect(&self, request: Request<ElectRequest>) -> Answer<ElectResponse> {
         let who = caller(&request)?;
         let shared = &self.fs.handle.shared;
@@ -298,6 +309,7 @@ impl Admin for AdminService {
         let address = request.into_inner().address;
         let to = member_at(&*group_of(shared)?, &address)?;
         if shared.group().leader != Some(to) {
+            crate::savings::save_before_leaving(&self.fs.handle).await;
             self.fs.handle.hand_over(to).await?;
         }
         Ok(Response::new(ElectResponse {}))

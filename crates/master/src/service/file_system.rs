@@ -3,6 +3,7 @@
 use super::file_info::{file_info, mount_point_info};
 use super::freshness::{inconsistent_paths, sync_point_info};
 use super::{caller, path, persistence};
+use crate::audit_log::ItemFailures;
 use crate::driver::LONG_CALL;
 use crate::error::Error;
 use crate::fs::{FileSystem, Freshness, Listing, persist_delay};
@@ -109,7 +110,7 @@ impl FileSystemMasterClientService for FileSystem {
         };
         let mut looks = stream::iter(request.paths).map(look).buffered(STATUS_LOOKS);
         let mut answer = GetStatusBatchPResponse::default();
-        let mut bytes = 0;
+        let (mut bytes, mut failures) = (0, Vec::new());
         while let Some((status, text)) = looks.next().await {
             match status {
                 Ok(status) => {
@@ -120,7 +121,8 @@ impl FileSystemMasterClientService for FileSystem {
                 }
                 Err(err) if err.is_of_this_master() => return Err(err.into()),
                 // The contract has no room for why; GetStatus of this path says it.
-                Err(_) => {
+                Err(err) => {
+                    failures.push((answer.file_infos.len() + answer.failed_paths.len(), err.into()));
                     bytes += text.len() + ENTRY_BYTES;
                     answer.failed_paths.push(text);
                 }
@@ -137,7 +139,9 @@ impl FileSystemMasterClientService for FileSystem {
                 return Err(Error::Invalid(why).into());
             }
         }
-        Ok(Response::new(answer))
+        let mut response = Response::new(answer);
+        response.extensions_mut().insert(ItemFailures(failures));
+        Ok(response)
     }
 
     async fn list_status(&self, request: Request<ListStatusPRequest>) -> Answer<BoxStream<ListStatusPResponse>> {

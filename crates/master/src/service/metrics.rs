@@ -8,6 +8,9 @@ use proto::grpc::metric::*;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
+/// The Hadoop client's counter of bytes that it read through the original connector.
+const CONNECTOR_FALLBACK: &str = "BytesReadFallback";
+
 pub struct ClientMetrics(pub Arc<Shared>);
 
 #[tonic::async_trait]
@@ -22,6 +25,9 @@ impl MetricsMasterClientService for ClientMetrics {
             let counts = metric.metric_type == MetricType::Counter as i32;
             if let (true, Some(name), Some(value)) = (counts, &metric.name, metric.value) {
                 self.0.metrics.add_client(name, value);
+                if name == CONNECTOR_FALLBACK {
+                    self.0.savings.add_connector_fallback(value as u64);
+                }
             }
         }
         Ok(Response::new(MetricsHeartbeatPResponse {}))

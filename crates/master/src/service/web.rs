@@ -1,4 +1,4 @@
-//! The web port: health probes, Prometheus metrics and the event webhook.
+//! The web port's routes for programs: health probes, metrics and the event webhook. The pages are in `ui`.
 
 use crate::shared::Shared;
 use axum::extract::State;
@@ -12,6 +12,7 @@ pub fn routes(shared: Arc<Shared>) -> axum::Router {
     axum::Router::new()
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
+        .route("/metrics", get(prometheus))
         .route("/metrics/json", get(json))
         .route("/metrics/json/", get(json))
         .route("/metrics/prometheus", get(prometheus))
@@ -35,6 +36,5 @@ async fn json(State(shared): State<Arc<Shared>>) -> impl IntoResponse {
 }
 
 async fn prometheus(State(shared): State<Arc<Shared>>) -> impl IntoResponse {
-    let text = crate::metrics::prometheus(&crate::metrics::values(&shared));
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text)
+    ([(header::CONTENT_TYPE, crate::metrics::CONTENT_TYPE)], crate::metrics::prometheus(&shared))
 }

@@ -374,13 +374,13 @@ impl WorkerMaster for WorkerService {
             let mut registry = shared.registry.lock();
             (registry.beat(id, epoch, beat.sequence, shared.clock.monotonic()), registry.rows(id, epoch))
         };
+        let leads = shared.leads();
         let commands = match (verdict, rows) {
             (Beat::Register, _) | (Beat::Apply, None) => {
                 return Ok(Response::new(HeartbeatResponse { register: true, ..Default::default() }));
             }
             (Beat::Repeat(commands), _) => commands,
             (Beat::Apply, Some(rows)) => {
-                let leads = shared.leads();
                 for raw in &beat.removed {
                     if let Some(block) = BlockId::from_wire(raw.cast_signed()) {
                         let is_last = shared.locations.remove(rows, block);
@@ -396,6 +396,12 @@ impl WorkerMaster for WorkerService {
                     shared.metrics.add_worker(name, *by);
                 }
                 self.name_damaged(id, epoch, &beat.damaged)?;
+                if leads {
+                    shared.savings.add(&shared, &beat.usage);
+                }
+                if let Some(estimate) = beat.capacity_estimate {
+                    shared.savings.set_estimate(id, estimate);
+                }
                 let mut registry = shared.registry.lock();
                 let directories = beat.directories.into_iter().map(directory).collect();
                 registry.set_use(id, epoch, directories, beat.persist_used_bytes, None);
@@ -412,7 +418,8 @@ impl WorkerMaster for WorkerService {
         let mounts_version = shared.registry.lock().mounts_version();
         let has_jobs =
             beat.job_capacity_bytes.is_some_and(|bytes| shared.jobs.heartbeat(id, bytes, shared.clock.monotonic()));
-        Ok(Response::new(HeartbeatResponse { term: shared.term().0, mounts_version, has_jobs, ..answer(commands) }))
+        let (term, usage_recorded) = (shared.term().0, leads);
+        Ok(Response::new(HeartbeatResponse { term, mounts_version, has_jobs, usage_recorded, ..answer(commands) }))
     }
 
     async fn poll_tasks(&self, request: Request<PollTasksRequest>) -> Answer<PollTasksResponse> {
@@ -614,6 +621,7 @@ fn answer(commands: Commands) -> HeartbeatResponse {
         term: 0,
         mounts_version: 0,
         has_jobs: false,
+        usage_recorded: false,
         pin: raw(commands.pin),
         report: commands.report,
     }

@@ -21,9 +21,11 @@ impl Opener {
         properties: &BTreeMap<String, String>,
         secrets: &BTreeMap<String, Secret>,
     ) -> Result<Arc<dyn UnderStore>, UfsError> {
-        let store = ufs::open(uri, properties, secrets)?;
-        let options = LayerOptions::default();
-        Ok(Arc::new(Layered::new(store, options, self.clock.clone(), self.entropy.clone())))
+        Ok(Arc::new(self.layered(ufs::open(uri, properties, secrets)?)))
+    }
+
+    pub(super) fn layered(&self, store: Arc<dyn UnderStore>) -> Layered {
+        Layered::new(store, LayerOptions::default(), self.clock.clone(), self.entropy.clone())
     }
 }
 

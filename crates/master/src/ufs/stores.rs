@@ -62,7 +62,9 @@ impl Stores {
             .map_err(|err| TaskError { kind: err.kind(), message: err.to_string() })?
             .ok_or_else(|| TaskError { kind: ErrorKind::NotFound, message: format!("{id} is no longer mounted") })?;
         let opener = Opener { clock: self.shared.clock.clone(), entropy: self.shared.entropy.clone() };
-        let store = opener.open(&mount.uri, &mount.properties, &self.unseal(&mount)?).map_err(refused)?;
+        let store = ufs::open(&mount.uri, &mount.properties, &self.unseal(&mount)?).map_err(refused)?;
+        let meter = self.shared.savings.meter(&self.shared, id);
+        let store: Arc<dyn UnderStore> = Arc::new(opener.layered(store).metered(meter));
         open.insert(id, store.clone());
         Ok(store)
     }

@@ -207,6 +207,7 @@ fn ops() -> Vec<(&'static str, Op)> {
         Op::Job(Box::new(JobOp::Cancel(JobId(1)))),
         Op::ActiveSync(ActiveSyncOp::Start { path: path("/a"), prefetch: true }),
         Op::Ttl(TtlOp::Remove { container: ContainerId(5) }),
+        Op::RecordUsage(RecordUsage { sequence: 3, minutes: vec![(UnixMs(8), UsageBucket::default())] }),
     ];
     ops.into_iter().map(|op| (op_name(&op), op)).collect()
 }
@@ -300,6 +301,7 @@ fn op_name(op: &Op) -> &'static str {
         Op::AccessKey(_) => "AccessKey",
         Op::ActiveSync(_) => "ActiveSync",
         Op::Ttl(_) => "Ttl",
+        Op::RecordUsage(_) => "RecordUsage",
         Op::Job(_) => "Job",
         Op::AdvanceTree(_) => "AdvanceTree",
         Op::RemoveListed(_) => "RemoveListed",

@@ -2,6 +2,7 @@
 
 use crate::grpc::unimplemented::{name_it, unimplemented};
 use crate::server::calls::Call;
+use crate::server::latencies::CallLatencies;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -10,6 +11,7 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Instant;
 use tonic::server::NamedService;
 use tower::Service;
 
@@ -33,12 +35,19 @@ pub struct Routes {
 struct Table {
     services: HashMap<&'static str, Handler>,
     methods: HashMap<&'static str, Handler>,
+    latencies: Option<Arc<CallLatencies>>,
 }
 
 impl Routes {
     /// A table that serves nothing.
     pub fn new() -> Routes {
         Routes::default()
+    }
+
+    /// Records the latency of every method that exists.
+    pub fn timed(mut self, latencies: Arc<CallLatencies>) -> Routes {
+        Arc::make_mut(&mut self.table).latencies = Some(latencies);
+        self
     }
 
     /// Adds a generated server. Set its message limits before: `max_decoding_message_size(`[`crate::MAX_MESSAGE_BYTES`]`)`.
@@ -99,17 +108,27 @@ impl Service<Request<Incoming>> for Routes {
         let uri = request.uri().clone();
         match self.find(uri.path()) {
             Some(handler) => {
+                let timing = self.table.latencies.clone().map(|latencies| (latencies, Instant::now()));
                 let (call, answer) = (Call::begin(), handler(request));
                 Box::pin(async move {
                     let _call = call;
                     let mut answer = answer.await;
                     name_it(uri.path(), &mut answer);
+                    if let Some((latencies, started)) = timing.filter(|_| exists(&answer)) {
+                        latencies.of(uri.path()).record(started.elapsed());
+                    }
                     Ok(answer)
                 })
             }
             None => Box::pin(async move { Ok(unimplemented(uri.path()).into_http()) }),
         }
     }
+}
+
+/// Returns false for UNIMPLEMENTED, so that a caller cannot add made-up method names to the metrics.
+fn exists(answer: &Answer) -> bool {
+    let code = answer.headers().get("grpc-status").map(|code| tonic::Code::from_bytes(code.as_bytes()));
+    code != Some(tonic::Code::Unimplemented)
 }
 
 fn never_fails<T>(result: Result<T, Infallible>) -> T {

@@ -2,7 +2,7 @@
 
 use super::checksums::Checksums;
 use super::client::{fault, hello};
-use super::lease_server::{LOANS_AT_ONCE, is_in_memory};
+use super::lease_server::{LOANS_AT_ONCE, LeaseUse, is_in_memory};
 use super::wire::{Kind, NO_CALL, put, take};
 use crate::error::Error;
 use crate::grpc::connect::Identity;
@@ -91,7 +91,8 @@ impl LeaseClient {
         self.is_asking = true;
         self.last = self.last.checked_add(1).unwrap_or(NO_CALL + 1);
         let count = blocks.len();
-        let (mut out, asked) = (BytesMut::new(), BorrowBlocks { blocks, returned: Vec::new(), by_part: true });
+        let asked = BorrowBlocks { blocks, by_part: true, reports_reads: true, ..BorrowBlocks::default() };
+        let mut out = BytesMut::new();
         put(&mut out, Kind::Borrow, 0, self.last, &asked.encode_to_vec());
         self.stream.write_all(&out).await.map_err(|error| self.broke(&error))?;
         let frame = loop {
@@ -131,10 +132,20 @@ impl LeaseClient {
 
     /// Gives loans back, without waiting. False: it cannot be said now; say it again.
     pub fn give_back(&mut self, loans: &[u64]) -> bool {
+        self.give_back_used(&loans.iter().map(|loan| (*loan, LeaseUse::default())).collect::<Vec<_>>())
+    }
+
+    /// Like [`LeaseClient::give_back`], and reports the reads of each lease.
+    pub fn give_back_used(&mut self, loans: &[(u64, LeaseUse)]) -> bool {
         if self.is_asking {
             return false;
         }
-        let said = BorrowBlocks { returned: loans.to_vec(), ..BorrowBlocks::default() };
+        let said = BorrowBlocks {
+            returned: loans.iter().map(|(loan, _)| *loan).collect(),
+            read_bytes: loans.iter().map(|(_, used)| used.bytes).collect(),
+            reads: loans.iter().map(|(_, used)| used.reads).collect(),
+            ..BorrowBlocks::default()
+        };
         let mut out = BytesMut::new();
         put(&mut out, Kind::Borrow, 0, NO_CALL, &said.encode_to_vec());
         match self.stream.try_write(&out) {

@@ -51,7 +51,22 @@ pub struct FdLease {
     /// Of the block, which is all of the file.
     pub sums: Checksums,
     /// Dropped when the loan is over.
-    pub hold: Box<dyn Send>,
+    pub hold: Box<dyn LeaseHolder>,
+}
+
+/// Keeps a block leased until it is dropped.
+pub trait LeaseHolder: Send {
+    /// Receives the client's reads so far. Never called for a client of an earlier release, which reports none.
+    fn report(&mut self, _used: LeaseUse) {}
+}
+
+impl LeaseHolder for () {}
+
+/// A client's reads of a leased block.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct LeaseUse {
+    pub bytes: u64,
+    pub reads: u64,
 }
 
 /// Whether a file lies in a file system in memory. Reads of it never wait for a disk, nor can they be asked not to: `RWF_NOWAIT` is
@@ -219,7 +234,7 @@ struct Counter {
     /// The last loan.
     last: u64,
     /// Oldest first.
-    lent: BTreeMap<u64, (Instant, Box<dyn Send>)>,
+    lent: BTreeMap<u64, (Instant, Box<dyn LeaseHolder>)>,
 }
 
 impl Counter {
@@ -237,13 +252,16 @@ impl Counter {
                 }
                 Err(broken) => return Err(io::Error::other(broken)),
             };
-            let BorrowBlocks { blocks, returned, by_part } =
+            let BorrowBlocks { blocks, returned, by_part, reports_reads, read_bytes, reads } =
                 BorrowBlocks::decode(frame.body).map_err(io::Error::other)?;
-            returned.iter().for_each(|loan| {
-                self.lent.remove(loan);
-            });
+            let mut uses = read_bytes.into_iter().zip(reads).map(|(bytes, reads)| LeaseUse { bytes, reads });
+            for loan in &returned {
+                if let (Some((_, mut hold)), Some(used)) = (self.lent.remove(loan), uses.next()) {
+                    hold.report(used);
+                }
+            }
             if !blocks.is_empty() {
-                self.lend(frame.call, blocks, by_part).await?;
+                self.lend(frame.call, blocks, by_part, reports_reads).await?;
             }
         }
     }
@@ -262,15 +280,18 @@ impl Counter {
         }
     }
 
-    async fn lend(&mut self, call: u32, blocks: Vec<u64>, by_part: bool) -> io::Result<()> {
+    async fn lend(&mut self, call: u32, blocks: Vec<u64>, by_part: bool, reports_reads: bool) -> io::Result<()> {
         let mut out = BytesMut::new();
-        let loans = match self.loans(blocks).await {
+        let mut loans = match self.loans(blocks).await {
             Ok(loans) => loans,
             Err(refused) => {
                 put_fault(&mut out, call, &refused);
                 return self.stream.write_all(&out).await;
             }
         };
+        if reports_reads {
+            loans.iter_mut().flatten().for_each(|loan| loan.hold.report(LeaseUse::default()));
+        }
         let (mut files, mut answer) = (Vec::new(), LentBlocks::default());
         for loan in loans {
             let Some(FdLease { file, sums, hold }) = loan.filter(|_| self.lent.len() < LOANS_MAX) else {

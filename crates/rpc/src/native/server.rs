@@ -8,6 +8,7 @@ use super::{MAX_CALLS, NEWEST, OLDEST};
 use crate::auth::identify::{Access, Identify};
 use crate::auth::sasl::{Impersonation, user_of};
 use crate::server::calls::Call;
+use crate::server::latencies::CallLatencies;
 use crate::server::{Core, MAX_ANSWER_BYTES, OverloadMonitor, say_and_close};
 use crate::status::status;
 use bytes::{Bytes, BytesMut};
@@ -20,11 +21,13 @@ use proto::{Calls, Unary};
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::io;
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tonic::transport::server::TcpConnectInfo;
 use tonic::{Request, Response, Status};
 use types::{ErrorKind, Monotonic, Principal, Proof};
 
@@ -38,7 +41,7 @@ const READ_BYTES: std::ops::RangeInclusive<usize> = 4 << 10..=256 << 10;
 const TURN: usize = 128;
 
 type Handled = BoxFuture<'static, Result<Vec<u8>, Status>>;
-type Handler = Box<dyn Fn(Bytes, Option<Arc<Principal>>) -> Handled + Send + Sync>;
+type Handler = Box<dyn Fn(Bytes, Option<Arc<Principal>>, Option<SocketAddr>) -> Handled + Send + Sync>;
 
 /// What a port serves by frames, and to whom. One per server, shared by its threads; methods come in by [`Calls`].
 pub struct NativeService {
@@ -52,6 +55,7 @@ pub struct NativeService {
     pub(super) writes: Option<Writes>,
     /// None: no blocks are lent here.
     pub(super) loans: Option<Loans>,
+    latencies: Option<Arc<CallLatencies>>,
 }
 
 /// Who may call.
@@ -68,7 +72,13 @@ impl NativeService {
 
     /// For a port whose methods see to it by themselves who calls: no request has a principal.
     pub fn without_identity() -> NativeService {
-        NativeService { gate: None, paths: Vec::new(), methods: Vec::new(), reads: None, writes: None, loans: None }
+        let (paths, methods) = (Vec::new(), Vec::new());
+        NativeService { gate: None, paths, methods, reads: None, writes: None, loans: None, latencies: None }
+    }
+
+    /// Records the latency of the methods that are added after this call.
+    pub fn timed(self, latencies: Arc<CallLatencies>) -> NativeService {
+        NativeService { latencies: Some(latencies), ..self }
     }
 
     /// Has blocks read here, too. `reads` gives the bytes of a read in order, or why there are none; it is dropped when its
@@ -113,7 +123,7 @@ impl NativeService {
         who: Option<Arc<Principal>>,
     ) -> BoxFuture<'static, Result<Vec<u8>, Status>> {
         match self.paths.iter().position(|path| path == method) {
-            Some(number) => (self.methods[number].1)(request, who),
+            Some(number) => (self.methods[number].1)(request, who, None),
             None => ready(Err(status(ErrorKind::Unimplemented, format!("there is no method {method}")))).boxed(),
         }
     }
@@ -133,7 +143,8 @@ impl Calls for NativeService {
         F: Future<Output = Result<Response<M::Answer>, Status>> + Send + 'static,
     {
         assert!(!self.paths.iter().any(|path| path == M::PATH), "method {} is served twice", M::PATH);
-        let handler = move |body: Bytes, who: Option<Arc<Principal>>| -> Handled {
+        let timings = self.latencies.as_ref().map(|latencies| latencies.of(M::PATH));
+        let handler = move |body: Bytes, who: Option<Arc<Principal>>, peer: Option<SocketAddr>| -> Handled {
             let message = match M::decode(body) {
                 Ok(message) => message,
                 Err(error) => return ready(Err(unreadable(M::PATH, &error))).boxed(),
@@ -141,9 +152,17 @@ impl Calls for NativeService {
             let mut request = Request::new(message);
             if let Some(who) = who {
                 request.extensions_mut().insert(who);
+                request.extensions_mut().insert(TcpConnectInfo { local_addr: None, remote_addr: peer });
             }
+            let timing = timings.clone().map(|timings| (timings, std::time::Instant::now()));
             let answer = method(request);
-            Box::pin(async move { encode(&answer.await?.into_inner()) })
+            Box::pin(async move {
+                let answer = answer.await;
+                if let Some((timings, started)) = timing {
+                    timings.record(started.elapsed());
+                }
+                encode(&answer?.into_inner())
+            })
         };
         self.paths.push(M::PATH.to_owned());
         self.methods.push((Access::of(M::PATH), Box::new(handler)));
@@ -180,6 +199,7 @@ pub(crate) async fn serve(mut stream: TcpStream, said: &[u8], service: Arc<Nativ
     let peer = stream.peer_addr().ok();
     let mut serving = Serving {
         stream,
+        peer,
         service,
         caller,
         principal: None,
@@ -325,6 +345,7 @@ impl Future for UnderWay {
 /// Invariant: `handles` has exactly the calls of `under_way` that were not cancelled, and no notes.
 struct Serving {
     stream: TcpStream,
+    peer: Option<SocketAddr>,
     service: Arc<NativeService>,
     caller: Caller,
     /// The caller with the groups it had at the last call.
@@ -477,7 +498,7 @@ impl Serving {
     }
 
     fn begun(&mut self, method: u16, body: Bytes) -> Result<Handled, Status> {
-        let service = &self.service;
+        let (service, peer) = (&self.service, self.peer);
         if self.leaves {
             return Err(status(
                 ErrorKind::Unavailable,
@@ -489,7 +510,7 @@ impl Serving {
         };
         let identify = match &service.gate {
             Some(gate) if *access != Access::Anybody => &gate.identify,
-            Some(_) | None => return Ok(handler(body, None)),
+            Some(_) | None => return Ok(handler(body, None, peer)),
         };
         let (user, proof) = self.caller.user(identify, *access)?;
         let Some(groups) = identify.groups().cached(user) else {
@@ -498,11 +519,11 @@ impl Serving {
             return Ok(Box::pin(async move {
                 let groups = known.of(&user).await.to_vec();
                 let (_, handler) = &service.methods[method];
-                handler(body, Some(Arc::new(Principal { user, groups, proof }))).await
+                handler(body, Some(Arc::new(Principal { user, groups, proof })), peer).await
             }));
         };
         let principal = principal(&mut self.principal, user, &groups, proof);
-        Ok(handler(body, Some(principal)))
+        Ok(handler(body, Some(principal), peer))
     }
 
     /// Sends what there is to send, as much as the client takes; whether that is all.

@@ -25,6 +25,8 @@ const LARGE: u64 = 999;
 /// One loan that is not over.
 struct Held(Arc<AtomicUsize>);
 
+impl rpc::LeaseHolder for Held {}
+
 impl Drop for Held {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);

@@ -2,7 +2,9 @@
 
 use crate::error::Verb;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use types::{Usage, UsageMeter};
 
 /// Upper bounds of the latency buckets in microseconds; one more bucket holds what is slower.
 pub const LATENCY_BOUNDS_US: [u64; 15] = [
@@ -16,6 +18,8 @@ pub const BUCKET_COUNT: usize = LATENCY_BOUNDS_US.len() + 1;
 #[derive(Default)]
 pub struct Metrics {
     verbs: [Counters; Verb::ALL.len()],
+    /// Set for a store that does not count its own requests.
+    meter: OnceLock<Arc<UsageMeter>>,
 }
 
 #[derive(Default)]
@@ -59,6 +63,10 @@ impl Metrics {
         }
     }
 
+    pub(super) fn attach_meter(&self, meter: Arc<UsageMeter>) {
+        self.meter.get_or_init(|| meter);
+    }
+
     pub(super) fn record(&self, verb: Verb, latency: Duration, is_ok: bool) {
         let latency_us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         let bucket = LATENCY_BOUNDS_US.partition_point(|bound| *bound < latency_us);
@@ -67,6 +75,9 @@ impl Metrics {
         add(&counters.errors, u64::from(!is_ok));
         add(&counters.latency_us_sum, latency_us);
         add(&counters.buckets[bucket], 1);
+        if let Some(meter) = self.meter.get() {
+            meter.add(request(verb));
+        }
     }
 
     pub(super) fn retried(&self, verb: Verb) {
@@ -79,13 +90,31 @@ impl Metrics {
     }
 
     pub(super) fn moved(&self, verb: Verb, bytes: usize) {
-        add(&self.counters(verb).bytes, u64::try_from(bytes).unwrap_or(u64::MAX));
+        let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
+        add(&self.counters(verb).bytes, bytes);
+        if let Some(meter) = self.meter.get() {
+            let (store_read_bytes, store_write_bytes) = if verb == Verb::Read { (bytes, 0) } else { (0, bytes) };
+            meter.add(Usage { store_read_bytes, store_write_bytes, ..Usage::default() });
+        }
     }
 
     fn counters(&self, verb: Verb) -> &Counters {
         let at = Verb::ALL.iter().position(|one| *one == verb).expect("ALL holds every verb");
         &self.verbs[at]
     }
+}
+
+/// Returns one request of the class that an object store would bill for the operation.
+fn request(verb: Verb) -> Usage {
+    let mut usage = Usage::default();
+    match verb {
+        Verb::Read => usage.store_get_requests = 1,
+        Verb::Open | Verb::Check | Verb::Stat => usage.store_head_requests = 1,
+        Verb::List | Verb::Sweep => usage.store_list_requests = 1,
+        Verb::Write | Verb::MakeDir | Verb::Rename | Verb::Copy | Verb::SetAttributes => usage.store_write_requests = 1,
+        Verb::Delete => usage.store_delete_requests = 1,
+    }
+    usage
 }
 
 fn add(counter: &AtomicU64, more: u64) {

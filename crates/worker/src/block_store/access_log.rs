@@ -33,6 +33,10 @@ impl AccessLog {
         events.into_iter().for_each(|event| advisor.note(event));
     }
 
+    pub fn try_outlook(&self) -> Option<Outlook> {
+        self.advisor.try_lock().map(|advisor| advisor.outlook())
+    }
+
     pub fn outlook(&self) -> Outlook {
         self.advisor.lock().outlook()
     }

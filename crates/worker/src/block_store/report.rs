@@ -111,6 +111,17 @@ impl BlockStore {
         self.inner.metrics.spaces.report(|space| state.tiers.space_bytes(space))
     }
 
+    /// Adds `seconds` of the cache's current space to each namespace's usage.
+    pub fn charge(&self, seconds: u64) {
+        let state = self.inner.state.lock();
+        self.inner.metrics.spaces.charge(seconds, state.tiers.capacity_bytes(), |space| state.tiers.space_bytes(space));
+    }
+
+    /// Returns the advisor's latest estimates without waiting, or `None` if it is busy.
+    pub fn latest_outlook(&self) -> Option<Outlook> {
+        self.inner.uses.try_outlook()
+    }
+
     /// Used and promised bytes of blocks that must stay.
     pub fn kept_bytes(&self) -> u64 {
         self.inner.state.lock().tiers.kept_bytes()

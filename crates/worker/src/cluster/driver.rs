@@ -7,6 +7,7 @@ use crate::cluster::core::{Action, Beat, Event, Known, MasterIndex, Masters, Ord
 use crate::cluster::master_link::{MasterLink, Presence, block_report, damaged_block, directory};
 use crate::cluster::repair::Repairer;
 use crate::cluster::resolve::Resolver;
+use crate::cluster::usage::{Receipt, UsageReporter, capacity_estimate};
 use crate::error::WorkerError;
 use crate::jobs::TaskRunner;
 use crate::metrics::Metrics;
@@ -78,6 +79,7 @@ pub struct Driver {
     persists: BTreeMap<(ContainerId, Attempt), watch::Sender<bool>>,
     /// By master.
     beats: Vec<Beating>,
+    usage: Arc<Mutex<UsageReporter>>,
     ticks: u32,
     tidying: bool,
     chance: u64,
@@ -95,6 +97,8 @@ struct Beating {
     counted: HashMap<&'static str, u64>,
     /// Counters as of the heartbeat being sent.
     counting: HashMap<&'static str, u64>,
+    /// The usage in the heartbeat being sent.
+    receipt: Option<Receipt>,
     /// The version of the mount table that this master announced last.
     mounts_version: Arc<AtomicU64>,
 }
@@ -103,6 +107,7 @@ impl Driver {
     pub fn new(parts: Parts, seed: u64) -> Driver {
         let masters = parts.links.len();
         Driver {
+            usage: Arc::new(Mutex::new(UsageReporter::new(parts.clock.monotonic()))),
             parts: Arc::new(parts),
             core: Masters::new(masters, seed),
             work: JoinSet::new(),
@@ -243,10 +248,16 @@ impl Driver {
                 let sequence = beat.sequence;
                 let request = self.request(seat, beat);
                 let mounts_version = Arc::clone(&self.beats[seat.0].mounts_version);
+                let (usage, receipt) = (Arc::clone(&self.usage), self.beats[seat.0].receipt.clone());
                 self.work.spawn(async move {
+                    let started = parts.clock.monotonic();
                     let event = match parts.links[seat.0].heartbeat(request).await {
                         Ok(answer) => {
                             parts.metrics.heartbeats.inc();
+                            parts.metrics.heartbeat_seconds.record(parts.clock.monotonic() - started);
+                            if let Some(receipt) = receipt.filter(|_| answer.usage_recorded) {
+                                usage.lock().recorded(receipt);
+                            }
                             if answer.has_jobs {
                                 parts.jobs.wake.notify_one();
                             }
@@ -324,6 +335,8 @@ impl Driver {
             // Doubles on the wire; counts of one interval are far below their precision.
             (by > 0).then(|| ((*name).to_owned(), u32::try_from(by).map_or(f64::from(u32::MAX), f64::from)))
         });
+        let (usage, receipt) = self.usage.lock().report(parts.clock.monotonic(), &parts.store, &parts.metrics);
+        beating.receipt = Some(receipt);
         let small = |value: i64| u32::try_from(value).unwrap_or(0);
         let request = HeartbeatRequest {
             worker: beat.worker.0,
@@ -339,6 +352,8 @@ impl Driver {
             damaged: parts.store.lost().into_iter().map(damaged_block).collect(),
             mounts_version: Some(beating.mounts_version.load(Ordering::Acquire)),
             job_capacity_bytes: Some(parts.store.cached_room_bytes()),
+            usage,
+            capacity_estimate: parts.store.latest_outlook().map(capacity_estimate),
         };
         beating.beat = Some(request.clone());
         request

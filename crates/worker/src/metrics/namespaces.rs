@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tier::Space;
-use types::{CacheShare, Monotonic, MountId};
+use types::{CacheShare, Monotonic, MountId, Usage, UsageMeter};
 
 /// Namespaces told apart; those met later are counted together, and so are blocks of which no namespace is known.
 const SPACES_MAX: usize = 256;
 /// What those are called: the path of a namespace begins with a slash.
-const OTHERS: &str = "others";
+const OTHERS: &str = Usage::OTHERS;
 /// How long a description is believed.
 const BELIEVED: Duration = Duration::from_secs(30);
 /// When a master is asked again that did not say.
@@ -69,6 +69,8 @@ impl RemovalCause {
 /// What came of one namespace's blocks since the start.
 #[derive(Default)]
 pub struct NamespaceStats {
+    /// For the savings report. Unlike the counters below, it has the actual reads of a leased block.
+    pub usage: Arc<UsageMeter>,
     reads: Counter,
     found_reads: Counter,
     read_bytes: Counter,
@@ -90,6 +92,13 @@ pub enum Elsewhere {
 }
 
 impl NamespaceStats {
+    /// Adds client reads to the usage. `found`: the bytes were cache hits.
+    pub fn count_usage(&self, bytes: u64, reads: u64, found: bool, is: Elsewhere) {
+        let (direct_bytes, direct_requests) = if is == Elsewhere::InStore { (bytes, reads) } else { (0, 0) };
+        let cached_bytes = if found { bytes } else { 0 };
+        self.usage.add(Usage { read_bytes: bytes, cached_bytes, direct_bytes, direct_requests, ..Usage::default() });
+    }
+
     /// A client got bytes; `found`: they were in the cache before it came.
     pub fn gave(&self, bytes: u64, found: bool, is: Elsewhere) {
         self.read_bytes.inc_by(bytes);
@@ -257,6 +266,26 @@ impl Namespaces {
         let table = self.table.lock();
         let share = |known: &Known| known.described.as_ref()?.share;
         (0..).map(Space).zip(&table.known).filter_map(|(space, known)| Some((space, share(known)?))).collect()
+    }
+
+    /// Returns each mount's usage since the worker started.
+    pub fn usage(&self) -> BTreeMap<MountId, Usage> {
+        self.table.lock().known.iter().map(|known| (known.mount, known.gains.usage.total())).collect()
+    }
+
+    /// Charges each namespace for holding its blocks for `seconds`, and the others for the rest of the capacity.
+    pub fn charge(&self, seconds: u64, capacity_bytes: u64, held_bytes: impl Fn(Space) -> u64) {
+        let table = self.table.lock();
+        let charge = |known: &Known, mebibytes: u64| {
+            known.gains.usage.add(Usage { cache_mebibyte_seconds: mebibytes * seconds, ..Usage::default() });
+        };
+        let mut rest = capacity_bytes >> 20;
+        for (space, known) in (0..).map(Space).zip(&table.known).skip(1) {
+            let held = rest.min(held_bytes(space) >> 20);
+            charge(known, held);
+            rest -= held;
+        }
+        charge(&table.known[0], rest);
     }
 
     /// All that have a name, in its order. `held_bytes`: by number.

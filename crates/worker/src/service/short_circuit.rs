@@ -5,15 +5,15 @@
 
 use crate::block_store::Lease;
 use crate::cluster::resolve::ResolvedFile;
-use crate::metrics::namespaces::Elsewhere;
+use crate::metrics::namespaces::{Elsewhere, NamespaceStats};
 use crate::read::Reads;
 use crate::service::grpc::block_of;
 use futures::future::join_all;
-use rpc::Loan;
+use rpc::{LeaseHolder, LeaseUse, Loan};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tier::{Class, What};
-use types::{BlockId, Principal};
+use types::{BlockId, Principal, Usage};
 
 /// Of the worker's room, the share that may be lent at once; the rest must do for what comes.
 const SHARE: u64 = 4;
@@ -29,10 +29,23 @@ struct Held {
     _lease: Lease,
     bytes: u64,
     lent_bytes: Arc<AtomicU64>,
+    stats: Arc<NamespaceStats>,
+    elsewhere: Elsewhere,
+    /// One read of the whole block, unless the client reports its reads.
+    used: LeaseUse,
+}
+
+impl LeaseHolder for Held {
+    fn report(&mut self, used: LeaseUse) {
+        self.used = used;
+    }
 }
 
 impl Drop for Held {
     fn drop(&mut self) {
+        let LeaseUse { bytes, reads } = self.used;
+        self.stats.count_usage(bytes, reads, true, self.elsewhere);
+        self.stats.usage.add(Usage { short_circuit_bytes: bytes, ..Usage::default() });
         self.lent_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
@@ -87,7 +100,14 @@ impl ShortCircuit {
         self.lent_bytes.fetch_add(length, Ordering::Relaxed);
         self.reads.metrics.lent_blocks.inc();
         self.reads.metrics.lent_bytes.inc_by(length);
-        let held = Held { _lease: lease, bytes: length, lent_bytes: Arc::clone(&self.lent_bytes) };
+        let held = Held {
+            _lease: lease,
+            bytes: length,
+            lent_bytes: Arc::clone(&self.lent_bytes),
+            stats: self.reads.metrics.spaces.of(facts.mount),
+            elsewhere: if facts.key.is_some() { Elsewhere::InStore } else { Elsewhere::Nowhere },
+            used: LeaseUse { bytes: length, reads: 1 },
+        };
         Some(Loan { file, sums, hold: Box::new(held) })
     }
 }

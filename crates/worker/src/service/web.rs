@@ -43,6 +43,7 @@ pub fn router(web: Web) -> Router {
         .route("/", get(page::show))
         .route("/healthz", get(|| async { "alive\n" }))
         .route("/readyz", get(ready))
+        .route("/metrics", get(prometheus))
         .route("/metrics/json", get(json))
         .route("/metrics/json/", get(json))
         .route("/metrics/prometheus", get(prometheus))

@@ -4,6 +4,7 @@
 
 use crate::cluster::master_link::{MasterLink, MountInfo};
 use crate::error::WorkerError;
+use crate::metrics::Metrics;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -63,6 +64,7 @@ pub struct Mounts {
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
     options: LayerOptions,
+    metrics: Arc<Metrics>,
     open: Mutex<HashMap<MountId, Mounted>>,
     /// Counts invalidations.
     generation: AtomicU64,
@@ -75,8 +77,9 @@ impl Mounts {
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
         options: LayerOptions,
+        metrics: Arc<Metrics>,
     ) -> Mounts {
-        Mounts { link, opens, clock, entropy, options, open: Mutex::default(), generation: AtomicU64::new(0) }
+        Mounts { link, opens, clock, entropy, options, metrics, open: Mutex::default(), generation: AtomicU64::new(0) }
     }
 
     /// Makes the next use of each mount fetch its settings from the master.
@@ -111,6 +114,7 @@ impl Mounts {
         };
         let store = (self.opens)(&facts).map_err(|source| WorkerError::StoreOpen { mount: mount.0, source })?;
         let layered = Layered::new(store, self.options.clone(), Arc::clone(&self.clock), Arc::clone(&self.entropy));
+        let layered = layered.metered(Arc::clone(&self.metrics.spaces.of(mount).usage));
         let mounted = Mounted { store: Arc::new(layered), facts: Arc::new(facts), asked_at: now, generation };
         open.insert(mount, mounted.clone());
         Ok(mounted)

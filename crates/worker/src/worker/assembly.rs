@@ -112,6 +112,7 @@ impl Assembly {
             Arc::clone(&ways.clock),
             Arc::clone(&ways.entropy),
             patience,
+            Arc::clone(&metrics),
         ));
         let fetcher = Fetcher::new(
             &store,

@@ -1,7 +1,6 @@
 //! A worker's block file, leased for as long as the caller needs it.
 
 use super::{FdLease, ShortCircuitRead};
-use parking_lot::Mutex;
 use rpc::Lent;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -57,9 +56,12 @@ impl LocalCopy {
         if known != Some(verified) {
             let (mut reader, mut offset) = (ShortCircuitRead::new(lease.clone()), 0);
             while offset < length {
-                offset += u64::try_from(reader.read(offset, length - offset).await?.len()).expect("a chunk is small");
+                offset += reader.read_uncounted(offset, length - offset).await?.len() as u64;
             }
         }
+        // Reads from the descriptor are invisible, so assume one read of the whole file. The read that took the lease
+        // has counted the first byte.
+        lease.count(length.saturating_sub(1), 0);
         let mut renewal = JoinSet::new();
         renewal.spawn(renew(lease, block));
         Ok(LocalCopy { lent, verified, _renewal: renewal })
@@ -78,7 +80,7 @@ async fn renew(mut lease: Arc<FdLease>, block: BlockId) {
         sleep_until(lease.since + RENEW_AFTER).await;
         let (counter, since) = (lease.counter.clone(), Instant::now());
         match counter.borrow(&[block]).await.and_then(|mut leases| leases.pop()?) {
-            Some(lent) => lease = Arc::new(FdLease { counter, since, lent: Mutex::new(Some(Arc::new(lent))) }),
+            Some(lent) => lease = FdLease::new(counter, since, lent),
             None => sleep(RETRY_INTERVAL).await,
         }
     }

@@ -12,8 +12,11 @@ mod storage;
 mod stores;
 mod sync;
 
+use crate::cmd::local::reachable;
 use crate::cmd::{Context, Done};
 use clap::ValueEnum;
+use client::{ClientConfig, FileSystem};
+use master::{Doctor, DoctorFinding};
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -82,25 +85,8 @@ pub async fn run(args: &Args, context: &Context) -> Done {
     }
     let fs = context.connect().await?;
     let mut findings = Vec::new();
-    for category in Category::value_variants() {
-        // Of the metadata every record is read: not unasked.
-        if args.category.map_or(*category == Category::Metadata, |wanted| wanted != *category) {
-            continue;
-        }
-        let finding = match category {
-            Category::Servers => ("servers", servers::finding(&fs.master_info().await?)),
-            Category::Storage => ("storage", storage::look(&fs).await?),
-            Category::Keys => ("keys", keys::look(&fs).await?),
-            Category::Damage => ("damage", damage::look(&fs).await?),
-            Category::Quarantine => ("quarantine", quarantine::look(&fs).await?),
-            Category::Persists => ("persists", if_supported(fs.failed_persists().await, persists::finding)?),
-            Category::Stores => ("stores", if_supported(fs.check_stores().await, stores::finding)?),
-            Category::Leftovers => ("leftovers", if_supported(fs.leftovers().await, leftovers::finding)?),
-            Category::Sync => ("sync", if_supported(fs.sync_points().await, sync::finding)?),
-            Category::Settings => ("settings", if_supported(fs.setting_warnings().await, settings::finding)?),
-            Category::Metadata => ("metadata", metadata::look(&fs, args.repair).await?),
-        };
-        findings.push(finding);
+    for category in args.category.map_or_else(routine_categories, |category| vec![category]) {
+        findings.push(check(&fs, category, args.repair).await?);
     }
     let is_healthy = findings.iter().all(|(_, finding)| finding.is_well);
     if args.json {
@@ -109,6 +95,45 @@ pub async fn run(args: &Args, context: &Context) -> Done {
         print!("{}", layout(&findings));
     }
     Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Returns the checks for the web UI's overview, which runs them as a client of its own master.
+pub fn for_web_ui(superuser: String) -> Doctor {
+    Doctor::new(move |master| {
+        let master = reachable(master);
+        let masters = vec![(master.ip().to_string(), master.port())];
+        let fs = FileSystem::lazy(ClientConfig { masters, user: superuser.clone(), ..ClientConfig::default() });
+        Box::pin(async move {
+            let mut findings = Vec::new();
+            for category in routine_categories() {
+                let checked = check(&fs, category, false).await.map_err(|error| types::sentence(error.as_ref()));
+                let (category, Finding { well, is_well, text, .. }) = checked?;
+                findings.push(DoctorFinding { category, verified: well, is_problem: !is_well, text });
+            }
+            Ok(findings)
+        })
+    })
+}
+
+/// Returns every category except the metadata audit, which reads every record.
+fn routine_categories() -> Vec<Category> {
+    Category::value_variants().iter().copied().filter(|category| *category != Category::Metadata).collect()
+}
+
+async fn check(fs: &FileSystem, category: Category, repair: bool) -> anyhow::Result<(&'static str, Finding)> {
+    Ok(match category {
+        Category::Servers => ("servers", servers::finding(&fs.master_info().await?)),
+        Category::Storage => ("storage", storage::look(fs).await?),
+        Category::Keys => ("keys", keys::look(fs).await?),
+        Category::Damage => ("damage", damage::look(fs).await?),
+        Category::Quarantine => ("quarantine", quarantine::look(fs).await?),
+        Category::Persists => ("persists", if_supported(fs.failed_persists().await, persists::finding)?),
+        Category::Stores => ("stores", if_supported(fs.check_stores().await, stores::finding)?),
+        Category::Leftovers => ("leftovers", if_supported(fs.leftovers().await, leftovers::finding)?),
+        Category::Sync => ("sync", if_supported(fs.sync_points().await, sync::finding)?),
+        Category::Settings => ("settings", if_supported(fs.setting_warnings().await, settings::finding)?),
+        Category::Metadata => ("metadata", metadata::look(fs, repair).await?),
+    })
 }
 
 /// Turns a response into a finding. A master of an earlier release may lack the check.

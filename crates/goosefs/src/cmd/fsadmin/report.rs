@@ -5,6 +5,7 @@ mod capacity;
 mod gains;
 mod metadata;
 mod metrics;
+mod savings;
 mod stores;
 mod summary;
 
@@ -12,10 +13,11 @@ use crate::cmd::{Context, Done};
 use clap::ValueEnum;
 use client::{CacheReport, FileSystem, WorkerStatus};
 use std::process::ExitCode;
+use std::time::Duration;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  goosefs fsadmin report\n  goosefs fsadmin report capacity -live\n  goosefs fsadmin report metrics --json\n  goosefs fsadmin report metadata\n  goosefs fsadmin report cache"
+    after_help = "Examples:\n  goosefs fsadmin report\n  goosefs fsadmin report capacity -live\n  goosefs fsadmin report metrics --json\n  goosefs fsadmin report metadata\n  goosefs fsadmin report cache\n  goosefs fsadmin report savings --period 7d"
 )]
 pub struct Args {
     /// Report to show
@@ -27,6 +29,9 @@ pub struct Args {
     /// Only lost workers (capacity)
     #[arg(long)]
     lost: bool,
+    /// Period that ends now, such as 30min, 12h or 30d (savings) [default: 1d]
+    #[arg(long, value_name = "DURATION", value_parser = savings::parse_period)]
+    period: Option<Duration>,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -48,11 +53,16 @@ enum Report {
     Cache,
     /// Jobs by state, and each worker's tasks
     Jobservice,
+    /// Bytes served from the cache, under-store traffic and estimated money saved, by namespace
+    Savings,
 }
 
 pub async fn run(args: &Args, context: &Context) -> Done {
     if (args.live || args.lost) && args.report != Report::Capacity {
         anyhow::bail!("--live and --lost apply only to `report capacity`");
+    }
+    if args.period.is_some() && args.report != Report::Savings {
+        anyhow::bail!("--period applies only to `report savings`");
     }
     let fs = context.connect().await?;
     match args.report {
@@ -62,6 +72,7 @@ pub async fn run(args: &Args, context: &Context) -> Done {
         Report::Ufs => stores::run(&fs, args.json).await?,
         Report::Metadata => metadata::run(&fs, args.json).await?,
         Report::Cache => cache::run(&fs, args.json).await?,
+        Report::Savings => savings::run(&fs, args).await?,
         Report::Jobservice => crate::cmd::job::report(&fs, args.json).await?,
     }
     Ok(ExitCode::SUCCESS)

@@ -74,7 +74,6 @@ fn unsupported_security_settings_are_rejected() {
         (master, "security.authorization.permission.type", "CUSTOM"),
         (master, "security.group.mapping.class", "org.example.LdapGroupsMapping"),
         (master, "security.authentification.type", "KERBEROS"),
-        (master, "master.audit.logging.enabled", "TRUE"),
         (master, "master.mount.table.root.readonly", "true"),
         (worker, "network.tls.enabled", "true"),
         (client, "security.login.impersonation.username", "alice"),

@@ -90,6 +90,7 @@ fn open_to_all(table: &mut Table) {
     open(WORKER_MANAGER, "GetWorkerManagerMasterInfo GetCapacityBytes GetUsedBytes");
     open(WORKER_MANAGER, "GetWorkerInfoList GetWorkerReport GetWorkerLostStorage");
     open(ADMIN, "MasterInfo ListNamespaces");
+    open("/goosefs.v1.Savings", "GetSavings ReportFallback");
     // It lists only the caller's own operations.
     open("/goosefs.v1.TreeOperations", "ListTreeOperations");
     open(BLOCK_WORKER, "CheckBlocks");
@@ -167,6 +168,7 @@ fn superuser_only(table: &mut Table, ports: &Ports) {
     table.denied(admin::QuarantinedRequest::default());
     table.denied(admin::SettingWarningsRequest {});
     table.denied(admin::SkippedKeysRequest {});
+    table.denied(admin::WebLoginRequest {});
     table.denied(metric::ClearMetricsPRequest {});
     table.empty(PermissionDenied, ADMIN, "Backup AuditMetadata CompactMetastore");
     table.empty(PermissionDenied, BLOCK_WORKER, "FreeWorker");

@@ -538,7 +538,7 @@ fn a_standby_refuses_at_once_and_names_the_reason() {
 }
 
 fn said(member: MemberId, rules: u32, priority: u32) -> Event {
-    Event::Met(member, PeerStatus { rules, priority })
+    Event::Met(member, PeerStatus { rules, priority, web_port: 0 })
 }
 
 #[test]

@@ -299,6 +299,7 @@ async fn meet<C: Introduce>(course: &Course, mut client: C) -> Result<Line<C>, S
     let proof = identity.token.prove(Side::Worker, &transcript).to_vec().into();
     let prove = PeerProveRequest { session: answer.session.clone(), proof };
     client.prove(prove).await.map_err(|status| status.message().to_owned())?;
-    let said = PeerStatus { rules: answer.rules.max(meta::FIRST_RULES), priority: answer.priority };
+    let web_port = u16::try_from(answer.web_port).unwrap_or(0);
+    let said = PeerStatus { rules: answer.rules.max(meta::FIRST_RULES), priority: answer.priority, web_port };
     Ok(Line { client, session: answer.session, said })
 }

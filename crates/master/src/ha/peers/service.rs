@@ -216,6 +216,7 @@ impl Peers for PeerService {
             session: name.into(),
             rules: meta::RULES_VERSION,
             priority: identity.priority,
+            web_port: identity.web_port.into(),
         }))
     }
 

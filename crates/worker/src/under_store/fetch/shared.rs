@@ -535,7 +535,9 @@ async fn bring(inner: &Arc<Inner>, flight: &Arc<SharedFetch>, plan: &Plan) -> Re
     inner.metrics.spaces.of(plan.origin.mount).asked();
     let (start, end) = (byte(pieces.start), byte(pieces.end));
     let range = plan.place.start + start..plan.place.start + end;
+    let started = tokio::time::Instant::now();
     let opened = mounted.store.read(&plan.key, range, plan.origin.fingerprint.as_ref()).await;
+    inner.metrics.fetch_seconds.record(started.elapsed());
     let mut body = match opened {
         Ok(stream) => stream.body,
         Err(error) => return Err(superseded(inner, plan, error).await),

@@ -1,0 +1,166 @@
+//! `goosefs fsadmin report savings`
+
+use super::Args;
+use crate::output::{columns, size, time};
+use crate::settings::value::duration;
+use client::{FileSystem, Savings, SavingsRow};
+use jiff::tz::TimeZone;
+use proto::convert::usage;
+use serde_json::{Value, json};
+use std::time::Duration;
+use types::{UnixMs, Usage, signed_size};
+
+const DEFAULT_PERIOD: Duration = Duration::from_secs(86_400);
+
+pub fn parse_period(text: &str) -> Result<Duration, String> {
+    // Elsewhere a bare number is milliseconds, which nobody would mean here.
+    let period = duration(text).flatten().filter(|period| !period.is_zero() && text.parse::<f64>().is_err());
+    period.ok_or_else(|| "expected a duration with a unit, such as 30min, 12h or 30d".into())
+}
+
+pub async fn run(fs: &FileSystem, args: &Args) -> anyhow::Result<()> {
+    let report = fs.savings(args.period.unwrap_or(DEFAULT_PERIOD)).await?;
+    if args.json {
+        println!("{}", document(&report));
+    } else {
+        print!("{}", layout(&report, &TimeZone::system()));
+    }
+    Ok(())
+}
+
+fn layout(report: &Savings, zone: &TimeZone) -> String {
+    let (from, to) = (time(UnixMs(report.from_unix_ms), zone), time(UnixMs(report.to_unix_ms), zone));
+    let total = SavingsRow { path: "all".to_owned(), ..report.total.clone().unwrap_or_default() };
+    let prices = report.prices.clone().unwrap_or_default();
+    let mut out = format!("GooseFS savings from {from} to {to}:\n");
+    for (name, value) in summary(report, &usage::from_wire(total.usage)) {
+        out += &format!("    {name}: {value}\n");
+    }
+    out += &format!("    Estimated Saving: {} {}\n", money(total.saved), prices.currency);
+
+    let table = |heads: &[&str], cells: fn(&SavingsRow) -> Vec<String>| {
+        let mut rows: Vec<Vec<String>> = vec![heads.iter().map(|head| (*head).to_owned()).collect()];
+        rows.extend(std::iter::once(&total).chain(&report.namespaces).map(cells));
+        columns(&rows)
+    };
+    out += "\nTraffic:\n";
+    out += &table(&["Namespace", "Read", "From Cache", "Share", "From Store", "To Store", "Store Requests"], |row| {
+        let usage = usage::from_wire(row.usage);
+        vec![
+            row.path.clone(),
+            size(usage.read_bytes),
+            size(usage.cached_bytes),
+            percent(usage.cache_share()),
+            size(usage.store_read_bytes),
+            size(usage.store_write_bytes),
+            usage.store_requests().to_string(),
+        ]
+    });
+    out += &format!("\nEstimated costs in {}:\n", prices.currency);
+    out += &table(&["Namespace", "Without Cache", "With Cache", "Cache", "Saved"], |row| {
+        let costs = [row.cost_without_cache, row.cost_with_cache, row.cache_cost, row.saved];
+        std::iter::once(row.path.clone()).chain(costs.map(money)).collect()
+    });
+    out += "\nThe costs are estimates, not a bill:\n";
+    for line in &report.formula {
+        out += &format!("    {line}\n");
+    }
+    out + &format!(
+        "    Prices: {} per 1,000 GETs, {} per 1,000 LISTs, {} per GiB of traffic, {} per GiB-month of cache\n    \
+         Set your own with goosefs.master.savings.price.*\n",
+        prices.get_per_1000, prices.list_per_1000, prices.traffic_per_gib, prices.cache_per_gib_month
+    )
+}
+
+fn summary(report: &Savings, usage: &Usage) -> Vec<(&'static str, String)> {
+    let requests = format!(
+        "{} ({} GET, {} HEAD, {} LIST, {} write, {} DELETE)",
+        usage.store_requests(),
+        usage.store_get_requests,
+        usage.store_head_requests,
+        usage.store_list_requests,
+        usage.store_write_requests,
+        usage.store_delete_requests
+    );
+    let expected = report.expected.map_or_else(
+        || "unknown until the workers have served reads".to_owned(),
+        |ratios| {
+            let [half, current, twice] = [ratios.half, ratios.current, ratios.twice].map(|ratio| percent(Some(ratio)));
+            format!("{half} at half, {current} at the current and {twice} at twice the capacity (estimates)")
+        },
+    );
+    let cached = format!("{} ({} by short-circuit reads)", size(usage.cached_bytes), size(usage.short_circuit_bytes));
+    let fetched = format!("{} ({} by client fallback)", size(usage.store_read_bytes), size(usage.fallback_bytes));
+    vec![
+        ("Read By Clients", size(usage.read_bytes)),
+        ("Served From Cache", cached),
+        ("Cache Share Of Reads", percent(usage.cache_share())),
+        ("Read From Stores", fetched),
+        ("Written To Stores", size(usage.store_write_bytes)),
+        ("Store Requests", requests),
+        ("Store Traffic Saved", signed_size(saved_bytes(usage))),
+        ("Expected Hit Ratio", expected),
+    ]
+}
+
+fn saved_bytes(usage: &Usage) -> i64 {
+    let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+    signed(usage.direct_bytes) - signed(usage.store_read_bytes)
+}
+
+fn percent(ratio: Option<f64>) -> String {
+    ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{:.1}%", ratio * 100.0))
+}
+
+/// Shows small amounts with more digits, so that a short period does not read as zero.
+fn money(amount: f64) -> String {
+    if amount.abs() < 1.0 { format!("{amount:.6}") } else { format!("{amount:.2}") }
+}
+
+fn document(report: &Savings) -> Value {
+    let prices = report.prices.clone().unwrap_or_default();
+    let expected = |it: proto::admin::ExpectedHitRatios| json!({"50": it.half, "100": it.current, "200": it.twice});
+    json!({
+        "fromUnixMs": report.from_unix_ms,
+        "toUnixMs": report.to_unix_ms,
+        "total": row(&report.total.clone().unwrap_or_default()),
+        "namespaces": report.namespaces.iter().map(row).collect::<Vec<_>>(),
+        "expectedHitRatioByCapacityPercent": report.expected.map(expected),
+        "prices": {
+            "currency": prices.currency,
+            "getPer1000": prices.get_per_1000,
+            "listPer1000": prices.list_per_1000,
+            "trafficPerGiB": prices.traffic_per_gib,
+            "cachePerGiBMonth": prices.cache_per_gib_month,
+        },
+        "formula": report.formula,
+    })
+}
+
+fn row(row: &SavingsRow) -> Value {
+    let usage = usage::from_wire(row.usage);
+    let mut document = json!({
+        "cacheShare": usage.cache_share(),
+        "storeRequests": usage.store_requests(),
+        "savedBytes": saved_bytes(&usage),
+        "estimate": {
+            "withoutCache": row.cost_without_cache,
+            "withCache": row.cost_with_cache,
+            "cache": row.cache_cost,
+            "saved": row.saved,
+        },
+    });
+    for (field, _, count) in usage.fields() {
+        document[camel_case(field)] = count.into();
+    }
+    if !row.path.is_empty() {
+        document["path"] = row.path.clone().into();
+    }
+    document
+}
+
+fn camel_case(name: &str) -> String {
+    let mut words = name.split('_');
+    let first = words.next().unwrap_or_default().to_owned();
+    words.fold(first, |text, word| text + &word[..1].to_uppercase() + &word[1..])
+}

@@ -1,0 +1,208 @@
+//! What the audit log records of each request. A method of an audited service does not compile without a row here.
+//!
+//! Rows name their fields one by one, so credentials, store properties and attribute values never reach the log.
+
+use super::{Call, Failure};
+use proto::admin::batch_item::Change;
+use proto::admin::change_members_request::Step;
+use proto::admin::{self as native, DoneResponse, EntryResponse};
+use proto::convert;
+use proto::grpc::file::*;
+use tonic::{Code, Response, Status};
+
+/// Operations recorded for one batch. The master rejects larger batches as a whole.
+const BATCH_OPERATIONS_MAX: usize = 10_000;
+
+/// A request whose response is `R`.
+#[diagnostic::on_unimplemented(message = "`{Self}` needs a row in the master's audit_log/requests.rs")]
+pub trait Audited<R> {
+    /// Begins at least one operation.
+    fn describe(&self, call: &mut Call);
+
+    /// Returns the failure that a successful response reports for the operation with this index.
+    fn failure(_response: &Response<R>, _index: usize) -> Option<Failure<'_>> {
+        None
+    }
+}
+
+/// A response extension: the failed items of a batch, by ascending index, where the protocol has no field for the cause.
+#[derive(Clone)]
+pub struct ItemFailures(pub Vec<(usize, Status)>);
+
+const NO_PATHS: [&str; 0] = [];
+
+/// Rows for requests that fail with a status.
+macro_rules! requests {
+    (|$it:ident, $call:ident| $($($request:ty),+ => $description:expr;)+) => {$($(
+        impl<R> Audited<R> for $request {
+            fn describe(&self, $call: &mut Call) {
+                #[allow(unused_variables)]
+                let $it = self;
+                $description;
+            }
+        }
+    )+)+};
+}
+
+/// Rows for requests whose response has a `failure` field.
+macro_rules! requests_with_failure {
+    (|$it:ident, $call:ident| $($request:ty, $response:ty => $description:expr;)+) => {$(
+        impl Audited<$response> for $request {
+            fn describe(&self, $call: &mut Call) {
+                #[allow(unused_variables)]
+                let $it = self;
+                $description;
+            }
+
+            fn failure(response: &Response<$response>, _: usize) -> Option<Failure<'_>> {
+                let failure = response.get_ref().failure.as_ref()?;
+                Some(Failure { code: Code::from(failure.code), message: &failure.message })
+            }
+        }
+    )+};
+}
+
+// The official service.
+requests! { |it, call|
+    CheckAccessPRequest, CheckConsistencyPRequest, CommitLocationPRequest, CompleteFilePRequest,
+    CreateDirectoryPRequest, CreateFilePRequest, FreePRequest, GetStatusPRequest, ListStatusPRequest,
+    ScheduleAsyncPersistencePRequest, SetAclPRequest, StartSyncPRequest, StopSyncPRequest => call.paths([it.path()]);
+    GetMountPointPRequest => call.paths([it.path.as_str()]);
+    MountPRequest, UnmountPRequest, UpdateMountPRequest => call.paths([it.goosefs_path()]);
+    CreateSymlinkPRequest, GetLinkTargetPRequest => call.paths([it.link()]);
+    RenamePRequest => call.paths([it.path(), it.dst_path()]);
+    DeletePRequest => {
+        let options = it.options.unwrap_or_default();
+        call.paths([it.path()]).flag("recursive", options.recursive()).flag("goosefsOnly", options.goosefs_only())
+    };
+    SetAttributePRequest => {
+        call.paths([it.path()]);
+        if let Some(options) = &it.options {
+            let mode = options.mode.as_ref().and_then(|mode| convert::mode::from_wire(mode).ok());
+            attributes(call, options.owner(), options.group(), mode.map(|mode| mode.bits().into()));
+            call.flag("recursive", options.recursive());
+        }
+    };
+    GetFilePathPRequest => call.paths(NO_PATHS).number("fileId", it.file_id());
+    CreateNamespacePRequest, DeleteNamespacePRequest, SetNamespaceAttributePRequest, StatNamespacePRequest,
+    UpdateNamespacePRequest => call.namespace(it.namespace());
+    CancelDelegationTokenPRequest, CheckPersistenceDonePRequest, CountFailedPersistencePRequest,
+    GetDelegationTokenPRequest, GetMountTablePRequest, GetStateLockHoldersPRequest, GetSyncPathListPRequest,
+    ListFailedPersistencePRequest, ListNamespacePRequest, RemoveBlocksPRequest, RenewDelegationTokenPRequest,
+    RetryFailedPersistencePRequest, ReverseResolvePRequest, UpdateUfsModePRequest => call.paths(NO_PATHS);
+}
+
+// The native file system and its generations.
+requests_with_failure! { |it, call|
+    native::LookupRequest, EntryResponse => call.paths([it.path.as_str()]);
+    native::LookupInodeRequest, EntryResponse => call.paths(NO_PATHS).number("inode", it.inode);
+    native::ListEntriesRequest, native::ListEntriesResponse => call.paths([it.path.as_str()]).text("prefix", &it.prefix);
+    native::SummarizeRequest, native::SummarizeResponse => call.paths([it.path.as_str()]);
+    native::MakeDirectoryRequest, EntryResponse => call.paths([it.path.as_str()]);
+    native::MakeSymlinkRequest, EntryResponse => call.paths([it.path.as_str()]).text("target", &it.target);
+    native::RemoveEntryRequest, DoneResponse =>
+        call.paths([it.path.as_str()]).flag("recursive", it.recursive).flag("goosefsOnly", it.goosefs_only);
+    native::RenameEntryRequest, DoneResponse => call.paths([it.path.as_str(), &it.to]).flag("replace", it.replace);
+    native::ChangeEntryRequest, EntryResponse =>
+        attributes(call.paths([it.path.as_str()]), it.owner(), it.group(), it.mode);
+    native::ChangeXattrRequest, DoneResponse => call.paths([it.path.as_str()]).text("attribute", &it.name);
+    native::StagingDirectoryRequest, native::StagingDirectoryResponse => call.paths(NO_PATHS);
+    native::BeginGenerationRequest, native::BeginGenerationResponse => call.paths([it.path.as_str()]);
+    native::SealGenerationRequest, DoneResponse => completion(call, it.completion.as_ref());
+    native::CommitGenerationRequest, EntryResponse => completion(call, it.completion.as_ref());
+    native::RenewGenerationRequest, DoneResponse => call.paths(NO_PATHS).number("fileId", it.file);
+    native::AbortGenerationRequest, DoneResponse => call.paths(NO_PATHS).number("fileId", it.file);
+}
+
+// Jobs, freshness, access keys and administration.
+requests! { |it, call|
+    native::AddSyncPointRequest, native::CompareWithStoreRequest, native::GetTtlRequest,
+    native::SetReplicationRequest => call.paths([it.path.as_str()]);
+    native::SetTtlRequest => {
+        call.paths([it.path.as_str()]);
+        if let Some(ttl_ms) = it.ttl_ms {
+            call.number("ttlMs", ttl_ms).text("action", it.action().as_str_name().trim_start_matches("TTL_ACTION_"));
+        }
+    };
+    native::PinRequest => call.operation(if it.pinned { "Pin" } else { "Unpin" }, [it.path.as_str()]);
+    native::FailedPersistsRequest => call.paths(Some(it.path.as_str()).filter(|path| !path.is_empty()));
+    native::RestrictCacheRequest => call.paths(it.paths.iter().map(String::as_str));
+    native::SubmitJobRequest => {
+        let kind = it.kind().as_str_name().trim_start_matches("JOB_KIND_");
+        call.paths(it.paths.iter().map(String::as_str)).text("kind", kind).text("target", &it.target)
+    };
+    native::GetJobRequest, native::CancelJobRequest, native::RetryJobRequest =>
+        call.paths(NO_PATHS).number("jobId", it.id);
+    native::CreateNamespaceRequest, native::ForceDeleteNamespaceRequest, native::SetCacheShareRequest,
+    native::SetPolicyRequest => call.namespace(&it.name);
+    native::CreateAccessKeyRequest => call.paths(NO_PATHS).text("accessKeyId", &it.id).text("owner", &it.user);
+    native::RevokeAccessKeyRequest => call.paths(NO_PATHS).text("accessKeyId", &it.id);
+    native::BackupRequest => call.paths(NO_PATHS).text("target", &it.directory);
+    native::ElectRequest => call.paths(NO_PATHS).text("master", &it.address);
+    native::ChangeMembersRequest => match &it.step {
+        Some(Step::Add(address)) => call.operation("AddMaster", NO_PATHS).text("master", address),
+        Some(Step::Replace(address)) => call.operation("ReplaceMaster", NO_PATHS).text("master", address),
+        Some(Step::Remove(address)) => call.operation("RemoveMaster", NO_PATHS).text("master", address),
+        None => call.paths(NO_PATHS),
+    };
+    native::AuditMetadataRequest => call.paths(NO_PATHS).flag("repair", it.repair);
+    native::CheckStoresRequest, native::CheckpointNowRequest, native::CompactMetastoreRequest,
+    native::DamagedFilesRequest, native::ListAccessKeysRequest, native::ListJobsRequest, native::ListLeftoversRequest,
+    native::ListNamespacesRequest, native::ListPinsRequest, native::ListSyncPointsRequest,
+    native::ListTreeOperationsRequest, native::ListTtlsRequest, native::MasterInfoRequest,
+    native::MetadataReportRequest, native::QuarantinedRequest, native::ResolveAccessKeyRequest,
+    native::SettingWarningsRequest, native::SkippedKeysRequest, native::WebLoginRequest => call.paths(NO_PATHS);
+}
+
+impl Audited<GetStatusBatchPResponse> for GetStatusBatchPRequest {
+    fn describe(&self, call: &mut Call) {
+        for path in self.paths.iter().take(BATCH_OPERATIONS_MAX) {
+            call.operation("GetStatus", [path.as_str()]);
+        }
+        if self.paths.is_empty() {
+            call.paths(NO_PATHS);
+        }
+    }
+
+    fn failure(response: &Response<GetStatusBatchPResponse>, index: usize) -> Option<Failure<'_>> {
+        let ItemFailures(failures) = response.extensions().get()?;
+        let position = failures.binary_search_by_key(&index, |(index, _)| *index).ok()?;
+        Some(Failure::from(&failures[position].1))
+    }
+}
+
+impl Audited<native::BatchResponse> for native::BatchRequest {
+    fn describe(&self, call: &mut Call) {
+        for item in self.items.iter().take(BATCH_OPERATIONS_MAX) {
+            let path = [item.path.as_str()];
+            match &item.change {
+                Some(Change::CreateFile(_)) => call.operation("CreateFile", path),
+                Some(Change::CompleteFile(_)) => call.operation("CompleteFile", path),
+                Some(Change::CreateDirectory(_)) => call.operation("CreateDirectory", path),
+                Some(Change::Remove(remove)) => call
+                    .operation("Remove", path)
+                    .flag("recursive", remove.recursive)
+                    .flag("goosefsOnly", remove.goosefs_only),
+                None => call.paths(path),
+            };
+        }
+        if self.items.is_empty() {
+            call.paths(NO_PATHS);
+        }
+    }
+
+    fn failure(response: &Response<native::BatchResponse>, index: usize) -> Option<Failure<'_>> {
+        let outcome = response.get_ref().outcomes.get(index).filter(|outcome| outcome.code != 0)?;
+        Some(Failure { code: Code::from(outcome.code), message: &outcome.message })
+    }
+}
+
+fn attributes(call: &mut Call, owner: &str, group: &str, mode: Option<u32>) {
+    let mode = mode.map(|bits| format!("{bits:o}")).unwrap_or_default();
+    call.text("owner", owner).text("group", group).text("mode", &mode);
+}
+
+fn completion(call: &mut Call, completion: Option<&native::Completion>) {
+    call.paths(completion.map(|completion| completion.path.as_str()));
+    call.number("fileId", completion.map_or(0, |completion| completion.file));
+}

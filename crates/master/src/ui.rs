@@ -1,0 +1,151 @@
+//! The web UI: pages rendered on the server, without scripts or external assets.
+//!
+//! Pages that name files, and all actions, call the same services as RPC clients do, so they pass the same checks and
+//! appear in the audit log. `maud` escapes all text. See `docs/design/0036-web-ui-and-audit-log.md`.
+
+mod actions;
+mod chart;
+mod health;
+mod layout;
+mod login;
+mod pages;
+mod problem;
+mod text;
+mod tokens;
+mod visit;
+mod widgets;
+
+pub use health::{Doctor, DoctorFinding};
+pub use login::login_link;
+pub use text::without_userinfo;
+
+use crate::audit_log::{Auditor, Interface};
+use crate::fs::FileSystem;
+use crate::service::admin::AdminService;
+use crate::service::files::Files;
+use crate::service::jobs::JobService;
+use axum::Router;
+use axum::extract::DefaultBodyLimit;
+use axum::http::{HeaderValue, header};
+use axum::response::Response;
+use axum::routing::{MethodRouter, get, post};
+use health::Health;
+use layout::Section;
+use maud::Markup;
+use problem::Problem;
+use proto::Observed;
+use std::sync::Arc;
+use std::time::Duration;
+use visit::Visit;
+
+/// A form holds only its token.
+const FORM_BYTES_MAX: usize = 4 << 10;
+/// Even markup that escaped the templates could run no script, load nothing and post nowhere else.
+const CONTENT_POLICY: &str =
+    "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
+
+/// What the web UI needs from the program that embeds the master.
+#[derive(Clone, Debug)]
+pub struct UiConfig {
+    pub session_lifetime: Duration,
+    pub settings: Vec<ShownSetting>,
+    /// None: the overview shows no checks.
+    pub doctor: Option<Doctor>,
+}
+
+/// A row of the settings page.
+#[derive(Clone, Debug)]
+pub struct ShownSetting {
+    pub key: String,
+    /// Must contain no secret.
+    pub value: String,
+    /// None for a default.
+    pub source: Option<String>,
+    pub description: String,
+}
+
+type Audited<T> = Arc<Observed<T, Auditor>>;
+
+/// The state that all requests share.
+pub struct Ui {
+    fs: FileSystem,
+    admin: Audited<AdminService>,
+    files: Audited<Files>,
+    freshness: Audited<FileSystem>,
+    jobs: Audited<JobService>,
+    health: Arc<Health>,
+}
+
+impl Ui {
+    pub fn new(admin: Arc<AdminService>) -> Ui {
+        let fs = admin.fs.clone();
+        let auditor = Auditor { log: fs.shared().audit_log.clone(), interface: Interface::Web };
+        Ui {
+            files: auditor.wrap(Arc::new(Files { fs: fs.clone(), stores: admin.stores.clone() })),
+            freshness: auditor.wrap(Arc::new(fs.clone())),
+            jobs: auditor.wrap(Arc::new(JobService(fs.clone()))),
+            admin: auditor.wrap(admin),
+            health: Arc::new(Health::new(fs.shared())),
+            fs,
+        }
+    }
+
+    /// Returns the runner of the overview's checks, which the server must drive.
+    pub fn health(&self) -> Arc<Health> {
+        self.health.clone()
+    }
+}
+
+/// Returns the UI's routes. They need `ConnectInfo<SocketAddr>`.
+pub fn routes(ui: Arc<Ui>) -> Router {
+    Router::new()
+        .merge(page(&layout::OVERVIEW, pages::overview::render))
+        .merge(page(&layout::FILES, pages::files::render))
+        .merge(page(&layout::NAMESPACES, pages::namespaces::render))
+        .merge(page(&layout::JOBS, pages::jobs::render))
+        .merge(page(&layout::SYNC_POINTS, pages::sync_points::render))
+        .merge(page(&layout::WORKERS, pages::workers::render))
+        .merge(page(&layout::MASTERS, pages::masters::render))
+        .merge(page(&layout::SETTINGS, pages::settings::render))
+        .route("/actions/{action}", post(actions::perform))
+        .route("/login", get(login::log_in))
+        .route("/logout", post(login::log_out))
+        .route("/assets/style.css", asset("text/css; charset=utf-8", include_str!("ui/style.css")))
+        .route("/assets/icon.svg", asset("image/svg+xml", include_str!("ui/icon.svg")))
+        .fallback(|visit: Visit| async move { Problem::no_such_page().page(&visit, None) })
+        .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
+        .layer(axum::middleware::map_response(protect))
+        .with_state(ui)
+}
+
+fn page<F>(section: &'static Section, render: fn(Arc<Visit>) -> F) -> Router<Arc<Ui>>
+where
+    F: Future<Output = Result<Markup, Problem>> + Send + 'static,
+{
+    let serve = move |visit: Visit| async move {
+        let visit = Arc::new(visit);
+        let content = match visit.admit(section) {
+            Ok(()) => problem::in_time(Box::pin(render(visit.clone()))).await,
+            Err(problem) => Err(problem),
+        };
+        match content {
+            Ok(content) => layout::page(&visit, Some(section), &content),
+            Err(problem) => problem.page(&visit, Some(section)),
+        }
+    };
+    Router::new().route(section.path, get(serve))
+}
+
+fn asset(content_type: &'static str, body: &'static str) -> MethodRouter<Arc<Ui>> {
+    get(move || async move { ([(header::CONTENT_TYPE, content_type), (header::CACHE_CONTROL, "max-age=300")], body) })
+}
+
+async fn protect(mut response: Response) -> Response {
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(CONTENT_POLICY));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    // Addresses contain file names and login tokens.
+    headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+    headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+    response
+}

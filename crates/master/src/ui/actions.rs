@@ -1,0 +1,101 @@
+//! `POST /actions/…`: load, free, pin, unpin and cancel.
+//!
+//! The operand is a query parameter, because browsers rewrite line breaks in form fields, and a file name may hold one.
+
+use super::problem::{self, Problem};
+use super::visit::{SignedForm, Visit};
+use super::{layout, text};
+use axum::extract::Path;
+use axum::response::{IntoResponse, Redirect, Response};
+use maud::{Markup, html};
+use proto::admin::admin_server::Admin as _;
+use proto::admin::jobs_server::Jobs as _;
+use proto::admin::{CancelJobRequest, JobKind, PinRequest, SubmitJobRequest};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Action {
+    Load,
+    Free,
+    Pin,
+    Unpin,
+    Cancel,
+}
+
+impl Action {
+    const ALL: [Action; 5] = [Action::Load, Action::Free, Action::Pin, Action::Unpin, Action::Cancel];
+
+    fn name(self) -> &'static str {
+        match self {
+            Action::Load => "load",
+            Action::Free => "free",
+            Action::Pin => "pin",
+            Action::Unpin => "unpin",
+            Action::Cancel => "cancel",
+        }
+    }
+
+    /// Returns the operation as the audit log names it.
+    fn operation(self) -> &'static str {
+        match self {
+            Action::Load | Action::Free => "SubmitJob",
+            Action::Pin => "Pin",
+            Action::Unpin => "Unpin",
+            Action::Cancel => "CancelJob",
+        }
+    }
+
+    /// Renders a form that performs the action on `operand`, a path or a job id.
+    pub fn form(self, visit: &Visit, operand: &str, button: &Markup) -> Markup {
+        let parameter = if self == Action::Cancel { "job" } else { "path" };
+        form(visit, &text::link(&format!("/actions/{}", self.name()), &[(parameter, operand)]), button)
+    }
+}
+
+/// Renders a form that carries the session's form token.
+pub fn form(visit: &Visit, target: &str, button: &Markup) -> Markup {
+    html! {
+        form method="post" action=(target) {
+            input type="hidden" name="token" value=[visit.form_token()];
+            (button)
+        }
+    }
+}
+
+pub async fn perform(Path(name): Path<String>, visit: Visit, form: SignedForm) -> Response {
+    let Some(action) = Action::ALL.into_iter().find(|action| action.name() == name) else {
+        return Problem::no_such_page().page(&visit, None);
+    };
+    let done = match visit.check_form(form) {
+        Ok(()) => problem::in_time(Box::pin(run(&visit, action))).await,
+        Err(problem) => Err(visit.deny(action.operation(), &visit.query.path, problem)),
+    };
+    match done {
+        Ok(next) => Redirect::to(&next).into_response(),
+        Err(problem) => {
+            problem.page(&visit, Some(if action == Action::Cancel { &layout::JOBS } else { &layout::FILES }))
+        }
+    }
+}
+
+/// Returns the address of the page that shows the result.
+async fn run(visit: &Visit, action: Action) -> Result<String, Problem> {
+    visit.shared().must_lead()?;
+    let path = visit.query.path.clone();
+    let job = match action {
+        Action::Pin | Action::Unpin => {
+            let request = PinRequest { path, pinned: action == Action::Pin, operation: None };
+            visit.ui.admin.pin(visit.request(request)?).await?;
+            return Ok(text::file_link(&visit.query.path));
+        }
+        Action::Load | Action::Free => {
+            let kind = if action == Action::Load { JobKind::Load } else { JobKind::Free };
+            let request = SubmitJobRequest { kind: kind.into(), paths: vec![path], ..SubmitJobRequest::default() };
+            visit.ui.jobs.submit_job(visit.request(request)?).await?
+        }
+        Action::Cancel => {
+            let request = CancelJobRequest { id: visit.query.job.unwrap_or_default(), operation: None };
+            visit.ui.jobs.cancel_job(visit.request(request)?).await?
+        }
+    };
+    Ok(text::job_link(job.get_ref().id))
+}

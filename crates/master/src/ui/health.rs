@@ -1,0 +1,95 @@
+//! Runs the checks of `fsadmin doctor` for the overview, on demand and at a bounded rate.
+
+use crate::shared::Shared;
+use futures::future::BoxFuture;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use types::{Clock, Monotonic};
+
+/// A result is reused for this long, because each run sends a request to every under store.
+const RESULT_LIFETIME: Duration = Duration::from_secs(10);
+/// A page waits this long for a new result, and then shows the previous one.
+const PAGE_WAIT: Duration = Duration::from_secs(2);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The result of one category of `fsadmin doctor`.
+#[derive(Clone, Debug)]
+pub struct DoctorFinding {
+    pub category: &'static str,
+    /// What holds if `text` is empty.
+    pub verified: &'static str,
+    /// False if `text` is only a warning.
+    pub is_problem: bool,
+    /// What is wrong, and the remedy. It may name files.
+    pub text: String,
+}
+
+type Findings = Result<Vec<DoctorFinding>, String>;
+
+/// The checks, which the embedding program supplies. They receive the address that the master's RPC port is bound to.
+#[derive(Clone)]
+pub struct Doctor(Arc<dyn Fn(SocketAddr) -> BoxFuture<'static, Findings> + Send + Sync>);
+
+impl Doctor {
+    pub fn new(check: impl Fn(SocketAddr) -> BoxFuture<'static, Findings> + Send + Sync + 'static) -> Doctor {
+        Doctor(Arc::new(check))
+    }
+}
+
+impl fmt::Debug for Doctor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Doctor")
+    }
+}
+
+pub struct Checkup {
+    pub ended: Monotonic,
+    pub findings: Findings,
+}
+
+pub struct Health {
+    doctor: Option<Doctor>,
+    clock: Arc<dyn Clock>,
+    wanted: Notify,
+    latest: watch::Sender<Option<Arc<Checkup>>>,
+}
+
+impl Health {
+    pub fn new(shared: &Shared) -> Health {
+        let (doctor, clock) = (shared.config.ui.doctor.clone(), shared.clock.clone());
+        Health { doctor, clock, wanted: Notify::new(), latest: watch::Sender::new(None) }
+    }
+
+    /// Runs the checks whenever a page needs a newer result. Never returns.
+    pub async fn run(self: Arc<Self>, rpc_address: SocketAddr) {
+        loop {
+            self.wanted.notified().await;
+            if self.is_fresh(&self.latest.borrow()) {
+                continue;
+            }
+            let findings = match &self.doctor {
+                Some(Doctor(check)) => tokio::time::timeout(CHECK_TIMEOUT, check(rpc_address))
+                    .await
+                    .unwrap_or_else(|_| Err(format!("the checks did not finish within {CHECK_TIMEOUT:?}"))),
+                None => Err("this master was started without checks".to_owned()),
+            };
+            self.latest.send_replace(Some(Arc::new(Checkup { ended: self.clock.monotonic(), findings })));
+        }
+    }
+
+    /// Returns the newest result, or None while the first run is in progress. Cancel-safe.
+    pub async fn checkup(&self) -> Option<Arc<Checkup>> {
+        self.wanted.notify_one();
+        let mut latest = self.latest.subscribe();
+        // After a timeout the run continues, for the next page.
+        let _ = tokio::time::timeout(PAGE_WAIT, latest.wait_for(|checkup| self.is_fresh(checkup))).await;
+        latest.borrow().clone()
+    }
+
+    fn is_fresh(&self, checkup: &Option<Arc<Checkup>>) -> bool {
+        checkup.as_ref().is_some_and(|checkup| self.clock.monotonic() - checkup.ended < RESULT_LIFETIME)
+    }
+}

@@ -1,0 +1,10 @@
+//! One module for each page. Each renders the content of `main`.
+
+pub mod files;
+pub mod jobs;
+pub mod masters;
+pub mod namespaces;
+pub mod overview;
+pub mod settings;
+pub mod sync_points;
+pub mod workers;

@@ -1,0 +1,80 @@
+//! This master's state, and its view of the group.
+
+use crate::service::admin::members;
+use crate::ui::problem::Problem;
+use crate::ui::text;
+use crate::ui::visit::Visit;
+use crate::ui::widgets::{self, Tone, badge, facts};
+use journal::MemberId;
+use maud::{Markup, html};
+use proto::admin::Member;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
+    let shared = visit.shared();
+    let (config, group, members, is_leader) = (&shared.config, shared.group(), members(shared), shared.leads());
+    let (is_short, free) = (shared.rooms.own(), &shared.rooms.free);
+    let disk = |free: u64, is_short: bool| {
+        html! { (text::bytes(free)) " free " @if is_short { (badge(Tone::Bad, "Nearly full")) } }
+    };
+    let rows = html! {
+        @for member in &members {
+            @let (id, lag) = (MemberId(member.id), group.committed.0.saturating_sub(member.acknowledged_index));
+            tr {
+                th scope="row" {
+                    @if group.own == Some(id) {
+                        (member.address) span.muted { " (this master)" }
+                    } @else {
+                        a href=[widgets::master_origin(shared, &group, id)] { (member.address) }
+                    }
+                }
+                td { (role(member)) }
+                // Only the leader tracks the other masters.
+                @if is_leader {
+                    td { (state(member)) }
+                    td.number { (text::count(lag)) }
+                } @else {
+                    td.muted { (text::NONE) }
+                    td.number.muted { (text::NONE) }
+                }
+                td.number { (member.priority) }
+            }
+        }
+    };
+    Ok(html! {
+        h1 { "Masters" }
+        @if !members.is_empty() {
+            (widgets::table("Masters", &["Journal address", "Role", "State", "#Entries behind", "#Priority"], &rows))
+        }
+        section.card.wide {
+            h2 { "This master" }
+            (facts(&[
+                ("RPC address", html! { (config.hostname) ":" (config.rpc_addr.port()) }),
+                ("Role", html! { (if is_leader { "Leader" } else { "Standby" }) }),
+                ("Version", html! { (env!("CARGO_PKG_VERSION")) }),
+                ("Uptime", html! { (text::duration(shared.clock.monotonic() - shared.started)) }),
+                ("Term", html! { (text::count(group.term.0)) }),
+                ("Applied journal index", html! { (text::count(shared.applied().0)) }),
+                ("Journal disk", disk(free.journal.load(Ordering::Relaxed), is_short.journal)),
+                ("Metastore disk", disk(free.metastore.load(Ordering::Relaxed), is_short.metastore)),
+            ]))
+        }
+    })
+}
+
+fn role(member: &Member) -> &'static str {
+    match member {
+        Member { leads: true, .. } => "Leader",
+        Member { learner: true, .. } => "Learner",
+        Member { .. } => "Standby",
+    }
+}
+
+fn state(member: &Member) -> Markup {
+    match member {
+        Member { active: false, .. } => badge(Tone::Bad, "Unavailable"),
+        Member { needs_snapshot: true, .. } => badge(Tone::Warning, "Needs a snapshot"),
+        Member { .. } => badge(Tone::Good, "Available"),
+    }
+}

@@ -1,0 +1,70 @@
+//! The health summary, and the findings of `fsadmin doctor`.
+
+use crate::ui::health::{Checkup, DoctorFinding};
+use crate::ui::text;
+use crate::ui::visit::Visit;
+use crate::ui::widgets::{self, Tone, badge};
+use maud::{Markup, html};
+
+pub fn render(visit: &Visit, checkup: Option<&Checkup>, live_workers: usize) -> Markup {
+    let result = checkup.map(|checkup| &checkup.findings);
+    let findings = result.and_then(|result| result.as_deref().ok()).unwrap_or_default();
+    let (passed, failed): (Vec<_>, Vec<_>) = findings.iter().partition(|finding| finding.text.is_empty());
+    let outages = outages(visit, live_workers);
+    let (tone, verdict) = match result {
+        _ if !outages.is_empty() || failed.iter().any(|finding| finding.is_problem) => (Tone::Bad, "Needs attention"),
+        Some(Ok(_)) if failed.is_empty() => (Tone::Good, "Healthy"),
+        Some(Ok(_)) => (Tone::Warning, "Degraded"),
+        Some(Err(_)) => (Tone::Warning, "Unknown"),
+        None => (Tone::Plain, "Checking"),
+    };
+    let age = checkup.map(|checkup| text::duration(visit.shared().clock.monotonic() - checkup.ended));
+    html! {
+        section class={ "card health " (tone.class()) } aria-label="Health" {
+            details {
+                summary {
+                    (badge(tone, verdict))
+                    @match result {
+                        Some(Ok(_)) => span { (passed.len()) " of " (findings.len()) " doctor checks passed" },
+                        Some(Err(_)) => span { "The doctor checks could not run" },
+                        None => span { "The doctor checks are still running; reload in a moment" },
+                    }
+                    @if let Some(age) = age { span.muted { (age) " ago" } }
+                }
+                ul { @for finding in passed { li { b { (text::label(finding.category)) ": " } (finding.verified) } } }
+            }
+            @for outage in outages { div.finding { h2 { (outage) } } }
+            @for finding in failed { (render_finding(visit, finding)) }
+            @if let Some(Err(error)) = result { div.finding { (details(visit, error)) } }
+        }
+    }
+}
+
+/// Returns the conditions that stop service, which the master knows without running a check.
+fn outages(visit: &Visit, live_workers: usize) -> Vec<&'static str> {
+    let is_short = visit.shared().rooms.own();
+    let conditions = [
+        (live_workers == 0, "No worker is live, so files cannot be read or written."),
+        (is_short.journal, "The leader's journal disk is nearly full."),
+        (is_short.metastore, "The leader's metastore disk is nearly full."),
+    ];
+    conditions.into_iter().filter_map(|(holds, text)| holds.then_some(text)).collect()
+}
+
+fn render_finding(visit: &Visit, finding: &DoctorFinding) -> Markup {
+    let (tone, severity) = if finding.is_problem { (Tone::Bad, "Problem") } else { (Tone::Warning, "Warning") };
+    html! {
+        div.finding {
+            h2 { (text::label(finding.category)) " " (badge(tone, severity)) }
+            (details(visit, &finding.text))
+        }
+    }
+}
+
+/// Findings name files and quote under stores, so they need a session.
+fn details(visit: &Visit, text: &str) -> Markup {
+    match visit.session {
+        Some(_) => html! { pre { (widgets::message(text)) } },
+        None => html! { p { a href="/login" { "Log in" } " to see the details." } },
+    }
+}

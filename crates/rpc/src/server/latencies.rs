@@ -1,0 +1,33 @@
+//! Latency histograms of a server's calls, by method, for both protocols.
+
+use parking_lot::RwLock;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use types::{Histogram, Timings};
+
+/// More than any server has. Further methods are not exported.
+const METHODS_MAX: usize = 512;
+
+/// The time from the start of a call to its response; for a stream, to the start of the response.
+#[derive(Debug, Default)]
+pub struct CallLatencies(RwLock<BTreeMap<String, Arc<Timings>>>);
+
+impl CallLatencies {
+    /// Returns the histogram of each method that was called, by its path: `/package.Service/Method`.
+    pub fn histograms(&self) -> Vec<(String, Histogram)> {
+        let methods = self.0.read();
+        let called = methods.iter().filter(|(_, timings)| timings.count() > 0);
+        called.map(|(path, timings)| (path.clone(), timings.histogram())).collect()
+    }
+
+    pub(crate) fn of(&self, path: &str) -> Arc<Timings> {
+        if let Some(timings) = self.0.read().get(path) {
+            return timings.clone();
+        }
+        let mut methods = self.0.write();
+        if methods.len() >= METHODS_MAX {
+            return Arc::default();
+        }
+        methods.entry(path.to_owned()).or_default().clone()
+    }
+}

@@ -1,0 +1,47 @@
+# Unit tests of the alert rules, for `promtool test rules`.
+rule_files: [../../../packaging/monitoring/alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: a healthy cluster with a busy journal raises nothing
+    interval: 1m
+    input_series:
+      - {series: 'Master_IsLeader{instance="a"}', values: 1x30}
+      - {series: 'Master_IsLeader{instance="b"}', values: 0x30}
+      - {series: 'Master_LastAppliedCommitJournalIndex{instance="a"}', values: 100+1000x30}
+      - {series: 'Master_LastAppliedCommitJournalIndex{instance="b"}', values: 0+1000x30}
+      - {series: 'Cluster_LostWorkers{instance="b"}', values: 1x30}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 30m, exp_samples: []}
+
+  - name: each cluster is judged by itself
+    interval: 1m
+    input_series:
+      - {series: 'Master_IsLeader{cluster="x", instance="a"}', values: 1x30}
+      - {series: 'Master_IsLeader{cluster="y", instance="c"}', values: 0x30}
+      - {series: 'Cluster_LostWorkers{cluster="x", instance="a"}', values: 1x30}
+      - {series: 'Master_LastAppliedCommitJournalIndex{cluster="x", instance="a"}', values: 100+10x30}
+      - {series: 'Master_LastAppliedCommitJournalIndex{cluster="x", instance="b"}', values: 100x30}
+      - {series: 'Master_LastAppliedCommitJournalIndex{cluster="y", instance="c"}', values: 5x30}
+    promql_expr_test:
+      - expr: count by (alertname, cluster, instance) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="GooseFSNoLeader", cluster="y"}', value: 1}
+          - {labels: '{alertname="GooseFSWorkerLost", cluster="x", instance="a"}', value: 1}
+          - {labels: '{alertname="GooseFSMasterLagging", cluster="x", instance="b"}', value: 1}
+
+  - name: failures that last raise alerts, and a single failed upload does not
+    interval: 1m
+    input_series:
+      - {series: 'goosefs_worker_persist_failures_total{instance="a"}', values: 0+1x30}
+      - {series: 'goosefs_worker_persist_failures_total{instance="b"}', values: 0x14 1x15}
+      - {series: 'goosefs_worker_lost_pieces_total{instance="b"}', values: 0x14 1x15}
+      - {series: 'goosefs_proxy_request_seconds_count{instance="c", status="200"}', values: 0+9x30}
+      - {series: 'goosefs_proxy_request_seconds_count{instance="c", status="503"}', values: 0+1x30}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="GooseFSPersistsFailing", instance="a"}', value: 1}
+          - {labels: '{alertname="GooseFSUnpersistedDataCorrupt", instance="b"}', value: 1}
+          - {labels: '{alertname="GooseFSGatewayErrors", instance="c"}', value: 1}

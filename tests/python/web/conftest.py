@@ -1,0 +1,49 @@
+"""Fixtures: `page` is a Chromium tab without a session, and `admin` the same tab logged in to `cluster`."""
+
+import shutil
+
+import pytest
+
+import extras
+from jobs.conftest import *  # noqa: F403
+from web.support import Tab, login_link
+
+# Chromium must not contact any host by itself.
+FLAGS = [
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-gpu",
+    "--disable-quic",
+    "--disable-sync",
+    "--no-first-run",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+]
+TIMEOUT_MS = 60_000
+
+
+# Playwright keeps an event loop running in this thread, so it must end before the tests of other modules start.
+@pytest.fixture(scope="module")
+def browser():
+    chromium = shutil.which("chromium") or pytest.skip("chromium is not on PATH")
+    extras.install("playwright")
+    from playwright.sync_api import sync_playwright
+
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=chromium, args=FLAGS)
+
+
+@pytest.fixture
+def page(browser, tmp_path):
+    with browser.new_context(viewport={"width": 1280, "height": 800}) as context:
+        context.set_default_timeout(TIMEOUT_MS)
+        tab = Tab(context.new_page())
+        yield tab
+        # pytest keeps the directory only if the test failed.
+        tab.page.screenshot(path=tmp_path / "last-page.png", full_page=True)
+    assert tab.violations == []
+
+
+@pytest.fixture
+def admin(page, cluster):
+    page.log_in(login_link(cluster))
+    return page

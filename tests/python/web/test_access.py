@@ -1,0 +1,112 @@
+"""Access control of the web UI, over plain HTTP."""
+
+import json
+import urllib.parse
+
+from conftest import eventually
+from stores.s3 import ACCESS_KEY, SECRET_KEY
+from web.support import AUDITED, PRIVATE_PAGES, PUBLIC_PAGES, Visitor, address, audit_record, login_link
+
+ACTIONS = [address(f"/actions/{name}", path="/data/f") for name in ["load", "free", "pin", "unpin"]]
+ACTIONS.append(address("/actions/cancel", job=1))
+
+
+def test_file_names_and_settings_need_a_session(cluster, bucket, proxy):
+    bucket.put("payroll.csv", b"x")
+    admin, stranger = Visitor.logged_in(cluster), Visitor(cluster.ports["web"])
+    assert "payroll.csv" in admin.get("/files?path=/data").text
+    proxy.refuse("ListObjects")
+
+    for page in [*PRIVATE_PAGES, "/files?path=/data"]:
+        response = stranger.get(page)
+        assert (response.status, admin.get(page).status) == (403, 200), page
+        assert "goosefs fsadmin ui" in response.text
+    eventually(lambda: bucket.name in admin.get("/").text, what="the doctor's finding")
+    assert "Needs attention" in stranger.get("/").text
+    for page in PUBLIC_PAGES:
+        response = stranger.get(page)
+        assert response.status == 200
+        assert not any(name in response.text for name in ["payroll", "/data", bucket.name, str(cluster.directory)])
+        assert "default-src 'none'" in response.headers["Content-Security-Policy"]
+    assert [stranger.get(route).status for route in ["/metrics", "/healthz", "/absent"]] == [200, 200, 404]
+
+
+def test_actions_need_the_form_token_of_their_session(start_cluster, bucket):
+    bucket.put("f", b"x")
+    cluster = start_cluster(AUDITED)
+    admin, other, stranger = Visitor.logged_in(cluster), Visitor.logged_in(cluster), Visitor(cluster.ports["web"])
+
+    for action in ACTIONS:
+        assert stranger.post(action, token=admin.form_token()).status == 403
+        assert admin.post(action).status == 403
+        assert admin.post(action, token=other.form_token()).status == 403
+        assert admin.get(f"{action}&token={admin.form_token()}").status == 405
+    assert "Set-Cookie" not in admin.post("/logout").headers
+    assert (cluster.cli("fs", "pin"), cluster.run("job", "stat", 1).returncode) == ("", 1)
+    for result in ["UNAUTHENTICATED", "PERMISSION_DENIED"]:
+        audit_record(cluster, web=True, operation="Pin", paths=["/data/f"], result=result)
+
+    assert admin.post("/actions/pin?path=/data/f", token=admin.form_token()).status == 303
+    assert cluster.cli("fs", "pin") == "/data/f\n"
+    assert audit_record(cluster, web=True, operation="Pin", result="OK")["address"].startswith("127.0.0.1:")
+
+
+def test_tokens_are_for_superusers_of_one_cluster_and_expire(start_local):
+    cluster, brief = start_local(), start_local({"goosefs.master.web.session.lifetime": "5s"})
+    refused = cluster.run("fsadmin", "ui", user="ann")
+    assert (refused.returncode, refused.stdout) == (1, "")
+
+    target = "/login?" + urllib.parse.urlsplit(login_link(cluster)).query
+    cookie = Visitor(cluster.ports["web"]).get(target).headers["Set-Cookie"]
+    assert "HttpOnly" in cookie and "SameSite=Lax" in cookie
+    assert Visitor(brief.ports["web"]).get(target).status == 403
+    assert Visitor(cluster.ports["web"]).get(target[:-4]).status == 403
+
+    admin = Visitor.logged_in(cluster)
+    cluster.restart()
+    assert admin.get("/settings").status == 200
+
+    link = json.loads(brief.cli("fsadmin", "ui", "--json"))
+    assert link["validSeconds"] == 5
+    admin = Visitor.logged_in(brief)
+    eventually(lambda: admin.get("/settings").status == 403, what="the session to expire")
+    assert admin.get("/login?" + urllib.parse.urlsplit(link["url"]).query).status == 403
+
+
+def test_no_page_shows_a_secret(start_cluster):
+    webhook_token = "goosefs.master.ufs.active.sync.webhook.token"
+    settings = {
+        webhook_token: "hush-webhook",
+        "goosefs.master.backup.directory": f"/${{{webhook_token}}}",
+        "fs.s3a.secret.key": "hush-root-store",
+        "fs.cosn.userinfo.sekretKey": "hush-misspelled",
+        "goosefs.underfs.s3.endpoint": "http://ann:hush-url@127.0.0.1:1",
+    }
+    cluster = start_cluster(settings | AUDITED)
+    key = json.loads(cluster.cli("s3key", "create", "ann", "--json"))
+    admin = Visitor.logged_in(cluster)
+    eventually(lambda: "checks passed" in admin.get("/").text, what="the doctor's checks")
+
+    pages = {page: admin.get(page).text for page in [*PUBLIC_PAGES, *PRIVATE_PAGES, "/files?path=/data"]}
+    assert all(name in pages["/settings"] for name in settings) and "s3a.secretKey" in pages["/namespaces"]
+    audit_record(cluster, operation="ListEntries", paths=["/data"])
+    pages["audit log"] = (cluster.directory / "logs/master_audit.log").read_text()
+    secrets = ["hush-", ACCESS_KEY, SECRET_KEY, key["secretAccessKey"], admin.cookie.partition("=")[2]]
+    assert [(page, secret) for page, text in pages.items() for secret in secrets if secret in text] == []
+
+
+def test_bad_parameters_get_an_error_page(start_local):
+    admin = Visitor.logged_in(start_local())
+    for target, status, words in [
+        ("/files?path=relative", 400, "is not absolute"),
+        ("/files?path=/absent", 404, "/absent"),
+        ("/files?path=/a&path=/b", 400, "path"),
+        ("/files?block=-1", 400, "block"),
+        ("/files?path=/%00", 400, "Invalid request"),
+        ("/jobs?job=99", 404, "does not exist"),
+        ("/?period=forever", 200, "Overview"),
+    ]:
+        response = admin.get(target)
+        assert response.status == status and words in response.text, (target, response.text)
+    assert admin.post("/actions/delete", token=admin.form_token()).status == 404
+    assert admin.post("/actions/load", token=admin.form_token()).status == 400
