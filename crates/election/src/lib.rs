@@ -34,6 +34,7 @@ pub struct Member {
     pub host: String,
     pub rpc_port: u16,
     pub internal_port: u16,
+    pub web_port: u16,
     /// The newest feature level that its release supports.
     pub feature_level: u32,
     /// The id of its shared journal.

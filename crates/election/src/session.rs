@@ -130,7 +130,8 @@ mod tests {
 
     #[test]
     fn fuzz_election_node() {
-        let sample = br#"{"host":"m1","rpc_port":1,"internal_port":2,"feature_level":3,"journal":4,"instance":5}"#;
+        let sample =
+            br#"{"host":"m1","rpc_port":1,"internal_port":2,"web_port":6,"feature_level":3,"journal":4,"instance":5}"#;
         assert_eq!(parse(sample).expect("valid").rpc_address(), "m1:1");
         testkit::fuzz::fuzz("election_node", &[sample.to_vec()], |bytes| {
             assert!(parse(bytes).is_none_or(|member| !member.rpc_address().contains(['/', '\n'])));

@@ -5,11 +5,13 @@ import json
 import re
 import shutil
 import subprocess
+import urllib.error
+import urllib.request
 
 import pytest
 from goosefs import WriteType
 
-from conftest import START_SECONDS, eventually
+from conftest import START_SECONDS, eventually, get
 from s3.gateway import Endpoint, proxy_process, read
 from zookeeper.servers import FOLDER
 
@@ -37,6 +39,15 @@ def test_workers_and_native_clients_find_each_leader_through_zookeeper(masters):
     assert masters.run("fs", "leader").strip() == masters.address(successor)
     assert masters.run("fs", "cat", "/cached") == "only in the cache"
     assert "the shared journal is not checked" in masters.on_master(leader, "fsck", "--offline").stderr
+
+
+def test_the_web_ui_of_a_standby_links_to_the_leader(masters):
+    leader = masters.leader()
+    port = masters.ports[(leader + 1) % 3]["web"]
+    eventually(lambda: (get(port, "/masters") or "").count("<td>Standby</td>") == 2, START_SECONDS)
+    with pytest.raises(urllib.error.HTTPError) as refusal:
+        urllib.request.urlopen(f"http://127.0.0.1:{port}/")
+    assert f'href="http://127.0.0.1:{masters.ports[leader]["web"]}/"' in refusal.value.read().decode()
 
 
 def test_the_s3_gateway_follows_the_leader_through_zookeeper(masters):

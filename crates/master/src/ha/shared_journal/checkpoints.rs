@@ -5,6 +5,7 @@ use super::supervisor::Context;
 use crate::error::Error;
 use crate::ha::install::{self, SENT};
 use crate::shared::Shared;
+use election::Member;
 use parking_lot::Mutex;
 use sharedlog::{Checkpoint, Writer};
 use std::convert::Infallible;
@@ -27,14 +28,21 @@ const MAX_REQUESTS: usize = 64;
 /// What the core and the services share with the supervisor.
 #[derive(Default)]
 pub struct Status {
-    pub(super) feature_level: Mutex<Option<u32>>,
+    /// The masters in ZooKeeper, the elected one first. `None` until this master takes part in the election.
+    pub(super) members: Mutex<Option<Vec<Member>>>,
     requests: Mutex<Vec<oneshot::Sender<Result<(), Error>>>>,
 }
 
 impl Status {
     /// Returns the newest feature level that all masters in ZooKeeper support. Unlimited outside ZooKeeper mode.
     pub fn feature_level(&self) -> u32 {
-        self.feature_level.lock().unwrap_or(u32::MAX)
+        let lowest = |members: &Vec<Member>| members.iter().map(|member| member.feature_level).min().unwrap_or(0);
+        self.members.lock().as_ref().map_or(u32::MAX, lowest)
+    }
+
+    /// Returns the masters in ZooKeeper, the elected one first. Empty outside ZooKeeper mode.
+    pub fn members(&self) -> Vec<Member> {
+        self.members.lock().clone().unwrap_or_default()
     }
 
     /// Waits for a checkpoint that starts after this call. Only a leader may call it. Cancel-safe.

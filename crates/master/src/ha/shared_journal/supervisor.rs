@@ -56,6 +56,7 @@ impl Supervisor {
             host: handle.shared.config.hostname.clone(),
             rpc_port,
             internal_port,
+            web_port: handle.shared.config.web_addr.port(),
             feature_level: meta::RULES_VERSION,
             journal: marker.journal,
             instance: marker.instance,
@@ -112,7 +113,7 @@ impl Context {
         let participant = self.participant.get_or_init(|| Participant::candidate(election, member));
         let roles = async {
             self.stand_by(&mut reader, participant).await?;
-            self.note_feature_level(participant);
+            self.note_members(participant);
             let writer = self.take_over(reader, &name).await?;
             let Err(error) = tokio::select! {
                 ended = self.renew(writer, participant) => ended,
@@ -130,6 +131,7 @@ impl Context {
     async fn stand_by(&self, reader: &mut Reader, participant: &Participant) -> Result<(), Failure> {
         let mut checkpoint = self.log.manifest().checkpoint;
         while !participant.is_elected() {
+            self.note_members(participant);
             if self.follow(reader).await? {
                 let _ = tokio::time::timeout(FOLLOW_INTERVAL, participant.elected()).await;
             }
@@ -194,14 +196,13 @@ impl Context {
             };
             let since = retried(self.log.uri(), confirm).await?;
             self.handle.notify(Event::Confirmed(since));
-            self.note_feature_level(participant);
+            self.note_members(participant);
             sleep(since + LEASE / RENEWALS_PER_LEASE - clock.monotonic()).await;
         }
     }
 
-    fn note_feature_level(&self, participant: &Participant) {
-        let level = participant.members().iter().map(|member| member.feature_level).min();
-        *self.handle.shared.shared_journal.feature_level.lock() = Some(level.unwrap_or(0));
+    fn note_members(&self, participant: &Participant) {
+        *self.handle.shared.shared_journal.members.lock() = Some(participant.members());
     }
 
     /// Gives the entries to the core in bounded parts, and waits until it has applied them.

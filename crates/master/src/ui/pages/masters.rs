@@ -42,10 +42,22 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
             }
         }
     };
+    let candidates = shared.shared_journal.members();
+    let candidate_rows = html! {
+        @for (position, member) in candidates.iter().enumerate() {
+            tr {
+                th scope="row" { a href=(text::origin(&member.host, member.web_port)) { (member.rpc_address()) } }
+                td { (if position == 0 { "Elected" } else { "Standby" }) }
+            }
+        }
+    };
     Ok(html! {
         h1 { "Masters" }
         @if !members.is_empty() {
             (widgets::table("Masters", &["Journal address", "Role", "State", "#Entries behind", "#Priority"], &rows))
+        }
+        @if !candidates.is_empty() {
+            (widgets::table("Masters in ZooKeeper", &["RPC address", "Role"], &candidate_rows))
         }
         section.card.wide {
             h2 { "This master" }
