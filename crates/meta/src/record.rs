@@ -192,8 +192,8 @@ impl Mount {
         }
     }
 
-    /// The write policy in effect. Namespaces and buckets write through by default. A local root store is mostly scratch
-    /// space, so its directories impose no policy.
+    /// The write policy in effect. Namespaces and remote stores write through by default. A local root store is mostly
+    /// scratch space, so its directories impose no policy.
     pub fn effective_write_policy(&self) -> Option<WriteType> {
         let is_remote = ["s3", "cos", "hdfs", "ofs"].iter().any(|scheme| self.uri.starts_with(scheme));
         self.write_policy.or((is_remote || !self.path.is_root()).then_some(WriteType::CacheThrough))

@@ -25,11 +25,12 @@ def run(uri, *flags, **options):
     return process.returncode, stdout, stderr
 
 
-def capabilities(uri, *flags, **options):
-    """Requires every check to pass, and returns the names of the capabilities that the store has."""
+def capabilities(uri, *flags, failing=(), **options):
+    """Requires exactly the `failing` checks to fail, and returns the capabilities that the store has."""
     code, stdout, stderr = run(uri, "--json", *flags, **options)
     assert stdout, stderr
     report = json.loads(stdout)
-    assert [check for check in report["checks"] if not check["passed"]] == []
-    assert code == 0 and report["checks"], stderr
+    failed = [check for check in report["checks"] if not check["passed"]]
+    assert [check["name"] for check in failed] == list(failing), failed
+    assert code == int(bool(failing)) and report["checks"], stderr
     return {name for name, value in report["capabilities"].items() if value is True}

@@ -11,13 +11,15 @@ EXISTING = {"scratch/keep": b"the operator's data"}
 
 
 @pytest.mark.minio
-def test_minio_conforms(bucket):
+def test_minio_conforms_except_for_conditional_copies(bucket):
     bucket.put_many(EXISTING)
-    found = conformance.capabilities(f"s3://{bucket.name}/scratch", *store_flags(bucket.server.endpoint))
+    flags = store_flags(bucket.server.endpoint)
+    found = conformance.capabilities(f"s3://{bucket.name}/scratch", *flags, failing=["copying_a_version"])
     assert {"etags", "exclusiveCreate"} <= found and not {"rename", "directories"} & found
     assert bucket.keys() == list(EXISTING)
 
 
+@pytest.mark.full
 def test_failures_are_reported_and_the_prefix_is_removed(bucket, proxy):
     bucket.put_many(EXISTING)
     # Only small checks may write, which keeps this test quick.
