@@ -62,7 +62,7 @@ pub(crate) fn named(config: &MasterConfig) -> Vec<Finding> {
 /// A database that is open already, with a journal nobody looks at.
 fn opened(store: &Arc<dyn Store>) -> Fsck {
     let journal = Journal { is_whole: true, ..Journal::default() };
-    Fsck { store: store.clone(), cluster: ClusterId(0), is_member: false, journal }
+    Fsck { store: store.clone(), cluster: ClusterId(0), is_member: false, is_shared: false, journal }
 }
 
 fn kinds(findings: &[Finding]) -> BTreeSet<&'static str> {
