@@ -13,8 +13,8 @@ pub enum Error {
     #[error("the journal store {uri} did not respond within {seconds} s")]
     Timeout { uri: String, seconds: u64 },
     #[error(
-        "{uri} holds no shared journal; mount it or correct goosefs.master.journal.folder, or run `goosefs \
-         formatMaster` once for a new cluster"
+        "{uri} holds no shared journal; mount it, or correct the location (goosefs.master.journal.folder, or --from in \
+         a migration). Only a new cluster needs `goosefs formatMaster`"
     )]
     NotFormatted { uri: String },
     #[error("{uri} cannot fence a former leader: {why}")]

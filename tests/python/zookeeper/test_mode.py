@@ -41,6 +41,13 @@ def test_workers_and_native_clients_find_each_leader_through_zookeeper(masters):
     assert "the shared journal is not checked" in masters.on_master(leader, "fsck", "--offline").stderr
 
 
+def test_a_command_started_during_a_failover_waits_for_the_successor(masters):
+    leader = masters.leader()
+    masters.kill(leader)
+    assert masters.run("fs", "leader").strip() != masters.address(leader)
+    assert "has no quorum" in masters.run("fsadmin", "journal", "quorum", "info")
+
+
 def test_the_web_ui_of_a_standby_links_to_the_leader(masters):
     leader = masters.leader()
     port = masters.ports[(leader + 1) % 3]["web"]

@@ -26,6 +26,8 @@ const SEARCH: rpc::RetryPolicy =
 const QUICK_ROUNDS: u32 = 16;
 /// A client that never reached a master gives up after this long: most likely the address is wrong or nothing runs.
 const FIRST_PATIENCE: Duration = Duration::from_secs(3);
+/// Time for ZooKeeper to notice an expired session, and for the successor to take over the journal.
+const TAKEOVER_MARGIN: Duration = Duration::from_secs(10);
 
 /// The way to the leading master. One connection carries all calls.
 pub(crate) struct Master {
@@ -205,9 +207,24 @@ impl Master {
         if let Some(link) = self.link() {
             return Ok(link);
         }
-        let link = self.search(until).await?;
+        let link = match self.search(until).await {
+            Err(error @ Error::NoMaster { .. }) => match Box::pin(self.takeover_deadline()).await {
+                Some(until) => self.search(until).await?,
+                None => return Err(error),
+            },
+            found => found?,
+        };
         *self.current.lock() = Some(link.clone());
         Ok(link)
+    }
+
+    /// Returns how long a new client waits for a failover in ZooKeeper mode. Registered masters show that its settings are
+    /// right, and a dead leader is replaced only when its session has expired.
+    async fn takeover_deadline(&self) -> Option<Instant> {
+        let zookeeper = self.zookeeper().filter(|_| !self.was_connected.load(Ordering::Relaxed))?;
+        let registered = self.addresses(Instant::now() + SILENCE).await.ok()?;
+        let wait = (zookeeper.session_timeout + TAKEOVER_MARGIN).min(self.config.polling_timeout);
+        (!registered.is_empty()).then(|| Instant::now() + wait)
     }
 
     /// Looks for the leading master, round by round.

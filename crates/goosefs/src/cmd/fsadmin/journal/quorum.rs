@@ -164,7 +164,10 @@ async fn joined(args: &Join, fs: &FileSystem) -> Done {
 
 fn layout(info: &MasterInfo) -> String {
     if info.members.is_empty() {
-        return format!("Single master: {}\n", info.rpc_address);
+        return match info.zookeeper_enabled {
+            true => "ZooKeeper mode has no quorum; `goosefs fs masterInfo` lists the masters.\n".to_owned(),
+            false => format!("Single master: {}\n", info.rpc_address),
+        };
     }
     let mut out = format!("Journal quorum: term {}, committed {}\n", info.term, info.committed_index);
     for member in &info.members {

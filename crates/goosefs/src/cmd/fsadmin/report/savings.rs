@@ -83,7 +83,7 @@ fn summary(report: &Savings, usage: &Usage) -> Vec<(&'static str, String)> {
         usage.store_delete_requests
     );
     let expected = report.expected.map_or_else(
-        || "unknown until the workers have served reads".to_owned(),
+        || "unknown until the workers have sampled enough reads".to_owned(),
         |ratios| {
             let [half, current, twice] = [ratios.half, ratios.current, ratios.twice].map(|ratio| percent(Some(ratio)));
             format!("{half} at half, {current} at the current and {twice} at twice the capacity (estimates)")
@@ -114,6 +114,7 @@ fn percent(ratio: Option<f64>) -> String {
 
 /// Shows small amounts with more digits, so that a short period does not read as zero.
 fn money(amount: f64) -> String {
+    let amount = if amount.abs() < 0.000_000_5 { 0.0 } else { amount };
     if amount.abs() < 1.0 { format!("{amount:.6}") } else { format!("{amount:.2}") }
 }
 
