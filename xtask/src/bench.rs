@@ -6,6 +6,7 @@ pub mod audit_log;
 pub mod changes;
 pub mod cold;
 pub mod cpu;
+pub mod driver;
 mod example;
 mod flood;
 pub mod group;

@@ -27,6 +27,8 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     Bench(cmd::bench::Bench),
+    #[command(hide = true)]
+    BenchClient(bench::driver::BenchClient),
     BenchLong(cmd::bench_long::BenchLong),
     #[command(hide = true)]
     BenchProbe(bench::probe::BenchProbe),
@@ -45,6 +47,7 @@ enum Command {
 fn main() -> ExitCode {
     let outcome = match Cli::parse().command {
         Command::Bench(bench) => bench.run(),
+        Command::BenchClient(client) => client.run(),
         Command::BenchLong(bench) => bench.run(),
         Command::BenchProbe(probe) => probe.run(),
         Command::Demo(demo) => demo.run(),

@@ -16,8 +16,21 @@ const FILES: u64 = 1_000_000;
 const MANY_FILES: u64 = 10_000_000;
 const FAILOVERS: usize = 50;
 /// The targets of these parts depend on spare cores for clients, MinIO and the proxy, so missing one is not a failure.
-const ADVISORY: &[&str] =
-    &[remote::POINT, "savings", "spark", "fuse", "s3", "jobs", "web", "audit log", "sync", "hdfs", "zookeeper"];
+const ADVISORY: &[&str] = &[
+    remote::POINT,
+    "savings",
+    "spark",
+    "fuse",
+    "s3",
+    "jobs",
+    "web",
+    "audit log",
+    "sync",
+    "hdfs",
+    "zookeeper",
+    "peers",
+    "growth",
+];
 
 /// One group of figures.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -80,6 +93,12 @@ pub enum Part {
     Overload,
     /// Memory, disk and time for ten million files, directory entries and block locations; about 30 minutes
     Scale,
+    /// Alluxio, JuiceFS, MinIO and rclone beside GooseFS; about 15 minutes
+    Peers,
+    /// Cost per operation at ten times the files, directory size and clients, and scaling with workers; about 5 minutes
+    Growth,
+    /// Memory, descriptors and disk use under a mixed load through all protocols; runs only on request, 30 minutes
+    Soak,
     /// Rebuild of an empty master; runs only on request, about 10 minutes with `--files 5000000`
     Rebuild,
 }
@@ -138,7 +157,8 @@ impl Bench {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
         let mut figures = Vec::new();
         for part in Part::value_variants() {
-            let is_meant = if self.only.is_empty() { *part != Part::Rebuild } else { self.only.contains(part) };
+            let is_default = !matches!(part, Part::Rebuild | Part::Soak);
+            let is_meant = if self.only.is_empty() { is_default } else { self.only.contains(part) };
             if !is_meant {
                 continue;
             }
@@ -174,6 +194,9 @@ impl Bench {
                     Part::Load => Box::pin(load::measure(&ground)).await,
                     Part::Overload => Box::pin(overload::measure(&ground)).await,
                     Part::Scale => Box::pin(scale::measure(&ground)).await,
+                    Part::Peers => script::measure("peers", &ground, &self.remote),
+                    Part::Growth => script::measure("growth", &ground, &self.remote),
+                    Part::Soak => script::measure("soak", &ground, &self.remote),
                     Part::Rebuild => Box::pin(rebuild::measure(&ground)).await,
                 }
             });
