@@ -49,7 +49,8 @@ impl FileSystem {
         }
         // The worker that noticed the change has refreshed the master before it answered.
         match self.status(&file.path).await {
-            Ok(newer) if newer.file != file.file => Ok((newer, error)),
+            // An overwrite keeps the creation time. Another file that took the name has its own.
+            Ok(newer) if newer.file != file.file && newer.created == file.created => Ok((newer, error)),
             Ok(_) | Err(_) => Err(error),
         }
     }

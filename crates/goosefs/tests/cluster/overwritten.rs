@@ -1,7 +1,9 @@
 //! First reads of objects that were overwritten in the bucket after they were listed.
 
 use crate::support::{BUCKET, Bucket, Local, path, read_all};
+use client::{Remove, WriteOptions};
 use futures::{StreamExt, stream};
+use types::WriteType;
 
 const NEW: &[u8] = b"the new, longer content";
 
@@ -42,5 +44,24 @@ async fn every_read_path_follows_an_overwritten_object() {
 
     let reader = open("g/length").await;
     let error = reader.read_at(0, reader.status().length).await.expect_err("the result would be truncated");
+    assert!(error.is_stale(), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reader_does_not_follow_another_file_that_took_the_name() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (bucket, local) = (Bucket::start(&dir.path().join("s3")), Local::start(&dir.path().join("goosefs")));
+    let (fs, name) = (local.client().await, path("/ns/f"));
+    fs.create_namespace(bucket.namespace("ns")).await.expect("created");
+    bucket.store.put(BUCKET, "f", b"old").expect("put");
+    let reader = fs.open(&name).await.expect("opened");
+
+    fs.remove(&name, Remove::default()).await.expect("removed");
+    let options = WriteOptions { write_type: Some(WriteType::CacheThrough), ..WriteOptions::default() };
+    let mut writer = fs.create(&name, options).await.expect("created");
+    writer.write(b"new").await.expect("written");
+    writer.close().await.expect("closed");
+
+    let error = reader.read_at(0, 3).await.expect_err("the opened file was removed");
     assert!(error.is_stale(), "{error}");
 }
