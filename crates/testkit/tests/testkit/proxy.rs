@@ -414,10 +414,11 @@ fn in_front_of_tcp_a_connection_is_a_request() {
     let talk = || -> io::Result<Vec<u8>> {
         let mut stream = TcpStream::connect(proxy.addr())?;
         stream.write_all(b"hello, you")?;
-        stream.shutdown(std::net::Shutdown::Write)?;
+        // After an early reset, the shutdown fails with NotConnected, and the read reports the reset.
+        let shutdown = stream.shutdown(std::net::Shutdown::Write);
         let mut back = Vec::new();
         stream.read_to_end(&mut back)?;
-        Ok(back)
+        shutdown.map(|()| back)
     };
     assert_eq!(talk().unwrap(), b"hello, you");
     assert_eq!(proxy.stats().of("TCP"), 1);
