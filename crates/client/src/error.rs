@@ -13,7 +13,8 @@ pub enum Error {
     Message { verb: &'static str, subject: String, what: String },
     /// No leader could be reached.
     #[error(
-        "no master can be reached at {masters} ({why}); check that one is running and that goosefs.master.rpc.addresses is correct"
+        "no master can be reached at {masters} ({why}); check that one is running and that {} is correct",
+        address_setting(.masters)
     )]
     NoMaster { masters: String, why: String },
     /// A worker could not be reached.
@@ -61,6 +62,13 @@ pub enum Error {
 
 /// How workers and masters report a replaced version. The wire has no status code for it.
 const STALE_PHRASES: [&str; 2] = ["changed in its under store", "was removed or rewritten"];
+
+/// Begins the `masters` of an [`Error::NoMaster`] in ZooKeeper mode.
+pub(crate) const IN_ZOOKEEPER: &str = "the addresses in ZooKeeper";
+
+fn address_setting(masters: &str) -> &'static str {
+    if masters.starts_with(IN_ZOOKEEPER) { "goosefs.zookeeper.address" } else { "goosefs.master.rpc.addresses" }
+}
 
 fn said(error: &Option<String>) -> String {
     error.as_ref().map_or(String::new(), |error| format!(" (last error: {error})"))

@@ -67,7 +67,8 @@ def test_contradictory_settings_stop_the_start(new_group):
 
 def test_a_client_names_an_unreachable_zookeeper(new_group):
     group = new_group()
-    assert "check it and goosefs.zookeeper.address" in refusal(group.on_master(0, "fs", "leader"))
+    error = refusal(group.on_master(0, "fs", "leader"))
+    assert "check it and goosefs.zookeeper.address" in error and "goosefs.master.rpc.addresses" not in error
 
 
 @pytest.mark.minio

@@ -1,6 +1,7 @@
 //! Calls to the leader, with leader discovery, retries and failover.
 
 use crate::cluster::link::{self, Link, RETRIES, Service, kind_of};
+use crate::error::IN_ZOOKEEPER;
 use crate::{ClientConfig, Error, MasterTransport, Result};
 use election::{Directory, ZooKeeper};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -256,7 +257,7 @@ impl Master {
 
     fn no_master(&self, why: String) -> Error {
         if let Some(ZooKeeper { address, path, .. }) = self.zookeeper() {
-            return Error::NoMaster { masters: format!("the addresses in ZooKeeper {address}{path}"), why };
+            return Error::NoMaster { masters: format!("{IN_ZOOKEEPER} {address}{path}"), why };
         }
         let masters: Vec<_> = self.config.masters.iter().map(|(host, port)| format!("{host}:{port}")).collect();
         Error::NoMaster { masters: masters.join(","), why }
