@@ -1,0 +1,79 @@
+"""A cluster whose master and workers are separate processes, so that each can be measured alone."""
+
+import dataclasses
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+
+from conftest import START_SECONDS, eventually, free_ports, get
+from stores.cluster import Cluster
+
+
+@dataclasses.dataclass(frozen=True)
+class Node:
+    """A running master or worker."""
+
+    pid: int
+    directory: Path
+    rpc_port: int
+    web_port: int
+
+    def metric(self, name: str) -> float:
+        page = eventually(lambda: get(self.web_port, "/metrics/prometheus"), what="the metrics page")
+        [value] = [line.split()[1] for line in page.splitlines() if line.startswith(f"{name} ")]
+        return float(value)
+
+
+class SplitCluster(Cluster):
+    """`start` starts the master and one worker. The settings apply to all servers."""
+
+    def __init__(self, directory: Path, settings: Mapping[str, object]) -> None:
+        super().__init__(directory, settings)
+        self.workers: list[Node] = []
+
+    def start(self) -> "SplitCluster":
+        self.store.mkdir()
+        subprocess.run(self._command("formatMaster", "master"), env=self.environment, capture_output=True, check=True)
+        self.master = self._start_node("master", "master", self.ports["rpc"], self.ports["web"])
+        self.add_workers(1)
+        return self
+
+    def add_workers(self, count: int) -> None:
+        """Starts workers, and waits until all have registered."""
+        for _ in range(count):
+            self.workers.append(self._start_node("worker", f"worker{len(self.workers)}", *free_ports(2)))
+        eventually(lambda: self.master.metric("Cluster_Workers") == len(self.workers), START_SECONDS, "registration")
+
+    def disable_short_circuit_reads(self) -> None:
+        for worker in self.workers:
+            (worker.directory / "socket").unlink()
+
+    def _start_node(self, role: str, name: str, rpc_port: int, web_port: int) -> Node:
+        directory, log_path = self.directory / name, self.directory / f"{name}.log"
+        directory.mkdir(exist_ok=True)
+        ports = [f"-Dgoosefs.{role}.rpc.port={rpc_port}", f"-Dgoosefs.{role}.web.port={web_port}"]
+        with open(log_path, "wb") as log:
+            process = subprocess.Popen(self._command(role, name) + ports, env=self.environment, stdout=log, stderr=log)
+        self._commands.append(process)
+
+        def listens() -> bool:
+            assert process.poll() is None, f"{name} exited:\n{log_path.read_text()}"
+            return get(web_port, "/healthz") is not None
+
+        eventually(listens, START_SECONDS, f"{name} to start")
+        return Node(process.pid, directory, rpc_port, web_port)
+
+    def _command(self, command: str, name: str) -> list[str]:
+        settings = {
+            "goosefs.work.dir": self.directory / name,
+            "goosefs.security.secret.key.file": self.directory / "secret.key",
+            "goosefs.master.mount.table.root.ufs": self.store,
+            "goosefs.master.hostname": "127.0.0.1",
+            "goosefs.master.rpc.addresses": self.address,
+            "goosefs.master.internal.rpc.port": self.ports["internal"],
+            "goosefs.worker.hostname": "127.0.0.1",
+            "goosefs.worker.data.server.domain.socket.address": self.directory / name / "socket",
+        }
+        for listener in ("master", "master.web", "worker", "worker.web"):
+            settings[f"goosefs.{listener}.bind.host"] = "127.0.0.1"
+        return [self.binary, command, *(f"-D{key}={value}" for key, value in (settings | self.overrides).items())]
