@@ -276,6 +276,37 @@ prepare_prometheus() {
   [ ! -f "$prefix/complete" ] || PATH=$prefix/usr/bin:$PATH
 }
 
+# --- The peers of `./x bench --only peers` ----------------------------------------------------------------------------
+
+# Builds JuiceFS from its Go module, with only the S3 store and the BadgerDB and Redis metadata engines.
+prepare_juicefs() {
+  version=1.4.1
+  prefix=$cache/juicefs-$version
+  if [ ! -x "$prefix/juicefs" ] && go=$(command -v go || conda_program go go-nocgo 1.25); then
+    (
+      flock 9
+      [ ! -x "$prefix/juicefs" ] || exit 0
+      say "building JuiceFS $version once, into $prefix (takes several minutes)"
+      export GOPATH="$prefix/go" GOCACHE="$prefix/go/cache" GOFLAGS=-modcacherw CGO_ENABLED=1 CC=gcc
+      module=github.com/juicedata/juicefs@v$version
+      tags=nogateway,nowebdav,nocos,nobos,nohdfs,noibmcos,noobs,nooss,noqingstor,nosftp,noswift,noazure,nogs,noufile
+      tags=$tags,nob2,nonfs,nodragonfly,nosqlite,nomysql,nopg,notikv,noetcd,nocifs,nostorj,noqiniu,notos,noks3
+      # `go install` refuses a module that has replace directives.
+      "$go" mod download "$module" && "$go" build -C "$GOPATH/pkg/mod/$module" -tags "$tags" -o "$GOPATH/juicefs" . &&
+        mv "$GOPATH/juicefs" "$prefix/juicefs" && rm -rf "$GOPATH"
+    ) 9>"$cache/juicefs.lock" </dev/null >&2 || say "JuiceFS could not be built; it needs Go 1.25 and the Go module proxy"
+  fi
+  [ ! -x "$prefix/juicefs" ] || export GOOSEFS_TEST_JUICEFS="$prefix/juicefs"
+}
+
+# Each peer is optional: the benchmark shows a missing one as not run. It downloads Alluxio through hadoop/build.
+prepare_peers() {
+  case ${GOOSEFS_BENCH_SYSTEMS:-juicefs} in *[Jj]uice*) [ -n "${GOOSEFS_TEST_JUICEFS:-}" ] || prepare_juicefs ;; esac
+  # Alluxio 2.9 supports Java 8 and 11.
+  GOOSEFS_TEST_JAVA11=${GOOSEFS_TEST_JAVA11:-$(conda_program java openjdk 11 || :)}
+  export GOOSEFS_TEST_JAVA11
+}
+
 # --- The Hadoop client ------------------------------------------------------------------------------------------------
 
 # Installs the JDK and Maven, and builds the native library with the cargo profile $1 unless GOOSEFS_JNI_LIB names one.
@@ -326,13 +357,19 @@ case $command in
       ;;
     esac
     [ "$command" != bench ] || prepare_rclone
+    case "$command $* " in
+      *" --help "*) ;;
+      bench*" --only"[\ =]"peers "*) prepare_peers ;;
+      demo* | package* | *" --only"*) ;;
+      *) prepare_peers ;;
+    esac
     # Benchmarks and packages share one production build. The demo uses a profile that builds faster.
     [ "$command" = demo ] && profile=release || profile=dist
     say "building with the $profile profile (the first build takes several minutes)"
     cargo build --profile "$profile" --locked -p goosefs -p xtask ${GOOSEFS_BIN:+--bin xtask} </dev/null
     export GOOSEFS_BIN="${GOOSEFS_BIN:-$CARGO_TARGET_DIR/$profile/goosefs}"
     case "$command $* " in
-      package* | *spark*) prepare_hadoop "$profile" ;;
+      package* | *spark* | *peers*) prepare_hadoop "$profile" ;;
       demo* | *" --only"* | *" --help "*) ;;
       *) prepare_hadoop "$profile" ;;
     esac

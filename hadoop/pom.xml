@@ -264,5 +264,46 @@
         </dependency>
       </dependencies>
     </profile>
+    <profile>
+      <!-- The servers and the client that `./x bench` compares GooseFS with. -->
+      <id>alluxio</id>
+      <dependencies>
+        <dependency>
+          <groupId>org.alluxio</groupId>
+          <artifactId>alluxio-core-server-master</artifactId>
+          <version>2.9.4</version>
+        </dependency>
+        <dependency>
+          <groupId>org.alluxio</groupId>
+          <artifactId>alluxio-core-server-worker</artifactId>
+          <version>2.9.4</version>
+        </dependency>
+        <dependency>
+          <groupId>org.alluxio</groupId>
+          <artifactId>alluxio-core-server-proxy</artifactId>
+          <version>2.9.4</version>
+        </dependency>
+        <dependency>
+          <groupId>org.alluxio</groupId>
+          <artifactId>alluxio-core-client-fs</artifactId>
+          <version>2.9.4</version>
+        </dependency>
+        <dependency>
+          <groupId>org.alluxio</groupId>
+          <artifactId>alluxio-underfs-local</artifactId>
+          <version>2.9.4</version>
+        </dependency>
+        <dependency>
+          <groupId>org.alluxio</groupId>
+          <artifactId>alluxio-underfs-s3a</artifactId>
+          <version>2.9.4</version>
+        </dependency>
+        <dependency>
+          <groupId>org.alluxio</groupId>
+          <artifactId>alluxio-integration-fuse</artifactId>
+          <version>2.9.4</version>
+        </dependency>
+      </dependencies>
+    </profile>
   </profiles>
 </project>

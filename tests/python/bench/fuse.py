@@ -8,23 +8,19 @@ import json
 import multiprocessing
 import os
 import random
-import re
 import resource
 import statistics
-import subprocess
 import tempfile
 import zlib
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
-from bench import harness
+from bench import harness, rclone
+from bench.driver import MIB, peak_bytes
 from bench.harness import Figure, Run
-from conftest import eventually
 from fuse.mount import Mount, why_unavailable
 from stores.cluster import Cluster
-from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY, clean_environment
 
-MIB = 1 << 20
 LOADERS = 8
 CACHE = {"goosefs.worker.tieredstore.level0.dirs.quota": "8GB"}
 TUNED = "ro,nocto,attr_timeout=3600,entry_timeout=3600"
@@ -37,21 +33,12 @@ def mount(run: Run, cluster: Cluster, options: str = "") -> Mount:
     return mounted
 
 
-def rclone(run: Run) -> dict[str, Path]:
+def baselines(run: Run) -> dict[str, Path]:
     """Mounts the remote bucket with rclone, if it is installed."""
-    if not (program := os.environ.get("GOOSEFS_TEST_RCLONE")):
+    if not os.environ.get("GOOSEFS_TEST_RCLONE"):
         return {}
-    path = run.directory / "rclone"
-    path.mkdir()
-    command = [program, "mount", f":s3:{run.bucket.name}", str(path), "--config=", "--quiet", "--vfs-cache-mode=full"]
-    command += [f"--cache-dir={path}-cache", "--use-server-modtime", "--s3-provider=Minio", f"--s3-region={REGION}"]
-    command += [f"--s3-endpoint={run.remote.endpoint}", f"--s3-access-key-id={ACCESS_KEY}"]
-    process = subprocess.Popen([*command, f"--s3-secret-access-key={SECRET_KEY}"], env=clean_environment())
-    run.cleanup.enter_context(process)
-    run.cleanup.callback(process.kill)
-    run.cleanup.callback(subprocess.run, ["fusermount3", "-uzq", str(path)])
-    eventually(path.is_mount, what="rclone to mount")
-    return {"rclone": path}
+    rclone.mount(run, run.directory / "rclone")
+    return {"rclone": run.directory / "rclone"}
 
 
 def medians(run: Run, paths: Mapping[str, Path], work: Callable[[Path], object]) -> dict[str, float]:
@@ -90,7 +77,7 @@ def sequential(run: Run) -> Iterator[Figure]:
             remote.write(data)
     options = {"kernel cache": "", "passthrough": "ro,passthrough", "daemon": "direct_io"}
     mounts = {name: mount(run, cluster, option) for name, option in options.items()}
-    paths = {"local": run.directory} | {name: mounted.path for name, mounted in mounts.items()} | rclone(run)
+    paths = {"local": run.directory} | {name: mounted.path for name, mounted in mounts.items()} | baselines(run)
     assert len({checksum(path / "f", MIB) for path in paths.values()}) == 1
     if not mounts["passthrough"].metric("passthrough_opens_total"):
         del paths["passthrough"]
@@ -110,7 +97,7 @@ def small(run: Run) -> Iterator[Figure]:
         (run.directory / name).parent.mkdir(exist_ok=True)
         (run.directory / name).write_bytes(data)
     paths = {"local": run.directory, "default": mount(run, cluster).path, "nocto": mount(run, cluster, TUNED).path}
-    paths |= rclone(run)
+    paths |= baselines(run)
 
     def read(root: Path, name: str) -> None:
         file = os.open(f"{root}/{name}", os.O_RDONLY)
@@ -191,8 +178,10 @@ def memory(run: Run) -> Iterator[Figure]:
     assert sum(len(names) for _, _, names in os.walk(mounted.path)) == entries + 1
     with concurrent.futures.ThreadPoolExecutor(64) as pool:
         assert all(pool.map(lambda file: file.read(4 * MIB) == data[: 4 * MIB], files))
-    [peak_kib] = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{mounted.pid}/status").read_text())
-    what, peak = f"peak resident memory, {entries:,} entries and {handles:,} open files", int(peak_kib) / 1024
+    what, peak = (
+        f"peak resident memory, {entries:,} entries and {handles:,} open files",
+        peak_bytes([mounted.pid]) / MIB,
+    )
     yield Figure(what, f"{peak:.0f} MiB", f"≤ {BUDGET_MIB} MiB", peak <= BUDGET_MIB)
 
 

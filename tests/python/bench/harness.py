@@ -12,7 +12,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -84,6 +84,12 @@ class Run:
         """Applies --shrink to a size or count."""
         return math.ceil(size / self.shrink)
 
+    def branch(self, cleanup: contextlib.ExitStack) -> "Run":
+        """Returns a run that shares this bucket, but has its own directory and its own proxy to count requests."""
+        run = Run(cleanup, self.directory, self.shrink, self.rounds)
+        run.bucket = self.bucket
+        return run
+
     @functools.cached_property
     def bucket(self) -> Bucket:
         """Direct access to the bucket. It is in memory, because a remote store does not use the worker's disk."""
@@ -120,20 +126,33 @@ def exit_on_signals() -> None:
         signal.signal(number, lambda received, _: sys.exit(128 + received))
 
 
-def main(rows: Mapping[str, Callable[[Run], Iterable[Figure]]]) -> None:
+def parse_options(rows: Iterable[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser()
     parser.add_argument("--row", action="append", choices=list(rows), help="measure only this row")
     parser.add_argument("--shrink", type=int, default=1, help="divide sizes and counts by this number")
     parser.add_argument("--rounds", type=int, default=3, help="runs of each timed workload")
     parser.add_argument("--dir", type=Path, help="directory on the disk to be measured")
     parser.add_argument("--output", type=Path, help="file for the figures, as JSON")
-    options = parser.parse_args()
+    return parser.parse_args()
+
+
+def report(figures: Iterable[Figure], output: Path | None) -> None:
+    """Prints each figure as it is measured, and saves them all in `output`."""
+    saved = []
+    for figure in figures:
+        print(f"  {figure.what}: {figure.measured}", file=sys.stderr)
+        saved.append(dataclasses.asdict(figure))
+    if output:
+        output.write_text(json.dumps(saved))
+
+
+def main(rows: Mapping[str, Callable[[Run], Iterable[Figure]]]) -> None:
+    options = parse_options(rows)
     exit_on_signals()
-    figures = []
-    for name in options.row or rows:
-        with contextlib.ExitStack() as cleanup:
-            for figure in rows[name](Run(cleanup, options.dir, options.shrink, options.rounds)):
-                print(f"  {figure.what}: {figure.measured}", file=sys.stderr)
-                figures.append(dataclasses.asdict(figure))
-    if options.output:
-        options.output.write_text(json.dumps(figures))
+
+    def figures() -> Iterator[Figure]:
+        for name in options.row or rows:
+            with contextlib.ExitStack() as cleanup:
+                yield from rows[name](Run(cleanup, options.dir, options.shrink, options.rounds))
+
+    report(figures(), options.output)

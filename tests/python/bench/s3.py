@@ -8,11 +8,11 @@ import os
 import random
 import re
 import statistics
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from bench import harness
+from bench.driver import cpu_seconds, peak_bytes
 from bench.harness import Figure, Run
 from s3.gateway import MIB, Endpoint, Response, proxy_process
 from stores.cluster import Cluster
@@ -29,11 +29,9 @@ class System:
     pids: list[int]
 
     def cpu_seconds(self, work: Callable[[], object]) -> float:
-        # Linux's id for the CPU clock of another process, as clock_getcpuclockid computes it.
-        clocks = [(~pid << 3) | 2 for pid in self.pids]
-        before = sum(map(time.clock_gettime, clocks))
+        before = cpu_seconds(self.pids)
         work()
-        return sum(map(time.clock_gettime, clocks)) - before
+        return cpu_seconds(self.pids) - before
 
     def upload(self, key: str, blocks: int) -> None:
         head = self.endpoint.sign("PUT", f"/data/{key}", b"", {"Content-Length": str(blocks * MIB)}, "UNSIGNED-PAYLOAD")
@@ -154,7 +152,7 @@ def uploads(run: Run) -> Iterator[Figure]:
         assert system.endpoint.request("DELETE", f"/data/{n}").status == 204
 
     in_parallel(clients, client)
-    peak = int(Path(f"/proc/{system.pids[0]}/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
+    peak = peak_bytes(system.pids[:1]) / MIB
     what = f"gateway's peak memory, {clients} concurrent uploads of {blocks} MiB"
     yield Figure(what, f"{peak:.0f} MiB", "under 512 MiB", peak < 512)
 

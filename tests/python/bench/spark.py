@@ -6,16 +6,15 @@ import random
 import statistics
 import zlib
 from collections.abc import Iterator
-from pathlib import Path
 
 from bench import harness
+from bench.driver import MIB, anonymous_bytes
 from bench.harness import Figure, Run
 from bench.tpch import QUERIES, Sample, Warehouse
 from spark.connectors import accelerated, connector_settings
 from spark.gateway import Job, Jvm, counting
 
 SCALE = 0.2
-MIB = 1 << 20
 
 SCAN = "SELECT sum(l_orderkey), sum(l_partkey), max(l_extendedprice), sum(octet_length(l_comment)) FROM lineitem"
 ETL = """
@@ -84,7 +83,7 @@ def memory(run: Run) -> Iterator[Figure]:
             socket.unlink()  # Prevents short-circuit reads.
         with contextlib.closing(Jvm(run.directory, ["s3a"], options)) as jvm:
             Job(jvm, uri, settings).read("file")
-            before = anonymous_bytes(jvm.process.pid)
+            before = anonymous_bytes([jvm.process.pid])
             job = Job(jvm, uri, settings | accelerated(cluster.address))
             job.read("file")
             with counting(jvm.java) as counted:
@@ -92,16 +91,12 @@ def memory(run: Run) -> Iterator[Figure]:
                 for stream in opened:
                     if jvm.java.Reads.crc32(stream, 2 * MIB) != zlib.crc32(data[: 2 * MIB]):
                         raise AssertionError("a stream returned wrong bytes")
-            grown = (anonymous_bytes(jvm.process.pid) - before) / MIB
+            grown = (anonymous_bytes([jvm.process.pid]) - before) / MIB
         if counted["fallback"]:
             raise AssertionError("a stream bypassed GooseFS")
         yield Figure(
             f"native memory, {streams} open streams, {transport}", f"{grown:.0f} MiB", "< 256 MiB", grown < 256
         )
-
-
-def anonymous_bytes(pid: int) -> int:
-    return int(Path(f"/proc/{pid}/status").read_text().partition("RssAnon:")[2].split()[0]) * 1024
 
 
 if __name__ == "__main__":

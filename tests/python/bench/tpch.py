@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 from pyarrow import parquet
@@ -61,7 +62,9 @@ class Warehouse:
         self._expected: dict[str, list[Any]] = {}
         self._outputs = 0
         self.uri = f"{scheme}://{run.bucket.name}"
-        self.table_bytes = self._generate(scale)
+        files = generate(run.directory / "tables", scale)
+        run.bucket.put_many(files)
+        self.table_bytes = sum(map(len, files.values()))
         port = run.bucket.server.port
         if scheme == "cosn":
             port = run.cleanup.enter_context(CosFront(port)).server_port
@@ -117,14 +120,11 @@ class Warehouse:
         files = [data for key, data in self._run.bucket.contents(prefix).items() if key.endswith(".parquet")]
         return sorted(tuple(row.values()) for data in files for row in parquet.read_table(io.BytesIO(data)).to_pylist())
 
-    def _generate(self, scale: float) -> int:
-        """Uploads the tables as Parquet, and returns their size in bytes."""
-        extras.install("spark")
-        directory = self._run.directory / "tables"
-        generator = [f"{sys.prefix}/bin/tpchgen-cli", "parquet", "--quiet", f"--output-dir={directory}"]
-        for table, parts in FILES_PER_TABLE.items():
-            subprocess.check_call([*generator, f"--scale-factor={scale}", f"--tables={table}", f"--parts={parts}"])
-        files = list(directory.rglob("*.parquet"))
-        for file in files:
-            self._run.bucket.put(str(file.relative_to(directory)), file.read_bytes())
-        return sum(file.stat().st_size for file in files)
+
+def generate(directory: Path, scale: float) -> dict[str, bytes]:
+    """Writes the tables to `directory` as Parquet, and returns the files by relative path."""
+    extras.install("spark")
+    generator = [f"{sys.prefix}/bin/tpchgen-cli", "parquet", "--quiet", f"--output-dir={directory}"]
+    for table, parts in FILES_PER_TABLE.items():
+        subprocess.check_call([*generator, f"--scale-factor={scale}", f"--tables={table}", f"--parts={parts}"])
+    return {str(file.relative_to(directory)): file.read_bytes() for file in directory.rglob("*.parquet")}

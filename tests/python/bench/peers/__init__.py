@@ -1,0 +1,1 @@
+"""GooseFS beside Alluxio, JuiceFS, MinIO and rclone, on the same workloads and the same remote store."""

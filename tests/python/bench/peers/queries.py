@@ -1,0 +1,66 @@
+"""Two TPC-H queries on warm data, in one Spark session that all systems share."""
+
+from typing import Any
+
+import extras
+from bench import tpch
+from bench.harness import Run, timed
+from bench.peers.results import Sample
+from bench.peers.system import Client, new_path
+from bench.peers.systems.alluxio import Alluxio, spark_classpath
+from bench.peers.workloads import Sampler
+from spark.session import spark_session
+from stores import jvm
+
+SCALE = 0.2
+TABLES = ["lineitem", "part"]
+QUERIES = [tpch.QUERIES["Q6"], tpch.QUERIES["Q14"]]
+WARM_UP_RUNS = 2
+
+
+def install() -> None:
+    extras.install("spark")
+    jvm.jar()
+    jvm.classpath("cosn", "s3a")
+
+
+def prepare(run: Run, clients: list[Client]) -> list[Sampler]:
+    files = tpch.generate(run.directory / "tables", SCALE / run.shrink)
+    settings = {f"spark.hadoop.{key}": value for it in clients for key, value in it.system.hadoop()[1].items()}
+    if any(isinstance(client.system, Alluxio) for client in clients):
+        settings["spark.driver.extraClassPath"] = spark_classpath()
+    spark = run.cleanup.enter_context(spark_session(run.directory, settings))
+
+    def execute(uri: str) -> list[Any]:
+        try:
+            for table in TABLES:
+                spark.read.parquet(f"{uri}/{table}").createOrReplaceTempView(table)
+            return [spark.sql(query).collect() for query in QUERIES]
+        except Exception as error:
+            # Py4J can describe an error only while the JVM runs.
+            raise RuntimeError(f"the queries on {uri} failed: {error}") from None
+
+    expected = execute((run.directory / "tables").as_uri())
+
+    def sampler(client: Client) -> Sampler:
+        system, path = client.system, new_path()
+        for name, data in files.items():
+            if name.partition("/")[0] in TABLES:
+                system.put(f"{path}/{name}", data)
+        system.refresh(path)
+
+        def work() -> float:
+            seconds, rows = timed(lambda: execute(system.hadoop()[0] + path))
+            if rows != expected:
+                raise AssertionError(f"the queries on {system.name} returned {rows} instead of {expected}")
+            return seconds
+
+        def sample() -> Sample:
+            return client.measure(work, clients=[spark.sparkContext._gateway.proc.pid])
+
+        return sample
+
+    samplers = list(map(sampler, clients))
+    for warm_up in samplers * run.scaled(WARM_UP_RUNS):
+        warm_up()
+    return samplers

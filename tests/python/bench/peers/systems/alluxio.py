@@ -1,0 +1,182 @@
+"""Alluxio on Java 11: a master with an embedded journal and RocksDB, a worker, the S3 proxy and the FUSE daemon."""
+
+import contextlib
+import dataclasses
+import functools
+import getpass
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+
+import extras
+from bench import daemon
+from bench.driver import Driver, pattern_file
+from bench.harness import Run
+from bench.peers.system import CACHE_GIB, Client, System, Work, new_path
+from conftest import free_ports
+from s3.gateway import Endpoint
+from stores import jvm
+from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY, clean_environment
+
+HERE = Path(__file__).parent
+JAVA = "GOOSEFS_TEST_JAVA11"
+# Alluxio's scripts allow 4 to 8 GiB, which would only add garbage to its memory figures.
+JAVA_OPTIONS = ["-Xmx1g", "-XX:MaxDirectMemorySize=2g"]
+SERVICES = ["master.rpc", "master.web", "master.embedded.journal", "worker.rpc", "worker.web", "proxy.web"]
+SETTINGS = {
+    "master.update.check.enabled": "false",
+    "web.ui.enabled": "false",
+    "user.metrics.collection.enabled": "false",
+    "master.journal.type": "EMBEDDED",
+    "master.metastore": "ROCKS",
+    "master.embedded.journal.ratis.config.raft.grpc.server.host": "127.0.0.1",
+    # A single master has no election to wait for, and no earlier workers.
+    "master.embedded.journal.election.timeout.min": "500ms",
+    "master.embedded.journal.election.timeout.max": "1s",
+    "master.worker.connect.wait.time": "0",
+    "worker.tieredstore.level0.alias": "SSD",
+    "worker.tieredstore.level0.dirs.mediumtype": "SSD",
+    "worker.tieredstore.level0.dirs.quota": f"{CACHE_GIB}GB",
+    "user.file.master.client.pool.size.max": "64",
+    "user.block.master.client.pool.size.max": "64",
+    "user.file.writetype.default": "MUST_CACHE",
+    "underfs.s3.region": REGION,
+    "underfs.s3.endpoint.region": REGION,
+    "underfs.s3.disable.dns.buckets": "true",
+    "underfs.s3.inherit.acl": "false",
+    "fuse.jnifuse.libfuse.version": "3",
+    **{f"{role}.hostname": "127.0.0.1" for role in ("master", "worker", "user", "job.master")},
+    **{f"{role}.bind.host": "127.0.0.1" for role in ("master", "master.web", "worker", "worker.web", "proxy.web")},
+}
+# Maven Central has no shaded client of this version. Spark has the other libraries that the client needs.
+SPARK_LIBRARIES = ("alluxio-core-", "failureaccess", "grpc-", "guava", "perfmark", "prometheus", "protobuf", "simplecl")
+UNVERIFIED = "does not checksum cached data"
+
+
+class Alluxio(System):
+    name = "Alluxio"
+    caveats = (
+        dict.fromkeys(Work, "")
+        | dict.fromkeys([Work.TCP_READ, Work.LOCAL_READ, Work.FUSE_READ, Work.S3_READ, Work.QUERY], UNVERIFIED)
+        | {Work.CACHE_WRITE: "does not sync cache writes"}
+    )
+    warm_up_seconds = 3
+
+    def __init__(self, run: Run) -> None:
+        super().__init__(run)
+        self._ports = dict(zip(SERVICES, free_ports(len(SERVICES)), strict=True))
+
+    @classmethod
+    def install(cls) -> None:
+        _classpath()
+
+    def start(self) -> None:
+        for name in ("journal", "cache", "underFSStorage", "logs", "conf"):
+            (self.run.directory / name).mkdir()
+        subprocess.run(self._java("alluxio.cli.Format", "MASTER"), env=clean_environment(), check=True)
+        master = self._serve("alluxio.master.AlluxioMaster", "master.rpc")
+        # The worker opens its web port after it has registered.
+        self.servers = [master, self._serve("alluxio.worker.AlluxioWorker", "worker.web")]
+
+    def client(self, work: Work) -> Client:
+        if work is Work.START:
+            return self._unwarmed
+        local = self._local
+        match work:
+            case Work.CREATE_DELETE | Work.RENAME | Work.CACHE_WRITE:
+                return dataclasses.replace(local, root="/scratch")
+            case Work.TCP_READ:
+                return self._tcp
+            case Work.WRITE_THROUGH:
+                return self._through
+            case Work.FUSE_READ:
+                return self._fuse
+            case Work.S3_READ:
+                return self._s3
+            case _:
+                return local
+
+    def hadoop(self) -> tuple[str, dict[str, str]]:
+        settings = {
+            "fs.alluxio.impl": "alluxio.hadoop.FileSystem",
+            "alluxio.user.rpc.retry.max.duration": "10s",
+            "alluxio.user.hostname": "127.0.0.1",
+            "alluxio.user.metrics.collection.enabled": "false",
+        }
+        return f"alluxio://127.0.0.1:{self._ports['master.rpc']}/data", settings
+
+    @functools.cached_property
+    def _unwarmed(self) -> Client:
+        return self._native({})
+
+    @functools.cached_property
+    def _local(self) -> Client:
+        """The first creates cost ten times the CPU, so this client starts with 100,000 metadata calls."""
+        scratch, path, files = dataclasses.replace(self._unwarmed, root="/scratch"), new_path(), self.run.scaled(10_000)
+        for directory in (path, f"{path}.moved"):
+            scratch.run("mkdir", directory)
+        for operation, calls in {"write": files, "stat": 7 * files, "rename": files}.items():
+            scratch.run(operation, path, files, calls=calls, in_flight=32)
+        scratch.run("delete", f"{path}.moved", files, in_flight=32)
+        # If many readers open the store at once, the worker later rejects uploads.
+        self._unwarmed.run("read", self.seed(1, 1), 1, 1)
+        return self._unwarmed
+
+    @functools.cached_property
+    def _tcp(self) -> Client:
+        return self._native({"user.short.circuit.enabled": "false"})
+
+    @functools.cached_property
+    def _through(self) -> Client:
+        return self._native({"user.file.writetype.default": "CACHE_THROUGH"})
+
+    @functools.cached_property
+    def _fuse(self) -> Client:
+        path = self.run.directory / "mount"
+        # The other mounts also keep the kernel's pages of an unchanged file.
+        command = self._java("alluxio.fuse.AlluxioFuse", "-m", str(path), "-a", "/data", "-o", "auto_cache")
+        return self.mount_client(path, [*self.servers, daemon.mount(self.run, command, path)])
+
+    @functools.cached_property
+    def _s3(self) -> Client:
+        proxy = self._serve("alluxio.proxy.AlluxioProxy", "proxy.web")
+        # The proxy takes the access key as the user's name, and checks no signature.
+        endpoint = Endpoint(self._ports["proxy.web"], getpass.getuser(), SECRET_KEY)
+        return Client(self, self.s3_driver("data", endpoint, "/api/v1/s3"), [*self.servers, proxy])
+
+    def _native(self, settings: Mapping[str, str]) -> Client:
+        pattern = pattern_file(self.run.directory)
+        command = self._java("AlluxioDriver", f"s3://{self.run.bucket.name}/", str(pattern), overrides=settings)
+        return Client(self, self.run.cleanup.enter_context(contextlib.closing(Driver(command))), self.servers, "/data")
+
+    def _serve(self, main_class: str, service: str) -> int:
+        return daemon.start(self.run, self._java(main_class), lambda: daemon.listens(self._ports[service]))
+
+    def _java(self, *arguments: str, overrides: Mapping[str, str] | None = None) -> list[str]:
+        home = self.run.directory
+        settings = {
+            **SETTINGS,
+            **{f"{service}.port": port for service, port in self._ports.items()},
+            "home": home,
+            "worker.tieredstore.level0.dirs.path": home / "cache",
+            "underfs.s3.endpoint": self.run.remote.endpoint,
+            **(overrides or {}),
+        }
+        options = [f"-Dalluxio.{key}={value}" for key, value in settings.items()]
+        options += [f"-Ds3a.accessKeyId={ACCESS_KEY}", f"-Ds3a.secretKey={SECRET_KEY}", f"-Djava.io.tmpdir={home}"]
+        options += [f"-Dlog4j.configuration={(HERE / 'log4j.properties').as_uri()}"]
+        return [daemon.program(JAVA), *JAVA_OPTIONS, *options, "-cp", _classpath(), *arguments]
+
+
+def spark_classpath() -> str:
+    jars = map(Path, jvm.classpath("alluxio").split(":"))
+    return ":".join(str(jar) for jar in jars if jar.name.startswith(SPARK_LIBRARIES) and "server" not in jar.name)
+
+
+@functools.cache
+def _classpath() -> str:
+    """Returns Alluxio's libraries, without the second SLF4J binding, and the compiled driver."""
+    javac, source = Path(daemon.program(JAVA)).with_name("javac"), HERE / "AlluxioDriver.java"
+    libraries = ":".join(jar for jar in jvm.classpath("alluxio").split(":") if "log4j-slf4j-impl" not in jar)
+    flags = ["-proc:none", "-cp", libraries]
+    return f"{libraries}:{extras.once(source, lambda out: subprocess.check_call([javac, *flags, '-d', out, source]))}"

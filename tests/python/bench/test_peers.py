@@ -1,0 +1,87 @@
+"""The statistics and the reports of the comparison with other systems."""
+
+from collections.abc import Callable
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+
+from bench.peers import chart, results, summary
+from bench.peers.publish import publish
+from bench.peers.results import Entry, Result, Sample, Statistic
+
+
+def entry(*seconds: float, calls: int = 1, cpu: float = 1, mebibytes: int = 100, caveat: str = "") -> Entry:
+    return Entry([Sample(calls, took, cpu, 0.5, mebibytes << 20, 2 * calls, 0) for took in seconds], caveat)
+
+
+WRITE = Result(
+    "Write",
+    {
+        "GooseFS": entry(2, 1.8, 2.2),
+        "Alluxio": entry(1, cpu=4, mebibytes=500, caveat="does not sync"),
+        "JuiceFS": Entry(not_run="not installed"),
+        "MinIO": entry(30, calls=10),
+    },
+    cpu_target=5,
+)
+READ = Result("Read", {"GooseFS": entry(2), "rclone": entry(1)})
+RESULTS = {"write": WRITE, "read": READ}
+
+
+def test_the_spread_is_half_the_range_relative_to_the_median() -> None:
+    assert Statistic.of([4, 12, 8]) == Statistic(8, 0.5)
+    assert Statistic.of([0, 0, 1]) == Statistic(0, 0)
+
+
+def test_rounds_alternate_the_order_of_the_systems() -> None:
+    clock = iter(range(6))
+    sampler: Callable[[], int] = clock.__next__
+    assert results.alternate({"a": sampler, "b": sampler}, 3) == {"a": [0, 3, 4], "b": [1, 2, 5]}
+
+
+def test_only_peers_with_the_same_guarantee_decide_the_target() -> None:
+    targets = [(it.measured, it.holds) for row in RESULTS.values() for it in summary.figures(row) if it.target]
+    assert targets == [
+        ("1.50× the speed of MinIO", True),
+        ("4.0× Alluxio", False),
+        ("0.50× the speed of rclone", False),
+    ]
+    [memory] = summary.memory_figures(RESULTS)
+    assert (memory.measured, memory.holds) == ("at most 20.0% of Alluxio's (Write)", True)
+
+
+def test_a_system_that_runs_alone_has_no_targets() -> None:
+    for name in ("GooseFS", "Alluxio"):
+        assert [figure.target for figure in summary.figures(Result("Read", {name: entry(1)}, 3))] == [""]
+
+
+def test_the_table_shows_losses_caveats_and_peers_that_did_not_run() -> None:
+    lines = summary.table(RESULTS).splitlines()
+    write, read = ([cell.strip() for cell in line.split("|")[1:-1]] for line in lines[2:4])
+    assert write[1] == "**2 s ±10%**<br>CPU 1 s + 500 ms<br>100 MiB, 2 req."
+    assert write[2].startswith("**1 s ±0%** <sup>1</sup>")
+    assert (write[3], write[5]) == ("not run <sup>2</sup>", "")
+    assert read[-1] == "0.50× rclone: **slower**"
+    assert lines[-2:] == ["1. Alluxio does not sync.", "2. JuiceFS was not run: not installed."]
+
+
+def test_the_chart_has_a_point_for_each_peer_that_ran() -> None:
+    assert chart.points(RESULTS) == [
+        chart.Point(0, "Alluxio", 0.5, is_equal=False),
+        chart.Point(0, "MinIO", 1.5, is_equal=True),
+        chart.Point(1, "rclone", 0.5, is_equal=True),
+    ]
+
+
+def test_saved_results_load_unchanged(tmp_path: Path) -> None:
+    results.save(tmp_path / "peers.json", RESULTS)
+    assert results.load(tmp_path / "peers.json") == RESULTS
+
+
+@pytest.mark.full  # type: ignore[untyped-decorator]
+def test_the_table_and_the_chart_are_regenerated_from_saved_results(tmp_path: Path) -> None:
+    results.save(tmp_path / "peers.json", RESULTS)
+    publish(tmp_path / "peers.json")
+    assert (tmp_path / "peers.md").read_text() == summary.table(RESULTS)
+    assert {"Write", "Read"} <= set(ElementTree.parse(tmp_path / "peers.svg").getroot().itertext())
