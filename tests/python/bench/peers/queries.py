@@ -1,5 +1,6 @@
 """Two TPC-H queries on warm data, in one Spark session that all systems share."""
 
+from pathlib import Path
 from typing import Any
 
 import extras
@@ -7,7 +8,6 @@ from bench import tpch
 from bench.harness import Run, timed
 from bench.peers.results import Sample
 from bench.peers.system import Client, new_path
-from bench.peers.systems.alluxio import Alluxio, spark_classpath
 from bench.peers.workloads import Sampler
 from spark.session import spark_session
 from stores import jvm
@@ -25,10 +25,9 @@ def install() -> None:
 
 
 def prepare(run: Run, clients: list[Client]) -> list[Sampler]:
-    files = tpch.generate(run.directory / "tables", SCALE / run.shrink)
+    generated = tpch.generate(run.directory / "tables", SCALE / run.shrink)
+    files = {name: data for name, data in generated.items() if name.partition("/")[0] in TABLES}
     settings = {f"spark.hadoop.{key}": value for it in clients for key, value in it.system.hadoop()[1].items()}
-    if any(isinstance(client.system, Alluxio) for client in clients):
-        settings["spark.driver.extraClassPath"] = spark_classpath()
     spark = run.cleanup.enter_context(spark_session(run.directory, settings))
 
     def execute(uri: str) -> list[Any]:
@@ -45,9 +44,11 @@ def prepare(run: Run, clients: list[Client]) -> list[Sampler]:
     def sampler(client: Client) -> Sampler:
         system, path = client.system, new_path()
         for name, data in files.items():
-            if name.partition("/")[0] in TABLES:
-                system.put(f"{path}/{name}", data)
+            system.put(f"{path}/{name}", data)
         system.refresh(path)
+        if client.mount:
+            # Some peers cache a file only when all of it is read.
+            assert all(Path(f"{client.mount}{path}/{name}").read_bytes() == data for name, data in files.items())
 
         def work() -> float:
             seconds, rows = timed(lambda: execute(system.hadoop()[0] + path))

@@ -48,8 +48,6 @@ SETTINGS = {
     **{f"{role}.hostname": "127.0.0.1" for role in ("master", "worker", "user", "job.master")},
     **{f"{role}.bind.host": "127.0.0.1" for role in ("master", "master.web", "worker", "worker.web", "proxy.web")},
 }
-# Maven Central has no shaded client of this version. Spark has the other libraries that the client needs.
-SPARK_LIBRARIES = ("alluxio-core-", "failureaccess", "grpc-", "guava", "perfmark", "prometheus", "protobuf", "simplecl")
 UNVERIFIED = "does not checksum cached data"
 
 
@@ -89,7 +87,7 @@ class Alluxio(System):
                 return self._tcp
             case Work.WRITE_THROUGH:
                 return self._through
-            case Work.FUSE_READ:
+            case Work.FUSE_READ | Work.QUERY:
                 return self._fuse
             case Work.S3_READ:
                 return self._s3
@@ -97,13 +95,9 @@ class Alluxio(System):
                 return local
 
     def hadoop(self) -> tuple[str, dict[str, str]]:
-        settings = {
-            "fs.alluxio.impl": "alluxio.hadoop.FileSystem",
-            "alluxio.user.rpc.retry.max.duration": "10s",
-            "alluxio.user.hostname": "127.0.0.1",
-            "alluxio.user.metrics.collection.enabled": "false",
-        }
-        return f"alluxio://127.0.0.1:{self._ports['master.rpc']}/data", settings
+        # Maven Central has no shaded client of this version, and the plain one fails with Spark's libraries.
+        assert self._fuse.mount
+        return self._fuse.mount.as_uri(), {}
 
     @functools.cached_property
     def _unwarmed(self) -> Client:
@@ -166,11 +160,6 @@ class Alluxio(System):
         options += [f"-Ds3a.accessKeyId={ACCESS_KEY}", f"-Ds3a.secretKey={SECRET_KEY}", f"-Djava.io.tmpdir={home}"]
         options += [f"-Dlog4j.configuration={(HERE / 'log4j.properties').as_uri()}"]
         return [daemon.program(JAVA), *JAVA_OPTIONS, *options, "-cp", _classpath(), *arguments]
-
-
-def spark_classpath() -> str:
-    jars = map(Path, jvm.classpath("alluxio").split(":"))
-    return ":".join(str(jar) for jar in jars if jar.name.startswith(SPARK_LIBRARIES) and "server" not in jar.name)
 
 
 @functools.cache
