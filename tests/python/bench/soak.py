@@ -142,7 +142,7 @@ def start_clients(run: Run, cluster: SplitCluster) -> tuple[dict[str, Workload],
 
 
 def calls_per_second(workload: str) -> float:
-    return 1.5 if workload == "background" else 5
+    return 1.0 if workload == "background" else 3.0
 
 
 def pace(name: str, workload: Workload, stop: threading.Event) -> collections.Counter[str]:

@@ -19,9 +19,13 @@ class Node:
     web_port: int
 
     def metric(self, name: str) -> float:
-        page = eventually(lambda: get(self.web_port, "/metrics/prometheus"), what="the metrics page")
-        [value] = [line.split()[1] for line in page.splitlines() if line.startswith(f"{name} ")]
-        return float(value)
+        """Waits for the metric, because the workers' counters appear only after a heartbeat."""
+
+        def values() -> list[str]:
+            page = get(self.web_port, "/metrics/prometheus") or ""
+            return [line.split()[1] for line in page.splitlines() if line.startswith(f"{name} ")]
+
+        return float(eventually(values, what=f"the metric {name}")[0])
 
 
 class SplitCluster(Cluster):

@@ -5,7 +5,7 @@ use anyhow::{Context, Result, bail};
 use futures::TryStreamExt;
 use std::sync::Arc;
 use testkit::s3::S3Server;
-use types::Secret;
+use types::{ErrorKind, Secret};
 use ufs::{Key, UnderStore, WriteOptions};
 
 const PAGE_ENTRIES: usize = 1_000;
@@ -52,7 +52,11 @@ impl Target for Bucket {
     async fn list(&self, path: &str) -> Result<u64> {
         let (dir, mut token, mut count) = (key(path)?, None, 0);
         loop {
-            let page = self.0.list(&dir, token.as_ref(), PAGE_ENTRIES).await?;
+            let page = match self.0.list(&dir, token.as_ref(), PAGE_ENTRIES).await {
+                // A prefix disappears with its last object.
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(count),
+                page => page?,
+            };
             count += page.entries.len() as u64;
             token = page.next;
             if token.is_none() {
