@@ -93,6 +93,9 @@ pub trait BlockFile: Send + Sync {
     }
     /// Writes all of `from`.
     fn write_at(&self, from: &[u8], offset: u64) -> io::Result<()>;
+    /// Starts writing `range` to the disk, so that a later [`BlockFile::sync`] has less to wait for. That call reports
+    /// any error.
+    fn start_writeback(&self, _range: Range<u64>) {}
     /// Content and length are durable afterwards.
     fn sync(&self) -> io::Result<()>;
     /// Another descriptor of the file, for another process, which can only read through it. `Unsupported` where there are none.

@@ -17,6 +17,8 @@ use types::{BlockId, DirIndex, ErrorKind, MountId};
 
 /// Space is promised to a stream in steps of this, so that many small blocks do not each hold a whole one's.
 const RESERVE_STEP_BYTES: u64 = 1024 * 1024;
+/// A block that will be synced is written back in steps of this size, while the next bytes arrive.
+const WRITEBACK_BYTES: u64 = 2 * 1024 * 1024;
 
 /// What a stream is for.
 #[derive(Clone, Copy)]
@@ -46,6 +48,8 @@ struct WriterState {
     path: PathBuf,
     /// Of all that was written.
     sums: Sums,
+    /// Whether the commit syncs the file.
+    is_durable: bool,
 }
 
 impl WriterState {
@@ -55,6 +59,10 @@ impl WriterState {
         self.file.write_at(data, at).map_err(|error| WorkerError::disk("write", &self.path, error))?;
         if sums.is_empty() || !self.sums.append(sums) {
             self.sums.extend(data);
+        }
+        let [start, end] = [at, self.sums.bytes()].map(|offset| offset - offset % WRITEBACK_BYTES);
+        if self.is_durable && start < end {
+            self.file.start_writeback(start..end);
         }
         Ok(())
     }
@@ -117,7 +125,7 @@ impl BlockStream {
         let make = move || {
             gone.remove();
             let file = own.create(own.dir(dir), &path)?;
-            Ok(WriterState { file, path, sums: Sums::default() })
+            Ok(WriterState { file, path, sums: Sums::default(), is_durable: class != Class::Evictable })
         };
         let made = inner.on_disk(dir, ELSEWHERE_AFTER, make).await?;
         stream.ink = Some(made.inspect_err(|error| inner.write_failed(dir, error))?);

@@ -196,6 +196,12 @@ impl BlockFile for RealFile {
         self.to_write()?.write_all_at(from, offset)
     }
 
+    fn start_writeback(&self, range: Range<u64>) {
+        let (offset, bytes) = (range.start.cast_signed(), (range.end - range.start).cast_signed());
+        // SAFETY: the call takes no pointer, and the descriptor is open.
+        unsafe { libc::sync_file_range(self.opened.as_raw_fd(), offset, bytes, libc::SYNC_FILE_RANGE_WRITE) };
+    }
+
     fn sync(&self) -> io::Result<()> {
         // By what it was written: there errors are told.
         rustix::fs::fdatasync(self.writable.get().unwrap_or(&self.opened)).map_err(io::Error::from)
