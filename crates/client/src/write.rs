@@ -329,7 +329,7 @@ impl Writer {
     /// A chunk, or what there is of it, to the store and to the cache. Where `data` is all there is yet of a file, or all of a block, a
     /// worker that fails costs nothing: others have it.
     async fn send(&mut self, data: &[u8], is_last: bool) -> Result<()> {
-        let crcs: Vec<u32> = data.chunks(PIECE_BYTES).map(crc32c::crc32c).collect();
+        let crcs: Vec<u32> = data.chunks(PIECE_BYTES).map(rpc::crc32c).collect();
         let part = Part { data, crcs: &crcs };
         let is_block = self.block.is_none() && (is_last || length(data.len()) == self.status.block_bytes);
         let mut answer = if is_block { Answer::Last } else { Answer::First };

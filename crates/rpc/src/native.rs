@@ -7,6 +7,7 @@
 mod bulk;
 mod checksums;
 mod client;
+mod crc;
 mod lease_client;
 mod lease_server;
 mod read_client;
@@ -19,6 +20,7 @@ mod write_server;
 pub use bulk::make_room;
 pub use checksums::{Checksums, Expected};
 pub use client::{NativeConnection, Watch};
+pub use crc::crc32c;
 pub use lease_client::{LeaseClient, Lent};
 pub(crate) use lease_server::serve as serve_loans;
 pub use lease_server::{FdLease, LOANS_AT_ONCE, LeaseHolder, LeaseSocket, LeaseUse, is_in_memory};

@@ -147,7 +147,7 @@ fn bare_parts(blocks: &[PathBuf], bytes: u64) -> Result<Duration> {
             let begin = at % BLOCK_BYTES - within;
             files[usize::try_from(at / BLOCK_BYTES)?].read_exact_at(&mut pieces[..around], begin)?;
             for piece in pieces[..around].chunks(PIECE_BYTES) {
-                std::hint::black_box(crc32c::crc32c(piece));
+                std::hint::black_box(rpc::crc32c(piece));
             }
             let within = usize::try_from(within)?;
             far.write_all(&pieces[within..within + length])?;
@@ -159,7 +159,7 @@ fn bare_parts(blocks: &[PathBuf], bytes: u64) -> Result<Duration> {
         let began = Instant::now();
         near.write_all(&at.to_le_bytes())?;
         near.read_exact(&mut part)?;
-        std::hint::black_box(crc32c::crc32c(&part));
+        std::hint::black_box(rpc::crc32c(&part));
         times.push(began.elapsed());
     }
     drop(near);
@@ -195,7 +195,7 @@ pub(super) fn read_bare(address: &str) -> Result<u64> {
     while bytes < FILE_BYTES {
         stream.read_exact(&mut buffer)?;
         for piece in buffer.chunks(PIECE_BYTES) {
-            std::hint::black_box(crc32c::crc32c(piece));
+            std::hint::black_box(rpc::crc32c(piece));
         }
         bytes += u64::try_from(buffer.len())?;
     }
@@ -228,7 +228,7 @@ fn read_files(blocks: &[PathBuf]) -> Result<u64> {
         for at in (0..BLOCK_BYTES).step_by(STEP_BYTES) {
             source.read_exact_at(&mut buffer, at)?;
             for piece in buffer.chunks(PIECE_BYTES) {
-                std::hint::black_box(crc32c::crc32c(piece));
+                std::hint::black_box(rpc::crc32c(piece));
             }
             bytes += u64::try_from(buffer.len())?;
         }

@@ -116,7 +116,7 @@ fn write_bare(address: &str, step: &[u8]) -> Result<u64> {
     for _ in 0..FILE_BYTES / u64::try_from(step.len())? {
         for part in step.chunks(probe::SEND_BYTES) {
             for piece in part.chunks(probe::PIECE_BYTES) {
-                std::hint::black_box(crc32c::crc32c(piece));
+                std::hint::black_box(rpc::crc32c(piece));
             }
             stream.write_all(part)?;
         }

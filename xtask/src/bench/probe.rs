@@ -154,7 +154,7 @@ fn read(file: &std::fs::File, offset: u64, bytes: usize, room: Bytes) -> std::io
     data.resize(bytes, 0);
     file.read_exact_at(&mut data, offset)?;
     for piece in data.chunks(PIECE_BYTES) {
-        std::hint::black_box(crc32c::crc32c(piece));
+        std::hint::black_box(rpc::crc32c(piece));
     }
     Ok(data.freeze())
 }
@@ -214,7 +214,7 @@ fn keep_all(dir: &Path, listen: SocketAddr) -> Result<()> {
                 break;
             }
             for piece in room.chunks(PIECE_BYTES) {
-                std::hint::black_box(crc32c::crc32c(piece));
+                std::hint::black_box(rpc::crc32c(piece));
             }
             if kept_bytes % BLOCK_BYTES == 0 {
                 let path = dir.join(format!("{}.data", blocks.len()));

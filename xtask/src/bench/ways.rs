@@ -147,7 +147,7 @@ fn ask_for_parts(blocks: &[PathBuf]) -> Result<Duration> {
         while came < part.len() {
             came += look(&mut near, &mut part[came..])?;
             for piece in part[compared..came].chunks_exact(PIECE_BYTES) {
-                std::hint::black_box(crc32c::crc32c(piece));
+                std::hint::black_box(rpc::crc32c(piece));
                 compared += PIECE_BYTES;
             }
         }

@@ -66,7 +66,7 @@ impl Writer {
     async fn resend(&mut self, data: &[u8]) -> Result<()> {
         let store = self.store.as_mut().expect("the fallback opened the stream");
         for data in data.chunks(RESEND_BYTES) {
-            let crcs: Vec<u32> = data.chunks(PIECE_BYTES).map(crc32c::crc32c).collect();
+            let crcs: Vec<u32> = data.chunks(PIECE_BYTES).map(rpc::crc32c).collect();
             store.send(Part { data, crcs: &crcs }).await?;
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! Fine-grained block checksums, which verify a small range without reading its whole piece.
 
+use super::crc;
 use super::wire::PIECE_BYTES;
 use std::ops::Range;
 
@@ -70,7 +71,7 @@ impl Checksums {
             let before = self.before(self.bytes);
             let room = self.step - self.bytes % self.step;
             let (part, rest) = data.split_at(data.len().min(size(room)));
-            let crc = crc32c::crc32c_append(before, part);
+            let crc = crc::crc32c_append(before, part);
             match self.crcs.last_mut() {
                 Some(last) if room < self.step => *last = crc,
                 _ => self.crcs.push(crc),
@@ -142,7 +143,7 @@ impl Expected {
         begins.zip(&self.crcs).map(move |(begin, crc)| {
             let until = (begin / PIECE + 1) * PIECE;
             let before = if begin == start { self.before } else { 0 };
-            let agrees = move |data: &[u8]| crc32c::crc32c_append(before, data) == *crc;
+            let agrees = move |data: &[u8]| crc::crc32c_append(before, data) == *crc;
             (size(begin - start)..size(until.min(end) - start), agrees)
         })
     }

@@ -10,6 +10,7 @@
 //! | 12..16 | CRC32C of bytes 0..12 and the body; with [`BY_PIECE`], only the body's leading checksums are covered |
 
 use super::checksums::Checksums;
+use super::crc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// What a client says before its first frame.
@@ -179,7 +180,7 @@ fn seal(frame: &mut [u8], more_bytes: usize, covered: &[u8]) {
     let length = frame.len() - HEAD_BYTES + more_bytes;
     let length = u32::try_from(length).expect("the limits of messages are far below");
     frame[..4].copy_from_slice(&length.to_le_bytes());
-    let crc = crc32c::crc32c_append(checksum(&frame[..CRC_AT], &frame[HEAD_BYTES..]), covered);
+    let crc = crc::crc32c_append(checksum(&frame[..CRC_AT], &frame[HEAD_BYTES..]), covered);
     frame[CRC_AT..HEAD_BYTES].copy_from_slice(&crc.to_le_bytes());
 }
 
@@ -217,7 +218,7 @@ impl Head {
             number,
             call,
             crc,
-            own_crc: crc32c::crc32c(&head[..CRC_AT]),
+            own_crc: crc::crc32c(&head[..CRC_AT]),
             compared: Checksums::default(),
         })
     }
@@ -279,7 +280,7 @@ impl Head {
     }
 
     fn agrees(&self, body: &[u8]) -> bool {
-        crc32c::crc32c_append(self.own_crc, body) == self.crc
+        crc::crc32c_append(self.own_crc, body) == self.crc
     }
 }
 
@@ -305,7 +306,7 @@ pub(super) fn next_is(input: &[u8], kind: Kind) -> bool {
 }
 
 fn checksum(head: &[u8], body: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(head), body)
+    crc::crc32c_append(crc::crc32c(head), body)
 }
 
 #[cfg(test)]
