@@ -3,6 +3,7 @@
 //! A request starts on the thread that received it, and becomes a task only if it has to wait. Cached reads thus need
 //! no thread switch, and slow requests occupy no thread. Locks are left to the kernel, which keeps them per mount.
 
+mod deferred;
 mod reply;
 
 use crate::budget::{REQUEST_BYTES, length_of};
@@ -14,16 +15,14 @@ use fuser::{
     LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty,
     ReplyEntry, ReplyIoctl, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
 };
-use parking_lot::Mutex;
 use reply::{GENERATION, Reply};
 use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::task::{Context, Waker};
 use std::time::{Instant, SystemTime};
 use tokio::runtime::Handle;
-use tokio::task::JoinSet;
+use tokio_util::task::TaskTracker;
 use types::Mode;
 
 /// Readahead and asynchronous requests that the kernel may have in flight.
@@ -32,13 +31,13 @@ const BACKGROUND_REQUESTS: u16 = 256;
 pub(crate) struct Kernel {
     vfs: Arc<Vfs>,
     runtime: Handle,
-    /// At most one per calling thread, plus [`BACKGROUND_REQUESTS`].
-    waiting: Mutex<JoinSet<()>>,
+    /// Unfinished requests: at most one per calling thread, plus [`BACKGROUND_REQUESTS`].
+    requests: TaskTracker,
 }
 
 impl Kernel {
     pub fn new(vfs: Arc<Vfs>) -> Kernel {
-        Kernel { vfs, runtime: Handle::current(), waiting: Mutex::default() }
+        Kernel { vfs, runtime: Handle::current(), requests: TaskTracker::new() }
     }
 
     fn serve<T, F>(&self, name: &'static str, reply: impl Reply<T>, operation: impl FnOnce(Arc<Vfs>) -> F)
@@ -52,20 +51,14 @@ impl Kernel {
     /// Runs a request that sends its own reply.
     fn run(&self, operation: &'static str, request: impl Future<Output = Option<Errno>> + Send + 'static) {
         let (vfs, started) = (self.vfs.clone(), Instant::now());
-        let mut task = Box::pin(async move {
+        let task = self.requests.track_future(async move {
             let (error, duration) = (request.await, started.elapsed());
             vfs.metrics.record(operation, duration, error);
             if vfs.config.slow_request.is_some_and(|threshold| duration > threshold) {
                 tracing::warn!(operation, ?duration, "slow request");
             }
         });
-        let _runtime = self.runtime.enter();
-        // A new task is always polled, which replaces this waker.
-        if task.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
-            let mut waiting = self.waiting.lock();
-            while waiting.try_join_next().is_some() {}
-            waiting.spawn(task);
-        }
+        deferred::run(&self.runtime, Box::pin(task));
     }
 }
 
@@ -101,8 +94,8 @@ impl Filesystem for Kernel {
     }
 
     fn destroy(&self) {
-        let mut waiting = std::mem::take(&mut *self.waiting.lock());
-        self.runtime.block_on(async { while waiting.join_next().await.is_some() {} });
+        self.requests.close();
+        self.runtime.block_on(self.requests.wait());
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
