@@ -18,6 +18,8 @@ const ENCRYPTION: HeaderName = HeaderName::from_static("x-amz-server-side-encryp
 const CUSTOMER_ENCRYPTION: HeaderName = HeaderName::from_static("x-amz-server-side-encryption-customer-algorithm");
 /// What the error says that an object ends with that does not agree with its checksum, after most of it was used.
 pub(super) const DAMAGED: &str = "checksum mismatch after most of the object was delivered";
+/// Up to this size, an MD5 takes about as long as the switch to a blocking thread and back.
+const INLINE_MD5_BYTES: usize = 64 << 10;
 /// Objects that are remembered because their tags are odd.
 const ODD_MAX: usize = 1_000;
 
@@ -128,6 +130,10 @@ impl Running {
             Running::Crc64(mut digest) => {
                 Iterator::for_each(bytes, |bytes| digest.update(&bytes));
                 Running::Crc64(digest)
+            }
+            Running::Md5(mut digest) if bytes.len() <= INLINE_MD5_BYTES => {
+                Iterator::for_each(bytes, |bytes| digest.update(&bytes));
+                Running::Md5(digest)
             }
             // It takes longer than all else that is done with them.
             Running::Md5(mut digest) => {
