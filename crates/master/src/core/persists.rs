@@ -1,8 +1,11 @@
 //! Schedules uploads of cache-only files. Each attempt is assigned to one worker, and its result is logged.
 
+mod schedule;
+
 use super::{Core, Now, Origin};
 use meta::{BeginPersist, Done, FailPersist, Op, Persist, Reject};
 use proto::internal::{BlockPlace, PersistTask};
+use schedule::Schedule;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use types::{AgeMs, Attempt, ContainerId, Monotonic, WorkerId};
@@ -42,8 +45,7 @@ struct Run {
 /// Persists this leader works on.
 #[derive(Default)]
 pub struct Persists {
-    /// Scheduled, by due age.
-    due: BTreeSet<(AgeMs, ContainerId)>,
+    due: Schedule,
     /// Named by an effect, record not read yet.
     named: BTreeSet<ContainerId>,
     runs: BTreeMap<ContainerId, Run>,
@@ -97,7 +99,7 @@ impl Core {
     pub(super) fn cancel_persist(&mut self, container: ContainerId) {
         self.shared.pauses.lock().forget(container);
         self.persists.named.remove(&container);
-        self.persists.due.retain(|(_, due)| *due != container);
+        self.persists.due.cancel(container);
         if let Some(worker) = self.persists.ended(container) {
             self.shared.registry.lock().cancel_persist(worker, container);
         }
@@ -111,13 +113,12 @@ impl Core {
         }
         for container in std::mem::take(&mut self.persists.named) {
             if let Some(record) = self.persist_record(container).filter(|record| !record.is_parked()) {
-                self.persists.due.insert((record.due, container));
+                self.persists.due.insert(record.due, container);
             }
         }
         let age = self.stamper.age(now);
         while self.persists.runs.len() < self.config.persist_concurrency {
-            let Some(&(due, container)) = self.persists.due.first().filter(|(due, _)| *due <= age) else { break };
-            self.persists.due.remove(&(due, container));
+            let Some(container) = self.persists.due.pop_due(age) else { break };
             let Some(record) = self.persist_record(container) else { continue };
             if record.is_parked() || self.persists.runs.contains_key(&container) {
                 continue;
@@ -164,7 +165,7 @@ impl Core {
             for (container, record) in page {
                 if !record.is_parked() && !self.persists.runs.contains_key(&container) {
                     let due = if record.granted { record.due.max(heard_by) } else { record.due };
-                    self.persists.due.insert((due, container));
+                    self.persists.due.insert(due, container);
                 }
             }
             if !full {
@@ -200,7 +201,7 @@ impl Core {
             // is none, nothing does.
             self.persists.runs.remove(&container);
             if self.persist_record(container).is_some() {
-                self.persists.due.insert((AgeMs(self.stamper.age(now).0 + RETRY_MS), container));
+                self.persists.due.insert(AgeMs(self.stamper.age(now).0 + RETRY_MS), container);
             }
             return;
         }

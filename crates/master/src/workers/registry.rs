@@ -403,6 +403,11 @@ impl Registry {
         self.workers.values().filter(|worker| worker.state == State::Live).count()
     }
 
+    /// Returns whether exactly one worker is live, without counting them all.
+    pub fn has_sole_worker(&self) -> bool {
+        self.workers.values().filter(|worker| worker.state == State::Live).take(2).count() == 1
+    }
+
     pub fn lost(&self) -> usize {
         self.workers.values().filter(|worker| worker.state == State::Lost).count()
     }

@@ -176,7 +176,7 @@ impl WorkerService {
             mode: u32::from(spot.inode.mode.bits()),
             stays_in_cache: file.persistence == PersistenceState::NotPersisted && !may_be_stored,
             promotes: status.mount.read_policy.is_some_and(ReadPolicy::promotes),
-            sole_worker: shared.registry.lock().live() == 1,
+            sole_worker: shared.registry.lock().has_sole_worker(),
         })
     }
 }
