@@ -43,7 +43,7 @@ const FAILED_MAX: usize = 3;
 /// The live workers at one moment, and the ring they form.
 pub(crate) struct Live {
     pub members: Vec<WorkerStatus>,
-    ring: Ring,
+    ring: Arc<Ring>,
 }
 
 #[derive(Default)]
@@ -96,18 +96,21 @@ pub(crate) struct Workers {
 }
 
 impl Live {
-    pub(crate) fn new(mut members: Vec<WorkerStatus>) -> Live {
+    /// Reuses the ring of `previous` if it has the same members: 1,000 workers have a million points.
+    fn new(mut members: Vec<WorkerStatus>, previous: Option<&Live>) -> Live {
         // In one order everywhere: where two points of the ring fall together, the later member has them.
         members.sort_by_key(|worker| worker.worker);
-        let on_ring: Vec<Member> = members
-            .iter()
-            .map(|w| Member { id: w.worker, host: w.host.clone(), virtual_nodes: w.virtual_nodes })
-            .collect();
-        Live { ring: Ring::new(&on_ring), members }
+        let member = |w: &WorkerStatus| Member { id: w.worker, host: w.host.clone(), virtual_nodes: w.virtual_nodes };
+        let on_ring: Vec<Member> = members.iter().map(member).collect();
+        let ring = match previous.filter(|it| it.members.iter().map(member).eq(on_ring.iter().cloned())) {
+            Some(previous) => Arc::clone(&previous.ring),
+            None => Arc::new(Ring::new(&on_ring)),
+        };
+        Live { ring, members }
     }
 
     fn get(&self, id: WorkerId) -> Option<&WorkerStatus> {
-        self.members.iter().find(|worker| worker.worker == id)
+        self.members.get(self.members.binary_search_by_key(&id, |worker| worker.worker).ok()?)
     }
 
     /// Workers to read `block` from, best first: those that report it, then those that should have it, `count` at most.
@@ -180,7 +183,7 @@ impl Workers {
                 None => None,
             }
         };
-        let asked = self.ask(master, verb, subject);
+        let asked = self.ask(master, verb, subject, kept.clone());
         let Some(kept) = kept else { return asked.await };
         match timeout(LIST_PATIENCE, asked).await {
             Ok(Err(error)) if !matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Timeout) => Err(error),
@@ -192,13 +195,19 @@ impl Workers {
         }
     }
 
-    async fn ask(&self, master: &Master, verb: &'static str, subject: &str) -> Result<Arc<Live>> {
+    async fn ask(
+        &self,
+        master: &Master,
+        verb: &'static str,
+        subject: &str,
+        previous: Option<Arc<Live>>,
+    ) -> Result<Arc<Live>> {
         let answer = master.ask("list", "workers", GetWorkerInfoListPOptions {}).await?;
         let members = answer.worker_infos.into_iter().map(WorkerStatus::from_wire).collect::<Result<Vec<_>>>()?;
         if members.is_empty() {
             return Err(Error::NoWorker { verb, subject: subject.to_owned() });
         }
-        let live = Arc::new(Live::new(members));
+        let live = Arc::new(Live::new(members, previous.as_deref()));
         let mut known = self.known.lock();
         known.live = Some((live.clone(), Instant::now() + LIST_LIFETIME));
         known.failed.retain(|id, _| live.get(*id).is_some());
@@ -439,8 +448,17 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn the_ring_is_rebuilt_only_when_its_members_change() {
+        let first = Live::new(vec![worker(1), worker(2)], None);
+        let shares_ring = |members| Arc::ptr_eq(&Live::new(members, Some(&first)).ring, &first.ring);
+        assert!(shares_ring(vec![WorkerStatus { used_bytes: 5, ..worker(2) }, worker(1)]));
+        assert!(!shares_ring(vec![worker(1), WorkerStatus { virtual_nodes: 9, ..worker(2) }]));
+        assert!(!shares_ring(vec![worker(1), worker(2), worker(3)]));
+    }
+
+    #[test]
     fn reported_places_come_first_and_strangers_are_left_out() {
-        let live = Live::new((1..=5).map(worker).collect());
+        let live = Live::new((1..=5).map(worker).collect(), None);
         let ring = ids(&live.sources(&block(&[]), 3, |_| false));
         assert_eq!(ring.len(), 3);
         let unlikely = (1..=5).find(|id| !ring.contains(id)).expect("two of five are not named");
@@ -450,7 +468,7 @@ pub(crate) mod tests {
 
     #[test]
     fn failed_workers_are_asked_only_when_nobody_else_is_left_or_has_the_block() {
-        let live = Live::new((1..=3).map(worker).collect());
+        let live = Live::new((1..=3).map(worker).collect(), None);
         let all = ids(&live.sources(&block(&[2]), 3, |_| false));
         let without = ids(&live.sources(&block(&[]), 3, |id| id == WorkerId(2)));
         assert!(!without.contains(&2) && without.len() == 2, "{without:?}");
@@ -465,7 +483,7 @@ pub(crate) mod tests {
         let masters = vec![("127.0.0.1".to_owned(), nobody.expect("a free port").port())];
         let config = Arc::new(ClientConfig { masters, ..ClientConfig::default() });
         let (workers, master) = (Workers::new(config.clone()), Master::new(config));
-        workers.known.lock().live = Some((Arc::new(Live::new(vec![worker(7)])), Instant::now()));
+        workers.known.lock().live = Some((Arc::new(Live::new(vec![worker(7)], None)), Instant::now()));
         let live = workers.live(&master, "read", "/file").await.expect("the last ones");
         assert_eq!(ids(&live.members), [7]);
         let ask_at = workers.known.lock().live.as_ref().map(|(_, ask_at)| *ask_at);
@@ -528,7 +546,7 @@ pub(crate) mod tests {
 
     #[test]
     fn writes_go_to_workers_that_fit() {
-        let live = Live::new((1..=4).map(worker).collect());
+        let live = Live::new((1..=4).map(worker).collect(), None);
         let block = block(&[]).block;
         let all = ids(&live.targets(block, 2, |_| true));
         let rest = ids(&live.targets(block, 2, |w| w.worker.0 != all[0]));
