@@ -7,7 +7,7 @@ import statistics
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from bench import bandwidth, harness
+from bench import harness, network
 from bench.driver import MIB, Driver, anonymous_bytes, cpu_seconds
 from bench.harness import Figure, Run
 from bench.split_cluster import SplitCluster
@@ -191,24 +191,24 @@ def read_all(cluster: SplitCluster, driver: Driver, count: int) -> Pass:
     seconds = driver.run("read", "/data", count, DATA_FILE_BYTES, in_flight=READERS)
     cpu = cpu_seconds(pids) - cpu_before
     sent = [after - before for before, after in zip(served_before, served(), strict=True)]
-    allowed = seconds * WORKER_BYTES_PER_SECOND + bandwidth.BURST_BYTES
+    allowed = seconds * WORKER_BYTES_PER_SECOND + network.BURST_BYTES
     assert sum(sent) >= count * DATA_FILE_BYTES and max(sent) <= allowed, "reads bypassed the bandwidth limit"
     return Pass(seconds, cpu, sent)
 
 
 def workers(run: Run) -> Iterator[Figure]:
     """Each block has one replica, on the worker that the hash ring chose."""
-    if reason := bandwidth.why_unavailable():
+    if reason := network.why_limits_unavailable():
         yield Figure("warm reads from bandwidth-limited workers", f"skipped: {reason}")
         return
-    network = run.cleanup.enter_context(bandwidth.PrivateNetwork())
+    links = network.LimitedNetwork(run.cleanup)
     count, readers = run.scaled(DATA_FILES), {}
     for size in (1, 2, 4):
         cluster = start_cluster(run, str(size))
         cluster.add_workers(size - 1)
         cluster.disable_short_circuit_reads()
         for worker in cluster.workers:
-            network.limit(worker.rpc_port, WORKER_BYTES_PER_SECOND)
+            links.limit(worker.rpc_port, WORKER_BYTES_PER_SECOND)
         driver = connect(run, cluster)
         driver.run("mkdir", "/data")
         driver.run("write", "/data", count, DATA_FILE_BYTES, in_flight=IN_FLIGHT)

@@ -20,6 +20,7 @@ from stores.cluster import Cluster
 from stores.s3 import Bucket, Server
 
 T = TypeVar("T")
+REPORTS = Path(os.environ.get("CARGO_TARGET_DIR") or Path(__file__).parents[3] / "target", "reports")
 
 
 @dataclasses.dataclass(frozen=True)

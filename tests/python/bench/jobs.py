@@ -3,7 +3,6 @@
 import json
 import os
 import random
-import re
 import shutil
 import statistics
 import subprocess
@@ -14,11 +13,11 @@ from subprocess import DEVNULL, PIPE
 from typing import Any
 
 from bench import harness
+from bench.driver import MIB, anonymous_bytes
 from bench.harness import Figure, Run, timed
 from conftest import Group
 from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY
 
-MIB = 1 << 20
 CACHE = {"goosefs.worker.tieredstore.level0.dirs.quota": "2GB"}
 LOAD = ("fs", "distributedLoad", "--json")
 
@@ -75,8 +74,7 @@ class SingleMaster(Group):
 
 
 def heap_mib(cluster: Group) -> float:
-    status = Path(f"/proc/{cluster.processes['master0'].pid}/status").read_text()
-    return int(re.findall(r"RssAnon:\s*(\d+)", status)[0]) / 1024
+    return anonymous_bytes([cluster.processes["master0"].pid]) / MIB
 
 
 def job_memory_mib(cluster: Group, files: int) -> float:

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from bench import harness, soak_workloads
 from bench.driver import MIB, Driver, anonymous_bytes, cpu_seconds
-from bench.harness import Figure, Run
+from bench.harness import REPORTS, Figure, Run
 from bench.levels import TOLERANCE, Levels
 from bench.soak_clients import Client, FuseClient, HadoopClient, OfficialClient, S3Client
 from bench.soak_workloads import Workload
@@ -28,7 +28,6 @@ from spark.gateway import QUICK_START, Jvm
 DURATION_SECONDS, SAMPLES = 1800, 180
 # The share of the planned calls that each workload must make, so that a stalled one fails the run.
 PACE_MIN = 0.95
-REPORTS = Path(os.environ.get("CARGO_TARGET_DIR") or Path(__file__).parents[3] / "target", "reports")
 
 # At this pace the defaults would take hours or days to reach. These bounds are reached in the first third of the run.
 # The checkpoints also flush RocksDB's memtables, whose size is not a setting.

@@ -5,17 +5,14 @@ $GOOSEFS_BENCH_SYSTEMS restricts the run to a comma-separated list of systems. S
 """
 
 import contextlib
-import ctypes
 import os
-import shutil
-import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import extras
-from bench import harness
-from bench.harness import Figure, Run
+from bench import harness, network
+from bench.harness import REPORTS, Figure, Run
 from bench.peers import queries, results, summary
 from bench.peers.comparison import Comparison
 from bench.peers.publish import publish
@@ -30,16 +27,14 @@ from bench.peers.systems.rclone import Rclone
 from fuse.mount import why_unavailable
 
 SYSTEMS: list[type[System]] = [GooseFs, Alluxio, JuiceFs, Minio, Rclone]
-CLONE_NEWNET = 0x4000_0000
 
 
 def main() -> None:
     options = harness.parse_options(ROWS)
     names, systems = options.row or list(ROWS), selected_systems()
     is_trial = options.shrink != 1 or systems != SYSTEMS
-    reports = Path(os.environ.get("CARGO_TARGET_DIR", Path(__file__).parents[4] / "target"), "reports")
-    reports.mkdir(parents=True, exist_ok=True)
-    path = reports / ("peers-trial.json" if is_trial else "peers.json")
+    REPORTS.mkdir(parents=True, exist_ok=True)
+    path = REPORTS / ("peers-trial.json" if is_trial else "peers.json")
     if is_trial:
         path.unlink(missing_ok=True)
 
@@ -48,8 +43,11 @@ def main() -> None:
     if "spark" in names:
         queries.install()
     comparison = Comparison(systems)
-    leave_network()
     with contextlib.ExitStack() as cleanup:
+        try:
+            cleanup.enter_context(network.private())
+        except OSError as error:
+            print(f"  the peers share the host's network: a namespace needs root and ip ({error})", file=sys.stderr)
         run = Run(cleanup, options.dir, options.shrink, options.rounds)
         harness.report(measure(comparison, run, names, path), options.output)
     publish(path)
@@ -62,14 +60,6 @@ def selected_systems() -> list[type[System]]:
     if unknown := set(names) - set(known):
         sys.exit(f"GOOSEFS_BENCH_SYSTEMS names {', '.join(unknown)}; choose from {', '.join(known)}")
     return [system for name, system in known.items() if name in names]
-
-
-def leave_network() -> None:
-    """Moves this thread and its future children to a network namespace that has only loopback, if permitted."""
-    if shutil.which("ip") and ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0:
-        subprocess.check_call(["ip", "link", "set", "lo", "up"])
-    else:
-        print("  the peers share the host's network; a namespace needs root and iproute2", file=sys.stderr)
 
 
 def measure(comparison: Comparison, run: Run, names: list[str], path: Path) -> Iterator[Figure]:

@@ -1,39 +1,44 @@
-"""Limits the bandwidth of servers on loopback with `tc`, in a private network namespace."""
+"""A private network namespace with only loopback, in which `tc` can limit the bandwidth of servers."""
 
 import contextlib
 import ctypes
 import os
 import shutil
 import subprocess
+from collections.abc import Iterator
 
 CLONE_NEWNET = 0x40000000
 LOOPBACK_MTU = 65536
 # Lets a server make up for a late timer, so that the average rate reaches the limit.
 BURST_BYTES = 4 * LOOPBACK_MTU
+ENABLE_LIMITS = "tc qdisc add dev lo root handle 1: htb"
 
 
-def why_unavailable() -> str | None:
+@contextlib.contextmanager
+def private() -> Iterator[None]:
+    """Gives this thread and the processes that it starts their own loopback. Raises OSError without root or `ip`."""
+    with open("/proc/thread-self/ns/net", "rb") as original:
+        _call_libc("unshare", CLONE_NEWNET)
+        try:
+            _run("ip link set lo up")
+            yield
+        finally:
+            _call_libc("setns", original.fileno(), CLONE_NEWNET)
+
+
+def why_limits_unavailable() -> str | None:
     if not all(map(shutil.which, ["unshare", "ip", "tc"])):
         return "needs unshare, ip and tc"
-    probe = subprocess.run("unshare --net tc qdisc add dev lo root htb".split(), capture_output=True, text=True)
+    probe = subprocess.run(["unshare", "--net", *ENABLE_LIMITS.split()], capture_output=True, text=True)
     return f"needs root and the htb queueing discipline ({probe.stderr.strip()})" if probe.returncode else None
 
 
-class PrivateNetwork:
-    """Inside a `with` block, the calling thread and the processes that it starts have their own loopback interface."""
+class LimitedNetwork:
+    """Enters a private network until `cleanup` ends."""
 
-    def __enter__(self) -> "PrivateNetwork":
-        with contextlib.ExitStack() as cleanup:
-            original = cleanup.enter_context(open("/proc/thread-self/ns/net", "rb"))
-            _call_libc("unshare", CLONE_NEWNET)
-            cleanup.callback(_call_libc, "setns", original.fileno(), CLONE_NEWNET)
-            _run("ip link set lo up")
-            _run("tc qdisc add dev lo root handle 1: htb")
-            self._cleanup = cleanup.pop_all()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._cleanup.close()
+    def __init__(self, cleanup: contextlib.ExitStack) -> None:
+        cleanup.enter_context(private())
+        _run(ENABLE_LIMITS)
 
     def limit(self, port: int, bytes_per_second: int) -> None:
         """Limits the total rate at which the server on `port` sends, over all of its connections."""
