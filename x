@@ -19,6 +19,7 @@ usage: ./x COMMAND [ARGUMENT...]
 
 Build output goes to ${XDG_CACHE_HOME:-~/.cache}/goosefs-build. Set CARGO_TARGET_DIR to move cargo's part of it.
 Set GOOSEFS_BIN to make demo, bench and package use an existing goosefs binary.
+Set BUILD_PROFILE to choose their cargo profile. The default is release for demo, and dist for bench and package.
 Set GOOSEFS_JNI_LIB to make them and jar use an existing libgoosefs_hadoop.so.
 END
 }
@@ -365,7 +366,8 @@ case $command in
     esac
     # Benchmarks and packages share one production build. The demo uses a profile that builds faster.
     [ "$command" = demo ] && profile=release || profile=dist
-    say "building with the $profile profile (the first build takes several minutes)"
+    profile=${BUILD_PROFILE:-$profile}
+    say "building with the $profile profile (on two cores, the first build takes an hour or more)"
     cargo build --profile "$profile" --locked -p goosefs -p xtask ${GOOSEFS_BIN:+--bin xtask} </dev/null
     export GOOSEFS_BIN="${GOOSEFS_BIN:-$CARGO_TARGET_DIR/$profile/goosefs}"
     case "$command $* " in

@@ -16,11 +16,12 @@ pub async fn run(name: &'static str, mut arguments: Vec<OsString>) -> Result<Vec
 
 /// What the example `name` prints with these arguments.
 pub async fn lines(name: &'static str, arguments: Vec<OsString>) -> Result<String> {
+    let profile = std::env::var("BUILD_PROFILE").unwrap_or_else(|_| "dist".into());
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args([
         "run",
         "--profile",
-        "dist",
+        &profile,
         "--locked",
         "--quiet",
         "--package",
