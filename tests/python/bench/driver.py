@@ -1,5 +1,6 @@
 """Runs workloads in a load generator: `xtask bench-client`, or another program with the same line protocol."""
 
+import contextlib
 import functools
 import getpass
 import os
@@ -71,7 +72,9 @@ class Driver:
 
     def close(self) -> None:
         self._process.kill()
-        self._process.communicate()
+        # A process that waits for a hung mount exits only after the daemon, which is stopped later.
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self._process.communicate(timeout=5)
 
     def _expect(self, word: str) -> str:
         assert self._process.stdout

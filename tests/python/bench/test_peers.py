@@ -6,7 +6,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from bench.peers import chart, results, summary
+from bench.peers import chart, results, summary, warm_up
 from bench.peers.publish import publish
 from bench.peers.results import Entry, Result, Sample, Statistic
 
@@ -38,6 +38,14 @@ def test_rounds_alternate_the_order_of_the_systems() -> None:
     clock = iter(range(6))
     sampler: Callable[[], int] = clock.__next__
     assert results.alternate({"a": sampler, "b": sampler}, 3) == {"a": [0, 3, 4], "b": [1, 2, 5]}
+
+
+def test_a_warm_up_lasts_until_the_compilers_are_idle_or_the_time_is_over() -> None:
+    # The compilers' clock before and after each pass.
+    clock = iter([0.0, 900.0, 900.0, 1800.0, 1800.0, 1800.0])
+    assert warm_up.until_compiled(lambda: None, clock.__next__, max_seconds=3600) == 0
+    assert not list(clock)
+    assert warm_up.until_compiled(lambda: None, iter([0.0, 900.0]).__next__, max_seconds=0) > warm_up.IDLE_SHARE
 
 
 def test_only_peers_with_the_same_guarantee_decide_the_target() -> None:

@@ -68,7 +68,7 @@ def measure(comparison: Comparison, run: Run, names: list[str], path: Path) -> I
     measured: dict[str, Result] = {}
     for name in names:
         row = ROWS[name]
-        if row.work is Work.FUSE_READ and (cause := why_unavailable()):
+        if row.work in (Work.FUSE_LOOKUP, Work.FUSE_READ) and (cause := why_unavailable()):
             measured[name] = Result(row.title, {GooseFs.name: Entry(not_run=cause)})
         else:
             measured[name] = comparison.measure(run, row)

@@ -25,9 +25,7 @@ class Comparison:
         for system in able:
             if system.name not in {*self._systems, *self._unavailable}:
                 with _excusing_peers(system.name, self._unavailable):
-                    instance = system(run.branch(run.cleanup))
-                    instance.start()
-                    self._systems[system.name] = instance
+                    self._systems[system.name] = _start(system, run)
         not_run = dict(self._unavailable)
         clients: dict[str, Client] = {}
         for name in (system.name for system in able if system.name in self._systems):
@@ -43,6 +41,18 @@ class Comparison:
             for system in able
         }
         return Result(row.title, entries, row.cpu_target)
+
+
+def _start(system: type[System], run: Run) -> System:
+    """Stops the servers of a system that fails to start, so that they do not slow the others."""
+    cleanup = run.cleanup.enter_context(contextlib.ExitStack())
+    try:
+        instance = system(run.branch(cleanup))
+        instance.start()
+    except Exception:
+        cleanup.close()
+        raise
+    return instance
 
 
 @contextlib.contextmanager

@@ -69,6 +69,8 @@ def _warm_reads() -> Iterator[tuple[str, Row]]:
 ROWS = {
     "start": Row("Start from an empty directory", Work.START, each(lambda client: partial(workloads.start, client))),
     **dict(_metadata()),
+    "stat-fuse": Row("Stat, FUSE", Work.FUSE_LOOKUP, each(partial(repeat, "stat", SMALL, 1))),
+    "list-fuse": Row("List 1,000 files, FUSE", Work.FUSE_LOOKUP, each(partial(repeat, "list", SMALL, 1))),
     **dict(_warm_reads()),
     "s3-small": Row("Warm S3 GET of 64 KiB, 32 clients", Work.S3_READ, each(partial(repeat, "read", SMALL, 32))),
     "s3-large": Row("Warm S3 GET of 256 MiB", Work.S3_READ, each(partial(repeat, "read", LARGE, 1))),

@@ -26,6 +26,7 @@ class Work(enum.Enum):
     CREATE_DELETE = enum.auto()
     RENAME = enum.auto()
     LOOKUP = enum.auto()
+    FUSE_LOOKUP = enum.auto()
     TCP_READ = enum.auto()
     LOCAL_READ = enum.auto()
     FUSE_READ = enum.auto()

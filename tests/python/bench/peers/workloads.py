@@ -2,19 +2,24 @@
 
 import contextlib
 import dataclasses
+import functools
 import math
 import os
 import resource
+import sys
+import time
 from collections.abc import Callable
 
 from bench.driver import MIB, cpu_seconds, peak_bytes
 from bench.harness import timed
+from bench.peers import warm_up
 from bench.peers.results import Sample
 from bench.peers.system import Client, new_path
 
 Sampler = Callable[[], Sample]
 # The systems differ a hundredfold in speed, so each gets as many calls as fill this time.
 SAMPLE_SECONDS = 0.35
+WARM_UP_MAX_SECONDS = 30
 SETUP_IN_FLIGHT = 32
 
 
@@ -92,19 +97,30 @@ def _listed_data_set(client: Client, files: Files) -> str:
 def calibrated(client: Client, batch: Callable[[int], Sample], least_calls: int) -> Sampler:
     """Runs batches until the system is warm and the number of calls that fills a sample is known."""
     shrink = client.system.run.shrink
-    target, warm_up = SAMPLE_SECONDS / shrink, client.system.warm_up_seconds / shrink
-    calls, seconds = least_calls, 0.0
-    while warm_up > 0 or seconds < target / 2:
-        elapsed, sample = timed(lambda: batch(calls))  # noqa: B023 - called at once
-        warm_up, seconds = warm_up - elapsed, sample.seconds
-        calls = max(least_calls, min(10 * calls, math.ceil(calls * target / seconds)))
+    target, calls = SAMPLE_SECONDS / shrink, least_calls
+
+    def one_pass() -> None:
+        nonlocal calls
+        end, seconds = time.monotonic() + client.system.warm_up_seconds / shrink, 0.0
+        while time.monotonic() < end or seconds < target / 2:
+            seconds = batch(calls).seconds
+            calls = max(least_calls, min(10 * calls, math.ceil(calls * target / seconds)))
+
+    _warm_up(client, one_pass)
     return lambda: batch(calls)
 
 
+def _warm_up(client: Client, one_pass: Callable[[], object]) -> None:
+    compiled = functools.partial(warm_up.compiler_seconds, [*client.servers, client.driver.pid])
+    share = warm_up.until_compiled(one_pass, compiled, WARM_UP_MAX_SECONDS / client.system.run.shrink)
+    if share > warm_up.IDLE_SHARE:
+        print(f"  {client.system.name} still compiles code for {share:.0%} of the time", file=sys.stderr)
+
+
 def fixed(batch: Callable[[Client, Files], Sample], files: Files, client: Client) -> Sampler:
-    """Runs a workload of a fixed size, after a warm-up of a quarter of that size."""
+    """Runs a workload of a fixed size, after warming up with a quarter of that size."""
     files = files.scaled(client)
-    batch(client, files.quarter())
+    _warm_up(client, lambda: batch(client, files.quarter()))
     return lambda: batch(client, files)
 
 

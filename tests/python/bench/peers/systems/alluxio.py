@@ -87,7 +87,7 @@ class Alluxio(System):
                 return self._tcp
             case Work.WRITE_THROUGH:
                 return self._through
-            case Work.FUSE_READ | Work.QUERY:
+            case Work.FUSE_LOOKUP | Work.FUSE_READ | Work.QUERY:
                 return self._fuse
             case Work.S3_READ:
                 return self._s3

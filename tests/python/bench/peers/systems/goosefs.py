@@ -40,7 +40,7 @@ class GooseFs(System):
                 return self._cache_only
             case Work.TCP_READ:
                 return self._tcp
-            case Work.FUSE_READ:
+            case Work.FUSE_LOOKUP | Work.FUSE_READ:
                 return self._fuse
             case Work.S3_READ:
                 return self._s3

@@ -22,10 +22,11 @@ class JuiceFs(System):
         Work.CREATE_DELETE: UNSYNCED,
         Work.RENAME: UNSYNCED,
         Work.LOOKUP: "lets the kernel cache attributes for 1 s",
+        Work.FUSE_LOOKUP: "",
         Work.FUSE_READ: "",
         Work.QUERY: "",
         Work.COLD_READ: "",
-        Work.WRITE_THROUGH: "stores its own chunk format, which other programs cannot read",
+        Work.WRITE_THROUGH: UNSYNCED,
         Work.CACHE_WRITE: "does not sync cache writes",
         Work.DIRECTORY_RENAME: "moves no object",
     }
@@ -72,7 +73,7 @@ class JuiceFs(System):
         self._command("format", *store, "--trash-days=0", metadata, volume)
         command = [daemon.program(PROGRAM), "--no-agent", "mount", "--no-usage-report", "--no-syslog", *flags]
         command += [f"--cache-dir={path}-cache", f"--cache-size={CACHE_GIB}G", "--free-space-ratio=0.01"]
-        command += ["--backup-meta=0", "--metrics=127.0.0.1:0", metadata, str(path)]
+        command += ["--cache-large-write", "--backup-meta=0", "--metrics=127.0.0.1:0", metadata, str(path)]
         # With this variable, the process serves the mount itself instead of supervising a child.
         return [daemon.mount(self.run, command, path, {"JFS_SUPERVISOR": str(os.getpid()), "MINIO_REGION": REGION})]
 

@@ -10,17 +10,20 @@ from conftest import eventually, free_ports
 from s3.gateway import Endpoint
 from stores.s3 import ACCESS_KEY, SECRET_KEY
 
-# The defaults read with one stream and move eight objects at a time.
+# The defaults transfer up to 200 MiB with one stream, and move eight objects at a time.
 FLAGS = [
     f"--vfs-cache-max-size={CACHE_GIB}G",
     "--vfs-read-chunk-streams=16",
     "--vfs-read-chunk-size=4M",
     "--s3-upload-concurrency=16",
+    "--s3-upload-cutoff=8M",
+    "--s3-chunk-size=8M",
     "--s3-no-check-bucket",
     "--transfers=32",
     "--checkers=32",
 ]
-UNVERIFIED = "does not checksum cached data, and caches metadata in the client for 5 minutes"
+STALE = "caches metadata in the client for 5 minutes"
+UNVERIFIED = f"does not checksum cached data, and {STALE}"
 
 
 class Rclone(System):
@@ -29,7 +32,8 @@ class Rclone(System):
     name = "rclone"
     caveats = {
         Work.START: "",
-        Work.LOOKUP: "caches metadata in the client for 5 minutes",
+        Work.LOOKUP: STALE,
+        Work.FUSE_LOOKUP: STALE,
         Work.FUSE_READ: UNVERIFIED,
         Work.S3_READ: UNVERIFIED,
         Work.QUERY: UNVERIFIED,
