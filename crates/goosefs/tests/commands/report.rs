@@ -63,16 +63,22 @@ fn the_report_on_caches_names_the_policy_that_would_have_found_more() {
 
     said(&local, home, &["fs", "copyFromLocal", files.to_str().expect("a plain name"), "/files"]);
     let paths = (0..40).map(|number| format!("/files/f{number}")).collect::<Vec<_>>();
-    let in_turns = paths.iter().cycle().take(30 * 40).map(String::as_str);
-    let read = goosefs(&local, home, &["fs", "cat"].into_iter().chain(in_turns).collect::<Vec<_>>()).output();
-    assert_eq!(read.expect("the program starts").stdout.len(), 30 * 40 * (64 << 10));
+    let read_all = |rounds: usize| {
+        let in_turns = paths.iter().cycle().take(rounds * 40).map(String::as_str);
+        let read = goosefs(&local, home, &["fs", "cat"].into_iter().chain(in_turns).collect::<Vec<_>>()).output();
+        assert_eq!(read.expect("the program starts").stdout.len(), rounds * 40 * (64 << 10));
+    };
+    read_all(29);
 
     let report = || -> serde_json::Value {
         let text = said(&local, home, &["fsadmin", "report", "cache", "--json"]);
         serde_json::from_str(&text).expect("one document")
     };
-    // The last one may still be read on.
-    eventually(PATIENCE, || report()["reads"].as_u64() >= Some(30 * 40 - 2));
+    // A read that finds no block to evict bypasses the cache and is not counted, so more rounds may be needed.
+    eventually(PATIENCE, || {
+        read_all(1);
+        report()["reads"].as_u64() >= Some(30 * 40 - 2)
+    });
     let report = report();
     let part =
         |hits: &serde_json::Value| 100 * hits.as_u64().expect("a number") / report["reads"].as_u64().expect("a number");
