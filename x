@@ -166,7 +166,7 @@ prepare_rocksdb() {
       # Object files and the library are renamed into place, so an interrupted build can resume.
       flock -n 9 || { say "waiting for another ./x to finish building RocksDB"; flock 9; }
       if [ ! -f "$out/librocksdb.a" ]; then
-        say "building RocksDB ${version#*+} once, into $out (takes several minutes)"
+        say "building RocksDB ${version#*+} once, into $out (about 10 minutes on two cores)"
         make -s -j"$(nproc)" -f tools/rocksdb.mk SRC="$source" OUT="$out" \
           LZ4="$(crate_source lz4-sys)/liblz4/lib" ZSTD="$(crate_source zstd-sys)/zstd/lib" </dev/null >&2 2>"$out/build.log" ||
           { tail -n 30 "$out/build.log" >&2; die "the RocksDB build failed; the full error output is in $out/build.log"; }
