@@ -171,7 +171,7 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.master.journal.type", Choice(&["EMBEDDED", "UFS"]), "EMBEDDED", Master, "Journal type. ZooKeeper mode requires UFS. Without ZooKeeper, UFS is accepted only for a single master with a local journal folder, and is treated as EMBEDDED."),
     row("goosefs.master.journal.folder", Path, "${goosefs.work.dir}/journal", Master, "Journal directory. Use a fast local disk. In ZooKeeper mode: a shared directory, or a URI in HDFS or an object store."),
     row("goosefs.master.journal.ufs.option.{rest}", Text, "", Master, "Options and credentials of the shared journal's store, with the same names as for a namespace."),
-    row("goosefs.master.journal.log.size.bytes.max", Bytes, "64MB", Master, "Size of a journal segment. Segments are preallocated."),
+    row("goosefs.master.journal.log.size.bytes.max", Bytes, "64MB", Master, "Size of a journal segment. Segments are preallocated. The default of `goosefs local` is 8MB."),
     row("goosefs.master.journal.checkpoint.period.entries", COUNT, "2000000", Master, "Number of journal entries between checkpoints."),
     row("goosefs.master.metastore", Choice(&["ROCKS", "HEAP"]), "ROCKS", Master, "Metadata storage: ROCKS (RocksDB, on disk) or HEAP (in memory, for small namespaces and tests)."),
     row("goosefs.master.metastore.dir", List, "${goosefs.work.dir}/metastore", Master, "Metastore directory. If several are listed, only the first is used."),

@@ -97,6 +97,8 @@ fn arrange(args: &Args, settings: &mut Settings) -> anyhow::Result<PathBuf> {
     ] {
         settings.set_default(&format!("goosefs.{key}"), "127.0.0.1")?;
     }
+    // The first start fills a segment with zeros, and every start scans one. The largest entry has 4 MiB.
+    settings.set_default("goosefs.master.journal.log.size.bytes.max", "8MB")?;
     Ok(directory)
 }
 
@@ -259,6 +261,13 @@ mod tests {
         assert_eq!((worker.hostname.as_str(), master.root_ufs.as_str()), ("w", "s3://b/"));
         let (master, _) = arranged(&[("goosefs.master.mount.table.root.ufs", "/elsewhere")], None);
         assert_eq!(master.root_ufs, "/elsewhere");
+    }
+
+    #[test]
+    fn journal_segments_are_small_unless_a_size_is_set() {
+        assert_eq!(arranged(&[], None).0.segment_bytes, 8 << 20);
+        let (master, _) = arranged(&[("goosefs.master.journal.log.size.bytes.max", "64MB")], None);
+        assert_eq!(master.segment_bytes, 64 << 20);
     }
 
     #[test]
