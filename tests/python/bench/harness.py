@@ -128,7 +128,7 @@ def exit_on_signals() -> None:
 
 
 def parse_options(rows: Iterable[str]) -> argparse.Namespace:
-    parser = argparse.ArgumentParser()
+    parser = argparse.ArgumentParser(prog="./x bench", usage=argparse.SUPPRESS)
     parser.add_argument("--row", action="append", choices=list(rows), help="measure only this row")
     parser.add_argument("--shrink", type=int, default=1, help="divide sizes and counts by this number")
     parser.add_argument("--rounds", type=int, default=3, help="runs of each timed workload")

@@ -68,7 +68,7 @@ def test_the_table_shows_losses_caveats_and_peers_that_did_not_run() -> None:
     lines = summary.table(RESULTS).splitlines()
     write, read = ([cell.strip() for cell in line.split("|")[1:-1]] for line in lines[2:4])
     assert write[1] == "**2 s ±10%**<br>CPU 1 s + 500 ms<br>100 MiB, 2 req."
-    assert write[2].startswith("**1 s ±0%** <sup>1</sup>")
+    assert write[2].startswith("**1 s** <sup>1</sup>")
     assert (write[3], write[5]) == ("not run <sup>2</sup>", "")
     assert read[-1] == "0.50× rclone: **slower**"
     assert lines[-2:] == ["1. Alluxio does not sync.", "2. JuiceFS was not run: not installed."]

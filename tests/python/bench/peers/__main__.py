@@ -58,7 +58,7 @@ def selected_systems() -> list[type[System]]:
     known = {system.name.lower(): system for system in SYSTEMS}
     names = (os.environ.get("GOOSEFS_BENCH_SYSTEMS") or ",".join(known)).lower().split(",")
     if unknown := set(names) - set(known):
-        sys.exit(f"GOOSEFS_BENCH_SYSTEMS names {', '.join(unknown)}; choose from {', '.join(known)}")
+        sys.exit(f"unknown system in GOOSEFS_BENCH_SYSTEMS: {', '.join(unknown)}; choose from {', '.join(known)}")
     return [system for name, system in known.items() if name in names]
 
 

@@ -61,7 +61,8 @@ def table(results: Mapping[str, Result]) -> str:
         lines.append([result.title, *(cell(name, result.entries.get(name)) for name in systems), _verdict(result)])
     legend = (
         "Each cell has medians per call: wall time (± half the range), server + client CPU, the servers' peak memory,\n"
-        "and store requests. An empty cell means that the system cannot do the work. An equal peer has no note."
+        "and store requests. An empty cell means that the system has no comparable operation.\n"
+        "A peer is equal unless a note says that its durability, consistency or checksum guarantee is weaker."
     )
     rows = "\n".join(f"| {' | '.join(line)} |" for line in lines)
     return "\n\n".join([rows, legend, "".join(f"{number}. {note}.\n" for note, number in notes.items())])
@@ -86,7 +87,7 @@ def _measurements(entry: Entry) -> list[str]:
 
 
 def _with_spread(statistic: Statistic, show: Callable[[float], str]) -> str:
-    return show(statistic.median) + (f" ±{statistic.spread:.0%}" if statistic.median else "")
+    return show(statistic.median) + (f" ±{statistic.spread:.0%}" if statistic.spread else "")
 
 
 def duration(seconds: float) -> str:
