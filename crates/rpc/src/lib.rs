@@ -31,7 +31,7 @@ pub use grpc::routes::{Answer, Body, Routes};
 pub use native::{
     BlockConnection, Checksums, Content, Expected, FdLease, Intake, LOANS_AT_ONCE, LeaseClient, LeaseHolder,
     LeaseSocket, LeaseUse, Lent, MAX_CALLS, NativeConnection, NativeService, Near, Opening, Part, Parts, SEND_BYTES,
-    Turn, Watch, crc32c, is_in_memory, make_room, wire,
+    Turn, Watch, crc32c, crc32c_append, is_in_memory, make_room, wire,
 };
 pub use retry::{RetryPolicy, Try, retry};
 pub use server::calls::calls_here;

@@ -20,7 +20,7 @@ mod write_server;
 pub use bulk::make_room;
 pub use checksums::{Checksums, Expected};
 pub use client::{NativeConnection, Watch};
-pub use crc::crc32c;
+pub use crc::{crc32c, crc32c_append};
 pub use lease_client::{LeaseClient, Lent};
 pub(crate) use lease_server::serve as serve_loans;
 pub use lease_server::{FdLease, LOANS_AT_ONCE, LeaseHolder, LeaseSocket, LeaseUse, is_in_memory};

@@ -53,7 +53,7 @@ impl Lease {
         let (block, range) = (self.id(), self.range_of(piece));
         let crc = self.block.table.lock().sums.of_piece(piece);
         let is_whole = u64::try_from(data.len()) == Ok(range.end - range.start);
-        let file = self.block.file.lock().clone().filter(|_| is_whole && crc32c::crc32c(&data) == crc);
+        let file = self.block.file.lock().clone().filter(|_| is_whole && rpc::crc32c(&data) == crc);
         let Some(file) = file else { return Err(WorkerError::Damaged { block, offset: range.start }) };
         let (inner, dir) = (&self.inner, self.block.dir);
         let path = inner.dir(dir).data(self.block.copy);

@@ -112,7 +112,7 @@ impl Task<'_> {
         for source in &file.blocks {
             let mut arriving = self.open(source).await?;
             while let Some(data) = arriving.try_next().await? {
-                crc32c = crc32c::crc32c_append(crc32c, &data);
+                crc32c = rpc::crc32c_append(crc32c, &data);
                 length += data.len() as u64;
                 if let Some(write) = &mut write {
                     // An upload that waits for a full part must not hold the readers' memory budget.

@@ -25,7 +25,7 @@ pub struct Args {
 pub async fn crc32c_of(reader: &mut Reader, read: impl Fn(u64)) -> client::Result<u32> {
     let mut sum = 0;
     while let Some(chunk) = reader.next_chunk().await? {
-        sum = crc32c::crc32c_append(sum, &chunk);
+        sum = rpc::crc32c_append(sum, &chunk);
         read(u64::try_from(chunk.len()).expect("a chunk is small"));
     }
     Ok(sum)
@@ -44,7 +44,7 @@ pub async fn run(args: &Args, context: &Context) -> Done {
     let (mut digest, mut crc) = (Md5::new(), 0);
     while let Some(chunk) = next {
         digest.update(&chunk);
-        crc = crc32c::crc32c_append(crc, &chunk);
+        crc = rpc::crc32c_append(crc, &chunk);
         bar.set_position(reader.position());
         next = reader.next_chunk().await?;
     }

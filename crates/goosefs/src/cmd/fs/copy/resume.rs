@@ -138,7 +138,7 @@ fn local_crc32c(path: &Path) -> anyhow::Result<u32> {
     loop {
         match file.read(&mut buffer).with_context(read)? {
             0 => return Ok(sum),
-            length => sum = crc32c::crc32c_append(sum, &buffer[..length]),
+            length => sum = rpc::crc32c_append(sum, &buffer[..length]),
         }
     }
 }
