@@ -95,16 +95,22 @@ pub(crate) struct Workers {
     lines: Arc<ConnectionPool>,
 }
 
+/// The fields that determine a worker's points on the ring.
+fn ring_key(worker: &WorkerStatus) -> (WorkerId, &str, u32) {
+    (worker.worker, &worker.host, worker.virtual_nodes)
+}
+
 impl Live {
     /// Reuses the ring of `previous` if it has the same members: 1,000 workers have a million points.
     fn new(mut members: Vec<WorkerStatus>, previous: Option<&Live>) -> Live {
         // In one order everywhere: where two points of the ring fall together, the later member has them.
         members.sort_by_key(|worker| worker.worker);
-        let member = |w: &WorkerStatus| Member { id: w.worker, host: w.host.clone(), virtual_nodes: w.virtual_nodes };
-        let on_ring: Vec<Member> = members.iter().map(member).collect();
-        let ring = match previous.filter(|it| it.members.iter().map(member).eq(on_ring.iter().cloned())) {
+        let ring = match previous.filter(|it| it.members.iter().map(ring_key).eq(members.iter().map(ring_key))) {
             Some(previous) => Arc::clone(&previous.ring),
-            None => Arc::new(Ring::new(&on_ring)),
+            None => {
+                let member = |(id, host, virtual_nodes)| Member { id, host: String::from(host), virtual_nodes };
+                Arc::new(Ring::new(&members.iter().map(ring_key).map(member).collect::<Vec<_>>()))
+            }
         };
         Live { ring, members }
     }

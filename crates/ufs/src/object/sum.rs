@@ -131,17 +131,14 @@ impl Running {
                 Iterator::for_each(bytes, |bytes| digest.update(&bytes));
                 Running::Crc64(digest)
             }
-            Running::Md5(mut digest) if bytes.len() <= INLINE_MD5_BYTES => {
-                Iterator::for_each(bytes, |bytes| digest.update(&bytes));
-                Running::Md5(digest)
-            }
-            // It takes longer than all else that is done with them.
             Running::Md5(mut digest) => {
-                let summed = spawn_blocking(move || {
+                let is_small = bytes.len() <= INLINE_MD5_BYTES;
+                let update = move || {
                     Iterator::for_each(bytes, |bytes| digest.update(&bytes));
-                    digest
-                });
-                Running::Md5(summed.await.expect("a sum cannot panic"))
+                    Running::Md5(digest)
+                };
+                // MD5 is slow enough that a large buffer would stall the runtime.
+                if is_small { update() } else { spawn_blocking(update).await.expect("a sum cannot panic") }
             }
         }
     }
