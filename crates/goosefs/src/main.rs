@@ -3,20 +3,12 @@
 //! Handles flags, settings, output formats, exit codes and log files. The file system logic is in `master`, `worker`
 //! and `client`.
 
+mod allocator;
 mod cmd;
 mod logging;
 mod output;
 mod progress;
 mod settings;
-
-/// A master's work is a fifth cheaper by it (docs/design/0013-rocksdb-settings.md). RocksDB has the system's.
-#[cfg(not(test))]
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-#[cfg(test)]
-#[global_allocator]
-static ALLOCATOR: testkit::fuzz::Metered = testkit::fuzz::Metered;
 
 use clap::Parser;
 use std::process::ExitCode;
@@ -25,6 +17,7 @@ use std::process::ExitCode;
 const USAGE: u8 = 2;
 
 fn main() -> ExitCode {
+    allocator::configure();
     let cli = match cmd::Cli::try_parse_from(cmd::arguments(std::env::args_os())) {
         Ok(cli) => cli,
         Err(error) => {

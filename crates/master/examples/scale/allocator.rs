@@ -30,7 +30,7 @@ pub fn measure(plan: &Plan, dir: &Path) {
     drop(world);
     let as_product = process::AS_PRODUCT.to_str().expect("plain letters");
     let mut ways: Vec<(String, Vec<(&str, &str)>)> = vec![
-        ("production settings".to_owned(), vec![(as_product, "1")]),
+        ("production settings".to_owned(), vec![(as_product, "1"), ("MALLOC_MMAP_THRESHOLD_", "131072")]),
         ("glibc defaults".to_owned(), Vec::new()),
         ("glibc, two arenas".to_owned(), vec![("MALLOC_ARENA_MAX", "2")]),
         (
