@@ -21,6 +21,7 @@ mod folder;
 mod manifest;
 mod probe;
 mod reader;
+mod takeover;
 mod writer;
 
 #[cfg(test)]
@@ -33,6 +34,7 @@ pub use error::Error;
 pub use folder::{Folder, Objects};
 pub use manifest::{Fence, Log, Manifest};
 pub use reader::Reader;
+pub use takeover::{Successor, take_over};
 pub use writer::Writer;
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A seeded simulation of ZooKeeper mode: three masters run the real log and Raft node over an in-memory store.
+//! A seeded simulation of ZooKeeper mode: three masters run the real log, takeover and Raft node in memory.
 //!
 //! The scheduler can pause or crash a master before and after each store request. Requests fail, lose their response or
 //! arrive late, clocks drift, and the election names any masters it likes. After every step, all masters agree on each

@@ -1,10 +1,10 @@
-//! One master process. It takes the steps of the real supervisor, with a list of entries as its state machine.
+//! One master process. It runs the same takeover as a real master, with a list of entries as its state machine.
 
 use crate::store::pause;
 use crate::world::Shared;
 use bytes::Bytes;
 use journal::{Boot, EntryKind, LogEntry, LogReader, Node, NodeConfig, Recovered};
-use sharedlog::{Batch, Checkpoint, Error, LEASE, Log, Objects, Reader, TAKEOVER_DELAY, Writer};
+use sharedlog::{Batch, Checkpoint, Error, Fence, LEASE, Log, Objects, Reader, Successor, Writer};
 use std::convert::Infallible;
 use std::sync::Arc;
 use types::{ClusterId, LogIndex, Monotonic, Term};
@@ -17,6 +17,7 @@ const APPEND_ATTEMPTS: usize = 3;
 struct Master {
     id: usize,
     world: Shared,
+    log: Log,
     node: Node,
     state: Entries,
 }
@@ -45,28 +46,16 @@ async fn serve(id: usize, world: Shared, store: Arc<dyn Objects>) -> Result<Infa
     let boot = Boot { applied: last.index, now: world.lock().clock(id), seed: 0 };
     let recovered = Recovered::after(ClusterId(1), last.index, last.term);
     let node = Node::new(NodeConfig::shared(LEASE), recovered, Arc::new(NoReader), boot).expect("a valid node");
-    let mut master = Master { id, world, node, state };
+    let mut master = Master { id, world, log, node, state };
 
     while !master.is_elected() {
         let run = reader.read().await?;
-        log.check_unsealed()?;
-        master.follow(&run).await?;
+        master.log.check_unsealed()?;
+        master.apply(&run).await;
     }
-    let name = format!("{id} {}", master.below(usize::MAX));
-    let fence = log.fence(&name).await?;
-    let old_lease_ends = master.now() + TAKEOVER_DELAY;
-    loop {
-        let run = reader.read_to(fence).await?;
-        if run.is_empty() {
-            break;
-        }
-        master.follow(&run).await?;
-    }
-    while master.now() < old_lease_ends {
-        pause().await;
-    }
+    let writer = sharedlog::take_over(&mut master, reader).await?;
     master.node.lead();
-    master.lead(&Writer::new(reader, fence)).await
+    master.lead(&writer).await
 }
 
 /// Returns the entries up to the seal.
@@ -105,22 +94,39 @@ fn entries(run: &[Batch]) -> Vec<LogEntry> {
     entries.map(|(index, term, it)| LogEntry { index, term, kind: EntryKind::Normal, payload: it.clone() }).collect()
 }
 
-impl Master {
+impl Successor for Master {
     fn now(&self) -> Monotonic {
         self.world.lock().clock(self.id)
     }
 
+    async fn sleep_until(&mut self, deadline: Monotonic) {
+        while self.now() < deadline {
+            pause().await;
+        }
+    }
+
+    async fn fence(&mut self) -> Result<Fence, Error> {
+        let name = format!("{} {}", self.id, self.below(usize::MAX));
+        self.log.fence(&name).await
+    }
+
+    async fn read_to(&mut self, reader: &mut Reader, fence: Fence) -> Result<Vec<Batch>, Error> {
+        reader.read_to(fence).await
+    }
+
+    async fn apply(&mut self, run: &[Batch]) {
+        self.node.follow(&entries(run));
+        self.drive(None).await.expect("a standby does not write");
+    }
+}
+
+impl Master {
     fn below(&self, bound: usize) -> usize {
         self.world.lock().chance.below(bound)
     }
 
     fn is_elected(&self) -> bool {
         std::mem::take(&mut self.world.lock().elected[self.id])
-    }
-
-    async fn follow(&mut self, run: &[Batch]) -> Result<(), Error> {
-        self.node.follow(&entries(run));
-        self.drive(None).await
     }
 
     async fn lead(&mut self, writer: &Writer) -> Result<Infallible, Error> {
@@ -161,7 +167,7 @@ impl Master {
         loop {
             self.node.tick(self.now());
             let output = self.node.drain().expect("the node works");
-            self.apply(&output);
+            self.record(&output);
             match output.append {
                 Some(batch) => {
                     let payloads: Vec<Bytes> = batch.entries.into_iter().map(|entry| entry.payload).collect();
@@ -176,7 +182,8 @@ impl Master {
         }
     }
 
-    fn apply(&mut self, output: &journal::Output) {
+    /// Applies the committed entries, and reports them, the reads and the lease to the checks.
+    fn record(&mut self, output: &journal::Output) {
         let mut world = self.world.lock();
         for entry in &output.committed {
             self.state.push((entry.term, entry.payload.clone()));

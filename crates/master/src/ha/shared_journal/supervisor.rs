@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::server::{CALLERS_LEAVE_WITHIN, Ended};
 use election::{Member, Participant, ZooKeeper};
 use journal::{EntryKind, LogEntry};
-use sharedlog::{Batch, Folder, LEASE, Log, Reader, TAKEOVER_DELAY, Writer};
+use sharedlog::{Batch, Fence, Folder, LEASE, Log, Reader, Successor, Writer};
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-use types::ErrorKind;
+use types::{ErrorKind, Monotonic};
 
 /// How often a standby at the end of the journal looks for more.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(200);
@@ -168,20 +168,10 @@ impl Context {
         Ok(!reader.is_far_behind())
     }
 
-    async fn take_over(&self, mut reader: Reader, name: &str) -> Result<&Writer, Failure> {
-        let (uri, clock) = (self.log.uri(), &self.handle.shared.clock);
+    async fn take_over(&self, reader: Reader, name: &str) -> Result<&Writer, Failure> {
         tracing::info!("elected; taking over the shared journal");
-        let fence = retried(uri, || self.log.fence(name)).await?;
-        let old_lease_ends = clock.monotonic() + TAKEOVER_DELAY;
-        loop {
-            let run = timed(uri, reader.read_to(fence)).await?;
-            if run.is_empty() {
-                break;
-            }
-            self.apply(&run).await;
-        }
-        sleep(old_lease_ends - clock.monotonic()).await;
-        let writer = self.writer.get_or_init(|| Writer::new(reader, fence));
+        let writer = sharedlog::take_over(&mut Elected { context: self, name }, reader).await?;
+        let writer = self.writer.get_or_init(|| writer);
         self.handle.notify(Event::Lead);
         tracing::info!(term = %writer.term(), "this master is the leader");
         Ok(writer)
@@ -264,5 +254,35 @@ impl Context {
         let mut end = self.end.subscribe();
         let end = end.wait_for(Option::is_some).await.ok().and_then(|end| end.clone());
         end.expect("the sender lives as long as the context")
+    }
+}
+
+/// This master during its takeover.
+struct Elected<'a> {
+    context: &'a Context,
+    /// Identifies this process in the manifest.
+    name: &'a str,
+}
+
+impl Successor for Elected<'_> {
+    fn now(&self) -> Monotonic {
+        self.context.handle.shared.clock.monotonic()
+    }
+
+    async fn sleep_until(&mut self, deadline: Monotonic) {
+        sleep(deadline - self.now()).await;
+    }
+
+    async fn fence(&mut self) -> Result<Fence, sharedlog::Error> {
+        let (log, name) = (&self.context.log, self.name);
+        retried(log.uri(), || log.fence(name)).await
+    }
+
+    async fn read_to(&mut self, reader: &mut Reader, fence: Fence) -> Result<Vec<Batch>, sharedlog::Error> {
+        timed(self.context.log.uri(), reader.read_to(fence)).await
+    }
+
+    async fn apply(&mut self, run: &[Batch]) {
+        self.context.apply(run).await;
     }
 }
