@@ -171,10 +171,31 @@ mod tests {
         assert_eq!(parse_line(b"36 25 0:52 / /mnt rw - fuse.rclone fuse.goosefs-fuse rw"), None);
     }
 
+    /// Formats a line as the kernel does, which escapes four characters in a path.
+    fn line_for(mount_point: &[u8], fs_type: &str) -> Vec<u8> {
+        let mut line = b"36 25 0:52 / ".to_vec();
+        for &byte in mount_point {
+            match byte {
+                b' ' | b'\t' | b'\n' | b'\\' => line.extend(format!("\\{byte:03o}").bytes()),
+                _ => line.push(byte),
+            }
+        }
+        line.extend(format!(" rw shared:7 - {fs_type} /data rw").bytes());
+        line
+    }
+
+    /// Uses each input as a line, and as the mount point in a valid line.
     #[test]
     fn fuzz_mount_table() {
-        testkit::fuzz::fuzz("mount_table", &[LINE.to_vec()], |line| {
-            assert!(parse_line(line).is_none_or(|mounted| mounted.mount_point.as_os_str().len() < line.len()));
+        testkit::fuzz::fuzz("mount_table", &[LINE.to_vec(), b"/mnt/a\tb\n\xff".to_vec()], |input| {
+            if parse_line(input).is_some() {
+                let line = format!("{} ", String::from_utf8_lossy(input));
+                assert!(line.contains(" - fuse.goosefs-fuse "), "another file system was listed");
+            }
+            let mounted = parse_line(&line_for(input, "fuse.goosefs-fuse")).expect("a GooseFS mount");
+            assert_eq!(mounted.mount_point.into_os_string().into_vec(), input);
+            assert_eq!(mounted.device, "0:52");
+            assert_eq!(parse_line(&line_for(input, "ext4")), None);
         });
     }
 }

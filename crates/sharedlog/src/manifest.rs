@@ -220,13 +220,35 @@ fn decode<T: DeserializeOwned>(uri: &str, name: &str, bytes: &[u8]) -> Result<T,
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::cell::Cell;
 
+    fn sample() -> Manifest {
+        let checkpoint = Some(Checkpoint::new(LogIndex(7), Term(2), 1));
+        Manifest { journal: 3, term: Term(2), checkpoint, ..Manifest::default() }
+    }
+
+    /// Gives each input a valid checksum, so that it reaches the JSON parser.
     #[test]
     fn fuzz_shared_manifest() {
-        let checkpoint = Some(Checkpoint::new(LogIndex(7), Term(2), 1));
-        let manifest = Manifest { journal: 3, term: Term(2), checkpoint, ..Manifest::default() };
+        let (manifest, changed) = (sample(), Cell::new(0u64));
+        testkit::fuzz::fuzz("shared_manifest", &[serde_json::to_vec(&manifest).expect("serializable")], |json| {
+            let title = format!("{TITLE}{VERSION} {:08x}\n", crc32c::crc32c(json));
+            match decode::<Manifest>("u", "n", &[title.as_bytes(), json, b"\n"].concat()) {
+                Ok(decoded) => {
+                    assert_eq!(decode::<Manifest>("u", "n", &encode(&decoded)).expect("intact"), decoded);
+                    changed.set(changed.get() + u64::from(decoded != manifest));
+                }
+                Err(error) => assert!(matches!(error, Error::Damaged { .. }), "{error}"),
+            }
+        });
+        assert!(changed.get() > 0, "no changed manifest was parsed");
+    }
+
+    #[test]
+    fn fuzz_manifest_checksum() {
+        let manifest = sample();
         assert_eq!(decode::<Manifest>("u", "n", &encode(&manifest)).expect("intact"), manifest);
-        testkit::fuzz::fuzz("shared_manifest", &[encode(&manifest).to_vec()], |bytes| {
+        testkit::fuzz::fuzz("manifest_checksum", &[encode(&manifest).to_vec()], |bytes| {
             if let Ok(decoded) = decode::<Manifest>("u", "n", bytes) {
                 assert_eq!(decoded, manifest);
             }
