@@ -110,10 +110,9 @@ impl Copier<'_> {
             return Ok(());
         }
         self.make_directories(&source.spot.path).await?;
-        let not_empty = Reject::NotEmpty(source.spot.path.clone()).to_string();
         match self.remove(&source.spot.path).await {
             // Both the log and the store report this with the advice to delete recursively, which would lose files.
-            Err(error) if error.to_string().starts_with(&not_empty) => {
+            Err(Error::Rejected(reject)) if is_not_empty(&reject) => {
                 Err(Error::Refused("it has gained files during the move; retry the job to move them".to_owned()))
             }
             removed => removed,
@@ -256,6 +255,10 @@ impl Copier<'_> {
 /// A delete that an earlier leader began may have finished meanwhile.
 fn unless_gone(removed: Result<(), Error>) -> Result<(), Error> {
     if matches!(removed, Err(Error::Rejected(Reject::NotFound(_)))) { Ok(()) } else { removed }
+}
+
+fn is_not_empty(reject: &Reject) -> bool {
+    matches!(reject, Reject::NotEmpty(_)) || matches!(reject, Reject::UnderStore(failure) if failure.is_not_empty())
 }
 
 /// Detects one store that is mounted twice, under two URI schemes or through a link.
