@@ -1,5 +1,5 @@
 #!/bin/sh
-# Entry point for development. Installs missing tools, builds RocksDB once, then runs `cargo xtask`.
+# Entry point for development. Installs missing tools, provides RocksDB, then builds and runs what the command needs.
 set -eu
 cd "$(dirname "$0")"
 
@@ -7,19 +7,20 @@ usage() {
   cat <<'END'
 usage: ./x COMMAND [ARGUMENT...]
 
-  demo     build an optimised binary and show a cold and a warm read; `./x demo --help` lists the flags
+  demo     build GooseFS and show a cold and a warm read; `./x demo --help` lists the flags
   test     run the lints and the tests; `./x test FILTER` runs only matching tests, `--full` adds the heavy suites
   nightly  run the full suite with many random rounds, the simulator and the fuzzers (takes hours)
   bench    run the benchmarks; `./x bench --help` lists them
   jar      build the Hadoop client, and print the path of its JAR
   package  build a tarball and a .deb, and print their paths
   lint     run rustfmt, clippy, Checkstyle, ruff, mypy and tidy, and check that no test code is shipped
+  cargo    run cargo with the same RocksDB and target directory as `./x test`
   clean    delete all build output and cached tools
   help     show this help
 
 Build output goes to ${XDG_CACHE_HOME:-~/.cache}/goosefs-build. Set CARGO_TARGET_DIR to move cargo's part of it.
 Set GOOSEFS_BIN to make demo, bench and package use an existing goosefs binary.
-Set BUILD_PROFILE to choose their cargo profile. The default is release for demo, and dist for bench and package.
+Set BUILD_PROFILE to choose their cargo profile. The default is demo for demo, and dist for bench, package and jar.
 Set GOOSEFS_JNI_LIB to make them and jar use an existing libgoosefs_hadoop.so.
 END
 }
@@ -29,6 +30,7 @@ die() { say "$*"; exit 1; }
 
 cache=${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/goosefs-build
 cargo_home=${CARGO_HOME:-$HOME/.cargo}
+export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$cache/target}"
 
 # --- System packages and Rust -----------------------------------------------------------------------------------------
 
@@ -152,29 +154,67 @@ crate_source() {
   return 1
 }
 
+# Builds the static library from the crate's sources, unless it exists.
+build_rocksdb() {
+  if [ ! -f "$static/librocksdb.a" ]; then
+    mkdir -p "$static"
+    (
+      # Object files and the library are renamed into place, so an interrupted build can resume.
+      flock -n 9 || { say "waiting for another ./x to finish building RocksDB"; flock 9; }
+      if [ ! -f "$static/librocksdb.a" ]; then
+        say "building RocksDB $rocksdb_version once, into $static (about 10 minutes on two cores)"
+        make -s -j"$(nproc)" -f tools/rocksdb.mk SRC="$source" OUT="$static" \
+          LZ4="$(crate_source lz4-sys)/liblz4/lib" ZSTD="$(crate_source zstd-sys)/zstd/lib" </dev/null >&2 2>"$static/build.log" ||
+          { tail -n 30 "$static/build.log" >&2; die "the RocksDB build failed; the full error output is in $static/build.log"; }
+        rm -rf "$static/obj"
+      fi
+    ) 9>"$cache/rocksdb.lock" || exit 1
+  fi
+  # The linker searches this directory first, so it also links the C++ runtime statically.
+  runtime=$(g++ -print-file-name=libstdc++.a)
+  [ -e "$static/libstdc++.a" ] || [ ! -f "$runtime" ] || ln -sf "$runtime" "$static/libstdc++.a"
+}
+
+# Installs conda-forge's shared RocksDB, and prints the directory to link against. Fails if it cannot run here.
+#
+# That directory holds a stub with the same C functions, whose soname is the absolute path of the real library. Binaries
+# therefore find the library, and its newer C++ runtime, without an rpath or LD_LIBRARY_PATH.
+prebuilt_rocksdb() (
+  prefix=$(conda_prefix rocksdb "$rocksdb_version") || exit 1
+  library=$prefix/lib/librocksdb.so stub=$prefix/link
+  exec 9>"$cache/conda.lock"
+  flock 9
+  if [ ! -f "$stub/complete" ]; then
+    mkdir -p "$stub"
+    nm -D --defined-only "$library" | awk '$3 ~ /^rocksdb_/ { print "void " $3 "(void) {}" }' |
+      gcc -shared -x c - -Xlinker -soname -Xlinker "$library" -o "$stub/librocksdb.so" || exit 1
+    echo 'void *rocksdb_options_create(void); int main(void) { return !rocksdb_options_create(); }' |
+      gcc -x c - -L"$stub" -lrocksdb -o "$stub/probe" && "$stub/probe" && touch "$stub/complete" || exit 1
+  fi
+  printf '%s\n' "$stub"
+)
+
+# Exports the RocksDB to link. $1 is `static` for binaries that are installed or measured. With `any`, conda-forge's
+# library saves the build, unless the static one exists already.
 prepare_rocksdb() {
   if ! crate_source librocksdb-sys >/dev/null || ! crate_source lz4-sys >/dev/null || ! crate_source zstd-sys >/dev/null; then
     say "downloading dependencies"
     cargo fetch --locked </dev/null || die "cargo could not download the dependencies; check access to the crate registry"
   fi
   source=$(crate_source librocksdb-sys) || die "the crate librocksdb-sys is not under $cargo_home/registry/src; check CARGO_HOME"
-  version=$(locked_version librocksdb-sys)
-  out=$cache/rocksdb-${version#*+}-$(g++ -dumpfullversion)
-  if [ ! -f "$out/librocksdb.a" ]; then
-    mkdir -p "$out"
-    (
-      # Object files and the library are renamed into place, so an interrupted build can resume.
-      flock -n 9 || { say "waiting for another ./x to finish building RocksDB"; flock 9; }
-      if [ ! -f "$out/librocksdb.a" ]; then
-        say "building RocksDB ${version#*+} once, into $out (about 10 minutes on two cores)"
-        make -s -j"$(nproc)" -f tools/rocksdb.mk SRC="$source" OUT="$out" \
-          LZ4="$(crate_source lz4-sys)/liblz4/lib" ZSTD="$(crate_source zstd-sys)/zstd/lib" </dev/null >&2 2>"$out/build.log" ||
-          { tail -n 30 "$out/build.log" >&2; die "the RocksDB build failed; the full error output is in $out/build.log"; }
-        rm -rf "$out/obj"
-      fi
-    ) 9>"$cache/rocksdb.lock" || exit 1
+  rocksdb_version=$(locked_version librocksdb-sys | cut -d+ -f2)
+  static=$cache/rocksdb-$rocksdb_version-$(g++ -dumpfullversion)
+  export ROCKSDB_INCLUDE_DIR="$source/rocksdb/include"
+  if [ "$1" = any ] && [ ! -f "$static/librocksdb.a" ]; then
+    if ROCKSDB_LIB_DIR=$(prebuilt_rocksdb); then
+      export ROCKSDB_LIB_DIR
+      unset ROCKSDB_STATIC
+      return 0
+    fi
+    say "no prebuilt RocksDB is available; it needs micromamba, mamba or conda on PATH, and access to conda-forge"
   fi
-  export ROCKSDB_LIB_DIR="$out" ROCKSDB_INCLUDE_DIR="$source/rocksdb/include" ROCKSDB_STATIC=1
+  build_rocksdb
+  export ROCKSDB_LIB_DIR="$static" ROCKSDB_STATIC=1
 }
 
 # --- Python: the official clients, moto, boto3 ------------------------------------------------------------------------
@@ -201,22 +241,27 @@ prepare_python() {
 
 # --- Programs from conda-forge ----------------------------------------------------------------------------------------
 
-# Prints the path of the program $1 from version $3 of the conda-forge package $2, which it installs on first use.
-# Falls back to a program of that name on PATH, and fails if there is none.
-conda_program() {
-  prefix=$cache/$2-$3
+# Prints the prefix of version $2 of the conda-forge package $1, which it installs on first use. Fails if it cannot.
+conda_prefix() (
+  prefix=$cache/$1-$2
   if [ ! -f "$prefix/complete" ] && installer=$(command -v micromamba || command -v mamba || command -v conda); then
     (
       flock 9
       [ ! -f "$prefix/complete" ] || exit 0
-      say "installing $2 $3 into $prefix"
+      say "installing $1 $2 into $prefix"
       rm -rf "$prefix"
-      "$installer" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$2=$3" \
+      "$installer" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$1=$2" \
         </dev/null >&2 && touch "$prefix/complete"
-    ) 9>"$cache/conda.lock" || say "$installer could not install $2 $3"
+    ) 9>"$cache/conda.lock" || say "$installer could not install $1 $2"
   fi
-  if [ -f "$prefix/complete" ]; then printf '%s\n' "$prefix/bin/$1"; else command -v "$1"; fi
-}
+  [ -f "$prefix/complete" ] && printf '%s\n' "$prefix"
+)
+
+# Prints the path of the program $1 from version $3 of the conda-forge package $2. Falls back to a program of that name on
+# PATH, and fails if there is none.
+conda_program() (
+  if prefix=$(conda_prefix "$2" "$3"); then printf '%s\n' "$prefix/bin/$1"; else command -v "$1"; fi
+)
 
 prepare_nextest() {
   version=0.9.132
@@ -308,31 +353,43 @@ prepare_peers() {
   export GOOSEFS_TEST_JAVA11
 }
 
-# --- The Hadoop client ------------------------------------------------------------------------------------------------
-
-# Installs the JDK and Maven, and builds the native library with the cargo profile $1 unless GOOSEFS_JNI_LIB names one.
-prepare_hadoop() {
-  install_packages java
-  [ -z "${GOOSEFS_JNI_LIB:-}" ] || return 0
-  say "building the Hadoop client's native library with the $1 profile"
-  # The other two packages only select the same dependency features as the binary's build.
-  cargo build --profile "$1" --locked -p hadoop -p goosefs -p xtask --lib </dev/null
-  export GOOSEFS_JNI_LIB="$CARGO_TARGET_DIR/$1/libgoosefs_hadoop.so"
-}
-
 # --- Commands ---------------------------------------------------------------------------------------------------------
 
-prepare() {
-  prepare_machine "$1"
-  mkdir -p "$cache"
-  prepare_rocksdb
-  export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$cache/target}"
+# Builds the listed programs with the cargo profile $profile: goosefs, hadoop (the JNI library), demo, bench or xtask.
+# Exports GOOSEFS_BIN and GOOSEFS_JNI_LIB, and does not build a program that its variable already names.
+build_programs() {
+  output=$CARGO_TARGET_DIR/$profile
+  # Selecting the same packages enables the same features, so bench, package and jar share one build and one binary.
+  packages="-p goosefs -p hadoop -p bench" rocksdb=static targets=
+  [ "$command" != demo ] || rocksdb=any
+  case $* in "goosefs demo" | demo) packages="-p goosefs" ;; esac
+  for program; do
+    case $program in
+      goosefs)
+        if [ -z "${GOOSEFS_BIN:-}" ]; then
+          prepare_rocksdb $rocksdb
+          targets="$targets --bin goosefs"
+        fi
+        export GOOSEFS_BIN="${GOOSEFS_BIN:-$output/goosefs}"
+        ;;
+      hadoop)
+        (install_packages java)
+        [ -n "${GOOSEFS_JNI_LIB:-}" ] || targets="$targets --lib"
+        export GOOSEFS_JNI_LIB="${GOOSEFS_JNI_LIB:-$output/libgoosefs_hadoop.so}"
+        ;;
+      *) targets="$targets -p $program --bin $program" ;;
+    esac
+  done
+  [ -n "$targets" ] || return 0
+  say "building with the $profile profile"
+  # shellcheck disable=SC2086 # word splitting is intended
+  cargo build --profile "$profile" --locked $packages $targets </dev/null
 }
 
-# Builds xtask with the features of the workspace's test build, so that no dependency is compiled twice. These two
+# Builds xtask with the features of the workspace's test build, so that no dependency is compiled twice. These
 # packages have no examples: the flag only enables the features of their dev-dependencies.
 build_xtask() {
-  set -- --package goosefs --package xtask --bin xtask --examples --locked
+  set -- --package goosefs --package bench --package xtask --bin xtask --examples --locked
   cargo build "$@" </dev/null && return 0
   # An incremental cache left by another checkout can crash the compiler. Repeat the build to capture the error.
   case $(cargo build "$@" </dev/null 2>&1 || :) in
@@ -349,54 +406,81 @@ command=${1:-help}
 prepare_fuse "$command" "$@"
 prepare_browser "$command" "$@"
 case $command in
-  demo | bench | package)
-    if [ "$command" = package ]; then prepare package; else prepare build; fi
-    case "$command $* " in bench* | demo*" --spark "*)
-      prepare_machine test
-      prepare_python
-      prepare_minio
-      ;;
+  demo)
+    profile=${BUILD_PROFILE:-demo}
+    prepare_machine build
+    case " $* " in
+      *" --help "* | *" -h "*) build_programs demo ;;
+      *" --spark "*)
+        prepare_machine test
+        prepare_python
+        prepare_minio
+        build_programs goosefs hadoop demo bench
+        ;;
+      *) build_programs goosefs demo ;;
     esac
-    [ "$command" != bench ] || prepare_rclone
-    case "$command $* " in
-      *" --help "*) ;;
-      bench*" --only"[\ =]"peers "*) prepare_peers ;;
-      demo* | package* | *" --only"*) ;;
-      *) prepare_peers ;;
+    exec "$output/demo" "$@"
+    ;;
+  bench)
+    profile=${BUILD_PROFILE:-dist}
+    prepare_machine test
+    prepare_python
+    prepare_minio
+    prepare_rclone
+    # Some benchmarks build examples of the master.
+    prepare_rocksdb static
+    case " $* " in
+      *" --help "* | *" -h "*) build_programs bench ;;
+      *" --only"[\ =]"peers "*) prepare_peers; build_programs goosefs hadoop bench ;;
+      *" --only"[\ =]"spark "*) build_programs goosefs hadoop bench ;;
+      *" --only"*) build_programs goosefs bench ;;
+      *) prepare_peers; build_programs goosefs hadoop bench ;;
     esac
-    # Benchmarks and packages share one production build. The demo uses a profile that builds faster.
-    [ "$command" = demo ] && profile=release || profile=dist
-    profile=${BUILD_PROFILE:-$profile}
-    say "building with the $profile profile (on two cores, the first build takes an hour or more)"
-    cargo build --profile "$profile" --locked -p goosefs -p xtask ${GOOSEFS_BIN:+--bin xtask} </dev/null
-    export GOOSEFS_BIN="${GOOSEFS_BIN:-$CARGO_TARGET_DIR/$profile/goosefs}"
-    case "$command $* " in
-      package* | *spark* | *peers*) prepare_hadoop "$profile" ;;
-      demo* | *" --only"* | *" --help "*) ;;
-      *) prepare_hadoop "$profile" ;;
+    exec "$output/bench" bench "$@"
+    ;;
+  package)
+    profile=${BUILD_PROFILE:-dist}
+    prepare_machine package
+    case " $* " in
+      *" --help "* | *" -h "*) build_programs xtask ;;
+      *) build_programs goosefs hadoop xtask ;;
     esac
-    exec "$CARGO_TARGET_DIR/$profile/xtask" "$command" "$@"
+    exec "$output/xtask" package "$@"
     ;;
   jar)
     [ $# -eq 0 ] || die "jar takes no arguments; see ./x help"
+    profile=${BUILD_PROFILE:-dist}
     prepare_machine build
-    export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$cache/target}"
-    prepare_hadoop release
+    build_programs hadoop
     jar=$(hadoop/build jar "$GOOSEFS_JNI_LIB")
     install -D -m 644 "$jar" "$CARGO_TARGET_DIR/goosefs-hadoop.jar"
     realpath "$CARGO_TARGET_DIR/goosefs-hadoop.jar"
     ;;
   test | nightly | lint)
-    prepare test
+    prepare_machine test
     install_packages java
     prepare_python
     [ "$command" = lint ] || prepare_nextest
-    case "$command $* " in nightly* | *" --full "*) prepare_minio && prepare_rclone && prepare_prometheus ;; esac
+    case "$command $* " in
+      nightly* | *" --full "*)
+        # The full suite packages and installs the binary.
+        prepare_rocksdb static
+        prepare_minio
+        prepare_rclone
+        prepare_prometheus
+        ;;
+      *) prepare_rocksdb any ;;
+    esac
     build_xtask
     exec "$CARGO_TARGET_DIR/debug/xtask" "$command" "$@" </dev/null
     ;;
+  cargo)
+    prepare_machine build
+    prepare_rocksdb any
+    exec cargo "$@"
+    ;;
   clean)
-    rm -rf "$cache" "${CARGO_TARGET_DIR:-$cache/target}" target
+    rm -rf "$cache" "$CARGO_TARGET_DIR" target
     ;;
   help | -h | --help)
     usage

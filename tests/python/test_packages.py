@@ -22,7 +22,14 @@ SITE_FILE = "/etc/goosefs/goosefs-site.properties"
 
 @pytest.fixture(scope="session")
 def packages(tmp_path_factory):
-    """Packages the binary under test. Maps the suffix of each package to its path."""
+    """Maps the suffix of each package to its path.
+
+    $GOOSEFS_TEST_PACKAGES names the output directory of `./x package`. Without it, the binary under test is packaged.
+    """
+    if directory := os.environ.get("GOOSEFS_TEST_PACKAGES"):
+        paths = list((CHECKOUT / directory).glob("goosefs[-_]*"))
+        assert len({path.suffix for path in paths}) == len(paths) > 0, f"{directory} must hold one version's packages"
+        return {path.suffix: path for path in paths}
     command = [TARGET / "debug/xtask", "package", "--out", tmp_path_factory.mktemp("packages")]
     printed = subprocess.check_output(command, cwd=CHECKOUT, text=True, umask=0o077)
     return {path.suffix: path for path in map(pathlib.Path, printed.splitlines())}
@@ -104,6 +111,8 @@ def check_contents(host, prefix):
     assert "mount_point" in host.run("goosefs-fuse stat")
     sections = host.run(f"readelf --sections --wide {prefix}/bin/goosefs")
     assert ".text" in sections and ".symtab" not in sections and ".debug_info" not in sections
+    libraries = host.run(f"ldd {prefix}/bin/goosefs")
+    assert "libc.so" in libraries and "rocksdb" not in libraries and "libstdc++" not in libraries
     assert not host.succeeds(f"test -r {SITE_FILE}", "nobody"), "the site file may hold credentials"
     assert host.succeeds(f"grep -q libgoosefs_hadoop.so {prefix}/share/goosefs/goosefs-hadoop.jar", "nobody")
     for name in ["alerts.yml", "dashboard.json"]:

@@ -1,8 +1,5 @@
 //! The commands, one file each.
 
-pub mod bench;
-pub mod bench_long;
-pub mod demo;
 pub mod fuzz;
 pub mod lint;
 pub mod nightly;

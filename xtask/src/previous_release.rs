@@ -1,4 +1,4 @@
-//! Builds the previous release once, for the upgrade tests and as a benchmark baseline.
+//! Builds earlier releases once, for the upgrade tests and as a benchmark baseline.
 //!
 //! Two checkouts cannot share a target directory: cargo would mistake one's artifacts for the other's. The old commit
 //! gets a temporary one that starts with a copy of our compiled libraries, so third-party crates are not built again.
@@ -10,18 +10,39 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// The environment variable that names the binary. Set it to use an existing build.
-pub const VARIABLE: &str = "GOOSEFS_OLD_BIN";
-const COMMIT: &str = "b08809da23e0";
 const BUILD_LIMIT: Duration = Duration::from_secs(90 * 60);
 
-/// Returns the binary of the previous release, or `None` if this clone lacks its commit.
-pub fn binary(root: &Path) -> Result<Option<PathBuf>> {
-    match std::env::var_os(VARIABLE) {
-        Some(path) => Ok(Some(std::path::absolute(path)?)),
-        None => cached_build(root, &tree::target(root), COMMIT)
-            .with_context(|| format!("build the previous release, {COMMIT} (or set {VARIABLE} to its binary)")),
+/// An earlier release.
+pub struct Release {
+    commit: &'static str,
+    /// The environment variable that names its binary to the tests. Set it to use an existing build.
+    variable: &'static str,
+}
+
+/// Release 0.2.0, the starting point of the upgrade tests.
+pub const PREVIOUS: Release = Release { commit: "db06b11b74ff", variable: "GOOSEFS_OLD_BIN" };
+/// Release 0.1.0. Its unfinished store operations take a separate upgrade path.
+const FIRST: Release = Release { commit: "b08809da23e0", variable: "GOOSEFS_FIRST_BIN" };
+
+impl Release {
+    /// Returns the release's binary, or `None` if this clone lacks its commit.
+    pub fn binary(&self, root: &Path) -> Result<Option<PathBuf>> {
+        let Release { commit, variable } = self;
+        match std::env::var_os(variable) {
+            Some(path) => Ok(Some(std::path::absolute(path)?)),
+            None => cached_build(root, &tree::target(root), commit)
+                .with_context(|| format!("build the release at {commit} (or set {variable} to its binary)")),
+        }
     }
+}
+
+/// Returns the environment variables that name the available releases to the upgrade tests.
+pub(crate) fn environment(root: &Path) -> Result<Vec<(&'static str, PathBuf)>> {
+    let mut variables = Vec::new();
+    for release in [PREVIOUS, FIRST] {
+        variables.extend(release.binary(root)?.map(|binary| (release.variable, binary)));
+    }
+    Ok(variables)
 }
 
 fn cached_build(root: &Path, target: &Path, commit: &str) -> Result<Option<PathBuf>> {
@@ -30,10 +51,10 @@ fn cached_build(root: &Path, target: &Path, commit: &str) -> Result<Option<PathB
         return Ok(Some(binary));
     }
     if run(Command::new("git").args(["cat-file", "-e", commit]).current_dir(root)).is_err() {
-        println!("this clone lacks commit {commit}, the previous release; run `git fetch --unshallow`");
+        println!("this clone lacks the release at {commit}; run `git fetch --unshallow`");
         return Ok(None);
     }
-    println!("--- building the previous release once, into {}", binary.display());
+    println!("--- building the release at {commit} once, into {}", binary.display());
     let checkout = tempfile::tempdir_in(target)?;
     let (archive, old_target) = (checkout.path().join("source.tar"), checkout.path().join("target"));
     copy_libraries(&target.join("debug"), &old_target.join("debug"))?;

@@ -108,7 +108,7 @@ enum Command {
     GetConf(get_conf::Args),
     /// Print a shell completion script
     Completions(completions::Args),
-    /// Show the version
+    /// Show the version and the commit
     Version(version::Args),
     /// Print a generated reference page
     #[command(hide = true)]

@@ -37,11 +37,16 @@ fn site(text: &str) -> tempfile::TempDir {
 }
 
 #[test]
-fn version_prints_the_release() {
+fn version_prints_the_release_and_the_commit() {
+    let release = env!("CARGO_PKG_VERSION");
+    let head = Command::new("git").args(["--git-dir=../../.git", "rev-parse", "--short=12", "HEAD"]).output();
+    let commit = head.ok().filter(|head| head.status.success()).map(|head| out(&head).trim().to_owned());
+    let expected = commit.as_ref().map_or_else(|| release.to_owned(), |commit| format!("{release}+commit.{commit}"));
     let output = goosefs(None, &[], &["version"]);
-    assert_eq!((code(&output), out(&output)), (0, format!("{}\n", env!("CARGO_PKG_VERSION"))));
-    let output = goosefs(None, &[], &["version", "--json"]);
-    assert_eq!(out(&output), format!("{{\"version\":\"{}\"}}\n", env!("CARGO_PKG_VERSION")));
+    assert_eq!((code(&output), out(&output)), (0, format!("{expected}\n")));
+    let json: serde_json::Value =
+        serde_json::from_str(&out(&goosefs(None, &[], &["version", "--json"]))).expect("JSON");
+    assert_eq!(json, serde_json::json!({ "version": release, "commit": commit }));
 }
 
 #[test]

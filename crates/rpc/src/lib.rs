@@ -38,7 +38,7 @@ pub use server::calls::calls_here;
 pub use server::latencies::CallLatencies;
 pub use server::load_shedder::LoadShedder;
 pub use server::{Core, MAX_ANSWER_BYTES, MAX_MESSAGE_BYTES, Overload, Paced, Running, Server, ServerConfig, Stopping};
-pub use status::{MAX_STATUS_BYTES, is_answer, is_void, kind_of, status, unanswered, void};
+pub use status::{MAX_STATUS_BYTES, decode_response, is_answer, is_void, kind_of, status, unanswered, void};
 
 // Names exported by earlier releases.
 pub use self::{

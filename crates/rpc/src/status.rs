@@ -1,5 +1,8 @@
 //! Maps error kinds to and from gRPC status codes.
 
+use bytes::Bytes;
+use prost::Message;
+use proto::Unary;
 use std::sync::Arc;
 use tonic::{Code, Status};
 use types::ErrorKind;
@@ -21,6 +24,12 @@ pub fn void(message: impl Into<String>) -> Status {
 /// Whether nothing that was given before may be used.
 pub fn is_void(status: &Status) -> bool {
     status.code() == Code::Aborted
+}
+
+/// Decodes the response to the unary method `M`. Error: INTERNAL if it is malformed.
+pub fn decode_response<M: Unary>(response: Bytes) -> Result<M::Answer, Status> {
+    M::Answer::decode(response)
+        .map_err(|error| status(ErrorKind::Internal, format!("cannot decode the response to {}: {error}", M::PATH)))
 }
 
 fn cut(mut message: String) -> String {

@@ -1,4 +1,4 @@
-"""Runs workloads in a load generator: `xtask bench-client`, or another program with the same line protocol."""
+"""Runs workloads in a load generator: `bench load-generator`, or another program with the same line protocol."""
 
 import contextlib
 import functools
@@ -36,7 +36,7 @@ def pattern_file(directory: Path) -> Path:
 
 
 class Driver:
-    """A running load generator. `xtask/src/bench/driver/workload.rs` defines the operations."""
+    """A running load generator. `crates/bench/src/parts/driver/workload.rs` defines the operations."""
 
     def __init__(self, command: Sequence[str | Path], environment: Mapping[str, str] | None = None) -> None:
         environment = clean_environment() | {"GOOSEFS_AUTH_USERNAME": getpass.getuser()} | dict(environment or {})
@@ -50,8 +50,8 @@ class Driver:
     def start(
         cls, target: str | Path, directory: Path, *flags: str, environment: Mapping[str, str] | None = None
     ) -> "Driver":
-        """Starts `xtask bench-client`. It keeps its pattern file in `directory`."""
-        command = [os.environ["GOOSEFS_XTASK"], "bench-client", str(target), f"--pattern={pattern_file(directory)}"]
+        """Starts `bench load-generator`. It keeps its pattern file in `directory`."""
+        command = [os.environ["GOOSEFS_BENCH_TOOL"], "load-generator", str(target), f"--pattern={pattern_file(directory)}"]
         return cls([*command, *flags], environment)
 
     def run(

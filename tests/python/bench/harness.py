@@ -51,7 +51,7 @@ class RemoteStore:
     """A proxy to a loopback port that adds 20 ms per request and allows 40 MB/s per connection."""
 
     def __init__(self, upstream_port: int) -> None:
-        command = [os.environ["GOOSEFS_XTASK"], "remote-store", str(upstream_port)]
+        command = [os.environ["GOOSEFS_BENCH_TOOL"], "remote-store", str(upstream_port)]
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self.port: int = self._receive()
         self.endpoint = f"http://127.0.0.1:{self.port}"

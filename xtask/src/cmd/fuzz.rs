@@ -13,6 +13,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// Where failing inputs are kept, below the target directory.
 const KEPT: &str = "fuzz";
 const PREFIX: &str = "fuzz_";
+/// The variables that `testkit::fuzz` reads. They are repeated here because testkit is slow to build.
+const SECONDS_VARIABLE: &str = "GOOSEFS_FUZZ_SECONDS";
+const SEED_VARIABLE: &str = "GOOSEFS_FUZZ_SEED";
+const KEEP_VARIABLE: &str = "GOOSEFS_FUZZ_KEEP";
 /// How much later than meant all targets may have ended.
 const LATER: Duration = Duration::from_secs(30 * 60);
 
@@ -76,12 +80,20 @@ fn targets(root: &Path, release: bool, name: &str, threads: usize) -> Command {
 }
 
 fn long<'a>(cargo: &'a mut Command, seconds: u64, seed: u64, kept: &Path) -> &'a mut Command {
-    cargo
-        .env(testkit::fuzz::SECONDS, seconds.to_string())
-        .env(testkit::fuzz::SEED, seed.to_string())
-        .env(testkit::fuzz::KEEP, kept)
+    cargo.env(SECONDS_VARIABLE, seconds.to_string()).env(SEED_VARIABLE, seed.to_string()).env(KEEP_VARIABLE, kept)
 }
 
 fn another_seed() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |since| since.as_secs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use testkit::fuzz::{KEEP, SECONDS, SEED};
+
+    #[test]
+    fn the_fuzzer_reads_the_variables_that_are_set() {
+        assert_eq!([SECONDS_VARIABLE, SEED_VARIABLE, KEEP_VARIABLE], [SECONDS, SEED, KEEP]);
+    }
 }

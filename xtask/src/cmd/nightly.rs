@@ -38,7 +38,7 @@ impl Nightly {
             scope: Scope::Nightly { rounds: self.rounds },
             selection: Selection::all(),
             release: self.release,
-            old_binary: previous_release::binary(&root)?,
+            releases: previous_release::environment(&root)?,
             limit: SUITE_LIMIT,
         };
         run.build(&mut report, &root)?;

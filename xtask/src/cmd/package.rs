@@ -2,7 +2,7 @@
 
 use crate::suite::output;
 use crate::tree::{self, Tree};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 use rustix::fs::Mode;
 use std::fs::{self, Permissions};
@@ -42,9 +42,10 @@ impl Package {
         // Clears an inherited setgid bit, which dpkg-deb rejects.
         fs::set_permissions(&staging, Permissions::from_mode(EXECUTABLE))?;
 
+        require_static_rocksdb(&self.binary)?;
         let binary = staging.path().join("goosefs");
         output(Command::new("strip").arg("-o").arg(&binary).arg(&self.binary))?;
-        let version = output(Command::new(&binary).arg("version"))?.trim().to_owned();
+        let version = release_of(&binary)?;
         let jar = output(Command::new(root.join("hadoop/build")).arg("jar").arg(&self.jni_library))?.trim().into();
         let builder = Builder { tree: Tree::of_git(&root)?, staging: staging.path(), binary, jar, version };
         let mut names = vec![builder.tarball()?];
@@ -62,6 +63,23 @@ impl Package {
         }
         Ok(())
     }
+}
+
+/// Refuses a binary of the demo or the tests that loads RocksDB from the build cache, which other hosts do not have.
+fn require_static_rocksdb(binary: &Path) -> Result<()> {
+    let libraries = output(Command::new("readelf").arg("--dynamic").arg(binary))?;
+    ensure!(
+        !libraries.contains("librocksdb.so"),
+        "{} loads a shared RocksDB, so it would not run on other hosts; unset GOOSEFS_BIN to build a static one",
+        binary.display()
+    );
+    Ok(())
+}
+
+/// Returns the binary's version without the commit.
+fn release_of(binary: &Path) -> Result<String> {
+    let version = output(Command::new(binary).arg("version"))?;
+    Ok(version.trim().split('+').next().unwrap_or_default().to_owned())
 }
 
 struct Builder<'a> {

@@ -54,7 +54,7 @@ impl Test {
             scope: if self.full { Scope::Full } else { Scope::Default },
             selection,
             release: false,
-            old_binary: if self.full { previous_release::binary(&root)? } else { None },
+            releases: if self.full { previous_release::environment(&root)? } else { Vec::new() },
             limit: SUITE_LIMIT,
         };
         run.rust(&mut report, &root)?;
@@ -83,8 +83,8 @@ pub struct Run {
     pub scope: Scope,
     pub selection: Selection,
     pub release: bool,
-    /// The previous release. Upgrade tests are skipped without it.
-    pub old_binary: Option<PathBuf>,
+    /// The binaries of earlier releases, by environment variable. Upgrade tests are skipped without them.
+    pub releases: Vec<(&'static str, PathBuf)>,
     /// Time limit for one runner.
     pub limit: Duration,
 }
@@ -171,9 +171,7 @@ impl Run {
         if let Scope::Nightly { rounds } = self.scope {
             command.env("GOOSEFS_TEST_ROUNDS", rounds.to_string());
         }
-        if let Some(binary) = &self.old_binary {
-            command.env(previous_release::VARIABLE, binary);
-        }
+        command.envs(self.releases.iter().cloned());
     }
 }
 

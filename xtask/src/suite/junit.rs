@@ -7,6 +7,9 @@ use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// Precedes the reason that `testkit::skip` prints. It is repeated here because testkit is slow to build.
+const SKIP_MARKER: &str = "TEST SKIPPED: ";
+
 #[derive(Deserialize)]
 struct TestSuites {
     #[serde(default)]
@@ -54,13 +57,17 @@ pub(super) fn parse(xml: &str) -> Result<Vec<Suite>> {
         let skipped = case.skipped.as_ref().map(|skipped| skipped.reason.as_str());
         if !case.failure.is_empty() || !case.error.is_empty() {
             suite.failed += 1;
-        } else if let Some(reason) = skipped.or_else(|| testkit::skip_reason(&case.stderr)) {
+        } else if let Some(reason) = skipped.or_else(|| skip_reason(&case.stderr)) {
             suite.skipped.push(format!("{}: {reason}", case.name));
         } else {
             suite.passed += 1;
         }
     }
     Ok(suites.into_values().collect())
+}
+
+fn skip_reason(stderr: &str) -> Option<&str> {
+    stderr.lines().find_map(|line| Some(line.split_once(SKIP_MARKER)?.1))
 }
 
 #[cfg(test)]

@@ -5,6 +5,8 @@ use std::process::ExitCode;
 
 /// The release of this program.
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
+/// The git commit that this program was built from, if it was built in a checkout.
+const COMMIT: Option<&str> = option_env!("GOOSEFS_BUILD_COMMIT");
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs version")]
@@ -16,7 +18,10 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Done {
     if args.json {
-        println!("{}", serde_json::json!({ "version": RELEASE }));
+        println!("{}", serde_json::json!({ "version": RELEASE, "commit": COMMIT }));
+    } else if let Some(commit) = COMMIT {
+        // As build metadata, the commit keeps the line a valid semantic version for scripts that parse it.
+        println!("{RELEASE}+commit.{commit}");
     } else {
         println!("{RELEASE}");
     }

@@ -1,9 +1,13 @@
 //! An authenticated gRPC client connection.
 
+use super::encoded::Encoded;
 use crate::auth::identify::AuthType;
 use crate::auth::sasl::check_user;
 use crate::error::Error;
 use crate::server::APART;
+use crate::status::decode_response;
+use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use http::Uri;
 use http::uri::PathAndQuery;
@@ -25,7 +29,6 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
-use tonic_prost::ProstCodec;
 
 /// The header that ties a call to its handshake.
 pub const CHANNEL_ID: &str = "channel-id";
@@ -91,29 +94,35 @@ impl Connection {
         timeout_at(deadline, Connection::dial(address, identity, deadline)).await.map_err(late)?
     }
 
-    async fn dial(address: &str, identity: &Identity, deadline: Instant) -> Result<Connection, Error> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .map_err(|source| Error::BadAddress { address: address.to_owned(), source: source.into() })?
-            .connect_timeout(deadline.saturating_duration_since(Instant::now()))
-            .tcp_nodelay(true)
-            .tcp_keepalive(Some(KEEPALIVE_IDLE))
-            .tcp_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .max_frame_size(MAX_FRAME_BYTES)
-            // What still comes for a stream that was dropped counts as an error of the peer, and the default bears about a
-            // thousand in the life of a connection. Readers are dropped in the middle all the time.
-            .http2_max_local_error_reset_streams(None);
-        let connected = endpoint.connect().await;
-        let channel =
-            connected.map_err(|source| Error::Connect { address: address.to_owned(), source: source.into() })?;
-        let id = uuid::Uuid::new_v4().to_string();
-        let handshake = match identity.auth {
-            AuthType::NoSasl => None,
-            AuthType::Simple => Some(Mutex::new(handshake(address, identity, channel.clone(), &id).await?)),
-        };
-        let id = ChannelIdHeader(id.parse().expect("a UUID is a header value"));
-        Ok(Connection { address: address.to_owned(), channel, id, _handshake: handshake })
+    fn dial<'a>(
+        address: &'a str,
+        identity: &'a Identity,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Connection, Error>> {
+        Box::pin(async move {
+            let endpoint = Endpoint::from_shared(format!("http://{address}"))
+                .map_err(|source| Error::BadAddress { address: address.to_owned(), source: source.into() })?
+                .connect_timeout(deadline.saturating_duration_since(Instant::now()))
+                .tcp_nodelay(true)
+                .tcp_keepalive(Some(KEEPALIVE_IDLE))
+                .tcp_keepalive_interval(Some(KEEPALIVE_INTERVAL))
+                .initial_stream_window_size(STREAM_WINDOW_BYTES)
+                .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+                .max_frame_size(MAX_FRAME_BYTES)
+                // What still comes for a stream that was dropped counts as an error of the peer, and the default bears about a
+                // thousand in the life of a connection. Readers are dropped in the middle all the time.
+                .http2_max_local_error_reset_streams(None);
+            let connected = endpoint.connect().await;
+            let channel =
+                connected.map_err(|source| Error::Connect { address: address.to_owned(), source: source.into() })?;
+            let id = uuid::Uuid::new_v4().to_string();
+            let handshake = match identity.auth {
+                AuthType::NoSasl => None,
+                AuthType::Simple => Some(Mutex::new(handshake(address, identity, channel.clone(), &id).await?)),
+            };
+            let id = ChannelIdHeader(id.parse().expect("a UUID is a header value"));
+            Ok(Connection { address: address.to_owned(), channel, id, _handshake: handshake })
+        })
     }
 
     /// For a generated client: `GreeterClient::new(connection.service())`. Cheap.
@@ -121,14 +130,25 @@ impl Connection {
         InterceptedService::new(self.channel.clone(), self.id.clone())
     }
 
-    /// Asks a method with one answer, and waits for it. Error: the server's; a message longer than `limit` bytes.
+    /// Calls a unary method. Errors: the server's status, or a response longer than `limit` bytes.
     pub async fn ask<M: Unary>(&self, request: M, limit: usize) -> Result<M::Answer, Status> {
-        let mut grpc = Grpc::new(self.service()).max_decoding_message_size(limit);
-        let ready = grpc.ready().await;
-        // As generated clients say it.
-        ready.map_err(|error| Status::unknown(format!("Service was not ready: {}", error)))?;
-        let codec = ProstCodec::<M, M::Answer>::default();
-        Ok(grpc.unary(Request::new(request), PathAndQuery::from_static(M::PATH), codec).await?.into_inner())
+        let response = self.call_encoded(M::PATH, request.encode_to_vec().into(), limit).await?;
+        decode_response::<M>(response)
+    }
+
+    /// Like [`Connection::ask`], with the method's path and encoded messages.
+    pub fn call_encoded(
+        &self,
+        method: &'static str,
+        request: Bytes,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<Bytes, Status>> {
+        Box::pin(async move {
+            let mut grpc = Grpc::new(self.service()).max_decoding_message_size(limit);
+            // Generated clients use the same message.
+            grpc.ready().await.map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
+            Ok(grpc.unary(Request::new(request), PathAndQuery::from_static(method), Encoded).await?.into_inner())
+        })
     }
 
     /// The `host:port` it was opened for.

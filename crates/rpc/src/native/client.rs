@@ -10,8 +10,9 @@ use crate::auth::identify::AuthType;
 use crate::error::Error;
 use crate::grpc::connect::{Identity, keepalive, plain};
 use crate::server::MAX_MESSAGE_BYTES;
-use crate::status::status;
+use crate::status::{decode_response, status};
 use bytes::{Buf, Bytes, BytesMut};
+use futures::future::BoxFuture;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use prost::Message;
@@ -126,7 +127,12 @@ impl NativeConnection {
 
     /// Whether the server has this method.
     pub fn has<M: Unary>(&self) -> bool {
-        self.methods.contains_key(M::PATH)
+        self.has_method(M::PATH)
+    }
+
+    /// Returns whether the server implements the method with this path.
+    pub fn has_method(&self, method: &str) -> bool {
+        self.methods.contains_key(method)
     }
 
     /// Whether nothing can be asked here any more.
@@ -141,15 +147,14 @@ impl NativeConnection {
     /// silent, DEADLINE_EXCEEDED when it took too long, and what was asked may have happened. Cost: no thread is woken where the
     /// caller is alone and lives on the connection's own.
     pub async fn call<M: Unary>(&self, request: &M, until: Instant) -> Result<M::Answer, Status> {
-        let (method, bytes) = self.measured(request)?;
+        decode_response::<M>(self.call_encoded(M::PATH, &request.encode_to_vec(), until).await?)
+    }
+
+    /// Like [`NativeConnection::call`], with the method's path and encoded messages.
+    pub async fn call_encoded(&self, method: &str, request: &[u8], until: Instant) -> Result<Bytes, Status> {
+        let method = self.method_number(method, request.len())?;
         let _free = self.shared.free.acquire().await.expect("it is never closed");
-        let answer = self.shared.send(method, request, bytes, until)?.await?;
-        M::Answer::decode(answer).map_err(|error| {
-            status(
-                ErrorKind::Internal,
-                format!("cannot decode the response from {} to {}: {error}", self.address, M::PATH),
-            )
-        })
+        self.shared.send(method, request, until)?.await
     }
 
     /// Says what is not answered. False: nothing was said, since more than `unsent_max` bytes would wait to be sent. Notes
@@ -158,8 +163,8 @@ impl NativeConnection {
     /// Errors: as [`NativeConnection::call`]. One that the server has about a note ends the connection. Cost: a short one that nothing
     /// waits before is written where the caller stands, who needs no runtime; no thread is woken.
     pub fn note<M: Unary>(&self, request: &M, unsent_max: usize) -> Result<bool, Status> {
-        let (method, bytes) = self.measured(request)?;
-        self.shared.note(method, request, bytes, unsent_max)
+        let bytes = request.encoded_len();
+        self.shared.note(self.method_number(M::PATH, bytes)?, request, bytes, unsent_max)
     }
 
     /// Waits until nothing can be asked here any more; why. Cancel-safe.
@@ -177,18 +182,17 @@ impl NativeConnection {
         }
     }
 
-    /// The number of its method and its length.
-    fn measured<M: Unary>(&self, request: &M) -> Result<(u16, usize), Status> {
-        let Some(method) = self.methods.get(M::PATH) else {
-            let why = format!("{} does not implement the method {}", self.address, M::PATH);
+    /// Returns the server's number for `method`, after checking that a request of `bytes` is within the limit.
+    fn method_number(&self, method: &str, bytes: usize) -> Result<u16, Status> {
+        let Some(number) = self.methods.get(method) else {
+            let why = format!("{} does not implement the method {method}", self.address);
             return Err(status(ErrorKind::Unimplemented, why));
         };
-        let bytes = request.encoded_len();
         if bytes > MAX_MESSAGE_BYTES {
             let why = format!("the request has {bytes} bytes, but the limit is {MAX_MESSAGE_BYTES}");
             return Err(status(ErrorKind::Invalid, why));
         }
-        Ok((*method, bytes))
+        Ok(*number)
     }
 }
 
@@ -221,15 +225,21 @@ pub(super) struct Greeted {
 /// Connects and says hello. None: what answers there does not know frames, or none of our versions of them.
 ///
 /// - `reads`: what the connection is for; one for calls comes back from servers that know no reads.
-pub(super) async fn greet(address: &str, identity: Option<&Identity>, reads: bool) -> Result<Option<Greeted>, Error> {
-    let connected = TcpStream::connect(address).await.map_err(|source| match source.kind() {
-        io::ErrorKind::InvalidInput => Error::BadAddress { address: address.to_owned(), source: source.into() },
-        _ => Error::Connect { address: address.to_owned(), source: source.into() },
-    });
-    let mut stream = connected?;
-    keepalive(&stream).map_err(|_| Error::HandshakeEnded { address: address.to_owned() })?;
-    let greeted = hello(&mut stream, address, identity, reads).await?;
-    Ok(greeted.map(|(input, welcome)| Greeted { stream, input, welcome }))
+pub(super) fn greet<'a>(
+    address: &'a str,
+    identity: Option<&'a Identity>,
+    reads: bool,
+) -> BoxFuture<'a, Result<Option<Greeted>, Error>> {
+    Box::pin(async move {
+        let connected = TcpStream::connect(address).await.map_err(|source| match source.kind() {
+            io::ErrorKind::InvalidInput => Error::BadAddress { address: address.to_owned(), source: source.into() },
+            _ => Error::Connect { address: address.to_owned(), source: source.into() },
+        });
+        let mut stream = connected?;
+        keepalive(&stream).map_err(|_| Error::HandshakeEnded { address: address.to_owned() })?;
+        let greeted = hello(&mut stream, address, identity, reads).await?;
+        Ok(greeted.map(|(input, welcome)| Greeted { stream, input, welcome }))
+    })
 }
 
 /// The same where there is a connection already; what came behind the welcome, and that.
@@ -288,7 +298,7 @@ pub(super) fn fault(frame: &Frame) -> Status {
 }
 
 impl Shared {
-    fn send<M: Unary>(&self, method: u16, request: &M, bytes: usize, until: Instant) -> Result<Reply<'_>, Status> {
+    fn send(&self, method: u16, request: &[u8], until: Instant) -> Result<Reply<'_>, Status> {
         let mut state = self.state.lock();
         if let Some(over) = &state.over {
             return Err(over.clone());
@@ -296,9 +306,7 @@ impl Shared {
         let is_alone = state.waiting.is_empty() && state.out.is_empty();
         let call = state.next_call();
         state.waiting.insert(call, Waiting::For(None, until));
-        put_with(&mut state.out, Kind::Call, method, call, bytes, |out| {
-            request.encode(out).expect("the buffer grows");
-        });
+        put(&mut state.out, Kind::Call, method, call, request);
         self.push(&mut state, is_alone);
         if !std::mem::replace(&mut state.is_watched, true) {
             state.wake_task();

@@ -12,26 +12,31 @@ const TEST_CRATES: [&str; 3] = ["proptest", "sim", "testkit"];
 
 /// Returns a message for each test crate or test feature that `./x package` would compile into `goosefs`.
 pub fn test_code(root: &Path) -> Result<BTreeSet<String>> {
-    // `./x` builds both packages together, so a feature that xtask enables also reaches goosefs.
-    let trees = suite::output(
-        Command::new("cargo")
-            .args(["tree", "--locked", "--package=goosefs", "--package=xtask", "--edges=normal"])
-            .args(["--color=never", "--prefix=none", "--format={p} {f}"])
-            .current_dir(root),
-    )?;
     let mut problems = BTreeSet::new();
-    // Trees are sorted by name and separated by an empty line, so the first one is that of goosefs.
-    for line in trees.lines().take_while(|line| !line.is_empty()) {
-        let mut words = line.split([' ', ',']);
-        let name = words.next().unwrap_or_default();
-        if TEST_CRATES.contains(&name) {
+    for (name, _) in crates(root, &["goosefs"])? {
+        if TEST_CRATES.contains(&name.as_str()) {
             problems.insert(format!("the shipped binary links {name}; make it a dev-dependency"));
         }
-        for feature in words.filter(|word| TEST_FEATURES.contains(word)) {
+    }
+    // `./x` selects these packages together, so a feature that one of them enables also reaches goosefs.
+    for (name, features) in crates(root, &["goosefs", "hadoop", "bench"])? {
+        for feature in features.split([' ', ',']).filter(|word| TEST_FEATURES.contains(word)) {
             problems.insert(format!("the shipped binary enables {name}/{feature}; enable it only in dev-dependencies"));
         }
     }
     Ok(problems)
+}
+
+/// Returns the name of each crate that `packages` link, with the rest of its line from `cargo tree`.
+fn crates(root: &Path, packages: &[&str]) -> Result<Vec<(String, String)>> {
+    let tree = suite::output(
+        Command::new("cargo")
+            .args(["tree", "--locked", "--edges=normal", "--color=never", "--prefix=none", "--format={p} {f}"])
+            .args(packages.iter().map(|package| format!("--package={package}")))
+            .current_dir(root),
+    )?;
+    let lines = tree.lines().filter_map(|line| line.split_once(' '));
+    Ok(lines.map(|(name, rest)| (name.to_owned(), rest.to_owned())).collect())
 }
 
 #[cfg(test)]
@@ -42,14 +47,15 @@ mod tests {
     const TESTKIT: &str = "testkit.path = '../testkit'\n";
     const DOUBLES: &str = "store = { path = '../store', features = ['test-support'] }\n";
 
-    /// Checks a workspace in which goosefs and xtask have these additional dependencies.
-    fn problems(goosefs: &str, xtask: &str) -> Vec<String> {
+    /// Checks a workspace in which goosefs and bench have these additional dependencies.
+    fn problems(goosefs: &str, bench: &str) -> Vec<String> {
         let manifest = |name, rest| format!("package.name = '{name}'\nlib.path = 'lib.rs'\n[dependencies]\n{rest}");
         let goosefs = format!("store.path = '../store'\n{goosefs}");
         let (tree, _dir) = Tree::fixture(&[
-            ("Cargo.toml", "[workspace]\nresolver = '3'\nmembers = ['goosefs', 'xtask']\n"),
+            ("Cargo.toml", "[workspace]\nresolver = '3'\nmembers = ['goosefs', 'hadoop', 'bench']\n"),
             ("goosefs/Cargo.toml", &manifest("goosefs", goosefs.as_str())),
-            ("xtask/Cargo.toml", &manifest("xtask", xtask)),
+            ("bench/Cargo.toml", &manifest("bench", bench)),
+            ("hadoop/Cargo.toml", &manifest("hadoop", "")),
             ("store/Cargo.toml", &manifest("store", "[features]\ntest-support = []\n")),
             ("testkit/Cargo.toml", &manifest("testkit", "")),
         ]);

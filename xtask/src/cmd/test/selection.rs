@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Together with their dev-dependencies, these packages enable every feature in the workspace. A cargo command that
 /// selects them therefore reuses the workspace build.
-pub const FEATURE_PACKAGES: [&str; 2] = ["--package=goosefs", "--package=xtask"];
+pub const FEATURE_PACKAGES: [&str; 2] = ["--package=goosefs", "--package=bench"];
 /// The suite name of the documentation tests.
 pub const DOCTESTS: &str = "doctests";
 

@@ -13,7 +13,7 @@ pub(super) const ROWS: [(&str, &[&str]); 7] = [
     ("access", &["client", "settings"]),
     ("roles", &["master", "worker", "fuse", "s3"]),
     ("binary", &["goosefs", "hadoop"]),
-    ("beside", &["sim", "testkit", "xtask"]),
+    ("beside", &["sim", "testkit", "demo", "bench", "xtask"]),
 ];
 
 /// Arrows within a row that are meant.
@@ -103,12 +103,14 @@ fn objection(from: &str, to: &str, kind: Use) -> Option<String> {
     let (below, above) = (row(to)?, row(from)?);
     let name = |row: usize| ROWS[row].0;
     match (from, to) {
-        (_, "xtask") => Some("no crate may depend on the build tools".into()),
-        ("xtask", _) => None,
+        ("bench", "xtask") => None,
+        (_, "xtask" | "bench" | "demo") => Some("no crate may depend on the build tools".into()),
+        ("bench" | "demo", _) => None,
+        ("xtask", _) if kind == Use::Normal => Some("every test run would wait for it to be rebuilt".into()),
         // A crate's tests may want it with other features.
         _ if from == to && kind == Use::Dev => None,
         (_, "testkit") if kind == Use::Dev => None,
-        (_, "testkit") => Some("it is for tests, the demo and the benches (dev-dependencies, or xtask)".into()),
+        (_, "testkit") => Some("it is for tests, the demo and the benches (make it a dev-dependency)".into()),
         ("testkit", _) if name(below) != "words" => Some("testkit may depend only on the basic types".into()),
         _ if SIDEWAYS.contains(&(from, to)) || below < above => None,
         _ if below == above => Some(format!("both are {}, and a layer may use only lower layers", name(above))),
@@ -143,8 +145,15 @@ mod tests {
             "[dependencies]\nmeta.workspace = true\n[dev-dependencies]\ntestkit.workspace = true\nstore.path = \".\"",
         );
         let testkit = ("testkit", "[dependencies]\ntypes.workspace = true");
-        let xtask = ("xtask", "[dependencies]\nstore.workspace = true\ntestkit.workspace = true");
-        assert_eq!(problems(&[WORDS, proto, meta, store, testkit, xtask]), [""; 0]);
+        let xtask = ("xtask", "[dev-dependencies]\ntestkit.workspace = true");
+        let bench = ("bench", "[dependencies]\nstore.workspace = true\ntestkit.workspace = true\nxtask.path = 'x'");
+        assert_eq!(problems(&[WORDS, proto, meta, store, testkit, xtask, bench]), [""; 0]);
+    }
+
+    #[test]
+    fn the_test_runner_may_not_depend_on_the_product() {
+        let found = problems(&[WORDS, ("xtask", "[dependencies]\ntypes.workspace = true")]);
+        assert_eq!(found, ["xtask must not use types: every test run would wait for it to be rebuilt"]);
     }
 
     #[test]

@@ -20,7 +20,7 @@ import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicLong;
 
 /**
- * The counterpart of {@code xtask bench-client} for Alluxio's own client, with the same line protocol.
+ * The counterpart of {@code bench load-generator} for Alluxio's own client, with the same line protocol.
  *
  * <p>Arguments: {@code STORE_URI PATTERN_FILE}. It mounts the store at /data unless that exists. System properties
  * configure the client.

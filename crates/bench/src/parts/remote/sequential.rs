@@ -3,7 +3,7 @@
 use super::cluster::{Client, Cluster};
 use super::minio::{BUCKET, Minio, content};
 use super::{POINT, Sample};
-use crate::bench::{Figure, Ground};
+use crate::parts::{Figure, Ground};
 use anyhow::{Result, ensure};
 
 /// Without rclone's extra MD5 pass over the whole file, and with parts larger than its default of 5 MiB. Either default

@@ -3,7 +3,7 @@
 use super::POINT;
 use super::cluster::{Cluster, path};
 use super::minio::{BUCKET, Minio};
-use crate::bench::{Figure, Ground, us_each};
+use crate::parts::{Figure, Ground, us_each};
 use anyhow::{Result, ensure};
 
 const OBJECT_BYTES: usize = 1 << 10;

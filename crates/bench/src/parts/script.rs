@@ -2,13 +2,14 @@
 
 use super::remote::Options;
 use super::{Figure, Ground};
-use crate::{python, tree};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use serde_json::json;
-use std::path::Path;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use testkit::proxy::FaultProxy;
+use xtask::{python, tree};
 
 /// A `Figure` of `harness.py`.
 #[derive(serde::Deserialize)]
@@ -39,14 +40,27 @@ pub fn measure(area: &'static str, ground: &Ground, options: &Options) -> Result
 }
 
 /// Returns the command that runs the module `bench.NAME` against `binary`.
-pub fn command(name: &str, binary: &Path) -> Result<Command> {
+fn command(name: &str, binary: &Path) -> Result<Command> {
     let mut command = python::module(&format!("bench.{name}"))?;
     command
         .env("PYTHONPATH", tree::root()?.join("tests/python"))
         .env("GOOSEFS_BIN", binary)
-        .env("GOOSEFS_XTASK", std::env::current_exe()?)
+        .env("GOOSEFS_BENCH_TOOL", std::env::current_exe()?)
         .env("AWS_EC2_METADATA_DISABLED", "true");
     Ok(command)
+}
+
+/// Run TPC-H queries in Spark, for `./x demo --spark`
+#[derive(Args, Debug)]
+pub struct SparkDemo {
+    /// The goosefs binary to run
+    binary: PathBuf,
+}
+
+impl SparkDemo {
+    pub fn run(self) -> Result<()> {
+        Err(command("spark_demo", &self.binary)?.exec()).context("start Python")
+    }
 }
 
 /// Serve the standard remote store: print its port, then print and reset its counters for each line of input

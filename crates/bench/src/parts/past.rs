@@ -3,7 +3,7 @@
 use super::cold::{LARGE_BYTES, World};
 use super::probe::BLOCK_BYTES;
 use super::{Figure, Ground, median};
-use crate::bench::servers::Servers;
+use crate::parts::servers::Servers;
 use anyhow::{Context, Result, ensure};
 use client::{ClientConfig, FileSystem, StoreAccess};
 use std::sync::atomic::{AtomicBool, Ordering};

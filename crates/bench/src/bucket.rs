@@ -1,4 +1,4 @@
-//! A namespace over the S3 server that the demo and the bench start.
+//! A namespace over the S3 server that a benchmark starts.
 
 use client::NewNamespace;
 use testkit::proxy::FaultProxy;

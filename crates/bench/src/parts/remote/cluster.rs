@@ -1,8 +1,8 @@
 //! A new master and worker over the bucket, with both Rust clients connected.
 
 use super::minio::{BUCKET, Minio};
-use crate::bench::Ground;
-use crate::bench::servers::Servers;
+use crate::parts::Ground;
+use crate::parts::servers::Servers;
 use anyhow::Result;
 use bytes::Bytes;
 use client::{FileSystem, WriteOptions};

@@ -1,4 +1,4 @@
-//! `cargo xtask bench-client`: the load generator of the peer and growth benchmarks.
+//! `bench load-generator`: the load generator of the peer and growth benchmarks.
 //!
 //! It prints `ready`, then answers each line of input with `ok SECONDS` or `error MESSAGE`. `workload` defines the
 //! lines. `tests/python/bench/driver.py` is the other end.

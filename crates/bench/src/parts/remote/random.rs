@@ -3,17 +3,17 @@
 use super::POINT;
 use super::cluster::{Client, Cluster, path};
 use super::minio::{Minio, content};
-use crate::bench::{Figure, Ground};
-use crate::{previous_release, tree};
+use crate::parts::{Figure, Ground};
 use anyhow::{Result, ensure};
 use std::path::Path;
 use testkit::Chance;
+use xtask::{previous_release, tree};
 
 const READ_BYTES: u64 = 4 << 10;
 
 pub async fn measure(ground: &Ground, store: &Minio, mib: usize, count: usize) -> Result<Vec<Figure>> {
     let work = format!("{count} random cold reads of 4 KiB in {mib} MiB");
-    let Some(old_binary) = previous_release::binary(&tree::root()?)? else {
+    let Some(old_binary) = previous_release::PREVIOUS.binary(&tree::root()?)? else {
         return Ok(vec![Figure::shown(POINT, work, "skipped: this clone lacks the previous release")]);
     };
     store.seed("large", 1, mib << 20)?;

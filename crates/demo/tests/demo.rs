@@ -12,11 +12,11 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 fn suggested_commands_work_and_sigterm_cleans_up() {
     let [home, data, temporary] = [(); 3].map(|()| tempfile::tempdir().expect("a directory"));
     std::fs::write(data.path().join("Ann's notes"), "content").expect("written");
-    let xtask = Path::new(env!("CARGO_BIN_EXE_xtask"));
+    let program = Path::new(env!("CARGO_BIN_EXE_demo"));
     let port = testkit::ports::free_port().expect("a free port");
-    let demo = Builder::new(xtask, home.path())
-        .args(["demo", "--port", &port.to_string()])
-        .env("GOOSEFS_BIN", xtask.with_file_name("goosefs"))
+    let demo = Builder::new(program, home.path())
+        .args(["--port", &port.to_string()])
+        .env("GOOSEFS_BIN", program.with_file_name("goosefs"))
         .env("DATA", data.path())
         .env("TMPDIR", temporary.path())
         .spawn()

@@ -1,8 +1,8 @@
 //! A MinIO server with one bucket, the proxy in front of it, and rclone as an independent client.
 
 use super::Sample;
-use crate::bench::in_memory;
-use crate::{bucket, suite};
+use crate::bucket;
+use crate::parts::in_memory;
 use anyhow::Result;
 use client::NewNamespace;
 use std::ffi::{OsStr, OsString};
@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use testkit::data::Data;
 use testkit::process::{Builder, Process};
 use testkit::proxy::FaultProxy;
+use xtask::suite;
 
 pub const BUCKET: &str = "bench";
 const ACCESS_KEY: &str = "bench-access-key";

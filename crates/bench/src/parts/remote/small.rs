@@ -3,7 +3,7 @@
 use super::cluster::{Client, Cluster, path};
 use super::minio::{Minio, content};
 use super::{POINT, Sample};
-use crate::bench::{Figure, Ground};
+use crate::parts::{Figure, Ground};
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};

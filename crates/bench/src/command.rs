@@ -1,16 +1,16 @@
-//! `cargo xtask bench`: runs the benchmarks, prints the figures, and saves them in the target directory.
+//! `./x bench`: runs the benchmarks, prints the figures, and saves them in the target directory.
 
-use crate::bench::{
+use crate::parts::{
     Figure, Ground, advisor, audit_log, cold, group, load, metacache, metadata, overload, own_reads, own_writes, past,
     pieces, rebuild, remote, scale, script, slow_readers, start, warm, ways, wire,
 };
-use crate::{machine, tree};
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 use comfy_table::{Table, presets};
 use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
+use xtask::{machine, tree};
 
 const FILES: u64 = 1_000_000;
 const MANY_FILES: u64 = 10_000_000;
@@ -129,18 +129,6 @@ pub struct Bench {
 }
 
 impl Bench {
-    /// One part, on a tree of so many files.
-    pub fn only(part: Part, files: u64, dir: Option<PathBuf>, binary: PathBuf) -> Bench {
-        Bench {
-            only: vec![part],
-            files: Some(files),
-            failovers: FAILOVERS,
-            dir,
-            binary,
-            remote: remote::Options::default(),
-        }
-    }
-
     pub fn run(self) -> Result<()> {
         let began = Instant::now();
         let mut builder = tempfile::Builder::new();

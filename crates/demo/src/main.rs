@@ -1,27 +1,31 @@
-//! `cargo xtask demo`: compares direct, cold and warm reads from an object store, without configuration.
+//! `./x demo`: compares direct, cold and warm reads from an object store, without configuration.
 //!
 //! An in-process S3 server behind a proxy with a stated latency and bandwidth simulates a remote bucket. GooseFS runs
 //! as a real `goosefs local` process. Every byte read is verified against its source.
 
-use crate::bench::script;
-use crate::bucket;
+mod cluster;
+
 use anyhow::{Context, Result, bail, ensure};
-use clap::Args;
-use client::{ClientConfig, FileSystem};
+use clap::Parser;
+use client::NewNamespace;
+use cluster::Cluster;
 use comfy_table::{CellAlignment, Table, presets};
 use futures::{StreamExt, TryStreamExt, stream};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use rustix::process::{Pid, Signal, kill_process};
 use std::io::IsTerminal;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use testkit::proxy::{FaultProxy, Protocol, Stats};
 use testkit::s3::{Options, S3Server};
 use tokio::signal::unix::{SignalKind, signal};
-use types::GfsPath;
+use types::{GfsPath, Secret};
+
+/// The same allocator as in `goosefs`, because read rates depend on how buffers are allocated.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The bucket, and the name of the namespace over it.
 const BUCKET: &str = "demo";
@@ -29,14 +33,11 @@ const BUCKET: &str = "demo";
 const DATA_BYTES: u64 = 200 << 20;
 /// Files read at once in each pass.
 const READERS: usize = 8;
-/// How long the servers may take from start to ready.
-const READY_WITHIN: Duration = Duration::from_secs(30);
-/// How long they may take to stop.
-const STOP_WITHIN: Duration = Duration::from_secs(15);
 
 /// Compare direct reads from an object store with cold and warm reads through GooseFS
-#[derive(Args, Debug, Clone)]
-pub struct Demo {
+#[derive(Parser, Debug)]
+#[command(bin_name = "./x demo")]
+struct Demo {
     /// Directory to use as the data set (default: source archives of the cargo registry and the built binary)
     #[arg(long, env = "DATA")]
     data: Option<PathBuf>,
@@ -75,10 +76,19 @@ struct Pass {
     store: Stats,
 }
 
+fn main() -> ExitCode {
+    let Err(error) = Demo::parse().run() else { return ExitCode::SUCCESS };
+    eprintln!("{error:#}");
+    ExitCode::FAILURE
+}
+
 impl Demo {
-    pub fn run(self) -> Result<()> {
+    fn run(self) -> Result<()> {
         if self.spark {
-            return Err(script::command("spark_demo", &self.binary)?.exec()).context("start Python");
+            // It uses the benchmarks' harness, which `./x` builds only for this flag.
+            let bench = std::env::current_exe()?.with_file_name("bench");
+            let error = Command::new(&bench).arg("spark-demo").arg(&self.binary).exec();
+            return Err(error).with_context(|| format!("start {}", bench.display()));
         }
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
         runtime.block_on(async {
@@ -168,7 +178,16 @@ impl Demo {
         proxy: &FaultProxy,
         items: &[Item],
     ) -> Result<Vec<Pass>> {
-        let new = bucket::namespace(BUCKET, server, proxy);
+        let new = NewNamespace {
+            name: BUCKET.to_owned(),
+            ufs_uri: format!("s3://{BUCKET}"),
+            read_only: false,
+            shared: false,
+            write_policy: None,
+            read_policy: None,
+            properties: S3Server::properties(proxy.endpoint()).map(|(key, value)| (key.to_owned(), value)).into(),
+            secrets: server.secrets().map(|(key, value)| (key.to_owned(), Secret::new(value))).into(),
+        };
         let (uri, store) = (new.ufs_uri.clone(), ufs::open(&new.ufs_uri, &new.properties, &new.secrets)?);
         let fs = cluster.client().await?;
         fs.create_namespace(new).await.context("create the namespace")?;
@@ -334,71 +353,4 @@ fn table(passes: &[Pass]) -> Table {
 fn mb(bytes: u64) -> f64 {
     let kib = u32::try_from(bytes / 1024).unwrap_or(u32::MAX);
     f64::from(kib) * 1024.0 / 1e6
-}
-
-/// `goosefs local` as a child of ours.
-struct Cluster {
-    child: Child,
-    rpc: u16,
-    web: u16,
-    log: PathBuf,
-}
-
-impl Cluster {
-    fn start(binary: &Path, dir: &Path, port: Option<u16>) -> Result<Cluster> {
-        std::fs::create_dir_all(dir)?;
-        let log = dir.join("output.log");
-        let output = std::fs::File::create(&log)?;
-        let mut command = Command::new(binary);
-        command.arg("local").arg("--dir").arg(dir).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-        let (mut rpc, mut web) = (9200, 9201);
-        if let Some(port) = port {
-            let others = testkit::ports::free_ports(4)?;
-            command.args(testkit::ports::options(&[&[port], others.as_slice()].concat()));
-            (rpc, web) = (port, others[0]);
-        }
-        let child = command.spawn().with_context(|| format!("start {}", binary.display()))?;
-        let mut cluster = Cluster { child, rpc, web, log };
-        let began = Instant::now();
-        let ready = testkit::try_eventually(READY_WITHIN, || {
-            let ended = cluster.child.try_wait().ok().flatten().is_some();
-            ended
-                || testkit::process::http_get(([127, 0, 0, 1], web).into(), "/readyz")
-                    .is_ok_and(|(status, _)| status == 200)
-        });
-        if ready.is_err() || cluster.child.try_wait()?.is_some() {
-            let output = std::fs::read_to_string(&cluster.log).unwrap_or_default();
-            cluster.stop();
-            bail!("goosefs local did not become ready; its output:\n{output}");
-        }
-        println!("GooseFS: ready after {:.1} s.", began.elapsed().as_secs_f64());
-        Ok(cluster)
-    }
-
-    async fn client(&self) -> Result<FileSystem> {
-        // The master's superuser is the account that runs it, whatever $USER says.
-        let user = crate::machine::said("id", &["-un"]);
-        let config =
-            ClientConfig { masters: vec![("127.0.0.1".to_owned(), self.rpc)], user, ..ClientConfig::default() };
-        FileSystem::connect(config).await.context("connect to the master")
-    }
-
-    /// Sends SIGTERM, then SIGKILL after a timeout.
-    fn stop(&mut self) {
-        // The id of a child that was already reaped may belong to another process.
-        if let Ok(None) = self.child.try_wait() {
-            let _ = kill_process(Pid::from_child(&self.child), Signal::TERM);
-        }
-        let ended = testkit::try_eventually(STOP_WITHIN, || self.child.try_wait().ok().flatten().is_some());
-        if ended.is_err() {
-            let _ = self.child.kill();
-            let _ = self.child.wait();
-        }
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        self.stop();
-    }
 }

@@ -258,7 +258,7 @@ pub fn start(kind: Kind<'_>, log_dir: &Path) -> Result<(Process, String)> {
             (options, files.iter().map(PathBuf::as_path).collect())
         }
     };
-    let probe = Builder::new(program, log_dir).args(["bench-probe", "--listen", &address]);
+    let probe = Builder::new(program, log_dir).args(["probe", "--listen", &address]);
     let process = probe.args(options).args(files).spawn()?;
     testkit::try_eventually(PATIENCE, || std::net::TcpStream::connect(&address).is_ok())?;
     Ok((process, address))
