@@ -9,6 +9,7 @@ use crate::op::{mutation_as, status::Freshness};
 use crate::transport::{Part, WriteTarget, signed};
 use crate::{Error, FileStatus, FileSystem, Remove, Result, WorkerStatus};
 use block::BlockWrite;
+use futures::future::BoxFuture;
 use proto::convert;
 use proto::grpc::file::{
     CommitLocationPOptions, CommitLocationPRequest, CompleteFilePOptions, CompleteFilePRequest, CreateFilePOptions,
@@ -81,35 +82,37 @@ impl FileSystem {
         self.create_as(path, options, self.operation_id()).await
     }
 
-    pub(crate) async fn create_as(
-        &self,
-        path: &GfsPath,
+    pub(crate) fn create_as<'a>(
+        &'a self,
+        path: &'a GfsPath,
         options: WriteOptions,
         operation: OperationId,
-    ) -> Result<Writer> {
-        let write_type = self.effective_write_type(path, &options).await?;
-        let config = self.config();
-        let persists = write_type == WriteType::AsyncThrough;
-        let wait_ms = config.persist_wait.map_or(-1, |wait| i64::try_from(wait.as_millis()).unwrap_or(i64::MAX));
-        let request = CreateFilePRequest {
-            path: Some(path.to_string()),
-            options: Some(CreateFilePOptions {
-                block_size_bytes: Some(signed(options.block_bytes.unwrap_or(config.block_bytes))),
-                recursive: Some(options.recursive),
-                mode: Some(convert::mode::to_wire(options.mode)),
-                write_type: Some(convert::write_type::to_wire(Some(write_type))),
-                common_options: mutation_as(operation),
-                persistence_wait_time: persists.then_some(wait_ms),
-                ..CreateFilePOptions::default()
-            }),
-        };
-        let answer = self.shared.master.ask("create", path.as_str(), request).await?;
-        let info = answer.file_info.ok_or_else(|| Error::Message {
-            verb: "create",
-            subject: path.to_string(),
-            what: "the file status is missing".into(),
-        })?;
-        self.opened(FileStatus::from_wire(info)?, write_type).await
+    ) -> BoxFuture<'a, Result<Writer>> {
+        Box::pin(async move {
+            let write_type = self.effective_write_type(path, &options).await?;
+            let config = self.config();
+            let persists = write_type == WriteType::AsyncThrough;
+            let wait_ms = config.persist_wait.map_or(-1, |wait| i64::try_from(wait.as_millis()).unwrap_or(i64::MAX));
+            let request = CreateFilePRequest {
+                path: Some(path.to_string()),
+                options: Some(CreateFilePOptions {
+                    block_size_bytes: Some(signed(options.block_bytes.unwrap_or(config.block_bytes))),
+                    recursive: Some(options.recursive),
+                    mode: Some(convert::mode::to_wire(options.mode)),
+                    write_type: Some(convert::write_type::to_wire(Some(write_type))),
+                    common_options: mutation_as(operation),
+                    persistence_wait_time: persists.then_some(wait_ms),
+                    ..CreateFilePOptions::default()
+                }),
+            };
+            let answer = self.shared.master.ask("create", path.as_str(), request).await?;
+            let info = answer.file_info.ok_or_else(|| Error::Message {
+                verb: "create",
+                subject: path.to_string(),
+                what: "the file status is missing".into(),
+            })?;
+            self.opened(FileStatus::from_wire(info)?, write_type).await
+        })
     }
 
     /// A writer of a file that was just made. Errors: what keeps its store from taking it; then it is taken back.
@@ -233,20 +236,26 @@ impl Writer {
     /// This is not a durability point for any write type. Until [`Writer::close`] returns, the file is unreadable and
     /// absent from the under store, and a worker restart can fail the write.
     pub async fn flush(&mut self) -> Result<()> {
-        self.check()?;
-        self.broken = true;
-        self.send_pending(false).await?;
-        if let Some(Cached::Apart(block)) = &mut self.block
-            && let Err(error) = block.flush().await
-            && let Err(error) = self.give_up_cache(error)
-        {
-            Box::pin(self.fall_back_to_store(error)).await?;
-        }
-        if let Some(store) = &mut self.store {
-            store.flush().await?;
-        }
-        self.broken = false;
-        Ok(())
+        self.flush_streams().await
+    }
+
+    fn flush_streams(&mut self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.check()?;
+            self.broken = true;
+            self.send_pending(false).await?;
+            if let Some(Cached::Apart(block)) = &mut self.block
+                && let Err(error) = block.flush().await
+                && let Err(error) = self.give_up_cache(error)
+            {
+                Box::pin(self.fall_back_to_store(error)).await?;
+            }
+            if let Some(store) = &mut self.store {
+                store.flush().await?;
+            }
+            self.broken = false;
+            Ok(())
+        })
     }
 
     /// Completes the file: commits to the under store, then the last block, then the master. On success the file is as
@@ -255,7 +264,7 @@ impl Writer {
     /// On error the write is rolled back as far as servers are reachable. Not cancel-safe: a dropped `close` may have
     /// completed the file.
     pub async fn close(mut self) -> Result<()> {
-        match self.complete().await {
+        match self.finish().await {
             Ok(()) => Ok(()),
             Err(error) => {
                 self.take_back_after(&error).await;
@@ -280,34 +289,36 @@ impl Writer {
         self.take_back().await
     }
 
-    async fn take_back(&mut self) -> Result<()> {
-        // Dropped unfinished, both are reset, and the workers discard.
-        self.block = None;
-        self.store = None;
-        let path = self.status.path.clone();
-        if !self.committed.is_empty() {
-            let block_ids: Vec<i64> = self.committed.iter().map(|block| block.to_wire()).collect();
-            let request = RemoveBlocksPRequest { block_ids };
-            // The worker has removed the file already if the store refused it.
-            if let Err(error) = self.fs.shared.master.ask("free the blocks of", path.as_str(), request).await
-                && error.kind() != ErrorKind::NotFound
-            {
-                return Err(error);
+    fn take_back(&mut self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            // Dropped unfinished, both are reset, and the workers discard.
+            self.block = None;
+            self.store = None;
+            let path = self.status.path.clone();
+            if !self.committed.is_empty() {
+                let block_ids: Vec<i64> = self.committed.iter().map(|block| block.to_wire()).collect();
+                let request = RemoveBlocksPRequest { block_ids };
+                // The worker has removed the file already if the store refused it.
+                if let Err(error) = self.fs.shared.master.ask("free the blocks of", path.as_str(), request).await
+                    && error.kind() != ErrorKind::NotFound
+                {
+                    return Err(error);
+                }
             }
-        }
-        let how = Remove { recursive: false, goosefs_only: false, unchecked: true };
-        let known = Freshness { load: LoadMetadata::Never, sync_interval: None };
-        let taken = async {
-            match self.fs.status_with(&path, known).await? {
-                there if there.file == self.status.file => self.fs.remove(&path, how).await,
-                // Ours was moved or removed, and somebody else has the name.
-                _ => Ok(()),
+            let how = Remove { recursive: false, goosefs_only: false, unchecked: true };
+            let known = Freshness { load: LoadMetadata::Never, sync_interval: None };
+            let taken = async {
+                match self.fs.status_with(&path, known).await? {
+                    there if there.file == self.status.file => self.fs.remove(&path, how).await,
+                    // Ours was moved or removed, and somebody else has the name.
+                    _ => Ok(()),
+                }
+            };
+            match taken.await {
+                Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+                Ok(()) | Err(_) => Ok(()),
             }
-        };
-        match taken.await {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            Ok(()) | Err(_) => Ok(()),
-        }
+        })
     }
 
     fn check(&self) -> Result<()> {
@@ -328,35 +339,37 @@ impl Writer {
 
     /// A chunk, or what there is of it, to the store and to the cache. Where `data` is all there is yet of a file, or all of a block, a
     /// worker that fails costs nothing: others have it.
-    async fn send(&mut self, data: &[u8], is_last: bool) -> Result<()> {
-        let crcs: Vec<u32> = data.chunks(PIECE_BYTES).map(rpc::crc32c).collect();
-        let part = Part { data, crcs: &crcs };
-        let is_block = self.block.is_none() && (is_last || length(data.len()) == self.status.block_bytes);
-        let mut answer = if is_block { Answer::Last } else { Answer::First };
-        while let Err(error) = self.place(part, is_last, answer).await {
-            // What was on its way to a store is not sent there again: the first one could land late.
-            if self.reaches_store() || !matches!(error.kind(), ErrorKind::Full | ErrorKind::Unavailable) {
-                return Err(error);
+    fn send<'a>(&'a mut self, data: &'a [u8], is_last: bool) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let crcs: Vec<u32> = data.chunks(PIECE_BYTES).map(rpc::crc32c).collect();
+            let part = Part { data, crcs: &crcs };
+            let is_block = self.block.is_none() && (is_last || length(data.len()) == self.status.block_bytes);
+            let mut answer = if is_block { Answer::Last } else { Answer::First };
+            while let Err(error) = self.place(part, is_last, answer).await {
+                // What was on its way to a store is not sent there again: the first one could land late.
+                if self.reaches_store() || !matches!(error.kind(), ErrorKind::Full | ErrorKind::Unavailable) {
+                    return Err(error);
+                }
+                self.block = None;
+                if answer == Answer::Last {
+                    answer = Answer::First;
+                } else if self.write_type == WriteType::AsyncThrough
+                    && self.written == 0
+                    && !self.status.ufs_path.is_empty()
+                {
+                    tracing::warn!(path = %self.status.path, %error, "no worker can cache the file; writing it to the under store");
+                    (self.store_only, self.force_persisted) = (true, true);
+                } else {
+                    Box::pin(self.fall_back_to_store(error)).await?;
+                }
             }
-            self.block = None;
-            if answer == Answer::Last {
-                answer = Answer::First;
-            } else if self.write_type == WriteType::AsyncThrough
-                && self.written == 0
-                && !self.status.ufs_path.is_empty()
-            {
-                tracing::warn!(path = %self.status.path, %error, "no worker can cache the file; writing it to the under store");
-                (self.store_only, self.force_persisted) = (true, true);
-            } else {
-                Box::pin(self.fall_back_to_store(error)).await?;
+            self.remember_chunk(data);
+            if self.fs.config().checksum == ChecksumKind::Crc32c {
+                self.crc32c = checksum::append(self.crc32c, &crcs, data.len());
             }
-        }
-        self.remember_chunk(data);
-        if self.fs.config().checksum == ChecksumKind::Crc32c {
-            self.crc32c = checksum::append(self.crc32c, &crcs, data.len());
-        }
-        self.written += length(data.len());
-        Ok(())
+            self.written += length(data.len());
+            Ok(())
+        })
     }
 
     async fn place(&mut self, part: Part<'_>, is_last: bool, answer: Answer) -> Result<()> {
@@ -459,15 +472,17 @@ impl Writer {
         self.fs.shared.master.ask("commit the block locations of", self.status.path.as_str(), request).await.map(drop)
     }
 
-    async fn complete(&mut self) -> Result<()> {
-        self.send_rest().await?;
-        self.finish_streams().await?;
-        match self.complete_at_master().await {
-            Err(error) if self.reaches_store() && error.kind() != ErrorKind::Denied => {
-                self.recover_completion(error).await
+    fn finish(&mut self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.send_rest().await?;
+            self.finish_streams().await?;
+            match self.complete_at_master().await {
+                Err(error) if self.reaches_store() && error.kind() != ErrorKind::Denied => {
+                    self.recover_completion(error).await
+                }
+                outcome => outcome,
             }
-            outcome => outcome,
-        }
+        })
     }
 
     /// Sends the remaining data. Nothing is visible in the under store yet.

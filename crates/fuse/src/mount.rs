@@ -9,6 +9,7 @@ use crate::{Config, Daemon, Error, Mounted, metrics};
 use client::FileSystem;
 use client::files::{Entry, FileError};
 use fuser::{MountOption, Session, SessionACL, SessionUnmounter};
+use futures::future::BoxFuture;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsFd;
@@ -32,26 +33,28 @@ pub struct Mount {
 
 impl Mount {
     /// Checks the host and the cluster, and mounts. The file system is ready when this returns.
-    pub async fn start(mut config: Config) -> Result<Mount, Error> {
-        config.mount_point = block_in_place(|| check_host(&config.mount_point))?;
-        let (fs, root) = Box::pin(connect(&config)).await?;
-        let vfs = Arc::new(Vfs::new(config, fs, root));
-        let (config, mut tasks) = (&vfs.config, JoinSet::new());
-        if !config.options.read_only {
-            if resolve(&config.spool_dir).starts_with(&config.mount_point) {
-                return Err(Error::SpoolInMount(config.spool_dir.clone()));
+    pub fn start(mut config: Config) -> BoxFuture<'static, Result<Mount, Error>> {
+        Box::pin(async move {
+            config.mount_point = block_in_place(|| check_host(&config.mount_point))?;
+            let (fs, root) = Box::pin(connect(&config)).await?;
+            let vfs = Arc::new(Vfs::new(config, fs, root));
+            let (config, mut tasks) = (&vfs.config, JoinSet::new());
+            if !config.options.read_only {
+                if resolve(&config.spool_dir).starts_with(&config.mount_point) {
+                    return Err(Error::SpoolInMount(config.spool_dir.clone()));
+                }
+                vfs.spool.open().map_err(|source| Error::Spool { path: config.spool_dir.clone(), source })?;
             }
-            vfs.spool.open().map_err(|source| Error::Spool { path: config.spool_dir.clone(), source })?;
-        }
-        if let Some((host, port)) = config.web.clone() {
-            let listener = TcpListener::bind((host, port)).await.map_err(|source| Error::Web { port, source })?;
-            let server = axum::serve(listener, metrics::router(vfs.clone()));
-            tasks.spawn(async move { drop(server.await) });
-        }
-        let mount = block_in_place(|| Mount::attach(vfs.clone(), tasks));
-        let mount = mount.map_err(|error| Error::of_fusermount("mount", config.mount_point.clone(), error))?;
-        Mounted::at(&mount.path)?.set_readahead(config.options.max_readahead);
-        Ok(mount)
+            if let Some((host, port)) = config.web.clone() {
+                let listener = TcpListener::bind((host, port)).await.map_err(|source| Error::Web { port, source })?;
+                let server = axum::serve(listener, metrics::router(vfs.clone()));
+                tasks.spawn(async move { drop(server.await) });
+            }
+            let mount = block_in_place(|| Mount::attach(vfs.clone(), tasks));
+            let mount = mount.map_err(|error| Error::of_fusermount("mount", config.mount_point.clone(), error))?;
+            Mounted::at(&mount.path)?.set_readahead(config.options.max_readahead);
+            Ok(mount)
+        })
     }
 
     /// Waits until the file system is unmounted and its last request has finished. Cancel-safe.

@@ -25,6 +25,7 @@ use crate::ufs::opener::Opener;
 use crate::ufs::root_settings;
 use crate::ufs::stores::Stores;
 use crate::ui::Ui;
+use futures::future::BoxFuture;
 use journal::{Boot, Node};
 use leadership::wait_for_lead;
 use membership::{join_group, members_of, node_config, reduce_to};
@@ -85,170 +86,175 @@ impl Master {
     /// Errors: one sentence each for a port in use, a directory that is missing, not formatted, damaged, foreign, or of a
     /// newer release, a missing key, a root store that cannot be reached or is another than before. Must be called on a
     /// multi-threaded tokio runtime, which then also runs the jobs at under stores.
-    pub async fn start(
+    pub fn start(
         config: MasterConfig,
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
-    ) -> Result<Master, Error> {
-        let key = Arc::new(ClusterKey::load(&config.key_file).map_err(start)?);
-        let joined = Box::pin(shared_journal::join(&config, &key, &clock, &entropy)).await?;
-        let group = join_group(&config, &key, &entropy).await?;
-        let began = clock.monotonic();
-        let threads = config.rpc_threads;
-        let rpc = bind(config.rpc_addr, &config, serving("GooseFS master RPC", threads), "goosefs.master.rpc.port")?;
-        let internal = "GooseFS internal RPC, for workers";
-        let internal =
-            bind(config.internal_addr, &config, serving(internal, threads), "goosefs.master.internal.rpc.port")?;
-        let peers = config.group.as_ref().map(|group| bind_journal(group, &config)).transpose()?;
-        let web = tokio::net::TcpListener::bind(config.web_addr).await.map_err(|err| {
-            Error::Start(format!(
-                "cannot listen on {} for web pages: {err}; set goosefs.master.web.bind.host to an address of this host \
-                 and goosefs.master.web.port to a free port",
-                config.web_addr
-            ))
-        })?;
-        let web_addr =
-            web.local_addr().map_err(|err| Error::Start(format!("cannot read the address of the web port: {err}")))?;
-        let channels = open_channels(&config.work_dir)?;
-        let place = place(&config, &key);
-        if group.is_some()
-            && let Some(snapshot) = place.finish().map_err(start)?
-        {
-            tracing::info!(index = %snapshot.index, term = %snapshot.term, "snapshot installed");
-        }
-        let (log, recovered, state) = log::open(&config, &key, joined)?;
-        place.sweep().map_err(start)?;
-        let opener = Opener { clock: clock.clone(), entropy: entropy.clone() };
-        let root = root_mount(&config, &*state, recovered.last(), &key, &opener).await?;
-        let applied = state.applied();
-        // The cluster of a group is what the first leader's first entry says.
-        let cluster = if config.has_peers() { ClusterId(entropy.next_u128()) } else { recovered.cluster };
-        let tail = recovered.last().0.saturating_sub(applied.0);
-        let (shared, namespace) = publish(&config, state.clone(), clock.clone(), entropy.clone())?;
-        let audit_writer = config.audit_log.clone().map(|it| audit_log::Writer::start(shared.audit_log.clone(), it));
-        let audit_writer = audit_writer.transpose()?;
-        let boot = Boot { applied, now: clock.monotonic(), seed: entropy.next_u64() };
-        let mut members = members_of(&config, &*state, group.as_ref())?;
-        let recover = config.group.as_ref().is_some_and(|group| group.recover);
-        if let Some(group) = group.as_ref().filter(|_| recover) {
-            reduce_to(group.own, &mut members, &*state)?;
-        }
-        let node_config = node_config(&config, group.as_ref(), members.clone());
-        let rest = node_config.lease + STORE_REST;
-        let node = Node::new(node_config, recovered, log.reader(), boot).map_err(start)?;
-        let (handle, inbox) = channel(shared.clone());
-        let alone = !config.has_peers();
-        let (snapshots, fetched) = watch::channel(None);
-        let peers = match (peers, group, &config.group) {
-            (Some(server), Some(group), Some(told)) => {
-                let config = PeersConfig {
-                    server,
-                    group,
-                    own_address: told.own.clone(),
-                    priority: told.priority,
-                    web_port: web_addr.port(),
-                    members: Arc::new(members),
-                    metastore_dir: config.metastore_dir.clone(),
-                    store: config.metastore.name(),
-                    snapshot_bandwidth: told.snapshot_bandwidth,
-                };
-                Peers::start(config, &key, &handle, snapshots).map_err(start)?
+    ) -> BoxFuture<'static, Result<Master, Error>> {
+        Box::pin(async move {
+            let key = Arc::new(ClusterKey::load(&config.key_file).map_err(start)?);
+            let joined = Box::pin(shared_journal::join(&config, &key, &clock, &entropy)).await?;
+            let group = join_group(&config, &key, &entropy).await?;
+            let began = clock.monotonic();
+            let threads = config.rpc_threads;
+            let rpc =
+                bind(config.rpc_addr, &config, serving("GooseFS master RPC", threads), "goosefs.master.rpc.port")?;
+            let internal = "GooseFS internal RPC, for workers";
+            let internal =
+                bind(config.internal_addr, &config, serving(internal, threads), "goosefs.master.internal.rpc.port")?;
+            let peers = config.group.as_ref().map(|group| bind_journal(group, &config)).transpose()?;
+            let web = tokio::net::TcpListener::bind(config.web_addr).await.map_err(|err| {
+                Error::Start(format!(
+                    "cannot listen on {} for web pages: {err}; set goosefs.master.web.bind.host to an address of this host \
+                     and goosefs.master.web.port to a free port",
+                    config.web_addr
+                ))
+            })?;
+            let web_addr = web
+                .local_addr()
+                .map_err(|err| Error::Start(format!("cannot read the address of the web port: {err}")))?;
+            let channels = open_channels(&config.work_dir)?;
+            let place = place(&config, &key);
+            if group.is_some()
+                && let Some(snapshot) = place.finish().map_err(start)?
+            {
+                tracing::info!(index = %snapshot.index, term = %snapshot.term, "snapshot installed");
             }
-            _ => Peers::nobody(),
-        };
-        let (writer, supervisor) = log.start(&handle, rpc.local_addr().port(), internal.local_addr().port())?;
-        shared.metrics.watch_journal(writer.stats());
-        let stores = Arc::new(Stores::new(shared.clone(), key.clone()));
-        let (fatal, fatal_seen) = watch::channel(None);
-        let driver = Driver {
-            core: Core::new(
-                CoreConfig { recover, ..core_config(&config, cluster, root, rest) },
-                node,
-                namespace,
-                shared.clone(),
-            ),
-            writer: Arc::new(writer),
-            stores: stores.clone(),
-            handle: handle.clone(),
-            peers,
-            runtime: tokio::runtime::Handle::current(),
-            fatal,
-            progress: Progress::default(),
-        };
-        let core = std::thread::Builder::new()
-            .name("state".to_owned())
-            .spawn(move || driver.run(inbox))
-            .map_err(|err| Error::Start(format!("cannot start the state thread: {err}")))?;
-        if alone && let Err(why) = wait_for_lead(&shared, fatal_seen.clone()).await {
-            // Who is told that the start failed may do with the files what he likes.
-            end(&handle, core).await?;
-            return Err(why);
-        }
-        let leads = shared.leads();
-        tracing::info!(tail, took = ?(clock.monotonic() - began), applied = shared.applied().0, leads, "state opened");
-
-        let groups = Groups::system(clock.clone());
-        let fs = FileSystem {
-            handle: handle.clone(),
-            checks: Arc::new(SyncTimes::default()),
-            key: key.clone(),
-            stores: stores.clone(),
-        };
-        let mut background = JoinSet::new();
-        background.spawn(root_settings::reconcile(fs.clone(), stores.clone()));
-        if alone && tokio::time::timeout(ROOT_UPDATE_WAIT, background.join_next()).await.is_err() {
-            tracing::warn!("serving with the previous settings of the root store until the new ones are verified");
-        }
-        background.spawn(crate::background::run(fs.clone()));
-        let backups = Arc::new(Backups::new(shared.clone(), stores.clone(), key.clone()));
-        let audits = Arc::new(Audits::new(handle.clone()));
-        let operators = Arc::new(AdminService {
-            fs: fs.clone(),
-            stores: stores.clone(),
-            backups,
-            audits,
-            compactions: Compactions::default(),
-            web_addr,
-        });
-        let ui = Arc::new(Ui::new(operators.clone()));
-        background.spawn(ui.health().run(rpc.local_addr()));
-        let gate = Arc::new(WorkerService::new(handle.clone(), stores, &key, groups.clone()));
-        let workers = WorkerMasterServer::from_arc(gate).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        let routes = Routes::new().service(workers);
-        let serve = || {
-            let rpc = serve_clients(rpc, &config, &shared, channels, fs, operators, groups)?;
-            Ok((rpc, internal.serve(move |_| routes.clone()).map_err(start)?))
-        };
-        let (rpc, internal) = match serve() {
-            Ok(serving) => serving,
-            Err(why) => {
-                background.shutdown().await;
+            let (log, recovered, state) = log::open(&config, &key, joined)?;
+            place.sweep().map_err(start)?;
+            let opener = Opener { clock: clock.clone(), entropy: entropy.clone() };
+            let root = root_mount(&config, &*state, recovered.last(), &key, &opener).await?;
+            let applied = state.applied();
+            // The cluster of a group is what the first leader's first entry says.
+            let cluster = if config.has_peers() { ClusterId(entropy.next_u128()) } else { recovered.cluster };
+            let tail = recovered.last().0.saturating_sub(applied.0);
+            let (shared, namespace) = publish(&config, state.clone(), clock.clone(), entropy.clone())?;
+            let audit_writer =
+                config.audit_log.clone().map(|it| audit_log::Writer::start(shared.audit_log.clone(), it));
+            let audit_writer = audit_writer.transpose()?;
+            let boot = Boot { applied, now: clock.monotonic(), seed: entropy.next_u64() };
+            let mut members = members_of(&config, &*state, group.as_ref())?;
+            let recover = config.group.as_ref().is_some_and(|group| group.recover);
+            if let Some(group) = group.as_ref().filter(|_| recover) {
+                reduce_to(group.own, &mut members, &*state)?;
+            }
+            let node_config = node_config(&config, group.as_ref(), members.clone());
+            let rest = node_config.lease + STORE_REST;
+            let node = Node::new(node_config, recovered, log.reader(), boot).map_err(start)?;
+            let (handle, inbox) = channel(shared.clone());
+            let alone = !config.has_peers();
+            let (snapshots, fetched) = watch::channel(None);
+            let peers = match (peers, group, &config.group) {
+                (Some(server), Some(group), Some(told)) => {
+                    let config = PeersConfig {
+                        server,
+                        group,
+                        own_address: told.own.clone(),
+                        priority: told.priority,
+                        web_port: web_addr.port(),
+                        members: Arc::new(members),
+                        metastore_dir: config.metastore_dir.clone(),
+                        store: config.metastore.name(),
+                        snapshot_bandwidth: told.snapshot_bandwidth,
+                    };
+                    Peers::start(config, &key, &handle, snapshots).map_err(start)?
+                }
+                _ => Peers::nobody(),
+            };
+            let (writer, supervisor) = log.start(&handle, rpc.local_addr().port(), internal.local_addr().port())?;
+            shared.metrics.watch_journal(writer.stats());
+            let stores = Arc::new(Stores::new(shared.clone(), key.clone()));
+            let (fatal, fatal_seen) = watch::channel(None);
+            let driver = Driver {
+                core: Core::new(
+                    CoreConfig { recover, ..core_config(&config, cluster, root, rest) },
+                    node,
+                    namespace,
+                    shared.clone(),
+                ),
+                writer: Arc::new(writer),
+                stores: stores.clone(),
+                handle: handle.clone(),
+                peers,
+                runtime: tokio::runtime::Handle::current(),
+                fatal,
+                progress: Progress::default(),
+            };
+            let core = std::thread::Builder::new()
+                .name("state".to_owned())
+                .spawn(move || driver.run(inbox))
+                .map_err(|err| Error::Start(format!("cannot start the state thread: {err}")))?;
+            if alone && let Err(why) = wait_for_lead(&shared, fatal_seen.clone()).await {
+                // Who is told that the start failed may do with the files what he likes.
                 end(&handle, core).await?;
                 return Err(why);
             }
-        };
-        let rooms = look_at_disks(shared.rooms.clone(), config.journal_dir.clone(), config.metastore_dir.clone());
-        let rooms = tokio::spawn(rooms);
-        let pages = crate::service::web::routes(shared.clone()).merge(crate::ui::routes(ui));
-        let pages = pages.into_make_service_with_connect_info::<SocketAddr>();
-        let web = tokio::spawn(async move {
-            if let Err(err) = axum::serve(web, pages).await {
-                tracing::error!(%err, "the web server stopped");
+            let leads = shared.leads();
+            tracing::info!(tail, took = ?(clock.monotonic() - began), applied = shared.applied().0, leads, "state opened");
+
+            let groups = Groups::system(clock.clone());
+            let fs = FileSystem {
+                handle: handle.clone(),
+                checks: Arc::new(SyncTimes::default()),
+                key: key.clone(),
+                stores: stores.clone(),
+            };
+            let mut background = JoinSet::new();
+            background.spawn(root_settings::reconcile(fs.clone(), stores.clone()));
+            if alone && tokio::time::timeout(ROOT_UPDATE_WAIT, background.join_next()).await.is_err() {
+                tracing::warn!("serving with the previous settings of the root store until the new ones are verified");
             }
-        });
-        Ok(Master {
-            handle,
-            rpc,
-            internal,
-            web,
-            web_addr,
-            rooms,
-            background,
-            core,
-            fatal: fatal_seen,
-            fetched,
-            supervisor,
-            _audit_writer: audit_writer,
+            background.spawn(crate::background::run(fs.clone()));
+            let backups = Arc::new(Backups::new(shared.clone(), stores.clone(), key.clone()));
+            let audits = Arc::new(Audits::new(handle.clone()));
+            let operators = Arc::new(AdminService {
+                fs: fs.clone(),
+                stores: stores.clone(),
+                backups,
+                audits,
+                compactions: Compactions::default(),
+                web_addr,
+            });
+            let ui = Arc::new(Ui::new(operators.clone()));
+            background.spawn(ui.health().run(rpc.local_addr()));
+            let gate = Arc::new(WorkerService::new(handle.clone(), stores, &key, groups.clone()));
+            let workers = WorkerMasterServer::from_arc(gate).max_decoding_message_size(MAX_MESSAGE_BYTES);
+            let routes = Routes::new().service(workers);
+            let serve = || {
+                let rpc = serve_clients(rpc, &config, &shared, channels, fs, operators, groups)?;
+                Ok((rpc, internal.serve(move |_| routes.clone()).map_err(start)?))
+            };
+            let (rpc, internal) = match serve() {
+                Ok(serving) => serving,
+                Err(why) => {
+                    background.shutdown().await;
+                    end(&handle, core).await?;
+                    return Err(why);
+                }
+            };
+            let rooms = look_at_disks(shared.rooms.clone(), config.journal_dir.clone(), config.metastore_dir.clone());
+            let rooms = tokio::spawn(rooms);
+            let pages = crate::service::web::routes(shared.clone()).merge(crate::ui::routes(ui));
+            let pages = pages.into_make_service_with_connect_info::<SocketAddr>();
+            let web = tokio::spawn(async move {
+                if let Err(err) = axum::serve(web, pages).await {
+                    tracing::error!(%err, "the web server stopped");
+                }
+            });
+            Ok(Master {
+                handle,
+                rpc,
+                internal,
+                web,
+                web_addr,
+                rooms,
+                background,
+                core,
+                fatal: fatal_seen,
+                fetched,
+                supervisor,
+                _audit_writer: audit_writer,
+            })
         })
     }
 

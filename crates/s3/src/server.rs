@@ -7,6 +7,7 @@ mod tls;
 
 use crate::call::Shared;
 use crate::{Error, GatewayConfig};
+use futures::future::BoxFuture;
 use handler::{Admission, Handler};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -38,16 +39,18 @@ pub struct Gateway {
 
 impl Gateway {
     /// Starts listening. The cluster need not be up: the gateway connects on the first request.
-    pub async fn start(config: GatewayConfig) -> Result<Gateway, Error> {
-        let token = rpc::WorkerToken::load(&config.key_file)?;
-        let tls = config.tls.as_ref().map(tls::acceptor).transpose()?;
-        let failed = |source| Error::Listen { address: config.listen, source };
-        let listener = TcpListener::bind(config.listen).await.map_err(failed)?;
-        let address: SocketAddr = listener.local_addr().map_err(failed)?;
-        let url = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
-        let (shared, stopping) = (Arc::new(Shared::new(config, token)), CancellationToken::new());
-        let server = Server { handler: Handler::new(shared.clone()), shared, tls, stopping: stopping.clone() };
-        Ok(Gateway { url, stopping, task: AbortOnDropHandle::new(tokio::spawn(Arc::new(server).accept(listener))) })
+    pub fn start(config: GatewayConfig) -> BoxFuture<'static, Result<Gateway, Error>> {
+        Box::pin(async move {
+            let token = rpc::WorkerToken::load(&config.key_file)?;
+            let tls = config.tls.as_ref().map(tls::acceptor).transpose()?;
+            let failed = |source| Error::Listen { address: config.listen, source };
+            let listener = TcpListener::bind(config.listen).await.map_err(failed)?;
+            let address: SocketAddr = listener.local_addr().map_err(failed)?;
+            let url = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
+            let (shared, stopping) = (Arc::new(Shared::new(config, token)), CancellationToken::new());
+            let server = Server { handler: Handler::new(shared.clone()), shared, tls, stopping: stopping.clone() };
+            Ok(Gateway { url, stopping, task: AbortOnDropHandle::new(tokio::spawn(Arc::new(server).accept(listener))) })
+        })
     }
 
     /// Returns the scheme and the bound address.

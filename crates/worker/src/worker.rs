@@ -20,6 +20,7 @@ use crate::under_store::fetch::Fetcher;
 use crate::under_store::mounts::open_described;
 use crate::worker::assembly::{Assembly, Transports, open_store};
 use crate::worker::reload::Rereads;
+use futures::future::BoxFuture;
 use proto::admin::worker_admin_server::WorkerAdminServer;
 use proto::grpc::block::block_worker_server::BlockWorkerServer;
 use rpc::{
@@ -84,95 +85,113 @@ impl Worker {
     ///
     /// Runs on the present tokio runtime; connections have threads of their own. Errors: a sentence for each thing that
     /// is wrong with directories, key file, addresses.
-    pub async fn start(config: WorkerConfig, env: Env) -> Result<Worker, WorkerError> {
-        let setup = |error: rpc::Error| WorkerError::Layout { why: types::sentence(&error) };
-        let token = WorkerToken::load(&config.key_file).map_err(setup)?;
-        let metrics = Arc::new(Metrics::default());
-        let (store, identity) = {
-            let (config, io, metrics) = (config.clone(), Arc::clone(&env.io), Arc::clone(&metrics));
-            let fresh = env.entropy.next_u128();
-            let open = move || {
-                let opened = open_store(&config, io, metrics, fresh)?;
-                ramdisk::advise(&config.directories);
-                Ok(opened)
+    pub fn start(config: WorkerConfig, env: Env) -> BoxFuture<'static, Result<Worker, WorkerError>> {
+        Box::pin(async move {
+            let setup = |error: rpc::Error| WorkerError::Layout { why: types::sentence(&error) };
+            let token = WorkerToken::load(&config.key_file).map_err(setup)?;
+            let metrics = Arc::new(Metrics::default());
+            let (store, identity) = {
+                let (config, io, metrics) = (config.clone(), Arc::clone(&env.io), Arc::clone(&metrics));
+                let fresh = env.entropy.next_u128();
+                let open = move || {
+                    let opened = open_store(&config, io, metrics, fresh)?;
+                    ramdisk::advise(&config.directories);
+                    Ok(opened)
+                };
+                tokio::task::spawn_blocking(open).await.map_err(|_| WorkerError::Stopping)?.map_err(no_directory)?
             };
-            tokio::task::spawn_blocking(open).await.map_err(|_| WorkerError::Stopping)?.map_err(no_directory)?
-        };
-        std::fs::create_dir_all(&config.work_dir)
-            .map_err(|error| no_directory(WorkerError::disk("make", &config.work_dir, error)))?;
-        let channels = Channels::open(&config.work_dir.join("channels")).map_err(setup)?;
-        let server_config = ServerConfig {
-            name: "GooseFS worker RPC".to_owned(),
-            hint: format!("The web pages are on port {}.", config.web_addr.port()),
-            threads: config.rpc_threads.max(1),
-            blocking_threads: DISK_THREADS,
-            ..ServerConfig::default()
-        };
-        let server = Server::bind(&config.rpc_addr.to_string(), server_config).map_err(|error| {
-            let why = types::sentence(&error);
-            WorkerError::Layout { why: format!("{why}; see goosefs.worker.bind.host and goosefs.worker.rpc.port") }
-        })?;
-        let web_listener = tokio::net::TcpListener::bind(config.web_addr).await.map_err(|error| {
-            let address = config.web_addr;
-            WorkerError::Layout {
+            std::fs::create_dir_all(&config.work_dir)
+                .map_err(|error| no_directory(WorkerError::disk("make", &config.work_dir, error)))?;
+            let channels = Channels::open(&config.work_dir.join("channels")).map_err(setup)?;
+            let server_config = ServerConfig {
+                name: "GooseFS worker RPC".to_owned(),
+                hint: format!("The web pages are on port {}.", config.web_addr.port()),
+                threads: config.rpc_threads.max(1),
+                blocking_threads: DISK_THREADS,
+                ..ServerConfig::default()
+            };
+            let server = Server::bind(&config.rpc_addr.to_string(), server_config).map_err(|error| {
+                let why = types::sentence(&error);
+                WorkerError::Layout { why: format!("{why}; see goosefs.worker.bind.host and goosefs.worker.rpc.port") }
+            })?;
+            let web_listener = tokio::net::TcpListener::bind(config.web_addr).await.map_err(|error| {
+                let address = config.web_addr;
+                WorkerError::Layout {
+                    why: format!(
+                        "cannot listen on {address} for web pages: {error}; set goosefs.worker.web.bind.host to an address \
+                         of this host and goosefs.worker.web.port to a free port"
+                    ),
+                }
+            })?;
+            let unknown = |error| WorkerError::Disk {
+                verb: "look up the address of",
+                path: "the web listener".into(),
+                source: Arc::new(error),
+            };
+            let web_addr = web_listener.local_addr().map_err(unknown)?;
+
+            let desk = LoanDesk::bind(config.domain_socket.as_deref()).map_err(|error| WorkerError::Layout {
                 why: format!(
-                    "cannot listen on {address} for web pages: {error}; set goosefs.worker.web.bind.host to an address \
-                     of this host and goosefs.worker.web.port to a free port"
+                    "cannot listen for clients of this host: {error}; set goosefs.worker.data.server.domain.socket.address to a \
+                     path of at most 100 bytes in a directory that this worker may write, or leave it out"
                 ),
-            }
-        })?;
-        let unknown = |error| WorkerError::Disk {
-            verb: "look up the address of",
-            path: "the web listener".into(),
-            source: Arc::new(error),
-        };
-        let web_addr = web_listener.local_addr().map_err(unknown)?;
+            })?;
 
-        let desk = LoanDesk::bind(config.domain_socket.as_deref()).map_err(|error| WorkerError::Layout {
-            why: format!(
-                "cannot listen for clients of this host: {error}; set goosefs.worker.data.server.domain.socket.address to a \
-                 path of at most 100 bytes in a directory that this worker may write, or leave it out"
-            ),
-        })?;
-
-        let tcp = Tcp::new(config.master_timeout);
-        let (dial, config): (Arc<dyn Dial>, _) = match config.zookeeper.clone() {
-            Some(zookeeper) => {
-                (Arc::new(Discovery::new(zookeeper, tcp)), WorkerConfig { masters: Discovery::slots(), ..config })
-            }
-            None => (Arc::new(tcp), config),
-        };
-        let ways = Transports {
-            token: Arc::new(token),
-            dial,
-            opens: Arc::new(open_described),
-            peers: Arc::new(Sockets::new(config.nosasl)),
-            clock: Arc::clone(&env.clock),
-            entropy: Arc::clone(&env.entropy),
-        };
-        let parts = Assembly::new(config.clone(), ways, store.clone(), identity, Arc::clone(&metrics));
-        let server = serve(server, desk, &config, Arc::clone(&parts.service), channels, &env).map_err(setup)?;
-        info!(rpc = %server.local_addr(), web = %web_addr, blocks = store.block_count(), "worker started");
-
-        let (stop, stopped) = watch::channel(false);
-        let driver = parts.driver(server.local_addr().port(), web_addr.port());
-        let driver = tokio::spawn(driver.run(stopped.clone()));
-        let writes = &parts.service.writes;
-        let cleanup = Arc::clone(&writes.uploads).run_cleanup(Arc::clone(&writes.mounts), Arc::clone(&env.clock));
-        let _cleanup = AbortOnDropHandle::new(tokio::spawn(cleanup));
-        let Assembly { leader: link, fetcher, tasks, registered, .. } = parts;
-        let pages =
-            router(Web { store: store.clone(), metrics: Arc::clone(&metrics), registered: Arc::clone(&registered) });
-        let web = tokio::spawn(async move {
-            let mut stopped = stopped;
-            let end = async move {
-                let _ = stopped.wait_for(|stop| *stop).await;
+            let tcp = Tcp::new(config.master_timeout);
+            let (dial, config): (Arc<dyn Dial>, _) = match config.zookeeper.clone() {
+                Some(zookeeper) => {
+                    (Arc::new(Discovery::new(zookeeper, tcp)), WorkerConfig { masters: Discovery::slots(), ..config })
+                }
+                None => (Arc::new(tcp), config),
             };
-            if let Err(error) = axum::serve(web_listener, pages).with_graceful_shutdown(end).await {
-                warn!(%error, "web server failed");
-            }
-        });
-        Ok(Worker { server, web_addr, link, store, metrics, registered, tasks, fetcher, stop, driver, web, _cleanup })
+            let ways = Transports {
+                token: Arc::new(token),
+                dial,
+                opens: Arc::new(open_described),
+                peers: Arc::new(Sockets::new(config.nosasl)),
+                clock: Arc::clone(&env.clock),
+                entropy: Arc::clone(&env.entropy),
+            };
+            let parts = Assembly::new(config.clone(), ways, store.clone(), identity, Arc::clone(&metrics));
+            let server = serve(server, desk, &config, Arc::clone(&parts.service), channels, &env).map_err(setup)?;
+            info!(rpc = %server.local_addr(), web = %web_addr, blocks = store.block_count(), "worker started");
+
+            let (stop, stopped) = watch::channel(false);
+            let driver = parts.driver(server.local_addr().port(), web_addr.port());
+            let driver = tokio::spawn(driver.run(stopped.clone()));
+            let writes = &parts.service.writes;
+            let cleanup = Arc::clone(&writes.uploads).run_cleanup(Arc::clone(&writes.mounts), Arc::clone(&env.clock));
+            let _cleanup = AbortOnDropHandle::new(tokio::spawn(cleanup));
+            let Assembly { leader: link, fetcher, tasks, registered, .. } = parts;
+            let pages = router(Web {
+                store: store.clone(),
+                metrics: Arc::clone(&metrics),
+                registered: Arc::clone(&registered),
+            });
+            let web = tokio::spawn(async move {
+                let mut stopped = stopped;
+                let end = async move {
+                    let _ = stopped.wait_for(|stop| *stop).await;
+                };
+                if let Err(error) = axum::serve(web_listener, pages).with_graceful_shutdown(end).await {
+                    warn!(%error, "web server failed");
+                }
+            });
+            Ok(Worker {
+                server,
+                web_addr,
+                link,
+                store,
+                metrics,
+                registered,
+                tasks,
+                fetcher,
+                stop,
+                driver,
+                web,
+                _cleanup,
+            })
+        })
     }
 
     /// Where clients connect.

@@ -1,8 +1,8 @@
 //! Opens connections and classifies their errors.
 
 use crate::{Auth, ClientConfig, MasterTransport};
-use prost::Message;
-use proto::Unary;
+use bytes::Bytes;
+use futures::future::BoxFuture;
 use rpc::{AuthType, Connection, Frames, Identity};
 use std::future::Future;
 use std::sync::Arc;
@@ -64,23 +64,30 @@ impl Link {
         self.frames.as_ref().is_some_and(Frames::is_over)
     }
 
-    /// Where this method is asked by frames, and a master that went silent is found out without asking.
-    pub(crate) fn frames<M: Unary>(&self) -> Option<&Frames> {
-        self.frames.as_ref().filter(|frames| frames.has::<M>())
+    /// Returns the native connection if it serves `method`. It detects a silent master by itself.
+    pub(crate) fn native_for(&self, method: &str) -> Option<&Frames> {
+        self.frames.as_ref().filter(|frames| frames.has_method(method))
     }
 
-    /// Asks a method with one answer.
-    pub(crate) async fn ask<M: Unary>(&self, request: &M, until: Instant) -> Result<M::Answer, Status> {
-        match self.frames::<M>() {
-            Some(frames) => frames.call(request, until).await,
-            None => Box::pin(in_time(until, self.ask_without_frames(request))).await,
-        }
-    }
-
-    async fn ask_without_frames<M: Unary>(&self, request: &M) -> Result<M::Answer, Status> {
-        let Some(way) = &self.way else { return self.grpc().await?.ask(request.clone(), MAX_MESSAGE_BYTES).await };
-        let answer = way.ask(&self.address, M::PATH, request.encode_to_vec().into()).await?;
-        M::Answer::decode(answer).map_err(|error| rpc::status(ErrorKind::Internal, error.to_string()))
+    /// Makes one attempt at a unary call, over the native protocol if possible.
+    pub(crate) fn call_encoded(
+        &self,
+        method: &'static str,
+        request: Bytes,
+        until: Instant,
+    ) -> BoxFuture<'_, Result<Bytes, Status>> {
+        Box::pin(async move {
+            if let Some(native) = self.native_for(method) {
+                return native.call_encoded(method, &request, until).await;
+            }
+            let call = async {
+                match &self.way {
+                    Some(transport) => transport.ask(&self.address, method, request).await,
+                    None => self.grpc().await?.call_encoded(method, request, MAX_MESSAGE_BYTES).await,
+                }
+            };
+            in_time(until, call).await
+        })
     }
 
     /// For a generated client, for what is more than one answer.

@@ -3,9 +3,12 @@
 use crate::cluster::link::{self, Link, RETRIES, Service, kind_of};
 use crate::error::IN_ZOOKEEPER;
 use crate::{ClientConfig, Error, MasterTransport, Result};
+use bytes::Bytes;
 use election::{Directory, ZooKeeper};
+use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
+use prost::Message;
 use proto::Unary;
 use proto::grpc::version::{GetServiceVersionPRequest, ServiceType};
 use rpc::{AuthType, Identity, SystemEntropy};
@@ -72,13 +75,18 @@ impl Master {
         self.addresses(Instant::now() + self.patience()).await.map_err(|(why, _)| self.no_master(why))
     }
 
-    async fn addresses(&self, until: Instant) -> std::result::Result<Vec<(String, u16)>, Sought> {
-        let Some(directory) = &self.directory else { return Ok(self.config.masters.clone()) };
-        let members = match timeout_at(until, Box::pin(directory.members())).await {
-            Ok(members) => members.map_err(|error| (error.to_string(), error.kind()))?,
-            Err(_) => return Err(("ZooKeeper does not respond".to_owned(), ErrorKind::Unavailable)),
-        };
-        Ok(members.iter().map(|member| (member.host.trim_matches(['[', ']']).to_owned(), member.rpc_port)).collect())
+    fn addresses(&self, until: Instant) -> BoxFuture<'_, std::result::Result<Vec<(String, u16)>, Sought>> {
+        Box::pin(async move {
+            let Some(directory) = &self.directory else { return Ok(self.config.masters.clone()) };
+            let members = match timeout_at(until, directory.members()).await {
+                Ok(members) => members.map_err(|error| (error.to_string(), error.kind()))?,
+                Err(_) => return Err(("ZooKeeper does not respond".to_owned(), ErrorKind::Unavailable)),
+            };
+            Ok(members
+                .iter()
+                .map(|member| (member.host.trim_matches(['[', ']']).to_owned(), member.rpc_port))
+                .collect())
+        })
     }
 
     pub(crate) fn over(config: Arc<ClientConfig>, way: Arc<dyn MasterTransport>) -> Master {
@@ -120,17 +128,30 @@ impl Master {
         self.find_anew(Instant::now() + self.patience()).await.map(drop)
     }
 
-    /// Asks a method with one answer, again and elsewhere while that may help and the deadline allows. A mutation's request must
-    /// name its operation. Cancel-safe as far as the call is: a dropped mutation may have happened.
+    /// Calls a unary method on the leader, with retries and failover until the deadline. A mutation's request must carry
+    /// its operation id, and may still take effect if the future is dropped.
     pub(crate) async fn ask<M: Unary>(&self, verb: &'static str, subject: &str, request: M) -> Result<M::Answer> {
-        let request = &request;
-        let ask = |link: Arc<Link>, until| async move {
-            match link.frames::<M>() {
-                Some(frames) => frames.call(request, until).await,
-                None => Box::pin(watched(&link, link.ask(request, until))).await,
-            }
-        };
-        self.tries(verb, subject, ask).await
+        let response = self.call_encoded(verb, subject, M::PATH, request.encode_to_vec().into()).await?;
+        rpc::decode_response::<M>(response).map_err(|status| Error::refused(verb, subject, &status))
+    }
+
+    fn call_encoded<'a>(
+        &'a self,
+        verb: &'static str,
+        subject: &'a str,
+        method: &'static str,
+        request: Bytes,
+    ) -> BoxFuture<'a, Result<Bytes>> {
+        Box::pin(async move {
+            let request = &request;
+            let call = |link: Arc<Link>, until| async move {
+                match link.native_for(method) {
+                    Some(native) => native.call_encoded(method, request, until).await,
+                    None => Box::pin(watched(&link, link.call_encoded(method, request.clone(), until))).await,
+                }
+            };
+            self.tries(verb, subject, call).await
+        })
     }
 
     /// The same for what is more than one answer. `call` must send the same operation id every time.
@@ -158,8 +179,7 @@ impl Master {
                 Some(link) => link,
                 None => {
                     let until = give_up.unwrap_or_else(|| Instant::now() + self.patience());
-                    // Rare and large: it does not belong into every call.
-                    Box::pin(self.find_anew(until.min(deadline))).await?
+                    self.find_anew(until.min(deadline)).await?
                 }
             };
             let status = match call(link.clone(), deadline).await {
@@ -201,22 +221,24 @@ impl Master {
         self.current.lock().as_ref().filter(|link| !link.is_over()).cloned()
     }
 
-    async fn find_anew(&self, until: Instant) -> Result<Arc<Link>> {
-        let Ok(_alone) = timeout_at(until, self.searching.lock()).await else {
-            return Err(self.no_master("the search for the leader timed out".into()));
-        };
-        if let Some(link) = self.link() {
-            return Ok(link);
-        }
-        let link = match self.search(until).await {
-            Err(error @ Error::NoMaster { .. }) => match Box::pin(self.takeover_deadline()).await {
-                Some(until) => self.search(until).await?,
-                None => return Err(error),
-            },
-            found => found?,
-        };
-        *self.current.lock() = Some(link.clone());
-        Ok(link)
+    fn find_anew(&self, until: Instant) -> BoxFuture<'_, Result<Arc<Link>>> {
+        Box::pin(async move {
+            let Ok(_alone) = timeout_at(until, self.searching.lock()).await else {
+                return Err(self.no_master("the search for the leader timed out".into()));
+            };
+            if let Some(link) = self.link() {
+                return Ok(link);
+            }
+            let link = match self.search(until).await {
+                Err(error @ Error::NoMaster { .. }) => match Box::pin(self.takeover_deadline()).await {
+                    Some(until) => self.search(until).await?,
+                    None => return Err(error),
+                },
+                found => found?,
+            };
+            *self.current.lock() = Some(link.clone());
+            Ok(link)
+        })
     }
 
     /// Returns how long a new client waits for a failover in ZooKeeper mode. Registered masters show that its settings are
@@ -340,7 +362,7 @@ async fn ask_whether_it_leads(link: &Link, until: Instant) -> std::result::Resul
         service_type: Some(ServiceType::MetaMasterClientService.into()),
         allowed_on_standby_masters: Some(false),
     };
-    match link.ask(&request, until).await {
+    match link.call_encoded(GetServiceVersionPRequest::PATH, request.encode_to_vec().into(), until).await {
         Ok(_) => Ok(true),
         Err(status) if status.code() == Code::NotFound => Ok(false),
         Err(status) => Err(status),

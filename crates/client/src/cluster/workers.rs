@@ -5,6 +5,7 @@ use crate::cluster::master::Master;
 use crate::status::BlockStatus;
 use crate::transport::{ConnectionPool, PooledConnection};
 use crate::{ClientConfig, Error, Result, WorkerStatus};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use placement::{Member, Ring};
 use proto::grpc::block::GetWorkerInfoListPOptions;
@@ -201,23 +202,25 @@ impl Workers {
         }
     }
 
-    async fn ask(
-        &self,
-        master: &Master,
+    fn ask<'a>(
+        &'a self,
+        master: &'a Master,
         verb: &'static str,
-        subject: &str,
+        subject: &'a str,
         previous: Option<Arc<Live>>,
-    ) -> Result<Arc<Live>> {
-        let answer = master.ask("list", "workers", GetWorkerInfoListPOptions {}).await?;
-        let members = answer.worker_infos.into_iter().map(WorkerStatus::from_wire).collect::<Result<Vec<_>>>()?;
-        if members.is_empty() {
-            return Err(Error::NoWorker { verb, subject: subject.to_owned() });
-        }
-        let live = Arc::new(Live::new(members, previous.as_deref()));
-        let mut known = self.known.lock();
-        known.live = Some((live.clone(), Instant::now() + LIST_LIFETIME));
-        known.failed.retain(|id, _| live.get(*id).is_some());
-        Ok(live)
+    ) -> BoxFuture<'a, Result<Arc<Live>>> {
+        Box::pin(async move {
+            let answer = master.ask("list", "workers", GetWorkerInfoListPOptions {}).await?;
+            let members = answer.worker_infos.into_iter().map(WorkerStatus::from_wire).collect::<Result<Vec<_>>>()?;
+            if members.is_empty() {
+                return Err(Error::NoWorker { verb, subject: subject.to_owned() });
+            }
+            let live = Arc::new(Live::new(members, previous.as_deref()));
+            let mut known = self.known.lock();
+            known.live = Some((live.clone(), Instant::now() + LIST_LIFETIME));
+            known.failed.retain(|id, _| live.get(*id).is_some());
+            Ok(live)
+        })
     }
 
     pub(crate) fn has_failed(&self, id: WorkerId) -> bool {
@@ -314,24 +317,26 @@ impl Workers {
     pub(crate) async fn hangs(&self, worker: &WorkerStatus, patience: Duration) {
         for retry in 0.. {
             sleep(Backoff::new(GREETED_FOR, GREETED_MAX).delay(retry)).await;
-            // Boxed: whoever waits for a worker would carry it.
-            if !timeout(patience, Box::pin(self.greets(worker))).await.unwrap_or(false) {
+            if !timeout(patience, self.greets(worker)).await.unwrap_or(false) {
                 break;
             }
         }
         self.pass_over(worker, &Status::unavailable("the worker hangs"));
     }
 
-    async fn greets(&self, worker: &WorkerStatus) -> bool {
-        let greeted = self.known.lock().greeted.entry(worker.worker).or_default().clone();
-        // One asks, the others wait for the answer.
-        let mut greeted = greeted.lock().await;
-        if greeted.is_some_and(|at| at.elapsed() < GREETED_FOR) {
-            return true;
-        }
-        let greets = self.lines.greets(&link::address(&worker.host, worker.port), self.config.connect_timeout).await;
-        *greeted = greets.then(Instant::now);
-        greets
+    fn greets<'a>(&'a self, worker: &'a WorkerStatus) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let greeted = self.known.lock().greeted.entry(worker.worker).or_default().clone();
+            // One asks, the others wait for the answer.
+            let mut greeted = greeted.lock().await;
+            if greeted.is_some_and(|at| at.elapsed() < GREETED_FOR) {
+                return true;
+            }
+            let greets =
+                self.lines.greets(&link::address(&worker.host, worker.port), self.config.connect_timeout).await;
+            *greeted = greets.then(Instant::now);
+            greets
+        })
     }
 
     pub(crate) fn pass_over(&self, worker: &WorkerStatus, why: &Status) {

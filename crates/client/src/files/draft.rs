@@ -3,6 +3,7 @@
 use super::entry::blocks_without_locations;
 use super::{Entry, FileError, Files, Reason, Result};
 use crate::{Error, WriteOptions, Writer};
+use futures::future::BoxFuture;
 use proto::admin::{
     self as wire, AbortGenerationRequest, BeginGenerationRequest, CommitGenerationRequest, RenewGenerationRequest,
     SealGenerationRequest, begin_generation_request,
@@ -98,19 +99,21 @@ impl Files {
         Ok(Draft { files: self.clone(), entry, condition, writer, lease })
     }
 
-    async fn hold_lease(self, path: GfsPath, file: FileId, mut ended: oneshot::Receiver<()>) {
-        let is_abandoned = loop {
-            if let Ok(end) = timeout(RENEW_INTERVAL, &mut ended).await {
-                break end.is_err();
+    fn hold_lease(self, path: GfsPath, file: FileId, mut ended: oneshot::Receiver<()>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let is_abandoned = loop {
+                if let Ok(end) = timeout(RENEW_INTERVAL, &mut ended).await {
+                    break end.is_err();
+                }
+                let request = RenewGenerationRequest { file: file.to_wire() };
+                if let Err(error) = self.request_done("renew the write of", path.as_str(), request).await {
+                    tracing::debug!(%error, "lease renewal failed");
+                }
+            };
+            if is_abandoned && let Err(error) = self.abort_draft(&path, file).await {
+                tracing::warn!(%error, "the master discards the unfinished write when its lease expires");
             }
-            let request = RenewGenerationRequest { file: file.to_wire() };
-            if let Err(error) = self.request_done("renew the write of", path.as_str(), request).await {
-                tracing::debug!(%error, "lease renewal failed");
-            }
-        };
-        if is_abandoned && let Err(error) = self.abort_draft(&path, file).await {
-            tracing::warn!(%error, "the master discards the unfinished write when its lease expires");
-        }
+        })
     }
 
     async fn abort_draft(&self, path: &GfsPath, file: FileId) -> Result<()> {
@@ -149,7 +152,7 @@ impl Draft {
     /// Errors: as [`Files::begin`], and the under store's. After a timeout or a lost connection, or if the call is
     /// dropped, the file has either its old content or all of the new.
     pub async fn commit(mut self, options: Commit) -> Result<Entry> {
-        match Box::pin(self.publish(options)).await {
+        match self.publish(options).await {
             Ok(entry) => {
                 self.lease.send(()).ok();
                 Ok(entry)
@@ -170,20 +173,24 @@ impl Draft {
         Ok(())
     }
 
-    async fn publish(&mut self, options: Commit) -> Result<Entry> {
-        self.writer.send_rest().await?;
-        let (path, completion) = (self.entry.status.path.as_str(), Some(self.completion(&options)));
-        if self.writer.reaches_store() {
-            self.files.request_done("commit", path, SealGenerationRequest { completion: completion.clone() }).await?;
-        }
-        self.writer.finish_streams().await.map_err(|error| match (error.kind(), self.condition) {
-            (ErrorKind::AlreadyExists, Condition::Generation(_)) => FileError::new(Reason::ConditionFailed, error),
-            _ => error.into(),
-        })?;
-        let request = CommitGenerationRequest { operation: self.files.new_operation(), completion };
-        let response = self.files.fs.shared.master.ask("commit", path, request).await?;
-        FileError::check("commit", path, response.failure)?;
-        response.entry.map_or_else(|| Ok(self.superseded(options)), Entry::from_wire)
+    fn publish(&mut self, options: Commit) -> BoxFuture<'_, Result<Entry>> {
+        Box::pin(async move {
+            self.writer.send_rest().await?;
+            let (path, completion) = (self.entry.status.path.as_str(), Some(self.completion(&options)));
+            if self.writer.reaches_store() {
+                self.files
+                    .request_done("commit", path, SealGenerationRequest { completion: completion.clone() })
+                    .await?;
+            }
+            self.writer.finish_streams().await.map_err(|error| match (error.kind(), self.condition) {
+                (ErrorKind::AlreadyExists, Condition::Generation(_)) => FileError::new(Reason::ConditionFailed, error),
+                _ => error.into(),
+            })?;
+            let request = CommitGenerationRequest { operation: self.files.new_operation(), completion };
+            let response = self.files.fs.shared.master.ask("commit", path, request).await?;
+            FileError::check("commit", path, response.failure)?;
+            response.entry.map_or_else(|| Ok(self.superseded(options)), Entry::from_wire)
+        })
     }
 
     fn completion(&self, options: &Commit) -> wire::Completion {

@@ -6,6 +6,7 @@
 use super::make_directory::MakeDirectory;
 use super::remove::Remove;
 use crate::{Error, FileStatus, FileSystem, Result, WriteOptions, Writer};
+use futures::future::BoxFuture;
 use futures::stream::{self, Stream, StreamExt};
 use proto::admin::batch_item::Change;
 use proto::admin::{
@@ -14,7 +15,6 @@ use proto::admin::{
 use proto::convert;
 use proto::grpc::file::CompleteFilePRequest;
 use std::collections::HashMap;
-use std::pin::Pin;
 use tonic::{Code, Status};
 use types::{ErrorKind, GfsPath, OperationId, WriteType};
 
@@ -29,9 +29,9 @@ const REMOVE_AS_LISTED: Change =
 /// A path and its result in a batch operation.
 pub type ForPath<T> = (GfsPath, Result<T>);
 
-type Page<T> = Pin<Box<dyn Future<Output = Paged<T>> + Send>>;
+type Page<T> = BoxFuture<'static, Paged<T>>;
 /// One change by a request of its own.
-type Alone<T> = Pin<Box<dyn Future<Output = Result<T>> + Send>>;
+type Alone<T> = BoxFuture<'static, Result<T>>;
 
 /// What became of a page.
 struct Paged<T> {
@@ -242,129 +242,135 @@ impl FileSystem {
         Paged { each, is_over: false }
     }
 
-    async fn send(
+    fn send(
         &self,
         verb: &'static str,
         operation: OperationId,
         items: Vec<BatchItem>,
-    ) -> Result<Vec<BatchOutcome>> {
-        let subject = match &items[..] {
-            [only] => only.path.clone(),
-            [first, rest @ ..] => format!("{} and {} more", first.path, rest.len()),
-            [] => return Ok(Vec::new()),
-        };
-        let count = items.len();
-        let is_own = |id| (0..).take(count).any(|number| operation.of_item(number) == id);
-        let request = BatchRequest { operation: Some(convert::operation_id::to_admin(operation)), items };
-        Ok(self.ask_while_progressing(verb, &subject, request, is_own).await?.outcomes)
+    ) -> BoxFuture<'_, Result<Vec<BatchOutcome>>> {
+        Box::pin(async move {
+            let subject = match &items[..] {
+                [only] => only.path.clone(),
+                [first, rest @ ..] => format!("{} and {} more", first.path, rest.len()),
+                [] => return Ok(Vec::new()),
+            };
+            let count = items.len();
+            let is_own = |id| (0..).take(count).any(|number| operation.of_item(number) == id);
+            let request = BatchRequest { operation: Some(convert::operation_id::to_admin(operation)), items };
+            Ok(self.ask_while_progressing(verb, &subject, request, is_own).await?.outcomes)
+        })
     }
 
-    async fn create_page(&self, paths: Vec<GfsPath>, options: WriteOptions) -> Paged<Writer> {
-        // Files of a page mostly stand in few directories.
-        let mut of_directory: HashMap<Option<GfsPath>, WriteType> = HashMap::new();
-        let (mut asked, mut items, mut each) = (Vec::new(), Vec::new(), Vec::new());
-        for path in paths {
-            let directory = path.parent();
-            let write_type = match of_directory.get(&directory) {
-                Some(known) => *known,
-                None => match self.effective_write_type(&path, &options).await {
-                    Ok(write_type) => *of_directory.entry(directory).or_insert(write_type),
-                    Err(error) => {
-                        each.push((path, Err(error)));
-                        continue;
-                    }
-                },
-            };
-            let create = BatchCreateFile {
-                block_bytes: options.block_bytes.unwrap_or(self.config().block_bytes),
-                recursive: options.recursive,
-                mode: u32::from(options.mode.bits()),
-                write_type: convert::write_type::to_wire(Some(write_type)),
-            };
-            items.push(item(&path, Change::CreateFile(create)));
-            asked.push((path, write_type));
-        }
-        if asked.is_empty() {
-            return Paged { each, is_over: false };
-        }
-        let (paths, write_types): (Vec<GfsPath>, Vec<WriteType>) = asked.into_iter().unzip();
-        let made = |path: &GfsPath, outcome: BatchOutcome| {
-            let info = outcome.file.ok_or_else(|| Error::Message {
-                verb: "create",
-                subject: path.to_string(),
-                what: "the file status is missing".into(),
-            })?;
-            Ok(Made::Here(Box::new(FileStatus::from_wire(info)?)))
-        };
-        let alone = move |fs: FileSystem, path: GfsPath, operation| -> Alone<Made> {
-            Box::pin(async move { Ok(Made::Alone(Box::new(fs.create_as(&path, options, operation).await?))) })
-        };
-        let Paged { each: outcomes, is_over } = self.page("create", paths, items, made, alone).await;
-        let fs = self.clone();
-        let opened = stream::iter(outcomes.into_iter().zip(write_types)).map(move |((path, made), write_type)| {
-            let fs = fs.clone();
-            async move {
-                let opened = match made {
-                    Ok(Made::Here(status)) => fs.opened(*status, write_type).await,
-                    Ok(Made::Alone(writer)) => Ok(*writer),
-                    Err(error) => Err(error),
+    fn create_page(&self, paths: Vec<GfsPath>, options: WriteOptions) -> BoxFuture<'_, Paged<Writer>> {
+        Box::pin(async move {
+            // Files of a page mostly stand in few directories.
+            let mut of_directory: HashMap<Option<GfsPath>, WriteType> = HashMap::new();
+            let (mut asked, mut items, mut each) = (Vec::new(), Vec::new(), Vec::new());
+            for path in paths {
+                let directory = path.parent();
+                let write_type = match of_directory.get(&directory) {
+                    Some(known) => *known,
+                    None => match self.effective_write_type(&path, &options).await {
+                        Ok(write_type) => *of_directory.entry(directory).or_insert(write_type),
+                        Err(error) => {
+                            each.push((path, Err(error)));
+                            continue;
+                        }
+                    },
                 };
-                (path, opened)
+                let create = BatchCreateFile {
+                    block_bytes: options.block_bytes.unwrap_or(self.config().block_bytes),
+                    recursive: options.recursive,
+                    mode: u32::from(options.mode.bits()),
+                    write_type: convert::write_type::to_wire(Some(write_type)),
+                };
+                items.push(item(&path, Change::CreateFile(create)));
+                asked.push((path, write_type));
             }
-        });
-        each.extend(opened.buffered(AT_ONCE).collect::<Vec<_>>().await);
-        Paged { each, is_over }
+            if asked.is_empty() {
+                return Paged { each, is_over: false };
+            }
+            let (paths, write_types): (Vec<GfsPath>, Vec<WriteType>) = asked.into_iter().unzip();
+            let made = |path: &GfsPath, outcome: BatchOutcome| {
+                let info = outcome.file.ok_or_else(|| Error::Message {
+                    verb: "create",
+                    subject: path.to_string(),
+                    what: "the file status is missing".into(),
+                })?;
+                Ok(Made::Here(Box::new(FileStatus::from_wire(info)?)))
+            };
+            let alone = move |fs: FileSystem, path: GfsPath, operation| -> Alone<Made> {
+                Box::pin(async move { Ok(Made::Alone(Box::new(fs.create_as(&path, options, operation).await?))) })
+            };
+            let Paged { each: outcomes, is_over } = self.page("create", paths, items, made, alone).await;
+            let fs = self.clone();
+            let opened = stream::iter(outcomes.into_iter().zip(write_types)).map(move |((path, made), write_type)| {
+                let fs = fs.clone();
+                async move {
+                    let opened = match made {
+                        Ok(Made::Here(status)) => fs.opened(*status, write_type).await,
+                        Ok(Made::Alone(writer)) => Ok(*writer),
+                        Err(error) => Err(error),
+                    };
+                    (path, opened)
+                }
+            });
+            each.extend(opened.buffered(AT_ONCE).collect::<Vec<_>>().await);
+            Paged { each, is_over }
+        })
     }
 
     /// Completes files nothing was written to: those that are only cached together, the others one by one.
-    async fn close_empty(&self, made: Vec<ForPath<Writer>>) -> Vec<ForPath<()>> {
-        let mut ends: Vec<ForPath<()>> = Vec::with_capacity(made.len());
-        let (mut cached, mut items, mut stored) = (Vec::new(), Vec::new(), Vec::new());
-        for (path, made) in made {
-            let place = ends.len();
-            match made {
-                Ok(writer) if writer.write_type().is_through() => stored.push((place, writer)),
-                Ok(writer) => {
-                    let complete = BatchCompleteFile {
-                        file: writer.file().to_wire(),
-                        length: 0,
-                        persist_wait_ms: writer.persist_wait_ms(),
-                        crc_type: Some(writer.checksum().0),
-                        crc_value: writer.checksum().1,
-                    };
-                    items.push(item(&path, Change::CompleteFile(complete)));
-                    cached.push((place, writer));
+    fn close_empty(&self, made: Vec<ForPath<Writer>>) -> BoxFuture<'_, Vec<ForPath<()>>> {
+        Box::pin(async move {
+            let mut ends: Vec<ForPath<()>> = Vec::with_capacity(made.len());
+            let (mut cached, mut items, mut stored) = (Vec::new(), Vec::new(), Vec::new());
+            for (path, made) in made {
+                let place = ends.len();
+                match made {
+                    Ok(writer) if writer.write_type().is_through() => stored.push((place, writer)),
+                    Ok(writer) => {
+                        let complete = BatchCompleteFile {
+                            file: writer.file().to_wire(),
+                            length: 0,
+                            persist_wait_ms: writer.persist_wait_ms(),
+                            crc_type: Some(writer.checksum().0),
+                            crc_value: writer.checksum().1,
+                        };
+                        items.push(item(&path, Change::CompleteFile(complete)));
+                        cached.push((place, writer));
+                    }
+                    Err(error) => {
+                        ends.push((path, Err(error)));
+                        continue;
+                    }
                 }
-                Err(error) => {
-                    ends.push((path, Err(error)));
-                    continue;
+                ends.push((path, Ok(())));
+            }
+            let closed = stream::iter(stored).map(|(place, writer)| async move { (place, writer.close().await) });
+            for (place, closed) in closed.buffered(AT_ONCE).collect::<Vec<_>>().await {
+                ends[place].1 = closed;
+            }
+            let paths = cached.iter().map(|(place, _)| ends[*place].0.clone()).collect();
+            let completions =
+                cached.iter().map(|(_, writer)| (writer.path().clone(), writer.completion(self.operation_id())));
+            let completions: HashMap<GfsPath, CompleteFilePRequest> = completions.collect();
+            let alone = move |fs: FileSystem, path: GfsPath, operation| -> Alone<()> {
+                let mut completion = completions[&path].clone();
+                if let Some(options) = &mut completion.options {
+                    options.common_options = super::mutation_as(operation);
+                }
+                Box::pin(async move { fs.complete(&path, completion).await })
+            };
+            let completed = self.page("complete", paths, items, |_, _| Ok(()), alone).await.each;
+            for ((place, mut writer), (_, completed)) in cached.into_iter().zip(completed) {
+                if let Err(error) = completed {
+                    writer.take_back_after(&error).await;
+                    ends[place].1 = Err(error);
                 }
             }
-            ends.push((path, Ok(())));
-        }
-        let closed = stream::iter(stored).map(|(place, writer)| async move { (place, writer.close().await) });
-        for (place, closed) in closed.buffered(AT_ONCE).collect::<Vec<_>>().await {
-            ends[place].1 = closed;
-        }
-        let paths = cached.iter().map(|(place, _)| ends[*place].0.clone()).collect();
-        let completions =
-            cached.iter().map(|(_, writer)| (writer.path().clone(), writer.completion(self.operation_id())));
-        let completions: HashMap<GfsPath, CompleteFilePRequest> = completions.collect();
-        let alone = move |fs: FileSystem, path: GfsPath, operation| -> Alone<()> {
-            let mut completion = completions[&path].clone();
-            if let Some(options) = &mut completion.options {
-                options.common_options = super::mutation_as(operation);
-            }
-            Box::pin(async move { fs.complete(&path, completion).await })
-        };
-        let completed = self.page("complete", paths, items, |_, _| Ok(()), alone).await.each;
-        for ((place, mut writer), (_, completed)) in cached.into_iter().zip(completed) {
-            if let Err(error) = completed {
-                writer.take_back_after(&error).await;
-                ends[place].1 = Err(error);
-            }
-        }
-        ends
+            ends
+        })
     }
 }
 

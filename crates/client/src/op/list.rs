@@ -3,7 +3,8 @@
 use super::status::Freshness;
 use crate::cluster::link::{MAX_MESSAGE_BYTES, Service};
 use crate::{Error, FileStatus, FileSystem, Result};
-use futures::stream::{self, Stream, StreamExt, TryStreamExt};
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use proto::grpc::file::file_system_master_client_service_client::FileSystemMasterClientServiceClient;
 use proto::grpc::file::{ListStatusPOptions, ListStatusPRequest};
 use types::GfsPath;
@@ -34,30 +35,40 @@ impl FileSystem {
         path: &GfsPath,
         freshness: Freshness,
     ) -> Result<impl Stream<Item = Result<FileStatus>> + Send + use<>> {
-        const VERB: &str = "list";
-        let request = ListStatusPRequest {
-            path: Some(path.to_string()),
-            options: Some(list_options(freshness)),
-            request_id: None,
-        };
-        // The first message belongs to the call: an error before it is one that another try may mend.
-        let call = |service| {
-            let request = request.clone();
-            async move {
-                let mut messages = stub(service).list_status(request).await?.into_inner();
-                let first = messages.message().await?;
-                Ok((first, messages))
-            }
-        };
-        let (first, rest) = self.shared.master.call(VERB, path.as_str(), call).await?;
-        let (subject, directory, shared) = (path.to_string(), path.clone(), self.shared.clone());
-        let messages = stream::iter(first.map(Ok)).chain(rest);
-        let entries = messages
-            .map_err(move |status| Error::refused(VERB, &subject, &status))
-            .map_ok(|message| stream::iter(message.file_infos).map(FileStatus::from_wire))
-            .try_flatten()
-            .inspect_ok(move |entry| shared.next_files.list(&directory, entry));
-        Ok(entries)
+        self.open_listing(path, freshness).await
+    }
+
+    fn open_listing<'a>(
+        &'a self,
+        path: &'a GfsPath,
+        freshness: Freshness,
+    ) -> BoxFuture<'a, Result<BoxStream<'static, Result<FileStatus>>>> {
+        Box::pin(async move {
+            const VERB: &str = "list";
+            let request = ListStatusPRequest {
+                path: Some(path.to_string()),
+                options: Some(list_options(freshness)),
+                request_id: None,
+            };
+            // The first message belongs to the call: an error before it is one that another try may mend.
+            let call = |service| {
+                let request = request.clone();
+                async move {
+                    let mut messages = stub(service).list_status(request).await?.into_inner();
+                    let first = messages.message().await?;
+                    Ok((first, messages))
+                }
+            };
+            let (first, rest) = self.shared.master.call(VERB, path.as_str(), call).await?;
+            let (subject, directory, shared) = (path.to_string(), path.clone(), self.shared.clone());
+            let messages = stream::iter(first.map(Ok)).chain(rest);
+            let entries = messages
+                .map_err(move |status| Error::refused(VERB, &subject, &status))
+                .map_ok(|message| stream::iter(message.file_infos).map(FileStatus::from_wire))
+                .try_flatten()
+                .inspect_ok(move |entry| shared.next_files.list(&directory, entry));
+            Ok(entries.boxed())
+        })
     }
 
     /// Makes the master load the under store's listing of `path` without returning the entries. For a file, loads its

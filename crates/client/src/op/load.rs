@@ -4,6 +4,7 @@ use crate::cluster::link::kind_of;
 use crate::cluster::workers::Live;
 use crate::status::BlockStatus;
 use crate::{Error, FileStatus, FileSystem, Result, WorkerStatus, read, transport};
+use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use proto::admin::HeldBlock;
 use std::borrow::Cow;
@@ -73,14 +74,21 @@ impl FileSystem {
         Ok(held)
     }
 
-    pub(crate) async fn held_at(&self, worker: &WorkerStatus, blocks: &[BlockId]) -> Vec<(BlockId, Held)> {
-        let asked = self.shared.workers.call(worker, |service| transport::held_blocks(service, blocks));
-        let answer = asked.await.unwrap_or_else(|status| {
-            tracing::debug!(worker = %worker.worker, why = status.message(), "cannot query the worker's blocks");
-            Vec::new()
-        });
-        let held = |held: HeldBlock| Held { worker: worker.worker, bytes: held.resident_bytes, tier: held.tier_alias };
-        answer.into_iter().map(|(block, here)| (block, held(here))).collect()
+    pub(crate) fn held_at<'a>(
+        &'a self,
+        worker: &'a WorkerStatus,
+        blocks: &'a [BlockId],
+    ) -> BoxFuture<'a, Vec<(BlockId, Held)>> {
+        Box::pin(async move {
+            let asked = self.shared.workers.call(worker, |service| transport::held_blocks(service, blocks));
+            let answer = asked.await.unwrap_or_else(|status| {
+                tracing::debug!(worker = %worker.worker, why = status.message(), "cannot query the worker's blocks");
+                Vec::new()
+            });
+            let held =
+                |held: HeldBlock| Held { worker: worker.worker, bytes: held.resident_bytes, tier: held.tier_alias };
+            answer.into_iter().map(|(block, here)| (block, held(here))).collect()
+        })
     }
 
     /// `block` with its locations replaced by what workers say, if the settings want that.
@@ -149,31 +157,33 @@ impl FileSystem {
         Ok(file.blocks.iter().filter_map(place).collect())
     }
 
-    async fn load_block(&self, file: &FileStatus, index: usize, live: &Live) -> Result<Loaded> {
-        let block = &file.blocks[index];
-        let refused = |message: String| Error::Refused {
-            verb: "load",
-            subject: format!("{} ({})", file.path, block.block),
-            kind: ErrorKind::Precondition,
-            message,
-        };
-        let store = read::store_options(file, index, file.cacheable)
-            .ok_or_else(|| refused("the file has no copy in an under store to load from".into()))?;
-        let mut error = Error::NoWorker { verb: "load", subject: file.path.to_string() };
-        let workers = &self.shared.workers;
-        for worker in live.sources(block, self.config().read_workers.max(1), |id| workers.has_failed(id)) {
-            workers.note_try(&worker);
-            let fetch = |service| transport::sync_cache(service, block.block, block.length, store.clone());
-            match workers.call(&worker, fetch).await {
-                Ok(true) => {
-                    workers.note_in_time(&worker);
-                    return Ok(Loaded { block: block.block, bytes: block.length });
+    fn load_block<'a>(&'a self, file: &'a FileStatus, index: usize, live: &'a Live) -> BoxFuture<'a, Result<Loaded>> {
+        Box::pin(async move {
+            let block = &file.blocks[index];
+            let refused = |message: String| Error::Refused {
+                verb: "load",
+                subject: format!("{} ({})", file.path, block.block),
+                kind: ErrorKind::Precondition,
+                message,
+            };
+            let store = read::store_options(file, index, file.cacheable)
+                .ok_or_else(|| refused("the file has no copy in an under store to load from".into()))?;
+            let mut error = Error::NoWorker { verb: "load", subject: file.path.to_string() };
+            let workers = &self.shared.workers;
+            for worker in live.sources(block, self.config().read_workers.max(1), |id| workers.has_failed(id)) {
+                workers.note_try(&worker);
+                let fetch = |service| transport::sync_cache(service, block.block, block.length, store.clone());
+                match workers.call(&worker, fetch).await {
+                    Ok(true) => {
+                        workers.note_in_time(&worker);
+                        return Ok(Loaded { block: block.block, bytes: block.length });
+                    }
+                    Ok(false) => error = refused(format!("worker {}:{} could not cache it", worker.host, worker.port)),
+                    Err(status) => error = load_failed(file, block.block, &worker, &status),
                 }
-                Ok(false) => error = refused(format!("worker {}:{} could not cache it", worker.host, worker.port)),
-                Err(status) => error = load_failed(file, block.block, &worker, &status),
             }
-        }
-        Err(error)
+            Err(error)
+        })
     }
 }
 

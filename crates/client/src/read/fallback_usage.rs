@@ -4,6 +4,7 @@
 
 use crate::file_system::Shared;
 use crate::{FileSystem, Result};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use proto::admin::ReportFallbackRequest;
 use proto::convert::{operation_id, usage};
@@ -65,21 +66,23 @@ impl FileSystem {
     /// The client does this every two seconds; call it before the process exits to include the last reads. It returns
     /// within a second, and at once if there is nothing to report. After a failure the counts are kept.
     pub async fn report_fallback_reads(&self) {
-        if let Ok(Err(error)) = tokio::time::timeout(REPORT_TIMEOUT, Box::pin(self.send_fallback_usage())).await {
+        if let Ok(Err(error)) = tokio::time::timeout(REPORT_TIMEOUT, self.send_fallback_usage()).await {
             tracing::debug!(%error, "cannot report fallback reads");
         }
     }
 
-    async fn send_fallback_usage(&self) -> Result<()> {
-        let usage = &self.shared.fallbacks.usage;
-        let mut unacknowledged = usage.unacknowledged.lock().await;
-        // At most an earlier report and a new one.
-        for _ in 0..2 {
-            let Some(request) = unacknowledged.take().or_else(|| usage.take(self)) else { break };
-            *unacknowledged = Some(request.clone());
-            self.shared.master.ask("report", "fallback reads", request).await?;
-            *unacknowledged = None;
-        }
-        Ok(())
+    fn send_fallback_usage(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let usage = &self.shared.fallbacks.usage;
+            let mut unacknowledged = usage.unacknowledged.lock().await;
+            // At most an earlier report and a new one.
+            for _ in 0..2 {
+                let Some(request) = unacknowledged.take().or_else(|| usage.take(self)) else { break };
+                *unacknowledged = Some(request.clone());
+                self.shared.master.ask("report", "fallback reads", request).await?;
+                *unacknowledged = None;
+            }
+            Ok(())
+        })
     }
 }

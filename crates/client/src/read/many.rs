@@ -5,6 +5,7 @@ use crate::op::batch::ForPath;
 use crate::op::status::Freshness;
 use crate::{FileStatus, FileSystem, Reader, Result};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::{self, Stream, StreamExt};
 use proto::grpc::file::GetStatusBatchPRequest;
 use std::collections::HashMap;
@@ -57,40 +58,45 @@ impl FileSystem {
     }
 }
 
-async fn page(fs: FileSystem, paths: Vec<GfsPath>) -> Vec<ForPath<Bytes>> {
-    let mut known = match fs.statuses(&paths).await {
-        Ok(known) => known,
-        Err(error) => {
-            tracing::debug!(%error, "batch lookup failed; looking up files individually");
-            HashMap::new()
-        }
-    };
-    let open = |path: &GfsPath| {
-        let (fs, path, status) = (fs.clone(), path.clone(), known.remove(path));
-        async move {
-            match status {
-                Some(status) => fs.open_status(status),
-                // Why not is the answer to its own question.
-                None => fs.open(&path).await,
+fn page(fs: FileSystem, paths: Vec<GfsPath>) -> BoxFuture<'static, Vec<ForPath<Bytes>>> {
+    Box::pin(async move {
+        let mut known = match fs.statuses(&paths).await {
+            Ok(known) => known,
+            Err(error) => {
+                tracing::debug!(%error, "batch lookup failed; looking up files individually");
+                HashMap::new()
             }
-        }
-    };
-    let opening: Vec<_> = paths.iter().map(open).collect();
-    let readers: Vec<Result<Reader>> = stream::iter(opening).buffered(OPENED_AT_ONCE).collect().await;
-    let parts: Vec<Part> =
-        readers.iter().flatten().map(|file| Part { reader: file.current(), range: 0..file.status().length }).collect();
-    let mut came = read_parts(&fs, &parts).await.into_iter();
-    drop(parts);
-    let content = |reader: Result<Reader>| reader.and_then(|_| came.next().expect("one for each part"));
-    let refreshed = |(path, content): ForPath<Bytes>| async {
-        let content = match content {
-            Err(error) if error.is_stale() => Box::pin(read_again(&fs, &path)).await,
-            content => content,
         };
-        (path, content)
-    };
-    let contents: Vec<_> = paths.into_iter().zip(readers.into_iter().map(content)).map(refreshed).collect();
-    stream::iter(contents).buffered(OPENED_AT_ONCE).collect().await
+        let open = |path: &GfsPath| {
+            let (fs, path, status) = (fs.clone(), path.clone(), known.remove(path));
+            async move {
+                match status {
+                    Some(status) => fs.open_status(status),
+                    // Why not is the answer to its own question.
+                    None => fs.open(&path).await,
+                }
+            }
+        };
+        let opening: Vec<_> = paths.iter().map(open).collect();
+        let readers: Vec<Result<Reader>> = stream::iter(opening).buffered(OPENED_AT_ONCE).collect().await;
+        let parts: Vec<Part> = readers
+            .iter()
+            .flatten()
+            .map(|file| Part { reader: file.current(), range: 0..file.status().length })
+            .collect();
+        let mut came = read_parts(&fs, &parts).await.into_iter();
+        drop(parts);
+        let content = |reader: Result<Reader>| reader.and_then(|_| came.next().expect("one for each part"));
+        let refreshed = |(path, content): ForPath<Bytes>| async {
+            let content = match content {
+                Err(error) if error.is_stale() => Box::pin(read_again(&fs, &path)).await,
+                content => content,
+            };
+            (path, content)
+        };
+        let contents: Vec<_> = paths.into_iter().zip(readers.into_iter().map(content)).map(refreshed).collect();
+        stream::iter(contents).buffered(OPENED_AT_ONCE).collect().await
+    })
 }
 
 /// Reads the current version of a file whose object was overwritten.

@@ -8,6 +8,7 @@ use super::{First, Generation, Recovery};
 use crate::transport::{FdLease, TOGETHER_BYTES};
 use crate::{Error, Result, WorkerStatus};
 use bytes::{Bytes, BytesMut};
+use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -44,110 +45,114 @@ impl Generation {
     }
 
     /// See [`Reader::read_ranges`].
-    pub(super) async fn read_ranges(&self, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
-        let length = self.status.length;
-        if let Some(past) = ranges.iter().find(|range| range.start > length) {
-            return Err(Error::OutOfRange { path: self.status.path.to_string(), offset: past.start, length });
-        }
-        let ranges: Vec<Range<u64>> = ranges.iter().map(|range| range.start..range.end.min(length)).collect();
-        let merged = plan::merged(&ranges, GAP_BYTES, TOGETHER_BYTES);
-        let parts: Vec<Part> = merged.iter().map(|range| Part { reader: self, range: range.clone() }).collect();
-        let came: Vec<Bytes> = read_parts(&self.fs, &parts).await.into_iter().collect::<Result<_>>()?;
-        let cut = |range: &Range<u64>| {
-            if range.is_empty() {
-                return Bytes::new();
+    pub(super) fn read_ranges<'a>(&'a self, ranges: &'a [Range<u64>]) -> BoxFuture<'a, Result<Vec<Bytes>>> {
+        Box::pin(async move {
+            let length = self.status.length;
+            if let Some(past) = ranges.iter().find(|range| range.start > length) {
+                return Err(Error::OutOfRange { path: self.status.path.to_string(), offset: past.start, length });
             }
-            let at = merged.partition_point(|part| part.end <= range.start);
-            let within = |offset: u64| usize::try_from(offset - merged[at].start).expect("it is in memory");
-            came[at].slice(within(range.start)..within(range.end))
-        };
-        Ok(ranges.iter().map(cut).collect())
+            let ranges: Vec<Range<u64>> = ranges.iter().map(|range| range.start..range.end.min(length)).collect();
+            let merged = plan::merged(&ranges, GAP_BYTES, TOGETHER_BYTES);
+            let parts: Vec<Part> = merged.iter().map(|range| Part { reader: self, range: range.clone() }).collect();
+            let came: Vec<Bytes> = read_parts(&self.fs, &parts).await.into_iter().collect::<Result<_>>()?;
+            let cut = |range: &Range<u64>| {
+                if range.is_empty() {
+                    return Bytes::new();
+                }
+                let at = merged.partition_point(|part| part.end <= range.start);
+                let within = |offset: u64| usize::try_from(offset - merged[at].start).expect("it is in memory");
+                came[at].slice(within(range.start)..within(range.end))
+            };
+            Ok(ranges.iter().map(cut).collect())
+        })
     }
 
     /// One positioned part, from whichever worker delivers it, or from the store.
-    pub(super) async fn fetch(&self, fetch: Fetch) -> Result<Vec<Bytes>> {
-        let (mut parts, mut left, mut is_last_try) = (Vec::new(), fetch, false);
-        let sources = self.sources(&fetch).await;
-        let began = Instant::now();
-        let (mut others, mut open) = match sources {
-            Ok(mut others) => {
-                let open = self.open_stream(left, None, &mut others, None).await;
-                (others, open)
-            }
-            Err(failure) => (VecDeque::new(), Err(failure)),
-        };
-        let first = open.as_ref().ok().map(|from| from.worker.worker);
-        let mut pace = Throughput::default();
-        while left.length > 0 {
-            let (range, asked) = (self.range_of(&left), Instant::now());
-            let past = match open {
-                Ok(mut from) => match self.next_of(&mut from, &mut others, range, None).await {
-                    First::Worker(Ok(Some(data))) => {
-                        pace.note(left.advance(&data), asked.elapsed());
-                        parts.push(data);
-                        let overtaken = match pace.seems_slow().filter(|_| left.length >= TRIAL_BYTES) {
-                            Some(slow) => self.overtake(&from.worker, slow, &mut left, &mut parts).await?,
-                            None => false,
-                        };
-                        open = if overtaken {
-                            if left.length == 0 {
-                                return Ok(parts);
-                            }
-                            others.push_front(from.worker);
-                            self.open_stream(left, None, &mut others, None).await
-                        } else {
-                            Ok(from)
-                        };
-                        continue;
-                    }
-                    First::Worker(failed) => {
-                        let (status, error) = match failed {
-                            Err(status) => {
-                                let error = Error::refused("read", self.status.path.as_str(), &status);
-                                if !parts.is_empty() && rpc::is_void(&status) {
-                                    return Err(error);
-                                }
-                                (status, error)
-                            }
-                            Ok(_) => {
-                                let short = self.short(left.length);
-                                (Status::data_loss(short.to_string()), short)
-                            }
-                        };
-                        self.fs.shared.workers.note_failure(&from.worker, from.stream.connection(), &status);
-                        open = self.open_stream(left, None, &mut others, Some(error)).await;
-                        continue;
-                    }
-                    First::Store(past) => past,
-                },
-                Err(failure) => match Box::pin(self.go_on(range, None, failure, &mut is_last_try)).await? {
-                    Recovery::Store(past) => past,
-                    Recovery::Worker(from, behind) => {
-                        (others, open) = (behind, Ok(from));
-                        continue;
-                    }
-                },
-            };
-            let Err(error) = self.take_past(past, &mut left, &mut parts).await else { return Ok(parts) };
-            if matches!(&error, Error::Store { source, .. } if source.is_damaged()) {
-                return Err(error);
-            }
-            // The workers have the rest, also those that are passed over: the store is no better.
-            open = match self.candidates(&left).await {
-                Ok(found) => {
-                    others = found.into();
-                    self.open_stream(left, None, &mut others, Some(error)).await
+    pub(super) fn fetch(&self, fetch: Fetch) -> BoxFuture<'_, Result<Vec<Bytes>>> {
+        Box::pin(async move {
+            let (mut parts, mut left, mut is_last_try) = (Vec::new(), fetch, false);
+            let sources = self.sources(&fetch).await;
+            let began = Instant::now();
+            let (mut others, mut open) = match sources {
+                Ok(mut others) => {
+                    let open = self.open_stream(left, None, &mut others, None).await;
+                    (others, open)
                 }
-                Err(_) => Err(error),
+                Err(failure) => (VecDeque::new(), Err(failure)),
             };
-        }
-        if let Ok(from) = open {
-            from.stream.loan().into_iter().for_each(|loan| self.keep(loan));
-            if Some(from.worker.worker) == first {
-                self.fs.note_wait(self.status.mount_id, &from.worker, fetch.length, began.elapsed());
+            let first = open.as_ref().ok().map(|from| from.worker.worker);
+            let mut pace = Throughput::default();
+            while left.length > 0 {
+                let (range, asked) = (self.range_of(&left), Instant::now());
+                let past = match open {
+                    Ok(mut from) => match self.next_of(&mut from, &mut others, range, None).await {
+                        First::Worker(Ok(Some(data))) => {
+                            pace.note(left.advance(&data), asked.elapsed());
+                            parts.push(data);
+                            let overtaken = match pace.seems_slow().filter(|_| left.length >= TRIAL_BYTES) {
+                                Some(slow) => self.overtake(&from.worker, slow, &mut left, &mut parts).await?,
+                                None => false,
+                            };
+                            open = if overtaken {
+                                if left.length == 0 {
+                                    return Ok(parts);
+                                }
+                                others.push_front(from.worker);
+                                self.open_stream(left, None, &mut others, None).await
+                            } else {
+                                Ok(from)
+                            };
+                            continue;
+                        }
+                        First::Worker(failed) => {
+                            let (status, error) = match failed {
+                                Err(status) => {
+                                    let error = Error::refused("read", self.status.path.as_str(), &status);
+                                    if !parts.is_empty() && rpc::is_void(&status) {
+                                        return Err(error);
+                                    }
+                                    (status, error)
+                                }
+                                Ok(_) => {
+                                    let short = self.short(left.length);
+                                    (Status::data_loss(short.to_string()), short)
+                                }
+                            };
+                            self.fs.shared.workers.note_failure(&from.worker, from.stream.connection(), &status);
+                            open = self.open_stream(left, None, &mut others, Some(error)).await;
+                            continue;
+                        }
+                        First::Store(past) => past,
+                    },
+                    Err(failure) => match Box::pin(self.go_on(range, None, failure, &mut is_last_try)).await? {
+                        Recovery::Store(past) => past,
+                        Recovery::Worker(from, behind) => {
+                            (others, open) = (behind, Ok(from));
+                            continue;
+                        }
+                    },
+                };
+                let Err(error) = self.take_past(past, &mut left, &mut parts).await else { return Ok(parts) };
+                if matches!(&error, Error::Store { source, .. } if source.is_damaged()) {
+                    return Err(error);
+                }
+                // The workers have the rest, also those that are passed over: the store is no better.
+                open = match self.candidates(&left).await {
+                    Ok(found) => {
+                        others = found.into();
+                        self.open_stream(left, None, &mut others, Some(error)).await
+                    }
+                    Err(_) => Err(error),
+                };
             }
-        }
-        Ok(parts)
+            if let Ok(from) = open {
+                from.stream.loan().into_iter().for_each(|loan| self.keep(loan));
+                if Some(from.worker.worker) == first {
+                    self.fs.note_wait(self.status.mount_id, &from.worker, fetch.length, began.elapsed());
+                }
+            }
+            Ok(parts)
+        })
     }
 
     /// Takes what is `left` from the store, as long as that is not slower than `worker`, which seems slow. False: nothing came of it. Error: what

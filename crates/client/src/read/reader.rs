@@ -4,6 +4,7 @@
 use super::Generation;
 use crate::{Error, FileStatus, FileSystem, Result};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use std::ops::Range;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -128,19 +129,21 @@ impl Reader {
         match outcome {
             outcome if was_settled => outcome.map(Some),
             Ok(value) => Ok(self.replacement.get_or_init(|| None).is_none().then_some(value)),
-            Err(error) => Box::pin(self.switch_version(error)).await.map(|()| None),
+            Err(error) => self.switch_version(error).await.map(|()| None),
         }
     }
 
-    async fn switch_version(&self, error: Error) -> Result<()> {
-        let Generation { fs, status, position, .. } = &self.opened;
-        let (newer, error) = fs.newer_version(status, error).await?;
-        if newer.length == status.length || !self.is_length_known.load(Ordering::Relaxed) {
-            let mut newer = Box::new(fs.open_generation(newer)?);
-            newer.seek(*position);
-            self.replacement.get_or_init(|| Some(newer));
-        }
-        if matches!(self.replacement.get(), Some(Some(_))) { Ok(()) } else { Err(error) }
+    fn switch_version(&self, error: Error) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let Generation { fs, status, position, .. } = &self.opened;
+            let (newer, error) = fs.newer_version(status, error).await?;
+            if newer.length == status.length || !self.is_length_known.load(Ordering::Relaxed) {
+                let mut newer = Box::new(fs.open_generation(newer)?);
+                newer.seek(*position);
+                self.replacement.get_or_init(|| Some(newer));
+            }
+            if matches!(self.replacement.get(), Some(Some(_))) { Ok(()) } else { Err(error) }
+        })
     }
 
     pub(super) fn current(&self) -> &Generation {

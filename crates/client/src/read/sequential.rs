@@ -5,6 +5,7 @@ use super::throughput::{Throughput, Trial};
 use super::{First, Generation, Open, Recovery, plan};
 use crate::{Error, Result, WorkerStatus};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Status;
@@ -24,72 +25,74 @@ impl Generation {
     }
 
     /// See [`Reader::next_chunk`].
-    pub(super) async fn next_chunk(&mut self) -> Result<Option<Bytes>> {
-        let mut is_last_try = false;
-        while self.position < self.status.length {
-            if let Some((worker, pace)) = self.suspect.take() {
-                self.compare(worker, pace).await;
-            }
-            if let Some(data) = self.next_past().await? {
-                self.waited = None;
-                self.position += u64::try_from(data.len()).expect("a chunk is small");
-                return Ok(Some(data));
-            }
-            let open = match self.open.take() {
-                Some(open) => Ok(open),
-                None => self.open_at_position().await,
-            };
-            let rest = self.position..self.status.length;
-            let window = Some(self.fs.config().prefetch_window);
-            let began = Instant::now();
-            let begins = open.as_ref().is_ok_and(|open| !open.from.stream.has_begun());
-            let next = match open {
-                Ok(mut open) => match self.next_of(&mut open.from, &mut open.others, rest.clone(), window).await {
-                    First::Worker(Ok(Some(data))) => {
-                        let length = u64::try_from(data.len()).expect("a chunk is small");
-                        if begins {
-                            // It was for this block.
-                            self.ahead = None;
+    pub(super) fn next_chunk(&mut self) -> BoxFuture<'_, Result<Option<Bytes>>> {
+        Box::pin(async move {
+            let mut is_last_try = false;
+            while self.position < self.status.length {
+                if let Some((worker, pace)) = self.suspect.take() {
+                    self.compare(worker, pace).await;
+                }
+                if let Some(data) = self.next_past().await? {
+                    self.waited = None;
+                    self.position += u64::try_from(data.len()).expect("a chunk is small");
+                    return Ok(Some(data));
+                }
+                let open = match self.open.take() {
+                    Some(open) => Ok(open),
+                    None => self.open_at_position().await,
+                };
+                let rest = self.position..self.status.length;
+                let window = Some(self.fs.config().prefetch_window);
+                let began = Instant::now();
+                let begins = open.as_ref().is_ok_and(|open| !open.from.stream.has_begun());
+                let next = match open {
+                    Ok(mut open) => match self.next_of(&mut open.from, &mut open.others, rest.clone(), window).await {
+                        First::Worker(Ok(Some(data))) => {
+                            let length = u64::try_from(data.len()).expect("a chunk is small");
+                            if begins {
+                                // It was for this block.
+                                self.ahead = None;
+                            }
+                            self.note(&open.from.worker, length, began.elapsed());
+                            open.left -= length;
+                            self.suspect = self.pace.seems_slow().map(|pace| (open.from.worker.clone(), pace));
+                            self.borrow_ahead(&open);
+                            self.hint_next_blocks();
+                            self.open = (open.left > 0).then_some(open);
+                            return Ok(Some(data));
                         }
-                        self.note(&open.from.worker, length, began.elapsed());
-                        open.left -= length;
-                        self.suspect = self.pace.seems_slow().map(|pace| (open.from.worker.clone(), pace));
-                        self.borrow_ahead(&open);
-                        self.hint_next_blocks();
-                        self.open = (open.left > 0).then_some(open);
-                        return Ok(Some(data));
-                    }
-                    First::Worker(Ok(None)) => {
-                        let short = self.short(open.left);
-                        self.failover(open, &Status::data_loss(short.to_string()), short).await
-                    }
-                    First::Worker(Err(status)) => {
-                        let error = Error::refused("read", self.status.path.as_str(), &status);
-                        // All of it together did not agree with the store's checksum: nobody else is asked for the rest.
-                        if !begins && rpc::is_void(&status) {
-                            return Err(error);
+                        First::Worker(Ok(None)) => {
+                            let short = self.short(open.left);
+                            self.failover(open, &Status::data_loss(short.to_string()), short).await
                         }
-                        self.failover(open, &status, error).await
-                    }
-                    First::Store(past) => {
-                        self.past = Some(past);
-                        continue;
-                    }
-                },
-                Err(failure) => Err(failure),
-            };
-            match next {
-                Ok(open) => self.open = Some(open),
-                Err(failure) => match Box::pin(self.go_on(rest, window, failure, &mut is_last_try)).await? {
-                    Recovery::Store(past) => self.past = Some(past),
-                    Recovery::Worker(from, others) => {
-                        let left = self.rest_of_block().expect("the position is before the end").length;
-                        self.open = Some(Open { from, left, others });
-                    }
-                },
+                        First::Worker(Err(status)) => {
+                            let error = Error::refused("read", self.status.path.as_str(), &status);
+                            // All of it together did not agree with the store's checksum: nobody else is asked for the rest.
+                            if !begins && rpc::is_void(&status) {
+                                return Err(error);
+                            }
+                            self.failover(open, &status, error).await
+                        }
+                        First::Store(past) => {
+                            self.past = Some(past);
+                            continue;
+                        }
+                    },
+                    Err(failure) => Err(failure),
+                };
+                match next {
+                    Ok(open) => self.open = Some(open),
+                    Err(failure) => match Box::pin(self.go_on(rest, window, failure, &mut is_last_try)).await? {
+                        Recovery::Store(past) => self.past = Some(past),
+                        Recovery::Worker(from, others) => {
+                            let left = self.rest_of_block().expect("the position is before the end").length;
+                            self.open = Some(Open { from, left, others });
+                        }
+                    },
+                }
             }
-        }
-        Ok(None)
+            Ok(None)
+        })
     }
 
     /// `worker` gave what comes next, after so long.
