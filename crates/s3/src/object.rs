@@ -4,12 +4,17 @@ use crate::buckets::Location;
 use crate::call::Call;
 use crate::checksum::{Checksum, md5_hex};
 use crate::error::if_present;
+use client::Freshness;
 use client::files::{Entry, Lookup};
 use s3s::dto::{ETag, Owner, Timestamp};
 use s3s::{S3Error, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, UNIX_EPOCH};
-use types::{Fingerprint, Right, UnixMs};
+use types::{Fingerprint, LoadMetadata, Right, UnixMs};
+
+/// Compares the cached metadata with the store, for requests that write on the basis of it.
+pub(crate) const CURRENT: Option<Freshness> =
+    Some(Freshness { load: LoadMetadata::Once, sync_interval: Some(Duration::ZERO) });
 
 /// The end of the year 9999, the last that S3's date formats can express.
 const UNIX_SECONDS_MAX: i64 = 253_402_300_799;
@@ -49,11 +54,16 @@ impl Call {
 
     /// Returns an object that the user may read, with its headers. Errors: `NoSuchKey`, `NoSuchBucket`.
     pub async fn object(&self, bucket: &str, key: &str) -> S3Result<Entry> {
+        self.object_with(bucket, key, None).await
+    }
+
+    /// Like [`Call::object`]. `None` uses the configured freshness.
+    pub async fn object_with(&self, bucket: &str, key: &str, freshness: Option<Freshness>) -> S3Result<Entry> {
         if self.shared.buckets.table().await?.is_mount_point(bucket, key) {
             return Err(no_such_key(bucket, key));
         }
         let location = self.locate(bucket, key).await?;
-        let lookup = Lookup { headers: true, access: Some(Right::READ), freshness: None };
+        let lookup = Lookup { headers: true, access: Some(Right::READ), freshness };
         if let Some(entry) = self.find(&location, lookup).await? {
             return Ok(entry);
         }

@@ -99,6 +99,39 @@ def test_metadata_change_does_not_restore_cached_content(s3, gateway, bucket):
     assert (bucket.get("d/k"), bucket.head("d/k")["Metadata"]) == (b"newer", {"a": "1"})
 
 
+def test_a_move_takes_the_current_object_and_not_the_cached_one(s3, bucket):
+    bucket.put("d/k", b"old")
+    assert read(s3, "d/k") == b"old"
+    bucket.put("d/k", b"newer")
+    s3.copy_object(Bucket="data", Key="moved", CopySource=AT)
+    s3.delete_object(**AT)
+    assert (bucket.get("moved"), bucket.keys("d/k")) == (b"newer", [])
+
+
+def test_a_copy_does_not_bring_back_an_object_deleted_in_the_store(s3, bucket):
+    s3.put_object(**AT, Body=b"old")
+    bucket.delete("d/k")
+    with fails("NoSuchKey"):
+        s3.copy_object(Bucket="data", Key="copy", CopySource=AT)
+    assert bucket.keys("copy") == []
+
+
+def test_a_part_copy_refuses_a_range_that_was_derived_from_an_older_version(s3, bucket):
+    s3.put_object(**AT, Body=b"old")
+    bucket.put("d/k", b"newer")
+
+    def copy_in_parts():
+        upload, length = Upload(s3, "copy"), s3.head_object(**AT)["ContentLength"]
+        part = s3.upload_part_copy(**upload.at, PartNumber=1, CopySource=AT, CopySourceRange=f"bytes=0-{length - 1}")
+        upload.parts[1] = part["CopyPartResult"]["ETag"]
+        upload.complete()
+
+    with fails("PreconditionFailed"):
+        copy_in_parts()
+    copy_in_parts()
+    assert bucket.get("copy") == b"newer"
+
+
 def test_unconditional_changes_apply_to_objects_rewritten_in_the_store(s3, bucket):
     for key in ["put", "deleted"]:
         s3.put_object(Bucket="data", Key=key, Body=b"ours")

@@ -50,13 +50,20 @@ pub(super) async fn upload_part_copy(
     Ok(dto::UploadPartCopyOutput { copy_part_result, ..Default::default() })
 }
 
+/// Opens the store's current version of the source. A client that moves an object deletes the source next, so a copy of
+/// an older, cached version would lose the current one.
 async fn open_source(call: &Call, source: &dto::CopySource, range: Option<&str>) -> S3Result<(Entry, Content)> {
     let dto::CopySource::Bucket { bucket, key, version_id } = source else {
         return Err(unsupported::refusal("an ARN as the source of a copy"));
     };
     unsupported::check_version(version_id.as_deref())?;
+    // A client derives its ranges from the length that it was told, so they may not cover another version.
+    let known = if range.is_some() { Some(call.object(bucket, key).await?.status) } else { None };
     for _ in 0..OPEN_ATTEMPTS {
-        let entry = call.object(bucket, key).await?;
+        let entry = call.object_with(bucket, key, object::CURRENT).await?;
+        if known.as_ref().is_some_and(|known| known.file != entry.status.file) {
+            return Err(s3_error!(PreconditionFailed, "the source {key:?} was replaced; start the copy again"));
+        }
         if !conditions::is_modified(call, conditions::COPY_SOURCE, &entry)? {
             return Err(conditions::failed());
         }
