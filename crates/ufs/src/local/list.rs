@@ -8,8 +8,9 @@ use crate::error::{Failure, UfsError, Verb};
 use crate::key::{Key, RESERVED_PREFIX};
 use crate::store::{LIST_LIMIT_MAX, ObjectInfo, Page, PageToken};
 use std::collections::{BinaryHeap, VecDeque};
-use std::fs::{self, DirEntry};
+use std::fs::{self, DirEntry, Metadata};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Names one scan keeps; about 4 MiB at 64 bytes a name.
@@ -109,12 +110,22 @@ fn add(dir: &Dir, key: &Key, path: &Path, child: &Child, page: &mut Page) -> Res
         (_, Kind::Skipped(why)) => page.skipped.add(&format!("{key}{}", child.name), why),
         (Err(error), _) => page.skipped.add(&format!("{key}{}", child.name), &error.to_string()),
         (Ok(found), Kind::File | Kind::Dir | Kind::LinkedDir) => match fs::metadata(path.join(found.name())) {
+            Ok(target) if child.kind == Kind::LinkedDir && is_on_path(dir, key, &target) => {
+                page.skipped.add(found.to_file().as_str(), "it is a link back to a directory on its own path");
+            }
             Ok(metadata) => page.entries.push(dir.info(&found, &metadata)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(dir.io(Verb::List, &found, &error)),
         },
     }
     Ok(())
+}
+
+/// Returns whether `target` is the directory `key` or one of its parents. Listing such a link would make a walk endless.
+fn is_on_path(dir: &Dir, key: &Key, target: &Metadata) -> bool {
+    std::iter::successors(Some(key.clone()), Key::parent)
+        .filter_map(|parent| dir.look_through(Verb::List, &parent).ok())
+        .any(|(_, parent)| (parent.dev(), parent.ino()) == (target.dev(), target.ino()))
 }
 
 /// The `window` smallest names past `after`, and whether that is all of them.

@@ -38,8 +38,8 @@ async fn links_count_as_what_they_point_to_while_that_is_inside() {
     symlink(".", at("loop")).expect("a link");
 
     let (names, skipped, samples) = listed(&store, "").await;
-    assert_eq!(names, ["file", "inside/", "loop/", "real/"]);
-    assert_eq!((skipped, samples.as_slice()), (3, ["dangling", "outside", "stolen"].map(String::from).as_slice()));
+    assert_eq!(names, ["file", "inside/", "real/"]);
+    assert_eq!((skipped, samples), (4, ["dangling", "loop", "outside", "stolen"].map(String::from).into()));
     assert_eq!(get(&*store, "inside/f").await, "content");
     assert_eq!(get(&*store, "file").await, "content");
     for name in ["outside", "stolen", "outside/secret"] {
@@ -56,6 +56,21 @@ async fn links_count_as_what_they_point_to_while_that_is_inside() {
     assert_eq!(names, ["file", "inside", "loop", "real/", "real/f"]);
     store.delete(&key("inside"), None).await.expect("the link goes");
     assert_eq!(get(&*store, "real/f").await, "content");
+}
+
+#[tokio::test]
+async fn a_walk_through_links_that_form_a_cycle_ends() {
+    let (dir, store) = base();
+    put(&*store, "a/f", "1").await;
+    put(&*store, "b/g", "2").await;
+    for (target, link) in [("../b", "a/to_b"), ("../a", "b/to_a"), ("..", "b/up")] {
+        symlink(target, dir.path().join(link)).expect("a link");
+    }
+    assert_eq!(listed(&store, "a/").await.0, ["a/f", "a/to_b/"]);
+    let (names, _, skipped) = listed(&store, "a/to_b/").await;
+    assert_eq!(names, ["a/to_b/g"]);
+    assert_eq!(skipped, ["a/to_b/to_a", "a/to_b/up"]);
+    assert_eq!(get(&*store, "a/to_b/to_a/f").await, "1", "a path through the cycle still resolves");
 }
 
 #[tokio::test]
