@@ -30,6 +30,8 @@ class AcceleratedBucket(http.server.ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Handler)
         self.root = root
         self.allows_head_bucket = True
+        # The status and code for a rename whose target exists.
+        self.rename_conflict = (409, "FileAlreadyExists")
         self.log = []
         self._lock = threading.Lock()
         self._uploads = {}
@@ -81,9 +83,9 @@ class AcceleratedBucket(http.server.ThreadingHTTPServer):
             path.rmdir() if path.is_dir() else existing(path).unlink()
             return 204, {}, b""
         if "rename" in query:
-            source = existing(self.root / headers["x-cos-rename-source"].encode("latin-1").decode()[1:])
+            source = existing(self.root / urllib.parse.unquote(headers["x-cos-rename-source"])[1:])
             if path.exists():
-                raise Refusal(409, "FileAlreadyExists")
+                raise Refusal(*self.rename_conflict)
             source.rename(existing(path.parent) / path.name)
         elif key.endswith("/"):
             path.mkdir(parents=True, exist_ok=True)

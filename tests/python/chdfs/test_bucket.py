@@ -19,7 +19,9 @@ def cluster(start_local, bucket, files):
 
 
 @pytest.mark.full
-def test_an_accelerated_bucket_conforms(bucket, files):
+@pytest.mark.parametrize("conflict", [(409, "FileAlreadyExists"), (500, "InternalError")], ids=["409", "500"])
+def test_an_accelerated_bucket_conforms(bucket, files, conflict):
+    bucket.rename_conflict = conflict
     assert conformance.capabilities(BUCKET, *bucket.flags) == {"directories", "rename", "etags", "conditionalRead"}
     assert list(files.iterdir()) == []
 
@@ -32,6 +34,13 @@ def test_a_directory_is_renamed_with_one_request_even_after_a_restart(cluster, b
     assert [request for request in bucket.log if request[0] not in ("GET", "HEAD")] == [("PUT", "u", {"rename"})]
     assert read_tree(files) == {f"u{name[1:]}": content for name, content in TREE.items()}
     assert cluster.cli("fs", "cat", "/data/u/x/y/z") == "22"
+
+
+def test_a_rename_moves_exactly_the_named_entry(cluster, files):
+    write_tree(files, {"n/a%20b": b"1", "n/a b": b"2", "n/t=00%3A00/f": b"3", "n/数据 ": b"4"})
+    for source, target in [("a%20b", "first"), ("t=00%3A00", "second"), ("数据 ", "third")]:
+        cluster.cli("fs", "mv", f"/data/n/{source}", f"/data/n/{target}")
+    assert read_tree(files / "n") == {"first": b"1", "a b": b"2", "second/f": b"3", "third": b"4"}
 
 
 def test_active_sync_and_deletes_reach_every_level(cluster, files):

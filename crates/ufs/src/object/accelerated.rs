@@ -40,12 +40,8 @@ impl Bucket {
 
     /// Sends one rename request. The service may or may not honour `condition`.
     async fn send_rename(&self, from: &Key, to: &Key, condition: &Condition) -> Result<(), UfsError> {
-        let (source, target) = (format!("/{}{}", self.prefix, from.to_file()), to.to_file());
-        // Tencent's SDKs send the source unencoded. A header would lose trailing spaces, and so name another entry.
-        if source.contains(char::is_control) || source.ends_with(' ') {
-            let words = "a name that has a control character or ends with a space cannot be renamed".to_owned();
-            return Err(self.error(Verb::Rename, from, Failure::Unsupported { words }));
-        }
+        // The service decodes the source, so an unencoded `a%20b` would name `a b`.
+        let (source, target) = (format!("/{}", self.encoded_path(&from.to_file())), to.to_file());
         let call = self.call(Verb::Rename, Method::PUT, &target).query("rename", "");
         match call.vendor_header("rename-source", source).send_if(condition).await {
             Err(error) if error.is_changed() => Err(self.error(Verb::Rename, to, Failure::AlreadyExists)),
@@ -110,14 +106,19 @@ pub(super) async fn rename(store: &ObjectStore, from: &Key, to: &Key, replace: b
         return Err(fail(to, Failure::AlreadyExists));
     }
     check_file(&source, None).and(check_file(&target, None)).map_err(|failure| fail(to, failure))?;
-    match bucket.send_rename(from, to, &Condition::Any).await {
-        // Whether a rename replaces its target is undocumented. A copy does, and also atomically.
-        Err(error) if matches!(error.failure(), Failure::AlreadyExists | Failure::BadRequest { .. }) => {
-            store.copy(from, to, source.fingerprint.as_ref()).await?;
-            store.delete(from, source.fingerprint.as_ref()).await.map(drop)
-        }
-        outcome => outcome,
+    let Err(error) = bucket.send_rename(from, to, &Condition::Any).await else { return Ok(()) };
+    let is_refused = match error.failure() {
+        Failure::AlreadyExists | Failure::BadRequest { .. } => true,
+        // The service may also refuse an existing target with status 500. The source shows whether it did.
+        Failure::Unreachable { .. } => bucket.entry(Verb::Rename, from).await.is_ok_and(|source| source.is_some()),
+        _ => false,
+    };
+    if !is_refused {
+        return Err(error);
     }
+    // Whether a rename replaces its target is undocumented. A copy does, and also atomically.
+    store.copy(from, to, source.fingerprint.as_ref()).await?;
+    store.delete(from, source.fingerprint.as_ref()).await.map(drop)
 }
 
 /// Creates a directory unless it exists.
