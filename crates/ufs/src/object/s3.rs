@@ -94,8 +94,12 @@ impl S3Options {
         // A mount's own key is never sent to an endpoint that only the environment names.
         let ambient =
             first(&["AWS_ENDPOINT_URL", "AWS_ENDPOINT", "AWS_S3_ENDPOINT"]).filter(|_| self.credential.is_none());
-        let given =
-            self.endpoint.clone().or(ambient).map(|endpoint| service_url(&endpoint, &self.bucket)).transpose()?;
+        // In path style, a host that starts with the bucket's name is a coincidence.
+        let given = self.endpoint.clone().or(ambient).map(|endpoint| match self.is_path_style {
+            true => normalized_url(&endpoint),
+            false => service_url(&endpoint, &self.bucket),
+        });
+        let given = given.transpose()?;
         let endpoint = match given.filter(|endpoint| endpoint != "https://s3.amazonaws.com") {
             Some(endpoint) => endpoint,
             None if region.starts_with("cn-") => format!("https://s3.{region}.amazonaws.com.cn"),
@@ -141,9 +145,14 @@ fn with_scheme(endpoint: &str, scheme: &str) -> String {
     if endpoint.contains("://") { endpoint.to_owned() } else { format!("{scheme}://{endpoint}") }
 }
 
-/// Normalises an endpoint as the HTTP client will, since the host is signed, and removes a leading bucket name.
+/// Normalises an endpoint, and removes a leading bucket name from its host.
 pub(super) fn service_url(endpoint: &str, bucket: &str) -> Result<String, String> {
-    let url = reqwest::Url::parse(&with_scheme(endpoint, "https").replacen(&format!("//{bucket}."), "//", 1));
+    normalized_url(&with_scheme(endpoint, "https").replacen(&format!("//{bucket}."), "//", 1))
+}
+
+/// Normalises an endpoint as the HTTP client will, since the host is signed.
+fn normalized_url(endpoint: &str) -> Result<String, String> {
+    let url = reqwest::Url::parse(&with_scheme(endpoint, "https"));
     let url = url.map_err(|error| format!("the endpoint {endpoint:?} is invalid: {error}"))?;
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
@@ -164,7 +173,10 @@ impl ObjectStore {
     pub fn s3(options: S3Options) -> Result<ObjectStore, UfsError> {
         let uri = StoreUri { scheme: Scheme::S3, bucket: options.bucket.clone(), base: options.prefix.clone() };
         let address = options.address(|name| std::env::var(name).ok()).map_err(|why| bad_setting(&uri, why))?;
-        let service = S3::default().bucket(&uri.bucket).root(&uri.base).endpoint(&address.endpoint);
+        // OpenDAL removes a leading bucket name from every host. An empty user name prevents that, and is dropped when
+        // OpenDAL parses the URL.
+        let endpoint = address.endpoint.replacen(&format!("//{}.", uri.bucket), &format!("//@{}.", uri.bucket), 1);
+        let service = S3::default().bucket(&uri.bucket).root(&uri.base).endpoint(&endpoint);
         let mut service = service.region(&address.region).skip_signature().disable_config_load();
         if !address.is_path_style {
             service = service.enable_virtual_host_style();
@@ -196,6 +208,12 @@ mod tests {
         assert_eq!(url("s3://a.b", &[("endpoint.region", "eu-west-1")]), "https://s3.eu-west-1.amazonaws.com/a.b");
         assert_eq!(url("s3://b", &[("endpoint", "b.store.test:443/")]), "https://b.store.test");
         assert_eq!(url("s3://b", &[("endpoint", "[::1]:9"), ("connection.ssl.enabled", "false")]), "http://[::1]:9/b");
+    }
+
+    #[test]
+    fn path_style_keeps_a_host_that_starts_with_the_bucket_name() {
+        let properties = [("endpoint", "minio.s3.test"), ("path.style.access", "true")];
+        assert_eq!(url("s3://minio", &properties), "https://minio.s3.test/minio");
     }
 
     #[test]

@@ -354,3 +354,13 @@ async fn deletes_stay_conditional_with_and_without_the_bulk_request() {
         proxy.inject(Rule::always(Fault::Status(501)).method("POST"));
     }
 }
+
+#[tokio::test]
+async fn a_bucket_named_like_the_start_of_the_host_is_reached() {
+    let s3 = S3::start();
+    assert!(s3.server.endpoint().starts_with("http://127."));
+    s3.server.create_bucket("127").expect("a bucket");
+    let store = s3.store("s3://127");
+    put(&*store, "o", "content").await;
+    assert_eq!(get(&*store, "o").await, "content");
+}
