@@ -2,7 +2,7 @@
 
 use super::options::BucketOptions;
 use http::header::{AUTHORIZATION, DATE, HOST};
-use http::{HeaderMap, Request, Response};
+use http::{HeaderMap, HeaderValue, Request, Response};
 use opendal::raw::Operation;
 use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport, HttpTransporter, Result};
 
@@ -38,7 +38,13 @@ impl HttpTransport for Signed {
         let signed = match &self.signer {
             Signer::Anonymous => Ok(()),
             Signer::Aws(signer) => signer.sign(&mut parts, None).await,
-            Signer::Tencent(signer) => signer.sign(&mut parts, None).await,
+            Signer::Tencent(signer) => {
+                // Buckets in strict signature mode require a signed Host, and this signer does not add one.
+                if let Some(host) = parts.uri.authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok()) {
+                    parts.headers.insert(HOST, host);
+                }
+                signer.sign(&mut parts, None).await
+            }
         };
         signed.map_err(|error| Error::new(ErrorKind::PermissionDenied, UNSIGNED).set_source(error))?;
         parts.headers.extend(unsignable);

@@ -68,11 +68,12 @@ impl<T: HttpTransport> HttpTransport for Strict<T> {
         let asked = text(request.headers(), &RANGE).and_then(|range| bounds(range.strip_prefix("bytes=")?));
         let is_sealed = request.uri().scheme() == Some(&Scheme::HTTPS);
         let again = asked.filter(|(start, end)| *start == 0 && *end < COMPARED_BYTES_MAX).map(|_| request.clone());
-        let response = self.inner.fetch(request).await?;
+        let mut response = self.inner.fetch(request).await?;
         if !response.status().is_success() {
             return Ok(response);
         }
         if let Some((start, end)) = asked {
+            keep_ascii(response.headers_mut());
             check_range(start, end, response.status(), response.headers())?;
             let is_all = is_all(response.status(), response.headers());
             match (self.tags.sum_of(response.headers()).filter(|_| is_all), again) {
@@ -88,6 +89,15 @@ impl<T: HttpTransport> HttpTransport for Strict<T> {
             }
         }
         Ok(response)
+    }
+}
+
+/// Removes headers that are not ASCII, such as a file name in Content-Disposition, because OpenDAL would fail the read.
+/// Reads do not use them, and HEAD requests still return them.
+fn keep_ascii(headers: &mut HeaderMap) {
+    let others = headers.iter().filter(|(_, value)| value.to_str().is_err());
+    for name in others.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        headers.remove(name);
     }
 }
 

@@ -154,3 +154,14 @@ async fn encryption_settings_reach_every_request_that_needs_them() {
         assert_eq!(has_source_key, algorithm == "SSE-C");
     }
 }
+
+#[tokio::test]
+async fn an_object_with_non_ascii_headers_is_readable() {
+    let fake = FakeCos::default();
+    let store = open(&fake, &[]);
+    put(&store, "o", "report").await;
+    for name in ["content-disposition", "content-type", "cache-control", "x-cos-meta-title"] {
+        fake.store_header("o", name, "attachment; filename=\"报告.pdf\"");
+    }
+    assert_eq!(get(&store, "o").await, "report");
+}

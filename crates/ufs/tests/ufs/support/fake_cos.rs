@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use futures::stream;
-use http::{HeaderMap, Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use opendal::{Buffer, HttpBody, HttpTransport, Result};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -75,6 +75,11 @@ impl FakeCos {
     /// Returns the largest number of requests that were delayed at the same time.
     pub fn most_delayed(&self) -> usize {
         self.0.lock().expect("no panic").most_delayed
+    }
+    /// Adds a header to the responses about an object, as if another program had stored it.
+    pub fn store_header(&self, key: &str, name: &'static str, value: &str) {
+        let value = HeaderValue::from_bytes(value.as_bytes()).expect("no control characters");
+        self.0.lock().expect("no panic").metadata.entry(format!("/{key}")).or_default().insert(name, value);
     }
     pub fn open_uploads(&self) -> usize {
         self.0.lock().expect("no panic").uploads.len()
@@ -154,7 +159,7 @@ impl State {
         self.delayed.clone()
     }
 
-    /// Records the metadata of a request that starts an object, or returns the metadata for a HEAD request.
+    /// Records the metadata of a request that starts an object, or returns the metadata for a HEAD or GET request.
     fn exchange_metadata(&mut self, request: &Request<Buffer>) -> HeaderMap {
         let path = request.uri().path();
         if matches!((request.method().as_str(), request.uri().query()), ("PUT", None) | ("POST", Some("uploads"))) {
@@ -162,7 +167,8 @@ impl State {
             let kept = headers.filter(|(name, _)| name == "content-type" || name.as_str().starts_with("x-cos-meta-"));
             self.metadata.insert(path.to_owned(), kept.collect());
         }
-        self.metadata.get(path).filter(|_| request.method() == Method::HEAD).cloned().unwrap_or_default()
+        let is_read = matches!(request.method().as_str(), "HEAD" | "GET");
+        self.metadata.get(path).filter(|_| is_read).cloned().unwrap_or_default()
     }
 
     /// Returns the bytes that a copy request names, or `None` for another request.
@@ -183,6 +189,8 @@ impl State {
         assert_eq!(parts.uri.host(), Some("bucket-1250000000.cos.test.example"), "the bucket belongs in the host name");
         let signed = parts.headers.get("authorization").expect("every request is signed").to_str().expect("ascii");
         assert!(signed.contains("q-sign-algorithm=sha1") && signed.contains("q-ak=cosid"), "{signed}");
+        let signed_headers = signed.split('&').find_map(|field| field.strip_prefix("q-header-list="));
+        assert!(signed_headers.is_some_and(|list| list.split(';').any(|name| name == "host")), "{signed}");
         let key = decode(parts.uri.path().trim_start_matches('/'));
         let query: HashMap<String, String> = parts
             .uri
