@@ -70,12 +70,21 @@ def test_an_uncached_range_of_an_overwritten_object_is_stale(mount, bucket):
 def test_opens_succeed_while_another_mount_rewrites_the_file(start_scratch):
     writer, reader = start_scratch(), start_scratch()
     (writer / "f").write_bytes(b"\1")
+    versions, wanted = set(), 30
+
+    def rewrite():
+        for n in list(range(2, 256)) * 4:
+            if len(versions) < wanted:
+                (writer / "f").write_bytes(bytes([n]) * n)
+
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        writing = pool.submit(lambda: [(writer / "f").write_bytes(bytes([n]) * n) for n in range(2, 40)])
+        writing = pool.submit(rewrite)
         while not writing.done():
             data = (reader / "f").read_bytes()
             assert data == data[:1] * data[0]
+            versions.add(data)
         writing.result()
+    assert len(versions) >= wanted
 
 
 @pytest.fixture

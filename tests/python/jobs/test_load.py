@@ -79,11 +79,18 @@ def test_a_job_resumes_from_its_cursor_after_kill_9(cluster, bucket, proxy):
 
 
 def test_cancel_and_expiry_stop_a_job(cluster, bucket, proxy):
+    def tasks():
+        (worker,) = json.loads(cluster.cli("fsadmin", "report", "jobservice", "--json"))["workers"]
+        return worker["runningTasks"] + worker["queuedTasks"]
+
     bucket.put_many({"a": bytes(1000), "b": bytes(1000)})
+    # The bandwidth limit keeps the second file's task queued for 1,000 s, unless the job stops and withdraws it.
     job_id = start_job(cluster, *LOAD, "--bandwidth", 1, "/data")
     eventually(lambda: counts(stat(cluster, job_id))[0] == 1, 30, "the first file")
+    eventually(lambda: tasks() == 1, 30, "the second file's task")
     cluster.cli("job", "cancel", job_id)
     run_job(cluster, "job", "wait", job_id, status="CANCELED")
+    eventually(lambda: tasks() == 0, 30, "the task to be withdrawn")
     assert fetched(proxy) == ["a"]
     with proxy.hold("GetObject"):
         assert "expire-time" in run_job(cluster, *LOAD, "--expire-time", "300ms", "/data", status="FAILED")["error"]

@@ -73,7 +73,8 @@ def test_tokens_are_for_superusers_of_one_cluster_and_expire(start_local):
     assert admin.get("/login?" + urllib.parse.urlsplit(link["url"]).query).status == 403
 
 
-def test_no_page_shows_a_secret(start_cluster):
+def test_no_page_shows_a_secret(start_cluster, bucket):
+    bucket.put("payroll.csv", b"x")
     webhook_token = "goosefs.master.ufs.active.sync.webhook.token"
     settings = {
         webhook_token: "hush-webhook",
@@ -87,7 +88,22 @@ def test_no_page_shows_a_secret(start_cluster):
     admin = Visitor.logged_in(cluster)
     eventually(lambda: "checks passed" in admin.get("/").text, what="the doctor's checks")
 
-    pages = {page: admin.get(page).text for page in [*PUBLIC_PAGES, *PRIVATE_PAGES, "/files?path=/data"]}
+    contents = {
+        "/": "<h1>Overview</h1>",
+        "/workers": "<h1>Workers</h1>",
+        "/masters": "<h1>Masters</h1>",
+        "/files": '<h1 class="path">',
+        "/files?path=/data": "payroll.csv",
+        "/namespaces": "<h1>Namespaces</h1>",
+        "/jobs": "<h1>Jobs</h1>",
+        "/sync-points": "<h1>Sync points</h1>",
+        "/settings": "<h1>Settings</h1>",
+    }
+    pages = {}
+    for page in [*PUBLIC_PAGES, *PRIVATE_PAGES, "/files?path=/data"]:
+        response = admin.get(page)
+        assert response.status == 200 and contents[page] in response.text, (page, response.text)
+        pages[page] = response.text
     assert all(name in pages["/settings"] for name in settings) and "s3a.secretKey" in pages["/namespaces"]
     audit_record(cluster, operation="ListEntries", paths=["/data"])
     pages["audit log"] = (cluster.directory / "logs/master_audit.log").read_text()
