@@ -70,6 +70,21 @@ def test_a_move_keeps_a_source_whose_copy_is_replaced_during_verification(cluste
     assert (bucket.get("in/a"), bucket.get("out/a")) == (FILES["a"], b"foreign")
 
 
+@pytest.mark.parametrize("writer", ["goosefs", "another program"])
+def test_a_move_keeps_a_directory_that_gains_a_file_and_advises_a_retry(cluster, bucket, proxy, writer):
+    with proxy.hold("PutObject", "out/_SUCCESS") as last_file:
+        job_id = start_job(cluster, *MOVE)
+        last_file.wait()
+        if writer == "goosefs":
+            cluster.cli("fs", "cp", SOURCE.as_uri(), "/data/in/late", MUST_CACHE)
+        else:
+            bucket.put("in/late", SOURCE.read_bytes())
+    (failure,) = run_job(cluster, "job", "wait", job_id, status="FAILED")["failures"]
+    assert failure["path"] == "/data/in" and "retry the job" in failure["reason"]
+    run_job(cluster, "job", "retry", job_id)
+    assert (bucket.get("out/late"), bucket.keys("in/")) == (SOURCE.read_bytes(), [])
+
+
 def test_free_spares_the_only_copy_and_persist_reports_a_conflict(cluster, bucket):
     for name in ["x", "y"]:
         cluster.cli("fs", "cp", SOURCE.as_uri(), f"/data/{name}", MUST_CACHE)
