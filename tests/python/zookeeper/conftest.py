@@ -2,7 +2,6 @@
 
 import pytest
 
-from conftest import free_ports
 from stores.conftest import *  # noqa: F403
 from zookeeper.servers import SharedGroup, ZooKeeper
 
@@ -14,15 +13,19 @@ def zookeeper(tmp_path_factory):
 
 
 @pytest.fixture
-def new_group(request, tmp_path):
-    """Creates groups without starting them. Only tests marked `full` get a ZooKeeper server."""
-    is_full = request.node.get_closest_marker("full")
-    port = request.getfixturevalue("zookeeper").port if is_full else free_ports(1)[0]
+def zookeeper_port(zookeeper):
+    """The port that new groups connect to. A module that needs no server overrides this fixture."""
+    return zookeeper.port
+
+
+@pytest.fixture
+def new_group(zookeeper_port, tmp_path):
+    """Creates groups without starting them."""
     groups = []
 
     def create(folder=None, settings=()):
         directory = tmp_path / f"group{len(groups)}"
-        groups.append(SharedGroup(directory, port, folder or directory / "shared", settings))
+        groups.append(SharedGroup(directory, zookeeper_port, folder or directory / "shared", settings))
         return groups[-1]
 
     yield create

@@ -16,8 +16,6 @@ from stores.hdfs import MiniDfs
 from stores.proxy import Proxy
 from zookeeper.servers import s3_options
 
-pytestmark = pytest.mark.full
-
 RESTARTED = "restarting as a standby"
 
 
@@ -99,6 +97,7 @@ def lose_the_store(masters, load, outage):
     load.continues()
 
 
+@pytest.mark.full
 def test_leader_and_zookeeper_faults_lose_nothing(masters, zookeeper):
     with Load(masters) as load:
         load.continues()
@@ -151,6 +150,7 @@ def test_a_paused_leader_neither_acknowledges_a_write_nor_serves_a_stale_read(ma
     assert masters.client().list_status("/") == []
 
 
+@pytest.mark.full
 def test_an_unmounted_journal_directory_loses_nothing(masters):
     shared, aside = masters.directory / "shared", masters.directory / "aside"
 
@@ -198,6 +198,7 @@ def test_faults_lose_nothing_with_the_journal_on_an_object_store(new_group, buck
             kill_the_leader(masters, load)
 
 
+@pytest.mark.full
 def test_faults_lose_nothing_with_the_journal_on_hdfs(new_group, tmp_path):
     @contextlib.contextmanager
     def paused(process):

@@ -2,7 +2,14 @@
 
 import pytest
 
+from conftest import free_ports
 from zookeeper.servers import FOLDER, s3_options
+
+
+@pytest.fixture
+def zookeeper_port():
+    """A port on which nothing listens."""
+    return free_ports(1)[0]
 
 
 def contents(directory):
