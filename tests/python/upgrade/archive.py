@@ -1,0 +1,55 @@
+"""The fixture archives: `crates/goosefs/tests/fixtures/<release>/features-<kind>.tar.gz`.
+
+An archive holds the directories of a cluster that was killed, its under stores, and the values that the release
+reported. Each of the two namespaces in `PARTS` has every feature.
+"""
+
+import json
+import subprocess
+from pathlib import Path
+from typing import Any
+
+FIXTURES = Path(__file__).resolve().parents[3] / "crates/goosefs/tests/fixtures"
+BYTES_MAX = 200_000
+
+# A single master with each metastore, a master in ZooKeeper mode, and a backup in place of the master's directories.
+KINDS = ("ROCKS", "HEAP", "SHARED", "BACKUP")
+# The first namespace was filled before the last checkpoint, and the second after it.
+PARTS = ("checkpoint", "journal")
+
+STORES = "stores"
+BACKUP = "metadata.bak"
+EXPECTED = "expected.json"
+
+USER = "ann"
+# The smallest part that another may follow. It compresses to a few kilobytes.
+FIRST_PART = b"part" * (5 << 18)
+CENTURY = "36500d"
+
+Json = dict[str, Any]
+
+
+def path(release: str, kind: str) -> Path:
+    return FIXTURES / release / f"features-{kind}.tar.gz"
+
+
+def releases() -> list[str]:
+    return sorted({archive.parent.name for archive in FIXTURES.glob("*/features-*.tar.gz")})
+
+
+def pack(directory: Path, expected: Json, archive: Path) -> None:
+    (directory / EXPECTED).write_text(json.dumps(expected, indent=1, sort_keys=True))
+    archive.parent.mkdir(parents=True, exist_ok=True)
+    # The POSIX format keeps nanoseconds, which are part of a local file's fingerprint.
+    options = ["--format=posix", "--owner=0", "--group=0", "--numeric-owner", "--sort=name", "--sparse"]
+    options += [f"--exclude={pattern}" for pattern in ["output.log", "master0.log", "worker.log", "logs", "./ufs"]]
+    subprocess.run(["tar", *options, "-czf", archive, "-C", directory, "."], check=True)
+    size = archive.stat().st_size
+    assert size <= BYTES_MAX, f"{archive} has {size} bytes; the limit is {BYTES_MAX}"
+
+
+def unpack(archive: Path, directory: Path) -> Json:
+    """Extracts an archive, and returns the expected values of each part."""
+    subprocess.run(["tar", "--no-same-owner", "-xzpf", archive, "-C", directory], check=True)
+    expected: Json = json.loads((directory / EXPECTED).read_text())
+    return expected
