@@ -89,3 +89,9 @@ def fs(cluster):
 def old_binary():
     """The binary of the previous release."""
     return os.environ.get("GOOSEFS_OLD_BIN") or pytest.skip("GOOSEFS_OLD_BIN does not name the previous release")
+
+
+@pytest.fixture(scope="session")
+def first_binary():
+    """The binary of the first release."""
+    return os.environ.get("GOOSEFS_FIRST_BIN") or pytest.skip("GOOSEFS_FIRST_BIN does not name the first release")
