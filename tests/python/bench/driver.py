@@ -51,8 +51,8 @@ class Driver:
         cls, target: str | Path, directory: Path, *flags: str, environment: Mapping[str, str] | None = None
     ) -> "Driver":
         """Starts `bench load-generator`. It keeps its pattern file in `directory`."""
-        command = [os.environ["GOOSEFS_BENCH_TOOL"], "load-generator", str(target), f"--pattern={pattern_file(directory)}"]
-        return cls([*command, *flags], environment)
+        command = [os.environ["GOOSEFS_BENCH_TOOL"], "load-generator", str(target)]
+        return cls([*command, f"--pattern={pattern_file(directory)}", *flags], environment)
 
     def run(
         self,

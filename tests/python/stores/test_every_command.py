@@ -35,7 +35,7 @@ TTL = [
 ]
 JOB = ("fs distributedLoad {d}", r"COMPLETED: 1 file \(5B\) done")
 TRANSCRIPTS = {
-    "version": [("version", r"^\d+\.\d+\.\d+$")],
+    "version": [("version", r"^\d+\.\d+\.\d+(\+commit\.[0-9a-f]+)?$")],
     "getConf": [("getConf --source goosefs.master.web.port -Dgoosefs.master.web.port=7", r"^7 \(-D\)$")],
     "readJournal": [("readJournal {state}/journal", "{ns}")],
     "runUfsTests": [("runUfsTests --path {store}", r"^\d+ passed, 0 failed$"), ("!ls -A {store}", r"\Af\n\Z")],
