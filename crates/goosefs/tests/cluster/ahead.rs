@@ -39,6 +39,8 @@ async fn the_next_files_of_a_directory_that_is_read_in_order_are_on_their_way() 
     for number in [7, 30, 2, 19, 38, 11, 25, 3] {
         read(&fs, &files[number], number).await;
     }
+    // The worker sends fetched bytes before it has cached them.
+    eventually_async(PATIENCE, || async { cached(&fs, &files).await >= 8 }).await;
     assert_eq!(cached(&fs, &files).await, 8, "what was read, and nothing else");
 
     let files = fs.list_all(&path("/ns/in-order")).await.expect("listed");
