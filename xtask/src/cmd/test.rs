@@ -21,7 +21,7 @@ const SUITE_LIMIT: Duration = Duration::from_secs(90 * 60);
 pub const BUILD: [&str; 5] = ["build", "--workspace", "--bins", "--tests", "--locked"];
 const PYTHON_TESTS: &str = "tests/python";
 /// `.config/nextest.toml` says how many of these slots each test takes.
-const NEXTEST_SLOTS_PER_CORE: usize = 4;
+const NEXTEST_SLOTS_PER_CORE: usize = 3;
 const PYTEST_WORKERS_PER_CORE: usize = 2;
 /// Each worker starts its own S3 server.
 const PYTEST_WORKERS_MAX: usize = 8;
