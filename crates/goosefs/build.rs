@@ -10,7 +10,7 @@ fn main() {
         return;
     }
     if let Some(commit) = git(&["rev-parse", "--short=12", "HEAD"]) {
-        println!("cargo::rustc-env=GOOSEFS_BUILD_COMMIT={commit}");
+        println!("cargo::rustc-env=BUILT_FROM_COMMIT={commit}");
     }
     for name in ["HEAD", "refs/heads", "packed-refs", "reftable"] {
         // Watching a missing file would make cargo run this script in every build.

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 /// The release of this program.
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// The git commit that this program was built from, if it was built in a checkout.
-const COMMIT: Option<&str> = option_env!("GOOSEFS_BUILD_COMMIT");
+const COMMIT: Option<&str> = option_env!("BUILT_FROM_COMMIT");
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs version")]
