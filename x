@@ -157,6 +157,7 @@ crate_source() {
 # Builds the static library from the crate's sources, unless it exists.
 build_rocksdb() {
   if [ ! -f "$static/librocksdb.a" ]; then
+    case $static$source in *" "*) die "make cannot build RocksDB in a path with a space; set XDG_CACHE_HOME and CARGO_HOME to paths without one" ;; esac
     mkdir -p "$static"
     (
       # Object files and the library are renamed into place, so an interrupted build can resume.
@@ -170,9 +171,6 @@ build_rocksdb() {
       fi
     ) 9>"$cache/rocksdb.lock" || exit 1
   fi
-  # The linker searches this directory first, so it also links the C++ runtime statically.
-  runtime=$(g++ -print-file-name=libstdc++.a)
-  [ -e "$static/libstdc++.a" ] || [ ! -f "$runtime" ] || ln -sf "$runtime" "$static/libstdc++.a"
 }
 
 # Installs conda-forge's shared RocksDB, and prints the directory to link against. Fails if it cannot run here.
@@ -184,12 +182,13 @@ prebuilt_rocksdb() (
   library=$prefix/lib/librocksdb.so stub=$prefix/link
   exec 9>"$cache/conda.lock"
   flock 9
-  if [ ! -f "$stub/complete" ]; then
+  # The probe also fails after the cache has been moved.
+  if ! "$stub/probe" 2>/dev/null; then
     mkdir -p "$stub"
     nm -D --defined-only "$library" | awk '$3 ~ /^rocksdb_/ { print "void " $3 "(void) {}" }' |
       gcc -shared -x c - -Xlinker -soname -Xlinker "$library" -o "$stub/librocksdb.so" || exit 1
     echo 'void *rocksdb_options_create(void); int main(void) { return !rocksdb_options_create(); }' |
-      gcc -x c - -L"$stub" -lrocksdb -o "$stub/probe" && "$stub/probe" && touch "$stub/complete" || exit 1
+      gcc -x c - -L"$stub" -lrocksdb -o "$stub/probe" && "$stub/probe" || exit 1
   fi
   printf '%s\n' "$stub"
 )
@@ -211,7 +210,7 @@ prepare_rocksdb() {
       unset ROCKSDB_STATIC
       return 0
     fi
-    say "no prebuilt RocksDB is available; it needs micromamba, mamba or conda on PATH, and access to conda-forge"
+    say "conda-forge's RocksDB could not be installed or loaded (installing it needs micromamba, mamba or conda on PATH)"
   fi
   build_rocksdb
   export ROCKSDB_LIB_DIR="$static" ROCKSDB_STATIC=1
@@ -359,6 +358,7 @@ prepare_peers() {
 # Exports GOOSEFS_BIN and GOOSEFS_JNI_LIB, and does not build a program that its variable already names.
 build_programs() {
   output=$CARGO_TARGET_DIR/$profile
+  [ "$profile" != dev ] || output=$CARGO_TARGET_DIR/debug
   # Selecting the same packages enables the same features, so bench, package and jar share one build and one binary.
   packages="-p goosefs -p hadoop -p bench" rocksdb=static targets=
   [ "$command" != demo ] || rocksdb=any
@@ -384,6 +384,17 @@ build_programs() {
   say "building with the $profile profile"
   # shellcheck disable=SC2086 # word splitting is intended
   cargo build --profile "$profile" --locked $packages $targets </dev/null
+}
+
+# Succeeds if the arguments of `./x bench`, from $2 on, select one of the benchmarks listed in $1.
+selects() {
+  names=$1
+  shift
+  case " $* " in *" --only"*) ;; *) return 0 ;; esac
+  for name in $names; do
+    case " $* " in *" --only"[\ =]"$name "*) return 0 ;; esac
+  done
+  return 1
 }
 
 # Builds xtask with the features of the workspace's test build, so that no dependency is compiled twice. These
@@ -424,17 +435,17 @@ case $command in
   bench)
     profile=${BUILD_PROFILE:-dist}
     prepare_machine test
-    prepare_python
-    prepare_minio
-    prepare_rclone
-    # Some benchmarks build examples of the master.
-    prepare_rocksdb static
     case " $* " in
       *" --help "* | *" -h "*) build_programs bench ;;
-      *" --only"[\ =]"peers "*) prepare_peers; build_programs goosefs hadoop bench ;;
-      *" --only"[\ =]"spark "*) build_programs goosefs hadoop bench ;;
-      *" --only"*) build_programs goosefs bench ;;
-      *) prepare_peers; build_programs goosefs hadoop bench ;;
+      *)
+        prepare_python
+        prepare_minio
+        prepare_rclone
+        # Some benchmarks build examples of the master, even if GOOSEFS_BIN is set.
+        prepare_rocksdb static
+        if selects peers "$@"; then prepare_peers; fi
+        if selects "peers spark hdfs soak" "$@"; then build_programs goosefs hadoop bench; else build_programs goosefs bench; fi
+        ;;
     esac
     exec "$output/bench" bench "$@"
     ;;
@@ -480,6 +491,7 @@ case $command in
     exec cargo "$@"
     ;;
   clean)
+    [ $# -eq 0 ] || die "clean takes no arguments; see ./x help"
     rm -rf "$cache" "$CARGO_TARGET_DIR" target
     ;;
   help | -h | --help)

@@ -112,7 +112,7 @@ def check_contents(host, prefix):
     sections = host.run(f"readelf --sections --wide {prefix}/bin/goosefs")
     assert ".text" in sections and ".symtab" not in sections and ".debug_info" not in sections
     libraries = host.run(f"ldd {prefix}/bin/goosefs")
-    assert "libc.so" in libraries and "rocksdb" not in libraries and "libstdc++" not in libraries
+    assert "libc.so" in libraries and "rocksdb" not in libraries
     assert not host.succeeds(f"test -r {SITE_FILE}", "nobody"), "the site file may hold credentials"
     assert host.succeeds(f"grep -q libgoosefs_hadoop.so {prefix}/share/goosefs/goosefs-hadoop.jar", "nobody")
     for name in ["alerts.yml", "dashboard.json"]:
