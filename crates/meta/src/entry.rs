@@ -15,7 +15,7 @@ use types::{
 };
 
 /// The highest feature level that this release supports. A feature level is a version of the apply logic.
-pub const MAX_FEATURE_LEVEL: u32 = 13;
+pub const MAX_FEATURE_LEVEL: u32 = 14;
 /// The feature level of a new journal, regardless of the release that created it. [`RaiseRules`] raises it.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;
 /// From this level, requesting a persist that is waiting for a retry cancels the retry delay.
@@ -50,6 +50,8 @@ pub const LEVEL_USAGE: u32 = 12;
 /// From this level, freshness policies and loads by key range are available, and a restore suspends access keys and the
 /// TTL rules that delete objects.
 pub const LEVEL_FRESHNESS: u32 = 13;
+/// From this level, clients can hold sessions with locks and open generations, and a generation can extend another.
+pub const LEVEL_SESSIONS: u32 = 14;
 
 /// The ids that the leader reserves for the inodes that an entry may create: `count` inode ids starting at `inode`, and
 /// `count` containers starting at `container`. A rejected entry consumes them too.
