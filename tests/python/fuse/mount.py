@@ -1,4 +1,4 @@
-"""A mount whose daemon is killed after a time limit, which fails every call that hangs in it."""
+"""A mount whose processes are killed after a time limit, which fails every call that hangs in it."""
 
 import contextlib
 import os
@@ -13,6 +13,9 @@ from conftest import START_SECONDS, eventually, free_ports, get
 from stores.s3 import clean_environment
 
 LIFETIME_SECONDS = 300
+# Runs a command beside a watchdog. The watchdog kills their process group at the time limit or when the tests exit,
+# even if the supervisor has died by then.
+WITH_WATCHDOG = '{ read -t "$1"; kill -KILL 0; } <&0 &>/dev/null & exec "${@:2}" </dev/null'
 
 
 def why_unavailable():
@@ -22,7 +25,10 @@ def why_unavailable():
 
 
 class Mount:
-    """Mounts `root` of a cluster at `path` inside a `with` block. `mount / name` is a path in it."""
+    """Mounts `root` of a cluster at `path` inside a `with` block. `mount / name` is a path in it.
+
+    `process` is the supervisor.
+    """
 
     def __init__(self, cluster, root="/data", options="", lifetime=LIFETIME_SECONDS):
         # Not in pytest's directory, which other users cannot enter.
@@ -32,18 +38,20 @@ class Mount:
         self.path.mkdir()
         [self.port] = free_ports(1)
         web = f"goosefs.fuse.web.enabled=true,goosefs.fuse.web.bind.host=127.0.0.1,goosefs.fuse.web.port={self.port}"
-        self._command = ["timeout", "--foreground", "--signal=KILL", str(lifetime), cluster.binary, "fuse", "mount"]
+        self.binary = cluster.binary
+        self._environment = clean_environment() | {"GOOSEFS_HOME": str(self.home), "GOOSEFS_CONFIG_FILE": os.devnull}
+        self._command = ["bash", "-c", WITH_WATCHDOG, "bash", str(lifetime), self.binary, "fuse", "mount"]
         self._command += ["--foreground", "-o", web, "-o", options, self.path, f"gfs://{cluster.address}{root}"]
 
     def __enter__(self):
-        environment = clean_environment() | {"GOOSEFS_HOME": str(self.home), "GOOSEFS_CONFIG_FILE": os.devnull}
         with open(self.home / "log", "wb") as log:
-            self.process = subprocess.Popen(self._command, env=environment, stderr=log, start_new_session=True)
+            self.process = subprocess.Popen(
+                self._command, env=self._environment, stdin=subprocess.PIPE, stderr=log, start_new_session=True
+            )
         with contextlib.ExitStack() as on_failure:
             on_failure.push(self)
             eventually(lambda: self.process.poll() is not None or ": mounted" in self.log(), START_SECONDS, "a mount")
             assert self.process.poll() is None, self.log()
-            self.pid = int(os.getxattr(self.path, "system.goosefs.daemon").split()[0])
             on_failure.pop_all()
         return self
 
@@ -56,10 +64,56 @@ class Mount:
     def __truediv__(self, name):
         return self.path / name
 
+    @property
+    def pid(self):
+        """The process id of the current daemon."""
+        return int(os.getxattr(self.path, "system.goosefs.daemon").split()[0])
+
     def kill(self):
-        if self.process.poll() is None:
-            os.killpg(self.process.pid, signal.SIGKILL)
+        """Kills the supervisor and the daemon, as the failure of their host would."""
+        if not self.process.stdin.closed:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self.process.pid, signal.SIGKILL)
+            self.process.stdin.close()
             self.process.wait()
+
+    @contextlib.contextmanager
+    def paused(self):
+        """Stops the supervisor and the daemon inside a `with` block. The watchdog keeps running."""
+        for pid in (self.process.pid, self.pid):
+            os.kill(pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.killpg(self.process.pid, signal.SIGCONT)
+
+    def replace_daemon(self, how="kill"):
+        """Ends the daemon in one of the ways "kill", "terminate" and "restart", and waits for its successor."""
+        old = self.pid
+        if how == "restart":
+            self.cli("restart", self.path)
+        else:
+            os.kill(old, {"kill": signal.SIGKILL, "terminate": signal.SIGTERM}[how])
+        eventually(lambda: self.pid != old, what="a new daemon")
+
+    def spawn(self, *arguments, binary=None):
+        """Starts a `goosefs fuse` command in the mount's environment, and returns its `Popen`."""
+        command = [binary or self.binary, "fuse", *arguments]
+        pipes = dict.fromkeys(["stdout", "stderr"], subprocess.PIPE)
+        return subprocess.Popen(command, env=self._environment, text=True, **pipes)
+
+    def cli(self, *arguments, binary=None):
+        """Runs a `goosefs fuse` command that must succeed, and returns its output."""
+        process = self.spawn(*arguments, binary=binary)
+        try:
+            stdout, stderr = process.communicate(timeout=START_SECONDS)
+        finally:
+            process.kill()
+        assert process.returncode == 0, stderr
+        return stdout
+
+    def is_mounted(self):
+        return f" {self.path} " in Path("/proc/self/mountinfo").read_text()
 
     def log(self):
         return (self.home / "log").read_text(errors="replace")

@@ -18,7 +18,7 @@ install "$2" /run/bin
 cd /run
 export PATH=/run/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/run/home GOOSEFS_CONFIG_FILE=/dev/null M='/run/my mnt'
 refuses() { if "${@:2}" 2>$HOME/error; then return 1; fi; cat $HOME/error >&2; grep -qF -- "$1" $HOME/error; }
-daemon() { goosefs fuse stat | awk '/my mnt/ { print $1 }'; }
+field() { goosefs fuse stat --json | grep 'my mnt' | grep -Po "\\"$1\\":\\K[0-9]+"; }
 private_device() { mknod -m "$1" /run/fuse c 10 229; mount --bind /run/fuse /dev/fuse; }
 as_nobody() { setpriv --reuid 65534 --regid 65534 --clear-groups "$@"; }
 set -x
@@ -41,7 +41,12 @@ def test_the_daemon_detaches_and_umount_waits_for_open_files(run):
         output=$(goosefs-fuse mount -o kernel_cache,max_read=131072,max_readahead=0,entry_timeout=60 'my mnt/' 2>&1)
         test -z "$output"
         echo hello >"$M/detached"
-        test "$(cut -d' ' -f6 /proc/$(daemon)/stat)" = $(daemon)
+        test "$(cut -d' ' -f6 /proc/$(field pid)/stat)" = "$(field supervisorPid)"
+        killed=$(field pid)
+        kill -9 $killed
+        grep hello "$M/detached"
+        goosefs fuse restart "$M"
+        test "$(field pid)" != $killed
         refuses 'already mounted' goosefs fuse mount "$M"
         exec 3<"$M/detached"
         refuses 'still in use' goosefs fuse umount "$M" -Dgoosefs.fuse.umount.timeout=200ms
@@ -51,20 +56,7 @@ def test_the_daemon_detaches_and_umount_waits_for_open_files(run):
         wait $!
         grep unmounted ~/.goosefs/logs/fuse.log
         refuses 'not a GooseFS mount point' goosefs fuse umount /run
-    """)
-
-
-def test_sigterm_lets_open_files_finish(run):
-    run("""
-        goosefs fuse mount --foreground "$M" &
-        until mountpoint -q "$M"; do kill -0 $!; done
-        exec 3>"$M/late"
-        kill $!
-        while mountpoint -q "$M"; do :; done
-        echo saved >&3
-        exec 3>&-
-        wait $!
-        goosefs fs cat /late | grep saved
+        refuses 'not a GooseFS mount point' goosefs fuse restart /run
     """)
 
 
@@ -76,10 +68,12 @@ def test_errors_name_the_remedy(run):
         refuses 'add ro' goosefs fuse mount -o passthrough "$M"
         refuses 'at least 128' goosefs fuse mount -o goosefs.fuse.memory.budget=1MB "$M"
         refuses goosefs.fuse.spool.quota goosefs fuse mount -o goosefs.fuse.spool.quota=much "$M"
+        refuses goosefs.fuse.session.timeout goosefs fuse mount -o goosefs.fuse.session.timeout=1s "$M"
+        refuses uid goosefs fuse mount -o uid=-5 "$M"
         refuses goosefs.fuse.spool.dir goosefs fuse mount -o goosefs.fuse.spool.dir=/dev/null/spool "$M"
         refuses 'inside the mount point' goosefs fuse mount -o "goosefs.fuse.spool.dir=$M/spool" "$M"
         goosefs fuse mount "$M"
-        kill -9 $(daemon)
+        kill -9 $(field supervisorPid) $(field pid)
         until goosefs fuse stat | grep 'my mnt.*stale'; do :; done
         refuses 'stale mount point' goosefs fuse mount "$M"
         goosefs fuse umount "$M/"
@@ -99,6 +93,7 @@ def test_an_unprivileged_user_mounts_through_fusermount(run):
         as_nobody goosefs fuse mount "$M"
         as_nobody sh -ec 'umask 222; echo mine >"$M/mine"; test ! -w "$M/mine"; goosefs fuse stat | grep running'
         refuses 'Permission denied' as_nobody sh -c 'echo more >>"$M/mine"'
+        as_nobody goosefs fuse restart "$M"
         refuses 'still in use' as_nobody sh -c 'cd "$M"; goosefs fuse umount . -Dgoosefs.fuse.umount.timeout=1'
         as_nobody goosefs fuse umount "$M"
         as_nobody goosefs fuse mount -o ro,passthrough "$M"

@@ -1,4 +1,4 @@
-"""Applies the same seeded operations to a mount and a local directory, and compares every outcome."""
+"""Applies the same seeded operations to mounts and a local directory, and compares every outcome."""
 
 import contextlib
 import errno
@@ -9,10 +9,13 @@ import stat
 import pytest
 
 from conftest import rounds
+from fuse.conftest import NO_TIMEOUTS
 
 NAMES = ["a", "b", "c", "d", "e", "d/a", "d/b", "e/a", "d/e"]
 FLAGS = [os.O_CREAT | flag for flag in (0, os.O_TRUNC, os.O_APPEND, os.O_EXCL)] + [0]
 STEPS = 400
+# The average number of steps in one mount's turn, and between kills of a daemon.
+TURN_STEPS, KILL_STEPS = 25, 20
 
 
 def describe(status):
@@ -61,22 +64,57 @@ def step(rng, root, files):
     return name, str(path.relative_to(root)), str(other.relative_to(root)), outcome
 
 
-def outcomes(seed, root):
-    rng, files = random.Random(seed), []
-    (root / "d").mkdir(parents=True)
+def outcomes(seed, roots, disturb=lambda number: None):
+    """Yields the outcome of each step, after calling `disturb` with its number.
+
+    The roots take turns. A turn ends by closing its files, so close-to-open consistency determines every outcome.
+    """
+    rng, files, turn = random.Random(seed), [], 0
+    (roots[0] / "d").mkdir(parents=True)
     try:
-        yield from (step(rng, root, files) for _ in range(STEPS))
+        for number in range(STEPS):
+            if len(roots) > 1 and rng.randrange(TURN_STEPS) == 0:
+                turn += 1
+                while files:
+                    os.close(files.pop())
+            disturb(number)
+            yield step(rng, roots[turn % len(roots)], files)
     finally:
         for file in files:
             os.close(file)
 
 
+def compare(actual, expected):
+    with contextlib.closing(actual), contextlib.closing(expected):
+        for number, (found, wanted) in enumerate(zip(actual, expected, strict=True)):
+            assert found == wanted, f"step {number}"
+
+
+def regular_files(root):
+    paths = (path for path in (root / "tree").rglob("*") if stat.S_ISREG(path.lstat().st_mode))
+    return {str(path.relative_to(root)): path.read_bytes() for path in paths}
+
+
 @pytest.mark.parametrize("seed", range(rounds(2)))
 def test_a_mount_behaves_like_a_local_directory(seed, cluster, bucket, start_mount, tmp_path):
     mount, local = start_mount(cluster, options="direct_io" if seed % 2 else ""), tmp_path / "tree"
-    with contextlib.closing(outcomes(seed, mount / "tree")) as actual:
-        for number, (found, expected) in enumerate(zip(actual, outcomes(seed, local), strict=True)):
-            assert found == expected, f"step {number}"
+    compare(outcomes(seed, [mount / "tree"]), outcomes(seed, [local]))
     assert snapshot(start_mount(cluster) / "tree") == snapshot(local)
-    files = (path for path in local.rglob("*") if stat.S_ISREG(path.lstat().st_mode))
-    assert bucket.contents() == {str(path.relative_to(tmp_path)): path.read_bytes() for path in files}
+    assert bucket.contents() == regular_files(tmp_path)
+
+
+@pytest.mark.parametrize("seed", range(rounds(2)))
+def test_two_mounts_behave_like_a_local_directory_despite_kills_and_a_failover(seed, group, mount_group, tmp_path):
+    mounts, local = [mount_group(NO_TIMEOUTS), mount_group(f"{NO_TIMEOUTS},direct_io")], tmp_path / "tree"
+    faults = random.Random(f"faults {seed}")
+    failover = faults.randrange(STEPS // 4, STEPS * 3 // 4)
+
+    def disturb(number):
+        if number == failover:
+            group.kill(group.leader())
+        if faults.randrange(KILL_STEPS) == 0:
+            faults.choice(mounts).replace_daemon()
+
+    compare(outcomes(seed, [mount / "tree" for mount in mounts], disturb), outcomes(seed, [local, local]))
+    assert [snapshot(mount / "tree") for mount in [*mounts, mount_group()]] == [snapshot(local)] * 3
+    assert regular_files(group.directory / "ufs") == regular_files(tmp_path)

@@ -8,13 +8,12 @@ import mmap
 import os
 import random
 import resource
+import time
 
 import pytest
 
 from conftest import eventually
-from fuse.conftest import MIB, content, fails, needs_root
-
-LONG_TIMEOUTS = "attr_timeout=600,entry_timeout=600"
+from fuse.conftest import LONG_TIMEOUTS, MIB, NO_TIMEOUTS, REWRITE, content, fails, master_calls, needs_root
 
 
 @pytest.mark.parametrize("options", ["", "direct_io"])
@@ -47,7 +46,7 @@ def test_the_page_cache_is_kept_until_another_mount_closes_a_new_version(start_s
 
 
 def test_an_open_file_keeps_its_version(start_scratch):
-    writer, reader = start_scratch(), start_scratch("attr_timeout=0,entry_timeout=0")
+    writer, reader = start_scratch(), start_scratch(NO_TIMEOUTS)
     old, new = content(6 * MIB), content(5 * MIB, 1)
     (writer / "f").write_bytes(old)
     with open(reader / "f", "rb", buffering=0) as file:
@@ -55,6 +54,66 @@ def test_an_open_file_keeps_its_version(start_scratch):
         (writer / "f").write_bytes(new)
         assert (reader / "f").read_bytes() == new
         assert head + file.read() == old
+
+
+@pytest.mark.parametrize("change", ["echo new >t; mv t d/weights", "echo new >d/weights", "rm d/weights", "rm -r d"])
+def test_a_cached_file_stays_readable_while_another_mount_replaces_or_removes_it(
+    cluster, start_mount, start_process, change
+):
+    writer, data = start_mount(cluster), content(6 * MIB)
+    mapper, reader = (start_process(start_mount(cluster, options=options)) for options in (NO_TIMEOUTS, "direct_io"))
+    (writer / "d").mkdir()
+    (writer / "d/weights").write_bytes(data)
+    mapper.map_file("d/weights")
+    fd = reader.open("d/weights", os.O_RDONLY)
+    writer.sh(change)
+    assert mapper.read_mapping("d/weights") == data
+    assert (reader.read_all(fd) == data, reader.fstat(fd).st_size) == (True, len(data))
+
+
+def test_a_removed_file_stays_cached_until_its_last_reader_closes(start_local, start_mount, start_process):
+    cluster, data = start_local(), content(6 * MIB)
+    writer, reader = start_mount(cluster, "/"), start_process(start_mount(cluster, "/", "direct_io"))
+
+    def block_count():
+        return len(list(cluster.directory.rglob("*.data")))
+
+    for name in ["open", "closed"]:
+        (writer / name).write_bytes(data)
+    fd = reader.open("open", os.O_RDONLY)
+    assert block_count() == 2
+    writer.sh("rm open closed")
+    eventually(lambda: block_count() < 2, 90, "the worker to free the closed file")
+    assert reader.read_all(fd) == data
+    reader.close(fd)
+    eventually(lambda: block_count() == 0, 90, "the worker to free the open file")
+
+
+@pytest.mark.parametrize(("flags", "expected"), [([], 1), (["--readonly"], 0)], ids=["writable", "read-only"])
+def test_master_calls_of_opening_and_reading_a_cached_file(start_cluster, bucket, start_mount, flags, expected):
+    bucket.put("f", b"data")
+    cluster = start_cluster(flags=["--freshness", "1h", *flags])
+    mount = start_mount(cluster)
+    for _ in range(2):
+        assert (mount / "f").read_bytes() == b"data"
+    # Any check of the kernel's cache would renew it, so this waits out the default timeouts.
+    time.sleep(1.5)
+    with master_calls(cluster) as calls:
+        assert (mount / "f").read_bytes() == b"data"
+        mount.wait_until_closed()
+    assert calls.total() == expected, calls
+
+
+@pytest.mark.parametrize("options", ["", NO_TIMEOUTS, "attr_timeout=0,entry_timeout=600"])
+def test_an_open_sees_a_close_that_follows_a_stat(start_scratch, start_process, options):
+    writer, reader = start_process(start_scratch()), start_process(start_scratch(options))
+    writer.write_file("f", b"old")
+    for n in range(10):
+        data = b"%d" % n * (1 + n // 2)
+        fd = writer.create("f", REWRITE, data)
+        reader.stat("f")
+        writer.close(fd)
+        assert reader.read_file("f") == data
 
 
 def test_an_uncached_range_of_an_overwritten_object_is_stale(mount, bucket):

@@ -11,7 +11,7 @@ import stat
 import pytest
 
 from conftest import eventually
-from fuse.conftest import MIB, NOBODY, content, fails, needs_root
+from fuse.conftest import MIB, NOBODY, REWRITE, UPDATE, content, fails, needs_root
 from s3.gateway import Endpoint, local_port
 
 
@@ -56,7 +56,7 @@ def test_only_sequential_files_may_exceed_the_spool(cluster, bucket, start_mount
         (mount / "d").rename(mount / "e")
         file.write(data[3 * MIB :])
     mount.wait_until_closed()
-    with open(mount / "e/f", "ab", buffering=0) as file, fails(errno.ENOSPC):
+    with open(mount / "e/f", "r+b", buffering=0) as file, fails(errno.ENOSPC):
         file.write(b"x")
     assert bucket.contents() == {"e/f": data}
     os.truncate(mount / "e/f", 5)
@@ -84,17 +84,80 @@ def test_a_refused_upload_fails_close_and_keeps_the_old_content(mount, bucket, p
     assert bucket.get("f") == b"new"
 
 
-def test_an_append_does_not_overwrite_another_programs_object(mount, bucket):
+def test_a_patch_does_not_overwrite_another_programs_object(mount, bucket):
     (mount / "f").write_bytes(b"old")
     mount.wait_until_closed()
-    with fails(errno.ESTALE), open(mount / "f", "ab", buffering=0) as file:
-        file.write(b" appended")
+    with fails(errno.ESTALE), open(mount / "f", "r+b", buffering=0) as file:
+        file.write(b"O")
         bucket.put("f", b"outside")
     assert bucket.get("f") == b"outside"
     eventually(lambda: (mount / "f").read_bytes() == b"outside")
 
 
-def test_a_killed_daemon_leaves_the_last_committed_content(mount, cluster, bucket, start_mount):
+@pytest.mark.parametrize("writes_first", [True, False])
+def test_the_last_of_several_rewrites_wins(hosts, start_process, writes_first):
+    first, remote = hosts
+    second = start_process(first.mount)
+    remote.write_file("config.json", b"oldest")
+    early, late = first.create("config.json", REWRITE), second.create("config.json", REWRITE)
+    first.write(early, b"first")
+    first.close(early)
+    steps = [lambda: second.write(late, b"second"), lambda: remote.write_file("config.json", b"other")]
+    for step in steps if writes_first else reversed(steps):
+        step()
+    second.close(late)
+    assert remote.read_file("config.json") == first.read_file("config.json") == b"second"
+
+
+def test_bytes_that_the_spool_refuses_are_not_read_back(start_scratch):
+    mount, data = start_scratch("goosefs.fuse.spool.quota=4MB"), content(6 * MIB)
+    (mount / "f").write_bytes(data)
+    assert (mount / "f").read_bytes() == data
+    with open(mount / "f", "r+b", buffering=0) as file, fails(errno.ENOSPC):
+        file.write(b"lost")
+    assert (mount / "f").read_bytes() == data
+    mount.sh("cp f copy")
+    assert (start_scratch() / "copy").read_bytes() == data
+
+
+@pytest.mark.parametrize("written", [0, 10 * MIB, 24 * MIB])
+@pytest.mark.parametrize("extend", ["ftruncate", "fallocate"])
+def test_a_presized_file_may_exceed_the_spool(start_scratch, start_process, extend, written):
+    writer, size, data = start_process(start_scratch("goosefs.fuse.spool.quota=16MB")), 24 * MIB, content(written)
+    fd = writer.create("f", REWRITE)
+    writer.ftruncate(fd, size) if extend == "ftruncate" else writer.fallocate(fd, 0, 0, size)
+    assert (writer.fstat(fd).st_size, writer.pread(fd, 10, size - 4)) == (size, bytes(4))
+    writer.write_all(fd, data)
+    writer.close(fd)
+    assert (start_scratch() / "f").read_bytes() == data.ljust(size, b"\0")
+
+
+def test_fallocate_only_extends(hosts):
+    a, b = hosts
+    keep_size, punch_hole, collapse_range, zero_range = 1, 2, 8, 16
+    assert a.system("fallocate -l 1M new") == 0
+    assert b.read_file("new") == bytes(MIB)
+    fd = a.create("f", UPDATE, b"data")
+    a.fallocate(fd, 0, 0, 2)
+    a.fallocate(fd, 0, 2, 4)
+    a.fallocate(fd, keep_size, 0, MIB)
+    for mode in [keep_size | punch_hole, zero_range, collapse_range]:
+        with fails(errno.EOPNOTSUPP):
+            a.fallocate(fd, mode, 0, 4096)
+    a.close(fd)
+    assert b.read_file("f") == b"data\0\0"
+
+
+def test_an_impossible_length_is_refused_before_any_upload(scratch, start_process):
+    process = start_process(scratch)
+    process.write_file("f", b"data")
+    process.start("truncate", "f", 1 << 60)
+    with fails(errno.ENOSPC, errno.EFBIG):
+        process.result(10)
+    assert process.read_file("f") == b"data"
+
+
+def test_a_killed_mount_leaves_the_last_committed_content(mount, cluster, bucket, start_mount):
     bucket.put("streamed", b"old")
     streamed, spooled, new = files = [open(mount / name, "wb", buffering=0) for name in ["streamed", "spooled", "new"]]
     streamed.write(content(10 * MIB))
@@ -218,10 +281,42 @@ def test_conventional_errors(scratch):
             (errno.ENODATA, os.setxattr, path, "user.b", b"2", os.XATTR_REPLACE),
             (errno.ENODATA, os.removexattr, path, "user.b"),
             (errno.ENOTSUP, os.setxattr, path, "innerWriteType", b"MUST_CACHE"),
-            (errno.ENOSPC, os.truncate, path, 1 << 60),
         ]:
             with fails(expected):
                 call(*arguments)
+
+
+@pytest.mark.moto
+def test_a_path_above_the_stores_limit_is_too_long(mount, bucket):
+    parent = mount.path.joinpath(*["d" * 250] * 4)
+    parent.mkdir(parents=True)
+    (mount / "f").write_bytes(b"data")
+    path = parent / ("n" * 100)
+    for call in [path.mkdir, lambda: path.write_bytes(b"data"), lambda: (mount / "f").rename(path)]:
+        with fails(errno.ENAMETOOLONG):
+            call()
+    assert (os.listdir(parent), bucket.contents()) == ([], {"f": b"data"})
+
+
+def test_expected_refusals_have_specific_errors(start_local, start_mount, tmp_path):
+    cluster = start_local()
+    for name, flags in [("writable", []), ("frozen", ["--readonly"])]:
+        (tmp_path / name / "d").mkdir(parents=True)
+        (tmp_path / name / "d/f").write_bytes(b"data")
+        cluster.cli("ns", "create", name, tmp_path / name, *flags)
+    root = start_mount(cluster, "/").path
+    writable, frozen = root / "writable", root / "frozen"
+    for expected, call, *arguments in [
+        ([errno.EROFS], os.mkdir, frozen / "new"),
+        ([errno.EROFS], os.unlink, frozen / "d/f"),
+        ([errno.EROFS], (frozen / "d/f").write_bytes, b"new"),
+        ([errno.EXDEV], os.rename, writable / "d/f", root / "f"),
+        ([errno.ENOTEMPTY], os.rmdir, writable / "d"),
+        ([errno.EBUSY, errno.EPERM, errno.ENOTEMPTY], os.rmdir, writable),
+        ([errno.EBUSY, errno.EPERM, errno.EXDEV], os.rename, writable, root / "renamed"),
+    ]:
+        with fails(*expected):
+            call(*arguments)
 
 
 @needs_root

@@ -40,3 +40,15 @@ def pytorch():
         subprocess.run([installer, "create", *flags, "--prefix", directory / "env", "--file", pins], check=True)
 
     return extras.once(pins, create) / "env/bin/python"
+
+
+def training():
+    """Returns a Python interpreter that has PyTorch and the libraries in training.txt."""
+    pins, base = HERE / "training.txt", pytorch()
+
+    def create(directory):
+        subprocess.run([base, "-m", "venv", "--system-site-packages", "--without-pip", directory], check=True)
+        flags = ["--quiet", "--disable-pip-version-check", "--no-input", "--no-cache-dir"]
+        subprocess.run([directory / "bin/python", "-m", "pip", "install", *flags, "-r", pins], check=True)
+
+    return extras.once(pins, create) / "bin/python"
