@@ -30,6 +30,7 @@ const FILES: &[&str] = &[
     "goosefs/jobs.proto",
     "goosefs/peers.proto",
     "goosefs/savings.proto",
+    "goosefs/sessions.proto",
     "goosefs/tasks.proto",
     "goosefs/trees.proto",
     "goosefs/access_keys.proto",

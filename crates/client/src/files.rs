@@ -10,14 +10,18 @@ mod draft;
 mod entry;
 mod error;
 mod list;
+mod lock;
 mod names;
+mod session;
 
 pub use attributes::{Change, Time, XattrMode};
 pub use draft::{Begin, Commit, Condition, Draft};
 pub use entry::{Entry, Lookup};
 pub use error::{FileError, Reason};
 pub use list::{List, Page, Summary};
+pub use lock::{ListedLock, Lock, LockConflict, LockKind, LockOutcome, LockOwner, LockedFile};
 pub use names::Existing;
+pub use session::{Session, SessionId};
 
 use crate::{FileSystem, Freshness};
 use proto::admin::{self as wire, DoneResponse, EntryResponse};

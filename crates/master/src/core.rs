@@ -32,6 +32,7 @@ mod proposals;
 mod ranges;
 mod retries;
 mod scan;
+mod sessions;
 mod stamp;
 mod sweep;
 mod trees;
@@ -84,6 +85,9 @@ enum Origin {
     Housekeeping,
     RecordAccesses,
     Expire,
+    ExpireSession(meta::SessionId),
+    /// Discards retired generations that no session has open.
+    DiscardUnheld,
 }
 
 struct Proposal {
@@ -160,6 +164,7 @@ pub struct Core {
     housekeeping: housekeeping::Housekeeping,
     scan: scan::Scan,
     expiry: expiry::Expiry,
+    sessions: sessions::Sessions,
     next_task_id: u64,
     /// Callers that wait for the final flush of a clean shutdown.
     drain_waiters: Vec<Ticket>,
@@ -206,6 +211,7 @@ impl Core {
             housekeeping: Default::default(),
             scan: Default::default(),
             expiry: Default::default(),
+            sessions: Default::default(),
             next_task_id: 1,
             drain_waiters: Vec::new(),
             confirmed_reads: Vec::new(),
@@ -340,6 +346,7 @@ impl Core {
             self.persists.worker_lost(worker);
         }
         self.flush_if_due();
+        self.update_session_gauges();
         if !self.is_leading {
             return;
         }
@@ -352,6 +359,7 @@ impl Core {
         self.tick_housekeeping(now);
         self.tick_scan(now);
         self.tick_expiry(now);
+        self.tick_sessions(now);
         self.tick_members();
         self.raise_feature_level(now);
         self.transfer_to_higher_priority(now);

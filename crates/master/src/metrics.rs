@@ -45,6 +45,8 @@ metrics! {
     listed_pages: Counter("Master.FreshnessListedPages", "Pages of store listings that were loaded or rechecked"),
     rechecked_names: Counter("Master.FreshnessRecheckedNames", "Known names that were rechecked with a lookup of their own"),
     stale_answers: Counter("Master.FreshnessStaleAnswers", "Rechecks that a slow or failing store left to the last known state"),
+    sessions: Gauge("Master.ClientSessions", "Open client sessions, usually one for each mount"),
+    locks: Gauge("Master.FileLocks", "File locks that client sessions hold"),
     ttl_checks: Counter("Master.TtlChecks", "Finished checks of all TTL rules"),
     ttl_expired: Counter("Master.TtlExpiredFiles", "TTL actions that were applied"),
     ttl_kept: Counter("Master.TtlKeptFiles", "TTL actions that failed or were refused"),

@@ -16,6 +16,7 @@ pub mod namespace;
 mod persistence;
 mod responses;
 pub mod savings;
+pub mod sessions;
 pub mod trees;
 pub mod ui_tokens;
 pub mod version;

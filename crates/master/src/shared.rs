@@ -10,7 +10,10 @@ pub mod admission;
 pub mod expiry_guards;
 mod features;
 mod group;
+pub mod lock_waiters;
+pub mod open_generations;
 pub mod persist_backoff;
+pub mod sessions;
 pub mod skipped_keys;
 pub mod statistics;
 pub mod store_changes;
@@ -31,9 +34,11 @@ use access_tracking::AccessTracker;
 use admission::Admission;
 use expiry_guards::ExpiryGuards;
 use group::GroupStatus;
+use lock_waiters::LockWaiters;
 use meta::{Authority, Read, StoreError};
 use parking_lot::{Mutex, RwLock};
 use persist_backoff::PersistBackoff;
+use sessions::SessionTable;
 use skipped_keys::SkippedKeys;
 use statistics::ScanStatus;
 use std::sync::Arc;
@@ -78,6 +83,10 @@ pub struct Shared {
     pub statistics: Mutex<ScanStatus>,
     pub access_tracker: AccessTracker,
     pub expiry_guards: ExpiryGuards,
+
+    // The sessions of clients.
+    pub sessions: Mutex<SessionTable>,
+    pub lock_waiters: LockWaiters,
 }
 
 impl Shared {
@@ -116,6 +125,8 @@ impl Shared {
             statistics: Mutex::default(),
             access_tracker: AccessTracker::default(),
             expiry_guards: ExpiryGuards::default(),
+            sessions: Mutex::default(),
+            lock_waiters: LockWaiters::default(),
             config,
         }
     }

@@ -3,6 +3,7 @@
 use crate::entry::{LEVEL_FRESHNESS, UfsEntry};
 use crate::index::reserved_keys;
 use crate::key::COUNTERS_KEY;
+use crate::lock::is_locked;
 use crate::op::sync::{has_new_attributes, is_fully_persisted, is_same_version};
 use crate::permission::Caller;
 use crate::read::{by_inode, intents, mount, pins};
@@ -161,7 +162,8 @@ pub fn may_differ(inode: &Inode, found: &UfsEntry) -> bool {
     !has_same_content || has_new_attributes(inode, found)
 }
 
-/// Compares one path. An unpersisted file never differs, and a directory is deleted only after all its entries.
+/// Compares one path. An unpersisted file never differs, a locked inode is never deleted, and a directory is deleted
+/// only after all its entries.
 pub(crate) fn difference(
     read: &dyn Read,
     mount: MountId,
@@ -196,6 +198,10 @@ pub(crate) fn difference(
             directory.persisted && directory.children == 0 && (found.is_some() || !outlives_store(read, &resolved)?)
         }
     };
+    let would_drop = found.as_ref().is_none_or(|found| found.directory != inode.is_directory());
+    if differs && would_drop && is_locked(read, inode.id)? {
+        return Ok(None);
+    }
     Ok(differs.then_some(if found.is_some() { Difference::Changed } else { Difference::Deleted }))
 }
 

@@ -10,6 +10,7 @@
 //! - A directory overrides its under-store key exactly while it is being renamed.
 //! - The ancestors of a persisted inode are marked as persisted.
 //! - Each mount has one directory. Operation outcomes match their index by age.
+//! - Every lock belongs to an open session.
 //! - No id in use can be allocated again.
 
 mod fault;
@@ -32,6 +33,7 @@ use crate::record::{
     AccessBitmap, Counters, Detached, Inode, Intent, IntentKind, Load, Mount, Node, OperationRecord, Parent, Persist,
     Pins, Record, SkippedContainers, TrackingPeriods, WorkerRecord,
 };
+use crate::session;
 use crate::store::{Family, Read, StoreError};
 use crate::tree::{Leftovers, ManifestPage};
 use crate::txn::{KEYS_END, after};
@@ -249,7 +251,9 @@ impl Audit {
             }
             return Ok(());
         }
-        self.highest_ids = (self.highest_ids.0.max(inode.id), self.highest_ids.1.max(inode.container));
+        // The id of a retained generation is derived from its container, not allocated.
+        let allocated_id = if inode.extension().retention.is_some() { ROOT } else { inode.id };
+        self.highest_ids = (self.highest_ids.0.max(allocated_id), self.highest_ids.1.max(inode.container));
         if !self.check_place(context, &inode, &place)? {
             return Ok(());
         }
@@ -418,7 +422,7 @@ impl Audit {
                 Family::Incomplete => self.check_incomplete(context, key),
                 Family::Operations => context.check_operation(key, value),
                 Family::Workers => context.check_worker(key, value),
-                Family::State => check_state_record(key, value),
+                Family::State => check_state_record(context.read, key, value),
                 Family::Edges => Ok(()),
             };
             match result {
@@ -596,7 +600,7 @@ fn check_fixed_state(context: &mut AuditContext<'_>) -> Result<(), StoreError> {
 
 /// Checks that a record of the state family decodes. [`check_fixed_state`] checks the fixed keys, and unknown keys
 /// belong to the metastore.
-fn check_state_record(key: &[u8], value: &Bytes) -> Result<(), AuditError> {
+fn check_state_record(read: &dyn Read, key: &[u8], value: &Bytes) -> Result<(), AuditError> {
     if key == TRACKING_PERIODS_KEY {
         decode_record::<TrackingPeriods>(value).map(drop)
     } else if is_access_bitmap_key(key) {
@@ -623,9 +627,26 @@ fn check_state_record(key: &[u8], value: &Bytes) -> Result<(), AuditError> {
         decode_record::<job::Job>(value).map(drop)
     } else if key.starts_with(job::PATHS_PREFIX) {
         decode_record::<job::JobPaths>(value).map(drop)
+    } else if key.starts_with(session::SESSION_PREFIX) {
+        or_malformed(session::parse_session_key(key))?;
+        decode_record::<session::Session>(value).map(drop)
+    } else if key.starts_with(crate::lock::LOCKS_PREFIX) {
+        check_locks(read, key, value)
+    } else if key.starts_with(crate::retention::FORMER_PLACE_PREFIX) {
+        decode_record::<crate::retention::FormerPlace>(value).map(drop)
     } else {
         Ok(())
     }
+}
+
+fn check_locks(read: &dyn Read, key: &[u8], value: &Bytes) -> Result<(), AuditError> {
+    or_malformed(session::parse_locks_key(key))?;
+    for held in decode_record::<crate::InodeLocks>(value)?.0 {
+        if read.get(Family::State, &session::session_key(held.session))?.is_none() {
+            return Err(AuditError::Record("it has a lock of a session that has ended".to_owned()));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether a directory is marked as persisted. Returns `true` for a missing or unreadable directory, so that no

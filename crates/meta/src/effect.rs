@@ -1,6 +1,7 @@
 //! The results of applied entries, and the side effects that they request.
 
 use crate::reject::Reject;
+use crate::session::SessionId;
 use types::{ContainerId, InodeId, IntentId, LoadId, MountId, SessionEpoch, WorkerId};
 
 /// A side effect requested by an applied entry. Effects are plain data, so tests can compare them. Unless noted
@@ -20,7 +21,11 @@ pub enum Effect {
     ClosedIntent(IntentId),
     /// The store has changed at or below this key, so its earlier listings are out of date. `is_vacated` is true if the
     /// objects were deleted or moved away. Every master records the change before the entry becomes visible.
-    StoreChanged { mount: MountId, key: String, is_vacated: bool },
+    StoreChanged {
+        mount: MountId,
+        key: String,
+        is_vacated: bool,
+    },
     /// A directory awaits garbage collection.
     Collect(InodeId),
     /// A persist was scheduled or may run again.
@@ -33,6 +38,12 @@ pub enum Effect {
     Repinned(ContainerId),
     /// The set of mounted stores or their settings changed.
     MountsChanged,
+    SessionOpened(SessionId),
+    SessionEnded(SessionId),
+    /// The locks on an inode changed, so the clients that wait for one should check again.
+    LocksChanged(InodeId),
+    /// A generation was retired only for the sessions that have it open. It can be discarded once none has.
+    Retained(ContainerId),
 }
 
 /// The result of an accepted entry, which is returned to its caller.

@@ -130,6 +130,7 @@ pub enum Op {
     Ttl(crate::TtlOp),
     RecordUsage(crate::RecordUsage),
     Freshness(crate::FreshnessOp),
+    Session(crate::SessionId, crate::SessionOp),
 }
 
 /// Reports the result of one step of a rename or delete. Returns `Done::Pending` while the operation continues. Ids: 1

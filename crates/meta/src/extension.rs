@@ -2,6 +2,7 @@
 
 use crate::native::{Draft, Placement};
 use crate::record::Inode;
+use crate::retention::Retention;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -34,6 +35,8 @@ pub struct Extension {
     pub draft: Option<Box<Draft>>,
     /// The file is a replaced generation, kept for its readers.
     pub retired: Option<Retired>,
+    /// Set together with `retired` while sessions are open, from [`crate::LEVEL_SESSIONS`] on.
+    pub retention: Option<Retention>,
     /// The journal entry in which the directory last dropped a name that the store may still have. An under-store
     /// listing that began before that entry cannot mark the directory as fully loaded. This field and the following
     /// ones are set from [`crate::LEVEL_FRESHNESS`] on.
@@ -67,6 +70,7 @@ pub(crate) enum Field {
     DroppedName(LogIndex),
     Emptied,
     FollowsStore,
+    Retention(Retention),
 }
 
 impl Extension {
@@ -94,6 +98,7 @@ impl Extension {
             self.dropped_name.map(Field::DroppedName),
             self.emptied.then_some(Field::Emptied),
             self.follows_store.then_some(Field::FollowsStore),
+            self.retention.map(Field::Retention),
         ];
         fields.into_iter().flatten().collect()
     }
@@ -112,6 +117,7 @@ impl Extension {
             Field::DroppedName(log_index) => self.dropped_name = Some(log_index),
             Field::Emptied => self.emptied = true,
             Field::FollowsStore => self.follows_store = true,
+            Field::Retention(retention) => self.retention = Some(retention),
         }
     }
 }

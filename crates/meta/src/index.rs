@@ -1,10 +1,12 @@
-//! In-memory index of open intents, load sessions, granted persists, mounts, workers and operation outcomes.
+//! In-memory index of open intents, load sessions, granted persists, mounts, workers, client sessions and operation
+//! outcomes.
 //!
 //! Derived entirely from the records: built by a scan at start-up and updated with each entry's changes.
 
 use crate::key::{Key, OUTCOME_TAG, OUTCOMES_BY_AGE, operation_key, parse_u64};
 use crate::outcomes::OutcomeIndex;
 use crate::record::{Intent, IntentKind, Load, Mount, OperationRecord, Persist, Record, WorkerRecord};
+use crate::session::SessionIndex;
 use crate::store::{Family, Read, StoreError};
 use crate::txn::{after, fetch, for_each, for_each_between};
 use bytes::Bytes;
@@ -24,6 +26,7 @@ pub(crate) struct Index {
     pub loads: BTreeMap<InodeId, Load>,
     pub mounts: BTreeMap<MountId, Mount>,
     pub workers: BTreeMap<WorkerId, WorkerRecord>,
+    pub sessions: SessionIndex,
     /// The keys that open intents reserve. Invariant: no key is at or below another.
     reserved: BTreeMap<MountKey, IntentId>,
     /// The keys whose upload has been granted and may complete at any time.
@@ -107,7 +110,7 @@ impl CleanupCursors {
 impl Index {
     /// Builds the index. Cost: a scan of the small families, the pending persists and the recorded outcomes.
     pub fn open(read: &dyn Read) -> Result<Index, StoreError> {
-        let mut index = Index::default();
+        let mut index = Index { sessions: SessionIndex::load(read)?, ..Index::default() };
         for family in FAMILIES {
             for_each(read, family, |key, value| index.apply_change(family, key, Some(value)))?;
         }
@@ -162,7 +165,8 @@ impl Index {
                 }
                 Ok(())
             }
-            Family::State | Family::Inodes | Family::Containers | Family::Detached | Family::Incomplete => Ok(()),
+            Family::State => self.sessions.apply_change(key, value),
+            Family::Inodes | Family::Containers | Family::Detached | Family::Incomplete => Ok(()),
         }
     }
 

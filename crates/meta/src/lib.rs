@@ -20,6 +20,7 @@ mod index;
 mod invariants;
 mod job;
 mod key;
+mod lock;
 mod namespace;
 mod native;
 mod op;
@@ -28,8 +29,10 @@ mod permission;
 mod read;
 mod record;
 mod reject;
+mod retention;
 mod savings;
 mod seek;
+mod session;
 mod step;
 mod store;
 mod suspended;
@@ -61,6 +64,7 @@ pub use key::{
     COUNTERS_KEY, Key, ROOT, ROOT_MOUNT, SKIPPED_CONTAINERS_KEY, container_key, edge_key, edge_range, inode_key,
     intent_key, mount_key, worker_key,
 };
+pub use lock::{HeldLock, InodeLocks, Lock, LockKind, LockOwner, LockRange, check_lockable, locks, next_locks};
 pub use namespace::{Namespace, RepairOutcome};
 pub use native::*;
 pub use op::close_stream::{check_reaches_store, may_stream, reaches_store};
@@ -70,8 +74,10 @@ pub use permission::{Authority, Caller};
 pub use read::*;
 pub use record::*;
 pub use reject::Reject;
+pub use retention::{AncestorAccess, Retention, placed_generation};
 pub use savings::{RecordUsage, Resolution, USAGE_NAMESPACES_MAX, UsageBucket, usage_history, usage_sequence};
 pub use seek::entries_from;
+pub use session::{Session, SessionId, SessionOp, session};
 pub use store::{Change, Changes, Family, FamilyUsage, MemoryStore, Read, Store, StoreError, Usage};
 pub use suspended::{count_suspended, is_access_key_suspended, is_ttl_suspended, suspended_access_keys};
 pub use system::{SystemDirectory, is_reserved_name};

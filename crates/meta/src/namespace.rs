@@ -10,6 +10,7 @@ use crate::outcomes::AgedOutcome;
 use crate::permission::Caller;
 use crate::record::{Counters, Intent, Load, Mount, OperationRecord, WorkerRecord};
 use crate::reject::Reject;
+use crate::session::{Session, SessionId};
 use crate::step::{Outcome, Step};
 use crate::store::{Changes, Family, Read, StoreError};
 use crate::txn::{Txn, fetch};
@@ -300,6 +301,13 @@ impl Namespace {
     }
     pub fn workers(&self) -> &BTreeMap<WorkerId, WorkerRecord> {
         &self.index.workers
+    }
+    pub fn sessions(&self) -> &BTreeMap<SessionId, Session> {
+        &self.index.sessions.open
+    }
+    /// Returns the number of locks of all sessions.
+    pub fn lock_count(&self) -> usize {
+        self.index.sessions.lock_count
     }
 }
 

@@ -40,6 +40,7 @@ pub(crate) mod rename;
 mod repair;
 mod restrict_cache;
 pub(crate) mod schedule_persist;
+mod session;
 pub(crate) mod set_attribute;
 mod set_replication;
 pub(crate) mod set_xattr;
@@ -105,6 +106,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Op) -> Outcome {
         Op::Ttl(op) => ttl::apply(step, op),
         Op::RecordUsage(op) => crate::savings::apply(step, op),
         Op::Freshness(op) => freshness::apply(step, op),
+        Op::Session(id, op) => session::apply(step, *id, op),
         Op::Job(op) => job::apply(step, op),
         Op::RestrictCache(op) => restrict_cache::apply(step, op),
         Op::ShareCache(op) => share_cache::apply(step, op),

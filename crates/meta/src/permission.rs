@@ -6,7 +6,7 @@ use crate::record::Inode;
 use crate::reject::Reject;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
-use types::{GfsPath, Principal, Right};
+use types::{GfsPath, Mode, Principal, Right};
 
 /// The identity of a caller, as recorded in a journal entry.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -44,17 +44,21 @@ impl Caller {
 
     /// Fails unless the caller has all permissions in `right` on `inode`. `path` is used in the error message.
     pub fn check(&self, right: Right, inode: &Inode, path: &GfsPath) -> Result<(), Reject> {
-        let class = if self.user == inode.owner {
-            inode.mode.owner()
-        } else if self.groups.contains(&inode.group) {
-            inode.mode.group()
-        } else {
-            inode.mode.other()
-        };
-        if self.superuser || class & right.bits() == right.bits() {
+        if self.is_allowed(right, (&inode.owner, &inode.group), inode.mode) {
             return Ok(());
         }
         Err(Reject::Denied { user: self.user.to_string(), right, path: path.clone() })
+    }
+
+    pub(crate) fn is_allowed(&self, right: Right, (owner, group): (&SmolStr, &SmolStr), mode: Mode) -> bool {
+        let class = if self.user == *owner {
+            mode.owner()
+        } else if self.groups.contains(group) {
+            mode.group()
+        } else {
+            mode.other()
+        };
+        self.superuser || class & right.bits() == right.bits()
     }
 
     /// Fails if `parent` is sticky and the caller owns neither `parent` nor `entry`.

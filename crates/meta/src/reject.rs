@@ -84,6 +84,13 @@ pub enum Reject {
     TooLarge(String),
     #[error("{0} exists only in the cache and cannot replace a file in the under store; persist it first")]
     NotPersisted(GfsPath),
+    #[error("the session has expired or was closed, and its locks were released; open a new session")]
+    SessionEnded,
+    /// Names no path, because the caller has only an inode id.
+    #[error("{user} may not lock this file; that needs read or write permission")]
+    LockDenied { user: String },
+    #[error("another owner holds a conflicting lock")]
+    Locked,
 }
 
 impl Reject {
@@ -95,6 +102,7 @@ impl Reject {
             | Reject::NotOwner { .. }
             | Reject::Sticky { .. }
             | Reject::NotSuperuser { .. }
+            | Reject::LockDenied { .. }
             | Reject::ReadOnly(_) => ErrorKind::Denied,
             Reject::NotEmpty(_)
             | Reject::Incomplete(_)
@@ -107,6 +115,8 @@ impl Reject {
             | Reject::Refused(_)
             | Reject::NotPersisted(_)
             | Reject::ConditionFailed(_)
+            | Reject::SessionEnded
+            | Reject::Locked
             | Reject::Rules(..)
             | Reject::WorkerTwice(_) => ErrorKind::Precondition,
             Reject::MountRoot { .. }

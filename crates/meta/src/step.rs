@@ -19,6 +19,7 @@ use crate::record::{
     Parent, Persist,
 };
 use crate::reject::Reject;
+use crate::retention::{FormerPlace, Readers};
 use crate::store::{Family, Read, StoreError};
 use crate::txn::{Txn, fetch, missing};
 use crate::walk::{OpError, Resolved, ResolvedInode, inode_at, locate, put_inode, walk};
@@ -370,19 +371,21 @@ impl<'r> Step<'_, 'r> {
         if removal == Removal::External {
             self.announce_store_change(entry.mount, &entry.key, true);
         }
-        self.delete_inode_records(&entry.inode)
+        self.delete_inode_records(&entry.inode, self.former_place(entry)?.as_ref())
     }
 
-    /// Deletes all records of an inode except its edge.
-    pub fn delete_inode_records(&mut self, inode: &Inode) -> Result<(), StoreError> {
+    /// Deletes all records of an inode except its edge. Given its `place`, the content is retired for open sessions.
+    pub fn delete_inode_records(&mut self, inode: &Inode, place: Option<&FormerPlace>) -> Result<(), StoreError> {
         self.txn.delete(Family::Inodes, inode_key(inode.id));
         self.txn.delete(Family::Containers, container_key(inode.container));
         match &inode.node {
+            Node::File(_) if self.retain(inode, place, Readers::Sessions)? => Ok(()),
             Node::File(file) => self.free_content(inode.container, file),
             Node::Directory(directory) => {
                 self.end_load(inode.id)?;
                 if directory.children > 0 {
                     self.txn.put(Family::Detached, inode_key(inode.id), &Detached { since: self.age });
+                    self.put_former_place(inode.id, place);
                     self.effects.push(Effect::Collect(inode.id));
                 }
                 Ok(())

@@ -8,7 +8,7 @@ use crate::record::{Directory, Node};
 use crate::reject::Reject;
 use crate::step::Step;
 use crate::walk::{OpError, Resolved, ResolvedInode};
-use types::{GfsPath, InodeId, Mode, Name};
+use types::{ContainerId, GfsPath, InodeId, Mode, Name};
 
 /// The reserved name in `/` of the parent of all system directories.
 const PARENT: &str = ".goosefs.system";
@@ -48,6 +48,11 @@ impl SystemDirectory {
 /// Returns whether an entry of this name belongs to GooseFS, regardless of the contents of the root store.
 pub fn is_reserved_name(parent: InodeId, name: &Name) -> bool {
     parent == ROOT && name.as_str() == PARENT
+}
+
+/// Returns the name of a generation in a system directory.
+pub(crate) fn hidden_name(container: ContainerId) -> Name {
+    Name::new(&container.0.to_string()).expect("digits are a valid name")
 }
 
 impl Resolved {

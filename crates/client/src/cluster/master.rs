@@ -46,6 +46,8 @@ pub(crate) struct Master {
     /// This is held during a search, so that concurrent callers share one connection instead of opening many.
     search_lock: tokio::sync::Mutex<()>,
     was_connected: AtomicBool,
+    /// A long poll holds a permit, so that waiting calls never exhaust the connection.
+    pub(crate) long_polls: tokio::sync::Semaphore,
 }
 
 impl Master {
@@ -58,6 +60,7 @@ impl Master {
             current: Mutex::default(),
             search_lock: tokio::sync::Mutex::default(),
             was_connected: AtomicBool::new(false),
+            long_polls: tokio::sync::Semaphore::new(rpc::MAX_CALLS / 2),
         }
     }
 

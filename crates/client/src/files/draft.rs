@@ -1,7 +1,7 @@
 //! Writes a new generation of a file, and publishes it atomically.
 
 use super::entry::blocks_without_locations;
-use super::{Entry, FileError, Files, Reason, Result};
+use super::{Entry, FileError, Files, Reason, Result, SessionId};
 use crate::transport::Destination;
 use crate::write::DataWriter;
 use crate::{Error, WriteOptions};
@@ -62,6 +62,7 @@ pub struct Draft {
     entry: Entry,
     condition: Condition,
     data: DataWriter,
+    fence: Option<SessionId>,
     /// Sending on this channel stops the renewal of the lease. Dropping it without sending also aborts the draft.
     lease: oneshot::Sender<()>,
 }
@@ -101,7 +102,7 @@ impl Files {
         })?;
         let destination = Destination::Draft(entry.status.file.container());
         let data = DataWriter::new(self.fs.clone(), entry.status.clone(), write_type, destination);
-        Ok(Draft { files: self.clone(), entry, condition, data, lease })
+        Ok(Draft { files: self.clone(), entry, condition, data, fence: None, lease })
     }
 
     fn hold_lease(self, path: GfsPath, file: FileId, mut ended: oneshot::Receiver<()>) -> BoxFuture<'static, ()> {
@@ -150,6 +151,12 @@ impl Draft {
     /// Returns the inode id that the file will have, unless another client creates or removes the path meanwhile.
     pub fn inode(&self) -> InodeId {
         self.entry.inode
+    }
+
+    /// Makes the commit fail with `SessionEnded` if `session` has ended by then. Use it for writes under a lock. The
+    /// session also holds the committed generation, as after [`super::Session::hold_entry`].
+    pub fn fence(&mut self, session: SessionId) {
+        self.fence = Some(session);
     }
 
     /// Publishes the generation. On success it is as durable as its write type promises.
@@ -206,6 +213,7 @@ impl Draft {
         wire::Completion {
             file: self.file().to_wire(),
             path: self.entry.status.path.to_string(),
+            session: self.fence.map(SessionId::to_wire).unwrap_or_default(),
             length: self.written(),
             checksum_type: convert::checksum::to_wire(summary.checksum_kind),
             checksum: summary.checksum,

@@ -45,13 +45,16 @@ impl Files {
 
     /// Like [`Files::entry`], with options.
     pub async fn entry_with(&self, path: &GfsPath, options: Lookup) -> Result<Entry> {
-        let request = LookupRequest {
+        self.request_entry("look up", path.as_str(), self.lookup_request(path, options)).await
+    }
+
+    pub(super) fn lookup_request(&self, path: &GfsPath, options: Lookup) -> LookupRequest {
+        LookupRequest {
             path: path.to_string(),
             freshness: self.freshness(options.freshness),
             headers: options.headers,
             access: options.access.map_or(0, |right| right.bits().into()),
-        };
-        self.request_entry("look up", path.as_str(), request).await
+        }
     }
 
     /// Returns an inode's entry under its current path, without checking the under store.

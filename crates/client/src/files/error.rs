@@ -50,6 +50,10 @@ pub enum Reason {
     NameTooLong,
     /// A file or an attribute exceeds its limit.
     TooLarge,
+    /// The session has expired or was closed. Its locks are released, and its fenced drafts cannot be committed.
+    SessionEnded,
+    /// The masters have no sessions: they run an older release, or the cluster's feature level is too low.
+    Unsupported,
     /// Any other cause; see [`FileError::kind`].
     Other,
 }
@@ -88,6 +92,7 @@ impl FileError {
             failure::Reason::NoAttribute => Reason::NoAttribute,
             failure::Reason::NameTooLong => Reason::NameTooLong,
             failure::Reason::TooLarge => Reason::TooLarge,
+            failure::Reason::SessionEnded => Reason::SessionEnded,
         };
         Err(FileError::new(reason, error))
     }

@@ -3,6 +3,7 @@
 mod backup;
 pub(super) mod doctor;
 mod journal;
+mod locks;
 mod metastore;
 mod persist;
 mod reload_worker;
@@ -22,6 +23,8 @@ pub enum Command {
     /// Manage the journal and the group of masters
     #[command(subcommand)]
     Journal(journal::Command),
+    /// List the file locks that mounts hold
+    Locks(locks::Args),
     /// Maintain the metadata database
     #[command(subcommand)]
     Metastore(metastore::Command),
@@ -46,6 +49,7 @@ impl Command {
             Command::Backup(args) => backup::run(&args, context).await,
             Command::Doctor(args) => doctor::run(&args, context).await,
             Command::Journal(command) => command.run(context).await,
+            Command::Locks(args) => locks::run(&args, context).await,
             Command::Metastore(command) => command.run(context).await,
             Command::Persist(command) => command.run(context).await,
             Command::ReloadWorker(args) => reload_worker::run(&args, context).await,

@@ -159,6 +159,10 @@ fn decode_content(entry: &LogEntry, location: &str) -> Result<Content, Error> {
             secret.clear();
             None
         }
+        Op::Session(id, _) => {
+            *id = meta::SessionId(0);
+            None
+        }
         Op::CreateFile(_)
         | Op::CompleteFile(_)
         | Op::CreateDirectory(_)

@@ -17,7 +17,7 @@ const BATCH_OPERATIONS_MAX: usize = 10_000;
 /// A request whose response is `R`.
 #[diagnostic::on_unimplemented(message = "`{Self}` needs a row in the master's audit_log/requests.rs")]
 pub trait Audited<R> {
-    /// Adds at least one operation to `call`.
+    /// Adds the request's operations to `call`. A request without any is not logged.
     fn describe(&self, call: &mut Call);
 
     /// Returns the failure that a successful response reports for the operation with this index.
@@ -118,6 +118,23 @@ requests_with_failure! { |it, call|
 
 requests! { |it, call|
     native::DiscardIncompleteRequest => call.paths(NO_PATHS).number("fileId", it.file);
+}
+
+// Sessions and locks. A session's id is a secret.
+requests_with_failure! { |it, call|
+    native::OpenSessionRequest, DoneResponse => call.paths(NO_PATHS).text("description", &it.description);
+    native::CloseSessionRequest, DoneResponse => call.paths(NO_PATHS);
+    native::HoldEntryRequest, EntryResponse =>
+        call.operation("Lookup", it.lookup.as_ref().map(|lookup| lookup.path.as_str()));
+    native::AcquireLockRequest, native::AcquireLockResponse =>
+        call.paths(NO_PATHS).number("inode", it.inode).flag("exclusive", it.lock.is_some_and(|lock| lock.exclusive));
+    native::ReleaseLockRequest, native::ReleaseLockResponse => call.paths(NO_PATHS).number("inode", it.inode);
+}
+
+requests! { |it, call|
+    native::ListLocksRequest => call.paths(NO_PATHS);
+    // Idle clients repeat these continuously, and they change nothing in the namespace.
+    native::RenewSessionRequest, native::WaitForLockRequest => _ = call;
 }
 
 // Jobs, freshness, access keys and administration.

@@ -110,7 +110,8 @@ impl Core {
             Origin::RecordAccesses => self.access_entry_done(),
             Origin::Expire => self.expiry_entry_done(&applied.outcome),
             Origin::ForgetOperations => self.housekeeping.forget_done(),
-            Origin::Housekeeping => {}
+            Origin::DiscardUnheld => self.sessions.discard_done(),
+            Origin::Housekeeping | Origin::ExpireSession(_) => {}
         }
     }
 
@@ -145,6 +146,10 @@ impl Core {
             Effect::CancelPersist(container) => self.cancel_persist(container),
             Effect::StoreChanged { .. } => {}
             Effect::MountsChanged => self.actions.push(Action::MountsChanged),
+            Effect::SessionOpened(id) => self.session_opened(now, id),
+            Effect::SessionEnded(id) => self.session_ended(id),
+            Effect::LocksChanged(inode) => self.shared.lock_waiters.wake(inode),
+            Effect::Retained(container) => self.generation_retained(container),
         }
     }
 
@@ -180,6 +185,8 @@ fn estimated_changes(op: &Op) -> usize {
         to_usize(forget.limit)
     } else if let Op::Expire(expire) = op {
         expire.inodes.len()
+    } else if let Op::Native(meta::NativeOp::Discard(containers)) = op {
+        containers.len()
     } else if let Op::AdvanceTree(_) = op {
         APPLY_BATCH_CHANGES / 4
     } else if let Op::NoteUse(note) = op {

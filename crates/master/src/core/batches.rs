@@ -42,6 +42,8 @@ impl Core {
             self.shared.check_usage()
         } else if matches!(op, Op::Freshness(_)) {
             self.shared.check_freshness()
+        } else if matches!(op, Op::Session(..)) {
+            self.shared.check_sessions()
         } else if matches!(op, Op::Pin(_)) {
             self.shared.check_pins()
         } else if matches!(op, Op::Job(_)) {

@@ -46,6 +46,7 @@ impl Core {
         self.abort_stale_loads(now);
         self.housekeeping.resume();
         self.begin_expiry();
+        self.begin_sessions(now);
         self.persists.request_rescan();
     }
 
@@ -62,6 +63,7 @@ impl Core {
         self.housekeeping.reset();
         self.end_scan();
         self.end_expiry();
+        self.end_sessions();
         self.drop_loads();
     }
 

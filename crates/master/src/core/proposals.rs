@@ -132,6 +132,8 @@ impl Core {
             Origin::RecordAccesses => self.access_entry_done(),
             Origin::Expire => self.expiry_entry_done(&Ok(Done::Nothing)),
             Origin::ForgetOperations => self.housekeeping.forget_done(),
+            Origin::ExpireSession(id) => self.retry_session_expiry(id),
+            Origin::DiscardUnheld => self.sessions.discard_done(),
             Origin::Housekeeping => {}
         }
     }

@@ -80,6 +80,7 @@ fn id_count(op: &Op) -> u32 {
         Op::AdvanceTree(op) => usize::from(matches!(op.step, meta::TreeStep::Copied { .. })),
         Op::Freshness(op) => op.id_count(),
         Op::Native(op) => op.id_count(),
+        Op::Session(_, op) => op.id_count(),
         Op::CompleteFile(_)
         | Op::RemoveListed(_)
         | Op::Rename(_)

@@ -31,8 +31,10 @@ impl Core {
             });
         }
         let retired_by = self.age_before(now, RETIRED_GRACE);
+        let shared = self.shared.clone();
         self.discard(now, SystemDirectory::Retired, |inode| {
             inode.extension().retired.as_ref().is_some_and(|retired| retired.since < retired_by)
+                && !shared.sessions.lock().may_hold(inode.container)
         });
         for (name, inode) in self.next_page(SystemDirectory::Staging) {
             let idle_ms = u64::try_from(now.unix.0.saturating_sub(inode.modified.0)).unwrap_or(0);

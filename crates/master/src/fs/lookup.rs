@@ -13,7 +13,8 @@ impl FileSystem {
     /// directory. Ids are easy to guess, so they must not reveal names.
     pub async fn visible_inode(&self, caller: &Caller, inode: InodeId) -> Result<Option<Status>, Error> {
         let find = |read: &dyn meta::Read| {
-            let Some(status) = meta::by_inode(read, inode)? else { return Ok(None) };
+            let status = meta::by_inode(read, inode)?.filter(|it| it.spot.inode.extension().retired.is_none());
+            let Some(status) = status else { return Ok(None) };
             let Some(parent) = status.spot.path.parent() else { return Ok(Some((status, true))) };
             let is_owner = caller.user == status.spot.inode.owner;
             let needed = if is_owner { Right::EXECUTE } else { Right::READ.and(Right::EXECUTE) };

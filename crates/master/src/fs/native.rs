@@ -3,8 +3,8 @@
 use super::{FileSystem, MutationKind};
 use crate::error::Error;
 use meta::{
-    BeginGeneration, Caller, Completion, Done, Headers, NativeOp, NewTime, Op, SetXattr, Status, SystemDirectory,
-    XattrMode,
+    BeginGeneration, Caller, Completion, Done, Headers, NativeOp, NewTime, Op, SessionId, SessionOp, SetXattr, Status,
+    SystemDirectory, XattrMode,
 };
 use types::{ContainerId, GfsPath, InodeId, OperationId, Principal};
 
@@ -37,6 +37,17 @@ impl FileSystem {
         Ok(())
     }
 
+    /// Checks a draft's condition and reserves its key.
+    pub async fn seal_draft(
+        &self,
+        principal: &Principal,
+        container: ContainerId,
+        completion: Completion,
+        fence: Option<SessionId>,
+    ) -> Result<(), Error> {
+        self.submit(principal, None, fenced(fence, NativeOp::Seal(container, completion))).await.map(drop)
+    }
+
     /// Publishes a draft. Returns its status, unless another writer has already replaced or moved it.
     pub async fn commit_draft(
         &self,
@@ -46,8 +57,25 @@ impl FileSystem {
         container: ContainerId,
         completion: Completion,
     ) -> Result<Option<Status>, Error> {
+        self.commit_fenced_draft(principal, operation, path, container, completion, None).await
+    }
+
+    /// Like [`FileSystem::commit_draft`], but an unsealed draft is refused if the session `fence` has ended.
+    pub async fn commit_fenced_draft(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        path: &GfsPath,
+        container: ContainerId,
+        completion: Completion,
+        fence: Option<SessionId>,
+    ) -> Result<Option<Status>, Error> {
+        if let Some(session) = fence {
+            // The writer still has the file open.
+            self.shared().sessions.lock().hold(session, container);
+        }
         if let Done::Inode(_) =
-            self.submit(principal, operation, Op::Native(NativeOp::Commit(container, completion))).await?
+            self.submit(principal, operation, fenced(fence, NativeOp::Commit(container, completion))).await?
         {
             self.shared().uploads.lock().finish(container);
             self.shared().streams.lock().forget(container);
@@ -118,6 +146,14 @@ impl FileSystem {
         op: NativeOp,
     ) -> Result<Done, Error> {
         self.submit_for(MutationKind::FIND, principal, operation, path, Op::Native(op)).await
+    }
+}
+
+/// Makes an operation depend on a session, if there is one.
+fn fenced(session: Option<SessionId>, op: NativeOp) -> Op {
+    match session {
+        Some(session) => Op::Session(session, SessionOp::Fenced(op)),
+        None => Op::Native(op),
     }
 }
 

@@ -13,6 +13,7 @@ use crate::service::files::Files;
 use crate::service::jobs::JobService;
 use crate::service::metrics::ClientMetrics;
 use crate::service::savings::SavingsService;
+use crate::service::sessions::SessionService;
 use crate::service::trees::Trees;
 use crate::service::version::Version;
 use crate::service::worker_manager::WorkerManager;
@@ -25,6 +26,7 @@ use proto::admin::file_system_server::FileSystemServer;
 use proto::admin::generations_server::GenerationsServer;
 use proto::admin::jobs_server::JobsServer;
 use proto::admin::savings_server::SavingsServer;
+use proto::admin::sessions_server::SessionsServer;
 use proto::admin::tree_operations_server::TreeOperationsServer;
 use proto::grpc::block::worker_manager_master_client_service_server::WorkerManagerMasterClientServiceServer;
 use proto::grpc::file::file_system_master_client_service_server::FileSystemMasterClientServiceServer;
@@ -163,6 +165,7 @@ pub(super) fn serve_clients(
     register!(Arc::new(SavingsService(services.clone())), admin::savings_calls, SavingsServer);
     register!(auditor.wrap(Arc::new(Files::new(&services))), admin::file_system_calls, FileSystemServer);
     register!(auditor.wrap(Arc::new(fs.clone())), admin::generations_calls, GenerationsServer);
+    register!(auditor.wrap(Arc::new(SessionService::new(&services))), admin::sessions_calls, SessionsServer);
     register!(auditor.wrap(Arc::new(services.clone())), admin::data_freshness_calls, DataFreshnessServer);
     register!(auditor.wrap(admin), admin::admin_calls, AdminServer);
 

@@ -161,7 +161,7 @@ impl file_system_server::FileSystem for Files {
 }
 
 impl Files {
-    async fn find(&self, principal: &Principal, request: LookupRequest) -> Result<Entry, Error> {
+    pub(super) async fn find(&self, principal: &Principal, request: LookupRequest) -> Result<Entry, Error> {
         let (path, bits) = (path(Some(&request.path))?, request.access);
         let access = u8::try_from(bits).ok().and_then(Right::from_bits);
         let access = access.ok_or_else(|| Error::Invalid(format!("{bits} is not a set of rwx bits; pass 0 to 7")))?;

@@ -51,8 +51,9 @@ impl Generations for FileSystem {
     async fn seal_generation(&self, request: Request<SealGenerationRequest>) -> RpcResult<DoneResponse> {
         let principal = require_principal(&request)?;
         let sealed = async {
+            let fence = parse_fence(request.get_ref().completion.as_ref())?;
             let (_, container, completion) = parse_completion(self, request.into_inner().completion)?;
-            self.submit(&principal, None, Op::Native(NativeOp::Seal(container, completion))).await.map(drop)
+            self.seal_draft(&principal, container, completion, fence).await
         };
         done_response(sealed.await)
     }
@@ -61,8 +62,9 @@ impl Generations for FileSystem {
         let (principal, request) = (require_principal(&request)?, request.into_inner());
         let operation = request.operation.map(convert::operation_id::from_admin);
         let committed = async {
+            let fence = parse_fence(request.completion.as_ref())?;
             let (path, container, completion) = parse_completion(self, request.completion)?;
-            self.commit_draft(&principal, operation, &path, container, completion).await
+            self.commit_fenced_draft(&principal, operation, &path, container, completion, fence).await
         };
         Ok(Response::new(match committed.await {
             Ok(status) => EntryResponse { failure: None, entry: status.map(|status| entry(self.shared(), &status)) },
@@ -102,6 +104,10 @@ impl Generations for FileSystem {
 
 fn container(file: i64) -> Result<ContainerId, Error> {
     Ok(convert::id::file(file)?.container())
+}
+
+fn parse_fence(completion: Option<&wire::Completion>) -> Result<Option<meta::SessionId>, Error> {
+    completion.filter(|it| !it.session.is_empty()).map(|it| super::sessions::session_id(&it.session)).transpose()
 }
 
 fn parse_begin(request: BeginGenerationRequest) -> Result<BeginGeneration, Error> {

@@ -69,6 +69,7 @@ fn reason(reject: &Reject) -> Reason {
             Reason::NameTooLong
         }
         Reject::TooLarge(_) | Reject::TooManyBlocks { .. } => Reason::TooLarge,
+        Reject::SessionEnded => Reason::SessionEnded,
         _ => Reason::Other,
     }
 }

@@ -2,11 +2,11 @@
 //!
 //! Container ids jump far beyond any that the lost history could have allocated. The skipped range is recorded. From
 //! [`LEVEL_FRESHNESS`] on, every inode also gets a new number for clients, because its path may differ from the one
-//! that a client knew in the lost history.
+//! that a client knew in the lost history. All client sessions end.
 
 use crate::entry::{BeginIncarnation, LEVEL_FRESHNESS};
 use crate::key::SKIPPED_CONTAINERS_KEY;
-use crate::op::NOTHING;
+use crate::op::{NOTHING, session};
 use crate::record::SkippedContainers;
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
@@ -42,5 +42,6 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &BeginIncarnation) -> Outcome {
     step.txn.put(Family::State, SKIPPED_CONTAINERS_KEY, &skipped);
     step.counters.incarnation = Incarnation(current + 1);
     step.counters.next_container = to;
+    session::close_all(step);
     NOTHING
 }

@@ -5,6 +5,7 @@
 use crate::access_tracking::{RecentAccesses, is_unchanged_since_load, tracking_periods};
 use crate::effect::Done;
 use crate::entry::{Expire, LEVEL_EXPIRY};
+use crate::lock::is_locked;
 use crate::op::load_page::DefaultOwner;
 use crate::reject::Reject;
 use crate::step::{Outcome, Removal, Step};
@@ -41,6 +42,7 @@ fn expire_inode(step: &mut Step<'_, '_>, inode: InodeId, accesses: &mut RecentAc
     let is_free = step.index.covering(target.mount, &target.key).is_none()
         && step.index.granted(target.mount, &target.key).is_none()
         && !step.index.loads.contains_key(&inode)
+        && !is_locked(step.read(), inode)?
         && !crate::is_synced_or_has_ttl(step.read(), inode)?;
     if !is_free
         || !is_unchanged_since_load(&target.inode)

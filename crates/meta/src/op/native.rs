@@ -11,9 +11,9 @@ use crate::native::{Condition, Draft, NativeOp};
 use crate::op::rename::{self, Existing};
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
-use crate::system::SystemDirectory;
+use crate::system::{SystemDirectory, hidden_name};
 use crate::walk::{OpError, Resolved, ResolvedInode};
-use types::{ContainerId, GfsPath, Name};
+use types::{ContainerId, GfsPath};
 
 pub(crate) fn apply(step: &mut Step<'_, '_>, op: &NativeOp) -> Outcome {
     match op {
@@ -88,9 +88,4 @@ fn check_target(
         return Err(Reject::Incomplete(path.clone()).into());
     }
     Ok(target)
-}
-
-/// Returns the name of a generation in a system directory.
-fn hidden_name(container: ContainerId) -> Name {
-    Name::new(&container.0.to_string()).expect("digits are a valid name")
 }

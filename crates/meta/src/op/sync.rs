@@ -4,9 +4,11 @@
 use crate::effect::{Done, Effect};
 use crate::entry::{Sync, UfsEntry};
 use crate::key::{container_key, edge_range};
+use crate::lock::is_locked;
 use crate::op::load_page;
 use crate::record::{Directory, File, Inode, Node, Record};
 use crate::reject::Reject;
+use crate::retention::Readers;
 use crate::step::{Outcome, Removal, Step};
 use crate::store::{Family, Read};
 use crate::walk::{OpError, Resolved, ResolvedInode};
@@ -48,6 +50,7 @@ pub(super) fn sync_file(
         return Ok(Done::Nothing);
     }
     match found {
+        _ if found.is_none_or(|found| found.directory) && is_locked(step.read(), target.inode.id)? => {}
         None => step.unlink(parent, target, Removal::External)?,
         // The next load inserts the directory that replaced the file.
         Some(found) if found.directory => step.unlink(parent, target, Removal::MetadataOnly)?,
@@ -122,7 +125,9 @@ pub(super) fn begin_generation(step: &mut Step<'_, '_>, resolved: &Resolved, fou
         inode.changed = log_index;
         inode.node = Node::File(load_page::loaded_file(found));
     })?;
-    step.effects.push(Effect::FreeContainer(old));
+    if !step.retain(&target.inode, step.former_place(target)?.as_ref(), Readers::Sessions)? {
+        step.effects.push(Effect::FreeContainer(old));
+    }
     Ok(())
 }
 
@@ -144,9 +149,12 @@ fn sync_directory(step: &mut Step<'_, '_>, resolved: &Resolved, directory: &Dire
     Ok(Done::Nothing)
 }
 
-/// Returns whether all descendants of `top` are persisted, complete and unchanged since `seen`. Returns `false` for a
-/// tree with more than [`MAX_INODES`] inodes.
+/// Returns whether all descendants of `top` are persisted, complete and unchanged since `seen`, and nothing in the tree
+/// is locked. Returns `false` for a tree with more than [`MAX_INODES`] inodes.
 fn has_no_local_changes(step: &Step<'_, '_>, top: types::InodeId, seen: LogIndex) -> Result<bool, OpError> {
+    if is_locked(step.read(), top)? {
+        return Ok(false);
+    }
     let mut remaining = MAX_INODES;
     let mut directories = vec![top];
     while let Some(directory_id) = directories.pop() {
@@ -162,7 +170,7 @@ fn has_no_local_changes(step: &Step<'_, '_>, top: types::InodeId, seen: LogIndex
                 Node::File(file) => !is_fully_persisted(file),
                 Node::Directory(directory) => !directory.persisted || directory.removed_at > seen,
             };
-            if has_local_changes || inode.changed > seen {
+            if has_local_changes || inode.changed > seen || is_locked(step.read(), inode.id)? {
                 return Ok(false);
             }
             if inode.is_directory() {

@@ -1,6 +1,7 @@
 //! Sets TTL rules and removes expired files.
 
 use crate::entry::Remove;
+use crate::lock::is_locked;
 use crate::op::{NOTHING, remove};
 use crate::read::pins;
 use crate::reject::Reject;
@@ -59,7 +60,9 @@ fn remove_expired(step: &mut Step<'_, '_>, container: ContainerId) -> Outcome {
     }
     let target = resolved.last();
     let is_due = ttl.removes(&target.inode) && owner.user == step.caller.user && ttl.is_due(&target.inode, step.wall);
-    if !is_due || pins(step.read())?.covers(step.read(), target.inode.id)? {
+    // Dropping only the metadata would let the name return with a new inode id, and without its locks.
+    let would_lose_locks = ttl.action != TtlAction::Delete && is_locked(step.read(), target.inode.id)?;
+    if !is_due || would_lose_locks || pins(step.read())?.covers(step.read(), target.inode.id)? {
         return Err(stale().into());
     }
     // Only a recursive delete has a scope. The path is a file, so nothing else is affected.

@@ -9,7 +9,7 @@ use crate::auth::identify::{Access, Identify};
 use crate::auth::sasl::{Impersonation, user_of};
 use crate::server::calls::ActiveCall;
 use crate::server::latencies::CallLatencies;
-use crate::server::{Core, MAX_RESPONSE_BYTES, OverloadMonitor, send_and_close};
+use crate::server::{Core, MAX_RESPONSE_BYTES, OverloadMonitor, is_never_shed, send_and_close};
 use crate::status::status;
 use bytes::{Bytes, BytesMut};
 use futures::future::{AbortHandle, Abortable, BoxFuture, FutureExt, ready};
@@ -493,7 +493,8 @@ impl CallSession {
         // One-way messages are never shed: a rejection would close the connection, and the client would have to resend
         // everything.
         let arrived_after = *self.arrived_after.get_or_insert_with(|| self.overload_monitor.arrived_after());
-        if frame.kind == Kind::Call && !self.overload_monitor.admits(arrived_after) {
+        let is_exempt = || self.service.paths.get(usize::from(frame.number)).is_some_and(|path| is_never_shed(path));
+        if frame.kind == Kind::Call && !self.overload_monitor.admits(arrived_after) && !is_exempt() {
             return put_fault(&mut self.out, call, &self.overload_monitor.reject());
         }
         let mut future = match self.invoke_handler(frame.number, frame.body) {

@@ -1,6 +1,8 @@
 //! Latency histograms of a server's calls, by method, for both protocols.
 
 use parking_lot::RwLock;
+use proto::Unary;
+use proto::admin::WaitForLockRequest;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{Histogram, Timings};
@@ -25,7 +27,8 @@ impl CallLatencies {
             return timings.clone();
         }
         let mut methods = self.0.write();
-        if methods.len() >= MAX_METHODS {
+        // The duration of a long poll says nothing about the server's speed.
+        if methods.len() >= MAX_METHODS || path == WaitForLockRequest::PATH {
             return Arc::default();
         }
         methods.entry(path.to_owned()).or_default().clone()

@@ -11,6 +11,8 @@ use crate::status::status;
 use futures::future::{BoxFuture, Either, Ready, ready};
 use http::{HeaderMap, Request};
 use parking_lot::Mutex;
+use proto::Unary;
+use proto::admin::{RenewSessionRequest, WaitForLockRequest};
 use std::convert::Infallible;
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -25,6 +27,12 @@ use types::{Clock, ErrorKind, Monotonic};
 
 /// The gRPC header that carries the client's timeout.
 const TIMEOUT_HEADER: &str = "grpc-timeout";
+
+/// Returns whether a method is exempt from load shedding. A rejected renewal could cost its client every lock, and
+/// both methods take almost no processing.
+pub(crate) fn is_never_shed(path: &str) -> bool {
+    path == RenewSessionRequest::PATH || path == WaitForLockRequest::PATH
+}
 
 /// The load shedding limit of a server, and its counter of rejected calls.
 #[derive(Clone, Debug)]
@@ -143,6 +151,7 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         if Access::of(request.uri().path()) != Access::Unauthenticated
+            && !is_never_shed(request.uri().path())
             && !self.monitor.admits(self.monitor.arrived_after())
         {
             return Either::Left(ready(Ok(self.monitor.reject().into_http())));

@@ -45,6 +45,8 @@ pub struct ResolvedFile {
     pub mount: MountId,
     /// The key under which the mount's store has or will have the content. `None` if the file exists only in the cache.
     pub key: Option<String>,
+    /// The generation was replaced or removed, and only its cached blocks remain.
+    pub is_cached_remnant: bool,
     pub fingerprint: Option<Fingerprint>,
     pub length: u64,
     pub block_bytes: u64,
@@ -90,6 +92,7 @@ impl ResolvedFile {
         Ok(ResolvedFile {
             container: ContainerId(response.container),
             mount: MountId(response.mount),
+            is_cached_remnant: response.persisted && response.key.is_empty(),
             key: (!response.key.is_empty()).then_some(response.key),
             fingerprint,
             length: response.length,

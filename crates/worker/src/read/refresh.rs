@@ -18,6 +18,9 @@ impl BlockRead {
     /// been persisted and evicted since it was resolved.
     pub(super) async fn refresh_unpersisted_file(&mut self) -> Result<(), WorkerError> {
         let block = self.spec.block;
+        if self.file.is_cached_remnant {
+            return Err(WorkerError::Superseded { block });
+        }
         if self.refreshes.for_unpersisted_file {
             return Err(WorkerError::NotHere { block });
         }

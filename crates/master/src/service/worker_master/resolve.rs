@@ -17,10 +17,7 @@ impl WorkerService {
     async fn resolve_status(&self, request: &ResolveRequest) -> Result<FileStatus, Error> {
         if request.container != 0 {
             let container = ContainerId(request.container);
-            let status = self
-                .handle
-                .read(|read| meta::by_container(read, container)?.map_or(Ok(None), |it| it.placed(read)))
-                .await?;
+            let status = self.handle.read(|read| meta::placed_generation(read, container)).await?;
             return status
                 .ok_or_else(|| Error::NotFound(format!("no file owns {container}: it was removed or rewritten")));
         }
@@ -111,7 +108,16 @@ impl WorkerService {
             return caller.check_owner("content", &resolved.inode, &resolved.path).map_err(Error::from);
         }
         let path = &resolved.path;
-        match self.handle.read(|read| meta::status(read, &caller, path)).await? {
+        let current = self.handle.read(|read| meta::status(read, &caller, path)).await?;
+        if let Some(retention) = &resolved.inode.extension().retention {
+            let denied = || Reject::Denied { user: request.user.clone(), right: Right::READ, path: path.clone() };
+            retention.was_reachable_by(&caller).then_some(()).ok_or_else(denied)?;
+            // A generation with a grace period also needs access to the file that replaced it, as without sessions.
+            if !retention.has_grace || matches!(current, Err(Reject::NotFound(_) | Reject::ParentIsFile(_))) {
+                return Ok(caller.check(Right::READ, &resolved.inode, path)?);
+            }
+        }
+        match current {
             // The directory that protected a retired generation may have moved.
             Err(Reject::NotFound(_)) if resolved.inode.extension().retired.is_some() => {
                 Err(Error::NotFound(format!("{path} was removed or rewritten")))
@@ -163,7 +169,10 @@ impl WorkerService {
             }
         }
         let persisted = file.persistence == PersistenceState::Persisted;
-        let in_store = persisted || file.write_type.is_through() || request.access() == Access::Write;
+        // Only a fingerprint can tell the object of a retained generation from its successor at the same key.
+        let is_only_cached = extension.retention.is_some() && file.fingerprint.is_none();
+        let in_store =
+            !is_only_cached && (persisted || file.write_type.is_through() || request.access() == Access::Write);
         Ok(ResolveResponse {
             container: resolved.inode.container.0,
             mount: resolved.mount.0,

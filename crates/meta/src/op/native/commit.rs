@@ -10,15 +10,13 @@ use crate::op::create_file::PARENT_MODE;
 use crate::op::{complete_file, set_xattr};
 use crate::record::{Inode, IntentKind, Node};
 use crate::reject::Reject;
+use crate::retention::{RETIRED_MAX, Readers};
 use crate::step::{Outcome, Removal, Step};
 use crate::store::Family;
 use crate::system::SystemDirectory;
 use crate::walk::{OpError, Resolved, ResolvedInode};
 use std::collections::BTreeMap;
 use types::{ContainerId, InodeId, Mode};
-
-/// The maximum number of retired generations. Beyond this, a replaced generation is freed immediately.
-const RETIRED_MAX: u64 = 2_000;
 
 pub(super) fn seal(step: &mut Step<'_, '_>, container: ContainerId, completion: &Completion) -> Outcome {
     let open = OpenDraft::find(step, container)?.ok_or_else(|| expired(container))?;
@@ -169,6 +167,9 @@ fn replace_content(step: &mut Step<'_, '_>, open: &OpenDraft, old: &ResolvedInod
             extension.follows_store = false;
         });
     })?;
+    if step.retain(&old.inode, step.former_place(old)?.as_ref(), Readers::All)? {
+        return Ok(());
+    }
     retire(step, &old.inode, draft.inode.id, &open.draft.placement)
 }
 
