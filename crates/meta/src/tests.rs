@@ -21,5 +21,6 @@ mod permissions;
 mod persists;
 mod reads;
 mod savings;
+mod sessions;
 mod workers;
 mod world;

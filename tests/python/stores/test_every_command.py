@@ -154,6 +154,7 @@ TRANSCRIPTS = {
         ]
     },
     "fsadmin journal checkpoint": [("fsadmin journal checkpoint", "up to .*[1-9]")],
+    "fsadmin locks": [("fsadmin locks", "^No file is locked"), ("fsadmin locks --json", r'"locks":\[\]')],
     "fsadmin metastore compact": [("fsadmin metastore compact --json", '"bytes":[1-9]')],
     "fsadmin restored ls": [("fsadmin restored ls", "^No rule")],
     "fsadmin restored confirm": [("fsadmin restored confirm", "^No rule")],

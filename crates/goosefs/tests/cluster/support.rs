@@ -158,6 +158,15 @@ impl Pair {
         self.0.workers[0].kill9().expect("the worker can be killed");
     }
 
+    /// Suspends the master until [`Pair::resume_master`].
+    pub fn pause_master(&self) {
+        self.0.masters[0].process().pause().expect("the master can be suspended");
+    }
+
+    pub fn resume_master(&self) {
+        self.0.masters[0].process().resume().expect("the master can be resumed");
+    }
+
     /// Suspends the worker until [`Pair::resume_worker`].
     pub fn pause_worker(&self) {
         self.worker().process().pause().expect("the worker can be suspended");

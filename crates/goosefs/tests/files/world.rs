@@ -16,7 +16,7 @@ pub struct World {
     pub bucket: Arc<Bucket>,
     pub disk: Mount,
     pub s3: Mount,
-    _dir: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 /// A client for one namespace, and direct access to its store. Keys are relative to the namespace.
@@ -50,7 +50,11 @@ impl World {
         let local = NewNamespace { ufs_uri, properties, secrets, ..bucket.namespace("disk") };
         let disk = Mount::create(&fs, local, Store::Disk(base)).await;
         let s3 = Mount::create(&fs, bucket.namespace("s3"), Store::S3(bucket.clone())).await;
-        World { cluster, bucket, disk, s3, _dir: dir }
+        World { cluster, bucket, disk, s3, dir }
+    }
+
+    pub fn dir(&self) -> &std::path::Path {
+        self.dir.path()
     }
 
     /// Returns both namespaces, and prints each name so that a failure shows which one was in use.
@@ -129,6 +133,14 @@ impl Mount {
                 std::fs::write(base.join(key), content).expect("written");
             }
             Store::S3(bucket) => drop(bucket.store.put(BUCKET, key, content.as_bytes()).expect("written")),
+        }
+    }
+
+    /// Deletes directly from the store, as another program would.
+    pub fn delete_object(&self, key: &str) {
+        match &self.store {
+            Store::Disk(base) => std::fs::remove_file(base.join(key)).expect("removed"),
+            Store::S3(bucket) => drop(bucket.store.delete(BUCKET, key).expect("removed")),
         }
     }
 

@@ -13,6 +13,7 @@ mod prefetch;
 mod reads;
 mod repair;
 mod runbook;
+mod sessions;
 mod silent_master;
 mod support;
 mod unfinished;

@@ -101,9 +101,9 @@ impl FileSystem {
         inode: InodeId,
         lock: &Lock,
     ) -> Result<(), Error> {
-        self.check_session(session).await?;
         let caller = self.caller(principal);
         self.handle.read(|read| meta::check_lockable(read, &caller, inode)).await??;
+        self.check_session(session).await?;
         if self.handle.read(|read| meta::locks(read, inode)).await?.refuses_unchanged(session, lock) {
             return Err(Reject::Locked.into());
         }

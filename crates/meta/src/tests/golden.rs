@@ -2,6 +2,7 @@
 
 mod jobs;
 mod native;
+mod sessions;
 
 use super::world::{path, spec};
 use crate::*;
@@ -209,6 +210,7 @@ fn ops() -> Vec<(&'static str, Op)> {
         Op::Ttl(TtlOp::Remove { container: ContainerId(5) }),
         Op::RecordUsage(RecordUsage { sequence: 3, minutes: vec![(UnixMs(8), UsageBucket::default())] }),
         Op::Freshness(crate::FreshnessOp::ResumeRules),
+        Op::Session(SessionId(1), SessionOp::Close),
     ];
     ops.into_iter().map(|op| (op_name(&op), op)).collect()
 }
@@ -304,6 +306,7 @@ fn op_name(op: &Op) -> &'static str {
         Op::Ttl(_) => "Ttl",
         Op::RecordUsage(_) => "RecordUsage",
         Op::Freshness(_) => "Freshness",
+        Op::Session(..) => "Session",
         Op::Job(_) => "Job",
         Op::AdvanceTree(_) => "AdvanceTree",
         Op::RemoveListed(_) => "RemoveListed",

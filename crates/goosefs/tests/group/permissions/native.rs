@@ -1,4 +1,4 @@
-//! The rows of the native `FileSystem` and `Generations` services, which report a refusal in the response.
+//! The rows of the native `FileSystem`, `Generations` and `Sessions` services, which report a refusal in the response.
 
 use super::call::Table;
 use proto::Unary;
@@ -19,6 +19,25 @@ pub fn by_id(table: &mut Table, inode: InodeId, draft: FileId) {
     denied(table, AbortGenerationRequest { file });
     table.denied(DiscardIncompleteRequest { file });
     table.unary(Code::Ok, StagingDirectoryRequest {}, |response| outcome(response.failure));
+}
+
+/// Adds the calls of a session that does not exist. `inode` is in a private directory.
+pub fn sessions(table: &mut Table, inode: InodeId) {
+    let (session, inode, lock) = (|| vec![7; 16].into(), inode.0, Some(FileLock::default()));
+    // Any user may open a session. This request has no valid timeout, so it changes nothing.
+    let open = OpenSessionRequest { session: session(), ..Default::default() };
+    table.unary(Code::InvalidArgument, open, |response| outcome(response.failure));
+    let renew = RenewSessionRequest { session: session(), open_files: Vec::new() };
+    table.unary(Code::FailedPrecondition, renew, |response| outcome(response.failure));
+    table.unary(Code::Ok, CloseSessionRequest { session: session() }, |response| outcome(response.failure));
+    let lookup = Some(LookupRequest { path: "/lake/private/cached".into(), ..Default::default() });
+    entry_denied(table, HoldEntryRequest { session: session(), lookup });
+    let acquire = AcquireLockRequest { operation: None, session: session(), inode, lock };
+    table.unary(PermissionDenied, acquire, |response| outcome(response.failure));
+    let wait = WaitForLockRequest { session: session(), inode, lock, wait_ms: 0 };
+    table.unary(PermissionDenied, wait, |response| outcome(response.failure));
+    let release = ReleaseLockRequest { operation: None, session: session(), inode, lock };
+    table.unary(Code::FailedPrecondition, release, |response| outcome(response.failure));
 }
 
 pub fn lookups(table: &mut Table, path: &str) {

@@ -45,6 +45,7 @@ pub fn rows(private: &Files, public: &Files, store: &NewNamespace, ports: &Ports
     }
     table.denied(message!(GetFilePathPRequest { file_id: private.cached.file.to_wire() }));
     native::by_id(&mut table, private.cached_inode, public.draft.file());
+    native::sessions(&mut table, private.cached_inode);
     for path in ["/lake/private/new", "/lake/private/unloaded", "/lake/public/cached"] {
         native::overwrite(&mut table, path);
     }
@@ -167,6 +168,7 @@ fn superuser_only(table: &mut Table, ports: &Ports) {
     table.denied(admin::DamagedFilesRequest {});
     table.denied(admin::FailedPersistsRequest::default());
     table.denied(admin::ListLeftoversRequest {});
+    table.denied(admin::ListLocksRequest::default());
     table.denied(admin::ListPinsRequest {});
     table.denied(admin::MetadataReportRequest {});
     table.denied(admin::QuarantinedRequest::default());
