@@ -5,12 +5,14 @@
 //! `NotFound`, `NotDirectory` or `Denied` while its path is resolved. A change whose future is dropped may still
 //! take effect.
 
+mod append;
 mod attributes;
 mod draft;
 mod entry;
 mod error;
 mod list;
 mod names;
+mod outcome;
 
 pub use attributes::{Change, Time, XattrMode};
 pub use draft::{Begin, Commit, Condition, Draft};

@@ -168,6 +168,8 @@ pub(crate) enum Destination {
     Object(String),
     /// The id of an uncommitted generation. Its path would be ambiguous, because several drafts can share one.
     Draft(ContainerId),
+    /// Like `Draft`, for an append whose base the under store copies. The stream carries only the new bytes.
+    Append(ContainerId),
 }
 
 impl Destination {
@@ -176,6 +178,7 @@ impl Destination {
         match self {
             Destination::Object(path) => path.clone(),
             Destination::Draft(container) => proto::convert::draft::to_wire(*container),
+            Destination::Append(container) => proto::convert::draft::append_to_wire(*container),
         }
     }
 }
@@ -270,6 +273,12 @@ pub(crate) async fn cached_blocks(service: Service, blocks: &[BlockId]) -> Resul
     let response = stub.held_blocks(HeldBlocksRequest { blocks }).await?.into_inner();
     let with_id = |cached: HeldBlock| Some((BlockId::from_wire(cached.block.cast_signed())?, cached));
     Ok(response.blocks.into_iter().filter_map(with_id).filter(|(_, cached)| cached.resident_bytes > 0).collect())
+}
+
+/// Makes the worker give its blocks of an append's base to `draft`, or drop them if the draft `is_cached` already.
+pub(crate) async fn link_blocks(service: Service, draft: types::FileId, is_cached: bool) -> Result<(), Status> {
+    let request = proto::admin::LinkBlocksRequest { file: draft.to_wire(), is_cached };
+    WorkerAdminClient::new(service).link_blocks(request).await.map(drop)
 }
 
 /// Returns the worker's recent cache hits, with estimates for other policies and capacities.

@@ -6,11 +6,13 @@
 mod block;
 mod checksum;
 mod data;
+mod link;
 mod many;
 mod upload;
 mod worker_stream;
 
 pub(crate) use data::DataWriter;
+pub(crate) use link::link_blocks;
 
 use crate::op::mutation_options;
 use crate::transport::Destination;

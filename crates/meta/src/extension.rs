@@ -5,7 +5,7 @@ use crate::record::Inode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
-use types::{AgeMs, LogIndex, UnixMs};
+use types::{AgeMs, ContainerId, InodeId, LogIndex, UnixMs};
 
 /// Content headers and user metadata, by lower-case name.
 pub type Headers = BTreeMap<String, String>;
@@ -43,6 +43,11 @@ pub struct Extension {
     pub emptied: bool,
     /// The owner, group and mode were loaded from the under store, and a sync copies later changes from there.
     pub follows_store: bool,
+    /// The generation is an append, and this is the first generation of its chain. This field and the next are set
+    /// from [`crate::LEVEL_SESSIONS`] on.
+    pub origin: Option<ContainerId>,
+    /// An append has retired this generation of that file.
+    pub extended_in: Option<InodeId>,
 }
 
 /// The former location of a replaced generation, and the cluster age at which it was replaced.
@@ -67,6 +72,8 @@ pub(crate) enum Field {
     DroppedName(LogIndex),
     Emptied,
     FollowsStore,
+    Origin(ContainerId),
+    ExtendedIn(InodeId),
 }
 
 impl Extension {
@@ -94,6 +101,8 @@ impl Extension {
             self.dropped_name.map(Field::DroppedName),
             self.emptied.then_some(Field::Emptied),
             self.follows_store.then_some(Field::FollowsStore),
+            self.origin.map(Field::Origin),
+            self.extended_in.map(Field::ExtendedIn),
         ];
         fields.into_iter().flatten().collect()
     }
@@ -112,6 +121,8 @@ impl Extension {
             Field::DroppedName(log_index) => self.dropped_name = Some(log_index),
             Field::Emptied => self.emptied = true,
             Field::FollowsStore => self.follows_store = true,
+            Field::Origin(container) => self.origin = Some(container),
+            Field::ExtendedIn(inode) => self.extended_in = Some(inode),
         }
     }
 }
@@ -121,6 +132,12 @@ static UNSET: LazyLock<Extension> = LazyLock::new(Extension::default);
 impl Inode {
     pub fn extension(&self) -> &Extension {
         self.extension.as_deref().unwrap_or(&UNSET)
+    }
+
+    /// Returns the first generation of the chain of appends that led to this one. Of two generations with the same
+    /// origin, the shorter is a prefix of the longer.
+    pub fn origin(&self) -> ContainerId {
+        self.extension().origin.unwrap_or(self.container)
     }
 
     /// Changes the optional fields. An inode that is left with none keeps its older record version.

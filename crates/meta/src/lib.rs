@@ -9,7 +9,9 @@
 mod access_keys;
 mod access_tracking;
 mod active_sync;
+mod appends;
 mod audit;
+mod commits;
 mod compat;
 mod decode_cache;
 mod effect;
@@ -49,9 +51,11 @@ static ALLOCATOR: testkit::fuzz::CountingAllocator = testkit::fuzz::CountingAllo
 pub use access_keys::{AccessKey, AccessKeyOp, access_key, access_keys};
 pub use access_tracking::{ACCESS_BITMAP_WORDS, AccessBit, RecentAccesses, is_unchanged_since_load, tracking_periods};
 pub use active_sync::*;
+pub use appends::{base_of, successor};
 #[cfg(any(test, feature = "test-support"))]
 pub use audit::inject;
 pub use audit::{Audit, Fault, Place};
+pub use commits::commit_operation;
 pub use effect::{Applied, Done, Effect};
 pub use entry::*;
 pub use extension::{Extension, Headers, Retired};

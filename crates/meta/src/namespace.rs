@@ -311,6 +311,7 @@ fn run_once<'s, 'r>(
 ) -> Outcome {
     step.operation = operation;
     let Some(operation) = operation else { return apply(step) };
+    step.check_operation_id(operation)?;
     if let Some((_, recorded)) = step.index.outcome(step.txn, operation)? {
         return Ok(recorded.outcome()?);
     }

@@ -38,6 +38,11 @@ pub enum NativeOp {
     /// Records the headers of a generation that was loaded from the under store.
     RecordHeaders(ContainerId, Headers),
     CreateStaging,
+    /// Like `Begin`, for a draft that starts with the content of the generation in its condition. This variant and the
+    /// next are proposed only from [`crate::LEVEL_SESSIONS`] on.
+    BeginAppend(BeginGeneration),
+    /// Like `Settle`, for a draft whose upload may have completed without a report.
+    SettleInDoubt(IntentId, UfsEntry),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -118,6 +123,7 @@ impl NativeOp {
         const SYSTEM_INODES: usize = 2;
         match self {
             NativeOp::Begin(_) | NativeOp::Settle(..) | NativeOp::CreateStaging => SYSTEM_INODES + 1,
+            NativeOp::BeginAppend(_) | NativeOp::SettleInDoubt(..) => SYSTEM_INODES + 1,
             NativeOp::Seal(_, completion) | NativeOp::Commit(_, completion) => {
                 SYSTEM_INODES + usize::from(completion.depth)
             }

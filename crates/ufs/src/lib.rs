@@ -42,8 +42,8 @@ pub use open::open;
 pub use property::{Property, PropertyUse, classify_property, is_secret, known_properties, property_prefixes};
 pub use read_only::ReadOnly;
 pub use store::{
-    Attributes, Condition, LIST_LIMIT_MAX, ObjectInfo, ObjectKind, Page, PageToken, ReadStream, Removal,
-    SKIPPED_SAMPLES, Skipped, SkippedKey, UnderStore, WriteOptions, Writer,
+    Attributes, COPIED_PREFIX_BYTES_MIN, Condition, LIST_LIMIT_MAX, ObjectInfo, ObjectKind, Page, PageToken,
+    ReadStream, Removal, SKIPPED_SAMPLES, Skipped, SkippedKey, UnderStore, WriteOptions, Writer,
 };
 pub use upload::{Reservation, UploadBuffers, UploadLog};
 pub use uri::{Scheme, StoreUri};

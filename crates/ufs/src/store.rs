@@ -19,6 +19,8 @@ use types::{Fingerprint, Mode, UnixMs};
 
 /// Maximum number of entries in a listing page, regardless of the requested limit.
 pub const LIST_LIMIT_MAX: usize = 10_000;
+/// Object stores copy no shorter prefix, because it is the minimum size of a part.
+pub const COPIED_PREFIX_BYTES_MIN: u64 = 5 << 20;
 /// Maximum number of example keys in [`Skipped`].
 pub const SKIPPED_SAMPLES: usize = 4;
 

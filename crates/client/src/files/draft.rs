@@ -1,5 +1,6 @@
 //! Writes a new generation of a file, and publishes it atomically.
 
+use super::append::Base;
 use super::entry::blocks_without_locations;
 use super::{Entry, FileError, Files, Reason, Result};
 use crate::transport::Destination;
@@ -56,12 +57,21 @@ pub struct Commit {
     pub xattrs: BTreeMap<String, Option<Vec<u8>>>,
 }
 
+/// Whether a draft starts with the content of the generation that it replaces.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Content {
+    New,
+    Appended,
+}
+
 /// An uncommitted generation, invisible to readers. Dropping it aborts the write in the background.
 pub struct Draft {
     files: Files,
-    entry: Entry,
+    pub(super) entry: Entry,
     condition: Condition,
-    data: DataWriter,
+    pub(super) data: DataWriter,
+    /// Set for an append whose base may have cached blocks to hand over.
+    pub(super) base: Option<Box<Base>>,
     /// Sending on this channel stops the renewal of the lease. Dropping it without sending also aborts the draft.
     lease: oneshot::Sender<()>,
 }
@@ -73,6 +83,10 @@ impl Files {
     /// Errors: `AlreadyExists`, `ConditionFailed`, `IsDirectory`, `ReadOnly`, and `Incomplete` while a
     /// [`crate::Writer`] has the file open.
     pub async fn begin(&self, path: &GfsPath, options: Begin) -> Result<Draft> {
+        self.begin_draft(path, options, Content::New).await
+    }
+
+    pub(super) async fn begin_draft(&self, path: &GfsPath, options: Begin, content: Content) -> Result<Draft> {
         use begin_generation_request::Condition::{Absent, Generation};
         let Begin { write, condition, headers } = options;
         let config = self.fs.config();
@@ -89,6 +103,7 @@ impl Files {
                 Condition::Generation(file) => Some(Generation(file.to_wire())),
             },
             headers: headers.map(|headers| wire::Headers { values: headers.into_iter().collect() }),
+            append: content == Content::Appended,
         };
         let response = self.fs.shared.master.call("write", path.as_str(), request).await?;
         FileError::check("write", path.as_str(), response.failure)?;
@@ -101,7 +116,7 @@ impl Files {
         })?;
         let destination = Destination::Draft(entry.status.file.container());
         let data = DataWriter::new(self.fs.clone(), entry.status.clone(), write_type, destination);
-        Ok(Draft { files: self.clone(), entry, condition, data, lease })
+        Ok(Draft { files: self.clone(), entry, condition, data, base: None, lease })
     }
 
     fn hold_lease(self, path: GfsPath, file: FileId, mut ended: oneshot::Receiver<()>) -> BoxFuture<'static, ()> {
@@ -121,7 +136,7 @@ impl Files {
         })
     }
 
-    async fn abort_draft(&self, path: &GfsPath, file: FileId) -> Result<()> {
+    pub(super) async fn abort_draft(&self, path: &GfsPath, file: FileId) -> Result<()> {
         self.request_done("abort the write of", path.as_str(), AbortGenerationRequest { file: file.to_wire() }).await
     }
 }
@@ -137,7 +152,7 @@ impl Draft {
         Ok(self.data.flush().await?)
     }
 
-    /// Returns the number of bytes written.
+    /// Returns the number of bytes written, which for an append includes its base.
     pub fn written(&self) -> u64 {
         self.data.accepted_bytes()
     }
@@ -162,12 +177,15 @@ impl Draft {
                 self.lease.send(()).ok();
                 Ok(entry)
             }
-            Err(error) => {
-                // If this fails or takes long, the lease task repeats it.
-                timeout(ABORT_WAIT, Box::pin(self.abort())).await.ok();
-                Err(error)
-            }
+            Err(error) => Err(self.fail(error).await),
         }
+    }
+
+    /// Aborts the draft after `error`, and returns the error.
+    pub(super) async fn fail(self, error: FileError) -> FileError {
+        // If this fails or takes long, the lease task repeats it.
+        timeout(ABORT_WAIT, Box::pin(self.abort())).await.ok();
+        error
     }
 
     /// Discards the generation and frees its blocks.
@@ -189,7 +207,11 @@ impl Draft {
                 let request = SealGenerationRequest { completion: completion.clone() };
                 self.files.request_done("commit", path, request).await?;
             }
-            self.data.commit_streams().await.map_err(|error| match (error.kind(), self.condition) {
+            let committed = match &self.base {
+                Some(base) => base.commit_and_link(&self.files, &mut self.data).await,
+                None => self.data.commit_streams().await,
+            };
+            committed.map_err(|error| match (error.kind(), self.condition) {
                 (ErrorKind::AlreadyExists, Condition::Generation(_)) => FileError::new(Reason::ConditionFailed, error),
                 _ => error.into(),
             })?;

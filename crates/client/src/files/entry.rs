@@ -4,7 +4,7 @@ use super::{Files, Result};
 use crate::{BlockStatus, FileStatus, Freshness};
 use proto::admin::{self as wire, LookupInodeRequest, LookupRequest};
 use std::collections::BTreeMap;
-use types::{GfsPath, InodeId, Right, UnixMs};
+use types::{FileId, GfsPath, InodeId, Right, UnixMs};
 
 /// The metadata of a file, directory or symbolic link.
 #[derive(Clone, PartialEq, Debug)]
@@ -24,6 +24,9 @@ pub struct Entry {
     pub headers: Option<BTreeMap<String, String>>,
     /// Whether this directory was created only as the parent of a generation.
     pub implicit: bool,
+    /// The first generation of the chain of appends that led to this one; `status.file` if it is no append. Of two
+    /// generations of an inode with equal `origin`, the shorter is a prefix of the longer.
+    pub origin: FileId,
 }
 
 /// Options for [`Files::entry_with`].
@@ -71,6 +74,7 @@ impl Entry {
             status.blocks = blocks_without_locations(&status);
         }
         Ok(Entry {
+            origin: FileId::from_wire(entry.origin).unwrap_or(status.file),
             status,
             inode: InodeId(entry.inode),
             changed: UnixMs(entry.changed_unix_ms),

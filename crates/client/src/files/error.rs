@@ -69,6 +69,10 @@ impl FileError {
         FileError { reason, error: Box::new(error) }
     }
 
+    pub(super) fn with_reason(self, reason: Reason) -> FileError {
+        FileError { reason, ..self }
+    }
+
     /// Fails if a response carries a failure.
     pub(crate) fn check(verb: &'static str, subject: &str, failure: Option<Failure>) -> super::Result<()> {
         let Some(failure) = failure else { return Ok(()) };

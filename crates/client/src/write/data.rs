@@ -7,6 +7,7 @@ mod dispatch;
 mod try_cache;
 
 use super::block::BlockWrite;
+use super::upload;
 use super::worker_stream::WorkerStream;
 use crate::transport::Destination;
 use crate::units::{length_of, signed_ms, to_usize};
@@ -15,7 +16,7 @@ use futures::future::BoxFuture;
 use proto::shared::shared::FileLocation;
 use rpc::wire::PIECE_BYTES;
 use try_cache::Replay;
-use types::{ChecksumKind, WriteType};
+use types::{ChecksumKind, WorkerId, WriteType};
 
 /// Writes the data of one file generation.
 ///
@@ -29,8 +30,8 @@ pub(crate) struct DataWriter {
     /// The start of the next chunk.
     buffer: Vec<u8>,
     sent_bytes: u64,
-    /// The checksum of the bytes sent.
-    crc32c: u32,
+    /// The checksum of the bytes sent. `None` if checksums are off, or if an append's base has none.
+    crc32c: Option<u32>,
     /// The block being cached. `None` between blocks, and while the cache is skipped.
     block: Option<OpenBlock>,
     /// The replicas of the last committed block of an ASYNC_THROUGH file.
@@ -70,13 +71,13 @@ pub(crate) struct Summary {
 impl DataWriter {
     pub fn new(fs: FileSystem, status: FileStatus, write_type: WriteType, destination: Destination) -> DataWriter {
         DataWriter {
+            crc32c: (fs.config().checksum == ChecksumKind::Crc32c).then_some(0),
             fs,
             status,
             write_type,
             destination,
             buffer: Vec::new(),
             sent_bytes: 0,
-            crc32c: 0,
             block: None,
             last_location: None,
             upload: None,
@@ -86,6 +87,27 @@ impl DataWriter {
             is_broken: false,
             replay: Replay::default(),
         }
+    }
+
+    /// Has the under store copy `base` as the start of the content, which then counts as sent. Call it before any write.
+    /// After an error, the writer is unchanged.
+    pub async fn start_after(&mut self, base: &FileStatus) -> Result<()> {
+        self.upload = Some(upload::open_after(&self.fs, &self.status, base).await?);
+        self.sent_bytes = base.length;
+        self.crc32c = self.crc32c.and(base.crc32c());
+        // Only a worker that has the start of a block can cache the rest of it.
+        self.block = (!base.length.is_multiple_of(self.status.block_bytes)).then_some(OpenBlock::Teed);
+        Ok(())
+    }
+
+    /// Returns the worker that relays the open upload.
+    pub fn uploader(&self) -> Option<WorkerId> {
+        self.upload.as_ref().map(|upload| upload.worker().worker)
+    }
+
+    /// Returns whether every byte written was also sent to the cache.
+    pub fn has_cached_all(&self) -> bool {
+        !self.skips_cache
     }
 
     pub fn status(&self) -> &FileStatus {
@@ -116,10 +138,7 @@ impl DataWriter {
 
     pub fn summary(&self) -> Summary {
         let config = self.fs.config();
-        let (checksum_kind, checksum) = match config.checksum {
-            ChecksumKind::Crc32c => (ChecksumKind::Crc32c, self.crc32c),
-            ChecksumKind::Null | ChecksumKind::Crc32 => (ChecksumKind::Null, 0),
-        };
+        let (checksum_kind, checksum) = self.crc32c.map_or((ChecksumKind::Null, 0), |crc| (ChecksumKind::Crc32c, crc));
         let persists_later = self.write_type == WriteType::AsyncThrough && !self.fell_back_to_store;
         Summary {
             checksum_kind,

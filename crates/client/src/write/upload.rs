@@ -4,7 +4,7 @@ use super::block;
 use super::worker_stream::{self, Admission, WorkerStream};
 use crate::transport::{Destination, Upload, WriteTarget};
 use crate::{Error, FileStatus, FileSystem, Result, WorkerStatus};
-use types::WriteType;
+use types::{WorkerId, WriteType};
 
 /// Opens the upload of `file` through a random healthy worker.
 ///
@@ -16,15 +16,36 @@ pub(super) async fn open(
     destination: &Destination,
     write_type: WriteType,
 ) -> Result<WorkerStream> {
+    let preferred = match file.file.container().block(0) {
+        Some(first) if write_type == WriteType::CacheThrough => {
+            block::preferred_worker(fs, file.path.as_str(), first).await?
+        }
+        _ => None,
+    };
+    open_preferring(fs, file, destination, preferred).await
+}
+
+/// Opens an upload of `file` that the under store starts with a copy of `base`. Prefers a worker that caches the last
+/// block of the base, because it can continue that block.
+pub(super) async fn open_after(fs: &FileSystem, file: &FileStatus, base: &FileStatus) -> Result<WorkerStream> {
+    let workers = &fs.shared.workers;
+    let live = workers.live(&fs.shared.master, "write", file.path.as_str()).await?;
+    let holder =
+        base.blocks.last().and_then(|last| live.sources(last, 1, |id| workers.is_avoided(id)).into_iter().next());
+    open_preferring(fs, file, &Destination::Append(file.file.container()), holder.map(|holder| holder.worker)).await
+}
+
+async fn open_preferring(
+    fs: &FileSystem,
+    file: &FileStatus,
+    destination: &Destination,
+    preferred: Option<WorkerId>,
+) -> Result<WorkerStream> {
     let (workers, path) = (&fs.shared.workers, file.path.as_str());
     let live = workers.live(&fs.shared.master, "write", path).await?;
     let mut candidates: Vec<&WorkerStatus> = live.members.iter().collect();
     let random_index = usize::try_from(fs.operation_id().0 % 1_000_000_007).unwrap_or(0) % candidates.len().max(1);
     candidates.rotate_left(random_index);
-    let preferred = match file.file.container().block(0) {
-        Some(first) if write_type == WriteType::CacheThrough => block::preferred_worker(fs, path, first).await?,
-        _ => None,
-    };
     candidates.sort_by_key(|worker| (workers.is_avoided(worker.worker), Some(worker.worker) != preferred));
     let target = WriteTarget::Upload(Box::new(Upload {
         destination: destination.clone(),

@@ -114,6 +114,7 @@ requests_with_failure! { |it, call|
     native::CommitGenerationRequest, EntryResponse => completion(call, it.completion.as_ref());
     native::RenewGenerationRequest, DoneResponse => call.paths(NO_PATHS).number("fileId", it.file);
     native::AbortGenerationRequest, DoneResponse => call.paths(NO_PATHS).number("fileId", it.file);
+    native::SettleGenerationRequest, native::SettleGenerationResponse => call.paths(NO_PATHS).number("fileId", it.file);
 }
 
 requests! { |it, call|

@@ -161,7 +161,11 @@ impl Core {
             Err(err) if err.is_transient() => return self.back_off_intent(now, id, err),
             result if matches!(intent.kind, IntentKind::Publish { .. }) => {
                 let found = if let Ok(TaskOutput::Found(found)) = result { found } else { None };
-                return self.queue_internal(now, Origin::CloseIntent(id), Op::Native(NativeOp::Settle(id, found)));
+                let op = match found {
+                    Some(found) if self.is_upload_in_doubt(&intent) => NativeOp::SettleInDoubt(id, found),
+                    found => NativeOp::Settle(id, found),
+                };
+                return self.queue_internal(now, Origin::CloseIntent(id), Op::Native(op));
             }
             Ok(output) => {
                 self.intents.set_outcome(id, Ok(success_outcome(&intent)));
@@ -189,6 +193,13 @@ impl Core {
         run.stage = Stage::Closing;
         let attempt = run.attempt;
         self.queue_internal(now, Origin::CloseIntent(id), Op::CloseIntent(CloseIntent { intent: id, attempt, end }));
+    }
+
+    /// Returns whether the upload of a sealed draft may have completed without a report, and the log can say so.
+    fn is_upload_in_doubt(&self, intent: &Intent) -> bool {
+        let IntentKind::Publish { container, .. } = intent.kind else { return false };
+        self.namespace.counters().rules >= meta::LEVEL_SESSIONS
+            && self.shared.uploads.lock().may_have_completed(container)
     }
 
     fn back_off_intent(&mut self, now: Now, id: IntentId, err: TaskError) {

@@ -16,8 +16,30 @@ impl FileSystem {
         operation: Option<OperationId>,
         op: BeginGeneration,
     ) -> Result<(Status, InodeId), Error> {
+        self.begin_as(NativeOp::Begin, principal, operation, op).await
+    }
+
+    /// Like [`FileSystem::begin_draft`], for a draft that extends the generation in its condition. Below the feature
+    /// level of appends, it is an ordinary draft.
+    pub async fn begin_append(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        op: BeginGeneration,
+    ) -> Result<(Status, InodeId), Error> {
+        let has_appends = self.shared().feature_level() >= meta::LEVEL_SESSIONS;
+        self.begin_as(if has_appends { NativeOp::BeginAppend } else { NativeOp::Begin }, principal, operation, op).await
+    }
+
+    async fn begin_as(
+        &self,
+        entry: fn(BeginGeneration) -> NativeOp,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        op: BeginGeneration,
+    ) -> Result<(Status, InodeId), Error> {
         let path = op.file.path.clone();
-        let (kind, op) = (MutationKind::of_draft(&op), Op::Native(NativeOp::Begin(op)));
+        let (kind, op) = (MutationKind::of_draft(&op), Op::Native(entry(op)));
         let draft = inode_of(self.submit_for(kind, principal, operation, &path, op).await?)?;
         let find = |read: &dyn meta::Read| {
             let Some(status) = meta::by_inode(read, draft)? else { return Ok(None) };
@@ -59,6 +81,14 @@ impl FileSystem {
             self.checks.record_check(stored.spot.inode.id, self.checks.now(self.shared()));
         }
         Ok(status)
+    }
+
+    /// Aborts the caller's draft if it is still open, waits until it is settled, and returns whether it was committed.
+    pub async fn settle_draft(&self, principal: &Principal, container: ContainerId) -> Result<bool, Error> {
+        self.submit(principal, None, Op::Native(NativeOp::Abort(container))).await?;
+        let status = self.handle.read(|read| meta::by_container(read, container)).await?;
+        let is_published = status.is_some_and(|status| status.spot.inode.file().is_some_and(|file| file.complete));
+        Ok(is_published || self.handle.has_run(meta::commit_operation(container)).await?)
     }
 
     pub async fn make_symlink(

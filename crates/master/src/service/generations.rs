@@ -16,7 +16,7 @@ use proto::admin::generations_server::Generations;
 use proto::admin::{
     self as wire, AbortGenerationRequest, BeginGenerationRequest, BeginGenerationResponse, CommitGenerationRequest,
     DiscardIncompleteRequest, DiscardIncompleteResponse, DoneResponse, EntryResponse, RenewGenerationRequest,
-    SealGenerationRequest, begin_generation_request,
+    SealGenerationRequest, SettleGenerationRequest, SettleGenerationResponse, begin_generation_request,
 };
 use proto::convert;
 use tonic::{Request, Response};
@@ -33,7 +33,12 @@ impl Generations for FileSystem {
     async fn begin_generation(&self, request: Request<BeginGenerationRequest>) -> RpcResult<BeginGenerationResponse> {
         let (principal, request) = (require_principal(&request)?, request.into_inner());
         let operation = request.operation.map(convert::operation_id::from_admin);
-        let begun = async { self.begin_draft(&principal, operation, parse_begin(request)?).await };
+        let begun = async {
+            match request.append {
+                true => self.begin_append(&principal, operation, parse_begin(request)?).await,
+                false => self.begin_draft(&principal, operation, parse_begin(request)?).await,
+            }
+        };
         Ok(Response::new(match begun.await {
             Ok((draft, inode)) => BeginGenerationResponse {
                 failure: None,
@@ -73,6 +78,17 @@ impl Generations for FileSystem {
     async fn abort_generation(&self, request: Request<AbortGenerationRequest>) -> RpcResult<DoneResponse> {
         let op = Op::Native(NativeOp::Abort(container(request.get_ref().file)?));
         done_response(self.submit(&*require_principal(&request)?, None, op).await.map(drop))
+    }
+
+    async fn settle_generation(
+        &self,
+        request: Request<SettleGenerationRequest>,
+    ) -> RpcResult<SettleGenerationResponse> {
+        let (principal, container) = (require_principal(&request)?, container(request.get_ref().file)?);
+        Ok(Response::new(match self.settle_draft(&principal, container).await {
+            Ok(committed) => SettleGenerationResponse { failure: None, committed },
+            Err(error) => SettleGenerationResponse { failure: failure(error)?, committed: false },
+        }))
     }
 
     async fn discard_incomplete(

@@ -1,6 +1,7 @@
 //! Applies the entries of the native file-system service.
 
 mod abort;
+mod append;
 mod attributes;
 mod begin;
 mod commit;
@@ -29,6 +30,8 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &NativeOp) -> Outcome {
         NativeOp::SetXattr(op, mode) => attributes::set_xattr(step, op, *mode),
         NativeOp::RecordHeaders(container, headers) => attributes::record_headers(step, *container, headers),
         NativeOp::CreateStaging => Ok(Done::Inode(step.system_directory(SystemDirectory::Staging)?.inode.id)),
+        NativeOp::BeginAppend(op) => append::begin(step, op),
+        NativeOp::SettleInDoubt(intent, found) => abort::settle_in_doubt(step, *intent, found),
     }
 }
 

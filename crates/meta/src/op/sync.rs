@@ -118,7 +118,7 @@ pub(super) fn begin_generation(step: &mut Step<'_, '_>, resolved: &Resolved, fou
     step.edit(target, |inode| {
         inode.container = container;
         inode.touch(modified);
-        inode.extend(|extension| (extension.etag, extension.headers) = (None, None));
+        inode.extend(|extension| (extension.etag, extension.headers, extension.origin) = (None, None, None));
         inode.changed = log_index;
         inode.node = Node::File(load_page::loaded_file(found));
     })?;

@@ -153,6 +153,7 @@ impl Master {
             mode: 0o644,
             stays_in_cache: file.key.is_empty() && file.write_type == WriteType::MustCache,
             upload: None,
+            successor: None,
             promotes: false,
             sole_worker: state.sole_worker,
         })

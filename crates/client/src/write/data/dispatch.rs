@@ -16,7 +16,7 @@ use crate::{Error, Result};
 use futures::future::{BoxFuture, join};
 use proto::grpc::file::{CommitLocationPOptions, CommitLocationPRequest};
 use proto::shared::shared::FileLocation;
-use types::{BlockId, ChecksumKind, ErrorKind, WriteType};
+use types::{BlockId, ErrorKind, WriteType};
 
 impl DataWriter {
     /// Sends one chunk, which `is_last` marks as the end of the file.
@@ -45,9 +45,7 @@ impl DataWriter {
                 }
             }
             self.remember_chunk(data);
-            if self.fs.config().checksum == ChecksumKind::Crc32c {
-                self.crc32c = checksum::append(self.crc32c, &crcs, data.len());
-            }
+            self.crc32c = self.crc32c.map(|crc| checksum::append(crc, &crcs, data.len()));
             self.sent_bytes += length_of(data);
             Ok(())
         })

@@ -17,6 +17,7 @@ pub fn by_id(table: &mut Table, inode: InodeId, draft: FileId) {
     denied(table, SealGenerationRequest { completion: completion.clone() });
     entry_denied(table, CommitGenerationRequest { operation: None, completion });
     denied(table, AbortGenerationRequest { file });
+    table.unary(PermissionDenied, SettleGenerationRequest { file }, |response| outcome(response.failure));
     table.denied(DiscardIncompleteRequest { file });
     table.unary(Code::Ok, StagingDirectoryRequest {}, |response| outcome(response.failure));
 }

@@ -3,9 +3,11 @@
 
 use super::WorkerService;
 use crate::error::Error;
-use meta::{AnnounceStream, Family, Intent, IntentKind, Op, Record, Reject, ResolvedInode, Status as FileStatus};
+use meta::{
+    AnnounceStream, Family, File, Inode, Intent, IntentKind, Op, Record, Reject, ResolvedInode, Status as FileStatus,
+};
 use proto::convert;
-use proto::internal::{Access, ResolveRequest, ResolveResponse, UploadOptions};
+use proto::internal::{Access, AppendBase, ResolveRequest, ResolveResponse, UploadOptions, UploadedObject};
 use std::time::Duration;
 use types::{Attempt, ContainerId, MountId, PersistenceState, Principal, Proof, ReadPolicy, Right};
 
@@ -140,7 +142,6 @@ impl WorkerService {
             .map_err(Error::from)?;
         let shared = &self.handle.shared;
         let may_stream = meta::may_stream(file.write_type, shared.counters().map_or(0, |counters| counters.rules));
-        let may_be_stored = if file.complete { meta::reaches_store(file.write_type) } else { may_stream };
         let (extension, draft) = (resolved.inode.extension(), resolved.inode.extension().draft.as_deref());
         shared.access_tracker.record(resolved.inode.container);
         if extension.retired.is_some() {
@@ -162,9 +163,42 @@ impl WorkerService {
                 self.announce_stream(resolved).await?;
             }
         }
+        let mut response = self.describe(&status, file, request.access());
+        self.add_append_details(&resolved.inode, &mut response).await?;
+        Ok(response)
+    }
+
+    /// Adds the base of an append's draft, or the successor of a generation that appends have extended.
+    async fn add_append_details(&self, inode: &Inode, response: &mut ResolveResponse) -> Result<(), Error> {
+        if let Some(upload) = response.upload.as_mut().filter(|_| inode.extension().origin.is_some())
+            && let Some(base) = self.handle.read(|read| meta::base_of(read, inode)).await?
+            && let Some(file) = base.spot.inode.file().filter(|file| file.persistence == PersistenceState::Persisted)
+        {
+            upload.base = Some(AppendBase { container: base.spot.inode.container.0, length: file.length });
+        }
+        if inode.extension().extended_in.is_some()
+            && let Some(successor) = self.handle.read(|read| meta::successor(read, inode)).await?
+            && let Some(file) = successor.spot.inode.file()
+        {
+            if successor.spot.inode.extension().retired.is_some() {
+                let shared = &self.handle.shared;
+                shared.streams.lock().record_report(successor.spot.inode.container, shared.clock.monotonic());
+            }
+            response.successor = Some(Box::new(self.describe(&successor, file, Access::Read)));
+        }
+        Ok(())
+    }
+
+    fn describe(&self, status: &FileStatus, file: &File, access: Access) -> ResolveResponse {
+        let (shared, resolved) = (&self.handle.shared, &status.spot);
+        let (extension, draft) = (resolved.inode.extension(), resolved.inode.extension().draft.as_deref());
+        let may_be_stored = match file.complete {
+            true => meta::reaches_store(file.write_type),
+            false => meta::may_stream(file.write_type, shared.feature_level()),
+        };
         let persisted = file.persistence == PersistenceState::Persisted;
-        let in_store = persisted || file.write_type.is_through() || request.access() == Access::Write;
-        Ok(ResolveResponse {
+        let in_store = persisted || file.write_type.is_through() || access == Access::Write;
+        ResolveResponse {
             container: resolved.inode.container.0,
             mount: resolved.mount.0,
             key: if in_store { resolved.key.to_string() } else { String::new() },
@@ -175,7 +209,7 @@ impl WorkerService {
             write_type: file.write_type.number(),
             persisted,
             cacheable: status.mount.allows_caching(&resolved.path)
-                && (request.access() == Access::Write || status.mount.read_policy != Some(ReadPolicy::NoCache)),
+                && (access == Access::Write || status.mount.read_policy != Some(ReadPolicy::NoCache)),
             right_valid_ms: u32::try_from(shared.config.right_valid.as_millis()).unwrap_or(u32::MAX),
             owner: draft.map_or(&resolved.inode.owner, |draft| &draft.owner).to_string(),
             upload: draft.map(|draft| UploadOptions {
@@ -189,13 +223,19 @@ impl WorkerService {
                     .filter(|it| ufs::check_headers(it).is_ok())
                     .flatten()
                     .collect(),
+                base: None,
+                uploaded: file.closed.as_ref().map(|(fingerprint, length)| UploadedObject {
+                    fingerprint: convert::fingerprint::to_wire(fingerprint.as_ref()),
+                    length: *length,
+                }),
             }),
             group: resolved.inode.group.to_string(),
             mode: u32::from(resolved.inode.mode.bits()),
             stays_in_cache: file.persistence == PersistenceState::NotPersisted && !may_be_stored,
             promotes: status.mount.read_policy.is_some_and(ReadPolicy::promotes),
             sole_worker: shared.registry.lock().has_sole_worker(),
-        })
+            successor: None,
+        }
     }
 }
 

@@ -53,6 +53,23 @@ pub(super) fn settle(step: &mut Step<'_, '_>, id: IntentId, found: Option<&UfsEn
     Ok(Done::Nothing)
 }
 
+/// Like [`settle`], but a conditional draft counts as committed if a new object of its length has appeared, so that its
+/// writer does not repeat an append. The object is still loaded like another program's, because nothing proves that it
+/// has the draft's content. If it does not, the result is that of a commit followed by an overwrite.
+pub(super) fn settle_in_doubt(step: &mut Step<'_, '_>, id: IntentId, found: &UfsEntry) -> Outcome {
+    if let IntentKind::Publish { container, .. } = close_intent::find(step, id)?.kind
+        && let Some(open) = OpenDraft::find(step, container)?
+        && !open.is_uploaded()
+        && (open.draft.if_absent || open.draft.replaces.is_some())
+        && found.fingerprint.is_some()
+        && found.fingerprint != open.draft.replaces
+        && open.draft.sealed.is_some_and(|(_, completion)| completion.length == found.length)
+    {
+        step.record_commit(container);
+    }
+    settle(step, id, Some(found))
+}
+
 pub(super) fn discard(step: &mut Step<'_, '_>, containers: &[ContainerId]) -> Outcome {
     for container in containers {
         if let Some(hidden) = step.locate_container(*container)?

@@ -1,6 +1,6 @@
 //! Publishes a draft at its path. A draft that is uploaded is sealed first.
 
-use super::{OpenDraft, check_target, hidden_name};
+use super::{OpenDraft, append, check_target, hidden_name};
 use crate::effect::{Done, Effect};
 use crate::entry::CompleteFile;
 use crate::extension::Retired;
@@ -84,6 +84,7 @@ fn prepare_target(step: &mut Step<'_, '_>, open: &OpenDraft, completion: &Comple
         return Err(Reject::Refused(format!("the namespace of {path} changed during the write; write it again")).into());
     }
     step.check_granted(*mount, key, path)?;
+    append::check_length(open, &target, completion.length)?;
     let draft = &open.resolved().inode;
     complete_file::check_blocks(draft.container, draft.file().expect("a draft is a file"), completion.length, path)?;
     merged_xattrs(target.found(path).map_or(draft, |old| &old.inode), &open.draft.placement, completion)?;
@@ -147,6 +148,7 @@ fn publish(step: &mut Step<'_, '_>, open: &OpenDraft, target: &Resolved, complet
     if crate::read::pins(step.read())?.covers(step.read(), resolved.last().inode.id)? {
         step.effects.push(Effect::Repinned(draft.inode.container));
     }
+    step.record_commit(draft.inode.container);
     Ok(published)
 }
 
@@ -165,11 +167,13 @@ fn replace_content(step: &mut Step<'_, '_>, open: &OpenDraft, old: &ResolvedInod
         (inode.container, inode.node) = (draft.inode.container, draft.inode.node.clone());
         inode.extend(|extension| {
             extension.headers.clone_from(&draft.inode.extension().headers);
+            extension.origin = draft.inode.extension().origin;
             // The new object may belong to the worker's account.
             extension.follows_store = false;
         });
     })?;
-    retire(step, &old.inode, draft.inode.id, &open.draft.placement)
+    retire(step, &old.inode, draft.inode.id, &open.draft.placement)?;
+    append::mark_extended(step, &old.inode, &draft.inode)
 }
 
 /// Keeps a replaced generation for its readers under the inode id `id`, if its blocks are evictable. Frees it
@@ -184,6 +188,7 @@ fn retire(step: &mut Step<'_, '_>, old: &Inode, id: InodeId, placement: &Placeme
     }
     let mut inode = Inode { id, xattrs: BTreeMap::new(), extension: None, ..old.clone() };
     inode.extend(|extension| extension.retired = Some(Retired { placement: placement.clone(), since: step.age }));
+    inode.extend(|extension| extension.origin = old.extension().origin);
     step.link(&retired, &hidden_name(old.container), inode);
     step.effects.push(Effect::Evictable(old.container));
     Ok(step.edit_directory(&retired, |retired| retired.add_entries(1, false))?)
