@@ -56,6 +56,8 @@ pub const CHECKS: &[(&str, Check)] = checks! {
     writing::abandoned_writes,
     writing::concurrent_writes,
     writing::conditional_writes,
+    writing::copied_prefixes,
+    writing::copied_prefix_of_a_changed_file,
     writing::exclusive_create,
     writing::writing_a_directory,
     reading::ranged_reads,

@@ -298,6 +298,9 @@ struct FaultyWriter {
 
 #[async_trait]
 impl Writer for FaultyWriter {
+    async fn copy_prefix(&mut self, length: u64) -> Result<bool, UfsError> {
+        self.shared.apply(Verb::Copy, &self.key, self.inner.copy_prefix(length)).await.map(|(response, _)| response)
+    }
     async fn write(&mut self, bytes: Bytes) -> Result<(), UfsError> {
         self.inner.write(bytes).await
     }

@@ -381,6 +381,12 @@ impl MemoryWriter {
 
 #[async_trait]
 impl Writer for MemoryWriter {
+    async fn copy_prefix(&mut self, length: u64) -> Result<bool, UfsError> {
+        let Condition::Is(expected) = &self.condition else { return Ok(false) };
+        let range = self.store.read(&self.key, 0..length, Some(expected)).await?;
+        self.write(range.collect().await?).await.map(|()| true)
+    }
+
     async fn write(&mut self, bytes: Bytes) -> Result<(), UfsError> {
         let closed_error = self.closed_error();
         self.content.as_mut().ok_or(closed_error)?.extend_from_slice(&bytes);

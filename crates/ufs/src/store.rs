@@ -213,6 +213,15 @@ impl fmt::Debug for ReadStream {
 /// only abort or drop the writer.
 #[async_trait]
 pub trait Writer: Send {
+    /// Starts the object with the first `length` bytes of the version that it replaces, which [`Condition::Is`] names.
+    /// The store copies them, so they do not pass through this process. Call it before any write.
+    ///
+    /// Returns false, and changes nothing, if the store cannot copy this prefix. Errors: `Changed` or `NotFound` if that
+    /// version is gone. A store that ignores conditions on copies reports this from [`Writer::finish`].
+    async fn copy_prefix(&mut self, _length: u64) -> Result<bool, UfsError> {
+        Ok(false)
+    }
+
     /// Appends bytes. Waits while too much data is in flight.
     async fn write(&mut self, bytes: Bytes) -> Result<(), UfsError>;
 

@@ -2,6 +2,7 @@
 //!
 //! Dropping a stream discards its uncommitted data. Lengths, under-store paths and write types come from the master.
 
+pub(crate) mod append;
 pub(crate) mod incomplete;
 
 use crate::block_store::{BlockStore, BlockStream, Lease};
@@ -112,7 +113,7 @@ impl Write {
     pub async fn flush(&mut self) -> Result<u64, WorkerError> {
         match &mut self.destination {
             Destination::Block(write) => write.flush().await,
-            Destination::Store(write) => Ok(write.written_bytes),
+            Destination::Store(write) => Ok(write.written_bytes - write.copied_bytes),
         }
     }
 
@@ -314,7 +315,10 @@ struct StoreWrite {
     mounted: Mounted,
     key: Key,
     writer: Box<dyn Writer>,
+    /// The length of the object so far, including `copied_bytes`.
     written_bytes: u64,
+    /// The length of the base of an append, if the under store has copied it.
+    copied_bytes: u64,
     /// Whether to cache the block that starts at the current position.
     caches_next_block: bool,
     /// The cached copy of the current block.
@@ -331,7 +335,8 @@ impl StoreWrite {
         store_path: &str,
     ) -> Result<StoreWrite, WorkerError> {
         let mounted = writes.mounts.get(mount).await?;
-        let (file, key) = if let Some(container) = proto::convert::draft::from_wire(store_path) {
+        let append = proto::convert::draft::append_from_wire(store_path);
+        let (file, key) = if let Some(container) = append.or_else(|| proto::convert::draft::from_wire(store_path)) {
             let file = writes.resolver.for_write(&caller, container).await?;
             let key = file.key.as_deref().filter(|_| file.draft.is_some() && file.mount == mount);
             let key = parse_key(key.ok_or_else(|| WorkerError::Invalid(format!("{mount} has no draft {container}")))?)?;
@@ -349,7 +354,7 @@ impl StoreWrite {
             return Err(WorkerError::Refused(format!("{mount} is mounted read-only; {store_path} cannot be written")));
         }
         let text = |value: &str| (!value.is_empty()).then(|| value.to_owned());
-        let DraftUpload { condition, headers } = file.draft.as_deref().cloned().unwrap_or_default();
+        let DraftUpload { condition, headers, .. } = file.draft.as_deref().cloned().unwrap_or_default();
         let options = WriteOptions {
             condition,
             headers,
@@ -369,7 +374,7 @@ impl StoreWrite {
         writes.metrics.store_write_streams.inc();
         let renewal = Renewal { caller, renewed_at: writes.clock.monotonic() };
         let (written_bytes, caches_next_block, cached_block) = (0, false, None);
-        Ok(StoreWrite {
+        let mut write = StoreWrite {
             writes,
             file,
             renewal,
@@ -378,9 +383,14 @@ impl StoreWrite {
             key,
             writer,
             written_bytes,
+            copied_bytes: 0,
             caches_next_block,
             cached_block,
-        })
+        };
+        if append.is_some() {
+            Box::pin(write.copy_base()).await?;
+        }
+        Ok(write)
     }
 
     async fn append(&mut self, data: Bytes, checksums: Checksums) -> Result<(), WorkerError> {
@@ -467,7 +477,7 @@ impl StoreWrite {
             if let Err(error) = self.commit_cached_block().await {
                 self.stop_caching(&error);
             }
-            return Ok(self.written_bytes);
+            return Ok(self.written_bytes - self.copied_bytes);
         }
         // A draft may have replaced an object, so deleting it would lose both versions.
         if self.file.draft.is_none() {

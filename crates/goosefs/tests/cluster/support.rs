@@ -20,7 +20,7 @@ impl Local {
 
     /// Starts the process with additional settings, given as `key=value`.
     pub fn start_with(dir: &Path, settings: &[&str]) -> Local {
-        let mut local = Local(cluster(dir, settings));
+        let mut local = Local(cluster(dir, settings, 1));
         local.restart();
         local
     }
@@ -79,8 +79,10 @@ impl Local {
     }
 }
 
-fn cluster(dir: &Path, settings: &[&str]) -> Cluster {
-    Cluster::new(env!("CARGO_BIN_EXE_goosefs"), dir, 1, 1).expect("a directory and free ports").with_settings(settings)
+fn cluster(dir: &Path, settings: &[&str], workers: usize) -> Cluster {
+    Cluster::new(env!("CARGO_BIN_EXE_goosefs"), dir, 1, workers)
+        .expect("a directory and free ports")
+        .with_settings(settings)
 }
 
 fn client_config(master_port: u16) -> ClientConfig {
@@ -106,7 +108,12 @@ impl Pair {
 
     /// Formats and starts the cluster with additional settings, given as `key=value`.
     pub fn start_with(dir: &Path, settings: &[&str]) -> Pair {
-        let mut cluster = cluster(dir, settings);
+        Pair::start_with_workers(dir, settings, 1)
+    }
+
+    /// Like [`Pair::start_with`], with several workers. The methods that name "the worker" act on the first.
+    pub fn start_with_workers(dir: &Path, settings: &[&str], workers: usize) -> Pair {
+        let mut cluster = cluster(dir, settings, workers);
         for node in cluster.masters.iter_mut().chain(&mut cluster.workers) {
             node.set_env("GOOSEFS_CONF_DIR", dir);
         }

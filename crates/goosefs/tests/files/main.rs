@@ -1,5 +1,6 @@
 //! The `client::files` API against real processes, on a local store and on S3.
 
+mod appends;
 mod attributes;
 #[path = "../cluster/support.rs"]
 #[allow(dead_code, reason = "each program uses a part of it")]
@@ -9,6 +10,7 @@ mod generations;
 mod listings;
 mod mounts;
 mod names;
+mod outcomes;
 mod proxy_users;
 mod rollback;
 mod world;

@@ -16,7 +16,7 @@ pub struct World {
     pub bucket: Arc<Bucket>,
     pub disk: Mount,
     pub s3: Mount,
-    _dir: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 /// A client for one namespace, and direct access to its store. Keys are relative to the namespace.
@@ -41,16 +41,26 @@ impl World {
     }
 
     pub async fn start_with(settings: &[&str]) -> World {
+        World::start_with_workers(settings, 1).await
+    }
+
+    pub async fn start_with_workers(settings: &[&str], workers: usize) -> World {
         let dir = tempfile::tempdir().expect("a directory");
         let (bucket, base) = (Arc::new(Bucket::start(&dir.path().join("s3"))), dir.path().join("disk"));
         std::fs::create_dir(&base).expect("a directory");
-        let cluster = Pair::start_with(dir.path(), settings);
+        let cluster = Pair::start_with_workers(dir.path(), settings, workers);
         let fs = FileSystem::lazy(cluster.client_config());
         let (ufs_uri, properties, secrets) = (format!("file://{}", base.display()), BTreeMap::new(), BTreeMap::new());
         let local = NewNamespace { ufs_uri, properties, secrets, ..bucket.namespace("disk") };
         let disk = Mount::create(&fs, local, Store::Disk(base)).await;
         let s3 = Mount::create(&fs, bucket.namespace("s3"), Store::S3(bucket.clone())).await;
-        World { cluster, bucket, disk, s3, _dir: dir }
+        World { cluster, bucket, disk, s3, dir }
+    }
+
+    /// Returns the total length of the block files of all workers.
+    pub fn cached_bytes(&self) -> u64 {
+        let length = |file: PathBuf| file.metadata().map_or(0, |metadata| metadata.len());
+        crate::cluster::block_files(self.dir.path()).into_iter().map(length).sum()
     }
 
     /// Returns both namespaces, and prints each name so that a failure shows which one was in use.

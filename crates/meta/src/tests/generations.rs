@@ -90,6 +90,75 @@ fn recovery_commits_a_reported_upload_and_discards_any_other() {
     }
 }
 
+fn with_appends(setup: &str) -> World {
+    let mut world = World::native(setup);
+    world.run(Op::RaiseRules(RaiseRules { version: LEVEL_SESSIONS })).outcome.unwrap();
+    world
+}
+
+/// Begins and seals an append to `/f` that ends at `length`.
+fn seal_append(world: &mut World, length: u64) -> (ContainerId, String) {
+    let file = CreateFile { path: path("/f"), block_bytes: 1, recursive: false, mode: Mode::new(0), write_type: None };
+    let op = BeginGeneration { file, condition: Condition::Generation(world.container("/f")), headers: None };
+    let Ok(Done::Inode(draft)) = world.run(Op::Native(NativeOp::BeginAppend(op))).outcome else { panic!("refused") };
+    let draft = by_inode(&world.store, draft).unwrap().unwrap().spot.inode.container;
+    (draft, run(world, NativeOp::Seal(draft, Completion { length, ..Completion::default() })))
+}
+
+fn is_remembered(world: &World, draft: ContainerId) -> bool {
+    world.namespace.operation(&world.store, commit_operation(draft)).unwrap().is_some()
+}
+
+#[test]
+fn a_retired_base_leads_to_the_last_generation_of_its_chain() {
+    let mut world = with_appends("/f!");
+    let (base, File { length, block_bytes, .. }) = (world.container("/f"), world.file("/f"));
+    assert_eq!(seal_append(&mut world, length - 1).1, "Invalid");
+    let successor_of_base = |world: &World| {
+        let retired = by_container(&world.store, base).unwrap().unwrap().spot.inode;
+        successor(&world.store, &retired).unwrap().map(|status| status.spot.inode.container)
+    };
+    for length in [length + 1, length + 2] {
+        let (container, _) = seal_append(&mut world, length);
+        world.run(Op::CloseStream(CloseStream { container, fingerprint: etag("longer"), length })).outcome.unwrap();
+        assert_eq!(run(&mut world, NativeOp::Commit(container, Completion::default())), "ok");
+        assert_eq!((world.status("/f").spot.inode.origin(), world.file("/f").block_bytes), (base, block_bytes));
+        assert_eq!(successor_of_base(&world), Some(container));
+    }
+    let (last, rewrite) = (world.container("/f"), begin(&mut world, "/f", Condition::Any));
+    run(&mut world, NativeOp::Seal(rewrite, seven_bytes()));
+    upload(&mut world, rewrite);
+    run(&mut world, NativeOp::Commit(rewrite, seven_bytes()));
+    assert_eq!((world.status("/f").spot.inode.origin(), successor_of_base(&world)), (rewrite, Some(last)));
+}
+
+#[test]
+fn commits_are_remembered_from_the_level_of_sessions_and_cannot_be_forged() {
+    for (mut world, has_appends) in [(World::native(""), false), (with_appends(""), true)] {
+        let (committed, aborted) = (begin(&mut world, "/f", Condition::Any), begin(&mut world, "/g", Condition::Any));
+        run(&mut world, NativeOp::Commit(committed, seven_bytes()));
+        run(&mut world, NativeOp::Abort(aborted));
+        assert_eq!((is_remembered(&world, committed), is_remembered(&world, aborted)), (has_appends, false));
+        let forged = world.run_as(user("bob"), Some(commit_operation(aborted)), Op::Native(NativeOp::Abort(aborted)));
+        assert_eq!(forged.outcome.is_err(), has_appends);
+    }
+}
+
+#[test]
+fn an_unreported_upload_counts_as_committed_only_if_a_new_object_has_its_length() {
+    for (is_new, length, expected) in [(true, 100, true), (true, 101, false), (false, 100, false)] {
+        let mut world = with_appends("/f!");
+        let fingerprint = if is_new { etag("new") } else { world.file("/f").fingerprint };
+        let (draft, _) = seal_append(&mut world, 100);
+        let (name, modified, owner, group, mode) = (types::Name::new("f").unwrap(), None, None, None, None);
+        let found = UfsEntry { name, directory: false, length, modified, fingerprint, owner, group, mode };
+        let settle = NativeOp::SettleInDoubt(world.intent().id, found);
+        assert_eq!(run(&mut world, settle), "ok");
+        assert_eq!(is_remembered(&world, draft), expected);
+        assert_ne!(world.container("/f"), draft, "the draft's blocks are never served for that object");
+    }
+}
+
 #[test]
 fn a_cache_only_draft_does_not_hide_an_object_that_appeared_meanwhile() {
     let mut world = World::native("");

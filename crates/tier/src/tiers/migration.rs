@@ -2,7 +2,7 @@
 //!
 //! Reads use the old location until the move completes. [`crate::plan_background`] plans the moves.
 
-use super::{BlockInfo, Stage, Tiers, is_evictable_now};
+use super::{BlockInfo, Class, Entry, Stage, Tiers, is_evictable_now};
 use crate::directory::{Directory, Medium};
 use crate::error::AllocationError;
 use crate::evict::{Move, RemovalCause, plan};
@@ -97,6 +97,22 @@ impl Tiers {
         self.update_totals(&entry, true);
         self.add_to_order(block, &mut entry);
         self.blocks.insert(block, entry);
+        true
+    }
+
+    /// Gives a block's space and its `accesses` to the evictable block `to`, which starts with no opens. Returns false
+    /// and changes nothing unless `from` is committed and `to` is not cached.
+    pub fn rename(&mut self, from: BlockId, to: BlockId, accesses: AccessHistory) -> bool {
+        let Some(info) = self.get(from).filter(|info| info.stage == Stage::Committed && self.get(to).is_none()) else {
+            return false;
+        };
+        let access_bucket = self.blocks[&from].access_bucket;
+        self.remove(from);
+        let info = BlockInfo { class: Class::Evictable, reserved_bytes: 0, opens: 0, ..info };
+        let mut entry = Entry { info, expected_size: 0, is_in_order: false, access_bucket, accesses };
+        self.update_totals(&entry, true);
+        self.add_to_order(to, &mut entry);
+        self.blocks.insert(to, entry);
         true
     }
 

@@ -2,7 +2,8 @@
 
 use super::expect::{as_changed, ensure, equal, fails, in_any_way, present};
 use super::{Outcome, Subject, key, pattern};
-use crate::store::{Condition, WriteOptions, Writer};
+use crate::error::UfsError;
+use crate::store::{Condition, ObjectInfo, WriteOptions, Writer};
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use types::Fingerprint;
@@ -88,6 +89,48 @@ pub(super) async fn conditional_writes(store: Subject<'_>) -> Outcome {
         store.expect_content(&name, vec![5; length]).await?;
     }
     Ok(())
+}
+
+/// Appends `data` to a version of a file. The writer sends the prefix itself if the store cannot copy it.
+async fn append(store: Subject<'_>, base: &ObjectInfo, prefix: Bytes, data: Bytes) -> Result<ObjectInfo, UfsError> {
+    let condition = base.fingerprint.clone().map_or(Condition::Any, Condition::Is);
+    let mut writer = store.write(&base.key, with_condition(condition)).await?;
+    if !writer.copy_prefix(base.length).await? {
+        writer.write(prefix).await?;
+    }
+    writer.write(data).await?;
+    writer.finish().await
+}
+
+pub(super) async fn copied_prefixes(store: Subject<'_>) -> Outcome {
+    let mut content = pattern(5 * MIB - 1, 0);
+    let mut version = store.put("log", content.clone()).await?;
+    for (seed, length) in (1..).zip([2, 7, 0, 9 * MIB]) {
+        let data = pattern(length, seed);
+        version = append(store, &version, content.clone(), data.clone()).await?;
+        content = [content, data].concat().into();
+        equal("the length after an append", usize::try_from(version.length), Ok(content.len()))?;
+        equal("the fingerprint after an append", &store.existing("log").await?.fingerprint, &version.fingerprint)?;
+        store.expect_content("log", content.clone()).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn copied_prefix_of_a_changed_file(store: Subject<'_>) -> Outcome {
+    let (old, new) = (pattern(6 * MIB, 1), pattern(6 * MIB + 1, 2));
+    let base = store.put("log", old.clone()).await?;
+    let condition = Condition::Is(present("a fingerprint", base.fingerprint.clone())?);
+    let mut writer = store.write(&base.key, with_condition(condition)).await?;
+    writer.copy_prefix(base.length).await?;
+    store.put("log", new.clone()).await?;
+    writer.write("line".into()).await?;
+    fails("an append to a file that changed after the copy", writer.finish().await, as_changed)?;
+    fails(
+        "an append to a file that changed before the copy",
+        append(store, &base, old, "line".into()).await,
+        as_changed,
+    )?;
+    store.expect_content("log", new).await
 }
 
 /// Races several writers for one name. A store without exclusive creation must still not mix their data.

@@ -9,6 +9,9 @@ use bytes::Bytes;
 use std::sync::Arc;
 use tokio::time::timeout;
 
+/// The copy of a prefix gets one more transfer timeout for each of these.
+const COPY_BYTES_PER_TIMEOUT: u64 = 256 << 20;
+
 struct LayeredWriter {
     core: Arc<Core>,
     key: Key,
@@ -40,6 +43,17 @@ impl LayeredWriter {
 
 #[async_trait]
 impl Writer for LayeredWriter {
+    async fn copy_prefix(&mut self, length: u64) -> Result<bool, UfsError> {
+        let mut writer = self.take_writer()?;
+        let timeouts = u32::try_from(1 + length / COPY_BYTES_PER_TIMEOUT).unwrap_or(u32::MAX);
+        let limit = self.core.options.transfer_timeout.saturating_mul(timeouts);
+        let permit = self.core.write_permit().await;
+        let outcome = timeout(limit, writer.copy_prefix(length)).await.unwrap_or_else(|_| Err(self.timeout_error()));
+        drop(permit);
+        self.inner = outcome.is_ok().then_some(writer);
+        outcome.inspect_err(|_| self.core.metrics.record_error(Verb::Copy))
+    }
+
     async fn write(&mut self, bytes: Bytes) -> Result<(), UfsError> {
         let mut writer = self.take_writer()?;
         let mut attempts = Attempts::begin();

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use rustix::fs::{CWD, RenameFlags, Timespec, Timestamps};
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,6 +18,8 @@ use types::{Fingerprint, UnixMs};
 
 /// Bytes buffered before they are written to the disk.
 const BUFFER_BYTES: usize = 1024 * 1024;
+/// A copied prefix of this size is synced at once, because other writers wait for the key during `finish`.
+const EARLY_SYNC_BYTES: u64 = 16 << 20;
 /// Number of random names tried for a temporary file.
 const NAME_ATTEMPTS: usize = 16;
 
@@ -241,6 +243,29 @@ impl LocalWriter {
 
 #[async_trait]
 impl Writer for LocalWriter {
+    async fn copy_prefix(&mut self, length: u64) -> Result<bool, UfsError> {
+        let (Condition::Is(expected), 0) = (self.options.condition.clone(), self.length) else { return Ok(false) };
+        let ((mut staged, _), key) = (self.take_state()?, self.key.clone());
+        let copy = move |dir: &BaseDir| {
+            let fail = |error: io::Error| dir.io_error(Verb::Copy, &key, &error);
+            let (source, metadata) = open_file(dir, &key)?;
+            dir.check_fingerprint(Verb::Copy, &key, Some(&expected), &metadata)?;
+            // Between two files, this uses `copy_file_range`, which shares the extents where the file system can.
+            let got_bytes = io::copy(&mut (&source).take(length), &mut staged.file).map_err(fail)?;
+            dir.check_fingerprint(Verb::Copy, &key, Some(&expected), &source.metadata().map_err(fail)?)?;
+            if got_bytes != length {
+                return Err(dir.error(Verb::Copy, &key, Failure::Short { expected_bytes: length, got_bytes }));
+            }
+            if length >= EARLY_SYNC_BYTES {
+                staged.file.sync_data().map_err(fail)?;
+            }
+            Ok(staged)
+        };
+        self.staged = Some(run_blocking(&self.dir, Verb::Copy, copy).await?);
+        self.length = length;
+        Ok(true)
+    }
+
     async fn write(&mut self, bytes: Bytes) -> Result<(), UfsError> {
         self.length += u64::try_from(bytes.len()).expect("a usize fits in u64");
         self.buffered_bytes += bytes.len();

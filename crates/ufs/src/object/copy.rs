@@ -11,7 +11,7 @@ use crate::error::{Failure, UfsError, Verb};
 use crate::headers::CONTENT_HEADERS;
 use crate::key::Key;
 use crate::layered::RequestCost;
-use crate::store::Condition;
+use crate::store::{COPIED_PREFIX_BYTES_MIN, Condition};
 use crate::version::ObjectVersion;
 use http::{HeaderMap, HeaderValue, Method};
 use opendal::raw::percent_encode_path;
@@ -21,6 +21,8 @@ use types::Fingerprint;
 
 /// A copied part needs no buffer, so it is this many times larger than an uploaded one.
 const COPY_PART_FACTOR: u64 = 8;
+/// A copied prefix has at most this many parts, unless they would exceed the maximum size.
+const PREFIX_PARTS_MAX: u64 = 500;
 
 /// Copies `from` to `to` if `check` accepts the current version of `from` and `condition` holds for `to`.
 pub(super) async fn copy(
@@ -191,7 +193,16 @@ impl CopyJob<'_> {
     }
 }
 
-async fn copy_part(
+/// Splits the first `length` bytes of an object into parts of equal size for a copy. More parts follow them, so even the
+/// last one must have the minimum size, and most part numbers must stay free.
+pub(super) fn prefix_parts(upload_part_bytes: u64, length: u64) -> impl Iterator<Item = Range<u64>> {
+    let preferred_bytes = (upload_part_bytes * COPY_PART_FACTOR).max(COPIED_PREFIX_BYTES_MIN);
+    let count = (length / preferred_bytes).clamp(1, PREFIX_PARTS_MAX).max(length.div_ceil(PART_BYTES_MAX));
+    let start = move |index: u64| index * (length / count) + index.min(length % count);
+    (0..count).map(move |index| start(index)..start(index + 1))
+}
+
+pub(super) async fn copy_part(
     target: Arc<Target>,
     number: u64,
     source: ObjectVersion,
@@ -218,4 +229,22 @@ fn with_source<'a>(mut call: Call<'a>, source: &ObjectVersion) -> Call<'a> {
     let host = host_of(&bucket.url).filter(|host| bucket.dialect == Dialect::Cos && host.starts_with(&bucket.name));
     let origin = host.unwrap_or_else(|| format!("/{}", bucket.name));
     call.vendor_header("copy-source", format!("{origin}/{}", bucket.encoded_path(&Key::unchecked(&source.key))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_of_a_prefix_cover_it_within_the_limits_of_the_store() {
+        for length in [5 << 20, (64 << 20) + 1, (128 << 20) + 1, 1 << 30, (5 << 30) + 1, (5 << 40) - 1] {
+            for upload_part_bytes in [5 << 20, 8 << 20, PART_BYTES_MAX] {
+                let parts: Vec<Range<u64>> = prefix_parts(upload_part_bytes, length).collect();
+                assert!(parts.len() <= 1024 && parts.windows(2).all(|pair| pair[0].end == pair[1].start));
+                assert_eq!((parts[0].start, parts[parts.len() - 1].end), (0, length));
+                let limits = COPIED_PREFIX_BYTES_MIN..=PART_BYTES_MAX;
+                assert!(parts.iter().all(|part| limits.contains(&(part.end - part.start))), "{length}");
+            }
+        }
+    }
 }

@@ -2,12 +2,13 @@
 //!
 //! Incoming bytes are copied, because a `Bytes` can keep a much larger network buffer alive.
 
+use super::checksum::md5_of_stream;
 use super::request::{Call, Dialect};
 use crate::upload::{Reservation, UploadBuffers};
 use bytes::{Buf, Bytes};
 use crc_fast::{CrcAlgorithm, Digest};
 use futures::stream::{self, BoxStream, StreamExt};
-use http::header::CONTENT_LENGTH;
+use http::header::{CONTENT_LENGTH, HeaderName};
 use reqsign_core::hash::base64_encode;
 use std::fs::File;
 use std::io;
@@ -124,15 +125,26 @@ impl PartBuffer {
 }
 
 impl Part {
-    /// Makes this part the body of `call`. A spilled part travels as a request extension, which the transport streams.
-    pub fn attach<'a>(&self, mut call: Call<'a>) -> Call<'a> {
+    /// Makes this part the body of `call`, with its CRC32C if the store checks one.
+    pub fn attach<'a>(&self, call: Call<'a>) -> Call<'a> {
+        let call = self.attach_body(call);
+        if call.bucket.dialect == Dialect::S3 { call.vendor_header("checksum-crc32c", &self.crc32c) } else { call }
+    }
+
+    /// Like [`Part::attach`], with an MD5 instead, which needs no checksum algorithm to be declared for the upload.
+    pub async fn attach_with_md5<'a>(&self, call: Call<'a>) -> Call<'a> {
+        let md5 = md5_of_stream(self.clone().into_stream()).await.and_then(|hex| u128::from_str_radix(&hex, 16).ok());
+        // If the spill file is unreadable, the request fails too.
+        let digest = base64_encode(&md5.unwrap_or_default().to_be_bytes());
+        self.attach_body(call).header(HeaderName::from_static("content-md5"), digest)
+    }
+
+    /// A spilled part travels as a request extension, which the transport streams.
+    fn attach_body<'a>(&self, mut call: Call<'a>) -> Call<'a> {
         if self.spill.is_some() {
             call.extensions.insert(self.clone());
         } else if self.length > 0 {
             call.body = self.chunks.clone().into();
-        }
-        if call.bucket.dialect == Dialect::S3 {
-            call = call.vendor_header("checksum-crc32c", &self.crc32c);
         }
         call.header(CONTENT_LENGTH, self.length.to_string())
     }

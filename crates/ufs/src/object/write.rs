@@ -4,11 +4,11 @@ use super::multipart::{Multipart, Receipt, Target, part_bytes};
 use super::part::{Part, PartBuffer};
 use super::request::{Dialect, Head};
 use super::transport::{CRC64, text};
-use super::{ObjectStore, bare_tag, checksum, headers, info};
+use super::{ObjectStore, bare_tag, checksum, copy, header_tag, headers, info};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::layered::RequestCost;
-use crate::store::{Condition, ObjectInfo, WriteOptions, Writer};
+use crate::store::{COPIED_PREFIX_BYTES_MIN, Condition, ObjectInfo, WriteOptions, Writer};
 use crate::version::ObjectVersion;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -36,6 +36,8 @@ pub(super) struct ObjectWriter {
     /// Length and CRC-64/XZ of the parts taken from `buffer`.
     length: u64,
     crc64: u64,
+    /// The upload starts with copied parts. `length` includes them, but the object's checksums are unknown.
+    has_prefix: bool,
     /// Cleared while a call runs, so that a failed or cancelled call cannot lead to an object with a gap.
     is_usable: bool,
 }
@@ -46,7 +48,18 @@ impl ObjectWriter {
         let mut headers = headers::to_request(&options.headers, store.bucket.dialect).map_err(invalid)?;
         headers.extend(store.bucket.options.new_object_headers());
         let (store, key, buffer) = (store.clone(), key.clone(), PartBuffer::new(options.buffers.clone()));
-        Ok(ObjectWriter { store, key, options, headers, buffer, upload: None, length: 0, crc64: 0, is_usable: true })
+        Ok(ObjectWriter {
+            store,
+            key,
+            options,
+            headers,
+            buffer,
+            upload: None,
+            length: 0,
+            crc64: 0,
+            has_prefix: false,
+            is_usable: true,
+        })
     }
 
     fn begin_call(&mut self) -> Result<(), UfsError> {
@@ -98,8 +111,11 @@ impl ObjectWriter {
                 Multipart::begin(&self.store, Verb::Write, &self.key, headers, self.options.log.clone()).await?
             }
         };
+        // Not every store reports the CRC32C of a copied part, so such an upload cannot declare that algorithm.
+        let digest =
+            if self.has_prefix && self.store.bucket.dialect == Dialect::S3 { Digest::Md5 } else { Digest::Crc };
         let upload = self.upload.insert(upload);
-        upload.add_part(|target, number| send_part(target, number, part)).await?;
+        upload.add_part(|target, number| send_part(target, number, part, digest)).await?;
         Ok(upload)
     }
 
@@ -150,7 +166,10 @@ impl ObjectWriter {
     }
 
     async fn finish_multipart(&mut self) -> Result<ObjectInfo, UfsError> {
-        self.start_part().await?.drain_to(0).await?;
+        if self.buffer.length() > 0 {
+            self.start_part().await?;
+        }
+        self.upload.as_mut().expect("a part was started").drain_to(0).await?;
         let upload = self.upload.as_ref().expect("a part was started");
         let complete = || async {
             self.check_condition().await?;
@@ -192,7 +211,7 @@ impl ObjectWriter {
         }
         let head = self.store.policy.once(Verb::Write, &self.key, self.store.bucket.head(Verb::Write, &self.key));
         let Ok(Some(Head { version, headers })) = head.await else { return Err(error) };
-        let is_ours = match crc64_of(&headers) {
+        let is_ours = match self.comparable_crc64(&headers) {
             Some(crc) => crc == self.crc64,
             None => content_tag.await.is_some_and(|tag| version.fingerprint == Some(Fingerprint::Etag(tag))),
         };
@@ -217,7 +236,7 @@ impl ObjectWriter {
         if found.length != length {
             return contradiction(format!("{length} bytes were written, but the object has {}", found.length));
         }
-        if let Some(crc) = crc64_of(&head.headers).filter(|crc| *crc != self.crc64) {
+        if let Some(crc) = self.comparable_crc64(&head.headers).filter(|crc| *crc != self.crc64) {
             policy.run(Verb::Delete, key, RequestCost::Metadata, || bucket.delete(key, None)).await?;
             return contradiction(format!(
                 "the object was corrupted in transit (CRC-64 {crc:016x}, not {:016x}) and deleted; write it once more",
@@ -225,6 +244,11 @@ impl ObjectWriter {
             ));
         }
         Ok(found)
+    }
+
+    /// Returns the CRC-64 that a response reports for the object, if this writer has seen all of its bytes.
+    fn comparable_crc64(&self, headers: &HeaderMap) -> Option<u64> {
+        crc64_of(headers).filter(|_| !self.has_prefix)
     }
 
     fn spill_error(&self, error: &io::Error) -> UfsError {
@@ -238,8 +262,18 @@ impl ObjectWriter {
     }
 }
 
-async fn send_part(target: Arc<Target>, number: u64, part: Part) -> Result<Receipt, UfsError> {
-    let call = part.attach(target.part_call(number));
+/// The checksum that protects a part in transit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Digest {
+    Crc,
+    Md5,
+}
+
+async fn send_part(target: Arc<Target>, number: u64, part: Part, digest: Digest) -> Result<Receipt, UfsError> {
+    let call = match digest {
+        Digest::Crc => part.attach(target.part_call(number)),
+        Digest::Md5 => part.attach_with_md5(target.part_call(number)).await,
+    };
     let send = || async {
         let response = call.send().await?;
         if crc64_of(response.headers()).is_some_and(|crc| crc != part.crc64) {
@@ -248,7 +282,11 @@ async fn send_part(target: Arc<Target>, number: u64, part: Part) -> Result<Recei
         text(response.headers(), &ETAG).map(str::to_owned).ok_or_else(|| call.malformed("it has no ETag"))
     };
     let tag = target.store.policy.run(Verb::Write, &target.key, RequestCost::Bytes(part.length), send).await?;
-    Ok(Receipt { number, tag, crc32c: (call.bucket.dialect == Dialect::S3).then_some(part.crc32c) })
+    Ok(Receipt {
+        number,
+        tag,
+        crc32c: (call.bucket.dialect == Dialect::S3 && digest == Digest::Crc).then_some(part.crc32c),
+    })
 }
 
 fn crc64_of(headers: &HeaderMap) -> Option<u64> {
@@ -257,6 +295,26 @@ fn crc64_of(headers: &HeaderMap) -> Option<u64> {
 
 #[async_trait]
 impl Writer for ObjectWriter {
+    async fn copy_prefix(&mut self, length: u64) -> Result<bool, UfsError> {
+        let Condition::Is(expected) = self.options.condition.clone() else { return Ok(false) };
+        let is_empty = self.length + self.buffer.length() == 0;
+        if !is_empty || length < COPIED_PREFIX_BYTES_MIN || header_tag(&expected).is_none() {
+            return Ok(false);
+        }
+        self.begin_call()?;
+        // If the store ignores the condition on each part, the check before the completion notices a new version.
+        let (key, fingerprint) = (self.key.to_string(), Some(expected));
+        let source = ObjectVersion { key, length, mtime_ns: None, fingerprint, version_id: None };
+        let (headers, log) = (self.headers.clone(), self.options.log.clone());
+        let upload = self.upload.insert(Multipart::begin(&self.store, Verb::Write, &self.key, headers, log).await?);
+        for range in copy::prefix_parts(self.store.bucket.options.part_bytes(), length) {
+            upload.add_part(|target, number| copy::copy_part(target, number, source.clone(), range)).await?;
+        }
+        upload.drain_to(0).await?;
+        (self.length, self.has_prefix, self.is_usable) = (length, true, true);
+        Ok(true)
+    }
+
     async fn write(&mut self, mut bytes: Bytes) -> Result<(), UfsError> {
         self.begin_call()?;
         let count = bytes.len();

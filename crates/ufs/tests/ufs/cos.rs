@@ -168,3 +168,20 @@ async fn an_object_with_non_ascii_headers_is_readable() {
     }
     assert_eq!(get(&store, "o").await, "report");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_prefix_is_copied_in_parts_despite_an_error_after_status_200() {
+    let fake = FakeCos::default();
+    let (store, prefix) = (open(&fake, &[]), pattern(17 * MIB, 1));
+    let base = put(&store, "o", prefix.clone()).await;
+    let condition = Condition::Is(base.fingerprint.expect("an ETag"));
+    let mut writer =
+        store.write(&key("o"), WriteOptions { condition, ..WriteOptions::default() }).await.expect("a writer");
+    let before = fake.requests(PART).len();
+    fake.inject(PART, 1, Fault::Refuse(200, "InternalError"));
+    assert_eq!(writer.copy_prefix(base.length).await, Ok(true));
+    writer.write("line".into()).await.expect("a write");
+    writer.finish().await.expect("the object's CRC-64 is not that of the new bytes");
+    assert_eq!(fake.requests(PART).len() - before, 4, "two copies, one retry and the new bytes");
+    assert!(get(&store, "o").await == [&prefix[..], b"line"].concat());
+}

@@ -1,4 +1,5 @@
 mod damage;
+mod link;
 mod reconfigure;
 mod scrub;
 mod tiers;

@@ -56,6 +56,8 @@ pub enum Event {
     Tick,
     /// Blocks changed in the store.
     Changes(Vec<Change>),
+    /// A request waits until the pending changes are reported, so they are sent without [`BATCH_DELAY`].
+    ReportNow,
     Registered {
         worker: WorkerId,
         epoch: SessionEpoch,
@@ -199,8 +201,9 @@ impl Core {
         // After an acknowledgement, the next heartbeat waits for the next event, before which the driver passes in new
         // changes. With a slow master, a heartbeat sent immediately would never carry any.
         let is_acknowledgement = matches!(&event, Event::HeartbeatAcknowledged { commands, .. } if !commands.register);
+        let batch_delay = if event == Event::ReportNow { Duration::ZERO } else { BATCH_DELAY };
         match event {
-            Event::Tick => {}
+            Event::Tick | Event::ReportNow => {}
             Event::Changes(changes) => self.on_changes(changes),
             Event::Registered { worker, epoch, interval } => self.on_registered(now, worker, epoch, interval),
             Event::RegistrationFailed(_) => {
@@ -227,7 +230,7 @@ impl Core {
             }
         }
         if !is_acknowledgement {
-            self.start_due_work(now, &mut actions);
+            self.start_due_work(now, batch_delay, &mut actions);
         }
         actions
     }
@@ -320,7 +323,7 @@ impl Core {
     }
 
     /// Starts a registration or a heartbeat if one is due.
-    fn start_due_work(&mut self, now: Monotonic, actions: &mut Vec<Action>) {
+    fn start_due_work(&mut self, now: Monotonic, batch_delay: Duration, actions: &mut Vec<Action>) {
         if self.has_overflowed && matches!(self.phase, Phase::Registered(_)) {
             self.phase = Phase::Unregistered { failures: 0, retry_at: now };
         }
@@ -336,7 +339,7 @@ impl Core {
                 let elapsed = now - session.last_sent_at;
                 let is_due = session.is_new
                     || elapsed >= session.interval
-                    || (elapsed >= BATCH_DELAY && !self.pending.is_empty());
+                    || (elapsed >= batch_delay && !self.pending.is_empty());
                 if session.unacknowledged.is_some() || is_due {
                     let pending = &mut self.pending;
                     let heartbeat = session.unacknowledged.get_or_insert_with(|| {

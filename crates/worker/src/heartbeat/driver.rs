@@ -27,7 +27,7 @@ use tier::Class;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::{debug, error, info, warn};
-use types::{Attempt, Clock, ContainerId, ErrorKind, MountId, SessionEpoch, Term};
+use types::{Attempt, Clock, ContainerId, ErrorKind, Monotonic, MountId, SessionEpoch, Term};
 
 /// Maximum interval between two ticks of the core.
 const TICK: Duration = Duration::from_millis(50);
@@ -174,21 +174,29 @@ impl Driver {
             self.maintain_if_due();
         }
         let now = self.components.clock.monotonic();
-        let mut actions = Vec::new();
-        let capacity = self.core.change_capacity();
-        if capacity > 0 && self.components.store.has_changes() {
-            actions.extend(self.core.step(now, &Event::Changes(self.components.store.take_changes(capacity))));
-        }
+        let mut actions = self.pass_changes(now);
         self.clear_finished(&input);
         actions.extend(match input.master {
             Some(master) => self.core.on_response(now, master, input.event),
             None => self.core.step(now, &input.event),
         });
+        if self.components.report_waiters.has_waiters() {
+            actions.extend(self.pass_changes(now));
+            actions.extend(self.core.step(now, &Event::ReportNow));
+        }
         self.components.registered.store(self.core.is_registered(), Ordering::Relaxed);
         for (master, action) in actions {
             self.execute(master, action);
         }
         self.components.report_waiters.wake_if(|| self.core.is_reported() && !self.components.store.has_changes());
+    }
+
+    fn pass_changes(&mut self, now: Monotonic) -> Vec<(MasterIndex, Action)> {
+        let capacity = self.core.change_capacity();
+        if capacity == 0 || !self.components.store.has_changes() {
+            return Vec::new();
+        }
+        self.core.step(now, &Event::Changes(self.components.store.take_changes(capacity)))
     }
 
     /// Drops the driver's state for the heartbeat or persist that `input` ends.
@@ -204,7 +212,7 @@ impl Driver {
             (Event::PersistEnded { container, attempt }, _) => {
                 self.persists.remove(&(*container, *attempt));
             }
-            (Event::Tick | Event::Changes(_) | Event::Stop, _)
+            (Event::Tick | Event::Changes(_) | Event::ReportNow | Event::Stop, _)
             | (Event::RegistrationFailed(_) | Event::HeartbeatFailed { .. }, _)
             | (Event::HeartbeatAcknowledged { .. } | Event::Registered { .. }, None) => {}
         }

@@ -15,6 +15,10 @@ impl ReportWaiters {
         let _ = tokio::time::timeout(timeout, reported).await;
     }
 
+    pub fn has_waiters(&self) -> bool {
+        !self.0.lock().is_empty()
+    }
+
     /// Wakes all waiters if `is_reported` holds. It is evaluated under the lock, so no waiter can arrive between the
     /// check and the wake-up.
     pub fn wake_if(&self, is_reported: impl FnOnce() -> bool) {

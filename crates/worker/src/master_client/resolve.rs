@@ -26,6 +26,8 @@ use ufs::Condition;
 const CACHED_FILES: usize = 50_000;
 /// Number of read permissions to cache. The cache holds at most twice as many.
 const CACHED_PERMISSIONS: usize = 100_000;
+/// Number of appends to remember. The master knows the older ones.
+const CACHED_SUCCESSORS: usize = 4_000;
 
 /// How long a write waits for a master. It cannot start without one, and a master restarts quickly.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -60,6 +62,8 @@ pub struct ResolvedFile {
     pub mode: Mode,
     /// Set for an uncommitted generation.
     pub draft: Option<Box<DraftUpload>>,
+    /// Set for a retired generation that appends have extended; see [`Resolver::successor_of`].
+    pub successor: Option<Arc<ResolvedFile>>,
 }
 
 /// How a draft is written to the under store.
@@ -67,6 +71,17 @@ pub struct ResolvedFile {
 pub struct DraftUpload {
     pub condition: Condition,
     pub headers: BTreeMap<String, String>,
+    /// Set for an append to a persisted generation, whose version is in `condition`.
+    pub base: Option<AppendBase>,
+    /// The version and the length of the object, once its upload has been reported.
+    pub uploaded: Option<(Option<Fingerprint>, u64)>,
+}
+
+/// The generation that an append extends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct AppendBase {
+    pub container: ContainerId,
+    pub length: u64,
 }
 
 impl ResolvedFile {
@@ -80,7 +95,11 @@ impl ResolvedFile {
         let draft = response.upload.map(|upload| {
             let otherwise = if upload.if_absent { Condition::Absent } else { Condition::Any };
             let condition = parse(&upload.if_fingerprint)?.map_or(otherwise, Condition::Is);
-            Ok::<_, WorkerError>(Box::new(DraftUpload { condition, headers: upload.headers.into_iter().collect() }))
+            let base =
+                upload.base.map(|base| AppendBase { container: ContainerId(base.container), length: base.length });
+            let uploaded = upload.uploaded.map(|object| parse(&object.fingerprint).map(|it| (it, object.length)));
+            let (headers, uploaded) = (upload.headers.into_iter().collect(), uploaded.transpose()?);
+            Ok::<_, WorkerError>(Box::new(DraftUpload { condition, headers, base, uploaded }))
         });
         let write_type = WriteType::from_number(response.write_type)
             .ok_or_else(|| invalid(format!("write type {}", response.write_type)))?;
@@ -100,6 +119,7 @@ impl ResolvedFile {
             promotes: response.promotes,
             sole_worker: response.sole_worker,
             draft: draft.transpose()?,
+            successor: response.successor.map(|next| ResolvedFile::from_wire(*next).map(Arc::new)).transpose()?,
             owner: response.owner,
             group: response.group,
             mode: Mode::new(u16::try_from(response.mode & 0o7777).expect("twelve bits fit")),
@@ -131,13 +151,17 @@ pub struct Resolver {
     files: Mutex<Recent<ContainerId, Arc<ResolvedFile>>>,
     /// The time at which each granted permission expires.
     permissions: Mutex<Recent<ReadPermission, Monotonic>>,
+    /// The appends that have taken over blocks on this worker, by their base.
+    successors: Mutex<Recent<ContainerId, Arc<ResolvedFile>>>,
 }
 
 impl Resolver {
     pub fn new(link: Arc<MasterLink>, clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Resolver {
         let files = Mutex::new(Recent::new(CACHED_FILES));
         let permissions = Mutex::new(Recent::new(CACHED_PERMISSIONS));
-        Resolver { batcher: ResolveBatcher::new(Arc::clone(&link)), link, clock, metrics, files, permissions }
+        let (batcher, successors) =
+            (ResolveBatcher::new(Arc::clone(&link)), Mutex::new(Recent::new(CACHED_SUCCESSORS)));
+        Resolver { batcher, link, clock, metrics, files, permissions, successors }
     }
 
     /// Resolves a file and checks that `caller` may read it. Uses the cache while the permission is valid.
@@ -225,6 +249,19 @@ impl Resolver {
             ResolvedFile::from_wire(self.link.resolve(request.clone()).await?).map(Arc::new)
         })
         .await
+    }
+
+    /// Records that `successor` extends `base`. The master reports this only after the commit.
+    pub fn record_successor(&self, base: ContainerId, successor: Arc<ResolvedFile>) {
+        assert!(successor.container > base, "an append is newer than its base");
+        self.successors.lock().insert(base, successor);
+    }
+
+    /// Returns the latest known generation that starts with the content of `file`, if appends have extended it.
+    pub fn successor_of(&self, file: &ResolvedFile) -> Option<Arc<ResolvedFile>> {
+        let successors = self.successors.lock();
+        let first = file.successor.as_ref().or_else(|| successors.peek(&file.container));
+        std::iter::successors(first, |next| successors.peek(&next.container)).last().cloned()
     }
 
     /// Removes a container's metadata from the cache.

@@ -16,6 +16,9 @@ impl BlockRead {
         if self.lease.is_none() && !self.disk.is_bypassed() {
             let lease = self.reads.store.lease(self.spec.block).await?;
             self.lease = lease.filter(|lease| self.matches_version(lease)).map(Arc::new);
+            if self.lease.is_none() && matches!(self.source, Source::Cache) && self.follow_appends()? {
+                return Ok(None);
+            }
             let outcome = if self.lease.is_some() { self.outcome_of_cached_bytes() } else { CacheOutcome::Miss };
             self.stats.record_lookup(outcome);
         }
@@ -65,6 +68,9 @@ impl BlockRead {
     /// Subscribes to a fetch that delivers `piece`, and starts one if necessary.
     async fn handle_miss(&mut self, piece: u32) -> Result<(), WorkerError> {
         self.check_previous_fetch()?;
+        if self.follow_appends()? {
+            return Ok(());
+        }
         self.report_access_pattern();
         self.missed_at.get_or_insert_with(Instant::now);
         let Some(origin) = self.file.origin() else { return self.refresh_unpersisted_file().await };

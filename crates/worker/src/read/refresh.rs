@@ -1,10 +1,12 @@
 //! Resolves a file again during a read, when the cached metadata may be stale.
 //!
-//! A generation's content never changes, but its location does: it can be persisted, or renamed in the under store.
+//! A generation's content never changes, but its location does: it can be persisted, renamed in the under store, or
+//! become the start of an append.
 
-use super::BlockRead;
+use super::{BlockRead, Source};
 use crate::error::WorkerError;
 use crate::master_client::resolve::ResolvedFile;
+use std::sync::Arc;
 
 /// The refreshes that a read has used. Each kind is allowed once.
 #[derive(Default)]
@@ -30,16 +32,35 @@ impl BlockRead {
         self.compute_range()
     }
 
+    /// Continues in the generation that appends have made of this one, and returns whether there is one. It has taken
+    /// over the cached blocks and the object, and the range of this read is the same in both.
+    pub(super) fn follow_appends(&mut self) -> Result<bool, WorkerError> {
+        let Some(successor) = self.reads.resolver.successor_of(&self.file) else { return Ok(false) };
+        let Some(block) = successor.container.block(self.spec.block.index()) else { return Ok(false) };
+        (self.spec.block, self.spec.length) = (block, Some(self.end_offset - self.spec.offset));
+        self.file = Arc::new(ResolvedFile { cacheable: self.file.cacheable, ..ResolvedFile::clone(&successor) });
+        (self.lease, self.source, self.missed_at) = (None, Source::Cache, None);
+        self.refreshes.for_changed_object = false;
+        self.compute_range().map(|()| true)
+    }
+
     /// Refreshes the file if a fetch found its object changed or missing. If the generation has only moved, the read
     /// continues at the new location. In all other cases this returns `error`.
     pub(super) async fn refresh_after_failed_fetch(&mut self, error: WorkerError) -> Result<(), WorkerError> {
         if self.refreshes.for_changed_object || !matches!(error, WorkerError::Superseded { .. }) {
             return Err(error);
         }
+        if self.follow_appends()? {
+            return Ok(());
+        }
         self.refreshes.for_changed_object = true;
         let Ok(file) = self.reads.resolver.refresh(&self.caller, self.spec.block.container()).await else {
             return Err(error);
         };
+        if file.successor.is_some() {
+            self.file = file;
+            return self.follow_appends().map(drop);
+        }
         if file.origin() == self.file.origin() || !self.can_continue_with(&file) {
             return Err(error);
         }

@@ -64,6 +64,8 @@ pub fn rows(private: &Files, public: &Files, store: &NewNamespace, ports: &Ports
         table.grpc(PermissionDenied, BLOCK_WORKER, "RemoveBlock", remove);
         writes(&mut table, &files.incomplete);
         let (file, ufs_path) = (files.draft.file(), proto::convert::draft::to_wire(files.draft.file().container()));
+        let link = admin::LinkBlocksRequest { file: file.to_wire(), is_cached: false };
+        table.grpc(PermissionDenied, WORKER_ADMIN, "LinkBlocks", link);
         block_writes(&mut table, &FileStatus { file, ufs_path, ..files.incomplete.clone() });
     }
     table.0

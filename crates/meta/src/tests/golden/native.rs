@@ -69,3 +69,17 @@ fn native_entries_and_records_are_pinned() {
     text += &line("inode-extended", &inode);
     expect_file!["../../../golden/native.txt"].assert_eq(&text);
 }
+
+#[test]
+fn append_entries_and_records_are_pinned() {
+    let file =
+        CreateFile { path: path("/a"), block_bytes: 4, recursive: true, mode: Mode::new(0o640), write_type: None };
+    let begin = BeginGeneration { file, condition: Condition::Generation(ContainerId(5)), headers: None };
+    let ops = [NativeOp::BeginAppend(begin), NativeOp::SettleInDoubt(IntentId(7), ufs_entry())];
+    let mut text = ops.map(|op| line("entry", &entry(Op::Native(op)))).concat();
+    let mut inode = Inode::clone(&World::native("/a!").status("/a").spot.inode);
+    inode.extend(|extension| (extension.origin, extension.extended_in) = (Some(ContainerId(5)), Some(InodeId(6))));
+    text += &line("inode-appended", &inode);
+    text += &format!("commit-operation {}\n", commit_operation(ContainerId(5)));
+    expect_file!["../../../golden/appends.txt"].assert_eq(&text);
+}

@@ -3,15 +3,22 @@
 use super::service::{Service, check_block_count};
 use super::status_of;
 use crate::block_store::DirectoryReport;
+use crate::error::WorkerError;
 use crate::worker::reload::{SettingsLoader, reload};
+use crate::write::append;
 use proto::admin::worker_admin_server::WorkerAdmin;
 use proto::admin::{
     CacheEstimate, CacheReportRequest, CacheReportResponse, DirectoryUse, HeldBlock, HeldBlocksRequest,
-    HeldBlocksResponse, ReloadSettingsRequest, ReloadSettingsResponse, StorageDirectory,
+    HeldBlocksResponse, LinkBlocksRequest, LinkBlocksResponse, ReloadSettingsRequest, ReloadSettingsResponse,
+    StorageDirectory,
 };
 use std::sync::Arc;
+use std::time::Duration;
 use tonic::{Request, Response, Status};
-use types::BlockId;
+use types::{BlockId, FileId, Principal};
+
+/// How long `LinkBlocks` waits for the masters to learn the locations of the linked blocks.
+const LINK_REPORT_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The admin service, which runs beside the official block service.
 pub struct Admin {
@@ -31,6 +38,22 @@ impl WorkerAdmin for Admin {
             Some(HeldBlock { block, resident_bytes, tier_alias: medium.name().to_owned() })
         };
         Ok(Response::new(HeldBlocksResponse { blocks: requested.into_iter().filter_map(describe).collect() }))
+    }
+
+    async fn link_blocks(&self, request: Request<LinkBlocksRequest>) -> Result<Response<LinkBlocksResponse>, Status> {
+        let caller = Principal::clone(rpc::caller(request.extensions())?);
+        let LinkBlocksRequest { file, is_cached } = request.into_inner();
+        let invalid = || status_of(&WorkerError::Invalid(format!("{file} is not a valid file id")));
+        let (draft, writes) =
+            (FileId::from_wire(file).ok_or_else(invalid)?.container(), Arc::clone(&self.service.writes));
+        let link = async move { append::link_blocks(&writes, &caller, draft, is_cached).await };
+        let linked = self.service.tasks.spawn(link).await.unwrap_or(Err(WorkerError::Stopping));
+        // The ring places the new block ids elsewhere, so readers find the blocks only through their locations.
+        if !linked.map_err(|error| status_of(&error))?.sole_worker && !is_cached {
+            let reported = self.service.report_waiters.wait_until_reported(LINK_REPORT_TIMEOUT);
+            futures::future::join(reported, async { self.service.writes.store.wake().notify_one() }).await;
+        }
+        Ok(Response::new(LinkBlocksResponse {}))
     }
 
     async fn cache_report(&self, _: Request<CacheReportRequest>) -> Result<Response<CacheReportResponse>, Status> {
