@@ -5,6 +5,7 @@
 //! `NotFound`, `NotDirectory` or `Denied` while its path is resolved. A change whose future is dropped may still
 //! take effect.
 
+mod append;
 mod attributes;
 mod draft;
 mod entry;
@@ -12,6 +13,7 @@ mod error;
 mod list;
 mod lock;
 mod names;
+mod outcome;
 mod session;
 
 pub use attributes::{Change, Time, XattrMode};

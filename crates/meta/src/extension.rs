@@ -6,7 +6,7 @@ use crate::retention::Retention;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
-use types::{AgeMs, LogIndex, UnixMs};
+use types::{AgeMs, ContainerId, InodeId, LogIndex, UnixMs};
 
 /// Content headers and user metadata, by lower-case name.
 pub type Headers = BTreeMap<String, String>;
@@ -46,6 +46,11 @@ pub struct Extension {
     pub emptied: bool,
     /// The owner, group and mode were loaded from the under store, and a sync copies later changes from there.
     pub follows_store: bool,
+    /// The generation is an append, and this is the first generation of its chain. This field and the next are set
+    /// from [`crate::LEVEL_SESSIONS`] on.
+    pub origin: Option<ContainerId>,
+    /// An append has retired this generation of that file.
+    pub extended_in: Option<InodeId>,
 }
 
 /// The former location of a replaced generation, and the cluster age at which it was replaced.
@@ -71,6 +76,8 @@ pub(crate) enum Field {
     Emptied,
     FollowsStore,
     Retention(Retention),
+    Origin(ContainerId),
+    ExtendedIn(InodeId),
 }
 
 impl Extension {
@@ -99,6 +106,8 @@ impl Extension {
             self.emptied.then_some(Field::Emptied),
             self.follows_store.then_some(Field::FollowsStore),
             self.retention.map(Field::Retention),
+            self.origin.map(Field::Origin),
+            self.extended_in.map(Field::ExtendedIn),
         ];
         fields.into_iter().flatten().collect()
     }
@@ -118,6 +127,8 @@ impl Extension {
             Field::Emptied => self.emptied = true,
             Field::FollowsStore => self.follows_store = true,
             Field::Retention(retention) => self.retention = Some(retention),
+            Field::Origin(container) => self.origin = Some(container),
+            Field::ExtendedIn(inode) => self.extended_in = Some(inode),
         }
     }
 }
@@ -127,6 +138,12 @@ static UNSET: LazyLock<Extension> = LazyLock::new(Extension::default);
 impl Inode {
     pub fn extension(&self) -> &Extension {
         self.extension.as_deref().unwrap_or(&UNSET)
+    }
+
+    /// Returns the first generation of the chain of appends that led to this one. Of two generations with the same
+    /// origin, the shorter is a prefix of the longer.
+    pub fn origin(&self) -> ContainerId {
+        self.extension().origin.unwrap_or(self.container)
     }
 
     /// Changes the optional fields. An inode that is left with none keeps its older record version.

@@ -101,6 +101,7 @@ impl FormerPlace {
         let id = InodeId(RETAINED_ID_BASE + old.container.0);
         let mut inode = Inode { id, xattrs: BTreeMap::new(), node: Node::File(file), extension: None, ..old.clone() };
         inode.extend(|extension| {
+            extension.origin = old.extension().origin;
             extension.retired = Some(Retired { placement: self.placement.clone(), since });
             extension.retention = Some(Retention { ancestors: self.ancestors.clone(), has_grace });
         });

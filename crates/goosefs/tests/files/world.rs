@@ -41,10 +41,14 @@ impl World {
     }
 
     pub async fn start_with(settings: &[&str]) -> World {
+        World::start_with_workers(settings, 1).await
+    }
+
+    pub async fn start_with_workers(settings: &[&str], workers: usize) -> World {
         let dir = tempfile::tempdir().expect("a directory");
         let (bucket, base) = (Arc::new(Bucket::start(&dir.path().join("s3"))), dir.path().join("disk"));
         std::fs::create_dir(&base).expect("a directory");
-        let cluster = Pair::start_with(dir.path(), settings);
+        let cluster = Pair::start_with_workers(dir.path(), settings, workers);
         let fs = FileSystem::lazy(cluster.client_config());
         let (ufs_uri, properties, secrets) = (format!("file://{}", base.display()), BTreeMap::new(), BTreeMap::new());
         let local = NewNamespace { ufs_uri, properties, secrets, ..bucket.namespace("disk") };
@@ -55,6 +59,12 @@ impl World {
 
     pub fn dir(&self) -> &std::path::Path {
         self.dir.path()
+    }
+
+    /// Returns the total length of the block files of all workers.
+    pub fn cached_bytes(&self) -> u64 {
+        let length = |file: PathBuf| file.metadata().map_or(0, |metadata| metadata.len());
+        crate::cluster::block_files(self.dir.path()).into_iter().map(length).sum()
     }
 
     /// Returns both namespaces, and prints each name so that a failure shows which one was in use.
