@@ -31,7 +31,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub fn new(config: Arc<ClientConfig>, master: Master) -> Arc<Shared> {
-        let workers = Workers::new(config.clone(), master.identity());
+        let workers = Workers::new(config.clone(), master.login());
         Arc::new_cyclic(|client| {
             let usage = FallbackUsage::new(client.clone());
             let fallbacks = Fallbacks::new(config.stores.clone(), config.store_patience, usage);

@@ -11,6 +11,9 @@ mod entry;
 mod error;
 mod list;
 mod names;
+mod operation;
+mod placeholder;
+mod record;
 
 pub use attributes::{Change, Time, XattrMode};
 pub use draft::{Begin, Commit, Condition, Draft};
@@ -30,12 +33,14 @@ pub type Result<T> = std::result::Result<T, FileError>;
 #[derive(Clone)]
 pub struct Files {
     fs: FileSystem,
+    /// The id from which the ids of changes are derived. With `None`, they are random.
+    operation: Option<types::OperationId>,
 }
 
 impl FileSystem {
     /// Returns the native file-system API. It shares this client's connections and user.
     pub fn files(&self) -> Files {
-        Files { fs: self.clone() }
+        Files { fs: self.clone(), operation: None }
     }
 }
 

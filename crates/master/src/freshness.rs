@@ -16,6 +16,7 @@ mod recheck;
 mod reconcile;
 mod renew;
 mod request_locks;
+mod stability;
 mod sync_times;
 
 pub use bound::{Bound, Demand, Freshness};
@@ -25,4 +26,5 @@ pub use ranges::just_before;
 pub use recheck::Absence;
 pub use reconcile::Reconciler;
 pub use renew::run;
+pub use stability::Stability;
 pub use sync_times::SyncTimes;

@@ -38,6 +38,9 @@ pub enum NativeOp {
     /// Records the headers of a generation that was loaded from the under store.
     RecordHeaders(ContainerId, Headers),
     CreateStaging,
+    /// Removes the path if it is this generation, is empty and exists only in the cache. Otherwise does nothing.
+    /// Proposed only from [`crate::LEVEL_SESSIONS`] on.
+    RemovePlaceholder(GfsPath, ContainerId),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -124,6 +127,7 @@ impl NativeOp {
             NativeOp::Symlink { .. } => 1,
             NativeOp::Abort(_)
             | NativeOp::Discard(_)
+            | NativeOp::RemovePlaceholder(..)
             | NativeOp::Replace(_)
             | NativeOp::SetTimes { .. }
             | NativeOp::SetXattr(..)

@@ -18,10 +18,12 @@ mod status;
 #[global_allocator]
 static ALLOCATOR: testkit::fuzz::CountingAllocator = testkit::fuzz::CountingAllocator;
 
+pub use auth::assertion::{GroupCheck, MAX_ASSERTED_GROUPS, effective_groups, forwarded_groups};
 pub use auth::channels::{Channels, MAX_KNOWN, MAX_OPEN, Registration};
 pub use auth::groups::{GROUPS_TTL, Groups, MAX_CACHED_USERS};
 pub use auth::identify::{AuthType, Identify, IdentifyService, IdentityRules, TOLERANT_METHODS, caller};
 pub use auth::keys::{Challenge, ClusterKey, Proof, SessionKey, Side, Transcript, WorkerToken};
+pub use auth::login::Login;
 pub use auth::sasl::{Impersonation, MAX_PENDING_HANDSHAKES, Sasl};
 pub use clock::{SystemClock, SystemEntropy};
 pub use error::{Cause, Error};

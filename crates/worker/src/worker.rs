@@ -24,8 +24,8 @@ use futures::future::BoxFuture;
 use proto::admin::worker_admin_server::WorkerAdminServer;
 use proto::grpc::block::block_worker_server::BlockWorkerServer;
 use rpc::{
-    AuthType, Channels, Groups, Identify, IdentityRules, LeaseSocket, NativeService, Routes, Running, Sasl, Server,
-    ServerConfig, WorkerToken,
+    AuthType, Channels, GroupCheck, Groups, Identify, IdentityRules, LeaseSocket, NativeService, Routes, Running, Sasl,
+    Server, ServerConfig, WorkerToken,
 };
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -286,7 +286,8 @@ fn serve(
     let impersonation = config.impersonation.clone().for_users(&config.superuser, "*");
     let sasl =
         Sasl::new(rules.clone(), impersonation.clone(), Arc::clone(&channels), Arc::clone(&groups), server.stopping());
-    let identify = Identify::new(rules, channels, groups);
+    let identify =
+        Identify::new(rules, channels, groups).with_asserted_groups(&config.supergroup, GroupCheck::Forwarded);
     let (reads, writes) = (Arc::clone(&service.reads), Arc::clone(&service));
     let short_circuit = Arc::new(ShortCircuit::new(Arc::clone(&reads)));
     let native = NativeService::new(identify.clone(), impersonation)

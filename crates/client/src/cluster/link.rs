@@ -3,7 +3,7 @@
 use crate::{Auth, ClientConfig, MasterTransport};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use rpc::{AuthType, Connection, Identity, NativeConnection};
+use rpc::{AuthType, Connection, Identity, Login, NativeConnection};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(crate) const RETRIES: rpc::RetryPolicy =
 /// A connection to one master. It prefers the native protocol, and uses gRPC for other methods and older masters.
 pub(crate) struct Link {
     address: String,
-    identity: Identity,
+    login: Login,
     connect_timeout: Duration,
     /// A custom transport, which replaces both connections.
     transport: Option<Arc<dyn MasterTransport>>,
@@ -37,19 +37,19 @@ impl Link {
     pub(crate) async fn open(
         host: &str,
         port: u16,
-        identity: Identity,
+        login: Login,
         config: &ClientConfig,
         transport: Option<&Arc<dyn MasterTransport>>,
         deadline: Instant,
     ) -> Result<Link, rpc::Error> {
-        if let (Some(_), Some(user)) = (transport, &identity.acting_as) {
+        if let (Some(_), Some(user)) = (transport, &login.identity.acting_as) {
             return Err(rpc::Error::BadUser { user: user.clone(), why: "a custom transport cannot impersonate users" });
         }
         let deadline = deadline.min(Instant::now() + config.connect_timeout);
         let (address, transport, grpc) = (address(host, port), transport.cloned(), OnceCell::new());
         let native =
-            if transport.is_some() { None } else { NativeConnection::open(&address, &identity, deadline).await? };
-        let link = Link { address, identity, connect_timeout: config.connect_timeout, transport, native, grpc };
+            if transport.is_some() { None } else { NativeConnection::open(&address, &login, deadline).await? };
+        let link = Link { address, login, connect_timeout: config.connect_timeout, transport, native, grpc };
         if link.transport.is_none() && link.native.is_none() {
             link.connect_grpc(deadline).await?;
         }
@@ -104,7 +104,7 @@ impl Link {
     }
 
     async fn connect_grpc(&self, deadline: Instant) -> Result<&Connection, rpc::Error> {
-        self.grpc.get_or_try_init(|| Connection::open(&self.address, &self.identity, deadline)).await
+        self.grpc.get_or_try_init(|| Connection::open(&self.address, &self.login, deadline)).await
     }
 }
 
@@ -118,12 +118,12 @@ pub(crate) async fn with_deadline<T>(
 }
 
 /// Returns the identity that this client presents to masters and workers.
-pub(crate) fn identity(config: &ClientConfig) -> Identity {
+pub(crate) fn login(config: &ClientConfig) -> Login {
     let auth = match config.auth {
         Auth::Simple => AuthType::Simple,
         Auth::Nosasl => AuthType::NoSasl,
     };
-    Identity { user: config.user.clone(), auth, acting_as: None }
+    Identity { user: config.user.clone(), auth, acting_as: None }.into()
 }
 
 /// Formats `host:port`, with brackets around an IPv6 host.

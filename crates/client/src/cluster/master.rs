@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use proto::Unary;
 use proto::grpc::version::{GetServiceVersionPRequest, ServiceType};
-use rpc::{AuthType, Identity, SystemEntropy};
+use rpc::{AuthType, Identity, Login, SystemEntropy};
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,7 +36,7 @@ const TAKEOVER_MARGIN: Duration = Duration::from_secs(10);
 /// The client of the leading master. One connection carries all calls.
 pub(crate) struct Master {
     config: Arc<ClientConfig>,
-    identity: Identity,
+    login: Login,
     /// A custom transport, which replaces the network.
     transport: Option<Arc<dyn MasterTransport>>,
     /// Set in ZooKeeper mode, where it replaces the configured list of masters.
@@ -51,7 +51,7 @@ pub(crate) struct Master {
 impl Master {
     pub(crate) fn new(config: Arc<ClientConfig>) -> Master {
         Master {
-            identity: link::identity(&config),
+            login: link::login(&config),
             config,
             transport: None,
             directory: None,
@@ -90,13 +90,16 @@ impl Master {
         Master { transport: Some(transport), ..Master::new(config) }
     }
 
-    /// Creates a client that logs in as `proxy` does and acts as the user of `config`.
-    pub(crate) fn proxied(config: Arc<ClientConfig>, proxy: &Master) -> Master {
+    /// Creates a client that logs in as `proxy` does and acts as the user of `config`, in `groups` if they are given.
+    pub(crate) fn proxied(config: Arc<ClientConfig>, groups: Option<&[String]>, proxy: &Master) -> Master {
         let acting_as = Some(config.user.clone());
-        let identity = Identity { user: proxy.identity.user.clone(), auth: AuthType::Simple, acting_as };
+        let identity = Identity { user: proxy.login.identity.user.clone(), auth: AuthType::Simple, acting_as };
         let was_connected = AtomicBool::new(proxy.was_connected.load(Ordering::Relaxed));
         Master {
-            identity,
+            login: match groups {
+                Some(groups) => Login::in_groups(identity, groups),
+                None => identity.into(),
+            },
             transport: proxy.transport.clone(),
             directory: proxy.directory.clone(),
             was_connected,
@@ -104,8 +107,8 @@ impl Master {
         }
     }
 
-    pub(crate) fn identity(&self) -> &Identity {
-        &self.identity
+    pub(crate) fn login(&self) -> &Login {
+        &self.login
     }
 
     /// Generates an operation id. All retries of one mutation must carry the same id.
@@ -281,7 +284,7 @@ impl Master {
     }
 
     fn is_proxy_refused(&self, kind: ErrorKind) -> bool {
-        self.identity.acting_as.is_some() && matches!(kind, ErrorKind::Unauthenticated | ErrorKind::Invalid)
+        self.login.identity.acting_as.is_some() && matches!(kind, ErrorKind::Unauthenticated | ErrorKind::Invalid)
     }
 
     fn no_master(&self, why: String) -> Error {
@@ -305,7 +308,7 @@ impl Master {
         };
         let open = async |host: &str, port: u16| {
             let (config, transport) = (&self.config, self.transport.as_ref());
-            let opened = Link::open(host, port, self.identity.clone(), config, transport, until).await.map(Arc::new);
+            let opened = Link::open(host, port, self.login.clone(), config, transport, until).await.map(Arc::new);
             opened.map_err(|error| (types::sentence(&error), error.kind()))
         };
         if let ([(host, port)], None) = (masters.as_slice(), &self.directory) {
@@ -333,7 +336,7 @@ impl Master {
     /// Returns whether the master at this address is the leader. The probe needs no authentication handshake.
     async fn is_leader(&self, host: &str, port: u16, until: Instant) -> std::result::Result<bool, SearchError> {
         let unauthenticated = Identity { user: self.config.user.clone(), auth: AuthType::NoSasl, acting_as: None };
-        let opened = Link::open(host, port, unauthenticated, &self.config, self.transport.as_ref(), until).await;
+        let opened = Link::open(host, port, unauthenticated.into(), &self.config, self.transport.as_ref(), until).await;
         let link = opened.map_err(|error| (types::sentence(&error), error.kind()))?;
         match timeout_at(until, query_leadership(&link, until)).await {
             Ok(Ok(is_leader)) => Ok(is_leader),

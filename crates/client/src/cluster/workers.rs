@@ -169,9 +169,9 @@ impl LiveWorkers {
 }
 
 impl Workers {
-    pub(crate) fn new(config: Arc<ClientConfig>, identity: &rpc::Identity) -> Workers {
-        let grpc_pool = Pool::new(identity.clone(), GRPC_CONNECTIONS);
-        let native_pool = ConnectionPool::new(identity.clone());
+    pub(crate) fn new(config: Arc<ClientConfig>, login: &rpc::Login) -> Workers {
+        let grpc_pool = Pool::new(login, GRPC_CONNECTIONS);
+        let native_pool = ConnectionPool::new(login.clone());
         Workers { config, state: Mutex::default(), grpc_pool, native_pool }
     }
 
@@ -437,7 +437,7 @@ pub(crate) mod tests {
     use types::{ContainerId, UnixMs};
 
     fn workers(config: Arc<ClientConfig>) -> Workers {
-        Workers::new(config.clone(), &link::identity(&config))
+        Workers::new(config.clone(), &link::login(&config))
     }
 
     pub(crate) fn worker(id: u64) -> WorkerStatus {

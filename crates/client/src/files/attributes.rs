@@ -1,5 +1,6 @@
 //! Changes modes, owners, times and extended attributes.
 
+use super::operation::Request;
 use super::{Entry, Files, Result};
 use bytes::Bytes;
 use proto::admin::{ChangeEntryRequest, ChangeXattrRequest, NewTime, change_xattr_request};
@@ -51,7 +52,7 @@ impl Files {
             Time::At(at) => NewTime { unix_ms: Some(at.0) },
         };
         let request = ChangeEntryRequest {
-            operation: self.fs.new_operation(),
+            operation: self.wire_operation(Request::Change),
             path: path.to_string(),
             mode: change.mode.map(|mode| mode.bits().into()),
             owner: change.owner,
@@ -79,7 +80,7 @@ impl Files {
             XattrMode::Replace => change_xattr_request::Mode::Replace,
         };
         let request = ChangeXattrRequest {
-            operation: self.fs.new_operation(),
+            operation: self.wire_operation(Request::Xattr),
             path: path.to_string(),
             name: name.to_owned(),
             value,

@@ -1,6 +1,7 @@
 //! Writes a new generation of a file, and publishes it atomically.
 
 use super::entry::blocks_without_locations;
+use super::operation::Request;
 use super::{Entry, FileError, Files, Reason, Result};
 use crate::transport::Destination;
 use crate::write::DataWriter;
@@ -15,7 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use types::{ErrorKind, FileId, GfsPath, InodeId, UnixMs, WriteType};
+use types::{ErrorKind, FileId, GfsPath, InodeId, OperationId, UnixMs, WriteType};
 
 /// The master discards a draft after ten minutes without a renewal.
 const RENEW_INTERVAL: Duration = Duration::from_secs(60);
@@ -61,6 +62,8 @@ pub struct Draft {
     files: Files,
     entry: Entry,
     condition: Condition,
+    /// The id of the begin. The commit has the next one, by which a master recognises a repeated begin after it.
+    operation: OperationId,
     data: DataWriter,
     /// Sending on this channel stops the renewal of the lease. Dropping it without sending also aborts the draft.
     lease: oneshot::Sender<()>,
@@ -76,8 +79,11 @@ impl Files {
         use begin_generation_request::Condition::{Absent, Generation};
         let Begin { write, condition, headers } = options;
         let config = self.fs.config();
+        // Only the creation of a file can be repeated by another process.
+        let is_repeatable = condition == Condition::Absent;
+        let operation = if is_repeatable { self.operation_id(Request::Begin) } else { self.fs.operation_id() };
         let request = BeginGenerationRequest {
-            operation: self.fs.new_operation(),
+            operation: Some(convert::operation_id::to_admin(operation)),
             path: path.to_string(),
             block_bytes: write.block_bytes.unwrap_or(config.block_bytes),
             recursive: write.recursive,
@@ -101,7 +107,7 @@ impl Files {
         })?;
         let destination = Destination::Draft(entry.status.file.container());
         let data = DataWriter::new(self.fs.clone(), entry.status.clone(), write_type, destination);
-        Ok(Draft { files: self.clone(), entry, condition, data, lease })
+        Ok(Draft { files: self.clone(), entry, condition, operation, data, lease })
     }
 
     fn hold_lease(self, path: GfsPath, file: FileId, mut ended: oneshot::Receiver<()>) -> BoxFuture<'static, ()> {
@@ -180,6 +186,10 @@ impl Draft {
 
     fn publish(&mut self, options: Commit) -> BoxFuture<'_, Result<Entry>> {
         Box::pin(async move {
+            if self.condition == Condition::Absent && self.entry.status.completed {
+                // The begin was a repetition, and its first caller has committed.
+                return Ok(self.entry.clone());
+            }
             self.data.send_remaining().await?;
             let path = self.entry.status.path.as_str();
             let completion = Some(self.completion(&options));
@@ -193,7 +203,8 @@ impl Draft {
                 (ErrorKind::AlreadyExists, Condition::Generation(_)) => FileError::new(Reason::ConditionFailed, error),
                 _ => error.into(),
             })?;
-            let request = CommitGenerationRequest { operation: self.files.fs.new_operation(), completion };
+            let operation = Some(convert::operation_id::to_admin(self.operation.of_item(1)));
+            let request = CommitGenerationRequest { operation, completion };
             let response = self.files.fs.shared.master.call("commit", path, request).await?;
             FileError::check("commit", path, response.failure)?;
             response.entry.map_or_else(|| Ok(self.superseded(options)), Entry::from_wire)

@@ -4,6 +4,7 @@ use super::{Files, Result};
 use crate::{BlockStatus, FileStatus, Freshness};
 use proto::admin::{self as wire, LookupInodeRequest, LookupRequest};
 use std::collections::BTreeMap;
+use std::time::Duration;
 use types::{GfsPath, InodeId, Right, UnixMs};
 
 /// The metadata of a file, directory or symbolic link.
@@ -24,6 +25,9 @@ pub struct Entry {
     pub headers: Option<BTreeMap<String, String>>,
     /// Whether this directory was created only as the parent of a generation.
     pub implicit: bool,
+    /// How long after the request the entry may be used without another lookup, at most a minute. The master would not
+    /// recheck the under store in that time. Zero except for lookups and listings in a read-only namespace.
+    pub stable_for: Duration,
 }
 
 /// Options for [`Files::entry_with`].
@@ -78,6 +82,7 @@ impl Entry {
             etag: entry.etag,
             headers: entry.headers.map(|headers| headers.values.into_iter().collect()),
             implicit: entry.implicit,
+            stable_for: Duration::from_millis(entry.stable_for_ms.into()),
         })
     }
 }

@@ -1,5 +1,6 @@
 //! Creates, removes and renames entries.
 
+use super::operation::Request;
 use super::{Entry, FileError, Files, Result};
 use crate::{MakeDirectory, Remove};
 use proto::admin::{
@@ -22,7 +23,7 @@ impl Files {
     /// Creates a directory. Errors: `AlreadyExists`, `ReadOnly`.
     pub async fn make_directory(&self, path: &GfsPath, options: MakeDirectory) -> Result<Entry> {
         let request = MakeDirectoryRequest {
-            operation: self.fs.new_operation(),
+            operation: self.wire_operation(Request::MakeDirectory),
             path: path.to_string(),
             recursive: options.recursive,
             allow_exists: options.allow_exists,
@@ -36,7 +37,7 @@ impl Files {
     /// Errors: `AlreadyExists`, `ReadOnly`.
     pub async fn symlink(&self, path: &GfsPath, target: &str) -> Result<Entry> {
         let request = MakeSymlinkRequest {
-            operation: self.fs.new_operation(),
+            operation: self.wire_operation(Request::Symlink),
             path: path.to_string(),
             target: target.to_owned(),
         };
@@ -47,7 +48,7 @@ impl Files {
     ///
     /// Errors: `NotEmpty`, `MountRoot`, `ReadOnly`, and `NotOwner` in a sticky directory.
     pub async fn remove(&self, path: &GfsPath, options: Remove) -> Result<()> {
-        let operation = self.fs.operation_id();
+        let operation = self.operation_id(Request::Remove);
         let request = RemoveEntryRequest {
             operation: Some(operation_id::to_admin(operation)),
             path: path.to_string(),
@@ -64,7 +65,7 @@ impl Files {
     /// Errors: `AlreadyExists`, `CrossMount`, `IntoItself`, `MountRoot`, `Incomplete`, `ReadOnly`; when replacing,
     /// also `IsDirectory`, `NotDirectory` and `NotEmpty`.
     pub async fn rename(&self, from: &GfsPath, to: &GfsPath, existing: Existing) -> Result<()> {
-        let (operation, subject) = (self.fs.operation_id(), format!("{from} to {to}"));
+        let (operation, subject) = (self.operation_id(Request::Rename), format!("{from} to {to}"));
         let request = RenameEntryRequest {
             operation: Some(operation_id::to_admin(operation)),
             path: from.to_string(),

@@ -6,7 +6,7 @@
 use super::short_circuit::{FdLease, FdLeases};
 use crate::cluster::link;
 use parking_lot::Mutex;
-use rpc::{BlockConnection, Identity, LocalSocket};
+use rpc::{BlockConnection, LocalSocket, Login};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const GRPC_ONLY_LIFETIME: Duration = Duration::from_secs(300);
 
 /// The connections to all workers. They belong to the Tokio runtime that opened them.
 pub(crate) struct ConnectionPool {
-    identity: Identity,
+    login: Login,
     state: Mutex<PoolState>,
 }
 
@@ -54,8 +54,8 @@ impl PoolState {
 }
 
 impl ConnectionPool {
-    pub(crate) fn new(identity: Identity) -> Arc<ConnectionPool> {
-        Arc::new(ConnectionPool { identity, state: Mutex::default() })
+    pub(crate) fn new(login: Login) -> Arc<ConnectionPool> {
+        Arc::new(ConnectionPool { login, state: Mutex::default() })
     }
 
     /// Returns a connection to `address` (`host:port`), or `None` if that worker lacks the native protocol.
@@ -95,7 +95,7 @@ impl ConnectionPool {
 
     /// Returns whether the worker responds to the handshake of a new connection. A rejection counts as a response.
     pub(crate) async fn probe(&self, address: &str, timeout: Duration) -> bool {
-        let opened = BlockConnection::open(address, &self.identity, Instant::now() + timeout).await;
+        let opened = BlockConnection::open(address, &self.login, Instant::now() + timeout).await;
         !matches!(opened, Err(rpc::Error::Connect { .. } | rpc::Error::Timeout { .. }))
     }
 
@@ -119,7 +119,7 @@ impl ConnectionPool {
         if lease_address.is_empty() || self.state.lock().has_leases_at(address, lease_address) {
             return;
         }
-        let leases = FdLeases::open(lease_address, &self.identity).await;
+        let leases = FdLeases::open(lease_address, &self.login).await;
         let mut state = self.state.lock();
         match leases {
             Some(leases) => state.leases.insert(address.to_owned(), (lease_address.to_owned(), Arc::new(leases))),
@@ -128,7 +128,7 @@ impl ConnectionPool {
     }
 
     async fn open_tcp(&self, address: &str, timeout: Duration) -> Result<Option<BlockConnection>, rpc::Error> {
-        let open = || BlockConnection::open(address, &self.identity, Instant::now() + timeout);
+        let open = || BlockConnection::open(address, &self.login, Instant::now() + timeout);
         match open().await {
             Ok(Some(opened)) => Ok(Some(opened)),
             Err(error @ (rpc::Error::Connect { .. } | rpc::Error::Timeout { .. })) => Err(error),
@@ -140,7 +140,7 @@ impl ConnectionPool {
     /// Connects over the worker's UNIX socket. Returns `None` if no socket is known or it no longer works.
     async fn open_local(&self, address: &str, timeout: Duration) -> Result<Option<BlockConnection>, rpc::Error> {
         let Some(socket) = self.state.lock().local_sockets.get(address).cloned() else { return Ok(None) };
-        match BlockConnection::open_local(&socket, address, &self.identity, Instant::now() + timeout).await {
+        match BlockConnection::open_local(&socket, address, &self.login, Instant::now() + timeout).await {
             Ok(Some(opened)) => Ok(Some(opened)),
             // The worker hangs, so TCP would time out too.
             Err(error @ rpc::Error::Timeout { .. }) => Err(error),

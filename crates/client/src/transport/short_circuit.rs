@@ -7,7 +7,7 @@ pub(super) mod local_copy;
 use crate::units::{length_of, to_usize};
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use rpc::{Identity, LeaseClient, LeaseUse, LeasedFile, MAX_LEASES_PER_REQUEST};
+use rpc::{LeaseClient, LeaseUse, LeasedFile, Login, MAX_LEASES_PER_REQUEST};
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
@@ -149,8 +149,8 @@ impl Drop for FdLease {
 
 impl FdLeases {
     /// Connects to a lease socket. Returns `None` if it is unreachable, as it is from any other host.
-    pub(super) async fn open(address: &str, identity: &Identity) -> Option<FdLeases> {
-        let client = LeaseClient::open(address, identity, Instant::now() + REQUEST_TIMEOUT).await;
+    pub(super) async fn open(address: &str, login: &Login) -> Option<FdLeases> {
+        let client = LeaseClient::open(address, login, Instant::now() + REQUEST_TIMEOUT).await;
         let client = client.inspect_err(|error| tracing::debug!(%error, "short-circuit reads are unavailable")).ok()?;
         let connection = LeaseConnection { client: tokio::sync::Mutex::new(client), released: Mutex::default() };
         Some(FdLeases { connection: Arc::new(connection), table: Arc::default() })
@@ -389,8 +389,8 @@ fn read_into(file: &File, buffer: &mut BytesMut, bytes: usize, start: u64, flags
 mod tests {
     use super::*;
     use rpc::{
-        AuthType, Channels, Groups, Identify, IdentityRules, Impersonation, LeaseSocket, NativeService, Routes, Server,
-        ServerConfig, SystemClock,
+        AuthType, Channels, Groups, Identify, Identity, IdentityRules, Impersonation, LeaseSocket, NativeService,
+        Routes, Server, ServerConfig, SystemClock,
     };
     use std::path::Path;
     use testkit::eventually_async;
@@ -429,7 +429,7 @@ mod tests {
         let _running = server.serve(|_| Routes::new()).expect("threads");
 
         let identity = Identity { user: "ann".to_owned(), auth: AuthType::Simple, acting_as: None };
-        let leases = FdLeases::open(&address, &identity).await.expect("the socket is on this host");
+        let leases = FdLeases::open(&address, &identity.into()).await.expect("the socket is on this host");
         let block = ContainerId(7).block(0).expect("a small index");
         let lease = leases.acquire(&[block]).await.pop().flatten().expect("a lease");
         let mut read = ShortCircuitRead::new(lease.clone());

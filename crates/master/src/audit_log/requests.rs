@@ -104,6 +104,7 @@ requests_with_failure! { |it, call|
     native::MakeSymlinkRequest, EntryResponse => call.paths([it.path.as_str()]).text("target", &it.target);
     native::RemoveEntryRequest, DoneResponse =>
         call.paths([it.path.as_str()]).flag("recursive", it.recursive).flag("goosefsOnly", it.goosefs_only);
+    native::RemovePlaceholderRequest, DoneResponse => call.paths([it.path.as_str()]).number("fileId", it.file);
     native::RenameEntryRequest, DoneResponse => call.paths([it.path.as_str(), &it.to]).flag("replace", it.replace);
     native::ChangeEntryRequest, EntryResponse =>
         attributes(call.paths([it.path.as_str()]), it.owner(), it.group(), it.mode);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use types::{FreshnessPolicy, Monotonic};
 
 /// A hit in the last tenth of an entry's lifetime renews the entry in the background.
-const RENEWAL_DIVISOR: u32 = 10;
+pub(super) const RENEWAL_DIVISOR: u32 = 10;
 
 /// How fresh a call needs metadata to be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

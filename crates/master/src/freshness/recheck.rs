@@ -277,7 +277,7 @@ impl FileSystem {
 
 /// Returns whether an inode represents something that can change in the store. The root of a mount always exists, and
 /// an inode that was never stored cannot have changed there.
-fn is_backed_by_store(resolved: &ResolvedInode) -> bool {
+pub(super) fn is_backed_by_store(resolved: &ResolvedInode) -> bool {
     match &resolved.inode.node {
         Node::Directory(directory) => directory.persisted && directory.mount.is_none(),
         Node::File(file) => {
@@ -289,7 +289,7 @@ fn is_backed_by_store(resolved: &ResolvedInode) -> bool {
 }
 
 /// Returns the key of an inode relative to its directory.
-fn position_of(resolved: &ResolvedInode) -> &str {
+pub(super) fn position_of(resolved: &ResolvedInode) -> &str {
     let start = resolved.key.trim_end_matches('/').rfind('/').map_or(0, |slash| slash + 1);
     &resolved.key[start..]
 }

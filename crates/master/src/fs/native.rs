@@ -1,15 +1,21 @@
 //! Mutations that only the native service offers: generations, symbolic links, times and extended attributes.
 
-use super::{FileSystem, MutationKind};
+use super::{FileSystem, Freshness, MutationKind};
 use crate::error::Error;
 use meta::{
-    BeginGeneration, Caller, Completion, Done, Headers, NativeOp, NewTime, Op, SetXattr, Status, SystemDirectory,
-    XattrMode,
+    BeginGeneration, Caller, Completion, Done, Headers, NativeOp, NewTime, Op, SetAttribute, SetXattr, Status,
+    SystemDirectory, XattrMode,
 };
 use types::{ContainerId, GfsPath, InodeId, OperationId, Principal};
 
+/// Maximum number of drafts that the repetitions of one operation create.
+const DRAFTS_PER_OPERATION_MAX: u32 = 4;
+
 impl FileSystem {
     /// Creates a draft. Returns its status at the target path, and the inode id that the file will have.
+    ///
+    /// A repetition returns the first draft, or the file that it has become. If that draft was aborted or has expired,
+    /// the repetition gets a new one. The client commits with the id that follows `operation`.
     pub async fn begin_draft(
         &self,
         principal: &Principal,
@@ -18,13 +24,17 @@ impl FileSystem {
     ) -> Result<(Status, InodeId), Error> {
         let path = op.file.path.clone();
         let (kind, op) = (MutationKind::of_draft(&op), Op::Native(NativeOp::Begin(op)));
-        let draft = inode_of(self.submit_for(kind, principal, operation, &path, op).await?)?;
-        let find = |read: &dyn meta::Read| {
-            let Some(status) = meta::by_inode(read, draft)? else { return Ok(None) };
-            let inode = meta::status(read, &Caller::system(), &path)?.map_or(draft, |old| old.spot.inode.id);
-            Ok(status.placed(read)?.map(|status| (status, inode)))
-        };
-        self.handle.read(find).await?.ok_or_else(|| Error::NotFound(format!("the write of {path} was aborted")))
+        for attempt in 0..DRAFTS_PER_OPERATION_MAX {
+            let begin = operation.map(|id| id.of_item(2 * attempt));
+            let draft = inode_of(self.submit_for(kind, principal, begin, &path, op.clone()).await?)?;
+            if let Some(found) = self.handle.read(|read| find_draft(read, draft, &path)).await? {
+                return Ok(found);
+            }
+            if self.has_run(operation.map(|id| id.of_item(1))).await? {
+                return Err(Error::NotFound(format!("{path} was written, and has been removed since")));
+            }
+        }
+        Err(Error::NotFound(format!("the write of {path} was aborted")))
     }
 
     /// Extends the lease of the caller's draft.
@@ -73,16 +83,31 @@ impl FileSystem {
         self.status_of(principal, &path, link).await
     }
 
-    pub async fn set_times(
+    /// Changes the mode, owner and group of one entry, and then its modification and access times. Returns the status
+    /// of the changed inode, even if a repetition finds another one at the path.
+    pub async fn change_attributes(
         &self,
         principal: &Principal,
         operation: Option<OperationId>,
-        path: GfsPath,
-        modified: Option<NewTime>,
-        accessed: Option<NewTime>,
-    ) -> Result<(), Error> {
-        let op = NativeOp::SetTimes { path: path.clone(), modified, accessed };
-        self.submit_at(principal, operation, &path, op).await.map(drop)
+        op: SetAttribute,
+        (modified, accessed): (Option<NewTime>, Option<NewTime>),
+    ) -> Result<Status, Error> {
+        let (path, mut done) = (op.path.clone(), Done::Nothing);
+        let guard = self.prepare(principal, operation, &path).await;
+        let prepared = || guard.as_ref().map_err(Error::clone);
+        if op.mode.is_some() || op.owner.is_some() || op.group.is_some() {
+            done = self.submit_after(prepared(), principal, operation, Op::SetAttribute(op)).await?;
+        }
+        if modified.is_some() || accessed.is_some() {
+            let op = Op::Native(NativeOp::SetTimes { path: path.clone(), modified, accessed });
+            done = self.submit_after(prepared(), principal, operation.map(|id| id.of_item(1)), op).await?;
+        }
+        let Done::Inode(inode) = done else {
+            prepared()?;
+            return self.status(principal, &path, Freshness::Never).await;
+        };
+        let status = self.handle.read(|read| meta::by_inode(read, inode)).await?;
+        status.ok_or_else(|| meta::Reject::NotFound(path).into())
     }
 
     pub async fn change_xattr(
@@ -119,6 +144,18 @@ impl FileSystem {
     ) -> Result<Done, Error> {
         self.submit_for(MutationKind::FIND, principal, operation, path, Op::Native(op)).await
     }
+}
+
+/// Returns the status of a draft at its target `path`, and the inode id that the file will have.
+fn find_draft(
+    read: &dyn meta::Read,
+    draft: InodeId,
+    path: &GfsPath,
+) -> Result<Option<(Status, InodeId)>, meta::StoreError> {
+    let Some(status) = meta::by_inode(read, draft)? else { return Ok(None) };
+    let is_committed = status.spot.inode.extension().placement().is_none();
+    let replaced = meta::status(read, &Caller::system(), path)?.ok().filter(|_| !is_committed);
+    Ok(status.placed(read)?.map(|status| (status, replaced.map_or(draft, |old| old.spot.inode.id))))
 }
 
 fn inode_of(done: Done) -> Result<InodeId, Error> {

@@ -33,8 +33,8 @@ use proto::grpc::version::service_version_client_service_server::ServiceVersionC
 use proto::internal::worker_master_server::WorkerMasterServer;
 use proto::{admin, grpc};
 use rpc::{
-    AuthType, Channels, Groups, Identify, IdentityRules, MAX_MESSAGE_BYTES, MAX_RESPONSE_BYTES, NativeService,
-    Overload, Routes, Running, Sasl, Server, ServerConfig,
+    AuthType, Channels, GroupCheck, Groups, Identify, IdentityRules, MAX_MESSAGE_BYTES, MAX_RESPONSE_BYTES,
+    NativeService, Overload, Routes, Running, Sasl, Server, ServerConfig,
 };
 use std::net::SocketAddr;
 use std::path::Path;
@@ -107,7 +107,8 @@ pub(super) fn serve_clients(
         nosasl_user: config.nosasl_user.clone(),
         strict_channel: config.strict_channel,
     };
-    let identify = Identify::new(rules.clone(), channels.clone(), groups.clone());
+    let identify = Identify::new(rules.clone(), channels.clone(), groups.clone())
+        .with_asserted_groups(&config.supergroup, GroupCheck::Local);
     let impersonation = config.impersonation.clone().for_users(&config.superuser, "*");
     let auditor = Auditor { log: services.audit_log.clone(), interface: Interface::Rpc };
 

@@ -6,19 +6,21 @@ use super::{path, require_principal};
 use crate::background::Services;
 use crate::driver::LONG_CALL;
 use crate::error::Error;
+use crate::freshness::Stability;
 use crate::fs::{EntryPage, FileSystem, Freshness, Order, PageQuery, SummaryStep};
-use crate::jobs::Jobs;
-use meta::{CreateDirectory, Done, NewTime, Op, Reject, Remove, Rename, SetAttribute, SetXattr, Status, XattrMode};
+use meta::{
+    CreateDirectory, Done, NativeOp, NewTime, Op, Reject, Remove, Rename, SetAttribute, SetXattr, Status, XattrMode,
+};
 use prost::Message;
 use proto::admin::{
     self as wire, ChangeEntryRequest, ChangeXattrRequest, DoneResponse, Entry, EntryResponse, Headers,
     ListEntriesRequest, ListEntriesResponse, LookupInodeRequest, LookupRequest, MakeDirectoryRequest,
-    MakeSymlinkRequest, RemoveEntryRequest, RenameEntryRequest, StagingDirectoryRequest, StagingDirectoryResponse,
-    SummarizeRequest, SummarizeResponse, change_xattr_request, file_system_server, list_entries_request,
+    MakeSymlinkRequest, RemoveEntryRequest, RemovePlaceholderRequest, RenameEntryRequest, StagingDirectoryRequest,
+    StagingDirectoryResponse, SummarizeRequest, SummarizeResponse, change_xattr_request, file_system_server,
+    list_entries_request,
 };
 use proto::convert::{self, operation_id::from_admin};
 use proto::grpc::file::FileSystemMasterCommonPOptions;
-use std::sync::Arc;
 use tonic::{Request, Response};
 use types::{ErrorKind, MAX_NAME_BYTES, PersistenceState, Principal, Right, UnixMs};
 
@@ -30,12 +32,11 @@ const KEY_BYTES_MAX: usize = 64 << 10;
 
 pub struct Files {
     fs: FileSystem,
-    jobs: Arc<Jobs>,
 }
 
 impl Files {
     pub fn new(services: &Services) -> Files {
-        Files { fs: services.fs.clone(), jobs: services.jobs.clone() }
+        Files { fs: services.fs.clone() }
     }
 }
 
@@ -62,14 +63,22 @@ impl file_system_server::FileSystem for Files {
                 format!("{} may not list the directory that holds {inode}; look it up by path", requester.user);
             return Err(rpc::status(ErrorKind::Denied, message));
         };
-        entry_response(self.fs.shared(), found)
+        let mut stability = Stability::new(&self.fs, Freshness::Once);
+        let stable_for_ms = found.as_ref().map_or(0, |status| stability.stable_for_ms(status));
+        let mut response = entry_response(self.fs.shared(), found)?;
+        response.get_mut().entry.iter_mut().for_each(|entry| entry.stable_for_ms = stable_for_ms);
+        Ok(response)
     }
 
     async fn list_entries(&self, request: Request<ListEntriesRequest>) -> RpcResult<ListEntriesResponse> {
         let (principal, request) = (require_principal(&request)?, request.into_inner());
-        let page = async { self.fs.page(&principal, &path(Some(&request.path))?, &page_query(&request)?).await };
+        let page = async {
+            let (path, query) = (path(Some(&request.path))?, page_query(&request)?);
+            let stability = if query.order == Order::Names { Stability::new } else { Stability::of_keys };
+            Ok((self.fs.page(&principal, &path, &query).await?, stability(&self.fs, query.fresh)))
+        };
         Ok(Response::new(match page.await {
-            Ok(page) => self.page_response(page, request.locations).await,
+            Ok((page, stability)) => self.page_response(page, request.locations, stability).await,
             Err(error) => ListEntriesResponse { failure: failure(error)?, ..Default::default() },
         }))
     }
@@ -122,6 +131,15 @@ impl file_system_server::FileSystem for Files {
         done_response(removed.await)
     }
 
+    async fn remove_placeholder(&self, request: Request<RemovePlaceholderRequest>) -> RpcResult<DoneResponse> {
+        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let removed = async {
+            let (path, file) = (path(Some(&request.path))?, convert::id::file(request.file)?);
+            self.fs.submit(&principal, None, Op::Native(NativeOp::RemovePlaceholder(path, file.container()))).await
+        };
+        done_response(removed.await.map(drop))
+    }
+
     async fn rename_entry(&self, request: Request<RenameEntryRequest>) -> RpcResult<DoneResponse> {
         let principal = require_principal(&request)?;
         let renamed = tokio::time::timeout(LONG_CALL, Box::pin(self.rename(&principal, request.into_inner())));
@@ -170,7 +188,8 @@ impl Files {
             let status = self.fs.status(principal, &path, fresh).await?;
             self.fs.caller(principal).check(access, &status.spot.inode, &path)?;
             self.fs.shared().access_tracker.record(status.spot.inode.container);
-            let entry = entry(self.fs.shared(), &status);
+            let stable_for_ms = Stability::new(&self.fs, fresh).stable_for_ms(&status);
+            let entry = Entry { stable_for_ms, ..entry(self.fs.shared(), &status) };
             if !request.headers {
                 return Ok(entry);
             }
@@ -181,17 +200,23 @@ impl Files {
         Err(Reject::Busy(format!("{path} is being rewritten in the under store; try again")).into())
     }
 
-    async fn page_response(&self, page: EntryPage, locations: bool) -> ListEntriesResponse {
+    async fn page_response(
+        &self,
+        page: EntryPage,
+        locations: bool,
+        mut stability: Stability<'_>,
+    ) -> ListEntriesResponse {
         let mut response = ListEntriesResponse { next: page.next, ..Default::default() };
         let (mut bytes, mut since_yield) = (0, 0);
         for listed in page.entries {
             let status = &listed.status;
             // Any worker can serve a persisted file. Other files can be read only where their blocks are.
             let is_persisted = status.spot.inode.file().is_some_and(|it| it.persistence == PersistenceState::Persisted);
-            let entry = match is_persisted && !locations {
+            let mut entry = match is_persisted && !locations {
                 true => entry_with(self.fs.shared(), file_info_without_blocks(status), status),
                 false => entry(self.fs.shared(), status),
             };
+            entry.stable_for_ms = stability.stable_for_ms(status);
             bytes += entry.encoded_len();
             response.entries.push(entry);
             if bytes >= PAGE_BYTES_MAX {
@@ -216,19 +241,14 @@ impl Files {
     async fn change(&self, principal: &Principal, request: ChangeEntryRequest) -> Result<Status, Error> {
         let (path, operation) = (path(Some(&request.path))?, request.operation.map(from_admin));
         let op = SetAttribute {
-            path: path.clone(),
+            path,
             mode: request.mode.map(|bits| convert::mode::from_number(bits.into())).transpose()?,
             owner: request.owner.map(account_name).transpose()?,
             group: request.group.map(account_name).transpose()?,
             recursive: false,
         };
-        let _guard = self.fs.prepare(principal, operation, &path).await?;
-        self.jobs.set_owner_and_mode(principal, operation, op).await?;
-        let (modified, accessed) = (request.modified.map(new_time), request.accessed.map(new_time));
-        if modified.is_some() || accessed.is_some() {
-            self.fs.set_times(principal, operation.map(|id| id.of_item(1)), path.clone(), modified, accessed).await?;
-        }
-        self.fs.status(principal, &path, Freshness::Never).await
+        let times = (request.modified.map(new_time), request.accessed.map(new_time));
+        self.fs.change_attributes(principal, operation, op, times).await
     }
 }
 

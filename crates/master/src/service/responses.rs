@@ -37,6 +37,7 @@ pub fn entry_with(shared: &Shared, info: FileInfo, status: &Status) -> Entry {
         etag: extension.etag.clone(),
         headers: extension.headers.clone().map(|headers| Headers { values: headers.into_iter().collect() }),
         implicit: extension.implicit,
+        stable_for_ms: 0,
     }
 }
 

@@ -45,6 +45,10 @@ impl Shared {
         self.check_level("freshness policies", meta::LEVEL_FRESHNESS, "upgrade the other masters first")
     }
 
+    pub fn check_placeholders(&self) -> Result<(), Error> {
+        self.check_level("conditional removals", meta::LEVEL_SESSIONS, "upgrade the other masters first")
+    }
+
     pub fn check_pins(&self) -> Result<(), Error> {
         self.check_level("pins", meta::LEVEL_PINS, "upgrade the other masters first")
     }

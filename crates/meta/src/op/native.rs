@@ -4,6 +4,7 @@ mod abort;
 mod attributes;
 mod begin;
 mod commit;
+mod placeholder;
 mod symlink;
 
 use crate::effect::Done;
@@ -24,6 +25,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &NativeOp) -> Outcome {
         NativeOp::Settle(intent, found) => abort::settle(step, *intent, found.as_ref()),
         NativeOp::Discard(containers) => abort::discard(step, containers),
         NativeOp::Replace(op) => rename::apply(step, op, Existing::Replace),
+        NativeOp::RemovePlaceholder(path, container) => placeholder::remove(step, path, *container),
         NativeOp::Symlink { path, target } => symlink::apply(step, path, target),
         NativeOp::SetTimes { path, modified, accessed } => attributes::set_times(step, path, *modified, *accessed),
         NativeOp::SetXattr(op, mode) => attributes::set_xattr(step, op, *mode),

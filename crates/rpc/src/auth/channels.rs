@@ -2,11 +2,13 @@
 //!
 //! The last [`MAX_KNOWN`] entries are saved to a file, so connected clients survive a server restart. SIMPLE
 //! authentication has no secret, so trusting saved entries does not weaken it.
+//!
+//! The text of a user may include its asserted groups. A long one counts as several entries, which bounds the memory.
 
 mod file;
 
 use crate::error::Error;
-use file::ChannelFile;
+use file::{ChannelFile, weight};
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -39,6 +41,8 @@ struct Table {
     remembered: HashMap<Arc<str>, RememberedChannel>,
     order: BTreeMap<u64, Arc<str>>,
     next_sequence: u64,
+    /// The total weight of the remembered channels.
+    weight: usize,
 }
 
 #[derive(Debug)]
@@ -174,11 +178,13 @@ impl Table {
         let old = self.remembered.insert(id.clone(), RememberedChannel { user: user.clone(), sequence });
         if let Some(old) = &old {
             self.order.remove(&old.sequence);
+            self.weight -= weight(&old.user);
         }
+        self.weight += weight(&user);
         self.order.insert(sequence, id);
-        while self.remembered.len() > capacity {
+        while self.weight > capacity {
             let (_, oldest) = self.order.pop_first().expect("every remembered channel is in `order`");
-            self.remembered.remove(&oldest);
+            self.weight -= self.remembered.remove(&oldest).map_or(0, |evicted| weight(&evicted.user));
         }
         old.is_none_or(|old| old.user != user)
     }

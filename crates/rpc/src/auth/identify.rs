@@ -1,7 +1,8 @@
 //! Attaches a [`Principal`] to each request, or rejects the request as unauthenticated.
 
+use crate::auth::assertion::{AssertionRules, GroupCheck, Subject};
 use crate::auth::channels::Channels;
-use crate::auth::groups::{GroupList, Groups};
+use crate::auth::groups::Groups;
 use crate::grpc::connect::CHANNEL_ID;
 use crate::grpc::routes::GrpcResponse;
 use crate::status::status;
@@ -77,6 +78,8 @@ pub struct Identify {
     rules: Arc<IdentityRules>,
     channels: Arc<Channels>,
     groups: Arc<Groups>,
+    /// `None` if asserted groups are ignored.
+    assertions: Option<Arc<AssertionRules>>,
 }
 
 /// The service created by [`Identify`].
@@ -90,7 +93,12 @@ impl Identify {
     /// Creates the layer from the rules, the channel registry and the group cache. It is cheap to clone and can be
     /// shared between threads.
     pub fn new(rules: IdentityRules, channels: Arc<Channels>, groups: Arc<Groups>) -> Identify {
-        Identify { rules: Arc::new(rules), channels, groups }
+        Identify { rules: Arc::new(rules), channels, groups, assertions: None }
+    }
+
+    /// Gives principals the groups that proxy users assert, except `supergroup`. By default they are ignored.
+    pub fn with_asserted_groups(self, supergroup: &str, check: GroupCheck) -> Identify {
+        Identify { assertions: Some(Arc::new(AssertionRules { supergroup: supergroup.to_owned(), check })), ..self }
     }
 
     /// Wraps `inner`, so that its requests carry a principal.
@@ -100,6 +108,15 @@ impl Identify {
 
     pub(crate) fn groups(&self) -> &Arc<Groups> {
         &self.groups
+    }
+
+    /// Builds the principal of a user whose groups are `mapped` according to this server.
+    pub(crate) fn principal(&self, subject: Subject, mapped: &[String], proof: Proof) -> Arc<Principal> {
+        let groups = match (&self.assertions, &subject.groups) {
+            (Some(rules), Some(asserted)) => rules.groups(asserted, mapped),
+            (None, _) | (_, None) => mapped.to_vec(),
+        };
+        Arc::new(Principal { user: subject.user, groups, proof })
     }
 
     /// Returns the user assumed for an unidentified caller of a method with this `access`, or `None` if the caller must
@@ -116,10 +133,10 @@ impl Identify {
         }
         let channel_id = channel_id.and_then(|id| std::str::from_utf8(id).ok());
         if let Some(user) = channel_id.and_then(|id| self.channels.user_of(id)) {
-            return AuthOutcome::User(user.to_string(), Proof::Claimed);
+            return AuthOutcome::User(Subject::from_text(&user), Proof::Claimed);
         }
         match self.assumed_user(access) {
-            Some(user) => AuthOutcome::User(user.to_owned(), Proof::Assumed),
+            Some(user) => AuthOutcome::User(Subject { user: user.to_owned(), groups: None }, Proof::Assumed),
             None => AuthOutcome::Rejected(channel_id.is_some()),
         }
     }
@@ -128,7 +145,7 @@ impl Identify {
 #[derive(PartialEq, Eq, Debug)]
 enum AuthOutcome {
     Unauthenticated,
-    User(String, Proof),
+    User(Subject, Proof),
     /// The flag is whether the request had a channel id.
     Rejected(bool),
 }
@@ -169,26 +186,22 @@ where
         match self.identify.authenticate(request.uri().path(), channel_id) {
             AuthOutcome::Unauthenticated => Box::pin(self.inner.call(request)),
             AuthOutcome::Rejected(had_id) => Box::pin(async move { Ok(unauthenticated_error(had_id).into_http()) }),
-            AuthOutcome::User(user, proof) => match self.identify.groups.cached(&user) {
+            AuthOutcome::User(subject, proof) => match self.identify.groups.cached(&subject.user) {
                 Some(groups) => {
-                    request.extensions_mut().insert(principal(user, &groups, proof));
+                    request.extensions_mut().insert(self.identify.principal(subject, &groups, proof));
                     Box::pin(self.inner.call(request))
                 }
                 None => {
-                    let (groups, mut inner) = (self.identify.groups.clone(), self.inner.clone());
+                    let (identify, mut inner) = (self.identify.clone(), self.inner.clone());
                     Box::pin(async move {
-                        let list = groups.lookup(&user).await;
-                        request.extensions_mut().insert(principal(user, &list, proof));
+                        let groups = identify.groups.lookup(&subject.user).await;
+                        request.extensions_mut().insert(identify.principal(subject, &groups, proof));
                         inner.call(request).await
                     })
                 }
             },
         }
     }
-}
-
-fn principal(user: String, groups: &GroupList, proof: Proof) -> Arc<Principal> {
-    Arc::new(Principal { user, groups: groups.to_vec(), proof })
 }
 
 /// Returns the principal of a request that passed through [`Identify`] or arrived over the native protocol. Errors:
@@ -230,8 +243,8 @@ mod tests {
             let identify = Identify::new(rules, channels, Groups::system(Arc::new(SystemClock)));
             let actual = match identify.authenticate(path, id.map(str::as_bytes)) {
                 AuthOutcome::Unauthenticated => "anybody".to_owned(),
-                AuthOutcome::User(user, Proof::Claimed) => user,
-                AuthOutcome::User(user, _) => format!("{user}?"),
+                AuthOutcome::User(subject, Proof::Claimed) => subject.user,
+                AuthOutcome::User(subject, _) => format!("{}?", subject.user),
                 AuthOutcome::Rejected(_) => "refused".to_owned(),
             };
             assert_eq!(actual, expected, "{auth:?} strict={strict_channel} {path} {id:?}");

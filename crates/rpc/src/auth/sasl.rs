@@ -5,6 +5,7 @@
 mod impersonation;
 mod plain;
 
+use crate::auth::assertion::{MAX_ASSERTED_BYTES, Subject};
 use crate::auth::channels::{Channels, MAX_ID_BYTES, Registration};
 use crate::auth::groups::Groups;
 use crate::auth::identify::{AuthType, IdentityRules};
@@ -12,8 +13,8 @@ use crate::server::Stopping;
 use crate::status::status;
 use futures::stream::{self, StreamExt};
 pub use impersonation::Impersonation;
-use plain::Plain;
 pub(crate) use plain::check_user;
+use plain::{Plain, PlainError};
 use proto::grpc::sasl::sasl_authentication_service_server::{
     SaslAuthenticationService, SaslAuthenticationServiceServer,
 };
@@ -29,8 +30,8 @@ use types::ErrorKind;
 pub const MAX_PENDING_HANDSHAKES: usize = 1024;
 /// How long a client may take to send its single message. The client's own timeout is also 30 s.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum size of a handshake message.
-const MAX_HANDSHAKE_BYTES: usize = 16 << 10;
+/// Maximum size of a handshake message in either protocol. Apart from asserted groups, it holds only a few names.
+pub(crate) const MAX_HANDSHAKE_BYTES: usize = (16 << 10) + MAX_ASSERTED_BYTES;
 
 /// The SASL service. A server has one, shared by its threads.
 pub struct Sasl {
@@ -64,11 +65,12 @@ impl Sasl {
     /// Validates the client's first message and registers its channel.
     async fn admit(&self, first: SaslMessage) -> Result<Registration, Status> {
         let claim = read_claim(&first, &self.rules)?;
-        let user = effective_user(claim.user, claim.on_behalf_of, &self.impersonation, &self.groups).await?;
+        let plain = Plain { authzid: claim.on_behalf_of, user: claim.user, groups: claim.groups };
+        let subject = authorize(plain, &self.impersonation, &self.groups).await?;
         // Warm the group cache, so that the first call does not wait for the lookup.
-        self.groups.lookup(&user).await;
+        self.groups.lookup(&subject.user).await;
         let channels = self.channels.clone();
-        let register = move || channels.register(&claim.channel_id, &user);
+        let register = move || channels.register(&claim.channel_id, &subject.to_text());
         let registered = tokio::task::spawn_blocking(register).await;
         let registered = registered.map_err(|error| {
             status(ErrorKind::Internal, format!("the handshake failed because of a server bug: {error}"))
@@ -84,32 +86,44 @@ struct Claim {
     user: String,
     /// The user that the client wants to impersonate.
     on_behalf_of: Option<String>,
+    /// The groups that the client asserts.
+    groups: Option<Vec<String>>,
 }
 
 fn unauthenticated(why: impl Into<String>) -> Status {
     status(ErrorKind::Unauthenticated, why)
 }
 
-/// Returns the effective user of a PLAIN message, after checking any impersonation.
-pub(crate) async fn user_of(plain: &[u8], impersonation: &Impersonation, groups: &Groups) -> Result<String, Status> {
-    let Plain { authzid, user } = Plain::parse(plain).map_err(|why| unauthenticated(why.to_string()))?;
-    let on_behalf_of = authzid.filter(|authzid| *authzid != user);
-    effective_user(user, on_behalf_of, impersonation, groups).await
+fn parse_plain(bytes: &[u8]) -> Result<Plain, Status> {
+    Plain::parse(bytes).map_err(|why| {
+        // The client omitted its groups because its first attempt failed, so a new attempt may succeed.
+        let kind = if why == PlainError::GroupsOmitted { ErrorKind::Unavailable } else { ErrorKind::Unauthenticated };
+        status(kind, why.to_string())
+    })
 }
 
-/// Returns `user`, or `on_behalf_of` if it is set and `user` may impersonate it.
-async fn effective_user(
-    user: String,
-    on_behalf_of: Option<String>,
+/// Returns the effective user of a PLAIN message, after checking any impersonation.
+pub(crate) async fn subject_of(
+    plain: &[u8],
     impersonation: &Impersonation,
     groups: &Groups,
-) -> Result<String, Status> {
-    let Some(target) = on_behalf_of else { return Ok(user) };
-    if impersonation.allows(&user, &target, &groups.lookup(&target).await) {
-        return Ok(target);
+) -> Result<Subject, Status> {
+    authorize(parse_plain(plain)?, impersonation, groups).await
+}
+
+/// Checks that the client may impersonate the user that it names, and may assert groups if it does. Rules are matched
+/// against the server's own `mapping`, and never against asserted groups.
+async fn authorize(plain: Plain, impersonation: &Impersonation, mapping: &Groups) -> Result<Subject, Status> {
+    let Plain { authzid, user, groups } = plain;
+    let target = authzid.unwrap_or_else(|| user.clone());
+    if (target == user && groups.is_none())
+        || impersonation.is_proxy_for(&user, &target, &mapping.lookup(&target).await)
+    {
+        return Ok(Subject { user: target, groups });
     }
+    let action = if target == user { "assert the groups of" } else { "impersonate" };
     Err(unauthenticated(format!(
-        "user {user:?} may not impersonate {target:?}; allow it with \
+        "user {user:?} may not {action} {target:?}; allow it with \
          goosefs.master.security.impersonation.{user}.users, or connect as yourself"
     )))
 }
@@ -137,14 +151,16 @@ fn read_claim(message: &SaslMessage, rules: &IdentityRules) -> Result<Claim, Sta
         .map_err(|_| unauthenticated(format!("authentication scheme {number} is unknown; use SIMPLE")))?;
     match (scheme, rules.auth) {
         (Scheme::Simple, AuthType::Simple | AuthType::NoSasl) => {
-            let plain = Plain::parse(message.message.as_deref().unwrap_or(&[]))
-                .map_err(|why| unauthenticated(why.to_string()))?;
+            let plain = parse_plain(message.message.as_deref().unwrap_or(&[]))?;
             let on_behalf_of = plain.authzid.filter(|authzid| *authzid != plain.user);
-            Ok(Claim { channel_id: channel_id.to_owned(), user: plain.user, on_behalf_of })
+            Ok(Claim { channel_id: channel_id.to_owned(), user: plain.user, on_behalf_of, groups: plain.groups })
         }
-        (Scheme::Nosasl, AuthType::NoSasl) => {
-            Ok(Claim { channel_id: channel_id.to_owned(), user: rules.nosasl_user.clone(), on_behalf_of: None })
-        }
+        (Scheme::Nosasl, AuthType::NoSasl) => Ok(Claim {
+            channel_id: channel_id.to_owned(),
+            user: rules.nosasl_user.clone(),
+            on_behalf_of: None,
+            groups: None,
+        }),
         (Scheme::Nosasl, AuthType::Simple) => Err(unauthenticated(
             "this server requires authentication; set goosefs.security.authentication.type=SIMPLE on the client",
         )),

@@ -2,7 +2,7 @@
 
 use super::encoded::Encoded;
 use crate::auth::identify::AuthType;
-use crate::auth::sasl::check_user;
+use crate::auth::login::Login;
 use crate::error::Error;
 use crate::server::DEDICATED_PREFACE;
 use crate::status::decode_response;
@@ -90,16 +90,15 @@ impl Connection {
     ///
     /// Errors: the address is invalid or unreachable, the server rejects the handshake (its status is the source), or
     /// the deadline passes.
-    pub async fn open(address: &str, identity: &Identity, deadline: Instant) -> Result<Connection, Error> {
-        let timed_out = |_| Error::Timeout { what: format!("connect to {address} as {:?}", identity.user) };
-        timeout_at(deadline, Connection::dial(address, identity, deadline)).await.map_err(timed_out)?
+    pub async fn open(address: &str, login: impl Into<Login>, deadline: Instant) -> Result<Connection, Error> {
+        let login = login.into();
+        let timed_out = |_| Error::Timeout { what: format!("connect to {address} as {:?}", login.identity.user) };
+        timeout_at(deadline, login.connect(|login| Connection::dial(address, login, deadline)))
+            .await
+            .map_err(timed_out)?
     }
 
-    fn dial<'a>(
-        address: &'a str,
-        identity: &'a Identity,
-        deadline: Instant,
-    ) -> BoxFuture<'a, Result<Connection, Error>> {
+    fn dial(address: &str, login: Login, deadline: Instant) -> BoxFuture<'_, Result<Connection, Error>> {
         Box::pin(async move {
             let endpoint = Endpoint::from_shared(format!("http://{address}"))
                 .map_err(|source| Error::BadAddress { address: address.to_owned(), source: source.into() })?
@@ -117,9 +116,9 @@ impl Connection {
             let channel =
                 connected.map_err(|source| Error::Connect { address: address.to_owned(), source: source.into() })?;
             let id = uuid::Uuid::new_v4().to_string();
-            let handshake = match identity.auth {
+            let handshake = match login.identity.auth {
                 AuthType::NoSasl => None,
-                AuthType::Simple => Some(Mutex::new(handshake(address, identity, channel.clone(), &id).await?)),
+                AuthType::Simple => Some(Mutex::new(handshake(address, &login, channel.clone(), &id).await?)),
             };
             let id = ChannelIdHeader(id.parse().expect("a UUID is a header value"));
             Ok(Connection { address: address.to_owned(), channel, id, _handshake: handshake })
@@ -186,20 +185,10 @@ pub async fn connect_dedicated(endpoint: &Endpoint) -> Result<Channel, tonic::tr
     endpoint.connect_with_connector(tower::service_fn(dial)).await
 }
 
-/// Encodes the SASL PLAIN message with which a client identifies itself in both protocols. Errors: a user name is
-/// invalid.
-pub(crate) fn encode_plain(identity: &Identity) -> Result<Vec<u8>, Error> {
-    let Identity { user, acting_as, .. } = identity;
-    for name in acting_as.iter().chain([user]) {
-        check_user(name).map_err(|why| Error::BadUser { user: name.clone(), why })?;
-    }
-    Ok(format!("{}\0{user}\0noPassword", acting_as.as_deref().unwrap_or("")).into_bytes())
-}
-
-async fn handshake(address: &str, identity: &Identity, channel: Channel, id: &str) -> Result<Handshake, Error> {
+async fn handshake(address: &str, login: &Login, channel: Channel, id: &str) -> Result<Handshake, Error> {
     let hello = SaslMessage {
         message_type: Some(i32::from(SaslMessageType::Challenge)),
-        message: Some(encode_plain(identity)?.into()),
+        message: Some(login.encode_plain(address)?.into()),
         client_id: Some(id.to_owned()),
         authentication_scheme: Some(i32::from(ChannelAuthenticationScheme::Simple)),
         channel_ref: Some(format!("goosefs-{}", &id[..8])),
@@ -210,7 +199,7 @@ async fn handshake(address: &str, identity: &Identity, channel: Channel, id: &st
     let outgoing = stream::once(std::future::ready(hello)).chain(open_end);
     let handshake_error = |source: Status| Error::Handshake {
         address: address.to_owned(),
-        user: identity.user.clone(),
+        user: login.identity.user.clone(),
         source: Box::new(source),
     };
     let mut client = SaslAuthenticationServiceClient::new(channel);

@@ -1,7 +1,8 @@
 //! A pool with a few connections per server.
 
+use crate::auth::login::Login;
 use crate::error::Error;
-use crate::grpc::connect::{Connection, Identity};
+use crate::grpc::connect::Connection;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ pub const MAX_ADDRESSES: usize = 4096;
 /// A pool of connections by address, which are opened on first use. It is bound to the runtime on which it is used.
 #[derive(Debug)]
 pub struct Pool {
-    identity: Identity,
+    login: Login,
     per_address: usize,
     servers: Mutex<HashMap<String, Arc<ServerSlots>>>,
     /// A logical clock for finding the least recently used server.
@@ -33,8 +34,13 @@ struct ServerSlots {
 impl Pool {
     /// Creates a pool with `per_address` connections to each server. Official clients keep up to 4 per worker and 1 per
     /// master.
-    pub fn new(identity: Identity, per_address: usize) -> Pool {
-        Pool { identity, per_address: per_address.max(1), servers: Mutex::default(), use_counter: AtomicUsize::new(0) }
+    pub fn new(login: impl Into<Login>, per_address: usize) -> Pool {
+        Pool {
+            login: login.into(),
+            per_address: per_address.max(1),
+            servers: Mutex::default(),
+            use_counter: AtomicUsize::new(0),
+        }
     }
 
     /// Returns a connection to `address`, opening one if necessary. Concurrent callers wait for the one that opens it.
@@ -44,12 +50,12 @@ impl Pool {
     pub async fn get(&self, address: &str, deadline: Instant) -> Result<Arc<Connection>, Error> {
         let server = self.server(address)?;
         let slot_index = server.next_slot.fetch_add(1, Ordering::Relaxed) % server.slots.len();
-        let timed_out = |_| Error::Timeout { what: format!("connect to {address} as {:?}", self.identity.user) };
+        let timed_out = |_| Error::Timeout { what: format!("connect to {address} as {:?}", self.login.identity.user) };
         let mut slot = timeout_at(deadline, server.slots[slot_index].lock()).await.map_err(timed_out)?;
         if let Some(connection) = &*slot {
             return Ok(connection.clone());
         }
-        let connection = Arc::new(Connection::open(address, &self.identity, deadline).await?);
+        let connection = Arc::new(Connection::open(address, &self.login, deadline).await?);
         *slot = Some(connection.clone());
         Ok(connection)
     }

@@ -7,8 +7,9 @@ use super::server::release;
 use super::wire::{Frame, FrameError, Kind, NO_CALL, PREFACE, put, put_with, take};
 use super::{MAX_CALLS, NEWEST_VERSION, OLDEST_VERSION};
 use crate::auth::identify::AuthType;
+use crate::auth::login::Login;
 use crate::error::Error;
-use crate::grpc::connect::{Identity, configure_socket, encode_plain};
+use crate::grpc::connect::configure_socket;
 use crate::server::MAX_MESSAGE_BYTES;
 use crate::status::{decode_response, status};
 use bytes::{Buf, Bytes, BytesMut};
@@ -107,11 +108,14 @@ impl NativeConnection {
     /// the deadline passes.
     pub async fn open(
         address: &str,
-        identity: &Identity,
+        login: impl Into<Login>,
         deadline: Instant,
     ) -> Result<Option<NativeConnection>, Error> {
-        let timed_out = |_| Error::Timeout { what: format!("connect to {address} as {:?}", identity.user) };
-        timeout_at(deadline, dial(address, Some(identity), DEFAULT_KEEPALIVE)).await.map_err(timed_out)?
+        let login = login.into();
+        let timed_out = |_| Error::Timeout { what: format!("connect to {address} as {:?}", login.identity.user) };
+        timeout_at(deadline, login.connect(|login| dial(address, Some(login), DEFAULT_KEEPALIVE)))
+            .await
+            .map_err(timed_out)?
     }
 
     /// Like [`NativeConnection::open`], but sends no identity. Use it for a port whose methods authenticate callers
@@ -212,12 +216,8 @@ impl Drop for NativeConnection {
     }
 }
 
-async fn dial(
-    address: &str,
-    identity: Option<&Identity>,
-    keepalive: Keepalive,
-) -> Result<Option<NativeConnection>, Error> {
-    let Some(Handshaken { stream, input, welcome }) = connect_and_handshake(address, identity, false).await? else {
+async fn dial(address: &str, login: Option<Login>, keepalive: Keepalive) -> Result<Option<NativeConnection>, Error> {
+    let Some(Handshaken { stream, input, welcome }) = connect_and_handshake(address, login, false).await? else {
         return Ok(None);
     };
     let methods = welcome.methods.into_iter().zip(0..).collect();
@@ -243,11 +243,11 @@ pub(super) struct Handshaken {
 /// none of this release's versions.
 ///
 /// - `reads`: whether to request a block connection. A server that does not serve reads returns a connection for calls.
-pub(super) fn connect_and_handshake<'a>(
-    address: &'a str,
-    identity: Option<&'a Identity>,
+pub(super) fn connect_and_handshake(
+    address: &str,
+    login: Option<Login>,
     reads: bool,
-) -> BoxFuture<'a, Result<Option<Handshaken>, Error>> {
+) -> BoxFuture<'_, Result<Option<Handshaken>, Error>> {
     Box::pin(async move {
         let connected = TcpStream::connect(address).await.map_err(|source| match source.kind() {
             io::ErrorKind::InvalidInput => Error::BadAddress { address: address.to_owned(), source: source.into() },
@@ -255,7 +255,7 @@ pub(super) fn connect_and_handshake<'a>(
         });
         let mut stream = connected?;
         configure_socket(&stream).map_err(|_| Error::HandshakeEnded { address: address.to_owned() })?;
-        let handshaken = handshake(&mut stream, address, identity, reads).await?;
+        let handshaken = handshake(&mut stream, address, login.as_ref(), reads).await?;
         Ok(handshaken.map(|(input, welcome)| Handshaken { stream, input, welcome }))
     })
 }
@@ -264,10 +264,11 @@ pub(super) fn connect_and_handshake<'a>(
 pub(super) async fn handshake(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     address: &str,
-    identity: Option<&Identity>,
+    login: Option<&Login>,
     reads: bool,
 ) -> Result<Option<(BytesMut, FramesWelcome)>, Error> {
-    let plain_message = identity.map(encode_plain).transpose()?;
+    let plain_message = login.map(|login| login.encode_plain(address)).transpose()?;
+    let identity = login.map(|login| &login.identity);
     let sends_identity = identity.is_some_and(|identity| identity.auth == AuthType::Simple);
     let handshake_ended = |_| Error::HandshakeEnded { address: address.to_owned() };
     let hello = FramesHello {

@@ -4,8 +4,8 @@ use super::checksums::Checksums;
 use super::client::{decode_fault, handshake};
 use super::lease_server::{LeaseUse, MAX_LEASES_PER_REQUEST, is_in_memory};
 use super::wire::{Kind, NO_CALL, put, take};
+use crate::auth::login::Login;
 use crate::error::Error;
-use crate::grpc::connect::Identity;
 use crate::server::MAX_MESSAGE_BYTES;
 use crate::status::status;
 use bytes::BytesMut;
@@ -66,11 +66,12 @@ impl LeaseClient {
     ///
     /// Errors: the socket is unreachable, as it is from any other host; the server rejects the handshake; the deadline
     /// passes.
-    pub async fn open(address: &str, identity: &Identity, deadline: Instant) -> Result<LeaseClient, Error> {
-        let opened = async {
+    pub async fn open(address: &str, login: impl Into<Login>, deadline: Instant) -> Result<LeaseClient, Error> {
+        let login = login.into();
+        let open = |login| async move {
             let mut stream = connect_local(address).await?;
             let ended = || Error::HandshakeEnded { address: address.to_owned() };
-            let (input, _) = handshake(&mut stream, address, Some(identity), false).await?.ok_or_else(ended)?;
+            let (input, _) = handshake(&mut stream, address, Some(&login), false).await?.ok_or_else(ended)?;
             let (read_buffer, files) = (vec![0; READ_BYTES], VecDeque::new());
             Ok(LeaseClient {
                 address: address.to_owned(),
@@ -82,8 +83,8 @@ impl LeaseClient {
                 is_busy: false,
             })
         };
-        let timed_out = |_| Error::Timeout { what: format!("connect to {address} as {:?}", identity.user) };
-        timeout_at(deadline, opened).await.map_err(timed_out)?
+        let timed_out = |_| Error::Timeout { what: format!("connect to {address} as {:?}", login.identity.user) };
+        timeout_at(deadline, login.connect(open)).await.map_err(timed_out)?
     }
 
     /// Returns whether a new request can be sent. After a failure this is true only if the server reported the failure.

@@ -5,9 +5,8 @@
 
 use super::bulk::as_tcp;
 use super::checksums::Checksums;
-use super::server::{Caller, MAX_HELLO_BYTES, NativeService, accept_handshake, principal, put_fault};
+use super::server::{Caller, MAX_HELLO_BYTES, NativeService, accept_handshake, put_fault};
 use super::wire::{FrameError, Kind, PREFACE, put, take};
-use crate::auth::identify::Access;
 use crate::clock::SystemEntropy;
 use crate::server::{ACCEPT_RETRY_DELAY, Core, Dispatcher};
 use crate::status::status;
@@ -195,8 +194,7 @@ async fn serve_connection(
     let Ok(Ok(Some(caller))) = timeout(opening_timeout, handshake(&mut stream, &mut input, &service)).await else {
         return;
     };
-    let mut session =
-        LeaseSession { stream, input, service, caller, principal: None, last_lease_id: 0, leases: BTreeMap::new() };
+    let mut session = LeaseSession { stream, input, service, caller, last_lease_id: 0, leases: BTreeMap::new() };
     if let Err(error) = session.serve().await {
         tracing::debug!(%error, "short-circuit connection closed");
     }
@@ -242,8 +240,6 @@ struct LeaseSession {
     input: BytesMut,
     service: Arc<NativeService>,
     caller: Caller,
-    /// The caller's principal, with its groups as of the last request.
-    principal: Option<Arc<Principal>>,
     /// The id of the most recent lease.
     last_lease_id: u64,
     /// The active leases with their start times, by id and therefore oldest first.
@@ -340,9 +336,8 @@ impl LeaseSession {
                 format!("{} blocks in one lease request exceed the limit of {MAX_LEASES_PER_REQUEST}", blocks.len());
             return Err(status(ErrorKind::Invalid, why));
         }
-        let (user, proof) = self.caller.user(&auth.identify, Access::Tolerant)?;
-        let groups = auth.identify.groups().lookup(user).await;
-        Ok((lease_service.handler)(blocks, principal(&mut self.principal, user, &groups, proof)).await)
+        let principal = self.caller.block_principal(&auth.identify).await?;
+        Ok((lease_service.handler)(blocks, principal).await)
     }
 }
 

@@ -4,8 +4,8 @@ use super::bulk::{FrameReader, MAX_PART_BYTES, ReadError, as_tcp};
 use super::client::{Handshaken, connect_and_handshake, decode_fault, handshake};
 use super::lease_client::connect_local;
 use super::wire::{FrameError, HEADER_BYTES, Header, Kind, LAST, NO_CALL, put};
+use crate::auth::login::Login;
 use crate::error::Error;
-use crate::grpc::connect::Identity;
 use crate::status::{status, transport_error};
 use bytes::{Bytes, BytesMut};
 use prost::Message;
@@ -66,10 +66,15 @@ impl BlockConnection {
     ///
     /// Errors: the address is invalid or unreachable, the server rejects the handshake (its status is the source), or
     /// the deadline passes.
-    pub async fn open(address: &str, identity: &Identity, deadline: Instant) -> Result<Option<BlockConnection>, Error> {
-        let timed_out = |_| Error::Timeout { what: format!("connect to {address} as {:?}", identity.user) };
-        let handshaken =
-            timeout_at(deadline, connect_and_handshake(address, Some(identity), true)).await.map_err(timed_out)??;
+    pub async fn open(
+        address: &str,
+        login: impl Into<Login>,
+        deadline: Instant,
+    ) -> Result<Option<BlockConnection>, Error> {
+        let login = login.into();
+        let timed_out = |_| Error::Timeout { what: format!("connect to {address} as {:?}", login.identity.user) };
+        let handshaken = login.connect(|login| connect_and_handshake(address, Some(login), true));
+        let handshaken = timeout_at(deadline, handshaken).await.map_err(timed_out)??;
         Ok(handshaken.and_then(|handshaken| BlockConnection::new(address, handshaken)))
     }
 
@@ -80,19 +85,21 @@ impl BlockConnection {
     pub async fn open_local(
         socket: &LocalSocket,
         address: &str,
-        identity: &Identity,
+        login: impl Into<Login>,
         deadline: Instant,
     ) -> Result<Option<BlockConnection>, Error> {
-        let handshaken = async {
+        let login = login.into();
+        let open = |login| async move {
             let ended = |_| Error::HandshakeEnded { address: socket.address.clone() };
             let mut stream =
                 TcpStream::from_std(as_tcp(connect_local(&socket.address).await?).map_err(ended)?).map_err(ended)?;
-            let handshaken = handshake(&mut stream, &socket.address, Some(identity), true).await?;
+            let handshaken = handshake(&mut stream, &socket.address, Some(&login), true).await?;
             let handshaken = handshaken.filter(|(_, welcome)| welcome.near == socket.socket_id);
             Ok::<_, Error>(handshaken.map(|(input, welcome)| Handshaken { stream, input, welcome }))
         };
-        let timed_out = |_| Error::Timeout { what: format!("connect to {} as {:?}", socket.address, identity.user) };
-        let handshaken = timeout_at(deadline, handshaken).await.map_err(timed_out)??;
+        let timed_out =
+            |_| Error::Timeout { what: format!("connect to {} as {:?}", socket.address, login.identity.user) };
+        let handshaken = timeout_at(deadline, login.connect(open)).await.map_err(timed_out)??;
         Ok(handshaken.and_then(|handshaken| BlockConnection::new(address, handshaken)))
     }
 

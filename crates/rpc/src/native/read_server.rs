@@ -3,9 +3,8 @@
 //! A connection carries one transfer at a time, so TCP provides the flow control.
 
 use super::bulk::{FrameReader, ReadError, write, write_from_file};
-use super::server::{Caller, NativeService, principal, put_fault};
+use super::server::{Caller, NativeService, put_fault};
 use super::wire::{Frame, FrameError, Kind, NO_CALL, next_is, put, put_data_header, put_pieces_header, take};
-use crate::auth::identify::Access;
 use crate::server::{Core, send_and_close};
 use crate::status::status;
 use bytes::{Bytes, BytesMut};
@@ -107,7 +106,7 @@ pub(super) async fn serve(
 ) {
     let reader = FrameReader::new(input, MAX_REQUEST_BYTES);
     let (out, queued_reads) = (BytesMut::new(), VecDeque::new());
-    let mut session = BlockSession { stream, reader, queued_reads, out, service, caller, principal: None };
+    let mut session = BlockSession { stream, reader, queued_reads, out, service, caller };
     let stopping = async {
         core.stopping.begun().await;
     };
@@ -137,8 +136,6 @@ pub(super) struct BlockSession {
     pub(super) out: BytesMut,
     pub(super) service: Arc<NativeService>,
     caller: Caller,
-    /// The caller's principal, with its groups as of the last request.
-    principal: Option<Arc<Principal>>,
 }
 
 impl BlockSession {
@@ -248,9 +245,7 @@ impl BlockSession {
         let auth = self.service.auth.as_ref();
         let auth =
             auth.ok_or_else(|| status(ErrorKind::Unimplemented, "block access requires an authenticated user"))?;
-        let (user, proof) = self.caller.user(&auth.identify, Access::Tolerant)?;
-        let groups = auth.identify.groups().lookup(user).await;
-        Ok(principal(&mut self.principal, user, &groups, proof))
+        self.caller.block_principal(&auth.identify).await
     }
 
     pub(super) async fn send_fault(&mut self, call: u32, error: &Status) -> io::Result<()> {

@@ -5,8 +5,10 @@ use super::read_server::{self, Parts, ReadHandler, ReadPriority};
 use super::wire::{Frame, FrameError, Kind, NO_CALL, put, take};
 use super::write_server::{WriteHandler, WriteSinkFuture};
 use super::{MAX_CALLS, NEWEST_VERSION, OLDEST_VERSION};
+use crate::auth::assertion::Subject;
+use crate::auth::groups::GroupList;
 use crate::auth::identify::{Access, Identify};
-use crate::auth::sasl::{Impersonation, user_of};
+use crate::auth::sasl::{Impersonation, MAX_HANDSHAKE_BYTES, subject_of};
 use crate::server::calls::ActiveCall;
 use crate::server::latencies::CallLatencies;
 use crate::server::{Core, MAX_RESPONSE_BYTES, OverloadMonitor, send_and_close};
@@ -31,8 +33,8 @@ use tonic::transport::server::TcpConnectInfo;
 use tonic::{Request, Response, Status};
 use types::{ErrorKind, Monotonic, Principal, Proof};
 
-/// Maximum size of the hello frame, which holds little more than a user name and two versions.
-pub(super) const MAX_HELLO_BYTES: usize = 16 << 10;
+/// Maximum size of the hello frame.
+pub(super) const MAX_HELLO_BYTES: usize = MAX_HANDSHAKE_BYTES;
 /// Limit on unsent responses. At this limit, the server neither starts nor polls calls until the client reads.
 const MAX_UNSENT_BYTES: usize = 1 << 20;
 /// The range of the read buffer's size. It shrinks under light traffic, so that a quiet connection uses little memory.
@@ -204,7 +206,6 @@ pub(crate) async fn serve(mut stream: TcpStream, buffered: &[u8], service: Arc<N
         peer,
         service,
         caller,
-        principal: None,
         input,
         out: BytesMut::new(),
         read_bytes: *READ_BYTES.start(),
@@ -225,7 +226,9 @@ pub(crate) async fn serve(mut stream: TcpStream, buffered: &[u8], service: Arc<N
 /// The identity of a client, and the purpose of its connection.
 pub(super) struct Caller {
     /// `None` if the client did not identify itself.
-    user: Option<String>,
+    subject: Option<Subject>,
+    /// The principal of the last request, and the mapped groups from which it was built.
+    cached: Option<(GroupList, Arc<Principal>)>,
     /// Whether this is a block connection, which carries reads and writes instead of calls.
     reads: bool,
 }
@@ -233,9 +236,9 @@ pub(super) struct Caller {
 impl Caller {
     /// Returns the effective user for a method with this `access`, and how the identity was established. Errors: the
     /// caller must authenticate.
-    pub(super) fn user<'a>(&'a self, identify: &'a Identify, access: Access) -> Result<(&'a str, Proof), Status> {
-        match (&self.user, identify.assumed_user(access)) {
-            (Some(user), _) => Ok((user, Proof::Claimed)),
+    fn user<'a>(&'a self, identify: &'a Identify, access: Access) -> Result<(&'a str, Proof), Status> {
+        match (&self.subject, identify.assumed_user(access)) {
+            (Some(subject), _) => Ok((&subject.user, Proof::Claimed)),
             (None, Some(user)) => Ok((user, Proof::Assumed)),
             (None, None) => {
                 let why = "this call needs a user; set goosefs.security.authentication.type=SIMPLE on the client";
@@ -243,18 +246,27 @@ impl Caller {
             }
         }
     }
-}
 
-/// Returns the caller's principal. Reuses the one in `cached` while the groups are unchanged.
-pub(super) fn principal(
-    cached: &mut Option<Arc<Principal>>,
-    user: &str,
-    groups: &[String],
-    proof: Proof,
-) -> Arc<Principal> {
-    match cached.as_ref().filter(|cached| cached.groups[..] == *groups) {
-        Some(cached) => cached.clone(),
-        None => cached.insert(Arc::new(Principal { user: user.to_owned(), groups: groups.to_vec(), proof })).clone(),
+    /// Returns the principal for a block request. Errors: the caller must authenticate.
+    pub(super) async fn block_principal(&mut self, identify: &Identify) -> Result<Arc<Principal>, Status> {
+        let mapped = identify.groups().lookup(self.user(identify, Access::Tolerant)?.0).await;
+        self.principal(identify, Access::Tolerant, mapped)
+    }
+
+    /// Returns the principal of a caller whose user has the `mapped` groups. It is reused while they are unchanged.
+    fn principal(&mut self, identify: &Identify, access: Access, mapped: GroupList) -> Result<Arc<Principal>, Status> {
+        if let Some((_, principal)) = self.cached.as_ref().filter(|(groups, _)| *groups == mapped) {
+            return Ok(principal.clone());
+        }
+        let (user, proof) = self.user(identify, access)?;
+        let principal = identify.principal(self.subject_named(user), &mapped, proof);
+        self.cached = Some((mapped, principal.clone()));
+        Ok(principal)
+    }
+
+    /// Returns the subject of the handshake, or else the assumed `user`.
+    fn subject_named(&self, user: &str) -> Subject {
+        self.subject.clone().unwrap_or_else(|| Subject { user: user.to_owned(), groups: None })
     }
 }
 
@@ -324,12 +336,14 @@ async fn admit(frame: Frame, service: &NativeService) -> Result<Caller, Status> 
         return Err(status(ErrorKind::Unimplemented, why));
     }
     let reads = hello.reads && service.reads.is_some();
-    let (Some(auth), Some(plain)) = (&service.auth, hello.plain) else { return Ok(Caller { user: None, reads }) };
+    let (Some(auth), Some(plain)) = (&service.auth, hello.plain) else {
+        return Ok(Caller { subject: None, cached: None, reads });
+    };
     let groups = auth.identify.groups();
-    let user = user_of(&plain, &auth.impersonation, groups).await?;
+    let subject = subject_of(&plain, &auth.impersonation, groups).await?;
     // Warm the group cache, so that the first call does not wait for the lookup.
-    groups.lookup(&user).await;
-    Ok(Caller { user: Some(user), reads })
+    groups.lookup(&subject.user).await;
+    Ok(Caller { subject: Some(subject), cached: None, reads })
 }
 
 pub(super) fn put_fault(out: &mut BytesMut, call: u32, error: &Status) {
@@ -360,8 +374,6 @@ struct CallSession {
     peer: Option<SocketAddr>,
     service: Arc<NativeService>,
     caller: Caller,
-    /// The caller's principal, with its groups as of the last call.
-    principal: Option<Arc<Principal>>,
     input: BytesMut,
     out: BytesMut,
     /// The capacity to reserve for the next read.
@@ -531,15 +543,15 @@ impl CallSession {
         };
         let (user, proof) = self.caller.user(identify, *access)?;
         let Some(groups) = identify.groups().cached(user) else {
-            let (group_cache, service) = (identify.groups().clone(), service.clone());
-            let (user, method) = (user.to_owned(), usize::from(method));
+            let (identify, service) = (identify.clone(), service.clone());
+            let (subject, method) = (self.caller.subject_named(user), usize::from(method));
             return Ok(Box::pin(async move {
-                let groups = group_cache.lookup(&user).await.to_vec();
+                let groups = identify.groups().lookup(&subject.user).await;
                 let (_, handler) = &service.methods[method];
-                handler(body, Some(Arc::new(Principal { user, groups, proof })), peer).await
+                handler(body, Some(identify.principal(subject, &groups, proof)), peer).await
             }));
         };
-        let principal = principal(&mut self.principal, user, &groups, proof);
+        let principal = self.caller.principal(identify, *access, groups)?;
         Ok(handler(body, Some(principal), peer))
     }
 

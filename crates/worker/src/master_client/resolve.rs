@@ -10,9 +10,10 @@ use crate::error::WorkerError;
 use crate::metrics::Metrics;
 use crate::recent::Recent;
 use parking_lot::Mutex;
-use proto::internal::{Access, ResolveRequest, ResolveResponse};
+use proto::internal::{Access, AssertedGroups, ResolveRequest, ResolveResponse};
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,8 +120,8 @@ impl ResolvedFile {
     }
 }
 
-/// A container and a user that may read it.
-type ReadPermission = (ContainerId, Arc<str>);
+/// A container, a user that may read it, and a keyed hash of the user's asserted groups, whose list may be long.
+type ReadPermission = (ContainerId, Arc<str>, Option<u64>);
 
 /// Resolves files at the master and caches the results.
 pub struct Resolver {
@@ -131,13 +132,15 @@ pub struct Resolver {
     files: Mutex<Recent<ContainerId, Arc<ResolvedFile>>>,
     /// The time at which each granted permission expires.
     permissions: Mutex<Recent<ReadPermission, Monotonic>>,
+    group_hasher: RandomState,
 }
 
 impl Resolver {
     pub fn new(link: Arc<MasterLink>, clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Resolver {
         let files = Mutex::new(Recent::new(CACHED_FILES));
         let permissions = Mutex::new(Recent::new(CACHED_PERMISSIONS));
-        Resolver { batcher: ResolveBatcher::new(Arc::clone(&link)), link, clock, metrics, files, permissions }
+        let batcher = ResolveBatcher::new(Arc::clone(&link));
+        Resolver { batcher, link, clock, metrics, files, permissions, group_hasher: RandomState::new() }
     }
 
     /// Resolves a file and checks that `caller` may read it. Uses the cache while the permission is valid.
@@ -145,8 +148,7 @@ impl Resolver {
     /// While no master responds, an expired permission stays valid, and delays a read by at most [`RENEWAL_TIMEOUT`]
     /// once per [`GRACE_PERIOD`]. Without a cached permission, the read waits up to [`READ_TIMEOUT`] for a master.
     pub async fn for_read(&self, caller: &Principal, container: ContainerId) -> Result<Arc<ResolvedFile>, WorkerError> {
-        let user = user_of(caller)?;
-        let permission = (container, Arc::clone(&user));
+        let permission = self.permission(caller, container)?;
         let expiry = self.permissions.lock().get(&permission);
         let cached = self.files.lock().get(&container).filter(|_| expiry.is_some());
         if let (Some(expiry), Some(file)) = (expiry, &cached)
@@ -154,7 +156,7 @@ impl Resolver {
         {
             return Ok(Arc::clone(file));
         }
-        let request = || self.resolve(container, &user, Access::Read);
+        let request = || self.resolve(container, caller, Access::Read);
         let Some(cached) = cached else { return wait_for_master(READ_TIMEOUT, request).await };
         match timeout(RENEWAL_TIMEOUT, request()).await {
             Ok(Ok(file)) => Ok(file),
@@ -172,13 +174,12 @@ impl Resolver {
     /// Resolves a file for reading and replaces its cached metadata, which the caller has found to be stale.
     pub async fn refresh(&self, caller: &Principal, container: ContainerId) -> Result<Arc<ResolvedFile>, WorkerError> {
         self.forget(container);
-        let user = user_of(caller)?;
-        wait_for_master(READ_TIMEOUT, || self.resolve(container, &user, Access::Read)).await
+        wait_for_master(READ_TIMEOUT, || self.resolve(container, caller, Access::Read)).await
     }
 
     /// Resolves a file on behalf of the worker itself, without a user's permission.
     pub async fn for_worker(&self, container: ContainerId) -> Result<Arc<ResolvedFile>, WorkerError> {
-        self.resolve(container, &Arc::from(""), Access::Read).await
+        self.resolve(container, &Principal::system(), Access::Read).await
     }
 
     /// Resolves a file and checks that `caller` may write it. Waits up to [`WRITE_TIMEOUT`] for a master.
@@ -187,13 +188,12 @@ impl Resolver {
         caller: &Principal,
         container: ContainerId,
     ) -> Result<Arc<ResolvedFile>, WorkerError> {
-        let user = user_of(caller)?;
-        wait_for_master(WRITE_TIMEOUT, || self.resolve(container, &user, Access::Write)).await
+        wait_for_master(WRITE_TIMEOUT, || self.resolve(container, caller, Access::Write)).await
     }
 
     /// Tells the master that a write stream is still alive. Does not wait for a master to come up.
     pub async fn renew_write(&self, caller: &Principal, container: ContainerId) -> Result<(), WorkerError> {
-        self.resolve(container, &user_of(caller)?, Access::Write).await.map(drop)
+        self.resolve(container, caller, Access::Write).await.map(drop)
     }
 
     /// Resolves the file that is being written at a key of an under store. Waits up to [`WRITE_TIMEOUT`] for a master.
@@ -236,17 +236,23 @@ impl Resolver {
         &self.link
     }
 
+    fn permission(&self, caller: &Principal, container: ContainerId) -> Result<ReadPermission, WorkerError> {
+        let groups = rpc::forwarded_groups(caller).map(|groups| self.group_hasher.hash_one(groups));
+        Ok((container, user_of(caller)?.into(), groups))
+    }
+
     async fn resolve(
         &self,
         container: ContainerId,
-        user: &Arc<str>,
+        caller: &Principal,
         access: Access,
     ) -> Result<Arc<ResolvedFile>, WorkerError> {
         self.metrics.resolves.inc();
         let requested_at = self.clock.monotonic();
         let request = ResolveRequest {
             container: container.0,
-            user: user.to_string(),
+            user: user_of(caller)?.to_owned(),
+            groups: groups_of(caller),
             access: access.into(),
             ..ResolveRequest::default()
         };
@@ -265,7 +271,7 @@ impl Resolver {
         if file.complete {
             self.files.lock().insert(container, Arc::clone(&file));
             if access == Access::Read {
-                self.permissions.lock().insert((container, Arc::clone(user)), requested_at + lifetime);
+                self.permissions.lock().insert(self.permission(caller, container)?, requested_at + lifetime);
             }
         }
         Ok(file)
@@ -277,7 +283,8 @@ fn store_write_request(caller: &Principal, mount: MountId, key: &str) -> Result<
     Ok(ResolveRequest {
         mount: mount.0,
         key: key.to_owned(),
-        user: user_of(caller)?.to_string(),
+        user: user_of(caller)?.to_owned(),
+        groups: groups_of(caller),
         access: Access::Write.into(),
         ..ResolveRequest::default()
     })
@@ -303,7 +310,7 @@ fn is_unreachable(error: &WorkerError) -> bool {
 }
 
 /// Returns the caller's user name. Rejects an empty name from a client, because the master takes it for the worker.
-fn user_of(caller: &Principal) -> Result<Arc<str>, WorkerError> {
+fn user_of(caller: &Principal) -> Result<&str, WorkerError> {
     if caller.user.is_empty() && caller.proof != Proof::System {
         return Err(WorkerError::Master {
             verb: "read the caller's name",
@@ -311,5 +318,9 @@ fn user_of(caller: &Principal) -> Result<Arc<str>, WorkerError> {
             words: "it is empty; connect with a user name".into(),
         });
     }
-    Ok(caller.user.as_str().into())
+    Ok(&caller.user)
+}
+
+fn groups_of(caller: &Principal) -> Option<AssertedGroups> {
+    rpc::forwarded_groups(caller).map(|groups| AssertedGroups { names: groups.to_vec() })
 }

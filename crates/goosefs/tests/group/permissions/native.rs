@@ -36,6 +36,7 @@ pub fn lookups(table: &mut Table, path: &str) {
 
 pub fn changes(table: &mut Table, path: &str) {
     denied(table, RemoveEntryRequest { path: path.into(), recursive: true, ..Default::default() });
+    denied(table, proto::admin::RemovePlaceholderRequest { path: path.into(), file: 5 << 24 | 0xFF_FFFF });
     for replace in [false, true] {
         denied(
             table,

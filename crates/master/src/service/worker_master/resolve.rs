@@ -102,7 +102,11 @@ impl WorkerService {
             return Ok(());
         }
         let shared = &self.handle.shared;
-        let groups = self.groups.lookup(&request.user).await.to_vec();
+        let mapped = self.groups.lookup(&request.user).await;
+        let groups = match &request.groups {
+            Some(asserted) => rpc::effective_groups(&asserted.names, &mapped, &shared.config.supergroup),
+            None => mapped.to_vec(),
+        };
         let principal = Principal { user: request.user.clone(), groups, proof: Proof::Claimed };
         let caller = shared.authority.caller(&principal);
         let resolved = &status.spot;

@@ -5,8 +5,12 @@
 //! ```
 //! Each handshake appends without fsync. Records survive a process crash; a power cut may lose the tail, and those
 //! clients authenticate again. The file is rewritten atomically when half of it is obsolete.
+//!
+//! If the user has asserted groups, a space follows the id. An earlier release then does not know the channel, instead
+//! of taking the groups for a part of the user's name.
 
 use super::{MAX_ID_BYTES, MAX_USER_BYTES};
+use crate::auth::assertion::MAX_ASSERTED_BYTES;
 use crate::error::Error;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -19,7 +23,9 @@ const FIXED_BYTES: usize = 4 + 1 + 2;
 /// Upper bound on the file's size before it is rewritten. This server never writes more, so any excess is not read.
 const MAX_FILE_BYTES: u64 = 128 << 20;
 const _: () = assert!(2 * super::MAX_KNOWN * (FIXED_BYTES + MAX_ID_BYTES + MAX_USER_BYTES) < 128 << 20);
-const _: () = assert!(MAX_ID_BYTES <= 0xff && MAX_USER_BYTES <= 0xffff);
+const _: () = assert!(MAX_ID_BYTES < 0xff && MAX_USER_BYTES + MAX_ASSERTED_BYTES < 0xffff);
+/// Follows the id in a record with asserted groups. No id contains it.
+const GROUPS_SUFFIX: &str = " ";
 
 #[derive(Debug)]
 pub(super) struct ChannelFile {
@@ -49,7 +55,7 @@ impl ChannelFile {
         let mut records = 0;
         while let Some((id, user, after)) = parse(rest) {
             on_record(id, user);
-            records += 1;
+            records += weight(user);
             rest = after;
         }
         if !rest.is_empty() {
@@ -60,7 +66,7 @@ impl ChannelFile {
         Ok(ChannelFile { path: path.to_owned(), file, records, bytes })
     }
 
-    /// Returns the number of records in the file, including obsolete ones.
+    /// Returns the total [`weight`] of the records in the file, including obsolete ones.
     pub(super) fn records(&self) -> usize {
         self.records
     }
@@ -72,7 +78,7 @@ impl ChannelFile {
             self.file.set_len(self.bytes).map_err(|source| self.io_error("cut", source))?;
             return Err(self.io_error("append to", source));
         }
-        self.records += 1;
+        self.records += weight(user);
         self.bytes += length(&record);
         Ok(())
     }
@@ -92,7 +98,7 @@ impl ChannelFile {
             Ok(file)
         };
         self.file = replace().map_err(|source| self.io_error("rewrite", source))?;
-        self.records = pairs.len();
+        self.records = pairs.iter().map(|(_, user)| weight(user)).sum();
         self.bytes = length(&bytes);
         Ok(())
     }
@@ -100,6 +106,11 @@ impl ChannelFile {
     fn io_error(&self, verb: &'static str, source: io::Error) -> Error {
         Error::ChannelFile { verb, path: self.path.clone(), source }
     }
+}
+
+/// Returns the number of ordinary entries that an entry for this user counts as.
+pub(super) fn weight(user: &str) -> usize {
+    user.len().div_ceil(MAX_USER_BYTES).max(1)
 }
 
 fn private_file_options() -> OpenOptions {
@@ -113,6 +124,7 @@ fn length(bytes: &[u8]) -> u64 {
 }
 
 fn encode_record(id: &str, user: &str) -> Vec<u8> {
+    let id = [id, suffix_for(user)].concat();
     let mut bytes = vec![0; 4];
     bytes.push(u8::try_from(id.len()).expect("the caller validated the id length"));
     let user_bytes = u16::try_from(user.len()).expect("the caller validated the user length");
@@ -122,6 +134,10 @@ fn encode_record(id: &str, user: &str) -> Vec<u8> {
     let crc = crc32c::crc32c(&bytes[4..]);
     bytes[..4].copy_from_slice(&crc.to_le_bytes());
     bytes
+}
+
+fn suffix_for(user: &str) -> &'static str {
+    if user.contains('\0') { GROUPS_SUFFIX } else { "" }
 }
 
 /// Parses the first record into its id and user, and also returns the remaining bytes. Returns `None` if the record is
@@ -136,7 +152,8 @@ fn parse(bytes: &[u8]) -> Option<(&str, &str, &[u8])> {
         return None;
     }
     let (id, user) = body.split_at(id_bytes);
-    Some((std::str::from_utf8(id).ok()?, std::str::from_utf8(user).ok()?, after))
+    let (id, user) = (std::str::from_utf8(id).ok()?, std::str::from_utf8(user).ok()?);
+    Some((id.strip_suffix(suffix_for(user))?, user, after))
 }
 
 #[cfg(test)]
@@ -145,7 +162,7 @@ mod tests {
 
     #[test]
     fn fuzz_channel_records() {
-        let pairs = [("0c3e8b1e-3f62-4d5c", "ann"), ("1", "j\u{fc}rgen")];
+        let pairs = [("0c3e8b1e-3f62-4d5c", "ann"), ("1", "j\u{fc}rgen"), ("2", "7\0staff\n34567\n")];
         let sample: Vec<u8> = pairs.iter().flat_map(|(id, user)| encode_record(id, user)).collect();
         testkit::fuzz::fuzz("channel_records", &[sample], |bytes| {
             let mut rest = bytes;

@@ -58,6 +58,21 @@ fn only_the_newest_channels_are_kept() {
 }
 
 #[test]
+fn asserted_groups_survive_a_restart_and_count_towards_the_capacity() {
+    let dir = TempDir::new().expect("create a temporary directory");
+    let path = dir.path().join("channels");
+    let channels = Channels::open_with(&path, 100).expect("create the file");
+    let ann = format!("ann\0{}", "34567\n".repeat(1024));
+    for number in 0..50 {
+        drop(channels.register(&format!("id-{number}"), &ann).expect("the channel id is unused"));
+        assert!(fs::metadata(&path).expect("the file exists").len() < 2 * 100 * 400);
+    }
+    let reopened = Channels::open_with(&path, 100).expect("the file is valid");
+    assert_eq!((channels.known_count(), reopened.known_count()), (4, 4));
+    assert_eq!(user(&reopened, "id-49"), Some(ann));
+}
+
+#[test]
 fn latest_user_of_an_id_wins() {
     let dir = TempDir::new().expect("create a temporary directory");
     let path = dir.path().join("channels");

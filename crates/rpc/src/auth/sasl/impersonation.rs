@@ -66,12 +66,17 @@ impl Impersonation {
 
     /// Returns whether `connected` may impersonate `user`, whose groups are `groups`.
     pub fn allows(&self, connected: &str, user: &str, groups: &[String]) -> bool {
-        connected == user
-            || self.rules.get(connected).is_some_and(|rule| {
-                rule.users.allows(user)
-                    || rule.groups == AllowList::All
-                    || groups.iter().any(|group| rule.groups.allows(group))
-            })
+        connected == user || self.is_proxy_for(connected, user, groups)
+    }
+
+    /// Returns whether a rule names `connected` as a proxy for `user`, whose groups are `groups`. A user needs such a
+    /// rule even to assert its own groups.
+    pub(crate) fn is_proxy_for(&self, connected: &str, user: &str, groups: &[String]) -> bool {
+        self.rules.get(connected).is_some_and(|rule| {
+            rule.users.allows(user)
+                || rule.groups == AllowList::All
+                || groups.iter().any(|group| rule.groups.allows(group))
+        })
     }
 }
 
