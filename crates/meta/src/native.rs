@@ -43,6 +43,9 @@ pub enum NativeOp {
     BeginAppend(BeginGeneration),
     /// Like `Settle`, for a draft whose upload may have completed without a report.
     SettleInDoubt(IntentId, UfsEntry),
+    /// Removes the path if it is this generation, is empty and exists only in the cache. Otherwise does nothing.
+    /// Proposed only from [`crate::LEVEL_SESSIONS`] on.
+    RemovePlaceholder(GfsPath, ContainerId),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -130,6 +133,7 @@ impl NativeOp {
             NativeOp::Symlink { .. } => 1,
             NativeOp::Abort(_)
             | NativeOp::Discard(_)
+            | NativeOp::RemovePlaceholder(..)
             | NativeOp::Replace(_)
             | NativeOp::SetTimes { .. }
             | NativeOp::SetXattr(..)

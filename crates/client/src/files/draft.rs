@@ -2,6 +2,7 @@
 
 use super::append::Base;
 use super::entry::blocks_without_locations;
+use super::operation::Request;
 use super::{Entry, FileError, Files, Reason, Result, SessionId};
 use crate::transport::Destination;
 use crate::write::DataWriter;
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use types::{ErrorKind, FileId, GfsPath, InodeId, UnixMs, WriteType};
+use types::{ErrorKind, FileId, GfsPath, InodeId, OperationId, UnixMs, WriteType};
 
 /// The master discards a draft after ten minutes without a renewal.
 const RENEW_INTERVAL: Duration = Duration::from_secs(60);
@@ -69,6 +70,8 @@ pub struct Draft {
     files: Files,
     pub(super) entry: Entry,
     condition: Condition,
+    /// The id of the begin. The commit has the next one, by which a master recognises a repeated begin after it.
+    operation: OperationId,
     pub(super) data: DataWriter,
     /// Set for an append whose base may have cached blocks to hand over.
     pub(super) base: Option<Box<Base>>,
@@ -91,8 +94,11 @@ impl Files {
         use begin_generation_request::Condition::{Absent, Generation};
         let Begin { write, condition, headers } = options;
         let config = self.fs.config();
+        // Only the creation of a file can be repeated by another process.
+        let is_repeatable = condition == Condition::Absent;
+        let operation = if is_repeatable { self.operation_id(Request::Begin) } else { self.fs.operation_id() };
         let request = BeginGenerationRequest {
-            operation: self.fs.new_operation(),
+            operation: Some(convert::operation_id::to_admin(operation)),
             path: path.to_string(),
             block_bytes: write.block_bytes.unwrap_or(config.block_bytes),
             recursive: write.recursive,
@@ -117,7 +123,7 @@ impl Files {
         })?;
         let destination = Destination::Draft(entry.status.file.container());
         let data = DataWriter::new(self.fs.clone(), entry.status.clone(), write_type, destination);
-        Ok(Draft { files: self.clone(), entry, condition, data, base: None, fence: None, lease })
+        Ok(Draft { files: self.clone(), entry, condition, operation, data, base: None, fence: None, lease })
     }
 
     fn hold_lease(self, path: GfsPath, file: FileId, mut ended: oneshot::Receiver<()>) -> BoxFuture<'static, ()> {
@@ -205,6 +211,10 @@ impl Draft {
 
     fn publish(&mut self, options: Commit) -> BoxFuture<'_, Result<Entry>> {
         Box::pin(async move {
+            if self.condition == Condition::Absent && self.entry.status.completed {
+                // The begin was a repetition, and its first caller has committed.
+                return Ok(self.entry.clone());
+            }
             self.data.send_remaining().await?;
             let path = self.entry.status.path.as_str();
             let completion = Some(self.completion(&options));
@@ -222,7 +232,8 @@ impl Draft {
                 (ErrorKind::AlreadyExists, Condition::Generation(_)) => FileError::new(Reason::ConditionFailed, error),
                 _ => error.into(),
             })?;
-            let request = CommitGenerationRequest { operation: self.files.fs.new_operation(), completion };
+            let operation = Some(convert::operation_id::to_admin(self.operation.of_item(1)));
+            let request = CommitGenerationRequest { operation, completion };
             let response = self.files.fs.shared.master.call("commit", path, request).await?;
             FileError::check("commit", path, response.failure)?;
             response.entry.map_or_else(|| Ok(self.superseded(options)), Entry::from_wire)
