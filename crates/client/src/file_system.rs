@@ -83,6 +83,12 @@ impl FileSystem {
         FileSystem { shared: Shared::new(config, master) }
     }
 
+    /// Makes a client that has not connected yet wait for a leader as long as one that has. Otherwise it gives up after
+    /// about 3 s, because its addresses are probably wrong.
+    pub fn trust_addresses(&self) {
+        self.shared.master.trust_addresses();
+    }
+
     /// Returns the host and port of each master: those registered in ZooKeeper, or else the configured ones.
     ///
     /// Errors: [`crate::Error::NoMaster`] if ZooKeeper has never responded.

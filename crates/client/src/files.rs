@@ -13,11 +13,11 @@ mod error;
 mod list;
 mod lock;
 mod names;
-mod outcome;
-mod session;
 mod operation;
+mod outcome;
 mod placeholder;
 mod record;
+mod session;
 
 pub use attributes::{Change, Time, XattrMode};
 pub use draft::{Begin, Commit, Condition, Draft};

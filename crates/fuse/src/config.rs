@@ -23,6 +23,12 @@ pub struct Config {
     pub memory_bytes: u64,
     pub spool_dir: PathBuf,
     pub spool_bytes: u64,
+    /// A new file that streams gives up its copy in the spool at this length.
+    pub stream_copy_bytes: u64,
+    /// How soon a new file or an append that stays open is committed.
+    pub commit_interval: Option<Duration>,
+    /// How long locks outlive a mount that has stopped responding.
+    pub session_timeout: Duration,
     /// How long a request waits for an unresponsive master or worker.
     pub timeout: Duration,
     /// Requests that take longer are logged.

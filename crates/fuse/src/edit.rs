@@ -1,224 +1,230 @@
-//! Turns writes into new generations, which are the immutable versions of a file's content.
+//! The uncommitted changes of a file.
 //!
-//! A changed file is copied to the spool, a local directory, and uploaded at each commit. A file that is written in
-//! order from its start also streams to the workers, and gives up its copy when it grows large. While the copy exists,
-//! an out-of-order write only aborts the stream. Without the copy, such a write must first commit the stream and
-//! download the result.
+//! Changed data goes to the spool, a local directory. Data that is written in order also streams to the workers, and
+//! may give up its copy in the spool when it grows large. `change` applies writes and truncations, `commit` turns them
+//! into a new generation, which is an immutable version of the content, and `upload` sends the data.
 
-use crate::budget::{CHUNK_BYTES, Reservation, length_of, to_usize};
-use crate::error::{Result, inode_errno, upload_errno};
-use crate::node::{Content, Dirty, Link, Node};
-use crate::spool::SpoolFile;
-use crate::vfs::{Vfs, now};
-use client::files::{Begin, Commit, Condition, Draft, Entry, Lookup};
-use client::{FileSystem, Freshness, WriteOptions};
+mod change;
+mod commit;
+mod upload;
+
+use crate::budget::to_usize;
+use crate::error::Result;
+use crate::handle::Handle;
+use crate::node::{Content, Dirty, Node};
+use crate::recovery::record::EditRecord;
+use crate::recovery::{Change, Kind};
+use crate::spool::{SpoolFile, Unspooled};
+use crate::vfs::{Actor, Vfs};
+use bytes::Bytes;
+use client::FileSystem;
+use client::files::Entry;
+use commit::Attempt;
 use fuser::Errno;
-use parking_lot::Mutex;
-use std::sync::Arc;
+use std::ops::Range;
 use std::time::Instant;
-use types::GfsPath;
+use types::{ContainerId, FileId, UnixMs};
+use upload::Upload;
 
-/// Length at which a sequential file starts to stream.
-const STREAM_AFTER_BYTES: u64 = 4 << 20;
-/// Length at which a streaming file gives up its copy.
-const COPY_BYTES_MAX: u64 = 256 << 20;
-/// Memory of one transfer: the caller's chunk and the client's.
-const TRANSFER_BYTES: u64 = 2 * CHUNK_BYTES;
+/// A file with more uncommitted data than this is not committed while it stays open.
+const EARLY_COMMIT_BYTES_MAX: u64 = 64 << 20;
 
-/// The state of a file that is open for writing.
-///
-/// Each of `copy` and `stream` has the whole content, if present. Without either, the file is empty or has its
-/// committed content.
-#[derive(Default)]
+/// The content of a file that is open for writing: generation `base` up to `start`, then the data of `copy` or `stream`
+/// up to `end`, then zeros up to the file's length.
 pub(crate) struct Edit {
-    pub copy: Option<SpoolFile>,
+    base: FileId,
+    pub start: u64,
+    end: u64,
+    /// Present if there is data, unless `unspooled` is set.
+    copy: Option<SpoolFile>,
+    /// A draft that has all content up to `end`.
     stream: Option<Box<Upload>>,
-    /// Every write since the file was empty has been an append.
-    is_sequential: bool,
-    /// The content does not derive from the committed generation, so a commit need not check for other writers.
+    unspooled: Option<Unspooled>,
+    stream_failed: Option<Instant>,
+    /// The generation that a commit expects to replace. It differs from `base` after an earlier attempt to commit has
+    /// turned out to be successful.
+    expected: FileId,
+    /// The length of the committed content, while no byte of it has changed. A commit then only appends.
+    extends: Option<u64>,
+    /// Every change was made with `O_APPEND`, so the data belongs at the end of whichever generation is current.
+    only_appends: bool,
+    /// A writer has emptied the file, so a commit need not check for other writers.
     overwrites: bool,
+    /// Every write has started at `end`.
+    is_sequential: bool,
+    /// This mount has created the file, which is only a name until its first commit.
+    is_placeholder: bool,
+    /// The ranges that were written, unless there are too many or the file was truncated.
+    written: Option<Vec<Range<u64>>>,
+    /// The processes whose `close` commits the changes.
+    processes: Vec<u32>,
+    /// The request id and offset of the last append, by which a restarted daemon recognises its repetition.
+    last_append: Option<[u64; 2]>,
+    attempt: Option<Attempt>,
 }
 
-struct Upload {
-    /// The mutex is never locked; it only makes the draft `Sync`.
-    draft: Mutex<Draft>,
-    path: GfsPath,
-    _memory: Reservation,
+impl Edit {
+    fn new(committed: &Entry) -> Edit {
+        let (base, length) = (committed.status.file, committed.status.length);
+        Edit {
+            base,
+            start: length,
+            end: length,
+            copy: None,
+            stream: None,
+            unspooled: None,
+            stream_failed: None,
+            expected: base,
+            extends: Some(length),
+            only_appends: true,
+            overwrites: false,
+            is_sequential: true,
+            is_placeholder: false,
+            written: Some(Vec::new()),
+            processes: Vec::new(),
+            last_append: None,
+            attempt: None,
+        }
+    }
+
+    /// Rebuilds an edit of the previous daemon. Returns `None` if its data is lost or its base has been replaced.
+    pub fn restore(committed: &Entry, record: &EditRecord, copy: Option<SpoolFile>) -> Option<(Edit, Option<Dirty>)> {
+        if record.is_unspooled || record.spool_file.is_some() != copy.is_some() {
+            return None;
+        }
+        let edit = Edit {
+            start: record.start,
+            end: copy.as_ref().map_or(record.start, SpoolFile::end),
+            copy,
+            expected: ContainerId(record.expected).file(),
+            extends: record.extends,
+            only_appends: record.only_appends,
+            overwrites: record.overwrites,
+            is_placeholder: record.is_placeholder,
+            written: record.dirty_length.is_none().then(Vec::new),
+            processes: record.processes.clone(),
+            last_append: record.last_append[..].try_into().ok(),
+            attempt: record.attempt[..].try_into().ok().map(Attempt::from_numbers),
+            ..Edit::new(committed)
+        };
+        let dirty = record.dirty_length.map(|length| {
+            let dirty = Dirty::new(length.max(edit.end));
+            record.modified.map_or(dirty, |time| dirty.with_time(UnixMs(time)))
+        });
+        (record.base == edit.base.container().0).then_some((edit, dirty))
+    }
+
+    fn record(&self, dirty: Option<Dirty>) -> EditRecord {
+        EditRecord {
+            base: self.base.container().0,
+            expected: self.expected.container().0,
+            start: self.start,
+            spool_file: self.copy.as_ref().map(|copy| copy.name.clone()),
+            // A length that the data implies is left out, so that most writes do not change the record.
+            dirty_length: dirty.map(|dirty| if dirty.length > self.end { dirty.length } else { 0 }),
+            modified: dirty.filter(|dirty| dirty.is_time_set).map(|dirty| dirty.modified.0),
+            extends: self.extends,
+            only_appends: self.only_appends,
+            overwrites: self.overwrites,
+            is_unspooled: self.unspooled.is_some(),
+            is_placeholder: self.is_placeholder,
+            processes: self.processes.clone(),
+            last_append: self.last_append.into_iter().flatten().collect(),
+            attempt: self.attempt.into_iter().flat_map(Attempt::numbers).collect(),
+        }
+    }
+
+    pub fn is_based_on(&self, entry: &Entry) -> bool {
+        self.base == entry.status.file
+    }
+
+    /// Returns whether part of `range` exists only in the stream, which cannot be read.
+    pub fn is_unreadable(&self, range: &Range<u64>) -> bool {
+        self.unspooled.is_some() && range.start < self.end && range.end > self.start
+    }
+
+    /// Reads a readable range that lies at or after `start`.
+    pub fn read(&self, range: Range<u64>) -> Result<Vec<Bytes>> {
+        let data_end = self.end.clamp(range.start, range.end);
+        let mut parts = Vec::new();
+        if range.start < data_end {
+            parts.push(self.copy.as_ref().ok_or(Errno::EIO)?.read(range.start..data_end)?);
+        }
+        if data_end < range.end {
+            parts.push(vec![0; to_usize(range.end - data_end)].into());
+        }
+        Ok(parts)
+    }
+
+    /// Returns whether `close` in this process commits the changes. A child that only inherited a descriptor does not.
+    pub fn was_changed_by(&self, process: u32) -> bool {
+        process == 0 || self.processes.contains(&process)
+    }
+
+    /// Returns whether the committed content is being replaced or changed, rather than extended.
+    pub fn is_rewrite(&self) -> bool {
+        self.extends.is_none()
+    }
+
+    pub fn is_unspooled(&self) -> bool {
+        self.unspooled.is_some()
+    }
+
+    /// Returns whether the changes are a small append or new file, which may be committed before `close`.
+    pub fn may_commit_early(&self, length: u64) -> bool {
+        !self.is_rewrite() && !self.is_unspooled() && self.end == length && self.new_bytes() <= EARLY_COMMIT_BYTES_MAX
+    }
+
+    fn new_bytes(&self) -> u64 {
+        self.end - self.extends.unwrap_or(self.start)
+    }
 }
 
-/// Exclusive access to a file's content on behalf of one user.
+/// Exclusive access to a file's content on behalf of one user. The node keeps its generation meanwhile.
 pub(crate) struct Editor<'a> {
     vfs: &'a Vfs,
     fs: &'a FileSystem,
+    actor: Actor,
     node: &'a Node,
     edit: &'a mut Edit,
 }
 
 impl<'a> Editor<'a> {
-    pub fn new(vfs: &'a Vfs, fs: &'a FileSystem, node: &'a Node, content: &'a mut Content) -> Result<Editor<'a>> {
-        node.check()?;
-        Ok(Editor { vfs, fs, node, edit: content.edit.get_or_insert_default() })
+    pub fn new(vfs: &'a Vfs, fs: &'a FileSystem, actor: Actor, node: &'a Node, content: &'a mut Content) -> Editor<'a> {
+        let entry = {
+            let mut state = node.state.lock();
+            state.is_editing = true;
+            state.entry.clone()
+        };
+        // A node without changes follows appends by other clients.
+        content.edit.take_if(|edit| !edit.is_based_on(&entry));
+        Editor { vfs, fs, actor, node, edit: content.edit.get_or_insert_with(|| Box::new(Edit::new(&entry))) }
     }
 
-    pub async fn write(&mut self, offset: u64, data: &[u8]) -> Result<()> {
-        let length = self.length();
-        let is_sequential = offset == length && (self.edit.is_sequential || length == 0);
-        if is_sequential && self.node.link() != Link::Unlinked {
-            self.append(length, data).await?;
-        } else {
-            self.spooled().await?.write(offset, data)?;
-        }
-        self.edit.is_sequential = is_sequential;
-        self.mark_dirty(length.max(offset + length_of(data)));
-        Ok(())
+    pub fn of(vfs: &'a Vfs, handle: &'a Handle, content: &'a mut Content) -> Editor<'a> {
+        Editor::new(vfs, &handle.fs, handle.actor(), &handle.node, content)
     }
 
-    pub async fn truncate(&mut self, length: u64) -> Result<()> {
-        if length == 0 {
-            *self.edit = Edit { overwrites: true, ..Edit::default() };
-        } else if length != self.length() {
-            self.spooled_prefix(length.min(self.length())).await?.resize(length)?;
-            self.edit.is_sequential = false;
-        }
-        self.mark_dirty(length);
-        Ok(())
-    }
-
-    /// Makes the changes durable and visible to other clients. A failure is final: see [`Link::Failed`].
-    pub async fn commit(&mut self) -> Result<()> {
-        let Some(dirty) = self.node.dirty().filter(|_| self.node.link() != Link::Unlinked) else { return Ok(()) };
-        let entry = Box::pin(self.upload(dirty)).await.map_err(|errno| self.fail(errno))?;
-        self.edit.overwrites &= dirty.length == 0;
+    /// Records the edit for the next daemon.
+    pub fn save(&self) {
         let mut state = self.node.state.lock();
-        if entry.inode != self.node.inode {
-            state.link = Link::Superseded;
-        }
-        (state.entry, state.fetched, state.dirty) = (Arc::new(entry), Instant::now(), None);
-        Ok(())
+        let record = Change::put(Kind::Edit, self.node.id.0, &self.edit.record(state.dirty));
+        self.vfs.records.save_node(self.node, &mut state, [record]);
     }
 
-    /// Ends any stream, and returns the file's copy in the spool. Errors: `ENOSPC` if it does not fit.
-    pub async fn spooled(&mut self) -> Result<&mut SpoolFile> {
-        self.spooled_prefix(self.length()).await
-    }
-
-    pub fn mark_dirty(&self, length: u64) {
-        let now = now();
-        self.node.state.lock().dirty = Some(Dirty { length, modified: now, changed: now });
+    /// Replaces the edit. The old copy goes only after the record has stopped naming it.
+    fn replace(&mut self, edit: Edit) {
+        let _old = std::mem::replace(self.edit, edit);
+        self.save();
     }
 
     fn length(&self) -> u64 {
         self.node.state.lock().length()
     }
+}
 
-    async fn append(&mut self, offset: u64, data: &[u8]) -> Result<()> {
-        let is_spool_scarce = self.vfs.spool.is_half_full();
-        if self.edit.stream.is_none() {
-            let spools_first = offset < STREAM_AFTER_BYTES && !is_spool_scarce;
-            if spools_first && self.spooled().await.and_then(|copy| copy.write(offset, data)).is_ok() {
-                return Ok(());
-            }
-            if let Some(memory) = self.vfs.budget.streams.try_reserve(TRANSFER_BYTES) {
-                self.edit.stream = Some(Box::pin(self.begin(memory)).await.map_err(|errno| self.fail(errno))?);
-            }
-        }
-        let Some(stream) = &mut self.edit.stream else { return self.spooled().await?.write(offset, data) };
-        let written = Box::pin(stream.draft.get_mut().write(data)).await;
-        written.map_err(|error| self.fail(upload_errno(error)))?;
-        self.edit.copy.take_if(|copy| offset >= COPY_BYTES_MAX || is_spool_scarce || copy.write(offset, data).is_err());
-        Ok(())
-    }
-
-    /// Like [`Editor::spooled`], but downloads only the first `length` bytes.
-    async fn spooled_prefix(&mut self, length: u64) -> Result<&mut SpoolFile> {
-        let copy = match self.edit.copy.take() {
-            Some(copy) => copy,
-            None => Box::pin(self.download(length)).await?,
-        };
-        self.edit.stream = None;
-        Ok(self.edit.copy.insert(copy))
-    }
-
-    async fn download(&mut self, length: u64) -> Result<SpoolFile> {
-        let mut copy = self.vfs.spool.create(length)?;
-        if self.edit.stream.is_some() {
-            if self.node.link() == Link::Unlinked {
-                return Err(Errno::ESTALE);
-            }
-            self.commit().await?;
-        }
-        if length > 0 {
-            let _memory = self.vfs.budget.copies.reserve(length.min(TRANSFER_BYTES)).await;
-            let mut reader = self.committed()?;
-            while reader.position() < length {
-                let offset = reader.position();
-                let mut chunk = reader.next_chunk().await.map_err(inode_errno)?.ok_or(Errno::ESTALE)?;
-                chunk.truncate(to_usize(length - offset));
-                copy.write(offset, &chunk)?;
-            }
-        }
-        Ok(copy)
-    }
-
-    async fn upload(&mut self, dirty: Dirty) -> Result<Entry> {
-        // A draft does not follow a rename by another client.
-        if let Some(stream) = &self.edit.stream
-            && self.vfs.locate(self.fs, self.node).await? != stream.path
-        {
-            self.edit.copy.as_ref().ok_or(Errno::ESTALE)?;
-            self.edit.stream = None;
-        }
-        let upload = match self.edit.stream.take() {
-            Some(stream) => stream,
-            None => {
-                let memory = self.vfs.budget.copies.reserve(2 * dirty.length.min(CHUNK_BYTES)).await;
-                Box::pin(self.begin(memory)).await?
-            }
-        };
-        let Upload { draft, path, _memory } = *upload;
-        let commit = Commit { modified: Some(dirty.modified), ..Commit::default() };
-        let committed = Box::pin(draft.into_inner().commit(commit)).await.map_err(upload_errno);
-        if matches!(committed, Err(Errno::ESTALE)) {
-            // Makes the master notice a change in the store, so that the next open can succeed.
-            let lookup = Lookup { freshness: Some(Freshness::NOW), ..Lookup::default() };
-            drop(self.fs.files().entry_with(&path, lookup).await);
-        }
-        committed
-    }
-
-    /// Starts a generation and sends it the current content.
-    async fn begin(&self, memory: Reservation) -> Result<Box<Upload>> {
-        let (path, entry) = (self.vfs.locate(self.fs, self.node).await?, self.node.entry());
-        // The master lets an owner replace a read-only file only if the commit is conditional on the file's generation.
-        let overwrites = self.edit.overwrites && entry.status.mode.bits() & 0o200 != 0;
-        let condition = if overwrites { Condition::Any } else { Condition::Generation(entry.status.file) };
-        let write = WriteOptions { mode: entry.status.mode, recursive: false, ..WriteOptions::default() };
-        // The old object's headers are dropped, because they describe the old content: tools such as rclone keep a
-        // checksum and a time there.
-        let begin = Begin { write, condition, headers: Some(Default::default()) };
-        let mut draft = self.fs.files().begin(&path, begin).await.map_err(inode_errno)?;
-        let (mut committed, mut offset) = (self.committed()?, 0);
-        while offset < self.length() {
-            let chunk = match &self.edit.copy {
-                Some(copy) => copy.read(offset, CHUNK_BYTES)?,
-                None => committed.next_chunk().await.map_err(inode_errno)?.ok_or(Errno::ESTALE)?,
-            };
-            draft.write(&chunk).await.map_err(upload_errno)?;
-            offset += length_of(&chunk);
-        }
-        Ok(Box::new(Upload { draft: Mutex::new(draft), path, _memory: memory }))
-    }
-
-    fn committed(&self) -> Result<client::Reader> {
-        self.fs.open_pinned(self.node.entry().status.clone()).map_err(inode_errno)
-    }
-
-    fn fail(&mut self, errno: Errno) -> Errno {
-        let error = std::io::Error::from_raw_os_error(errno.code());
-        tracing::warn!(path = %self.node.path(), %error, "upload failed; discarding the uncommitted changes");
-        *self.edit = Edit::default();
-        let mut state = self.node.state.lock();
-        (state.link, state.dirty) = (Link::Failed(errno), None);
-        errno
+impl Drop for Editor<'_> {
+    fn drop(&mut self) {
+        self.node.state.lock().is_editing = false;
     }
 }

@@ -35,6 +35,16 @@ pub enum Error {
     NoFusermount { verb: &'static str, path: PathBuf },
     #[error("cannot {verb} {path}: {source}")]
     System { verb: &'static str, path: PathBuf, source: io::Error },
+    #[error("the daemon could not start")]
+    DaemonFailed,
+    #[error("the daemon keeps ending ({0}); see the mount's log")]
+    DaemonUnstable(String),
+    #[error(
+        "cannot restart {0}: its supervisor does not respond or is of an older release; unmount it and mount again"
+    )]
+    NoSupervisor(PathBuf),
+    #[error("the restart of {0} is waiting for a large file to be closed, and will finish by itself")]
+    RestartPending(PathBuf),
     #[error(transparent)]
     Cluster(#[from] FileError),
 }
@@ -46,12 +56,15 @@ impl Error {
             Error::Option { .. } | Error::MountPoint { .. } | Error::NotDirectory(_) => ErrorKind::Invalid,
             Error::Stale(_) | Error::AlreadyMounted(_) => ErrorKind::AlreadyExists,
             Error::NotMounted(_) => ErrorKind::NotFound,
-            Error::Busy(_) => ErrorKind::Busy,
+            Error::Busy(_) | Error::RestartPending(_) => ErrorKind::Busy,
             Error::Device(_)
             | Error::Spool { .. }
             | Error::SpoolInMount(_)
             | Error::Web { .. }
             | Error::NoFusermount { .. }
+            | Error::DaemonFailed
+            | Error::DaemonUnstable(_)
+            | Error::NoSupervisor(_)
             | Error::System { .. } => ErrorKind::Precondition,
             Error::Cluster(source) => source.kind(),
         }
@@ -93,6 +106,7 @@ pub(crate) fn errno(error: impl Into<FileError>) -> Errno {
         (Reason::CrossMount, _) => Errno::EXDEV,
         (Reason::MountRoot | Reason::Incomplete, _) => Errno::EBUSY,
         (Reason::ConditionFailed | Reason::Stale, _) => Errno::ESTALE,
+        (Reason::Unsupported, _) => Errno::ENOLCK,
         (Reason::NoAttribute, _) => Errno::NO_XATTR,
         (Reason::NameTooLong, _) => Errno::ENAMETOOLONG,
         (Reason::TooLarge, _) | (_, ErrorKind::Full) => Errno::ENOSPC,

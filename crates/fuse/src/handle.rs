@@ -1,14 +1,18 @@
 //! Open files and directories.
+//!
+//! A handle's id is the id of the request that opened it, so no two daemons of a mount can use one id for two files.
 
 use crate::error::Result;
 use crate::node::Node;
-use crate::vfs::{Listing, Preread, Reading};
+use crate::recovery::record::HandleRecord;
+use crate::recovery::{Change, Kind, Records};
+use crate::vfs::{Actor, Listing, Preread, Reading};
 use client::FileSystem;
 use fuser::{Errno, FileHandle};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 pub(crate) struct Handle {
@@ -16,44 +20,59 @@ pub(crate) struct Handle {
     pub node: Arc<Node>,
     /// The client of the user who opened the handle.
     pub fs: FileSystem,
-    pub is_writable: bool,
-    /// The kernel opened the file to execute it.
-    pub is_program: AtomicBool,
+    /// Who opened the handle, and how. Its `failure` is the one that the previous daemon recorded.
+    pub open: HandleRecord,
+    /// The error of a failed commit, which every later write and `close` repeats.
+    failure: Mutex<Option<Errno>>,
+    /// The kernel drops the node's pages before it uses this handle.
+    pub drops_pages: AtomicBool,
     pub opened: Instant,
     pub used: Mutex<Instant>,
     pub preread: Mutex<Option<Preread>>,
     pub reading: tokio::sync::Mutex<Option<Reading>>,
-    pub listing: tokio::sync::Mutex<Listing>,
+    pub listing: Arc<tokio::sync::Mutex<Listing>>,
+}
+
+impl Handle {
+    pub fn actor(&self) -> Actor {
+        Actor { handle: Some(self.id), process_group: self.open.process_group }
+    }
+
+    /// Repeats the error of a failed commit.
+    pub fn check(&self) -> Result<()> {
+        self.failure.lock().map_or(Ok(()), Err)
+    }
+
+    pub fn fail(&self, errno: Errno, records: &Records) {
+        self.failure.lock().get_or_insert(errno);
+        let record = HandleRecord { failure: Some(errno.code()), ..self.open.clone() };
+        records.write([Change::put(Kind::Handle, self.id.0, &record)]);
+    }
 }
 
 #[derive(Default)]
 pub(crate) struct Handles {
     open: Mutex<HashMap<FileHandle, Arc<Handle>>>,
-    next_id: AtomicU64,
 }
 
 impl Handles {
-    pub fn open(&self, node: Arc<Node>, fs: FileSystem, is_writable: bool) -> Arc<Handle> {
+    pub fn open(
+        &self,
+        id: FileHandle,
+        node: Arc<Node>,
+        fs: FileSystem,
+        open: HandleRecord,
+        records: &Records,
+    ) -> Arc<Handle> {
         let mut state = node.state.lock();
         state.handles += 1;
-        state.writers += u32::from(is_writable);
+        state.writers += u32::from(open.is_writable);
+        records.save_node(&node, &mut state, [Change::put(Kind::Handle, id.0, &open)]);
         drop(state);
-        let (id, opened) = (FileHandle(self.next_id.fetch_add(1, Ordering::Relaxed)), Instant::now());
-        let (is_program, preread, reading, listing) = Default::default();
-        let handle = Arc::new(Handle {
-            id,
-            node,
-            fs,
-            is_writable,
-            is_program,
-            opened,
-            used: Mutex::new(opened),
-            preread,
-            reading,
-            listing,
-        });
-        self.open.lock().insert(id, handle.clone());
-        handle
+        let (opened, failure) = (Instant::now(), Mutex::new(open.failure.map(Errno::from_i32)));
+        let (used, (drops_pages, preread, reading, listing)) = (Mutex::new(opened), Default::default());
+        let handle = Handle { id, node, fs, open, failure, drops_pages, opened, used, preread, reading, listing };
+        self.open.lock().entry(id).insert_entry(Arc::new(handle)).get().clone()
     }
 
     pub fn get(&self, id: FileHandle) -> Result<Arc<Handle>> {
@@ -62,15 +81,22 @@ impl Handles {
         Ok(handle)
     }
 
-    pub fn close(&self, handle: &Handle) {
+    pub fn close(&self, handle: &Handle, records: &Records) {
         self.open.lock().remove(&handle.id);
         let mut state = handle.node.state.lock();
         state.handles -= 1;
-        state.writers -= u32::from(handle.is_writable);
+        state.writers -= u32::from(handle.open.is_writable);
+        let deletions = [Kind::Handle, Kind::Listing].map(|kind| Change::delete(kind, handle.id.0));
+        records.save_node(&handle.node, &mut state, deletions);
     }
 
     pub fn matching(&self, is_wanted: impl Fn(&Handle) -> bool) -> Vec<Arc<Handle>> {
         self.open.lock().values().filter(|handle| is_wanted(handle)).cloned().collect()
+    }
+
+    /// Returns the handles that can write to a node.
+    pub fn writers(&self, node: &Node) -> Vec<Arc<Handle>> {
+        self.matching(|handle| handle.node.id == node.id && handle.open.is_writable && handle.check().is_ok())
     }
 
     pub fn count(&self) -> usize {

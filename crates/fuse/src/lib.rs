@@ -1,22 +1,29 @@
 //! A FUSE mount of a GooseFS directory.
 //!
-//! `kernel` decodes requests and `vfs` serves them through [`client::files`]. `nodes` mirrors the kernel's inode
-//! cache, and `edit` turns writes into new generations. `docs/design/0029-fuse.md` explains the design.
+//! A mount has two processes. The `supervisor` holds the kernel's connection and restarts the `daemon`, which continues
+//! from the records in `recovery`. In the daemon, `kernel` decodes requests and `vfs` serves them through
+//! [`client::files`]. `nodes` mirrors the kernel's inode cache, and `edit` turns writes into new generations.
+//! `docs/design/0029-fuse.md` explains the design.
 
 mod budget;
+mod channel;
 mod config;
+mod daemon;
 mod edit;
 mod error;
 mod evict;
 mod handle;
 mod kernel;
+mod locks;
 mod metrics;
-mod mount;
 mod mount_table;
 mod node;
 mod nodes;
 mod options;
+mod process;
+mod recovery;
 mod spool;
+mod supervisor;
 mod users;
 mod vfs;
 
@@ -25,7 +32,8 @@ mod vfs;
 static ALLOCATOR: testkit::fuzz::CountingAllocator = testkit::fuzz::CountingAllocator;
 
 pub use config::Config;
+pub use daemon::{is_supervised, serve};
 pub use error::Error;
-pub use mount::Mount;
 pub use mount_table::{Daemon, Mounted, mounts};
 pub use options::Options;
+pub use supervisor::{Launch, Mount};

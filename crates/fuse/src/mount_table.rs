@@ -1,6 +1,7 @@
 //! Finds and unmounts the GooseFS mounts of this host. The kernel's mount table is the only record of them.
 
 use crate::Error;
+use crate::supervisor::control::request_restart;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -19,12 +20,14 @@ pub(crate) const SUBTYPE: &str = "goosefs-fuse";
 /// An attribute of the root with the daemon's process id and the mounted path. The kernel checks no permission in
 /// this namespace, so reading it needs no master.
 pub(crate) const DAEMON_XATTR: &str = "system.goosefs.daemon";
+/// Likewise, with the supervisor's process id and the name of its control socket.
+pub(crate) const SUPERVISOR_XATTR: &str = "system.goosefs.supervisor";
 const MOUNT_TABLE: &str = "/proc/self/mountinfo";
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(3);
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A GooseFS entry in the mount table.
-#[derive(PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Mounted {
     pub mount_point: PathBuf,
     /// `major:minor`.
@@ -53,24 +56,49 @@ pub fn mounts() -> Result<Vec<Mounted>, Error> {
 impl Mounted {
     /// Finds the mount at a path. Errors: [`Error::NotMounted`].
     pub fn at(mount_point: &Path) -> Result<Mounted, Error> {
-        let path = resolve(mount_point);
+        Mounted::at_resolved(resolve(mount_point))
+    }
+
+    /// Like [`Mounted::at`], but sends the mount no request.
+    pub(crate) fn at_resolved(path: PathBuf) -> Result<Mounted, Error> {
         mounts()?.into_iter().rfind(|mounted| mounted.mount_point == path).ok_or(Error::NotMounted(path))
     }
 
     /// Queries the daemon. If it hangs, a thread stays blocked.
     pub fn daemon(&self) -> Daemon {
-        let (path, (sender, receiver)) = (self.mount_point.clone(), mpsc::sync_channel(1));
-        thread::spawn(move || sender.send(query_daemon(&path)));
-        receiver.recv_timeout(DAEMON_TIMEOUT).ok().flatten().unwrap_or(Daemon::Unknown)
+        match self.query(DAEMON_XATTR) {
+            Ok((pid, path)) => Daemon::Running { pid, path },
+            Err(rustix::io::Errno::NOTCONN | rustix::io::Errno::CONNABORTED) => Daemon::Exited,
+            Err(_) => Daemon::Unknown,
+        }
     }
 
-    /// Waits up to `timeout` for open files to be closed, unmounts, and waits briefly for the daemon to exit.
+    /// Returns the process id of the supervisor, if the daemon responds and has one.
+    pub fn supervisor(&self) -> Option<i32> {
+        self.query(SUPERVISOR_XATTR).ok().map(|(pid, _)| pid)
+    }
+
+    /// Replaces the daemon by one that runs `program`, and waits up to `timeout` until that one serves.
+    pub fn restart(&self, program: &Path, timeout: Duration) -> Result<(), Error> {
+        let path = self.mount_point.clone();
+        let Ok((_, control)) = self.query(SUPERVISOR_XATTR) else {
+            return Err(if self.daemon() == Daemon::Exited { Error::Stale(path) } else { Error::NoSupervisor(path) });
+        };
+        request_restart(&control, program, timeout).map_err(|source| match source.kind() {
+            io::ErrorKind::WouldBlock => Error::RestartPending(path),
+            io::ErrorKind::ConnectionRefused => Error::NoSupervisor(path),
+            _ => Error::System { verb: "restart", path, source },
+        })
+    }
+
+    /// Waits up to `timeout` for open files to be closed, unmounts, and waits briefly for the processes to exit.
     pub fn unmount(&self, timeout: Duration) -> Result<(), Error> {
-        let process = match self.daemon() {
+        let pid = match self.daemon() {
             Daemon::Exited => return self.force_unmount(),
-            Daemon::Running { pid, .. } => Pid::from_raw(pid).and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok()),
+            Daemon::Running { pid, .. } => Pid::from_raw(self.supervisor().unwrap_or(pid)),
             Daemon::Unknown => None,
         };
+        let process = pid.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
         let started = Instant::now();
         loop {
             match self.try_unmount(MntFlags::empty(), "-u") {
@@ -86,6 +114,15 @@ impl Mounted {
         Ok(())
     }
 
+    /// Unmounts unless the mount is in use, or is no longer the one at its path. Errors: [`Error::Busy`].
+    pub(crate) fn unmount_if_idle(&self) -> Result<(), Error> {
+        match Mounted::at_resolved(self.mount_point.clone()) {
+            Ok(mounted) if mounted == *self => self.try_unmount(MntFlags::empty(), "-u"),
+            Ok(_) | Err(Error::NotMounted(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Unmounts at once. For root, this also fails all requests on open files.
     pub fn force_unmount(&self) -> Result<(), Error> {
         self.try_unmount(MntFlags::MNT_FORCE | MntFlags::MNT_DETACH, "-uz")
@@ -97,6 +134,21 @@ impl Mounted {
         if let Err(error) = fs::write(setting, (bytes >> 10).to_string()) {
             tracing::debug!(%error, "cannot raise the kernel's readahead");
         }
+    }
+
+    /// Reads an attribute of the root that holds a process id and a text.
+    fn query(&self, name: &'static str) -> rustix::io::Result<(i32, String)> {
+        let (path, (sender, receiver)) = (self.mount_point.clone(), mpsc::sync_channel(1));
+        thread::spawn(move || {
+            let mut value = [0; 2 * types::MAX_PATH_BYTES];
+            sender.send(rustix::fs::getxattr(&path, name, &mut value[..]).map(|length| value[..length].to_vec()))
+        });
+        let value = receiver.recv_timeout(DAEMON_TIMEOUT).map_err(|_| rustix::io::Errno::TIMEDOUT)??;
+        let parse = || {
+            let (pid, text) = str::from_utf8(&value).ok()?.split_once(' ')?;
+            Some((pid.parse().ok().filter(|pid| *pid > 0)?, text.to_owned()))
+        };
+        parse().ok_or(rustix::io::Errno::INVAL)
     }
 
     fn try_unmount(&self, flags: MntFlags, fusermount_flags: &str) -> Result<(), Error> {
@@ -117,16 +169,6 @@ pub(crate) fn resolve(mount_point: &Path) -> PathBuf {
     let path: PathBuf = std::path::absolute(mount_point).as_deref().unwrap_or(mount_point).components().collect();
     let through_parent = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
     path.canonicalize().ok().or_else(through_parent).unwrap_or(path)
-}
-
-fn query_daemon(mount_point: &Path) -> Option<Daemon> {
-    let mut value = [0; 2 * types::MAX_PATH_BYTES];
-    let length = match rustix::fs::getxattr(mount_point, DAEMON_XATTR, &mut value[..]) {
-        Err(rustix::io::Errno::NOTCONN | rustix::io::Errno::CONNABORTED) => return Some(Daemon::Exited),
-        outcome => outcome.ok()?,
-    };
-    let (pid, path) = str::from_utf8(&value[..length]).ok()?.split_once(' ')?;
-    Some(Daemon::Running { pid: pid.parse().ok().filter(|pid| *pid > 0)?, path: path.to_owned() })
 }
 
 fn fusermount(flags: &str, mount_point: &Path) -> io::Result<()> {

@@ -1,19 +1,18 @@
 //! The daemon's side of one kernel inode.
 //!
-//! The kernel keeps one page cache per node, so only this mount's own writes may change a node's content. A
-//! generation that was written elsewhere gets a new node, and open files keep the old one.
+//! The kernel keeps one page cache per node, so a node's content changes only through this mount's own writes, appends
+//! by other clients, and locks. Any other generation that was written elsewhere gets a new node, and open files keep
+//! the old one.
 
 use crate::edit::Edit;
-use crate::error::Result;
-use crate::spool::SpoolFile;
-use crate::vfs::Passthrough;
+use crate::vfs::{Passthrough, now};
 use client::files::Entry;
-use fuser::{Errno, INodeNo};
+use fuser::INodeNo;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::RwLock;
-use types::{GfsPath, InodeId, UnixMs};
+use types::{FileId, GfsPath, InodeId, UnixMs};
 
 pub(crate) struct Node {
     pub id: INodeNo,
@@ -41,22 +40,33 @@ pub(crate) struct State {
     pub parent: INodeNo,
     pub link: Link,
     pub dirty: Option<Dirty>,
+    /// An editor is working, and may be about to set `dirty`.
+    pub is_editing: bool,
     pub handles: u32,
     /// The number of handles that are open for writing.
     pub writers: u32,
     pub was_opened: bool,
+    /// The generation whose attributes the kernel has.
+    pub announced: Option<FileId>,
+    /// The kernel may have cached pages of other content, so the next `open` must drop them.
+    pub has_stale_pages: bool,
+    /// The thread whose lookup the kernel has not cached. Its `open` belongs to the same system call.
+    pub opener: Option<u32>,
+    pub backing_id: Option<u32>,
+    /// The fields by which the node's record is known to be up to date.
+    pub recorded: Option<(FileId, Link, Option<u32>)>,
 }
 
 /// Whether the node's path still leads to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Link {
     Current,
-    /// Another client replaced the file.
+    /// Another client replaced the file's content.
     Superseded,
     /// This mount removed the file. Writes through open handles stay in the spool.
     Unlinked,
-    /// An upload failed, so the page cache holds data that was never stored.
-    Failed(Errno),
+    /// Another client removed the file.
+    Removed,
 }
 
 /// The attributes of uncommitted content.
@@ -64,7 +74,22 @@ pub(crate) enum Link {
 pub(crate) struct Dirty {
     pub length: u64,
     pub modified: UnixMs,
+    /// A program has set `modified`.
+    pub is_time_set: bool,
     pub changed: UnixMs,
+    /// When the first change was made, or the last early commit was tried.
+    pub since: Instant,
+}
+
+impl Dirty {
+    pub fn new(length: u64) -> Dirty {
+        let now = now();
+        Dirty { length, modified: now, is_time_set: false, changed: now, since: Instant::now() }
+    }
+
+    pub fn with_time(self, modified: UnixMs) -> Dirty {
+        Dirty { modified, is_time_set: true, ..self }
+    }
 }
 
 impl Node {
@@ -77,9 +102,15 @@ impl Node {
             parent,
             link,
             dirty: None,
+            is_editing: false,
             handles: 0,
             writers: 0,
             was_opened: false,
+            announced: None,
+            has_stale_pages: false,
+            opener: None,
+            backing_id: None,
+            recorded: None,
         };
         Arc::new(Node { id, inode, created, state: Mutex::new(state), content: RwLock::default() })
     }
@@ -100,11 +131,6 @@ impl Node {
         self.state.lock().dirty
     }
 
-    /// Repeats the error of a failed upload.
-    pub fn check(&self) -> Result<()> {
-        if let Link::Failed(errno) = self.link() { Err(errno) } else { Ok(()) }
-    }
-
     pub fn invalidate(&self) {
         self.state.lock().invalidated = Some(Instant::now());
     }
@@ -119,25 +145,32 @@ impl Node {
             return true;
         }
         let version = |entry: &Entry| (entry.status.file, entry.status.completed, entry.status.length);
-        if entry.status.folder || version(entry) == version(&state.entry) {
+        // A node with changes stays: the generation may come from its own commit, which also detects conflicts.
+        let has_changes = state.dirty.is_some() || state.is_editing;
+        let is_same = entry.status.folder || version(entry) == version(&state.entry);
+        if is_same || (!has_changes && state.backing_id.is_none() && extends(entry, &state.entry)) {
             (state.entry, state.fetched) = (entry.clone(), requested);
-        } else if state.dirty.is_none() {
-            // A dirty node stays: the generation may come from its own commit, which also detects conflicts.
+        } else if !has_changes {
             state.link = Link::Superseded;
         }
         state.link == Link::Current
     }
 }
 
-impl Content {
-    pub fn spooled(&self) -> Option<&SpoolFile> {
-        self.edit.as_ref()?.copy.as_ref()
-    }
+/// Returns whether the content of `new` starts with that of `old`.
+fn extends(new: &Entry, old: &Entry) -> bool {
+    let is_appended = new.origin == old.origin && new.status.length >= old.status.length;
+    new.status.completed && (old.status.length == 0 || (old.status.completed && is_appended))
 }
 
 impl State {
     pub fn length(&self) -> u64 {
         self.dirty.map_or(self.entry.status.length, |dirty| dirty.length)
+    }
+
+    pub fn mark_dirty(&mut self, length: u64) {
+        let dirty = Dirty::new(length);
+        self.dirty = Some(Dirty { since: self.dirty.map_or(dirty.since, |old| old.since), ..dirty });
     }
 
     /// Returns how much longer `entry` may be used, given the attribute timeout.
@@ -151,5 +184,13 @@ impl State {
         Arc::make_mut(&mut self.entry).status.path = path;
         self.fetched = Instant::now();
         self.invalidated = Some(self.fetched);
+    }
+
+    /// Continues with the inode's current generation. The caller must discard the kernel's pages.
+    pub fn move_to_generation(&mut self, entry: Arc<Entry>) {
+        (self.entry, self.fetched) = (entry, Instant::now());
+        if self.link == Link::Superseded {
+            self.link = Link::Current;
+        }
     }
 }

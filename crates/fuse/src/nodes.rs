@@ -4,7 +4,7 @@
 //! new node gets an alias. Lock order: the table before any node's state.
 
 use crate::error::Result;
-use crate::node::Node;
+use crate::node::{Link, Node};
 use client::files::Entry;
 use fuser::{Errno, INodeNo};
 use parking_lot::Mutex;
@@ -15,6 +15,8 @@ use tokio::sync::Notify;
 use types::{GfsPath, InodeId};
 
 const FIRST_ALIAS: u64 = 1 << 62;
+/// Each daemon of a mount has its own range of aliases.
+const ALIASES_PER_DAEMON: u64 = 1 << 40;
 
 pub(crate) struct Nodes {
     table: Mutex<Table>,
@@ -29,11 +31,14 @@ struct Table {
     /// The newest node of each inode whose id is an alias.
     aliases: HashMap<InodeId, INodeNo>,
     alias_count: u64,
+    /// The kernel may hold nodes that this daemon does not know, with the pages of any generation.
+    is_restarted: bool,
     bytes: usize,
 }
 
 struct Slot {
     node: Arc<Node>,
+    /// Lookups by earlier daemons are not counted.
     lookups: u64,
     used: Instant,
     bytes: usize,
@@ -44,10 +49,20 @@ pub(crate) fn inode_number(inode: InodeId) -> INodeNo {
     INodeNo(inode.0 + 2)
 }
 
+/// Returns the inode of a node id that is neither the root nor an alias.
+pub(crate) fn inode_of(id: INodeNo) -> Option<InodeId> {
+    (2..FIRST_ALIAS).contains(&id.0).then(|| InodeId(id.0 - 2))
+}
+
 impl Nodes {
-    pub fn new(root: Entry, limit_bytes: usize) -> Nodes {
-        let mut table = Table::default();
-        table.insert(Node::new(INodeNo::ROOT, INodeNo::ROOT, Arc::new(root), Instant::now()));
+    /// `epoch` is the number of earlier daemons.
+    pub fn new(root: Entry, limit_bytes: usize, epoch: u64) -> Nodes {
+        let mut table = Table { alias_count: epoch * ALIASES_PER_DAEMON, is_restarted: epoch > 0, ..Table::default() };
+        let root = Node::new(INodeNo::ROOT, INodeNo::ROOT, Arc::new(root), Instant::now());
+        if table.is_restarted {
+            root.invalidate();
+        }
+        table.insert(root, 1);
         Nodes { table: Mutex::new(table), limit_bytes, nearly_full: Notify::new() }
     }
 
@@ -72,18 +87,35 @@ impl Nodes {
             return slot.node.clone();
         }
         let node = Node::new(table.allocate_id(entry.inode), parent, entry, requested);
-        table.insert(node.clone());
+        table.insert(node.clone(), 1);
         if table.bytes > self.limit_bytes / 8 * 7 {
             self.nearly_full.notify_one();
         }
         node
     }
 
+    /// Returns the node with an id that an earlier daemon gave to the kernel.
+    pub fn restore(&self, id: INodeNo, parent: INodeNo, entry: Arc<Entry>, link: Link) -> Arc<Node> {
+        let mut table = self.table.lock();
+        if let Some(slot) = table.slots.get(&id) {
+            return slot.node.clone();
+        }
+        let node = Node::new(id, parent, entry, Instant::now());
+        node.state.lock().link = link;
+        if id.0 >= FIRST_ALIAS && link == Link::Current {
+            let newest = table.aliases.entry(node.inode).or_insert(id);
+            *newest = INodeNo(newest.0.max(id.0));
+        }
+        table.insert(node.clone(), 0);
+        node
+    }
+
     pub fn forget(&self, id: INodeNo, lookups: u64) {
         let mut table = self.table.lock();
-        let Some(slot) = table.slots.get_mut(&id) else { return };
+        let is_restarted = table.is_restarted;
+        let Some(slot) = table.slots.get_mut(&id).filter(|_| id != INodeNo::ROOT) else { return };
         slot.lookups = slot.lookups.saturating_sub(lookups);
-        if slot.lookups == 0 {
+        if slot.lookups == 0 && !(is_restarted && slot.node.state.lock().handles > 0) {
             let (inode, bytes) = (slot.node.inode, slot.bytes);
             table.slots.remove(&id);
             table.bytes -= bytes;
@@ -153,10 +185,11 @@ impl Table {
         alias
     }
 
-    fn insert(&mut self, node: Arc<Node>) {
+    fn insert(&mut self, node: Arc<Node>, lookups: u64) {
+        node.state.lock().has_stale_pages = self.is_restarted;
         let bytes = estimate_bytes(&node.entry());
         self.bytes += bytes;
-        self.slots.insert(node.id, Slot { node, lookups: 1, used: Instant::now(), bytes });
+        self.slots.insert(node.id, Slot { node, lookups, used: Instant::now(), bytes });
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::Error;
 use crate::budget::REQUEST_BYTES;
+use client::files::Entry;
 use fuser::{MountOption, SessionACL};
 use std::str::FromStr;
 use std::time::Duration;
@@ -10,6 +11,8 @@ use std::time::Duration;
 /// `suid` by itself, but a mount is always `nodev,nosuid`.
 const WITHOUT_EFFECT: &str = "defaults auto noauto user users nouser nofail _netdev atime noatime relatime nodiratime \
                               dev nodev suid nosuid async dirsync kernel_cache auto_cache big_writes nonempty";
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Mount options, as listed in `docs/fuse.md`. Of two conflicting options, the later one wins.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -23,8 +26,13 @@ pub struct Options {
     pub(crate) direct_io: bool,
     pub(crate) passthrough: bool,
     pub(crate) nocto: bool,
-    pub(crate) attr_timeout: Duration,
-    pub(crate) entry_timeout: Duration,
+    /// The kernel keeps locks by itself, for this mount alone.
+    pub(crate) local_lock: bool,
+    /// The owner and group with which all files are shown.
+    pub(crate) uid: Option<u32>,
+    pub(crate) gid: Option<u32>,
+    attr_timeout: Option<Duration>,
+    entry_timeout: Option<Duration>,
     pub(crate) max_readahead: u32,
     max_read: Option<u32>,
     noexec: bool,
@@ -36,9 +44,7 @@ impl FromStr for Options {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Options, Error> {
-        let second = Duration::from_secs(1);
-        let mut options =
-            Options { attr_timeout: second, entry_timeout: second, max_readahead: REQUEST_BYTES, ..Options::default() };
+        let mut options = Options { max_readahead: REQUEST_BYTES, ..Options::default() };
         for option in text.split(',').map(str::trim).filter(|option| !option.is_empty() && !option.starts_with("x-")) {
             let applied = match option.split_once('=') {
                 Some((name, value)) => options.set_value(name, value),
@@ -67,6 +73,7 @@ impl Options {
             "direct_io" => self.direct_io = true,
             "passthrough" => self.passthrough = true,
             "nocto" => self.nocto = true,
+            "local_lock" => self.local_lock = true,
             "sync" => self.sync = true,
             "auto_unmount" => self.auto_unmount = true,
             _ if WITHOUT_EFFECT.split(' ').any(|known| known == name) => {}
@@ -79,9 +86,12 @@ impl Options {
         let bytes = value.parse().map_err(|_| "needs a number of bytes below 4 GiB, such as 131072");
         let seconds = value.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         let seconds = seconds.ok_or("needs a number of seconds, such as 60 or 0.5");
+        let id = value.parse().ok().filter(|id| *id != u32::MAX).ok_or("needs a numeric id, such as 1000");
         match name {
-            "attr_timeout" => self.attr_timeout = seconds?,
-            "entry_timeout" => self.entry_timeout = seconds?,
+            "attr_timeout" => self.attr_timeout = Some(seconds?),
+            "entry_timeout" => self.entry_timeout = Some(seconds?),
+            "uid" => self.uid = Some(id?),
+            "gid" => self.gid = Some(id?),
             "max_readahead" => self.max_readahead = bytes?,
             "max_read" => self.max_read = Some(bytes?),
             "fsname" => self.settings.push(("goosefs.fuse.fs.name".into(), value.into())),
@@ -91,6 +101,21 @@ impl Options {
             _ => return Err(UNKNOWN),
         }
         Ok(())
+    }
+
+    /// Returns how long the attributes of an entry are cached.
+    pub(crate) fn attr_timeout(&self, entry: &Entry) -> Duration {
+        self.attr_timeout.unwrap_or(DEFAULT_TIMEOUT.max(entry.stable_for))
+    }
+
+    /// Returns how long the name of an entry is cached.
+    pub(crate) fn entry_timeout(&self, entry: &Entry) -> Duration {
+        self.entry_timeout.unwrap_or(DEFAULT_TIMEOUT.max(entry.stable_for))
+    }
+
+    /// Returns whether all callers act as the mount's own user.
+    pub(crate) fn has_one_user(&self) -> bool {
+        self.uid.or(self.gid).is_some()
     }
 
     /// Returns the options that the kernel or `fusermount3` applies.
@@ -116,13 +141,15 @@ mod tests {
     fn fstab_options_are_accepted_and_the_last_one_wins() {
         let options: Options = "ro,_netdev,x-systemd.after=a,suid,rw, attr_timeout=0.5,goosefs.a=b=c,".parse().unwrap();
         assert_eq!(options.for_kernel().collect::<Vec<_>>(), [MountOption::NoAtime]);
-        assert_eq!(options.attr_timeout, Duration::from_millis(500));
+        assert_eq!(options.attr_timeout, Some(Duration::from_millis(500)));
         assert_eq!(options.settings, [("goosefs.a".to_owned(), "b=c".to_owned())]);
     }
 
     #[test]
     fn an_invalid_option_is_named() {
-        for option in ["allow_others", "attr_timeout=-1", "entry_timeout=nan", "max_read=1M", "ro=1", "passthrough"] {
+        for option in
+            ["allow_others", "attr_timeout=-1", "entry_timeout=nan", "max_read=1M", "ro=1", "uid=ann", "passthrough"]
+        {
             assert!(option.parse::<Options>().unwrap_err().to_string().contains(option));
         }
     }

@@ -1,7 +1,9 @@
 //! The file-system operations, and the state that they share.
 
 mod attributes;
+mod cache;
 mod list;
+mod locks;
 mod maintenance;
 mod names;
 mod open;
@@ -10,14 +12,17 @@ mod passthrough;
 mod paths;
 mod read;
 mod rename;
+mod restore;
+mod session;
 mod verify;
 mod write;
 mod xattr;
 
 pub(crate) use attributes::{Attributes, SetAttributes, now};
-pub(crate) use list::Listing;
+pub(crate) use list::{Batch, Listing};
+pub(crate) use locks::Actor;
 pub(crate) use open::Opened;
-pub(crate) use passthrough::Passthrough;
+pub(crate) use passthrough::{Backing, Passthrough};
 pub(crate) use read::Reading;
 pub(crate) use verify::Preread;
 
@@ -25,13 +30,17 @@ use crate::Config;
 use crate::budget::Budget;
 use crate::error::Result;
 use crate::handle::Handles;
+use crate::kernel::{Connection, Interrupts};
+use crate::locks::Locks;
 use crate::metrics::Metrics;
 use crate::nodes::Nodes;
+use crate::process::{Caller, Processes};
+use crate::recovery::Records;
 use crate::spool::Spool;
 use crate::users::Users;
 use client::FileSystem;
-use client::files::Entry;
-use fuser::Errno;
+use client::files::{Entry, Files};
+use fuser::{Errno, InitFlags};
 use std::ffi::OsStr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -44,51 +53,99 @@ pub(crate) struct Vfs {
     pub nodes: Nodes,
     pub handles: Handles,
     pub spool: Arc<Spool>,
+    pub locks: Locks,
+    pub records: Records,
+    pub kernel: Connection,
+    pub interrupts: Interrupts,
     pub metrics: Metrics,
     /// Passthrough was requested, and the kernel has not refused it.
     pub may_pass_through: AtomicBool,
     fs: FileSystem,
+    session: session::Session,
+    supervisor_pid: u32,
     users: Users,
+    processes: Processes,
+    recent_names: cache::RecentNames,
+    open_predictor: cache::OpenPredictor,
     reopens: open::Reopens,
     opened_versions: outdated::OpenedVersions,
     /// The sources of renames in progress.
     moving: watch::Sender<Vec<GfsPath>>,
 }
 
-/// The thread that made a request.
-#[derive(Clone, Copy)]
-pub(crate) struct Caller {
-    pub uid: u32,
-    pub gid: u32,
-    pub pid: u32,
-}
-
 impl Vfs {
-    pub fn new(config: Config, fs: FileSystem, root: Entry) -> Vfs {
+    pub fn new(
+        config: Config,
+        fs: FileSystem,
+        root: Entry,
+        kernel: Connection,
+        records: Records,
+        spool: Arc<Spool>,
+    ) -> Vfs {
         let budget = Budget::new(config.memory_bytes);
-        Vfs {
-            nodes: Nodes::new(root, budget.node_bytes),
+        let vfs = Vfs {
+            nodes: Nodes::new(root, budget.node_bytes, records.epoch),
             handles: Handles::default(),
-            spool: Spool::new(config.spool_dir.clone(), config.spool_bytes),
+            locks: Locks::default(),
+            interrupts: Interrupts::default(),
             metrics: Metrics::new(),
             may_pass_through: AtomicBool::new(config.options.passthrough),
+            session: session::Session::new(records.session()),
+            supervisor_pid: std::os::unix::process::parent_id(),
             users: Users::new(&fs.config().user),
+            processes: Processes::default(),
+            recent_names: cache::RecentNames::default(),
+            open_predictor: cache::OpenPredictor::default(),
             reopens: open::Reopens::default(),
             opened_versions: outdated::OpenedVersions::default(),
             moving: watch::Sender::default(),
             config,
             budget,
+            spool,
+            records,
+            kernel,
             fs,
+        };
+        if !vfs.kernel.offers(InitFlags::FUSE_PASSTHROUGH) {
+            vfs.disable_passthrough("it needs Linux 6.9 with CONFIG_FUSE_PASSTHROUGH");
         }
+        vfs
     }
 
     /// Returns a client that acts as the caller.
     fn client(&self, caller: Caller) -> FileSystem {
-        if caller.uid == self.users.own_uid {
-            self.fs.clone()
-        } else {
-            self.fs.as_user(&self.users.user_name(caller.uid))
+        self.client_of(caller.uid, &self.gids(caller))
+    }
+
+    /// Returns the caller's API for the one change that its request makes, so that a resent request changes nothing.
+    fn files_for_change(&self, caller: Caller) -> Files {
+        self.client(caller).files().with_operation(self.records.operation(caller.request))
+    }
+
+    /// Returns a client for a user in these groups. Without groups, the servers look the user's up.
+    fn client_of(&self, uid: u32, gids: &[u32]) -> FileSystem {
+        if self.is_own_user(uid) {
+            return self.fs.clone();
         }
+        let user = self.users.user_name(uid);
+        if gids.is_empty() {
+            return self.fs.as_user(&user);
+        }
+        self.fs.as_user_in_groups(&user, &gids.iter().map(|gid| self.users.group_name(*gid)).collect::<Vec<_>>())
+    }
+
+    /// Returns the groups of the calling process, primary first, or none if they are unknown or not needed.
+    fn gids(&self, caller: Caller) -> Vec<u32> {
+        if self.is_own_user(caller.uid) {
+            return Vec::new();
+        }
+        let status = self.processes.status(caller);
+        let supplementary = status.groups.iter().copied().filter(|gid| *gid != caller.gid);
+        std::iter::once(caller.gid).chain(supplementary).filter(|_| status.process != 0).collect()
+    }
+
+    fn is_own_user(&self, uid: u32) -> bool {
+        uid == self.users.own_uid || self.config.options.has_one_user()
     }
 }
 

@@ -110,6 +110,10 @@ impl Master {
         }
     }
 
+    pub(crate) fn trust_addresses(&self) {
+        self.was_connected.store(true, Ordering::Relaxed);
+    }
+
     pub(crate) fn login(&self) -> &Login {
         &self.login
     }

@@ -16,8 +16,9 @@ impl Entry {
     /// Encodes the entry for [`Entry::from_bytes`] of this or a later release. Nothing is lost, except the block
     /// locations of a persisted file that has more than 64 blocks.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let Entry { status, inode, changed, accessed, etag, headers, implicit, stable_for } = self;
+        let Entry { status, inode, changed, accessed, etag, headers, implicit, origin, stable_for } = self;
         let message = wire::Entry {
+            origin: origin.to_wire(),
             info: Some(file_info(status, *accessed)),
             inode: inode.0,
             changed_unix_ms: changed.0,

@@ -1,21 +1,25 @@
 //! `getattr`, `setattr`, `access` and `statfs`.
 
-use super::{Caller, Vfs};
+use super::Vfs;
 use crate::budget::length_of;
 use crate::edit::Editor;
 use crate::error::{Result, errno, inode_errno};
 use crate::node::{Link, Node};
 use crate::nodes::inode_number;
+use crate::process::Caller;
 use client::files::{Change, Entry, Lookup, Time};
 use fuser::{Errno, FileAttr, FileHandle, FileType, INodeNo, TimeOrNow};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use types::{Mode, Right, UnixMs};
+use types::{GfsPath, Mode, Right, UnixMs};
 
 const DIRECTORY_BYTES: u64 = 4096;
 const SETUID_AND_SETGID: u16 = 0o6000;
 /// Programs size their buffers by `st_blksize`, and read that much at every seek.
 const PREFERRED_IO_BYTES: u32 = 128 << 10;
+
+/// How long `getattr` on an open file waits for the master.
+const OPEN_FILE_WAIT: Duration = Duration::from_secs(1);
 
 /// Attributes, and how long the kernel may cache them and the name.
 pub(crate) struct Attributes {
@@ -36,52 +40,53 @@ pub(crate) struct SetAttributes {
 
 impl Vfs {
     pub async fn getattr(&self, caller: Caller, id: INodeNo) -> Result<Attributes> {
-        let node = self.nodes.get(id)?;
-        let is_self_contained = {
-            let state = node.state.lock();
-            if matches!(state.link, Link::Failed(_)) {
-                return Err(Errno::ESTALE);
-            }
-            // Reads send getattr too, and must not wait for a master. Lookups still refresh an open file.
-            state.handles > 0 && !state.entry.status.folder
-        };
-        if !is_self_contained {
+        let node = self.node(caller, id).await?;
+        let is_open_file = node.state.lock().handles > 0 && !node.entry().status.folder;
+        if !is_open_file {
             self.refresh(caller, &node).await?;
+        } else if node.dirty().is_none() && self.is_master_responding() {
+            // This finds appends by other clients. Reads send getattr too, and must not depend on a master.
+            drop(tokio::time::timeout(OPEN_FILE_WAIT, self.refresh(caller, &node)).await);
         }
-        Ok(self.attributes(&node))
+        Ok(self.announce(&node))
     }
 
     pub async fn setattr(&self, caller: Caller, id: INodeNo, set: SetAttributes) -> Result<Attributes> {
-        let node = self.nodes.get(id)?;
+        let node = self.node(caller, id).await?;
         let mut content = node.content.write().await;
         match (set.size, set.handle) {
             (Some(size), Some(handle)) => {
-                Editor::new(self, &self.handles.get(handle)?.fs, &node, &mut content)?.truncate(size).await?;
+                self.truncate(caller, &*self.handles.get(handle)?, &mut content, size).await?
             }
             (Some(size), None) => self.truncate_by_name(caller, &node, &mut content, size).await?,
             (None, _) => {}
         }
         // A truncation has set the modification time already.
         let mtime = set.mtime.filter(|_| set.size.is_none());
-        if set.mode.is_some() || set.uid.or(set.gid).is_some() || set.atime.or(mtime).is_some() {
+        let options = &self.config.options;
+        let (uid, gid) = (set.uid.filter(|_| set.uid != options.uid), set.gid.filter(|_| set.gid != options.gid));
+        if set.mode.is_some() || uid.or(gid).is_some() || set.atime.or(mtime).is_some() {
             let change = Change {
                 mode: set.mode,
-                owner: set.uid.map(|uid| self.users.user_name(uid)),
-                group: set.gid.map(|gid| self.users.group_name(gid)),
+                owner: uid.map(|uid| self.users.user_name(uid)),
+                group: gid.map(|gid| self.users.group_name(gid)),
                 modified: mtime.map(time_to_set),
                 accessed: set.atime.map(time_to_set),
             };
             self.change(caller, &node, change).await?;
+            if let Some(writer) = node.dirty().and_then(|_| self.handles.writers(&node).pop()) {
+                Editor::of(self, &writer, &mut content).save();
+            }
         }
-        Ok(self.attributes(&node))
+        Ok(self.announce(&node))
     }
 
     pub async fn access(&self, caller: Caller, id: INodeNo, mask: i32) -> Result<()> {
-        let node = self.nodes.get(id)?;
+        let node = self.node(caller, id).await?;
         let Some(right) = u8::try_from(mask).ok().filter(|bits| *bits != 0).and_then(Right::from_bits) else {
             return Ok(());
         };
-        let status = &self.fetch(caller, &node, right).await?.status;
+        let status = &self.fetch(caller, &node, right, false).await?.status;
         // The master grants the superuser everything, but execution needs an execute bit.
         let is_executable = status.folder || status.mode.bits() & 0o111 != 0;
         if mask & libc::X_OK == 0 || is_executable { Ok(()) } else { Err(Errno::EACCES) }
@@ -92,16 +97,35 @@ impl Vfs {
     }
 
     /// Returns the entry that is now at the node's path, if the caller has the permission `right` on it.
-    pub(super) async fn fetch(&self, caller: Caller, node: &Node, right: Right) -> Result<Arc<Entry>> {
-        // The kernel's check is better, if there is one: it knows the groups of the process.
+    pub(super) async fn fetch(&self, caller: Caller, node: &Node, right: Right, holds: bool) -> Result<Arc<Entry>> {
+        // The kernel's check is better, if there is one: it knows the capabilities of the process.
         let access = Some(right).filter(|_| !self.config.options.default_permissions);
         let (path, lookup) = (self.settled_path(node).await, Lookup { access, ..Lookup::default() });
-        self.client(caller).files().entry_with(&path, lookup).await.map(Arc::new).map_err(inode_errno)
+        self.entry_at(caller, &path, lookup, holds).await.map(Arc::new).map_err(inode_errno)
+    }
+
+    /// Looks a path up. If it `holds`, the generation stays readable until the session's renewals report it as open.
+    pub(super) async fn entry_at(
+        &self,
+        caller: Caller,
+        path: &GfsPath,
+        lookup: Lookup,
+        holds: bool,
+    ) -> client::files::Result<Entry> {
+        let files = self.client(caller).files();
+        match self.session.id().filter(|_| holds) {
+            Some(session) => files.session(session).hold_entry(path, lookup).await,
+            None => files.entry_with(path, lookup).await,
+        }
     }
 
     /// Fetches expired attributes. The node of a replaced file keeps its last ones until the name is looked up again.
     pub(super) async fn refresh(&self, caller: Caller, node: &Node) -> Result<()> {
-        if node.link() != Link::Current || !node.state.lock().valid_for(self.config.options.attr_timeout).is_zero() {
+        let timeout = self.config.options.attr_timeout(&node.entry());
+        if node.link() == Link::Removed && node.state.lock().handles == 0 {
+            return Err(Errno::ESTALE);
+        }
+        if node.link() != Link::Current || !node.state.lock().valid_for(timeout).is_zero() {
             return Ok(());
         }
         let (requested, fs) = (Instant::now(), self.client(caller));
@@ -122,19 +146,30 @@ impl Vfs {
     /// `fuser` sends one number as both the node id and `st_ino`. The attributes of an alias therefore expire at
     /// once, and `stat` gets the real inode number from `getattr`.
     pub(super) fn entry_attributes(&self, node: &Node) -> Attributes {
-        let mut attributes = self.attributes(node);
+        let mut attributes = self.announce(node);
         if attributes.attr.ino != node.id {
             (attributes.attr.ino, attributes.attr_ttl) = (node.id, Duration::ZERO);
         }
         attributes
     }
 
+    /// Returns the attributes for a reply that the kernel caches.
+    fn announce(&self, node: &Node) -> Attributes {
+        let attributes = self.attributes(node);
+        self.recent_names.add(node.id, attributes.attr_ttl.max(attributes.entry_ttl));
+        attributes
+    }
+
     pub(super) fn attributes(&self, node: &Node) -> Attributes {
-        let (options, state) = (&self.config.options, node.state.lock());
+        let (options, mut state) = (&self.config.options, node.state.lock());
+        (state.announced, state.opener) = (Some(state.entry.status.file), None);
+        if state.handles > 0 {
+            self.records.save_node(node, &mut state, []);
+        }
         let (entry, dirty, link, length) = (state.entry.clone(), state.dirty, state.link, state.length());
         // Uncommitted attributes are not cached, because the commit may fail.
-        let attr_ttl = if dirty.is_some() { Duration::ZERO } else { state.valid_for(options.attr_timeout) };
-        let entry_ttl = options.entry_timeout.saturating_sub(state.fetched.elapsed());
+        let attr_ttl = if dirty.is_some() { Duration::ZERO } else { state.valid_for(options.attr_timeout(&entry)) };
+        let entry_ttl = options.entry_timeout(&entry).saturating_sub(state.fetched.elapsed());
         drop(state);
         let status = &entry.status;
         let (kind, size) = match &status.symlink {
@@ -153,9 +188,9 @@ impl Vfs {
             kind,
             perm: status.mode.bits(),
             // For a directory, 1 tells programs such as find that subdirectories are not counted.
-            nlink: u32::from(link != Link::Unlinked),
-            uid: self.users.uid(&status.owner),
-            gid: self.users.gid(&status.group),
+            nlink: u32::from(matches!(link, Link::Current | Link::Superseded)),
+            uid: options.uid.unwrap_or_else(|| self.users.uid(&status.owner)),
+            gid: options.gid.unwrap_or_else(|| self.users.gid(&status.group)),
             rdev: 0,
             blksize: PREFERRED_IO_BYTES,
             flags: 0,
@@ -163,14 +198,14 @@ impl Vfs {
         Attributes { attr, attr_ttl, entry_ttl }
     }
 
-    async fn change(&self, caller: Caller, node: &Node, change: Change) -> Result<()> {
+    pub(super) async fn change(&self, caller: Caller, node: &Node, change: Change) -> Result<()> {
         let modified = change.modified.map(resolve);
         if node.link() == Link::Unlinked {
             change_locally(Arc::make_mut(&mut node.state.lock().entry), change);
         } else {
             let fs = self.client(caller);
             let path = self.locate(&fs, node).await?;
-            match fs.files().change(&path, change.clone()).await.map_err(inode_errno) {
+            match self.files_for_change(caller).change(&path, change.clone()).await.map_err(inode_errno) {
                 // The kernel clears the set-id bits on behalf of any writer. The master clears the bits at the commit.
                 Err(Errno::EPERM)
                     if only_clears_setuid(&change, node.entry().status.mode) && node.state.lock().writers > 0 =>
@@ -185,7 +220,7 @@ impl Vfs {
             }
         }
         if let (Some(dirty), Some(modified)) = (&mut node.state.lock().dirty, modified) {
-            dirty.modified = modified;
+            *dirty = dirty.with_time(modified);
         }
         Ok(())
     }

@@ -3,11 +3,14 @@
 use super::{Attributes, Vfs};
 use crate::error::{Result, errno};
 use crate::handle::Handle;
+use crate::recovery::record::ListingRecord;
+use crate::recovery::{Change, Kind};
 use client::files::{Entry, List};
 use fuser::FileHandle;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
+use tokio::sync::OwnedMutexGuard;
 
 const PAGE_ENTRIES: usize = 256;
 /// The offset of the first entry after `.` and `..`.
@@ -16,13 +19,23 @@ const FIRST_OFFSET: u64 = 2;
 /// The position of a directory handle.
 #[derive(Default)]
 pub(crate) struct Listing {
-    /// The number of entries that the caller has consumed, and the name of the last one.
-    consumed: u64,
-    after: Option<String>,
-    /// The names in the last reply. The next request's offset shows how many of them fitted the caller's buffer.
-    sent: Vec<String>,
-    /// The entries after `sent`. They can be dropped at any time.
+    position: ListingRecord,
+    /// The entries after those that were sent. They can be dropped at any time.
     pub(super) page: Option<Page>,
+}
+
+impl Listing {
+    pub(super) fn at(position: ListingRecord) -> Listing {
+        Listing { position, page: None }
+    }
+}
+
+/// The entries for one reply, and those after them.
+pub(crate) struct Batch {
+    handle: Arc<Handle>,
+    listing: OwnedMutexGuard<Listing>,
+    page: Page,
+    offset: u64,
 }
 
 pub(super) struct Page {
@@ -32,33 +45,35 @@ pub(super) struct Page {
 }
 
 impl Vfs {
-    /// Passes entries from `offset` to `add`, each with the offset of its successor, until `add` reports a full reply.
-    pub async fn readdir(
-        &self,
-        handle: FileHandle,
-        offset: u64,
-        mut add: impl FnMut(u64, &str, &Attributes) -> bool,
-    ) -> Result<()> {
+    pub async fn readdir(&self, handle: FileHandle, offset: u64) -> Result<Batch> {
         let handle = self.handles.get(handle)?;
-        let (directory, mut listing) = (&handle.node, handle.listing.lock().await);
+        let mut listing = handle.listing.clone().lock_owned().await;
+        let page = self.seek(&handle, &mut listing, offset.saturating_sub(FIRST_OFFSET)).await?;
+        Ok(Batch { handle, listing, page, offset })
+    }
+
+    /// Passes the entries to `add`, each with the offset of its successor, until `add` reports a full reply.
+    pub fn fill(&self, batch: Batch, mut add: impl FnMut(u64, &str, &Attributes) -> bool) {
+        let Batch { handle, mut listing, mut page, offset } = batch;
+        let directory = &handle.node;
         let parent = directory.state.lock().parent;
         let parent = self.nodes.get(parent).unwrap_or_else(|_| directory.clone());
         for (next, name, node) in [(1, ".", directory), (FIRST_OFFSET, "..", &parent)] {
             if offset < next && add(next, name, &self.attributes(node)) {
-                return Ok(());
+                return;
             }
         }
         let mut offset = offset.max(FIRST_OFFSET);
-        let mut page = self.seek(&handle, &mut listing, offset - FIRST_OFFSET).await?;
         while let Some(entry) = page.entries.front() {
             let (name, node) =
                 (entry.status.path.file_name(), self.nodes.remember(directory.id, entry.clone(), page.requested));
             offset += 1;
             if add(offset, name, &self.entry_attributes(&node)) {
+                node.state.lock().announced = None;
                 self.nodes.forget(node.id, 1);
                 break;
             }
-            listing.sent.push(name.to_owned());
+            listing.position.sent.push(name.to_owned());
             page.entries.pop_front();
             // Short replies slow the caller down to the pace of eviction.
             if self.nodes.is_full() {
@@ -66,33 +81,33 @@ impl Vfs {
             }
         }
         listing.page = Some(page);
-        Ok(())
+        self.records.write([Change::put(Kind::Listing, handle.id.0, &listing.position)]);
     }
 
     /// Returns the entries from the one at `index`. The page is empty only at the end of the directory.
     async fn seek(&self, handle: &Handle, listing: &mut Listing, index: u64) -> Result<Page> {
-        if index == 0 || index < listing.consumed {
+        if index == 0 || index < listing.position.consumed {
             *listing = Listing::default();
         }
-        for name in std::mem::take(&mut listing.sent) {
-            if listing.consumed == index {
+        for name in std::mem::take(&mut listing.position.sent) {
+            if listing.position.consumed == index {
                 listing.page = None;
                 break;
             }
-            (listing.consumed, listing.after) = (listing.consumed + 1, Some(name));
+            (listing.position.consumed, listing.position.after) = (listing.position.consumed + 1, Some(name));
         }
         // An older page would bring back names that this mount has removed.
         let invalidated = handle.node.state.lock().invalidated;
         let mut page = match listing.page.take().filter(|page| Some(page.requested) > invalidated) {
             Some(page) => page,
-            None => self.page(handle, listing.after.clone()).await?,
+            None => self.page(handle, listing.position.after.clone()).await?,
         };
         loop {
-            while listing.consumed < index
+            while listing.position.consumed < index
                 && let Some(skipped) = page.entries.pop_front()
             {
-                listing.consumed += 1;
-                listing.after = Some(skipped.status.path.file_name().to_owned());
+                listing.position.consumed += 1;
+                listing.position.after = Some(skipped.status.path.file_name().to_owned());
             }
             if !page.entries.is_empty() || page.next.is_none() {
                 return Ok(page);

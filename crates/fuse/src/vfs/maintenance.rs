@@ -1,6 +1,9 @@
 //! Background work for handles that stay open.
 
 use super::Vfs;
+use crate::edit::Editor;
+use crate::handle::Handle;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -9,11 +12,43 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// Idle time after which a handle gives up its buffers, connections and leases.
 const IDLE_FOR: Duration = Duration::from_secs(5);
 const AUTHORIZATIONS_MAX: usize = 8;
+const EARLY_COMMITS_MAX: usize = 8;
+/// An early commit starts this long before its interval ends, so that it is visible by then.
+const EARLY_COMMIT_LEAD: Duration = Duration::from_millis(1500);
+/// Each commit makes the store copy the whole file, so this length adds one more interval between early commits.
+const BYTES_PER_INTERVAL: u64 = 256 << 20;
 
 impl Vfs {
     /// Runs until it is dropped.
-    pub async fn maintain(&self) {
-        tokio::join!(self.trim_idle_handles(), self.authorize_open_files());
+    pub async fn maintain(self: Arc<Vfs>) {
+        tokio::join!(self.trim_idle_handles(), self.authorize_open_files(), self.keep_session(), self.commit_logs());
+    }
+
+    /// Commits new files and appends that stay open, so that other hosts see them.
+    async fn commit_logs(self: &Arc<Vfs>) {
+        let Some(interval) = self.config.commit_interval else { return };
+        let mut commits = JoinSet::new();
+        loop {
+            sleep(INTERVAL).await;
+            while commits.try_join_next().is_some() {}
+            // A commit blocks the file's writers, so none starts while it could only wait.
+            for handle in self.open_nodes(|handle| handle.open.is_writable && handle.check().is_ok()) {
+                if commits.len() < EARLY_COMMITS_MAX && self.is_master_responding() && is_due(&handle, interval) {
+                    commits.spawn(self.clone().commit_early(handle));
+                }
+            }
+        }
+    }
+
+    async fn commit_early(self: Arc<Vfs>, handle: Arc<Handle>) {
+        let mut content = handle.node.content.write().await;
+        let Some(dirty) = handle.node.dirty() else { return };
+        if content.edit.as_ref().is_some_and(|edit| edit.may_commit_early(dirty.length))
+            && Box::pin(Editor::of(&self, &handle, &mut content).try_commit(Duration::ZERO)).await.is_err()
+        {
+            tracing::warn!(path = %handle.node.path(), "cannot commit an open file; its changes stay in the spool");
+            handle.node.state.lock().dirty.iter_mut().for_each(|dirty| dirty.since = Instant::now());
+        }
     }
 
     async fn trim_idle_handles(&self) {
@@ -45,4 +80,16 @@ impl Vfs {
             since = until;
         }
     }
+}
+
+/// Returns whether a file's changes are old enough for an early commit, and if so starts their next interval.
+fn is_due(handle: &Handle, interval: Duration) -> bool {
+    let mut state = handle.node.state.lock();
+    let Some(dirty) = &mut state.dirty else { return false };
+    let intervals = u32::try_from(1 + dirty.length / BYTES_PER_INTERVAL).unwrap_or(u32::MAX);
+    let is_due = dirty.since.elapsed() + EARLY_COMMIT_LEAD.min(interval / 4) >= interval.saturating_mul(intervals);
+    if is_due {
+        dirty.since = Instant::now();
+    }
+    is_due
 }

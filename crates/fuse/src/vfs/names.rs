@@ -1,101 +1,153 @@
 //! Looks up, creates and removes names.
 
-use super::{Attributes, Caller, Vfs, utf8};
+use super::{Actor, Attributes, Vfs, utf8};
 use crate::edit::Editor;
 use crate::error::{Result, errno};
 use crate::handle::Handle;
 use crate::node::{Content, Link, Node};
-use client::files::{Begin, Change, Commit, Condition, Entry};
-use client::{MakeDirectory, Remove, WriteOptions};
+use crate::process::Caller;
+use client::files::{Begin, Change, Commit, Condition, Entry, Lookup};
+use client::{FileSystem, MakeDirectory, Remove, WriteOptions};
 use fuser::{Errno, FileType, INodeNo};
 use std::ffi::OsStr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use types::{Mode, WriteType};
 
 const SETGID: u16 = 0o2000;
 
 impl Vfs {
     pub async fn lookup(&self, caller: Caller, parent: INodeNo, name: &OsStr) -> Result<Attributes> {
-        let path = self.cached_child_path(caller, &*self.nodes.get(parent)?, name).await?;
+        let path = self.cached_child_path(caller, &*self.node(caller, parent).await?, name).await?;
+        let expects_open = !self.config.options.nocto && self.open_predictor.expects_open(caller, &path);
         let requested = Instant::now();
-        let entry = self.client(caller).files().entry(&path).await.map_err(errno);
-        let entry = entry.inspect_err(|_| self.reopens.cancel(caller))?;
-        Ok(self.entry_attributes(&self.nodes.remember(parent, Arc::new(entry), requested)))
+        let entry = self.entry_at(caller, &path, Lookup::default(), expects_open).await.map_err(errno);
+        let entry = Arc::new(entry.inspect_err(|_| self.reopens.cancel(caller))?);
+        let node = self.nodes.remember(parent, entry.clone(), requested);
+        let is_repeated = node.state.lock().opener == Some(caller.pid);
+        let mut attributes = self.entry_attributes(&node);
+        if !entry.status.folder && entry.status.symlink.is_none() {
+            self.open_predictor.note_lookup(caller, is_repeated);
+            // A node with changes does not take the new entry, and a stable one needs no second call anyway.
+            if expects_open && !is_repeated && entry.stable_for.is_zero() && node.dirty().is_none() {
+                (attributes.entry_ttl, node.state.lock().opener) = (Duration::ZERO, Some(caller.pid));
+            }
+        }
+        Ok(attributes)
     }
 
-    pub fn readlink(&self, id: INodeNo) -> Result<String> {
-        self.nodes.get(id)?.entry().status.symlink.clone().ok_or(Errno::EINVAL)
+    pub async fn readlink(&self, caller: Caller, id: INodeNo) -> Result<String> {
+        self.node(caller, id).await?.entry().status.symlink.clone().ok_or(Errno::EINVAL)
     }
 
     pub async fn mkdir(&self, caller: Caller, parent: INodeNo, name: &OsStr, mode: Mode) -> Result<Attributes> {
-        let parent = self.nodes.get(parent)?;
+        let parent = self.node(caller, parent).await?;
         let path = self.child_path(caller, &parent, name).await?;
         let mode = Mode::new(mode.bits() | (parent.entry().status.mode.bits() & SETGID));
         let options = MakeDirectory { recursive: false, allow_exists: false, mode };
-        let entry = self.client(caller).files().make_directory(&path, options).await.map_err(errno)?;
+        let entry = self.files_for_change(caller).make_directory(&path, options).await.map_err(errno)?;
         Ok(self.entry_attributes(&*self.adopt(caller, &parent, entry).await))
     }
 
     pub async fn symlink(&self, caller: Caller, parent: INodeNo, name: &OsStr, target: &OsStr) -> Result<Attributes> {
-        let parent = self.nodes.get(parent)?;
+        let parent = self.node(caller, parent).await?;
         let path = self.child_path(caller, &parent, name).await?;
-        let entry = self.client(caller).files().symlink(&path, utf8(target)?).await.map_err(errno)?;
+        let entry = self.files_for_change(caller).symlink(&path, utf8(target)?).await.map_err(errno)?;
         Ok(self.entry_attributes(&*self.adopt(caller, &parent, entry).await))
     }
 
     pub async fn mknod(&self, caller: Caller, parent: INodeNo, name: &OsStr, mode: Mode) -> Result<Attributes> {
-        Ok(self.entry_attributes(&*self.create_empty(caller, parent, name, mode, None).await?))
+        let (node, fs) = (self.create_placeholder(caller, parent, name, mode).await?, self.client(caller));
+        let mut content = node.content.write().await;
+        let mut editor = Editor::new(self, &fs, Actor::of(caller), &node, &mut content);
+        editor.create();
+        let committed = editor.commit().await;
+        drop(editor);
+        self.release_unused(&node, &mut content);
+        committed.inspect_err(|_| self.nodes.forget(node.id, 1)).map(|()| self.entry_attributes(&node))
     }
 
     /// Serves `unlink` and `rmdir`, which differ in the expected `kind`.
     pub async fn remove(&self, caller: Caller, parent: INodeNo, name: &OsStr, kind: FileType) -> Result<()> {
-        let parent = self.nodes.get(parent)?;
-        let (path, files) = (self.child_path(caller, &parent, name).await?, self.client(caller).files());
-        let entry = files.entry(&path).await.map_err(errno)?;
+        let parent = self.node(caller, parent).await?;
+        self.check_locks_of(caller).await?;
+        let (path, files) = (self.child_path(caller, &parent, name).await?, self.files_for_change(caller));
+        let entry = match files.entry(&path).await.map_err(errno) {
+            // The master knows whether the previous daemon has removed the name.
+            Err(Errno::ENOENT) if caller.is_resent => {
+                files.remove(&path, Remove::default()).await.map_err(errno)?;
+                self.open_nodes(|handle| handle.node.path() == path).iter().for_each(|it| self.mark_unlinked(&it.node));
+                return Ok(());
+            }
+            entry => entry?,
+        };
         if entry.status.folder != (kind == FileType::Directory) {
             return Err(if entry.status.folder { Errno::EISDIR } else { Errno::ENOTDIR });
         }
         Box::pin(self.verify_for_removal(caller, &path)).await?;
-        let node = self.nodes.newest(entry.inode);
-        let mut content = None;
-        if let Some(node) = &node {
-            let content = content.insert(node.content.write().await);
-            if let Some(handle) = self.handles.matching(|handle| handle.node.id == node.id).first() {
-                self.preserve(handle, content).await;
-            }
+        let open = self.open_nodes(|handle| handle.node.inode == entry.inode);
+        let mut contents = Vec::new();
+        for handle in &open {
+            let mut content = handle.node.content.write().await;
+            self.preserve(handle, &mut content).await;
+            contents.push(content);
         }
         let removed = files.remove(&path, Remove::default()).await.map_err(errno);
         parent.invalidate();
-        removed.inspect(|()| node.iter().for_each(|node| mark_unlinked(node)))
+        removed?;
+        let nodes = open.iter().map(|handle| handle.node.clone()).chain(self.nodes.newest(entry.inode));
+        nodes.for_each(|node| self.mark_unlinked(&node));
+        Ok(())
+    }
+
+    /// Returns one matching handle of each node, in the order in which the nodes' contents must be locked.
+    pub(super) fn open_nodes(&self, is_wanted: impl Fn(&Handle) -> bool) -> Vec<Arc<Handle>> {
+        let mut handles = self.handles.matching(is_wanted);
+        handles.sort_by_key(|handle| (handle.node.id.0, !handle.open.is_writable || handle.check().is_err()));
+        handles.dedup_by_key(|handle| handle.node.id);
+        handles
     }
 
     /// Copies an open file to the spool, because its data is about to be deleted.
     pub(super) async fn preserve(&self, handle: &Handle, content: &mut Content) {
-        if !handle.node.entry().status.folder
-            && let Ok(mut editor) = Editor::new(self, &handle.fs, &handle.node, content)
-            && editor.spooled().await.is_err()
-        {
+        if !handle.node.entry().status.folder && Editor::of(self, handle, content).spool_from(0).await.is_err() {
             tracing::warn!(path = %handle.node.path(), "cannot spool an open file before its removal; reads may fail");
         }
     }
 
-    /// Creates an empty file, atomically across clients. Errors: `EEXIST`.
-    pub(super) async fn create_empty(
+    pub(super) fn mark_unlinked(&self, node: &Node) {
+        let mut state = node.state.lock();
+        state.link = Link::Unlinked;
+        self.records.save_node(node, &mut state, []);
+    }
+
+    /// Creates an empty file that exists only on the master, atomically across clients. Errors: `EEXIST`.
+    pub(super) async fn create_placeholder(
         &self,
         caller: Caller,
         parent: INodeNo,
         name: &OsStr,
         mode: Mode,
-        write_type: Option<WriteType>,
     ) -> Result<Arc<Node>> {
-        let parent = self.nodes.get(parent)?;
+        let parent = self.node(caller, parent).await?;
         let path = self.child_path(caller, &parent, name).await?;
-        let write = WriteOptions { write_type, mode, recursive: false, block_bytes: None };
+        let write = WriteOptions { write_type: Some(WriteType::MustCache), mode, recursive: false, block_bytes: None };
         let begin = Begin { write, condition: Condition::Absent, ..Begin::default() };
-        let draft = self.client(caller).files().begin(&path, begin).await.map_err(errno)?;
+        let draft = self.files_for_change(caller).begin(&path, begin).await.map_err(errno)?;
         let entry = Box::pin(draft.commit(Commit::default())).await.map_err(errno)?;
         Ok(self.adopt(caller, &parent, entry).await)
+    }
+
+    /// Removes the name of a new file whose first commit has failed, unless another client has written the file.
+    pub async fn remove_placeholder(&self, fs: &FileSystem, node: &Node) {
+        let file = node.entry().status.file;
+        let Ok(path) = self.locate(fs, node).await else { return };
+        if let Err(error) = fs.files().remove_placeholder(&path, file).await {
+            tracing::warn!(%error, "an empty file remains");
+        }
+        // This finds out whether the name is gone.
+        self.locate(fs, node).await.ok();
+        self.expire_names([node].into_iter()).await;
     }
 
     /// Registers a new entry, and gives it the group that POSIX prescribes if the master permits that.
@@ -103,7 +155,7 @@ impl Vfs {
         let directory = parent.entry();
         let inherits = directory.status.mode.bits() & SETGID != 0;
         let group = if inherits { directory.status.group.clone() } else { self.users.group_name(caller.gid) };
-        if entry.status.group != group {
+        if entry.status.group != group && (inherits || !self.config.options.has_one_user()) {
             let change = Change { group: Some(group), ..Change::default() };
             match self.client(caller).files().change(&entry.status.path, change).await {
                 Ok(changed) => entry = changed,
@@ -112,12 +164,5 @@ impl Vfs {
         }
         parent.invalidate();
         self.nodes.remember(parent.id, Arc::new(entry), Instant::now())
-    }
-}
-
-pub(super) fn mark_unlinked(node: &Node) {
-    let mut state = node.state.lock();
-    if !matches!(state.link, Link::Failed(_)) {
-        state.link = Link::Unlinked;
     }
 }

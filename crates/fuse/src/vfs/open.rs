@@ -1,24 +1,29 @@
 //! `open`, `create` and `release`, and the revalidation that gives close-to-open consistency.
 
 use super::passthrough::Backing;
-use super::{Attributes, Caller, Vfs};
+use super::{Attributes, Vfs};
 use crate::edit::Editor;
 use crate::error::Result;
+use crate::handle::Handle;
 use crate::node::{Content, Link, Node};
-use client::files::Entry;
-use fuser::{Errno, FileHandle, FopenFlags, INodeNo, OpenAccMode, OpenFlags, ReplyOpen};
+use crate::process::Caller;
+use crate::recovery::record::HandleRecord;
+use client::files::{Change, Entry, Time};
+use fuser::{Errno, FileHandle, FopenFlags, INodeNo, InitFlags, OpenAccMode, OpenFlags};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
-use types::{GfsPath, Mode, Right, WriteType};
+use types::{GfsPath, Mode, Right};
 
 /// The open flag with which the kernel loads a program.
 const FMODE_EXEC: i32 = 0x20;
 /// How long after an `ESTALE` a call from the same thread counts as the kernel's retry.
 const REOPEN_WITHIN: Duration = Duration::from_secs(5);
+/// How old a lookup may be for an `open` to count as the same system call. `/proc/self/fd` opens without a lookup.
+const SAME_CALL_WITHIN: Duration = Duration::from_millis(500);
 
 pub(crate) struct Opened {
     pub handle: FileHandle,
@@ -53,50 +58,62 @@ impl Reopens {
 }
 
 impl Vfs {
-    /// Opens a file. `reply` is needed to register a backing file.
-    pub async fn open(&self, caller: Caller, id: INodeNo, flags: OpenFlags, reply: &ReplyOpen) -> Result<Opened> {
-        let node = self.nodes.get(id)?;
+    pub async fn open(&self, caller: Caller, id: INodeNo, flags: OpenFlags) -> Result<Opened> {
+        self.close_duplicate(caller).await;
+        // The kernel's retry after `ESTALE` is a lookup, which restores a node of the previous daemon.
+        let node = self.nodes.get(id).inspect_err(|_| self.reopens.cancel(caller))?;
         let truncates = flags.0 & libc::O_TRUNC != 0;
         let right = match flags.acc_mode() {
             OpenAccMode::O_RDONLY if !truncates => Right::READ,
             OpenAccMode::O_WRONLY => Right::WRITE,
             OpenAccMode::O_RDONLY | OpenAccMode::O_RDWR => Right::READ.and(Right::WRITE),
         };
-        let (options, is_writable) = (&self.config.options, right != Right::READ);
-        if is_writable || !options.nocto || node.state.lock().valid_for(options.attr_timeout).is_zero() {
+        let is_writable = right != Right::READ;
+        if is_writable || !self.is_fresh_for_reading(caller, &node) {
             self.revalidate(caller, &node, right).await?;
         }
         if !node.entry().status.completed {
             return Err(Errno::EBUSY);
         }
-        let mut preread = None;
         if !is_writable {
-            preread = Box::pin(self.verify_for_reading(caller, &node)).await?;
-            self.opened_versions.record(caller, &node.entry());
-        } else if !truncates {
+            return self.open_for_reading(caller, node, flags).await;
+        }
+        if !truncates {
             Box::pin(self.verify_for_writing(caller, &node)).await?;
-        }
-        let fs = self.client(caller);
-        if !is_writable && !options.passthrough {
-            let handle = self.handles.open(node, fs, false);
-            *handle.preread.lock() = preread;
-            handle.is_program.store(flags.0 & FMODE_EXEC != 0, Relaxed);
-            return Ok(self.opened(handle.id, FopenFlags::FOPEN_NOFLUSH));
-        }
-        // For O_RDONLY | O_TRUNC, the kernel checks for a running program only after the truncation.
-        if truncates && flags.acc_mode() == OpenAccMode::O_RDONLY && self.is_running(id) {
+        } else if flags.acc_mode() == OpenAccMode::O_RDONLY && self.is_running(id) {
+            // For O_RDONLY | O_TRUNC, the kernel checks for a running program only after the truncation.
             return Err(Errno::ETXTBSY);
         }
         let mut content = node.content.write().await;
-        if truncates {
-            Editor::new(self, &fs, &node, &mut content)?.truncate(0).await?;
+        // Lock files are opened with O_TRUNC all the time. Committing an empty file again would change only its time.
+        let stays_empty = truncates && node.state.lock().length() == 0 && node.dirty().is_none();
+        if stays_empty {
+            let touch = Change { modified: Some(Time::Now), ..Change::default() };
+            Box::pin(self.change(caller, &node, touch)).await.ok();
         }
-        if is_writable {
-            return Ok(self.opened(self.handles.open(node.clone(), fs, true).id, FopenFlags::empty()));
+        let handle = self.add_handle(caller, node.clone(), flags, true);
+        if truncates && !stays_empty {
+            let mut editor = Editor::of(self, &handle, &mut content);
+            editor.add_process(handle.open.process);
+            editor.empty();
         }
-        let backing = Box::pin(self.backing(&fs, &node, &mut content.passthrough, reply)).await;
-        let (handle, flags) = (self.handles.open(node.clone(), fs, false).id, FopenFlags::FOPEN_NOFLUSH);
-        Ok(if backing.is_some() { Opened { handle, flags, backing } } else { self.opened(handle, flags) })
+        Ok(self.opened(&handle, flags))
+    }
+
+    async fn open_for_reading(&self, caller: Caller, node: Arc<Node>, flags: OpenFlags) -> Result<Opened> {
+        let preread = Box::pin(self.verify_for_reading(caller, &node)).await?;
+        let entry = node.entry();
+        self.opened_versions.record(caller, &entry);
+        self.open_predictor.note_open(caller, &entry.status.path);
+        if !self.config.options.passthrough {
+            let handle = self.add_handle(caller, node, flags, false);
+            *handle.preread.lock() = preread;
+            return Ok(self.opened(&handle, flags));
+        }
+        let mut content = node.content.write().await;
+        let backing = Box::pin(self.backing(&self.client(caller), &node, &mut content.passthrough)).await;
+        let opened = self.opened(&self.add_handle(caller, node.clone(), flags, false), flags);
+        Ok(if backing.is_some() { Opened { flags: FopenFlags::FOPEN_NOFLUSH, backing, ..opened } } else { opened })
     }
 
     /// Claims the name with an empty file that exists only on the master. The first commit uploads it.
@@ -107,57 +124,69 @@ impl Vfs {
         mode: Mode,
         flags: OpenFlags,
     ) -> Result<(Attributes, Opened)> {
-        let is_exclusive = flags.0 & libc::O_EXCL != 0;
+        self.close_duplicate(caller).await;
         let requested = Instant::now();
-        let node = match self.create_empty(caller, parent, name, mode, Some(WriteType::MustCache)).await {
+        let node = match self.create_placeholder(caller, parent, name, mode).await {
             // Another client was faster. The kernel's retry checks the permissions of that file and opens it.
-            Err(Errno::EEXIST) if !is_exclusive => {
-                self.reopens.expect(
-                    caller,
-                    self.cached_child_path(caller, &*self.nodes.get(parent)?, name).await?,
-                    requested,
-                );
+            Err(Errno::EEXIST) if flags.0 & libc::O_EXCL == 0 => {
+                let path = self.cached_child_path(caller, &*self.node(caller, parent).await?, name).await?;
+                self.reopens.expect(caller, path, requested);
                 return Err(Errno::ESTALE);
             }
             created => created?,
         };
-        let (fs, mut content) = (self.client(caller), node.content.write().await);
-        let mut editor = Editor::new(self, &fs, &node, &mut content)?;
-        if flags.0 & libc::O_TRUNC != 0 && !is_exclusive {
-            editor.truncate(0).await?;
-        } else {
-            editor.mark_dirty(0);
-        }
-        let handle = self.handles.open(node.clone(), fs, true).id;
-        Ok((self.entry_attributes(&node), self.opened(handle, FopenFlags::empty())))
+        let mut content = node.content.write().await;
+        let handle = self.add_handle(caller, node.clone(), flags, true);
+        let mut editor = Editor::of(self, &handle, &mut content);
+        editor.add_process(handle.open.process);
+        editor.create();
+        drop(editor);
+        Ok((self.entry_attributes(&node), self.opened(&handle, flags)))
     }
 
     pub async fn opendir(&self, caller: Caller, id: INodeNo) -> Result<Opened> {
-        let node = self.nodes.get(id)?;
+        self.close_duplicate(caller).await;
+        let node = self.node(caller, id).await?;
         self.directory_path(caller, &node).await?;
-        let handle = self.handles.open(node, self.client(caller), false).id;
+        let handle = self.add_handle(caller, node, OpenFlags(libc::O_RDONLY), false).id;
         Ok(Opened { handle, flags: FopenFlags::empty(), backing: None })
     }
 
-    /// Closes a handle. Changes made through a memory mapping after `close` are committed here.
-    pub async fn release(&self, id: FileHandle) -> Result<()> {
+    /// Closes a handle and releases its locks. Changes made through a memory mapping after `close` are committed here.
+    pub async fn release(self: Arc<Vfs>, id: FileHandle) -> Result<()> {
         let handle = self.handles.get(id)?;
         let node = &handle.node;
-        if !handle.is_writable {
-            self.handles.close(&handle);
+        self.note_use(&handle);
+        let mut outcome = self.unlock_all(node, |holder| holder.handle == id.0).await;
+        if !handle.open.is_writable {
+            self.handles.close(&handle, &self.records);
             if node.state.lock().handles == 0 {
-                release_unused(node, &mut *node.content.write().await);
+                self.release_unused(node, &mut *node.content.write().await);
             }
-            return Ok(());
+            return outcome;
         }
         let mut content = node.content.write().await;
         // The kernel sends `release` some time after `close`. If there is another writer by then, the changes may be
         // its unfinished work.
-        let is_last = node.state.lock().writers == 1 && node.dirty().is_some();
-        let committed = if is_last { self.commit_as_writer(node, &mut content).await } else { Ok(()) };
-        self.handles.close(&handle);
-        release_unused(node, &mut content);
-        committed
+        if node.dirty().is_some() && self.handles.writers(node).iter().all(|writer| writer.id == id) {
+            outcome = outcome.and(Editor::of(&self, &handle, &mut content).commit().await);
+        }
+        self.handles.close(&handle, &self.records);
+        self.release_unused(node, &mut content);
+        outcome
+    }
+
+    /// Frees the spool space and the backing file, unless the remaining handles need them.
+    pub(super) fn release_unused(&self, node: &Node, content: &mut Content) {
+        let mut state = node.state.lock();
+        let is_closed = state.handles == 0;
+        if is_closed {
+            (state.dirty, state.backing_id, content.passthrough.backing) = (None, None, None);
+        }
+        if is_closed || (state.writers == 0 && state.dirty.is_none() && state.link != Link::Unlinked) {
+            // The next daemon ignores the record of an edit without changes whose copy is gone.
+            content.edit = None;
+        }
     }
 
     /// Checks the permission `right`, and that the kernel's inode is still the file at its path. Errors: `ESTALE`.
@@ -166,7 +195,7 @@ impl Vfs {
             return Ok(());
         }
         let (is_retry, known, requested) = (self.reopens.take(caller, node), node.entry(), Instant::now());
-        let is_current = match self.fetch(caller, node, right).await {
+        let is_current = match self.fetch(caller, node, right, true).await {
             Ok(entry) => node.update(&entry, requested) && permissions(&entry) == permissions(&known),
             Err(Errno::ESTALE) => false,
             Err(errno) => return Err(errno),
@@ -178,31 +207,80 @@ impl Vfs {
         Err(Errno::ESTALE)
     }
 
-    fn is_running(&self, id: INodeNo) -> bool {
-        !self.handles.matching(|handle| handle.node.id == id && handle.is_program.load(Relaxed)).is_empty()
+    /// Returns whether an `open` for reading may rely on the metadata that the node has.
+    fn is_fresh_for_reading(&self, caller: Caller, node: &Node) -> bool {
+        let (options, mut state) = (&self.config.options, node.state.lock());
+        let is_same_call = state.opener.take_if(|opener| *opener == caller.pid).is_some();
+        let cached_for = options.attr_timeout(&state.entry);
+        if options.nocto && !state.valid_for(cached_for).is_zero() {
+            return true;
+        }
+        let trusted_for = if is_same_call { SAME_CALL_WITHIN } else { state.entry.stable_for.min(cached_for) };
+        let status = &state.entry.status;
+        let read_bits = if status.owner == self.fs.config().user { 0o400 } else { 0o444 };
+        let is_permitted = options.default_permissions || status.mode.bits() & read_bits == read_bits;
+        is_permitted && !state.valid_for(trusted_for).is_zero()
     }
 
-    fn opened(&self, handle: FileHandle, flags: FopenFlags) -> Opened {
-        let direct_io = self.config.options.direct_io;
-        let caching = if direct_io { FopenFlags::FOPEN_DIRECT_IO } else { FopenFlags::FOPEN_KEEP_CACHE };
-        Opened { handle, flags: flags | caching, backing: None }
+    /// Closes the handle that the previous daemon opened for this request, but could not report.
+    async fn close_duplicate(&self, caller: Caller) {
+        if caller.is_resent
+            && let Ok(handle) = self.handles.get(FileHandle(caller.request))
+        {
+            let mut content = handle.node.content.write().await;
+            self.handles.close(&handle, &self.records);
+            self.release_unused(&handle.node, &mut content);
+        }
+    }
+
+    fn add_handle(&self, caller: Caller, node: Arc<Node>, flags: OpenFlags, is_writable: bool) -> Arc<Handle> {
+        let gids = self.gids(caller);
+        let open = HandleRecord {
+            node: node.id.0,
+            uid: caller.uid,
+            process: if is_writable { self.processes.status(caller).process } else { 0 },
+            process_group: caller.process_group(),
+            is_writable,
+            is_program: flags.0 & FMODE_EXEC != 0,
+            overwrites: flags.0 & libc::O_TRUNC != 0 && flags.0 & libc::O_EXCL == 0,
+            failure: None,
+            gids,
+        };
+        self.handles.open(FileHandle(caller.request), node, self.client_of(caller.uid, &open.gids), open, &self.records)
+    }
+
+    fn is_running(&self, id: INodeNo) -> bool {
+        !self.handles.matching(|handle| handle.node.id == id && handle.open.is_program).is_empty()
+    }
+
+    fn opened(&self, handle: &Handle, open_flags: OpenFlags) -> Opened {
+        let (options, state) = (&self.config.options, handle.node.state.lock());
+        // The file has grown, or the kernel has its attributes from the previous daemon.
+        if state.announced != Some(state.entry.status.file) {
+            self.kernel.invalidate_attributes(handle.node.id);
+        }
+        // Only the daemon knows where an append belongs, and the page cache would split it at page boundaries.
+        let may_map = open_flags.acc_mode() == OpenAccMode::O_RDWR;
+        let appends = handle.open.is_writable
+            && open_flags.0 & libc::O_APPEND != 0
+            && (!may_map || self.kernel.offers(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP));
+        let mut flags = FopenFlags::empty();
+        flags.set(FopenFlags::FOPEN_DIRECT_IO, options.direct_io || appends);
+        flags.set(FopenFlags::FOPEN_KEEP_CACHE, !state.has_stale_pages);
+        // Closing any descriptor releases a process's `fcntl` locks. On a read-only mount, `release` has to do.
+        flags.set(FopenFlags::FOPEN_NOFLUSH, !handle.open.is_writable && (options.read_only || options.local_lock));
+        handle.drops_pages.store(state.has_stale_pages, Relaxed);
+        Opened { handle: handle.id, flags, backing: None }
+    }
+
+    /// Notes that the kernel has finished opening a handle.
+    pub(super) fn note_use(&self, handle: &Handle) {
+        if handle.drops_pages.load(Relaxed) && handle.drops_pages.swap(false, Relaxed) {
+            handle.node.state.lock().has_stale_pages = false;
+        }
     }
 }
 
 fn permissions(entry: &Entry) -> (Mode, &str, &str) {
     (entry.status.mode, &entry.status.owner, &entry.status.group)
-}
-
-/// Frees the spool space and the backing file, unless the remaining handles need them.
-pub(super) fn release_unused(node: &Node, content: &mut Content) {
-    let state = node.state.lock();
-    let is_closed = state.handles == 0;
-    let is_committed = state.writers == 0 && state.dirty.is_none() && state.link != Link::Unlinked;
-    drop(state);
-    if is_closed || is_committed {
-        content.edit = None;
-    }
-    if is_closed {
-        content.passthrough.backing = None;
-    }
 }

@@ -4,9 +4,10 @@
 //! The mount sees only separate calls, so it remembers which version each process opened, and checks that one in the
 //! store before the same process removes the name.
 
+use super::Vfs;
 use super::attributes::now;
-use super::{Caller, Vfs};
 use crate::error::Result;
+use crate::process::Caller;
 use client::files::Entry;
 use fuser::Errno;
 use parking_lot::Mutex;

@@ -3,10 +3,12 @@
 //! The kernel names inodes, but the master changes paths. Another client may have renamed a node and reused its path,
 //! so every change first asks the master where the inode is.
 
-use super::{Caller, Vfs, utf8};
+use super::{Vfs, utf8};
 use crate::error::{Result, errno, inode_errno};
-use crate::node::Node;
+use crate::node::{Link, Node};
+use crate::process::Caller;
 use client::FileSystem;
+use client::files::{Entry, Reason};
 use fuser::{Errno, INodeNo};
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -23,17 +25,38 @@ impl Vfs {
 
     /// Refreshes a node and returns its current path. Errors: `ESTALE` if it was removed or has left the mount.
     pub async fn locate(&self, fs: &FileSystem, node: &Node) -> Result<GfsPath> {
-        let known = self.settled_path(node).await;
+        Ok(self.locate_entry(fs, node).await?.status.path.clone())
+    }
+
+    /// Like [`Vfs::locate`], but returns the inode's current entry, which may be of another generation than the node.
+    pub async fn locate_entry(&self, fs: &FileSystem, node: &Node) -> Result<Arc<Entry>> {
+        self.settled_path(node).await;
         if node.id == INodeNo::ROOT {
-            return Ok(known);
+            return Ok(node.entry());
         }
         let requested = Instant::now();
-        let entry = Arc::new(fs.files().entry_by_inode(node.inode).await.map_err(inode_errno)?);
+        let entry = match fs.files().entry_by_inode(node.inode).await {
+            Ok(entry) => Arc::new(entry),
+            Err(error) => {
+                if error.reason() == Reason::NotFound {
+                    self.mark_removed(node);
+                }
+                return Err(inode_errno(error));
+            }
+        };
         if entry.status.created != node.created || !entry.status.path.is_within(&self.config.root) {
             return Err(Errno::ESTALE);
         }
         node.update(&entry, requested);
-        Ok(entry.status.path.clone())
+        Ok(entry)
+    }
+
+    /// Records that another client has removed the file.
+    pub(super) fn mark_removed(&self, node: &Node) {
+        let mut state = node.state.lock();
+        if state.link != Link::Unlinked {
+            state.link = Link::Removed;
+        }
     }
 
     /// Returns the verified path of a directory.
@@ -52,7 +75,8 @@ impl Vfs {
 
     /// Like [`Vfs::child_path`], but trusts the parent's path for the entry timeout.
     pub(super) async fn cached_child_path(&self, caller: Caller, parent: &Node, name: &OsStr) -> Result<GfsPath> {
-        let is_recent = parent.state.lock().fetched.elapsed() < self.config.options.entry_timeout;
+        let timeout = self.config.options.entry_timeout(&parent.entry());
+        let is_recent = parent.state.lock().fetched.elapsed() < timeout;
         if is_recent {
             join(&self.settled_path(parent).await, name)
         } else {

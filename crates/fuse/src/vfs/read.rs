@@ -2,13 +2,15 @@
 
 use super::Vfs;
 use crate::budget::{CHUNK_BYTES, Reservation, length_of, to_usize};
+use crate::edit::Editor;
 use crate::error::{Result, inode_errno};
 use crate::handle::Handle;
-use crate::node::{Content, Link, Node};
+use crate::node::{Content, Node};
 use bytes::Bytes;
 use client::Reader;
+use client::files::Entry;
 use client::read_ahead::{StreamPolicy, StreamReadAhead};
-use fuser::{Errno, FileHandle};
+use fuser::FileHandle;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,36 +31,44 @@ impl Vfs {
     /// Returns the data in parts, with the reservation that covers it.
     pub async fn read(&self, handle: FileHandle, offset: u64, size: u64) -> Result<(Vec<Bytes>, Reservation)> {
         let handle = self.handles.get(handle)?;
-        let content = self.readable(&handle.node).await?;
-        let length = size.min(handle.node.state.lock().length().saturating_sub(offset));
-        let memory = self.budget.reads.reserve(length).await;
-        let parts = match content.spooled() {
-            _ if length == 0 => Vec::new(),
-            Some(copy) => vec![copy.read(offset, length)?],
-            None => self.read_committed(&handle, offset..offset + length).await?,
+        self.note_use(&handle);
+        self.check_file_locks(&handle).await?;
+        let content = self.readable(&handle.node, offset..offset + size).await?;
+        let (entry, length) = {
+            let state = handle.node.state.lock();
+            (state.entry.clone(), state.length())
         };
-        self.metrics.read_bytes.inc_by(length);
+        let end = length.clamp(offset, offset + size);
+        let memory = self.budget.reads.reserve(end - offset).await;
+        let edit = content.edit.as_ref().filter(|edit| edit.is_based_on(&entry));
+        let committed_end = edit.map_or(end, |edit| edit.start.clamp(offset, end));
+        let mut parts = Vec::new();
+        if offset < committed_end {
+            parts = self.read_committed(&handle, &entry, offset..committed_end).await?;
+        }
+        if let Some(edit) = edit {
+            parts.extend(edit.read(committed_end..end)?);
+        }
+        self.metrics.read_bytes.inc_by(end - offset);
         Ok((parts, memory))
     }
 
     /// Locks the content for reading. Data that exists only in a stream has to be committed first.
-    async fn readable<'a>(&self, node: &'a Node) -> Result<RwLockReadGuard<'a, Content>> {
+    async fn readable<'a>(&self, node: &'a Node, range: Range<u64>) -> Result<RwLockReadGuard<'a, Content>> {
         let content = node.content.read().await;
-        node.check()?;
-        if content.spooled().is_some() || node.dirty().is_none_or(|dirty| dirty.length == 0) {
+        if !content.edit.as_ref().is_some_and(|edit| edit.is_unreadable(&range)) {
             return Ok(content);
         }
         drop(content);
         let mut content = node.content.write().await;
-        if node.link() == Link::Unlinked {
-            return Err(Errno::ESTALE);
+        if let Some(writer) = self.handles.writers(node).pop() {
+            Box::pin(Editor::of(self, &writer, &mut content).end_stream()).await?;
         }
-        self.commit_as_writer(node, &mut content).await?;
         Ok(content.downgrade())
     }
 
-    async fn read_committed(&self, handle: &Handle, range: Range<u64>) -> Result<Vec<Bytes>> {
-        let (entry, started) = (handle.node.entry(), Instant::now());
+    async fn read_committed(&self, handle: &Handle, entry: &Entry, range: Range<u64>) -> Result<Vec<Bytes>> {
+        let started = Instant::now();
         if let Some(data) = take_preread(handle, entry.status.file, &range) {
             return Ok(vec![data]);
         }

@@ -3,10 +3,11 @@
 //! If a later read found the change, it could only fail, because the kernel and the program have seen the old length by
 //! then. A failed `open` makes the kernel look the file up again.
 
-use super::{Caller, Vfs};
+use super::Vfs;
 use crate::budget::Reservation;
 use crate::error::Result;
 use crate::node::Node;
+use crate::process::Caller;
 use bytes::Bytes;
 use client::Freshness;
 use client::files::{Entry, Lookup};

@@ -1,44 +1,59 @@
-//! `write`, `flush`, `fsync` and `truncate`.
+//! `write`, `fallocate`, `truncate`, `flush` and `fsync`.
 
-use super::open::release_unused;
-use super::{Caller, Vfs};
+use super::cache::INVALIDATION_WAIT;
+use super::{Actor, Vfs};
 use crate::budget::length_of;
 use crate::edit::Editor;
 use crate::error::Result;
+use crate::handle::Handle;
 use crate::node::{Content, Node};
-use fuser::FileHandle;
+use crate::process::Caller;
+use fuser::{Errno, FileHandle};
+use std::sync::Arc;
+use tokio::time::timeout;
 use types::Right;
 
 impl Vfs {
-    pub async fn write(&self, handle: FileHandle, offset: u64, data: &[u8]) -> Result<()> {
+    /// Writes at `offset`, or appends if there is none.
+    pub async fn write(&self, caller: Caller, handle: FileHandle, offset: Option<u64>, data: &[u8]) -> Result<()> {
         let handle = self.handles.get(handle)?;
-        let mut content = handle.node.content.write().await;
-        Editor::new(self, &handle.fs, &handle.node, &mut content)?.write(offset, data).await?;
-        self.metrics.written_bytes.inc_by(length_of(data));
-        Ok(())
+        let written = async {
+            self.check_file_locks(&handle).await?;
+            let mut content = handle.node.content.write().await;
+            let mut editor = self.editor(caller, &handle, &mut content)?;
+            match offset {
+                Some(offset) => editor.write(offset, data).await,
+                None => editor.append(caller, data).await,
+            }
+        };
+        let written = written.await;
+        match written {
+            Ok(()) => drop(self.metrics.written_bytes.inc_by(length_of(data))),
+            // The kernel has put the refused bytes into its cache already.
+            Err(_) => drop(timeout(INVALIDATION_WAIT, self.discard_pages(&handle.node)).await),
+        }
+        written
     }
 
-    /// Commits the file when a writer closes a descriptor.
-    pub async fn flush(&self, handle: FileHandle) -> Result<()> {
+    /// Extends the file to `length`. An object store has no space to reserve.
+    pub async fn fallocate(&self, caller: Caller, handle: FileHandle, length: u64) -> Result<()> {
         let handle = self.handles.get(handle)?;
-        if !handle.is_writable {
+        let mut content = handle.node.content.write().await;
+        if length <= handle.node.state.lock().length() {
             return Ok(());
         }
-        let mut content = handle.node.content.write().await;
-        Editor::new(self, &handle.fs, &handle.node, &mut content)?.commit().await
+        self.truncate(caller, &handle, &mut content, length).await
     }
 
-    pub async fn fsync(&self, handle: FileHandle) -> Result<()> {
-        let node = &self.handles.get(handle)?.node;
-        self.commit_as_writer(node, &mut *node.content.write().await).await
-    }
-
-    /// Commits the file as one of its writers, for a caller who may only be a reader.
-    pub(super) async fn commit_as_writer(&self, node: &Node, content: &mut Content) -> Result<()> {
-        match self.handles.matching(|handle| handle.is_writable && handle.node.id == node.id).first() {
-            Some(writer) => Editor::new(self, &writer.fs, node, content)?.commit().await,
-            None => node.check(),
-        }
+    pub(super) async fn truncate(
+        &self,
+        caller: Caller,
+        handle: &Handle,
+        content: &mut Content,
+        length: u64,
+    ) -> Result<()> {
+        self.check_file_locks(handle).await?;
+        self.editor(caller, handle, content)?.truncate(length).await
     }
 
     /// Truncates and commits, because no `close` will follow.
@@ -51,12 +66,65 @@ impl Vfs {
     ) -> Result<()> {
         self.revalidate(caller, node, Right::WRITE).await?;
         let fs = self.client(caller);
-        let mut editor = Editor::new(self, &fs, node, content)?;
+        let mut editor = Editor::new(self, &fs, Actor::of(caller), node, content);
         let done = match editor.truncate(length).await {
             Ok(()) => editor.commit().await,
             failed => failed,
         };
-        release_unused(node, content);
+        drop(editor);
+        self.release_unused(node, content);
         done
+    }
+
+    /// Serves the `close` of a descriptor: commits what the process has written, and releases its `fcntl` locks.
+    pub async fn flush(self: Arc<Vfs>, caller: Caller, handle: FileHandle, lock_owner: u64) -> Result<()> {
+        let handle = self.handles.get(handle)?;
+        if handle.open.is_writable && handle.node.dirty().is_some() && handle.check().is_ok() {
+            let (process, mut content) = (self.processes.status(caller).process, handle.node.content.write().await);
+            if content.edit.as_ref().is_some_and(|edit| edit.was_changed_by(process)) {
+                // The handle keeps the error.
+                Editor::of(&self, &handle, &mut content).commit().await.ok();
+            }
+        }
+        let unlocked = self.unlock_all(&handle.node, |holder| !holder.is_flock && holder.owner == lock_owner).await;
+        handle.check().and(unlocked)
+    }
+
+    pub async fn fsync(&self, handle: FileHandle) -> Result<()> {
+        let handle = self.handles.get(handle)?;
+        let mut content = handle.node.content.write().await;
+        handle.check()?;
+        match handle.open.is_writable {
+            true => Editor::of(self, &handle, &mut content).commit().await,
+            false => self.commit_as_writer(&handle.node, &mut content).await,
+        }
+    }
+
+    /// Commits the file as one of its writers, for a caller who may only be a reader.
+    async fn commit_as_writer(&self, node: &Node, content: &mut Content) -> Result<()> {
+        let Some(writer) = self.handles.writers(node).pop() else { return Ok(()) };
+        Editor::of(self, &writer, content).commit().await
+    }
+
+    /// Makes every handle whose changes are lost report that.
+    pub fn fail_writers(&self, node: &Node, errno: Errno) {
+        self.handles.writers(node).iter().for_each(|writer| writer.fail(errno, &self.records));
+    }
+
+    /// Returns an editor for a change that the caller makes through a handle.
+    fn editor<'a>(&'a self, caller: Caller, handle: &'a Handle, content: &'a mut Content) -> Result<Editor<'a>> {
+        handle.check()?;
+        let mut editor = Editor::of(self, handle, content);
+        editor.add_process(handle.open.process);
+        if caller.pid == 0 {
+            // The kernel writes the pages of a mapping through any handle.
+            self.handles.writers(&handle.node).iter().for_each(|writer| editor.add_process(writer.open.process));
+        } else {
+            editor.add_process(self.processes.status(caller).process);
+        }
+        if handle.open.overwrites {
+            editor.overwrite();
+        }
+        Ok(editor)
     }
 }

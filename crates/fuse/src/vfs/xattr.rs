@@ -1,12 +1,15 @@
 //! Extended attributes. Only the `user.` namespace is supported, which also hides GooseFS's own attributes.
 
-use super::{Caller, Vfs, utf8};
+use super::{Vfs, utf8};
+use crate::daemon::CONTROL_VARIABLE;
 use crate::error::{Result, inode_errno};
-use crate::mount_table::DAEMON_XATTR;
+use crate::mount_table::{DAEMON_XATTR, SUPERVISOR_XATTR};
 use crate::node::Link;
+use crate::process::Caller;
 use client::files::XattrMode;
 use fuser::{Errno, INodeNo};
 use std::ffi::OsStr;
+use std::os::unix::process::parent_id;
 
 const NAMESPACE: &str = "user.";
 
@@ -15,14 +18,18 @@ impl Vfs {
         if id == INodeNo::ROOT && name == DAEMON_XATTR {
             return Ok(format!("{} {}", std::process::id(), self.config.root).into_bytes());
         }
-        let (name, node) = (supported(name)?, self.nodes.get(id)?);
+        if id == INodeNo::ROOT && name == SUPERVISOR_XATTR {
+            let control = std::env::var(CONTROL_VARIABLE).ok().filter(|_| parent_id() == self.supervisor_pid);
+            return Ok(format!("{} {}", self.supervisor_pid, control.ok_or(Errno::NO_XATTR)?).into_bytes());
+        }
+        let (name, node) = (supported(name)?, self.node(caller, id).await?);
         self.refresh(caller, &node).await?;
         node.entry().status.xattr.get(name).cloned().ok_or(Errno::NO_XATTR)
     }
 
     /// Returns the names, each terminated by NUL.
     pub async fn listxattr(&self, caller: Caller, id: INodeNo) -> Result<Vec<u8>> {
-        let node = self.nodes.get(id)?;
+        let node = self.node(caller, id).await?;
         self.refresh(caller, &node).await?;
         let entry = node.entry();
         let names = entry.status.xattr.keys().filter(|name| name.starts_with(NAMESPACE) && !name.contains('\0'));
@@ -37,13 +44,13 @@ impl Vfs {
         name: &OsStr,
         value: Option<(&[u8], XattrMode)>,
     ) -> Result<()> {
-        let (name, node) = (supported(name)?, self.nodes.get(id)?);
+        let (name, node) = (supported(name)?, self.node(caller, id).await?);
         let _content = node.content.write().await;
         if node.link() != Link::Current {
             return Err(Errno::ESTALE);
         }
         let fs = self.client(caller);
-        let (path, files) = (self.locate(&fs, &node).await?, fs.files());
+        let (path, files) = (self.locate(&fs, &node).await?, self.files_for_change(caller));
         let changed = match value {
             Some((value, mode)) => files.set_xattr(&path, name, value, mode).await,
             None => files.remove_xattr(&path, name).await,

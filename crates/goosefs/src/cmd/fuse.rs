@@ -1,7 +1,7 @@
 //! `goosefs fuse`
 
+mod background;
 mod config;
-mod daemon;
 mod mount;
 
 use super::CommandResult;
@@ -31,6 +31,13 @@ pub enum Command {
         #[arg(value_name = "MOUNTPOINT")]
         mount_point: PathBuf,
     },
+    /// Replace a mount's daemon by one that runs this binary; applications see no error
+    #[command(after_help = "Example:\n  goosefs fuse restart /mnt/data")]
+    Restart {
+        /// The mounted local directory
+        #[arg(value_name = "MOUNTPOINT")]
+        mount_point: PathBuf,
+    },
     /// List the mounts on this host
     #[command(after_help = "Example:\n  goosefs fuse stat")]
     Stat {
@@ -47,6 +54,9 @@ impl Command {
             Command::Umount { force: true, mount_point, .. } => Mounted::at(&mount_point)?.force_unmount()?,
             Command::Umount { mount_point, .. } => {
                 Mounted::at(&mount_point)?.unmount(settings.duration(UMOUNT_TIMEOUT)?)?
+            }
+            Command::Restart { mount_point } => {
+                Mounted::at(&mount_point)?.restart(&background::program()?, settings.duration(UMOUNT_TIMEOUT)?)?
             }
             Command::Stat { json } => stat(json)?,
         }
@@ -65,11 +75,11 @@ fn stat(json: bool) -> anyhow::Result<()> {
             Daemon::Unknown => ("unknown", None, None),
         };
         if json {
-            writeln!(
-                out,
-                "{}",
-                serde_json::json!({"pid": pid, "mountPoint": mount_point, "path": path, "state": state})
-            )?;
+            let supervisor = pid.and_then(|_| mounted.supervisor());
+            let row = serde_json::json!({
+                "pid": pid, "supervisorPid": supervisor, "mountPoint": mount_point, "path": path, "state": state,
+            });
+            writeln!(out, "{row}")?;
         } else {
             let [pid, path] = [pid.map(|pid| pid.to_string()), path].map(|cell| cell.unwrap_or_else(|| "-".into()));
             rows.push(vec![pid, mount_point, path, state.into()]);

@@ -54,7 +54,7 @@ where
 
 /// Raises the soft limit on open files to the hard limit. Servers keep a descriptor for each open block and connection,
 /// and the default soft limit is only about a thousand.
-fn raise_open_file_limit() {
+pub fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     if let Err(error) = setrlimit(Resource::Nofile, raised) {

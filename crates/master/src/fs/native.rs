@@ -3,8 +3,8 @@
 use super::{FileSystem, Freshness, MutationKind};
 use crate::error::Error;
 use meta::{
-    BeginGeneration, Caller, Completion, Done, Headers, NativeOp, NewTime, Op, SessionId, SessionOp, SetAttribute, SetXattr, Status,
-    SystemDirectory, XattrMode,
+    BeginGeneration, Caller, Completion, Done, Headers, NativeOp, NewTime, Op, SessionId, SessionOp, SetAttribute,
+    SetXattr, Status, SystemDirectory, XattrMode,
 };
 use types::{ContainerId, GfsPath, InodeId, OperationId, Principal};
 

@@ -6,21 +6,26 @@ use std::path::PathBuf;
 use types::GfsPath;
 
 const MEMORY: &str = "goosefs.fuse.memory.budget";
+const SESSION_TIMEOUT: &str = "goosefs.fuse.session.timeout";
 const TIMEOUT: &str = "goosefs.fuse.request.timeout";
 
 pub fn build(settings: &Settings, mount_point: PathBuf, root: GfsPath, options: Options) -> Result<Config, Error> {
-    let too_small = |key: &str, minimum: &str| Error::BadValue {
+    let bad_value = |key: &str, expected: String| Error::BadValue {
         key: key.to_owned(),
         value: settings.shown_text(key),
         from: settings.source(key),
-        expected: format!("at least {minimum}"),
+        expected,
     };
     let (memory_bytes, timeout) = (settings.bytes(MEMORY), settings.duration(TIMEOUT)?);
     if memory_bytes < Config::MEMORY_BYTES_MIN {
-        return Err(too_small(MEMORY, &types::size(Config::MEMORY_BYTES_MIN)));
+        return Err(bad_value(MEMORY, format!("at least {}", types::size(Config::MEMORY_BYTES_MIN))));
     }
     if timeout.as_secs() == 0 {
-        return Err(too_small(TIMEOUT, "1s"));
+        return Err(bad_value(TIMEOUT, "at least 1s".into()));
+    }
+    let session_timeout = settings.duration(SESSION_TIMEOUT)?;
+    if !(2_000..=600_000).contains(&session_timeout.as_millis()) {
+        return Err(bad_value(SESSION_TIMEOUT, "between 2s and 10min".into()));
     }
     let web = (settings.word("goosefs.fuse.web.bind.host"), settings.port("goosefs.fuse.web.port"));
     Ok(Config {
@@ -29,6 +34,9 @@ pub fn build(settings: &Settings, mount_point: PathBuf, root: GfsPath, options: 
         source: settings.word("goosefs.fuse.fs.name"),
         spool_dir: settings.path("goosefs.fuse.spool.dir"),
         spool_bytes: settings.bytes("goosefs.fuse.spool.quota"),
+        stream_copy_bytes: settings.bytes("goosefs.fuse.spool.stream.limit"),
+        commit_interval: settings.duration_or_off("goosefs.fuse.commit.interval"),
+        session_timeout,
         slow_request: settings.duration_or_off("goosefs.fuse.logging.threshold"),
         web: settings.switch("goosefs.fuse.web.enabled").then_some(web),
         root,

@@ -1,15 +1,15 @@
 //! `goosefs fuse mount`
 
-use super::{UMOUNT_TIMEOUT, config, daemon};
+use super::{background, config};
 use crate::cmd::role::{self, StopSignals};
 use crate::cmd::{CommandResult, PathArg};
 use crate::logging;
 use crate::settings::Settings;
-use ::fuse::{Config, Mount, Options};
+use ::fuse::{Config, Launch, Mount, Options};
 use anyhow::Context;
 use std::fs::File;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::process::ExitCode;
 
 const HELP: &str = "Mount options:
   ro                        read-only
@@ -19,6 +19,8 @@ const HELP: &str = "Mount options:
   nocto                     let read-only opens use cached attributes
   direct_io                 bypass the kernel's page cache
   passthrough               with ro: the kernel reads the local worker's files
+  local_lock                keep flock and fcntl locks on this mount only
+  uid=ID, gid=ID            show all files as this user's or group's
   max_readahead=BYTES, max_read=BYTES, fsname=NAME, kernel_cache, noexec, sync,
   default_permissions, auto_unmount
   goosefs.KEY=VALUE         any setting
@@ -54,12 +56,6 @@ pub fn run(args: Args, mut settings: Settings) -> CommandResult {
     if !args.path.masters.is_empty() {
         (config.client.masters, config.zookeeper) = (args.path.masters, None);
     }
-    let drain_timeout = settings.duration(UMOUNT_TIMEOUT)?;
-    if !args.foreground && !daemon::is_this_process() {
-        return daemon::spawn();
-    }
-    settings.set_default("goosefs.logs.dir", "${goosefs.home}/logs")?;
-    let log = (!args.foreground).then(|| daemon::open_log(&settings.path("goosefs.logs.dir"))).transpose()?;
     // fuser warns about each optional request that it declines for us.
     let is_debug = settings.switch("goosefs.fuse.debug.enabled");
     logging::start(if is_debug { "info,fuse=debug,fuser=debug" } else { "info,fuser=error" }, None, "fuse")?;
@@ -67,29 +63,49 @@ pub fn run(args: Args, mut settings: Settings) -> CommandResult {
     if let Err(error) = nix::sys::prctl::set_thp_disable(true) {
         tracing::debug!(%error, "cannot disable transparent huge pages");
     }
-    role::run_logged(&settings, || Ok(serve(config, log, drain_timeout)))
+    if ::fuse::is_supervised() {
+        return role::run_logged(&settings, || Ok(async { Ok(Box::pin(::fuse::serve(config)).await?) }));
+    }
+    if !args.foreground && !background::is_this_process() {
+        return background::spawn();
+    }
+    settings.set_default("goosefs.logs.dir", "${goosefs.home}/logs")?;
+    let log = (!args.foreground).then(|| background::open_log(&settings.path("goosefs.logs.dir"))).transpose()?;
+    if log.is_some() {
+        background::leave_session().context("cannot detach from the terminal")?;
+    }
+    // The supervisor keeps a descriptor of each file in the spool.
+    role::raise_open_file_limit();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let outcome = runtime.block_on(Box::pin(supervise(config, log)));
+    runtime.shutdown_background();
+    outcome
 }
 
-async fn serve(config: Config, log: Option<File>, drain_timeout: Duration) -> anyhow::Result<()> {
-    let (path, mount_point) = (config.root.clone(), config.mount_point.display().to_string());
+async fn supervise(config: Config, log: Option<File>) -> CommandResult {
+    let (path, mount_point) = (&config.root, config.mount_point.display());
+    let daemon_log = log.as_ref().map(File::try_clone).transpose()?;
+    let launch = Launch::new(background::program()?, std::env::args_os().skip(1).collect(), daemon_log);
     let mut stop = StopSignals::listen()?;
-    let Some(mut mount) = stop.run_until_signal(Mount::start(config)).await.transpose()? else { return Ok(()) };
-    if let Some(Err(error)) = log.as_ref().map(daemon::detach) {
-        mount.detach()?;
-        return Err(error).context("cannot detach the daemon");
-    }
+    let mut mount = match stop.run_until_signal(Mount::start(&config, launch)).await {
+        None => return Ok(ExitCode::SUCCESS),
+        Some(Err(::fuse::Error::DaemonFailed)) => return Ok(ExitCode::FAILURE),
+        Some(started) => started?,
+    };
+    log.as_ref().map(background::detach).transpose().context("cannot detach from the terminal")?;
     tracing::info!(%path, %mount_point, "mounted");
-    match stop.run_until_signal(mount.ended()).await {
-        Some(ended) => ended?,
+    let ended = match stop.run_until_signal(mount.ended()).await {
+        Some(ended) => Some(ended),
         None => {
             tracing::info!(%mount_point, "waiting for open files; send a second signal to exit immediately");
-            mount.detach()?;
-            let ended =
-                stop.run_until_signal(tokio::time::timeout(drain_timeout, mount.ended())).await.and_then(Result::ok);
-            ended
-                .with_context(|| format!("files in {mount_point} were still open; uncommitted changes are lost"))??;
+            mount.unmount_when_idle();
+            stop.run_until_signal(mount.ended()).await
         }
+    };
+    if ended.transpose()?.is_none() {
+        mount.detach()?;
+        anyhow::bail!("files in {mount_point} were still open; uncommitted changes are lost");
     }
     tracing::info!(%mount_point, "unmounted");
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }

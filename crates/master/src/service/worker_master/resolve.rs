@@ -209,8 +209,7 @@ impl WorkerService {
         let persisted = file.persistence == PersistenceState::Persisted;
         // Only a fingerprint can tell the object of a retained generation from its successor at the same key.
         let is_only_cached = extension.retention.is_some() && file.fingerprint.is_none();
-        let in_store =
-            !is_only_cached && (persisted || file.write_type.is_through() || access == Access::Write);
+        let in_store = !is_only_cached && (persisted || file.write_type.is_through() || access == Access::Write);
         ResolveResponse {
             container: resolved.inode.container.0,
             mount: resolved.mount.0,

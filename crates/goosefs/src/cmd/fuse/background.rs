@@ -1,6 +1,6 @@
-//! Runs the current command again as a detached daemon.
+//! Runs the current command again as a detached process, which becomes the supervisor of the mount.
 //!
-//! Until it is ready, the daemon's errors reach the user through a pipe. It then reports success on standard output and
+//! Until it is ready, its errors reach the user through a pipe. It then reports success on standard output and
 //! redirects both streams to its log.
 
 use crate::cmd::CommandResult;
@@ -9,10 +9,10 @@ use nix::unistd::{dup2_stderr, dup2_stdout, setsid};
 use std::env;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
-/// The environment variable that identifies the daemon process.
+/// The environment variable that identifies the detached process.
 const MARKER: &str = "_GOOSEFS_FUSE_DAEMON";
 const READY: &str = "ready\n";
 
@@ -20,9 +20,13 @@ pub fn is_this_process() -> bool {
     env::var_os(MARKER).is_some()
 }
 
-/// Starts the daemon, and waits until it is ready or has failed.
+pub fn program() -> anyhow::Result<PathBuf> {
+    env::current_exe().context("cannot find the goosefs binary")
+}
+
+/// Starts the detached process, and waits until it is ready or has failed.
 pub fn spawn() -> CommandResult {
-    let mut command = Command::new(env::current_exe().context("cannot find the goosefs binary")?);
+    let mut command = Command::new(program()?);
     command.args(env::args_os().skip(1)).env(MARKER, "1");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut daemon = command.spawn().context("cannot start the daemon")?;
@@ -43,9 +47,13 @@ pub fn open_log(directory: &Path) -> anyhow::Result<File> {
         .map_err(|error| anyhow!("cannot write the log {}: {error}; set goosefs.logs.dir", path.display()))
 }
 
-/// Detaches from the terminal's session and the working directory, and signals readiness so that the parent exits.
+/// Leaves the terminal's session. This comes first, so that daemons share the supervisor's process group.
+pub fn leave_session() -> io::Result<()> {
+    Ok(setsid().map(drop)?)
+}
+
+/// Leaves the working directory, and signals readiness so that the parent exits.
 pub fn detach(log: &File) -> io::Result<()> {
-    setsid()?;
     env::set_current_dir("/")?;
     io::stdout().write_all(READY.as_bytes())?;
     Ok(dup2_stdout(log).and_then(|()| dup2_stderr(log))?)

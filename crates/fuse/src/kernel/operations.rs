@@ -1,0 +1,397 @@
+//! Maps each FUSE operation to its method of [`crate::vfs::Vfs`].
+
+use super::{Kernel, RESENT, negotiate};
+use crate::budget::length_of;
+use crate::error::Result;
+use crate::vfs::SetAttributes;
+use client::files::{Existing, Lock, LockKind, XattrMode};
+use fuser::{
+    AccessFlags, BsdFileFlags, Errno, FileHandle, FileType, Filesystem, INodeNo, IoctlFlags, KernelConfig, LockOwner,
+    OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
+    ReplyIoctl, ReplyLock, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, RequestId, TimeOrNow, WriteFlags,
+};
+use std::ffi::OsStr;
+use std::io;
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::time::SystemTime;
+use types::Mode;
+
+impl Filesystem for Kernel {
+    fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        negotiate(&self.vfs.config.options, config)
+    }
+
+    fn destroy(&self) {
+        self.requests.unfinished.close();
+        self.runtime.block_on(self.requests.unfinished.wait());
+    }
+
+    fn interrupt(&self, _: &Request, request: RequestId) -> Result<()> {
+        if self.vfs.interrupts.deliver(request.0 & !RESENT) { Ok(()) } else { Err(Errno::EAGAIN) }
+    }
+
+    fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let name = name.to_owned();
+        self.serve(request, "lookup", reply, |vfs, caller| async move { vfs.lookup(caller, parent, &name).await });
+    }
+
+    fn forget(&self, _: &Request, id: INodeNo, lookups: u64) {
+        let _runtime = self.runtime.enter();
+        self.vfs.nodes.forget(id, lookups);
+    }
+
+    fn getattr(&self, request: &Request, id: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        self.serve(request, "getattr", reply, |vfs, caller| async move { vfs.getattr(caller, id).await });
+    }
+
+    fn setattr(
+        &self,
+        request: &Request,
+        id: INodeNo,
+        mode: Option<u32>,
+        uid: Option<u32>,
+        gid: Option<u32>,
+        size: Option<u64>,
+        atime: Option<TimeOrNow>,
+        mtime: Option<TimeOrNow>,
+        _: Option<SystemTime>,
+        handle: Option<FileHandle>,
+        _: Option<SystemTime>,
+        _: Option<SystemTime>,
+        _: Option<SystemTime>,
+        _: Option<BsdFileFlags>,
+        _: bool,
+        reply: ReplyAttr,
+    ) {
+        let set = SetAttributes { mode: mode.map(permissions), uid, gid, size, atime, mtime, handle };
+        self.serve(request, "setattr", reply, |vfs, caller| async move { vfs.setattr(caller, id, set).await });
+    }
+
+    fn access(&self, request: &Request, id: INodeNo, mask: AccessFlags, reply: ReplyEmpty) {
+        self.serve(request, "access", reply, |vfs, caller| async move { vfs.access(caller, id, mask.bits()).await });
+    }
+
+    fn readlink(&self, request: &Request, id: INodeNo, reply: ReplyData) {
+        self.serve(request, "readlink", reply, |vfs, caller| async move { vfs.readlink(caller, id).await });
+    }
+
+    fn mknod(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _: u32,
+        _: u32,
+        _: Owner,
+        reply: ReplyEntry,
+    ) {
+        if mode & libc::S_IFMT != libc::S_IFREG {
+            return reply.error(Errno::EPERM);
+        }
+        let name = name.to_owned();
+        self.serve(request, "mknod", reply, |vfs, caller| async move {
+            vfs.mknod(caller, parent, &name, permissions(mode)).await
+        });
+    }
+
+    fn mkdir(&self, request: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, _: Owner, reply: ReplyEntry) {
+        let name = name.to_owned();
+        self.serve(request, "mkdir", reply, |vfs, caller| async move {
+            vfs.mkdir(caller, parent, &name, permissions(mode)).await
+        });
+    }
+
+    fn symlink(&self, request: &Request, parent: INodeNo, name: &OsStr, target: &Path, _: Owner, reply: ReplyEntry) {
+        let (name, target) = (name.to_owned(), target.as_os_str().to_owned());
+        self.serve(request, "symlink", reply, |vfs, caller| async move {
+            vfs.symlink(caller, parent, &name, &target).await
+        });
+    }
+
+    fn link(&self, _: &Request, _: INodeNo, _: INodeNo, _: &OsStr, reply: ReplyEntry) {
+        reply.error(Errno::EPERM);
+    }
+
+    fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let (name, kind) = (name.to_owned(), FileType::RegularFile);
+        self.serve(
+            request,
+            "unlink",
+            reply,
+            |vfs, caller| async move { vfs.remove(caller, parent, &name, kind).await },
+        );
+    }
+
+    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let name = name.to_owned();
+        self.serve(request, "rmdir", reply, |vfs, caller| async move {
+            vfs.remove(caller, parent, &name, FileType::Directory).await
+        });
+    }
+
+    fn rename(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        new_parent: INodeNo,
+        new_name: &OsStr,
+        flags: RenameFlags,
+        _: Option<Owner>,
+        reply: ReplyEmpty,
+    ) {
+        let existing = match flags.bits() {
+            0 => Existing::Replace,
+            libc::RENAME_NOREPLACE => Existing::Refuse,
+            _ => return reply.error(Errno::EINVAL),
+        };
+        let (name, new_name) = (name.to_owned(), new_name.to_owned());
+        self.serve(request, "rename", reply, |vfs, caller| async move {
+            vfs.rename(caller, (parent, &name), (new_parent, &new_name), existing).await
+        });
+    }
+
+    fn create(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _: u32,
+        flags: i32,
+        _: bool,
+        _: Owner,
+        reply: ReplyCreate,
+    ) {
+        let (name, mode, flags) = (name.to_owned(), permissions(mode), OpenFlags(flags));
+        self.serve(request, "create", reply, |vfs, caller| async move {
+            vfs.create(caller, (parent, &name), mode, flags).await
+        });
+    }
+
+    fn open(&self, request: &Request, id: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
+        self.serve(request, "open", reply, |vfs, caller| async move { vfs.open(caller, id, flags).await });
+    }
+
+    fn read(
+        &self,
+        request: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        size: u32,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyData,
+    ) {
+        self.serve(request, "read", reply, |vfs, _| async move { vfs.read(handle, offset, size.into()).await });
+    }
+
+    fn write(
+        &self,
+        request: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        data: &[u8],
+        write_flags: WriteFlags,
+        flags: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyWrite,
+    ) {
+        // Blocking this thread leaves the data of further writes in the kernel.
+        let memory = self.runtime.block_on(self.vfs.budget.writes.reserve(length_of(data)));
+        let appends = flags.0 & libc::O_APPEND != 0 && !write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let (offset, data) = ((!appends).then_some(offset), data.to_vec());
+        self.serve(request, "write", reply, |vfs, caller| async move {
+            let _memory = memory;
+            vfs.write(caller, handle, offset, &data).await.map(|()| length_of(&data))
+        });
+    }
+
+    fn flush(&self, request: &Request, _: INodeNo, handle: FileHandle, owner: LockOwner, reply: ReplyEmpty) {
+        self.serve(request, "flush", reply, |vfs, caller| async move { vfs.flush(caller, handle, owner.0).await });
+    }
+
+    fn fsync(&self, request: &Request, _: INodeNo, handle: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.serve(request, "fsync", reply, |vfs, _| async move { vfs.fsync(handle).await });
+    }
+
+    fn release(
+        &self,
+        request: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
+        self.serve(request, "release", reply, |vfs, _| async move { vfs.release(handle).await });
+    }
+
+    fn opendir(&self, request: &Request, id: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        self.serve(request, "opendir", reply, |vfs, caller| async move { vfs.opendir(caller, id).await });
+    }
+
+    fn readdirplus(&self, request: &Request, _: INodeNo, handle: FileHandle, offset: u64, reply: ReplyDirectoryPlus) {
+        self.serve(request, "readdir", reply, |vfs, _| async move { vfs.readdir(handle, offset).await });
+    }
+
+    fn fsyncdir(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        // Changes to a directory are durable when they return.
+        reply.ok();
+    }
+
+    fn releasedir(&self, request: &Request, _: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
+        self.serve(request, "releasedir", reply, |vfs, _| async move { vfs.release(handle).await });
+    }
+
+    fn statfs(&self, request: &Request, _: INodeNo, reply: ReplyStatfs) {
+        self.serve(request, "statfs", reply, |vfs, _| async move { vfs.cached_bytes().await });
+    }
+
+    fn getxattr(&self, request: &Request, id: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
+        // The kernel reads this attribute before every write, which would flood the error metric.
+        if name == "security.capability" {
+            return reply.error(Errno::NO_XATTR);
+        }
+        let name = name.to_owned();
+        self.serve(request, "getxattr", reply, |vfs, caller| async move {
+            Ok((vfs.getxattr(caller, id, &name).await?, size))
+        });
+    }
+
+    fn listxattr(&self, request: &Request, id: INodeNo, size: u32, reply: ReplyXattr) {
+        self.serve(
+            request,
+            "listxattr",
+            reply,
+            |vfs, caller| async move { Ok((vfs.listxattr(caller, id).await?, size)) },
+        );
+    }
+
+    fn setxattr(
+        &self,
+        request: &Request,
+        id: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        flags: i32,
+        _: u32,
+        reply: ReplyEmpty,
+    ) {
+        let mode = match flags {
+            0 => XattrMode::Any,
+            libc::XATTR_CREATE => XattrMode::Create,
+            libc::XATTR_REPLACE => XattrMode::Replace,
+            _ => return reply.error(Errno::EINVAL),
+        };
+        let (name, value) = (name.to_owned(), value.to_vec());
+        self.serve(request, "setxattr", reply, |vfs, caller| async move {
+            vfs.change_xattr(caller, id, &name, Some((&value, mode))).await
+        });
+    }
+
+    fn removexattr(&self, request: &Request, id: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let name = name.to_owned();
+        self.serve(request, "removexattr", reply, |vfs, caller| async move {
+            vfs.change_xattr(caller, id, &name, None).await
+        });
+    }
+
+    fn fallocate(
+        &self,
+        request: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        length: u64,
+        mode: i32,
+        reply: ReplyEmpty,
+    ) {
+        let length = match mode {
+            0 => offset.saturating_add(length),
+            libc::FALLOC_FL_KEEP_SIZE => 0,
+            _ => return reply.error(Errno::EOPNOTSUPP),
+        };
+        self.serve(
+            request,
+            "fallocate",
+            reply,
+            |vfs, caller| async move { vfs.fallocate(caller, handle, length).await },
+        );
+    }
+
+    fn getlk(
+        &self,
+        request: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        start: u64,
+        end: u64,
+        mode: i32,
+        pid: u32,
+        reply: ReplyLock,
+    ) {
+        let lock = lock(LockKind::Posix, owner, start..=end, mode, pid);
+        self.serve(request, "test_lock", reply, |vfs, _| async move { vfs.test_lock(handle, lock).await });
+    }
+
+    fn setlk(
+        &self,
+        request: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        start: u64,
+        end: u64,
+        mode: i32,
+        pid: u32,
+        waits: bool,
+        reply: ReplyEmpty,
+    ) {
+        self.serve_lock(request, handle, lock(LockKind::Posix, owner, start..=end, mode, pid), mode, waits, reply);
+    }
+
+    fn flock(
+        &self,
+        request: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        mode: i32,
+        pid: u32,
+        waits: bool,
+        reply: ReplyEmpty,
+    ) {
+        self.serve_lock(request, handle, lock(LockKind::Flock, owner, 0..=u64::MAX, mode, pid), mode, waits, reply);
+    }
+
+    fn ioctl(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: IoctlFlags,
+        _: u32,
+        _: &[u8],
+        _: u32,
+        reply: ReplyIoctl,
+    ) {
+        reply.error(Errno::ENOTTY);
+    }
+}
+
+fn lock(kind: LockKind, owner: LockOwner, range: RangeInclusive<u64>, mode: i32, pid: u32) -> Lock {
+    // The kernel ends a range that has no end at the largest offset.
+    let range = if *range.end() >= i64::MAX.unsigned_abs() { *range.start()..=u64::MAX } else { range };
+    Lock { owner: client::files::LockOwner { kind, id: owner.0 }, is_exclusive: mode == libc::F_WRLCK, range, pid }
+}
+
+fn permissions(mode: u32) -> Mode {
+    Mode::new(u16::try_from(mode & 0o7777).expect("twelve bits fit"))
+}

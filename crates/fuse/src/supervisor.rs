@@ -1,0 +1,219 @@
+//! The supervisor: it mounts, keeps the descriptors that must outlive a daemon, and restarts the daemon.
+//!
+//! The kernel keeps a mount alive while any process holds its `/dev/fuse` descriptor. The supervisor never reads
+//! requests and never calls the cluster, so it stays the same while daemons crash or are upgraded.
+
+mod child;
+pub(crate) mod control;
+mod device;
+
+pub use child::Launch;
+
+use crate::channel::{DEVICE, Message};
+use crate::{Config, Error};
+use child::{Child, Event};
+use control::{Listener, Restart};
+use device::Device;
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep_until};
+
+/// A daemon that has run for this long did not crash because of its start.
+const STABLE_AFTER: Duration = Duration::from_secs(2);
+/// This many daemons in a row may exit early before each further one starts after [`RESTART_DELAY`].
+const IMMEDIATE_RESTARTS: u32 = 20;
+const RESTART_DELAY: Duration = Duration::from_millis(250);
+/// After about a minute of early exits, errors serve applications better than a mount that hangs.
+const RESTARTS_MAX: u32 = 250;
+
+/// A mounted file system and its daemon.
+pub struct Mount {
+    device: Device,
+    launch: Launch,
+    /// The program of the last daemon that served requests.
+    program: PathBuf,
+    /// The descriptors that daemons have deposited, by name.
+    kept: BTreeMap<String, OwnedFd>,
+    daemon: Child,
+    /// A daemon that takes over when the current one has exited.
+    successor: Option<Child>,
+    /// The `fuse restart` command that waits for the successor.
+    restart: Option<Restart>,
+    control: Listener,
+    early_exits: u32,
+    /// When to replace a daemon that has exited.
+    start_at: Option<Instant>,
+    unmounting: Option<JoinHandle<()>>,
+}
+
+impl Mount {
+    /// Checks the host, starts a daemon, which checks the cluster, and mounts. The file system is ready when this
+    /// returns. Errors: [`Error::DaemonFailed`] if the daemon has printed the cause.
+    pub async fn start(config: &Config, mut launch: Launch) -> Result<Mount, Error> {
+        let path = device::check_host(&config.mount_point)?;
+        let system = |source| Error::System { verb: "start the daemon of", path: path.clone(), source };
+        let (control, program) = (Listener::bind().map_err(system)?, launch.program.clone());
+        launch.prepare(&path, control.name());
+        let mut daemon = launch.spawn_first().map_err(system)?;
+        if !matches!(daemon.next().await, Event::Message(Message::Ready)) {
+            return Err(daemon.failure());
+        }
+        let mut mount = Mount {
+            device: Device::mount(config, path)?,
+            launch,
+            program,
+            kept: BTreeMap::new(),
+            daemon,
+            successor: None,
+            restart: None,
+            control,
+            early_exits: 0,
+            start_at: None,
+            unmounting: None,
+        };
+        mount.hand_over();
+        while !mount.daemon.is_serving {
+            match mount.daemon.next().await {
+                Event::Message(message) => mount.handle(message),
+                Event::Exited => return Err(mount.daemon.failure()),
+            }
+        }
+        Ok(mount)
+    }
+
+    /// Supervises daemons until the file system is unmounted and its last request has finished. Cancel-safe.
+    pub async fn ended(&mut self) -> Result<(), Error> {
+        loop {
+            let (start_at, successor) = (self.start_at, self.successor.as_mut());
+            tokio::select! {
+                event = self.daemon.next(), if start_at.is_none() => match event {
+                    Event::Message(message) => self.handle(message),
+                    Event::Exited if !self.device.is_connected() => return Ok(()),
+                    Event::Exited => self.schedule_start()?,
+                },
+                () = sleep_until(start_at.unwrap_or_else(Instant::now)), if start_at.is_some() => self.start_daemon(),
+                event = next_event(successor) => self.follow_successor(&event),
+                restart = self.control.accept() => self.begin_restart(restart),
+            }
+        }
+    }
+
+    /// Unmounts as soon as no process uses the file system. Until then it works as before.
+    pub fn unmount_when_idle(&mut self) {
+        self.unmounting.get_or_insert_with(|| tokio::spawn(self.device.unmount_when_idle()));
+    }
+
+    /// Removes the mount from the directory tree. Open files keep working until they are closed.
+    pub fn detach(&mut self) -> Result<(), Error> {
+        self.device.detach()
+    }
+
+    fn handle(&mut self, message: Message) {
+        match message {
+            Message::Keep(name, descriptor) => drop(self.kept.insert(name, descriptor)),
+            Message::Close(name) => drop(self.kept.remove(&name)),
+            Message::Ready => self.hand_over(),
+            Message::Serving => {
+                self.daemon.is_serving = true;
+                self.program.clone_from(&self.daemon.program);
+                self.answer_restart(Ok(()));
+            }
+            Message::Start(_) => {}
+        }
+    }
+
+    /// Gives the daemon the mount. If that fails, the daemon is gone or about to be, and its exit is handled.
+    fn hand_over(&self) {
+        let kept = self.kept.iter().map(|(name, descriptor)| (name.as_str(), descriptor.as_fd()));
+        let descriptors = kept.chain([(DEVICE, self.device.as_fd())]);
+        let messages = descriptors.map(|(name, descriptor)| Message::Keep(name.to_owned(), descriptor));
+        let mut messages = messages.chain([Message::Start(self.device.protocol)]);
+        if let Err(error) = messages.try_for_each(|message| self.daemon.send(message)) {
+            tracing::warn!(%error, "cannot pass the mount to the daemon");
+            self.daemon.kill();
+        }
+    }
+
+    fn schedule_start(&mut self) -> Result<(), Error> {
+        let is_early = !self.daemon.is_serving || self.daemon.started.elapsed() < STABLE_AFTER;
+        self.early_exits = if is_early { self.early_exits + 1 } else { 0 };
+        if !self.daemon.is_serving {
+            self.answer_restart(Err("the new daemon failed, so the previous program runs again; see the mount's log"));
+        }
+        if self.early_exits > RESTARTS_MAX {
+            return Err(Error::DaemonUnstable(self.daemon.exit()));
+        }
+        match self.daemon.has_succeeded() {
+            true => tracing::info!("the daemon has handed over; starting another"),
+            false => tracing::warn!(exit = self.daemon.exit(), "the daemon has failed; starting another"),
+        }
+        let delay = if self.early_exits > IMMEDIATE_RESTARTS { RESTART_DELAY } else { Duration::ZERO };
+        self.start_at = Some(Instant::now() + delay);
+        Ok(())
+    }
+
+    fn start_daemon(&mut self) {
+        // The program may have been removed since, but the supervisor's own one is always there.
+        let spawn = || self.launch.spawn(&self.program).or_else(|_| self.launch.spawn("/proc/self/exe".as_ref()));
+        match self.successor.take().map_or_else(spawn, Ok) {
+            Ok(daemon) => {
+                (self.daemon, self.start_at) = (daemon, None);
+                if self.daemon.is_ready {
+                    self.hand_over();
+                }
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot start a daemon");
+                self.start_at = Some(Instant::now() + RESTART_DELAY);
+            }
+        }
+    }
+
+    fn begin_restart(&mut self, restart: Restart) {
+        self.answer_restart(Err("a later restart has replaced this one"));
+        if let Some(successor) = self.successor.take() {
+            successor.kill();
+        }
+        match self.launch.spawn(&restart.program) {
+            Ok(successor) => (self.successor, self.restart) = (Some(successor), Some(restart)),
+            Err(error) => restart.answer(Err(&format!("cannot run {}: {error}", restart.program.display()))),
+        }
+    }
+
+    /// Stops the current daemon only once its successor has shown that it can start.
+    fn follow_successor(&mut self, event: &Event) {
+        match event {
+            Event::Message(Message::Ready) => self.daemon.terminate(),
+            Event::Message(_) => {}
+            Event::Exited => {
+                self.successor = None;
+                self.answer_restart(Err("the new daemon did not start, and nothing has changed; see the mount's log"));
+            }
+        }
+    }
+
+    fn answer_restart(&mut self, outcome: Result<(), &str>) {
+        if let Some(restart) = self.restart.take() {
+            restart.answer(outcome);
+        }
+    }
+}
+
+impl Drop for Mount {
+    /// Ends the daemon, which would otherwise serve on without a supervisor.
+    fn drop(&mut self) {
+        self.daemon.kill();
+        self.unmounting.iter().for_each(JoinHandle::abort);
+    }
+}
+
+async fn next_event(child: Option<&mut Child>) -> Event {
+    match child {
+        Some(child) => child.next().await,
+        None => pending().await,
+    }
+}

@@ -1,0 +1,154 @@
+//! Starts daemon processes, and watches them.
+
+use crate::Error;
+use crate::channel::{Channel, Message};
+use crate::daemon::{CONTROL_VARIABLE, FIRST_START_VARIABLE, MOUNT_POINT_VARIABLE};
+use crate::process::Status;
+use rustix::process::{Pid, Signal, kill_process};
+use std::ffi::OsString;
+use std::fs::File;
+use std::io;
+use std::os::fd::BorrowedFd;
+use std::path::{Path, PathBuf};
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::process::Command;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
+
+const ZOMBIE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The command that runs a daemon. It must call [`crate::serve`] if [`crate::is_supervised`] says so.
+pub struct Launch {
+    pub(super) program: PathBuf,
+    arguments: Vec<OsString>,
+    log: Option<File>,
+    environment: Vec<(&'static str, OsString)>,
+    /// The directory to which relative paths in the arguments refer.
+    directory: Option<PathBuf>,
+}
+
+impl Launch {
+    /// Daemons write to `log`, or else to the supervisor's standard error. The first one does so once it serves.
+    pub fn new(program: PathBuf, arguments: Vec<OsString>, log: Option<File>) -> Launch {
+        Launch { program, arguments, log, environment: Vec::new(), directory: std::env::current_dir().ok() }
+    }
+
+    pub(super) fn prepare(&mut self, mount_point: &Path, control: &str) {
+        self.environment = vec![(MOUNT_POINT_VARIABLE, mount_point.into()), (CONTROL_VARIABLE, control.into())];
+        // Entering the mount would wait for the daemon that is being started.
+        self.directory.take_if(|directory| directory.starts_with(mount_point));
+    }
+
+    pub(super) fn spawn_first(&self) -> io::Result<Child> {
+        Child::spawn(self.command(&self.program)?.env(FIRST_START_VARIABLE, "1").stderr(Stdio::inherit()))
+    }
+
+    pub(super) fn spawn(&self, program: &Path) -> io::Result<Child> {
+        let mut command = self.command(program)?;
+        Child::spawn(command.current_dir(self.directory.as_deref().filter(|it| it.is_dir()).unwrap_or("/".as_ref())))
+    }
+
+    /// Standard output is the log, so that the first daemon can move its standard error there.
+    fn command(&self, program: &Path) -> io::Result<Command> {
+        let log =
+            || self.log.as_ref().map_or_else(|| Ok(Stdio::from(io::stderr())), |log| log.try_clone().map(Stdio::from));
+        let mut command = Command::new(program);
+        command.args(&self.arguments).envs(self.environment.clone()).stdout(log()?).stderr(log()?);
+        Ok(command)
+    }
+}
+
+pub(super) enum Event {
+    Message(Message),
+    /// The daemon runs no more, and all of its messages have been returned.
+    Exited,
+}
+
+pub(super) struct Child {
+    pub program: PathBuf,
+    pub started: Instant,
+    pub is_ready: bool,
+    pub is_serving: bool,
+    process: tokio::process::Child,
+    channel: AsyncFd<Channel>,
+    zombie_checks: Interval,
+    has_exited: bool,
+    status: Option<ExitStatus>,
+}
+
+impl Child {
+    fn spawn(command: &mut Command) -> io::Result<Child> {
+        let (ours, theirs) = Channel::pair()?;
+        let mut zombie_checks = interval(ZOMBIE_CHECK_INTERVAL);
+        zombie_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Ok(Child {
+            program: command.as_std().get_program().into(),
+            started: Instant::now(),
+            is_ready: false,
+            is_serving: false,
+            // SAFETY: the channel owns its descriptor, and never replaces it.
+            channel: unsafe { AsyncFd::register_with_interest(ours, Interest::READABLE) }?,
+            process: command.stdin(theirs).spawn()?,
+            zombie_checks,
+            has_exited: false,
+            status: None,
+        })
+    }
+
+    /// Waits for the next event. Cancel-safe.
+    pub async fn next(&mut self) -> Event {
+        while !self.has_exited {
+            let pid = self.process.id().unwrap_or(0);
+            tokio::select! {
+                Ok(message) = self.channel.async_io(Interest::READABLE, Channel::try_receive) => {
+                    self.is_ready |= matches!(message, Message::Ready);
+                    return Event::Message(message);
+                }
+                status = self.process.wait() => (self.has_exited, self.status) = (true, status.ok()),
+                // A killed daemon cannot be reaped while one of its threads is inside a notification to the kernel,
+                // which may wait for a request that only the next daemon can answer.
+                _ = self.zombie_checks.tick() => self.has_exited = Status::of(pid).is_some_and(|it| it.is_zombie),
+            }
+        }
+        self.channel.get_ref().try_receive().map_or(Event::Exited, Event::Message)
+    }
+
+    pub fn send(&self, message: Message<BorrowedFd<'_>>) -> io::Result<()> {
+        self.channel.get_ref().send(message)
+    }
+
+    /// Asks the daemon to hand over.
+    pub fn terminate(&self) {
+        self.signal(Signal::TERM);
+    }
+
+    pub fn kill(&self) {
+        self.signal(Signal::KILL);
+    }
+
+    pub fn has_succeeded(&self) -> bool {
+        self.status.is_some_and(|status| status.success())
+    }
+
+    /// Describes how the daemon has exited.
+    pub fn exit(&self) -> String {
+        self.status.map_or_else(|| "no exit status".to_owned(), |status| status.to_string())
+    }
+
+    /// Returns the error for a first daemon that has exited instead of serving.
+    pub fn failure(&self) -> Error {
+        match self.status.and_then(|status| status.code()) {
+            Some(1) => Error::DaemonFailed,
+            _ => Error::DaemonUnstable(self.exit()),
+        }
+    }
+
+    fn signal(&self, signal: Signal) {
+        // A reaped process has no id, so the signal cannot reach another one.
+        if let Some(pid) = self.process.id().and_then(|pid| Pid::from_raw(pid.try_into().ok()?)) {
+            kill_process(pid, signal).ok();
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Keeps the kernel's caches of names, attributes and pages in step with the daemon.
+
+use super::Vfs;
+use crate::node::Node;
+use crate::process::Caller;
+use fuser::INodeNo;
+use parking_lot::Mutex;
+use std::collections::{HashSet, VecDeque};
+use std::hash::{BuildHasher, RandomState};
+use std::time::{Duration, Instant};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use types::{GfsPath, RecentMap};
+
+/// A lock expires this many of the names that the kernel has cached most recently.
+const RECENT_NAMES: usize = 1024;
+/// Invalidation needs kernel locks, which a request that waits for the caller may hold. It then finishes later.
+pub(super) const INVALIDATION_WAIT: Duration = Duration::from_millis(250);
+const REMEMBERED_THREADS: usize = 4096;
+const REMEMBERED_PATHS: usize = 65_536;
+
+/// The nodes that the kernel may still have cached, each with the time at which that ends.
+#[derive(Default)]
+pub(super) struct RecentNames(Mutex<VecDeque<(INodeNo, Instant)>>);
+
+impl RecentNames {
+    pub fn add(&self, id: INodeNo, cached_for: Duration) {
+        if let Some(until) = Instant::now().checked_add(cached_for).filter(|_| !cached_for.is_zero()) {
+            let mut names = self.0.lock();
+            if names.len() == RECENT_NAMES {
+                names.pop_front();
+            }
+            names.push_back((id, until));
+        }
+    }
+}
+
+/// Predicts whether a lookup is the first half of an `open`.
+///
+/// The kernel sends an `open` as two requests, and either could ask the master. If the reply to the lookup may not be
+/// cached, a following `open` by the same thread must belong to the same system call, so it need not ask again. That
+/// costs any other call a second lookup, so the prediction affects only speed.
+pub(super) struct OpenPredictor {
+    hasher: RandomState,
+    threads: Mutex<RecentMap<u32, Habit>>,
+    /// Hashes of the paths that were opened since their last lookup.
+    paths: Mutex<RecentMap<u64, ()>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Habit {
+    Opens,
+    /// The thread has looked up one file twice, as `stat` followed by `open` does.
+    ChecksFirst,
+}
+
+impl Default for OpenPredictor {
+    fn default() -> OpenPredictor {
+        let (threads, paths) = (RecentMap::new(REMEMBERED_THREADS).into(), RecentMap::new(REMEMBERED_PATHS).into());
+        OpenPredictor { hasher: RandomState::new(), threads, paths }
+    }
+}
+
+impl OpenPredictor {
+    pub fn note_open(&self, caller: Caller, path: &GfsPath) {
+        self.paths.lock().insert(self.hasher.hash_one(path.as_str()), ());
+        let mut threads = self.threads.lock();
+        let habit = threads.get(&caller.pid).unwrap_or(Habit::Opens);
+        threads.insert(caller.pid, habit);
+    }
+
+    pub fn expects_open(&self, caller: Caller, path: &GfsPath) -> bool {
+        let was_opened = self.paths.lock().remove(&self.hasher.hash_one(path.as_str())).is_some();
+        let habit = self.threads.lock().get(&caller.pid);
+        caller.pid != 0 && habit.map_or(was_opened, |habit| habit == Habit::Opens)
+    }
+
+    /// Notes that the thread has looked up a file. Only its next `open` makes it count as an opener again.
+    pub fn note_lookup(&self, caller: Caller, is_repeated: bool) {
+        let mut threads = self.threads.lock();
+        if is_repeated {
+            threads.insert(caller.pid, Habit::ChecksFirst);
+        } else if threads.peek(&caller.pid) == Some(&Habit::Opens) {
+            threads.remove(&caller.pid);
+        }
+    }
+}
+
+impl Vfs {
+    /// Makes the kernel drop a node's pages and attributes. It does not wait, so the caller may hold the content.
+    pub fn discard_pages(&self, node: &Node) -> JoinHandle<()> {
+        node.state.lock().has_stale_pages = true;
+        self.kernel.invalidate_attributes(node.id);
+        self.kernel.invalidate_pages(node.id)
+    }
+
+    /// Makes the kernel ask again about recently used names, because a new lock may protect other files than `locked`.
+    pub(super) async fn expire_recent_names(&self, locked: &Node) {
+        let (recent, now) = (std::mem::take(&mut *self.recent_names.0.lock()), Instant::now());
+        let cached = recent.into_iter().filter(|(id, until)| *until > now && *id != locked.id);
+        let ids: HashSet<_> = cached.map(|(id, _)| id).collect();
+        let nodes: Vec<_> = ids.into_iter().filter_map(|id| self.nodes.get(id).ok()).collect();
+        if !nodes.is_empty() {
+            self.expire_names(nodes.iter().map(|node| &**node)).await;
+        }
+    }
+
+    /// Makes the kernel look the nodes up again.
+    pub(super) async fn expire_names<'a>(&self, nodes: impl Iterator<Item = &'a Node>) {
+        let mut names = Vec::new();
+        for node in nodes {
+            node.invalidate();
+            self.kernel.invalidate_attributes(node.id);
+            let parent = node.state.lock().parent;
+            names.extend((node.id != INodeNo::ROOT).then(|| (parent, node.path().file_name().to_owned())));
+        }
+        timeout(INVALIDATION_WAIT, self.kernel.expire_names(names)).await.ok();
+    }
+}
