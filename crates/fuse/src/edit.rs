@@ -208,8 +208,11 @@ impl<'a> Editor<'a> {
     /// Records the edit for the next daemon.
     pub fn save(&self) {
         let mut state = self.node.state.lock();
-        let record = Change::put(Kind::Edit, self.node.id.0, &self.edit.record(state.dirty));
-        self.vfs.records.save_node(self.node, &mut state, [record]);
+        // A change without a handle ends with its request, which the kernel would resend.
+        if state.handles > 0 {
+            let record = Change::put(Kind::Edit, self.node.id.0, &self.edit.record(state.dirty));
+            self.vfs.records.save_node(self.node, &mut state, [record]);
+        }
     }
 
     /// Replaces the edit. The old copy goes only after the record has stopped naming it.

@@ -97,23 +97,24 @@ pub(crate) fn errno(error: impl Into<FileError>) -> Errno {
     let errno = match (error.reason(), error.kind()) {
         (Reason::NotFound, _) => Errno::ENOENT,
         (Reason::AlreadyExists, _) => Errno::EEXIST,
-        (Reason::Denied, _) => Errno::EACCES,
-        (Reason::NotOwner, _) => Errno::EPERM,
+        (Reason::Denied | Reason::StoreDenied, _) | (_, ErrorKind::Unauthenticated) => Errno::EACCES,
+        (Reason::NotOwner | Reason::Reserved, _) => Errno::EPERM,
         (Reason::ReadOnly, _) => Errno::EROFS,
         (Reason::NotEmpty, _) => Errno::ENOTEMPTY,
         (Reason::IsDirectory, _) => Errno::EISDIR,
         (Reason::NotDirectory, _) => Errno::ENOTDIR,
         (Reason::CrossMount, _) => Errno::EXDEV,
-        (Reason::MountRoot | Reason::Incomplete, _) => Errno::EBUSY,
-        (Reason::ConditionFailed | Reason::Stale, _) => Errno::ESTALE,
+        (Reason::MountRoot | Reason::Incomplete | Reason::Busy, _) => Errno::EBUSY,
+        (Reason::ConditionFailed | Reason::Stale | Reason::WriteExpired, _) => Errno::ESTALE,
         (Reason::Unsupported, _) => Errno::ENOLCK,
         (Reason::NoAttribute, _) => Errno::NO_XATTR,
         (Reason::NameTooLong, _) => Errno::ENAMETOOLONG,
-        (Reason::TooLarge, _) | (_, ErrorKind::Full) => Errno::ENOSPC,
+        (Reason::IsSymlink, _) => Errno::ELOOP,
+        (Reason::TooLarge | Reason::NoSpace, _) => Errno::ENOSPC,
         (Reason::IntoItself, _) | (_, ErrorKind::Invalid) => Errno::EINVAL,
         _ => Errno::EIO,
     };
-    if [Errno::EIO, Errno::ENOSPC, Errno::ESTALE, Errno::EINVAL].contains(&errno) {
+    if [Errno::EIO, Errno::ENOSPC, Errno::ESTALE, Errno::EINVAL].contains(&errno) || error.reason() == Reason::StoreDenied {
         tracing::warn!("{error}");
     } else {
         tracing::debug!("{error}");

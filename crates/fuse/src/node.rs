@@ -37,6 +37,8 @@ pub(crate) struct State {
     pub fetched: Instant,
     /// When this mount last changed the file or directory without learning its new attributes.
     pub invalidated: Option<Instant>,
+    /// The path comes from the previous daemon's record, which does not follow renames.
+    pub is_path_unverified: bool,
     pub parent: INodeNo,
     pub link: Link,
     pub dirty: Option<Dirty>,
@@ -99,6 +101,7 @@ impl Node {
             entry,
             fetched,
             invalidated: None,
+            is_path_unverified: false,
             parent,
             link,
             dirty: None,
@@ -149,7 +152,7 @@ impl Node {
         let has_changes = state.dirty.is_some() || state.is_editing;
         let is_same = entry.status.folder || version(entry) == version(&state.entry);
         if is_same || (!has_changes && state.backing_id.is_none() && extends(entry, &state.entry)) {
-            (state.entry, state.fetched) = (entry.clone(), requested);
+            (state.entry, state.fetched, state.is_path_unverified) = (entry.clone(), requested, false);
         } else if !has_changes {
             state.link = Link::Superseded;
         }

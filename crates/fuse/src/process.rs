@@ -1,7 +1,7 @@
 //! What `/proc` says about a thread: its process, groups and signals.
 
+use nix::unistd::{Pid, getpgid};
 use parking_lot::Mutex;
-use rustix::process::{Pid, getpgid};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use types::RecentMap;
@@ -28,8 +28,8 @@ pub(crate) struct Caller {
 impl Caller {
     /// Returns the caller's process group, or 0 if it is unknown.
     pub fn process_group(self) -> u32 {
-        let group = i32::try_from(self.pid).ok().and_then(Pid::from_raw).and_then(|pid| getpgid(Some(pid)).ok());
-        group.map_or(0, |group| group.as_raw_nonzero().get().unsigned_abs())
+        let thread = i32::try_from(self.pid).ok().filter(|pid| *pid > 0).map(Pid::from_raw);
+        thread.and_then(|thread| getpgid(Some(thread)).ok()).map_or(0, |group| group.as_raw().unsigned_abs())
     }
 }
 
@@ -85,7 +85,9 @@ fn bit(signal: i32) -> u64 {
 }
 
 /// The statuses of recent callers.
-pub(crate) struct Processes(Mutex<RecentMap<[u32; 3], (Arc<Status>, Instant)>>);
+pub(crate) struct Processes(Mutex<RecentMap<[u32; 3], CachedStatus>>);
+
+type CachedStatus = (Arc<Status>, Instant);
 
 impl Default for Processes {
     fn default() -> Processes {

@@ -79,7 +79,9 @@ impl Records {
         if version.is_none() {
             changes.push(Change::delete(Kind::Edit, id));
         }
-        self.log.write(changes);
+        if !changes.is_empty() {
+            self.log.write(changes);
+        }
     }
 
     pub fn session(&self) -> Option<SessionId> {

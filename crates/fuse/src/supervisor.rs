@@ -145,6 +145,7 @@ impl Mount {
             self.answer_restart(Err("the new daemon failed, so the previous program runs again; see the mount's log"));
         }
         if self.early_exits > RESTARTS_MAX {
+            self.device.leave_mounted();
             return Err(Error::DaemonUnstable(self.daemon.exit()));
         }
         match self.daemon.has_succeeded() {

@@ -29,6 +29,7 @@ NO_TIMEOUTS = "attr_timeout=0,entry_timeout=0"
 NO_PERIODIC_COMMITS = "goosefs.fuse.commit.interval=-1"
 # A stream of more than 5 MiB has no copy in the spool.
 SMALL_STREAM_LIMIT = "goosefs.fuse.spool.stream.limit=5MB"
+SMALL_SPOOL = "goosefs.fuse.spool.quota=6MB"
 # The flags of the modes "r+", "w+" and "a+". `UPDATE` also creates the file.
 UPDATE = os.O_RDWR | os.O_CREAT
 REWRITE = UPDATE | os.O_TRUNC

@@ -8,7 +8,7 @@ import signal
 import pytest
 
 from conftest import eventually, free_ports
-from fuse.conftest import APPEND, MIB, NO_PERIODIC_COMMITS, REWRITE, SMALL_STREAM_LIMIT, consistently, content, fails
+from fuse.conftest import APPEND, MIB, NO_PERIODIC_COMMITS, REWRITE, SMALL_SPOOL, consistently, content, fails
 
 
 def test_reads_survive_a_failover_and_the_loss_of_a_worker(group, mount_group):
@@ -76,7 +76,7 @@ def test_a_stream_survives_the_failure_of_its_worker(group, mount_group, start_p
 
 
 def test_a_stream_without_a_copy_fails_loudly_after_a_restart(cluster, bucket, start_mount, start_process):
-    writer = start_process(start_mount(cluster, options=SMALL_STREAM_LIMIT))
+    writer = start_process(start_mount(cluster, options=SMALL_SPOOL))
     writer.write_file("f", b"old")
     fd = writer.create("f", REWRITE, content(12 * MIB))
     cluster.restart()

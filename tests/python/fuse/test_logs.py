@@ -109,6 +109,12 @@ def test_an_open_reader_follows_appends_but_not_a_rewrite(start_scratch, start_p
     assert reader.read_all(fd) == b"first\nsecond\nthird\n"
 
 
+def test_a_synchronous_append_is_committed_when_it_returns(start_pair):
+    writer, reader = start_pair()
+    writer.create("log", APPEND | os.O_DSYNC, b"durable\n")
+    assert reader.read_file("log") == b"durable\n"
+
+
 @pytest.mark.parametrize(
     ("old", "flags"), [(None, REWRITE), (b"", REWRITE), (None, APPEND), (b"old", APPEND)], ids=["w", "empty", "a", "a+"]
 )

@@ -16,6 +16,7 @@ from fuse.conftest import (
     NO_PERIODIC_COMMITS,
     NO_TIMEOUTS,
     REWRITE,
+    SMALL_SPOOL,
     SMALL_STREAM_LIMIT,
     UPDATE,
     consistently,
@@ -107,7 +108,7 @@ def test_uncommitted_writes_in_the_spool_are_kept(start_scratch, start_process, 
 
 
 def test_a_stream_without_a_copy_fails_loudly_after_a_kill(start_scratch, start_process):
-    a, b = start_process(start_scratch(SMALL_STREAM_LIMIT)), start_process(start_scratch())
+    a, b = start_process(start_scratch(SMALL_SPOOL)), start_process(start_scratch())
     b.write_file("f", b"old")
     fd = a.create("f", REWRITE, content(8 * MIB))
     a.mount.replace_daemon()
@@ -118,6 +119,18 @@ def test_a_stream_without_a_copy_fails_loudly_after_a_kill(start_scratch, start_
     assert a.read_file("f") == b.read_file("f") == b"old"
     a.write_file("f", b"next")
     assert b.read_file("f") == b"next"
+
+
+def test_a_rotated_log_is_not_taken_for_the_file_that_replaces_it_after_a_kill(start_scratch, start_process):
+    a, b = start_process(start_scratch()), start_process(start_scratch())
+    fd = a.create("log", REWRITE, b"first\n")
+    a.rename("log", "log.1")
+    a.mount.replace_daemon()
+    a.write_file("new", b"other\n")
+    a.rename("new", "log")
+    a.write(fd, b"second\n")
+    a.close(fd)
+    assert (b.read_file("log.1"), b.read_file("log")) == (b"first\nsecond\n", b"other\n")
 
 
 @pytest.mark.parametrize("how", ["terminate", "restart"])

@@ -100,7 +100,7 @@ def test_a_process_in_the_supergroup_is_an_ordinary_user(start_local, start_moun
 
 
 def test_uid_and_gid_present_the_mount_as_one_users(start_scratch, start_user):
-    mount, other = start_scratch(f"allow_other,uid={USER},gid={TEAM}"), start_scratch()
+    mount, other = start_scratch(f"allow_other,uid={USER},gid={TEAM}"), start_scratch("attr_timeout=0")
     other.sh("mkdir -m 700 d; echo data >d/f; chmod 600 d/f; chown 123:456 d/f; ln -s f d/link")
     user = start_user(mount)
     assert user.read_file("d/link") == b"data\n"

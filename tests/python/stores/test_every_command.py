@@ -237,7 +237,7 @@ def test_command(name, shared, tmp_path_factory):
             assert passes(*step), step
 
 
-@covers("fuse mount", "fuse stat", "fuse umount")
+@covers("fuse mount", "fuse restart", "fuse stat", "fuse umount")
 def test_fuse_commands(shared):
     if reason := why_unavailable():
         pytest.skip(reason)

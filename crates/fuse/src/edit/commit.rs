@@ -187,7 +187,7 @@ impl Editor<'_> {
         let was_committed = files.was_committed(path, draft).await?;
         let current = self.vfs.locate_entry(self.fs, self.node).await?;
         // If a worker died before it reported a finished upload, the master has loaded it as another program's object.
-        let is_loaded = !was_committed
+        let is_loaded = current.status.file != draft
             && current.origin != origin
             && (current.status.length == end || self.edit.only_appends)
             && self.is_stored_in(&current, from..end, at).await?;
@@ -245,7 +245,7 @@ impl Editor<'_> {
 
     /// Ends the changes, whose content is now that of `entry`.
     fn finish(&mut self, entry: Arc<Entry>) {
-        let keeps_copy = !self.edit.only_appends && !(self.edit.is_sequential && self.gives_up_copy());
+        let drops_copy = self.edit.only_appends || (self.edit.is_sequential && self.gives_up_copy());
         let mut state = self.node.state.lock();
         if entry.inode != self.node.inode {
             state.link = Link::Superseded;
@@ -254,7 +254,7 @@ impl Editor<'_> {
         (state.entry, state.fetched, state.dirty) = (entry.clone(), Instant::now(), None);
         drop(state);
         let mut edit = Edit { last_append: self.edit.last_append, ..Edit::new(&entry) };
-        if keeps_copy && self.edit.copy.as_ref().is_some_and(|copy| copy.end() == edit.end) {
+        if !drops_copy && self.edit.copy.as_ref().is_some_and(|copy| copy.end() == edit.end) {
             (edit.start, edit.copy) = (self.edit.start, self.edit.copy.take());
         }
         self.replace(edit);
@@ -301,7 +301,7 @@ impl From<FileError> for Failure {
     fn from(error: FileError) -> Failure {
         match error.reason() {
             Reason::ConditionFailed => Failure::Conflict,
-            _ if error.kind().is_transient() => Failure::Transient(upload_errno(error)),
+            reason if reason == Reason::WriteExpired || error.kind().is_transient() => Failure::Transient(upload_errno(error)),
             _ => Failure::Final(upload_errno(error)),
         }
     }

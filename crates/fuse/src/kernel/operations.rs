@@ -204,10 +204,17 @@ impl Filesystem for Kernel {
         // Blocking this thread leaves the data of further writes in the kernel.
         let memory = self.runtime.block_on(self.vfs.budget.writes.reserve(length_of(data)));
         let appends = flags.0 & libc::O_APPEND != 0 && !write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        // The kernel sends no `fsync` after a direct write.
+        let options = &self.vfs.config.options;
+        let syncs = (appends || options.direct_io) && flags.0 & libc::O_DSYNC != 0;
         let (offset, data) = ((!appends).then_some(offset), data.to_vec());
         self.serve(request, "write", reply, |vfs, caller| async move {
             let _memory = memory;
-            vfs.write(caller, handle, offset, &data).await.map(|()| length_of(&data))
+            vfs.write(caller, handle, offset, &data).await?;
+            if syncs {
+                vfs.fsync(handle).await?;
+            }
+            Ok(length_of(&data))
         });
     }
 

@@ -8,7 +8,7 @@ use fuser::{Filesystem, KernelConfig, MountOption, Request, Session};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -18,7 +18,8 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 /// A mount's connection to the kernel. Dropping it unmounts.
 pub(super) struct Device {
     pub protocol: Protocol,
-    session: Session<Handshake>,
+    descriptor: OwnedFd,
+    session: Option<Session<Handshake>>,
     mounted: Mounted,
 }
 
@@ -47,9 +48,15 @@ impl Device {
         let handshake = Handshake { options: config.options.clone(), protocol: protocol.clone() };
         let session = Session::new(handshake, &path, &settings);
         let session = session.map_err(|error| Error::of_fusermount("mount", path.clone(), error))?;
+        let descriptor = session.as_fd().try_clone_to_owned().map_err(Error::Device)?;
         let mounted = Mounted::at_resolved(path)?;
         mounted.set_readahead(config.options.max_readahead);
-        Ok(Device { protocol: *protocol.get().expect("the handshake has succeeded"), session, mounted })
+        Ok(Device {
+            protocol: *protocol.get().expect("the handshake has succeeded"),
+            descriptor,
+            session: Some(session),
+            mounted,
+        })
     }
 
     /// Returns false once the file system has been unmounted everywhere, or its connection was aborted.
@@ -73,14 +80,22 @@ impl Device {
         }
     }
 
+    /// Makes the mount fail with `ENOTCONN` when this process exits, instead of showing the empty directory below it.
+    pub fn leave_mounted(&mut self) {
+        std::mem::forget(self.session.take());
+    }
+
     pub fn detach(&mut self) -> Result<(), Error> {
-        self.session.unmount().map_err(|error| Error::of_fusermount("unmount", self.mounted.mount_point.clone(), error))
+        self.session
+            .as_mut()
+            .map_or(Ok(()), Session::unmount)
+            .map_err(|error| Error::of_fusermount("unmount", self.mounted.mount_point.clone(), error))
     }
 }
 
 impl AsFd for Device {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.session.as_fd()
+        self.descriptor.as_fd()
     }
 }
 

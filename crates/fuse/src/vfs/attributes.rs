@@ -7,6 +7,7 @@ use crate::error::{Result, errno, inode_errno};
 use crate::node::{Link, Node};
 use crate::nodes::inode_number;
 use crate::process::Caller;
+use client::FileSystem;
 use client::files::{Change, Entry, Lookup, Time};
 use fuser::{Errno, FileAttr, FileHandle, FileType, INodeNo, TimeOrNow};
 use std::sync::Arc;
@@ -41,14 +42,19 @@ pub(crate) struct SetAttributes {
 impl Vfs {
     pub async fn getattr(&self, caller: Caller, id: INodeNo) -> Result<Attributes> {
         let node = self.node(caller, id).await?;
-        let is_open_file = node.state.lock().handles > 0 && !node.entry().status.folder;
-        if !is_open_file {
-            self.refresh(caller, &node).await?;
-        } else if node.dirty().is_none() && self.is_master_responding() {
-            // This finds appends by other clients. Reads send getattr too, and must not depend on a master.
-            drop(tokio::time::timeout(OPEN_FILE_WAIT, self.refresh(caller, &node)).await);
+        if node.state.lock().handles > 0 && !node.entry().status.folder {
+            self.follow_appends(&self.client(caller), &node).await;
+        } else {
+            self.refresh(&self.client(caller), &node).await?;
         }
         Ok(self.announce(&node))
+    }
+
+    /// Looks for appends by other clients to an open file. Reads do this too, so it must not depend on a master.
+    pub(super) async fn follow_appends(&self, fs: &FileSystem, node: &Node) {
+        if node.dirty().is_none() && self.is_master_responding() {
+            drop(tokio::time::timeout(OPEN_FILE_WAIT, Box::pin(self.refresh(fs, node))).await);
+        }
     }
 
     pub async fn setattr(&self, caller: Caller, id: INodeNo, set: SetAttributes) -> Result<Attributes> {
@@ -120,7 +126,7 @@ impl Vfs {
     }
 
     /// Fetches expired attributes. The node of a replaced file keeps its last ones until the name is looked up again.
-    pub(super) async fn refresh(&self, caller: Caller, node: &Node) -> Result<()> {
+    pub(super) async fn refresh(&self, fs: &FileSystem, node: &Node) -> Result<()> {
         let timeout = self.config.options.attr_timeout(&node.entry());
         if node.link() == Link::Removed && node.state.lock().handles == 0 {
             return Err(Errno::ESTALE);
@@ -128,7 +134,7 @@ impl Vfs {
         if node.link() != Link::Current || !node.state.lock().valid_for(timeout).is_zero() {
             return Ok(());
         }
-        let (requested, fs) = (Instant::now(), self.client(caller));
+        let requested = Instant::now();
         if node.id == INodeNo::ROOT {
             // The root is looked up by path, so that the mount survives the replacement of its directory.
             let entry = fs.files().entry(&self.config.root).await.map_err(errno)?;
@@ -136,7 +142,7 @@ impl Vfs {
             let mut state = node.state.lock();
             (state.entry, state.fetched) = (entry, requested);
         } else {
-            self.locate(&fs, node).await?;
+            self.locate(fs, node).await?;
         }
         Ok(())
     }

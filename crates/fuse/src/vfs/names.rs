@@ -12,7 +12,7 @@ use fuser::{Errno, FileType, INodeNo};
 use std::ffi::OsStr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use types::{Mode, WriteType};
+use types::{GfsPath, Mode, WriteType};
 
 const SETGID: u16 = 0o2000;
 
@@ -76,7 +76,7 @@ impl Vfs {
             // The master knows whether the previous daemon has removed the name.
             Err(Errno::ENOENT) if caller.is_resent => {
                 files.remove(&path, Remove::default()).await.map_err(errno)?;
-                self.open_nodes(|handle| handle.node.path() == path).iter().for_each(|it| self.mark_unlinked(&it.node));
+                self.find_removed_files(&path).await;
                 return Ok(());
             }
             entry => entry?,
@@ -112,6 +112,15 @@ impl Vfs {
     pub(super) async fn preserve(&self, handle: &Handle, content: &mut Content) {
         if !handle.node.entry().status.folder && Editor::of(self, handle, content).spool_from(0).await.is_err() {
             tracing::warn!(path = %handle.node.path(), "cannot spool an open file before its removal; reads may fail");
+        }
+    }
+
+    /// Marks the open files that the previous daemon has removed from `path`.
+    pub(super) async fn find_removed_files(&self, path: &GfsPath) {
+        for handle in self.open_nodes(|handle| handle.node.path() == *path) {
+            if self.locate(&handle.fs, &handle.node).await.is_err() && handle.node.link() == Link::Removed {
+                self.mark_unlinked(&handle.node);
+            }
         }
     }
 

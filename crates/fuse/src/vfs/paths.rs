@@ -64,8 +64,9 @@ impl Vfs {
     /// Errors: `ESTALE` once if it has moved. The kernel's retry finds the new directory if the caller gave a
     /// path, and the moved one if it gave a descriptor.
     pub(super) async fn directory_path(&self, caller: Caller, directory: &Node) -> Result<GfsPath> {
-        let known = self.settled_path(directory).await;
-        if self.locate(&self.client(caller), directory).await? == known { Ok(known) } else { Err(Errno::ESTALE) }
+        let (known, is_known) = (self.settled_path(directory).await, !directory.state.lock().is_path_unverified);
+        let current = self.locate(&self.client(caller), directory).await?;
+        if current == known || !is_known { Ok(current) } else { Err(Errno::ESTALE) }
     }
 
     /// Returns the path of a name that is about to change.
@@ -76,7 +77,10 @@ impl Vfs {
     /// Like [`Vfs::child_path`], but trusts the parent's path for the entry timeout.
     pub(super) async fn cached_child_path(&self, caller: Caller, parent: &Node, name: &OsStr) -> Result<GfsPath> {
         let timeout = self.config.options.entry_timeout(&parent.entry());
-        let is_recent = parent.state.lock().fetched.elapsed() < timeout;
+        let is_recent = {
+            let state = parent.state.lock();
+            state.fetched.elapsed() < timeout && !state.is_path_unverified
+        };
         if is_recent {
             join(&self.settled_path(parent).await, name)
         } else {

@@ -33,9 +33,15 @@ impl Vfs {
         let handle = self.handles.get(handle)?;
         self.note_use(&handle);
         self.check_file_locks(&handle).await?;
+        // With direct I/O, the kernel does not ask for the length.
+        if offset >= handle.node.state.lock().length() {
+            self.follow_appends(&handle.fs, &handle.node).await;
+        }
         let content = self.readable(&handle.node, offset..offset + size).await?;
         let (entry, length) = {
-            let state = handle.node.state.lock();
+            let mut state = handle.node.state.lock();
+            // The next daemon must not go back to a generation before the appends that this read returns.
+            self.records.save_node(&handle.node, &mut state, []);
             (state.entry.clone(), state.length())
         };
         let end = length.clamp(offset, offset + size);

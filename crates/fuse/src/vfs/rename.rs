@@ -4,7 +4,6 @@ use super::Vfs;
 use crate::edit::{Edit, Editor};
 use crate::error::{Result, errno};
 use crate::handle::Handle;
-use crate::node::Link;
 use crate::process::Caller;
 use client::files::{Entry, Existing};
 use fuser::{Errno, INodeNo};
@@ -32,25 +31,34 @@ impl Vfs {
             // The master knows whether the previous daemon has renamed it.
             Err(Errno::ENOENT) if caller.is_resent => {
                 files.rename(&from, &to, existing).await.map_err(errno)?;
-                let replaced = self.open_nodes(|handle| handle.node.path() == to);
-                replaced.iter().for_each(|handle| self.mark_unlinked(&handle.node));
+                self.find_removed_files(&to).await;
+                self.nodes.move_children(&from, &to);
                 return Ok(());
             }
             source => source?,
         };
         Box::pin(self.verify_for_removal(caller, &to)).await?;
 
+        // The path of an open file may be out of date, so the target is identified by its inode.
+        let may_be_target = |handle: &Handle| handle.node.state.lock().is_path_unverified || handle.node.path() == to;
+        let mut target = None;
+        if !self.handles.matching(may_be_target).is_empty() {
+            target = files.entry(&to).await.ok().map(|entry| entry.inode).filter(|inode| *inode != source.inode);
+        }
         let affected = self.open_nodes(|handle| {
-            let (path, is_writer) = (handle.node.path(), handle.open.is_writable && handle.check().is_ok());
-            handle.node.link() == Link::Current && (path == to || (is_writer && path.is_within(&from)))
+            let is_moved = handle.node.inode == source.inode || handle.node.path().is_within(&from);
+            Some(handle.node.inode) == target || (is_moved && handle.open.is_writable && handle.check().is_ok())
         });
         let (mut locks, mut replaced) = (Vec::new(), Vec::new());
         for handle in &affected {
             let mut content = handle.node.content.write().await;
-            if handle.node.path() == to {
+            if Some(handle.node.inode) == target {
                 self.preserve(handle, &mut content).await;
                 replaced.push(&handle.node);
-            } else if content.edit.as_ref().is_some_and(|edit| self.commits_before_rename(caller, handle, edit, &from))
+            } else if content
+                .edit
+                .as_ref()
+                .is_some_and(|edit| self.commits_before_rename(caller, handle, edit, &source))
             {
                 Editor::of(self, handle, &mut content).commit().await?;
             }
@@ -75,8 +83,9 @@ impl Vfs {
 
     /// A stream is bound to its path, and a crash must not leave an empty file in place of the target. A rewrite,
     /// however, is complete only if its own writer renames it.
-    fn commits_before_rename(&self, caller: Caller, handle: &Handle, edit: &Edit, from: &GfsPath) -> bool {
-        let is_by_writer = || handle.node.path() == *from && edit.was_changed_by(self.processes.status(caller).process);
+    fn commits_before_rename(&self, caller: Caller, handle: &Handle, edit: &Edit, source: &Entry) -> bool {
+        let is_by_writer =
+            || handle.node.inode == source.inode && edit.was_changed_by(self.processes.status(caller).process);
         edit.is_unspooled() || !edit.is_rewrite() || is_by_writer()
     }
 

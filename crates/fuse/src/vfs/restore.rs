@@ -24,7 +24,7 @@ impl Vfs {
             let node = self.nodes.restore(INodeNo(id), INodeNo(record.parent), entry, record.link());
             let mut state = node.state.lock();
             (state.was_opened, state.has_stale_pages, state.backing_id) = (true, false, record.backing_id);
-            state.invalidated = Some(state.fetched);
+            (state.invalidated, state.is_path_unverified) = (Some(state.fetched), id != INodeNo::ROOT.0);
             drop(state);
             let backing = record.backing_id.map(|id| Arc::new(Backing::restore(&self.kernel, id)));
             node.content.try_write().map_err(io::Error::other)?.passthrough.backing = backing;

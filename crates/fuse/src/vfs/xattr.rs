@@ -23,14 +23,14 @@ impl Vfs {
             return Ok(format!("{} {}", self.supervisor_pid, control.ok_or(Errno::NO_XATTR)?).into_bytes());
         }
         let (name, node) = (supported(name)?, self.node(caller, id).await?);
-        self.refresh(caller, &node).await?;
+        self.refresh(&self.client(caller), &node).await?;
         node.entry().status.xattr.get(name).cloned().ok_or(Errno::NO_XATTR)
     }
 
     /// Returns the names, each terminated by NUL.
     pub async fn listxattr(&self, caller: Caller, id: INodeNo) -> Result<Vec<u8>> {
         let node = self.node(caller, id).await?;
-        self.refresh(caller, &node).await?;
+        self.refresh(&self.client(caller), &node).await?;
         let entry = node.entry();
         let names = entry.status.xattr.keys().filter(|name| name.starts_with(NAMESPACE) && !name.contains('\0'));
         Ok(names.flat_map(|name| name.bytes().chain([0])).collect())
