@@ -1,11 +1,14 @@
 //! `was_committed` for each way in which a draft can end.
 
+use crate::rollback::{self, faulty_client};
 use crate::world::{Mount, TIMEOUT, World, assert_fails, commit, with_write_type};
 use client::Remove;
 use client::files::{Begin, Reason};
+use proto::Unary;
+use proto::admin::SettleGenerationRequest;
 use testkit::eventually;
 use testkit::proxy::{Fault, Rule};
-use types::{FileId, WriteType};
+use types::{ErrorKind, FileId, WriteType};
 
 async fn was_committed(mount: &Mount, draft: FileId) -> bool {
     mount.files.was_committed(&mount.at("file"), draft).await.expect("settled")
@@ -68,4 +71,17 @@ async fn an_append_that_lands_after_its_worker_was_killed_counts_as_committed() 
     world.cluster.start_worker();
     assert!(was_committed(mount, file).await, "a retry would repeat the line");
     mount.assert_content("file", "a\nb\n").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_of_an_earlier_release_knows_current_and_retired_generations() {
+    let world = World::start().await;
+    let (retired, current) = (world.s3.write("file", "one").await, world.s3.write("file", "two").await);
+    let open = world.s3.draft("file", "three", Begin::default()).await.expect("started");
+    for (file, expected) in [(retired.status.file, true), (current.status.file, true), (open.file(), false)] {
+        let unknown = (SettleGenerationRequest::PATH, rollback::Fault::Refuse(ErrorKind::Unimplemented));
+        let mount = world.s3.with_client(faulty_client(&world, vec![unknown]).await.0);
+        assert_eq!(was_committed(&mount, file).await, expected);
+    }
+    world.s3.assert_content("file", "two").await;
 }

@@ -21,7 +21,7 @@ const COMPLETE: &str = CompleteFilePRequest::PATH;
 const DISCARD: &str = DiscardIncompleteRequest::PATH;
 const FORGET: Remove = Remove { recursive: false, goosefs_only: true, unchecked: true };
 
-enum Fault {
+pub enum Fault {
     /// Runs this future before the request is sent to the master.
     After(BoxFuture<'static, ()>),
     /// Fails the request without sending it.
@@ -31,7 +31,7 @@ enum Fault {
 }
 
 /// Relays calls to the master, and applies each fault in turn to the next call of its method.
-struct Relay {
+pub struct Relay {
     master: Arc<Connection>,
     faults: Mutex<VecDeque<(&'static str, Fault)>>,
     methods: Mutex<Vec<&'static str>>,
@@ -63,21 +63,26 @@ impl MasterTransport for Relay {
     }
 }
 
-/// Writes "ours" to `key` with a client that encounters `faults` and does not retry failed calls itself.
+/// Returns a client that encounters `faults` and does not retry failed calls itself.
+pub async fn faulty_client(world: &World, faults: Vec<(&'static str, Fault)>) -> (FileSystem, Arc<Relay>) {
+    let config = ClientConfig { polling_timeout: Duration::ZERO, ..world.cluster.client_config() };
+    let identity = Identity { user: config.user.clone(), auth: AuthType::Simple, acting_as: None };
+    let address = format!("127.0.0.1:{}", config.masters[0].1);
+    let master = Arc::new(Connection::open(&address, &identity, Instant::now() + TIMEOUT).await.expect("connected"));
+    let relay = Arc::new(Relay { master, faults: Mutex::new(faults.into()), methods: Mutex::default() });
+    (FileSystem::with_transport(config, relay.clone()), relay)
+}
+
+/// Writes "ours" to `key` with a [`faulty_client`].
 async fn writer(
     world: &World,
     mount: &Mount,
     (key, write_type): (&str, WriteType),
     faults: Vec<(&'static str, Fault)>,
 ) -> (Writer, Arc<Relay>) {
-    let config = ClientConfig { polling_timeout: Duration::ZERO, ..world.cluster.client_config() };
-    let identity = Identity { user: config.user.clone(), auth: AuthType::Simple, acting_as: None };
-    let address = format!("127.0.0.1:{}", config.masters[0].1);
-    let master = Arc::new(Connection::open(&address, &identity, Instant::now() + TIMEOUT).await.expect("connected"));
-    let relay = Arc::new(Relay { master, faults: Mutex::new(faults.into()), methods: Mutex::default() });
+    let (fs, relay) = faulty_client(world, faults).await;
     let options = WriteOptions { write_type: Some(write_type), ..WriteOptions::default() };
-    let mut writer =
-        FileSystem::with_transport(config, relay.clone()).create(&mount.at(key), options).await.expect("created");
+    let mut writer = fs.create(&mount.at(key), options).await.expect("created");
     writer.write(b"ours").await.expect("written");
     (writer, relay)
 }
