@@ -2,6 +2,7 @@
 
 use crate::native::{Draft, Placement};
 use crate::record::Inode;
+use crate::retention::Retention;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -34,6 +35,8 @@ pub struct Extension {
     pub draft: Option<Box<Draft>>,
     /// The file is a replaced generation, kept for its readers.
     pub retired: Option<Retired>,
+    /// Set together with `retired` while sessions are open, from [`crate::LEVEL_SESSIONS`] on.
+    pub retention: Option<Retention>,
     /// The journal entry in which the directory last dropped a name that the store may still have. An under-store
     /// listing that began before that entry cannot mark the directory as fully loaded. This field and the following
     /// ones are set from [`crate::LEVEL_FRESHNESS`] on.
@@ -72,6 +75,7 @@ pub(crate) enum Field {
     DroppedName(LogIndex),
     Emptied,
     FollowsStore,
+    Retention(Retention),
     Origin(ContainerId),
     ExtendedIn(InodeId),
 }
@@ -101,6 +105,7 @@ impl Extension {
             self.dropped_name.map(Field::DroppedName),
             self.emptied.then_some(Field::Emptied),
             self.follows_store.then_some(Field::FollowsStore),
+            self.retention.map(Field::Retention),
             self.origin.map(Field::Origin),
             self.extended_in.map(Field::ExtendedIn),
         ];
@@ -121,6 +126,7 @@ impl Extension {
             Field::DroppedName(log_index) => self.dropped_name = Some(log_index),
             Field::Emptied => self.emptied = true,
             Field::FollowsStore => self.follows_store = true,
+            Field::Retention(retention) => self.retention = Some(retention),
             Field::Origin(container) => self.origin = Some(container),
             Field::ExtendedIn(inode) => self.extended_in = Some(inode),
         }

@@ -57,6 +57,10 @@ impl World {
         World { cluster, bucket, disk, s3, dir }
     }
 
+    pub fn dir(&self) -> &std::path::Path {
+        self.dir.path()
+    }
+
     /// Returns the total length of the block files of all workers.
     pub fn cached_bytes(&self) -> u64 {
         let length = |file: PathBuf| file.metadata().map_or(0, |metadata| metadata.len());
@@ -139,6 +143,14 @@ impl Mount {
                 std::fs::write(base.join(key), content).expect("written");
             }
             Store::S3(bucket) => drop(bucket.store.put(BUCKET, key, content.as_bytes()).expect("written")),
+        }
+    }
+
+    /// Deletes directly from the store, as another program would.
+    pub fn delete_object(&self, key: &str) {
+        match &self.store {
+            Store::Disk(base) => std::fs::remove_file(base.join(key)).expect("removed"),
+            Store::S3(bucket) => drop(bucket.store.delete(BUCKET, key).expect("removed")),
         }
     }
 

@@ -26,13 +26,19 @@ impl Core {
         let started = *self.housekeeping.sweep.started.get_or_insert(now.mono);
         if now.mono - started >= STREAM_LIVE {
             let opened_by = self.age_before(now, STREAM_LIVE);
-            self.discard(now, SystemDirectory::Drafts, |inode| {
-                inode.file().is_some_and(|file| file.opened < opened_by)
-            });
+            let drafts = self.next_page(SystemDirectory::Drafts);
+            self.discard(now, &drafts, |inode| inode.file().is_some_and(|file| file.opened < opened_by));
         }
         let retired_by = self.age_before(now, RETIRED_GRACE);
-        self.discard(now, SystemDirectory::Retired, |inode| {
+        let shared = self.shared.clone();
+        let retired = self.next_page(SystemDirectory::Retired);
+        self.renew_held_chains(now, &retired);
+        self.discard(now, &retired, |inode| {
+            let is_held = shared.sessions.lock().may_hold(inode.container);
+            let ends_chain = inode.extension().extended_in.is_none();
             inode.extension().retired.as_ref().is_some_and(|retired| retired.since < retired_by)
+                && !is_held
+                && !(ends_chain && shared.streams.lock().is_live(inode.origin(), now.mono))
         });
         for (name, inode) in self.next_page(SystemDirectory::Staging) {
             let idle_ms = u64::try_from(now.unix.0.saturating_sub(inode.modified.0)).unwrap_or(0);
@@ -47,9 +53,19 @@ impl Core {
         }
     }
 
+    /// Renews the origin of each open generation that an append has extended. This keeps the last generation of its chain,
+    /// which has its blocks.
+    fn renew_held_chains(&self, now: Now, page: &[(Name, Inode)]) {
+        for (_, inode) in page.iter().filter(|(_, inode)| inode.extension().extended_in.is_some()) {
+            let is_held = self.shared.sessions.lock().may_hold(inode.container);
+            if is_held {
+                self.shared.streams.lock().record_report(inode.origin(), now.mono);
+            }
+        }
+    }
+
     /// Frees the old generations of a page that no writer or reader has renewed.
-    fn discard(&mut self, now: Now, directory: SystemDirectory, is_old: impl Fn(&Inode) -> bool) {
-        let page = self.next_page(directory);
+    fn discard(&mut self, now: Now, page: &[(Name, Inode)], is_old: impl Fn(&Inode) -> bool) {
         let old = page.iter().filter(|(_, inode)| is_old(inode)).map(|(_, inode)| inode.container);
         let unused: Vec<_> =
             old.filter(|container| !self.shared.streams.lock().is_live(*container, now.mono)).collect();
