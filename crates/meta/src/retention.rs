@@ -149,7 +149,7 @@ impl Step<'_, '_> {
         self.link(directory, &crate::system::hidden_name(old.container), inode);
         self.edit_directory(directory, |directory| directory.add_entries(1, false))?;
         self.effects.push(Effect::Evictable(old.container));
-        // A stored append has the blocks of the generations that it extends. The leader's sweep knows if those are open.
+        // A stored append has the blocks of the generations that it extends. The sweep knows if those are open.
         let has_earlier_blocks = old.extension().origin.is_some() && old.is_in_store();
         if !has_grace && !has_earlier_blocks {
             self.effects.push(Effect::Retained(old.container));

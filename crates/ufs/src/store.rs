@@ -216,8 +216,8 @@ pub trait Writer: Send {
     /// Starts the object with the first `length` bytes of the version that it replaces, which [`Condition::Is`] names.
     /// The store copies them, so they do not pass through this process. Call it before any write.
     ///
-    /// Returns false, and changes nothing, if the store cannot copy this prefix. Errors: `Changed` or `NotFound` if that
-    /// version is gone. A store that ignores conditions on copies reports this from [`Writer::finish`].
+    /// Returns false, and changes nothing, if the store cannot copy this prefix. Errors: `Changed` or `NotFound` if
+    /// that version is gone. A store that ignores conditions on copies reports this from [`Writer::finish`].
     async fn copy_prefix(&mut self, _length: u64) -> Result<bool, UfsError> {
         Ok(false)
     }

@@ -1,7 +1,7 @@
 //! Starts a generation that extends another one, its *base*.
 //!
-//! Where it can, the under store copies the base and the client sends only the new bytes. Otherwise the client reads the
-//! base and sends it again. In both cases, the workers that cache the base hand its blocks over before the commit.
+//! Where it can, the under store copies the base and the client sends only the new bytes. Otherwise the client reads
+//! the base and sends it again. In both cases, the workers that cache the base hand its blocks over before the commit.
 
 use super::draft::Content;
 use super::{Begin, Condition, Draft, Entry, FileError, Files, Reason, Result};

@@ -25,8 +25,8 @@ impl Files {
         }
     }
 
-    /// Asks a master of an earlier release. Once a draft is settled, committing it changes nothing, and succeeds only if
-    /// its generation exists.
+    /// Asks a master of an earlier release. Once a draft is settled, committing it changes nothing, and succeeds only
+    /// if its generation exists.
     async fn probe_generation(&self, path: &GfsPath, draft: FileId) -> Result<bool> {
         self.abort_draft(path, draft).await?;
         let completion = Completion { file: draft.to_wire(), path: path.to_string(), ..Completion::default() };

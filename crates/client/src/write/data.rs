@@ -89,8 +89,8 @@ impl DataWriter {
         }
     }
 
-    /// Has the under store copy `base` as the start of the content, which then counts as sent. Call it before any write.
-    /// After an error, the writer is unchanged.
+    /// Has the under store copy `base` as the start of the content, which then counts as sent. Call it before any
+    /// write. After an error, the writer is unchanged.
     pub async fn start_after(&mut self, base: &FileStatus) -> Result<()> {
         self.upload = Some(upload::open_after(&self.fs, &self.status, base).await?);
         self.sent_bytes = base.length;

@@ -53,8 +53,8 @@ impl Core {
         }
     }
 
-    /// Renews the origin of each open generation that an append has extended. This keeps the last generation of its chain,
-    /// which has its blocks.
+    /// Renews the origin of each open generation that an append has extended. This keeps the last generation of its
+    /// chain, which has its blocks.
     fn renew_held_chains(&self, now: Now, page: &[(Name, Inode)]) {
         for (_, inode) in page.iter().filter(|(_, inode)| inode.extension().extended_in.is_some()) {
             let is_held = self.shared.sessions.lock().may_hold(inode.container);

@@ -193,8 +193,8 @@ impl CopyJob<'_> {
     }
 }
 
-/// Splits the first `length` bytes of an object into parts of equal size for a copy. More parts follow them, so even the
-/// last one must have the minimum size, and most part numbers must stay free.
+/// Splits the first `length` bytes of an object into parts of equal size for a copy. More parts follow them, so even
+/// the last one must have the minimum size, and most part numbers must stay free.
 pub(super) fn prefix_parts(upload_part_bytes: u64, length: u64) -> impl Iterator<Item = Range<u64>> {
     let preferred_bytes = (upload_part_bytes * COPY_PART_FACTOR).max(COPIED_PREFIX_BYTES_MIN);
     let count = (length / preferred_bytes).clamp(1, PREFIX_PARTS_MAX).max(length.div_ceil(PART_BYTES_MAX));

@@ -33,8 +33,8 @@ impl BlockStore {
         committed.map(|(block, _)| block).collect()
     }
 
-    /// Makes the cached pieces of `source`, which come from `origin`, the start of `target`. Does nothing if `target` is
-    /// cached already. The caller removes `source` afterwards.
+    /// Makes the cached pieces of `source`, which come from `origin`, the start of `target`. Does nothing if `target`
+    /// is cached already. The caller removes `source` afterwards.
     ///
     /// Not cancel-safe: run it in its own task.
     pub async fn link(&self, source: BlockId, origin: &Origin, target: LinkTarget<'_>) -> Result<(), WorkerError> {
