@@ -2,7 +2,7 @@
 
 use crate::cluster::path;
 use crate::support::{Group, TIMEOUT};
-use client::files::{Lock, LockKind, LockOutcome, LockOwner, SessionId};
+use client::files::{Lock, LockKind, LockOutcome, LockOwner, Lookup, Reason, SessionId};
 use client::{FileSystem, MakeDirectory};
 use std::time::{Duration, Instant};
 
@@ -28,4 +28,16 @@ async fn a_lock_survives_a_failover_and_the_new_leader_expires_its_session() {
     assert!(matches!(waiter.lock(inode, &lock).await.expect("answered"), LockOutcome::Granted(_)));
     let listed = group.run(&["fsadmin", "locks"]);
     assert!(["/dir", "flock", "exclusive", "0-EOF", "waiter"].iter().all(|cell| listed.contains(cell)), "{listed}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sessions_are_unsupported_while_an_absent_master_holds_the_feature_level_back() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut group = Group::format(dir.path(), &[]);
+    (0..2).for_each(|n| group.start_master(n));
+    group.leader();
+    let session = FileSystem::connect(group.client_config()).await.expect("connected").files().session(SessionId(1));
+    let error = session.open("mount", SESSION_TIMEOUT).await.expect_err("the level is too low");
+    assert_eq!(error.reason(), Reason::Unsupported, "{error}");
+    session.hold_entry(&path("/"), Lookup::default()).await.expect("a lookup needs no session");
 }

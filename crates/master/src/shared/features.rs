@@ -2,6 +2,10 @@
 
 use super::Shared;
 use crate::error::Error;
+use std::time::Duration;
+
+/// How long after its start a master expects the other masters of a new group to connect.
+const FIRST_RAISE_WAIT: Duration = Duration::from_secs(10);
 
 impl Shared {
     /// Returns the cluster's feature level, or 0 before the state is opened.
@@ -11,8 +15,7 @@ impl Shared {
 
     /// Fails unless the cluster has reached the level that `feature` requires. The error ends with `remedy`.
     fn check_level(&self, feature: &str, required: u32, remedy: &str) -> Result<(), Error> {
-        let current = self.feature_level();
-        if current >= required {
+        if self.feature_level() >= required {
             return Ok(());
         }
         // A new group raises its level within moments. Clients have no fallback for these features, so they should
@@ -20,9 +23,12 @@ impl Shared {
         if required >= meta::LEVEL_NATIVE && self.group().peers.values().all(|peer| peer.rules >= required) {
             return Err(Error::Starting("it must hear from every other master before it raises the feature level"));
         }
-        Err(Error::NotYet(format!(
-            "{feature} require feature level {required}, but the cluster is at {current}; {remedy}"
-        )))
+        Err(self.not_yet(feature, required, remedy))
+    }
+
+    fn not_yet(&self, feature: &str, required: u32, remedy: &str) -> Error {
+        let current = self.feature_level();
+        Error::NotYet(format!("{feature} require feature level {required}, but the cluster is at {current}; {remedy}"))
     }
 
     pub fn check_batches(&self) -> Result<(), Error> {
@@ -45,8 +51,15 @@ impl Shared {
         self.check_level("freshness policies", meta::LEVEL_FRESHNESS, "upgrade the other masters first")
     }
 
+    /// A mount works without sessions, so it should not keep retrying while an absent master holds the level back.
     pub fn check_sessions(&self) -> Result<(), Error> {
-        self.check_level("sessions and locks", meta::LEVEL_SESSIONS, "upgrade the other masters first")
+        let (feature, remedy) = ("sessions and locks", "start and upgrade the other masters first");
+        let is_held_back =
+            || self.level_limit() < meta::LEVEL_SESSIONS || self.clock.monotonic() - self.started > FIRST_RAISE_WAIT;
+        match self.check_level(feature, meta::LEVEL_SESSIONS, remedy) {
+            Err(Error::Starting(_)) if is_held_back() => Err(self.not_yet(feature, meta::LEVEL_SESSIONS, remedy)),
+            checked => checked,
+        }
     }
 
     pub fn check_pins(&self) -> Result<(), Error> {

@@ -9,5 +9,8 @@ pub fn is_pinned(read: &dyn Read, pins: &Pins, container: ContainerId) -> Result
     let Some(status) = meta::by_container(read, container)? else { return Ok(None) };
     let is_persisted = |file: &meta::File| file.persistence == PersistenceState::Persisted;
     let inode = &status.spot.inode;
+    if inode.extension().retention.is_some() {
+        return Ok(Some(false));
+    }
     inode.file().filter(|file| is_persisted(file)).map(|_| pins.covers(read, inode.id)).transpose()
 }

@@ -178,3 +178,17 @@ fn expiry_is_deterministic_across_members() {
     assert_eq!(other.store, world.store);
     assert_eq!(world.tree(), "/b!");
 }
+
+#[test]
+fn a_locked_inode_does_not_expire() {
+    let mut world = world_with_tracking("");
+    load(&mut world, "/", &["a", "b"]);
+    let (session, inode) = (SessionId(1), world.inode("/a"));
+    let owner = LockOwner { kind: LockKind::Flock, id: 1 };
+    let lock = Lock { owner, is_exclusive: false, range: LockRange { first: 0, last: 0 }, pid: 1 };
+    for op in [SessionOp::Open { description: String::new(), timeout_ms: 2_000 }, SessionOp::Lock { inode, lock }] {
+        world.run(Op::Session(session, op)).outcome.expect("the entry is accepted");
+    }
+    advance_time(&mut world, 2 * UNUSED_MS);
+    assert_eq!((expire(&mut world), world.tree()), (Ok(1), "/a!".to_owned()));
+}

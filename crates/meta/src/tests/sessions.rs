@@ -121,7 +121,7 @@ fn a_duplicate_request_does_not_lock_again_after_an_unlock() {
 #[test]
 fn the_locks_of_a_session_are_limited() {
     let mut world = with_sessions("");
-    let lock = |inode| Op::Session(A, SessionOp::Lock { inode: InodeId(1 << 40 | inode), lock: FLOCK });
+    let lock = |number: u64| Op::Session(A, SessionOp::Lock { inode: InodeId(1 << 40 | number), lock: FLOCK });
     let mut batch: Vec<_> = (0..=10_000).map(|inode| world.entry(root_user(), None, lock(inode))).collect();
     batch.iter_mut().zip(0..).for_each(|((index, _), offset)| index.0 += offset);
     let (changes, applied) = world.namespace.apply(&world.store, &batch).unwrap();
