@@ -31,7 +31,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub fn new(config: Arc<ClientConfig>, master: Master) -> Arc<Shared> {
-        let workers = Workers::new(config.clone(), master.identity());
+        let workers = Workers::new(config.clone(), master.login());
         Arc::new_cyclic(|client| {
             let usage = FallbackUsage::new(client.clone());
             let fallbacks = Fallbacks::new(config.stores.clone(), config.store_patience, usage);
@@ -81,6 +81,12 @@ impl FileSystem {
         let config = Arc::new(config);
         let master = Master::with_transport(config.clone(), transport);
         FileSystem { shared: Shared::new(config, master) }
+    }
+
+    /// Makes a client that has not connected yet wait for a leader as long as one that has. Otherwise it gives up after
+    /// about 3 s, because its addresses are probably wrong.
+    pub fn trust_addresses(&self) {
+        self.shared.master.trust_addresses();
     }
 
     /// Returns the host and port of each master: those registered in ZooKeeper, or else the configured ones.

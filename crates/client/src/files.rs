@@ -13,7 +13,10 @@ mod error;
 mod list;
 mod lock;
 mod names;
+mod operation;
 mod outcome;
+mod placeholder;
+mod record;
 mod session;
 
 pub use attributes::{Change, Time, XattrMode};
@@ -36,12 +39,14 @@ pub type Result<T> = std::result::Result<T, FileError>;
 #[derive(Clone)]
 pub struct Files {
     fs: FileSystem,
+    /// The id from which the ids of changes are derived. With `None`, they are random.
+    operation: Option<types::OperationId>,
 }
 
 impl FileSystem {
     /// Returns the native file-system API. It shares this client's connections and user.
     pub fn files(&self) -> Files {
-        Files { fs: self.clone() }
+        Files { fs: self.clone(), operation: None }
     }
 }
 
