@@ -1,8 +1,8 @@
 //! Generations that stay readable while a session has them open.
 
 use crate::locks::open_session;
-use crate::world::{Mount, TIMEOUT, World, assert_fails, with_write_type};
-use client::files::{Entry, Existing, FileError, Lookup, Reason, Result, Session};
+use crate::world::{Mount, TIMEOUT, World, assert_fails, commit, with_write_type};
+use client::files::{Begin, Entry, Existing, FileError, Lookup, Reason, Result, Session};
 use client::{FileSystem, Remove};
 use testkit::eventually_async;
 use types::{FileId, WriteType};
@@ -143,4 +143,22 @@ async fn a_removed_generation_keeps_the_protection_of_its_directories() {
         assert_fails(read(&ann.fs, entry).await, Reason::Denied);
         assert_eq!(read(&root.fs, entry).await.expect("allowed"), "data");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_generation_stays_readable_after_its_append_is_removed() {
+    let world = World::start().await;
+    let mount = &world.disk;
+    let (_, session) = open_session(mount, 5 * TIMEOUT).await;
+    mount.write("log", "a\n").await;
+    let held = hold(&session, mount, "log").await;
+    for _ in 0..2 {
+        let base = mount.entry("log").await;
+        let mut draft = mount.files.begin_append(&mount.at("log"), &base, Begin::default()).await.expect("started");
+        draft.write(b"b\n").await.expect("written");
+        commit(draft).await.expect("appended");
+    }
+    mount.files.remove(&mount.at("log"), Remove::default()).await.expect("removed");
+    wait_for_discards(mount).await;
+    assert_eq!(read(&mount.fs, &held).await.expect("read"), "a\n");
 }
