@@ -14,6 +14,7 @@ mod names;
 mod operation;
 mod placeholder;
 mod record;
+mod relayed;
 
 pub use attributes::{Change, Time, XattrMode};
 pub use draft::{Begin, Commit, Condition, Draft};

@@ -16,6 +16,7 @@ mod remove;
 mod rename;
 pub mod root_settings;
 mod status;
+mod store_keys;
 mod unpersisted;
 pub mod walk;
 

@@ -54,6 +54,19 @@ pub enum Reject {
     Path(#[from] PathError),
     #[error("{0}")]
     Invalid(String),
+    /// A store key, the target of a link or the name of an attribute exceeds its limit.
+    #[error("{0}")]
+    NameTooLong(String),
+    /// The name or the entry belongs to GooseFS.
+    #[error("{0}")]
+    Reserved(String),
+    #[error("{user} is not a member of {group} and cannot assign {path} to that group")]
+    NotMember { user: String, group: String, path: GfsPath },
+    #[error("{0} is a symbolic link; write to its target, or remove it")]
+    IsSymlink(GfsPath),
+    /// The draft cannot be committed any more.
+    #[error("{0}")]
+    WriteExpired(String),
     /// The message belongs to an older attempt, epoch, load or generation. No caller waits for this rejection, because
     /// the sender has been superseded.
     #[error("stale: {0}")]
@@ -99,6 +112,9 @@ impl Reject {
             Reject::NotEmpty(_)
             | Reject::Incomplete(_)
             | Reject::IsDirectory(_)
+            | Reject::IsSymlink(_)
+            | Reject::NotMember { .. }
+            | Reject::WriteExpired(_)
             | Reject::ParentIsFile(_)
             | Reject::AcrossStores { .. }
             | Reject::Length { .. }
@@ -114,6 +130,8 @@ impl Reject {
             | Reject::BlockSize(_)
             | Reject::TooManyBlocks { .. }
             | Reject::Path(_)
+            | Reject::NameTooLong(_)
+            | Reject::Reserved(_)
             | Reject::TooLarge(_)
             | Reject::Invalid(_) => ErrorKind::Invalid,
             Reject::UnderStore(failure) => failure.kind(),

@@ -133,7 +133,10 @@ impl<'r> Step<'_, 'r> {
         self.caller.check(Right::WRITE.and(Right::EXECUTE), &parent.inode, &parent.path)?;
         let extension = entry.inode.extension();
         if extension.hidden || extension.placement().is_some() {
-            return Err(Reject::Invalid(format!("{} belongs to GooseFS and cannot be removed or renamed", entry.path)));
+            return Err(Reject::Reserved(format!(
+                "{} belongs to GooseFS and cannot be removed or renamed",
+                entry.path
+            )));
         }
         self.caller.check_sticky(&parent.inode, &entry.inode, &entry.path)
     }

@@ -82,7 +82,7 @@ impl Step<'_, '_> {
     /// Refuses to give the reserved name to a user's file or directory.
     pub fn check_unreserved(&self, parent: InodeId, name: &Name) -> Result<(), Reject> {
         if is_reserved_name(parent, name) && self.has_native_service() {
-            return Err(Reject::Invalid(format!("the name /{PARENT} is reserved; choose another")));
+            return Err(Reject::Reserved(format!("the name /{PARENT} is reserved; choose another")));
         }
         Ok(())
     }

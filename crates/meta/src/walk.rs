@@ -139,7 +139,7 @@ impl Resolved {
     }
 
     /// Like [`Resolved::write_type`], but falls back to the default of a namespace that has no policy.
-    pub(crate) fn effective_write_type(&self) -> Option<WriteType> {
+    pub fn effective_write_type(&self) -> Option<WriteType> {
         self.write_type().or_else(|| self.mount.effective_write_policy())
     }
 

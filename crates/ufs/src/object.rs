@@ -59,7 +59,7 @@ use tokio::sync::OnceCell;
 use types::{Fingerprint, Mode, UnixMs, UsageMeter};
 
 /// Maximum key length in S3, including the prefix. COS has a slightly lower limit, and reports violations itself.
-const OBJECT_KEY_BYTES_MAX: usize = 1024;
+pub(crate) const OBJECT_KEY_BYTES_MAX: usize = 1024;
 
 /// An S3-compatible store or COS. Clones share their connections.
 #[derive(Clone)]

@@ -1,7 +1,11 @@
 //! Addresses of under stores.
 
 use crate::error::{Failure, UfsError, Verb};
+use crate::object::OBJECT_KEY_BYTES_MAX;
 use std::fmt;
+
+/// `PATH_MAX` of Linux, without the final NUL.
+const LOCAL_PATH_BYTES_MAX: usize = 4095;
 
 /// The kind of store that an address refers to.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -93,6 +97,22 @@ impl StoreUri {
         }
         Ok(StoreUri { scheme, bucket: authority.to_owned(), base: normalize_path(text, &rest[authority.len()..])? })
     }
+
+    /// Returns the longest key that the store at `address` can hold, in bytes, if `key_bytes` exceeds that. Parses the
+    /// address only for a long key.
+    pub fn exceeded_key_limit(address: &str, key_bytes: usize) -> Option<usize> {
+        if address.len() + key_bytes < OBJECT_KEY_BYTES_MAX {
+            return None;
+        }
+        let StoreUri { scheme, base, .. } = StoreUri::parse(address).ok()?;
+        let limit = match scheme {
+            Scheme::S3 | Scheme::Cos if base.is_empty() => OBJECT_KEY_BYTES_MAX,
+            Scheme::S3 | Scheme::Cos => OBJECT_KEY_BYTES_MAX.saturating_sub(base.len() + 1),
+            Scheme::Local => LOCAL_PATH_BYTES_MAX.saturating_sub(base.trim_end_matches('/').len() + 1),
+            Scheme::Hdfs | Scheme::Ofs | Scheme::Memory => return None,
+        };
+        (key_bytes > limit).then_some(limit)
+    }
 }
 
 fn is_port(text: &str) -> bool {
@@ -125,6 +145,15 @@ impl fmt::Display for StoreUri {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_key_limit_accounts_for_the_base() {
+        for (address, limit) in [("s3://b", 1024), ("cosn://b-1/base/", 1019), ("/", 4094), ("file:///data", 4089)] {
+            assert_eq!(StoreUri::exceeded_key_limit(address, limit), None, "{address}");
+            assert_eq!(StoreUri::exceeded_key_limit(address, limit + 1), Some(limit), "{address}");
+        }
+        assert_eq!(StoreUri::exceeded_key_limit("hdfs://host:1/base", 4096), None);
+    }
 
     #[test]
     fn uris_are_parsed_and_normalized() {

@@ -61,11 +61,14 @@ pub async fn read_with_budget(
 /// Reads from other workers over TCP.
 pub struct TcpPeers {
     auth: AuthType,
+    superuser: Option<String>,
 }
 
 struct PeerRead {
     address: String,
     identity: Identity,
+    /// The user to continue as after a denial.
+    superuser: Option<String>,
     block: BlockId,
     /// The request for the bytes that have not arrived yet.
     remaining: ReadBlock,
@@ -75,7 +78,13 @@ struct PeerRead {
 impl TcpPeers {
     /// Creates a client. With `nosasl`, it does not authenticate to other workers.
     pub fn new(nosasl: bool) -> TcpPeers {
-        TcpPeers { auth: if nosasl { AuthType::NoSasl } else { AuthType::Simple } }
+        TcpPeers { auth: if nosasl { AuthType::NoSasl } else { AuthType::Simple }, superuser: None }
+    }
+
+    /// Repeats a denied read as `superuser`. A file's owner may reach it only through groups that a mount asserted,
+    /// which a later persist or repair does not know.
+    pub fn with_superuser(self, superuser: &str) -> TcpPeers {
+        TcpPeers { superuser: Some(superuser.to_owned()), ..self }
     }
 }
 
@@ -96,8 +105,8 @@ impl Peers for TcpPeers {
             ..ReadBlock::default()
         };
         let connection = send_request(address, &identity, block, &remaining).await?;
-        Ok(try_unfold(PeerRead { address: address.to_owned(), identity, block, remaining, connection }, next_chunk)
-            .boxed())
+        let (address, superuser) = (address.to_owned(), self.superuser.clone());
+        Ok(try_unfold(PeerRead { address, identity, superuser, block, remaining, connection }, next_chunk).boxed())
     }
 }
 
@@ -123,7 +132,7 @@ async fn send_request(
 
 async fn next_chunk(mut read: PeerRead) -> Result<Option<(Bytes, PeerRead)>, WorkerError> {
     loop {
-        let PeerRead { address, identity, block, remaining, connection } = &mut read;
+        let PeerRead { address, identity, superuser, block, remaining, connection } = &mut read;
         match timeout(TIMEOUT, connection.next()).await.map_err(|_| timeout_error(address))? {
             Ok(Some(mut data)) => {
                 data.truncate(usize::try_from(remaining.length).unwrap_or(usize::MAX));
@@ -139,7 +148,11 @@ async fn next_chunk(mut read: PeerRead) -> Result<Option<(Bytes, PeerRead)>, Wor
                 remaining.checked = true;
                 *connection = send_request(address, identity, *block, remaining).await?;
             }
-            Err(status) => return Err(peer_error(address, *block, &status)),
+            Err(status) => {
+                let next_user = superuser.take().filter(|_| rpc::kind_of(&status) == ErrorKind::Denied);
+                identity.user = next_user.ok_or_else(|| peer_error(address, *block, &status))?;
+                *connection = send_request(address, identity, *block, remaining).await?;
+            }
         }
     }
 }

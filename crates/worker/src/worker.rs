@@ -148,7 +148,7 @@ impl Worker {
                 token: Arc::new(token),
                 dial,
                 opens: Arc::new(open_described),
-                peers: Arc::new(TcpPeers::new(config.nosasl)),
+                peers: Arc::new(TcpPeers::new(config.nosasl).with_superuser(&config.superuser)),
                 clock: Arc::clone(&env.clock),
                 entropy: Arc::clone(&env.entropy),
             };

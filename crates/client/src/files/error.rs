@@ -22,7 +22,7 @@ pub enum Reason {
     AlreadyExists,
     /// The caller lacks a permission (`EACCES`).
     Denied,
-    /// Only the owner or a superuser may do this (`EPERM`).
+    /// Only the owner, a member of the new group or a superuser may do this (`EPERM`).
     NotOwner,
     /// The namespace is read-only.
     ReadOnly,
@@ -32,6 +32,18 @@ pub enum Reason {
     IsDirectory,
     /// The path, or one of its parents, is not a directory.
     NotDirectory,
+    /// The path is a symbolic link, which cannot be written.
+    IsSymlink,
+    /// The name or the entry belongs to GooseFS, or the under store cannot hold the name.
+    Reserved,
+    /// The under store refuses its credential, or the request.
+    StoreDenied,
+    /// The cache or the under store is full, or a quota is exhausted.
+    NoSpace,
+    /// The path was locked by another operation, or a server was overloaded, for as long as the client retried.
+    Busy,
+    /// The draft was discarded, or its namespace has changed. A new draft may succeed.
+    WriteExpired,
     /// The source and the target are in different namespaces.
     CrossMount,
     /// The root of a namespace cannot be removed, renamed or replaced.
@@ -46,7 +58,7 @@ pub enum Reason {
     Stale,
     /// The extended attribute does not exist.
     NoAttribute,
-    /// A name or the whole path exceeds its limit.
+    /// A name, the path, its key in the under store or the target of a link exceeds its limit.
     NameTooLong,
     /// A file or an attribute exceeds its limit.
     TooLarge,
@@ -74,12 +86,15 @@ impl FileError {
         let Some(failure) = failure else { return Ok(()) };
         let error = Error::refused(verb, subject, &tonic::Status::new(failure.code.into(), &failure.message));
         let reason = match failure.reason() {
-            failure::Reason::Other => Reason::of_kind(error.kind()),
+            failure::Reason::Other => Reason::of_error(&error),
             failure::Reason::NotOwner => Reason::NotOwner,
             failure::Reason::ReadOnly => Reason::ReadOnly,
             failure::Reason::NotEmpty => Reason::NotEmpty,
             failure::Reason::IsDirectory => Reason::IsDirectory,
             failure::Reason::NotDirectory => Reason::NotDirectory,
+            failure::Reason::IsSymlink => Reason::IsSymlink,
+            failure::Reason::Reserved => Reason::Reserved,
+            failure::Reason::WriteExpired => Reason::WriteExpired,
             failure::Reason::CrossMount => Reason::CrossMount,
             failure::Reason::MountRoot => Reason::MountRoot,
             failure::Reason::IntoItself => Reason::IntoItself,
@@ -94,12 +109,14 @@ impl FileError {
 }
 
 impl Reason {
-    fn of_kind(kind: ErrorKind) -> Reason {
-        match kind {
+    fn of_error(error: &Error) -> Reason {
+        match error.kind() {
             ErrorKind::NotFound => Reason::NotFound,
             ErrorKind::AlreadyExists => Reason::AlreadyExists,
             ErrorKind::Denied => Reason::Denied,
-            _ => Reason::Other,
+            ErrorKind::Full => Reason::NoSpace,
+            ErrorKind::Busy => Reason::Busy,
+            kind => super::relayed::reason(kind, &error.to_string()).unwrap_or(Reason::Other),
         }
     }
 }
@@ -114,7 +131,7 @@ impl From<Error> for FileError {
             }
             Error::Store { source, .. } if source.is_changed() || source.is_not_found() => Reason::Stale,
             error if error.is_stale() => Reason::Stale,
-            error => Reason::of_kind(error.kind()),
+            error => Reason::of_error(error),
         };
         FileError::new(reason, error)
     }

@@ -1,5 +1,6 @@
 //! The `client::files` API against real processes, on a local store and on S3.
 
+mod asserted_groups;
 mod attributes;
 #[path = "../cluster/support.rs"]
 #[allow(dead_code, reason = "each program uses a part of it")]
@@ -9,6 +10,10 @@ mod generations;
 mod listings;
 mod mounts;
 mod names;
+mod placeholders;
 mod proxy_users;
+mod refusals;
+mod repeated;
 mod rollback;
+mod stability;
 mod world;

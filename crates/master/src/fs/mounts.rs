@@ -57,17 +57,33 @@ impl FileSystem {
         Ok(self.handle.shared.authority.caller(principal).check_superuser(action)?)
     }
 
-    /// Fails if deleting the namespace would drop the only copy of a file.
+    /// Fails if deleting the namespace would drop the only copy of a file, or a symbolic link.
     pub async fn require_persisted(&self, principal: &Principal, name: &Name) -> Result<(), Error> {
         let path = self.mount_named(name.as_str()).await?.path;
         let root = self.status(principal, &path, Freshness::Never).await?.spot.inode.id;
-        let Unpersisted { count, example } = unpersisted::find(&self.handle, root).await?;
-        let Some(example) = example else { return Ok(()) };
-        let files = if count == 1 { "file exists" } else { "files exist" };
-        Err(Error::Refused(format!(
-            "{count} {files} only in the cache and would be lost, for example {example}; close open files and run \
-             `goosefs fs persist {path}`, or discard the data with `goosefs ns delete --force {name}`"
-        )))
+        let Unpersisted { files, links } = unpersisted::find(&self.handle, root).await?;
+        let files = files.example.map(|example| {
+            let subject = if files.count == 1 { "file exists" } else { "files exist" };
+            format!(
+                "{} {subject} only in the cache and would be lost, for example {example}; close open files and run \
+                 `goosefs fs persist {path}`",
+                files.count
+            )
+        });
+        let links = links.example.map(|example| {
+            let subject = if links.count == 1 { "link exists" } else { "links exist" };
+            format!(
+                "{} symbolic {subject} only in GooseFS and would be lost, for example {example}; links cannot be \
+                 persisted, so remove them",
+                links.count
+            )
+        });
+        let losses: Vec<String> = files.into_iter().chain(links).collect();
+        if losses.is_empty() {
+            return Ok(());
+        }
+        let losses = losses.join(". Also, ");
+        Err(Error::Refused(format!("{losses}, or discard the data with `goosefs ns delete --force {name}`")))
     }
 
     pub fn opener(&self) -> Opener {

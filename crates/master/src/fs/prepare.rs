@@ -1,6 +1,6 @@
 //! Loads a path from the under store before a mutation, and keeps it from expiring until the mutation is applied.
 
-use super::{FileSystem, Freshness, MAX_LOOKUP_ATTEMPTS, check_changeable};
+use super::{FileSystem, Freshness, MAX_LOOKUP_ATTEMPTS, check_changeable, store_keys};
 use crate::error::Error;
 use crate::freshness::{Absence, Demand};
 use crate::shared::expiry_guards::ExpiryGuard;
@@ -162,10 +162,12 @@ impl FileSystem {
         let (last, policy) = (resolved.last(), resolved.mount.effective_write_policy());
         let writes_through = policy.is_some_and(WriteType::is_through);
         let is_only_cached = !last.inode.is_in_store() && last.path != resolved.mount.path;
-        if (is_only_cached && !writes_through && !kind.overwrites)
-            || resolved.is_hidden()
-            || self.has_run(operation).await?
-        {
+        let needs_no_lookup = is_only_cached && !writes_through && !kind.overwrites;
+        // Unless the policy keeps files in the cache, the name reaches the store sooner or later.
+        if !needs_no_lookup || resolved.effective_write_type() != Some(WriteType::MustCache) {
+            store_keys::check(path, resolved)?;
+        }
+        if needs_no_lookup || resolved.is_hidden() || self.has_run(operation).await? {
             return Ok(());
         }
         // Under a policy that uploads later, wrongly presuming that the name is absent would park the upload.

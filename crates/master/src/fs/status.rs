@@ -1,6 +1,6 @@
 //! Looks up a path or an inode, and loads its metadata from the under store when the requested freshness requires it.
 
-use super::{FileSystem, MAX_LOOKUP_ATTEMPTS};
+use super::{FileSystem, MAX_LOOKUP_ATTEMPTS, store_keys};
 use crate::error::Error;
 use crate::freshness::{Absence, Bound, Demand, Freshness};
 use meta::{Caller, Reject, Status};
@@ -43,6 +43,10 @@ impl FileSystem {
         if let Err(Reject::NotFound(_)) = current
             && let Ok(resolved) = self.handle.read(|read| meta::resolve(read, caller, path)).await?
         {
+            match store_keys::check(path, &resolved) {
+                Err(Reject::Reserved(_)) => return Ok(current?),
+                checked => checked?,
+            }
             // A recheck may have removed an entry that another kind of object has replaced.
             let is_current = has_rechecked || self.bound(&resolved.mount, demand).since == Some(demand.began);
             let absence = if is_current { Absence::Verified } else { Absence::ByPolicy };

@@ -12,11 +12,20 @@ use types::{ContainerId, GfsPath, InodeId, PersistenceState};
 /// Maximum number of scans before the tree is reported as busy.
 const MAX_SCANS: usize = 4;
 
-/// Files whose data is not in the under store, including files that are still being written.
+/// The entries that the under store lacks.
 #[derive(Default)]
 pub struct Unpersisted {
+    /// Files whose data is only in the cache, including files that are still being written.
+    pub files: Tally,
+    /// Symbolic links, which cannot be persisted.
+    pub links: Tally,
+}
+
+/// A number of entries.
+#[derive(Default)]
+pub struct Tally {
     pub count: u64,
-    /// One of the files, or `None` if `count` is 0.
+    /// One of the entries, or `None` if `count` is 0.
     pub example: Option<GfsPath>,
 }
 
@@ -29,7 +38,8 @@ pub async fn find(handle: &Handle, root: InodeId) -> Result<Unpersisted, Error> 
     for _ in 0..MAX_SCANS {
         let first_new = next_container(handle);
         let (found, is_complete) = scan(handle, root, &path).await?;
-        if found.count > 0 || (is_complete && !has_new_file(handle, &path, first_new).await?) {
+        if found.files.count + found.links.count > 0 || (is_complete && !has_new_file(handle, &path, first_new).await?)
+        {
             return Ok(found);
         }
     }
@@ -50,8 +60,9 @@ async fn scan(handle: &Handle, top: InodeId, path: &GfsPath) -> Result<(Unpersis
             if child.is_directory() {
                 walk.enter(page.path.child(name), child.id);
             } else if is_only_cached(child) {
-                found.count += 1;
-                found.example.get_or_insert_with(|| page.path.child(name));
+                let tally = if child.extension().symlink.is_some() { &mut found.links } else { &mut found.files };
+                tally.count += 1;
+                tally.example.get_or_insert_with(|| page.path.child(name));
             }
         }
         if page.is_last {

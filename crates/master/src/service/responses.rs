@@ -54,11 +54,17 @@ pub fn failure(error: Error) -> Result<Option<Failure>, tonic::Status> {
 /// Returns the reason for a rejection that its status code alone does not identify.
 fn reason(reject: &Reject) -> Reason {
     match reject {
-        Reject::NotOwner { .. } | Reject::Sticky { .. } | Reject::NotSuperuser { .. } => Reason::NotOwner,
+        Reject::NotOwner { .. } | Reject::Sticky { .. } | Reject::NotSuperuser { .. } | Reject::NotMember { .. } => {
+            Reason::NotOwner
+        }
         Reject::ReadOnly(_) => Reason::ReadOnly,
         Reject::NotEmpty(_) => Reason::NotEmpty,
         Reject::UnderStore(failure) if failure.is_not_empty() => Reason::NotEmpty,
         Reject::IsDirectory(_) => Reason::IsDirectory,
+        Reject::IsSymlink(_) => Reason::IsSymlink,
+        Reject::Reserved(_) => Reason::Reserved,
+        Reject::WriteExpired(_) => Reason::WriteExpired,
+        Reject::NameTooLong(_) => Reason::NameTooLong,
         Reject::ParentIsFile(_) => Reason::NotDirectory,
         Reject::AcrossStores { .. } => Reason::CrossMount,
         Reject::MountRoot { .. } => Reason::MountRoot,

@@ -84,7 +84,7 @@ fn check_target(
         return Err(Reject::ConditionFailed(path.clone()).into());
     }
     if existing.inode.extension().symlink.is_some() {
-        return Err(Reject::Refused(format!("{path} is a symbolic link; write to its target, or remove it")).into());
+        return Err(Reject::IsSymlink(path.clone()).into());
     }
     if !file.complete {
         return Err(Reject::Incomplete(path.clone()).into());

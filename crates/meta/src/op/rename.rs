@@ -65,7 +65,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Rename, existing: Existing) ->
         return Err(Reject::AcrossStores { from: op.path.clone(), to: op.to.clone(), from_store, to_store }.into());
     }
     if source.is_hidden() != target.is_hidden() {
-        return Err(Reject::Invalid(format!("cannot rename {} into or out of the staging directory", op.path)).into());
+        return Err(Reject::Reserved(format!("cannot rename {} into or out of the staging directory", op.path)).into());
     }
     step.check_unreserved(to.inode.id, name)?;
     source.check_writable()?;

@@ -96,8 +96,7 @@ fn check(step: &Step<'_, '_>, op: &SetAttribute, target: &ResolvedInode) -> Resu
     if let Some(group) = op.group.as_ref().filter(|group| **group != inode.group) {
         caller.check_owner("group", inode, path)?;
         if !caller.superuser && !caller.groups.iter().any(|name| name == group) {
-            let reason = format!("{} is not a member of {group} and cannot assign {path} to that group", caller.user);
-            return Err(Reject::Refused(reason));
+            return Err(Reject::NotMember { user: caller.user.to_string(), group: group.clone(), path: path.clone() });
         }
     }
     if op.mode.is_some() {

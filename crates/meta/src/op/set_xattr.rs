@@ -32,7 +32,8 @@ pub(super) fn change(inode: &mut Inode, path: &GfsPath, name: &str, value: Optio
     let message = |reason: String| format!("cannot set attribute {name:?} of {path}: {reason}");
     let refuse = |reason| Err(Reject::Invalid(message(reason)));
     if name.is_empty() || name.len() > MAX_NAME_BYTES {
-        return refuse(format!("the name must have 1 to {MAX_NAME_BYTES} bytes"));
+        let reject = if name.is_empty() { Reject::Invalid } else { Reject::NameTooLong };
+        return Err(reject(message(format!("the name must have 1 to {MAX_NAME_BYTES} bytes"))));
     }
     if name == CRC_TYPE || name == CRC_VALUE {
         return refuse("it is computed from the file's checksum".to_owned());

@@ -60,7 +60,7 @@ fn a_stored_file_is_replaced_in_the_store_and_keeps_its_inode() {
     for command in ["rm /d/f", "mv /d /e", "rm -r -g /d"] {
         assert_eq!(outcome_name(&world.command(command)), "Covered");
     }
-    assert_eq!(run(&mut world, NativeOp::Commit(draft, seven_bytes())), "Refused");
+    assert_eq!(run(&mut world, NativeOp::Commit(draft, seven_bytes())), "WriteExpired");
     assert_eq!(upload(&mut world, draft), "ok");
     assert_eq!(run(&mut world, NativeOp::Commit(draft, seven_bytes())), "ok");
 

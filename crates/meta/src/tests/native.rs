@@ -47,6 +47,26 @@ fn a_target_is_replaced_only_after_the_store_has_the_copy() {
 }
 
 #[test]
+fn only_an_empty_cached_file_of_the_given_generation_is_a_placeholder() {
+    let mut world = World::native("/full /stored! /open? /dir/");
+    for command in ["create /empty MUST_CACHE", "complete /empty 0", "ln x /link"] {
+        world.run_ok(command);
+    }
+    let (before, empty) = (world.tree(), world.container("/empty"));
+    let remove = |text: &str, container| Op::Native(NativeOp::RemovePlaceholder(path(text), container));
+    for text in ["/full", "/stored", "/open", "/dir", "/link", "/"] {
+        assert_eq!(world.run(remove(text, world.container(text))).outcome, Ok(Done::Nothing));
+    }
+    for (text, container) in [("/empty", world.container("/full")), ("/missing", empty), ("/empty/below", empty)] {
+        assert_eq!(world.run(remove(text, container)).outcome, Ok(Done::Nothing));
+    }
+    assert_eq!(outcome_name(&world.run_as(user("bob"), None, remove("/empty", empty)).outcome), "Denied");
+    assert_eq!(world.tree(), before);
+    assert_eq!(world.run(remove("/empty", empty)).outcome, Ok(Done::Nothing));
+    assert!(world.find("/empty").is_err() && !world.directory("/").loaded);
+}
+
+#[test]
 fn a_sticky_directory_protects_the_target() {
     let mut world = World::native("/t/b");
     world.run_ok("chmod 1777 /t");
@@ -70,13 +90,13 @@ fn only_the_owner_sets_an_explicit_time() {
 #[test]
 fn staged_files_are_hidden_and_never_reach_the_root_store() {
     let mut world = World::native("/a!");
-    assert_eq!(outcome_name(&world.command("mkdir /.goosefs.system")), "Invalid");
+    assert_eq!(outcome_name(&world.command("mkdir /.goosefs.system")), "Reserved");
     world.run(Op::Native(NativeOp::CreateStaging));
     let part = format!("{}/part", SystemDirectory::Staging.path());
     world.run_ok(&format!("bob: create {part} CACHE_THROUGH"));
     world.run_ok(&format!("bob: complete {part} 10"));
     assert_eq!((world.tree().as_str(), world.file(&part).write_type), ("/a!", WriteType::MustCache));
     assert_eq!(outcome_name(&world.command(&format!("persist {part}"))), "Refused");
-    assert_eq!(outcome_name(&world.command(&format!("mv /a {part}2"))), "Invalid");
-    assert_eq!(outcome_name(&world.command("rm -r /.goosefs.system")), "Invalid");
+    assert_eq!(outcome_name(&world.command(&format!("mv /a {part}2"))), "Reserved");
+    assert_eq!(outcome_name(&world.command("rm -r /.goosefs.system")), "Reserved");
 }

@@ -45,7 +45,7 @@ fn chmod_needs_the_owner_and_chown_needs_a_superuser() {
     check_outcome("eve: chmod 600 /home/f", "NotOwner");
     check_outcome("bob: chown eve /home/f", "NotSuperuser");
     check_outcome("bob: chgrp staff /home", "ok");
-    check_outcome("bob: chgrp audio /home", "Refused");
+    check_outcome("bob: chgrp audio /home", "NotMember");
     check_outcome("chgrp audio /home", "ok");
     check_outcome("eve: chgrp staff /home", "NotOwner");
 }

@@ -35,11 +35,18 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let fs = context.connect_at(&args.paths.iter().collect::<Vec<_>>()).await?;
     let mut exit = ExitCode::SUCCESS;
     for path in &args.paths {
-        let is_unpersisted = |s: &FileStatus| {
-            std::future::ready(!s.folder && s.symlink.is_none() && s.persistence != PersistenceState::Persisted)
-        };
-        let files: Vec<FileStatus> =
+        let is_unpersisted =
+            |s: &FileStatus| std::future::ready(!s.folder && s.persistence != PersistenceState::Persisted);
+        let unpersisted: Vec<FileStatus> =
             walk::below(&fs, path.path.clone()).try_filter(is_unpersisted).try_collect().await?;
+        let (links, files): (Vec<_>, Vec<_>) = unpersisted.into_iter().partition(|status| status.symlink.is_some());
+        match &links[..] {
+            [] => {}
+            [link] => eprintln!("skipped {}: symbolic links exist only in GooseFS", link.path),
+            [link, ..] => {
+                eprintln!("skipped {} symbolic links, such as {}: they exist only in GooseFS", links.len(), link.path)
+            }
+        }
         for file in &files {
             fs.schedule_persist(&file.path, args.wait).await?;
         }

@@ -73,7 +73,7 @@ pub(super) fn publish_sealed(step: &mut Step<'_, '_>, open: &OpenDraft) -> Outco
 }
 
 fn expired(container: ContainerId) -> OpError {
-    Reject::Refused(format!("the write of {} was aborted or has expired; write it again", container.file())).into()
+    Reject::WriteExpired(format!("the write of {} was aborted or has expired; write it again", container.file())).into()
 }
 
 /// Runs all checks of a commit, and creates the missing parents.
@@ -81,7 +81,9 @@ fn prepare_target(step: &mut Step<'_, '_>, open: &OpenDraft, completion: &Comple
     let Placement { path, mount, key } = &open.draft.placement;
     let target = check_target(step, path, open.draft.condition, open.draft.recursive)?;
     if target.mount.id != *mount || target.missing_key() != *key {
-        return Err(Reject::Refused(format!("the namespace of {path} changed during the write; write it again")).into());
+        return Err(
+            Reject::WriteExpired(format!("the namespace of {path} changed during the write; write it again")).into()
+        );
     }
     step.check_granted(*mount, key, path)?;
     let draft = &open.resolved().inode;

@@ -14,7 +14,8 @@ const TARGET_BYTES_MAX: usize = 4095;
 pub(super) fn apply(step: &mut Step<'_, '_>, path: &GfsPath, target: &str) -> Outcome {
     if !(1..=TARGET_BYTES_MAX).contains(&target.len()) || target.contains('\0') {
         let reason = format!("the target of the link {path} must have 1 to {TARGET_BYTES_MAX} bytes and no NUL");
-        return Err(Reject::Invalid(reason).into());
+        let reject = if target.len() > TARGET_BYTES_MAX { Reject::NameTooLong } else { Reject::Invalid };
+        return Err(reject(reason).into());
     }
     let resolved = step.walk(path)?;
     step.check_new(&resolved, path, false)?;

@@ -37,6 +37,7 @@ fn native_entries_and_records_are_pinned() {
         NativeOp::SetTimes { path: path("/a"), modified: Some(NewTime::Now), accessed: Some(NewTime::At(UnixMs(6))) },
         NativeOp::SetXattr(SetXattr { path: path("/a"), name: "x".into(), value: None }, XattrMode::Replace),
         NativeOp::RecordHeaders(container, headers.clone()),
+        NativeOp::RemovePlaceholder(path("/a"), container),
     ];
     let mut text = ops.map(|op| line("entry", &entry(Op::Native(op)))).concat();
     let listed = TreeStep::Listed { objects: Vec::new(), next: AfterListing::Replacing(recorded_copy().version) };
