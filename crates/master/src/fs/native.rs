@@ -24,13 +24,14 @@ impl FileSystem {
     ) -> Result<(Status, InodeId), Error> {
         let path = op.file.path.clone();
         let (kind, op) = (MutationKind::of_draft(&op), Op::Native(NativeOp::Begin(op)));
+        // Each draft has an even step, and the commit has step 1.
+        let step = |number| operation.map(|id| id.of_item(number));
         for attempt in 0..DRAFTS_PER_OPERATION_MAX {
-            let begin = operation.map(|id| id.of_item(2 * attempt));
-            let draft = inode_of(self.submit_for(kind, principal, begin, &path, op.clone()).await?)?;
+            let draft = inode_of(self.submit_for(kind, principal, step(2 * attempt), &path, op.clone()).await?)?;
             if let Some(found) = self.handle.read(|read| find_draft(read, draft, &path)).await? {
                 return Ok(found);
             }
-            if self.has_run(operation.map(|id| id.of_item(1))).await? {
+            if self.has_run(step(1)).await? && !self.has_run(step(2 * attempt + 2)).await? {
                 return Err(Error::NotFound(format!("{path} was written, and has been removed since")));
             }
         }
