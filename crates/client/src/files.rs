@@ -17,6 +17,7 @@ mod operation;
 mod outcome;
 mod placeholder;
 mod record;
+mod relayed;
 mod session;
 
 pub use attributes::{Change, Time, XattrMode};

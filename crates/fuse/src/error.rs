@@ -114,7 +114,9 @@ pub(crate) fn errno(error: impl Into<FileError>) -> Errno {
         (Reason::IntoItself, _) | (_, ErrorKind::Invalid) => Errno::EINVAL,
         _ => Errno::EIO,
     };
-    if [Errno::EIO, Errno::ENOSPC, Errno::ESTALE, Errno::EINVAL].contains(&errno) || error.reason() == Reason::StoreDenied {
+    if [Errno::EIO, Errno::ENOSPC, Errno::ESTALE, Errno::EINVAL].contains(&errno)
+        || error.reason() == Reason::StoreDenied
+    {
         tracing::warn!("{error}");
     } else {
         tracing::debug!("{error}");

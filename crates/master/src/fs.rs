@@ -18,6 +18,7 @@ mod rename;
 pub mod root_settings;
 mod sessions;
 mod status;
+mod store_keys;
 mod unpersisted;
 pub mod walk;
 

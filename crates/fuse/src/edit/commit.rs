@@ -301,7 +301,9 @@ impl From<FileError> for Failure {
     fn from(error: FileError) -> Failure {
         match error.reason() {
             Reason::ConditionFailed => Failure::Conflict,
-            reason if reason == Reason::WriteExpired || error.kind().is_transient() => Failure::Transient(upload_errno(error)),
+            reason if reason == Reason::WriteExpired || error.kind().is_transient() => {
+                Failure::Transient(upload_errno(error))
+            }
             _ => Failure::Final(upload_errno(error)),
         }
     }

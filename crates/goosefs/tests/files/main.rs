@@ -1,6 +1,7 @@
 //! The `client::files` API against real processes, on a local store and on S3.
 
 mod appends;
+mod asserted_groups;
 mod attributes;
 #[path = "../cluster/support.rs"]
 #[allow(dead_code, reason = "each program uses a part of it")]
@@ -13,6 +14,10 @@ mod mounts;
 mod names;
 mod open_generations;
 mod outcomes;
+mod placeholders;
 mod proxy_users;
+mod refusals;
+mod repeated;
 mod rollback;
+mod stability;
 mod world;
