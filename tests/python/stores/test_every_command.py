@@ -243,6 +243,9 @@ def test_fuse_commands(shared):
         pytest.skip(reason)
     with Mount(shared, "/") as mount:
         assert re.search(f"^{mount.pid} +{mount.path} +/ +running$", shared.cli("fuse", "stat"), re.MULTILINE)
+        old = mount.pid
+        shared.cli("fuse", "restart", mount.path)
+        assert mount.pid != old
         shared.cli("fuse", "umount", mount.path)
         assert str(mount.path) not in shared.cli("fuse", "stat", "--json")
 

@@ -16,6 +16,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
+use types::GfsPath;
 
 const WHOLE_FILE: RangeInclusive<u64> = 0..=u64::MAX;
 /// The longest wait of one call to the master.
@@ -127,6 +128,10 @@ impl Vfs {
     async fn enter(&self, handle: &Handle, current: Option<Arc<Entry>>, requested: Instant) -> Result<()> {
         let (node, mut content) = (&handle.node, handle.node.content.write().await);
         let mut current = current.filter(|current| current.status.created == node.created);
+        // The master withholds a path that the caller could not find by listing.
+        if let Some(current) = current.as_mut().filter(|current| current.status.path == GfsPath::root()) {
+            Arc::make_mut(current).status.path = node.path();
+        }
         let is_other = |current: &Entry| current.status.file != node.entry().status.file;
         // A commit by this mount may have overtaken the response.
         if current.as_deref().is_some_and(is_other) && node.state.lock().fetched > requested {
