@@ -38,7 +38,7 @@ def wait_for_periodic_commits(writer, reader, count=2):
 @pytest.fixture
 def start_pair(start_scratch, start_process):
     """Starts a writer in a mount with the given options, and a reader in another mount."""
-    return lambda options: (start_process(start_scratch(options)), start_process(start_scratch(NO_TIMEOUTS)))
+    return lambda options="": (start_process(start_scratch(options)), start_process(start_scratch(NO_TIMEOUTS)))
 
 
 def test_shell_loops_on_two_mounts_lose_no_line(hosts):

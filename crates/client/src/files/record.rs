@@ -149,6 +149,7 @@ mod tests {
                 changed: UnixMs(changed),
                 accessed: UnixMs(accessed),
                 stable_for: Duration::from_millis(stable_ms.into()),
+                origin: status.file,
                 status, etag, headers, implicit,
             }
         }
