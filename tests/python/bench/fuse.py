@@ -1,4 +1,4 @@
-"""Reads through a mount, beside a local file, `rclone mount` and the remote store, and the daemon's memory."""
+"""Reads through a mount, beside a local file, `rclone mount` and the remote store, and the daemon's memory and restart."""
 
 import concurrent.futures
 import contextlib
@@ -9,6 +9,7 @@ import multiprocessing
 import os
 import random
 import resource
+import signal
 import statistics
 import tempfile
 import zlib
@@ -185,9 +186,30 @@ def memory(run: Run) -> Iterator[Figure]:
     yield Figure(what, f"{peak:.0f} MiB", f"≤ {BUDGET_MIB} MiB", peak <= BUDGET_MIB)
 
 
+def restart(run: Run) -> Iterator[Figure]:
+    data, cluster = random.Random(0).randbytes(16 * MIB), run.cluster(CACHE)
+    mounted = mount(run, cluster, "direct_io")
+    (mounted / "f").write_bytes(data)
+    files = [run.cleanup.enter_context(open(mounted / "f", "rb", buffering=0)) for _ in range(run.scaled(100))]
+
+    def read() -> None:
+        assert os.pread(files[0].fileno(), 4096, MIB) == data[MIB : MIB + 4096]
+
+    pauses = []
+    for _ in range(run.rounds):
+        read()
+        old = mounted.pid
+        os.kill(old, signal.SIGKILL)
+        pauses.append(harness.timed(read)[0])
+        assert mounted.pid != old
+    measured = f"median {statistics.median(pauses) * 1000:.0f} ms, longest {max(pauses) * 1000:.0f} ms"
+    yield Figure(f"pause of a reader after SIGKILL, {len(files)} open files", measured, "< 1 s", max(pauses) < 1)
+
+
 def skipped(_: Run) -> Iterator[Figure]:
     yield Figure("FUSE", f"skipped: {why_unavailable()}")
 
 
 if __name__ == "__main__":
-    harness.main({row.__name__: skipped if why_unavailable() else row for row in (sequential, small, epoch, memory)})
+    rows = (sequential, small, epoch, memory, restart)
+    harness.main({row.__name__: skipped if why_unavailable() else row for row in rows})
