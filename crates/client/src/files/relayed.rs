@@ -13,7 +13,7 @@ const PHRASES: [(&str, Reason); 12] = [
     ("the object is locked (", Reason::StoreDenied),
     ("the store is full: ", Reason::NoSpace),
     ("; object stores allow at most ", Reason::NameTooLong),
-    ("KeyTooLong", Reason::NameTooLong),
+    ("KeyTooLongError: ", Reason::NameTooLong),
     (": File name too long", Reason::NameTooLong),
     ("HDFS does not allow a colon", Reason::Reserved),
     (", which is reserved for unfinished writes", Reason::Reserved),

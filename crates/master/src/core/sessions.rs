@@ -97,7 +97,9 @@ impl Core {
         let page = self.retired_page(after.as_ref()).unwrap_or_default();
         self.sessions.scan = page.get(SCAN_PAGE - 1).map(|(last, _)| Some(last.clone()));
         for (_, inode) in page {
-            if inode.extension().retention.as_ref().is_some_and(|retention| !retention.has_grace) {
+            // An append may have the blocks of an earlier generation that is open. Only the sweep knows that.
+            let is_append = inode.extension().origin.is_some();
+            if !is_append && inode.extension().retention.as_ref().is_some_and(|retention| !retention.has_grace) {
                 self.generation_retained(inode.container);
             }
         }

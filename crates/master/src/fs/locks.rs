@@ -37,7 +37,10 @@ impl FileSystem {
         let op = Op::Session(session, SessionOp::Lock { inode, lock });
         let prepared = self.prepare_lock(principal, session, inode, &lock).await;
         match self.submit_after(prepared, principal, operation, op).await {
-            Ok(Done::Inode(_)) => Ok(LockOutcome::Granted(self.locked_status(session, inode).await?.map(Box::new))),
+            // A reused operation id yields the outcome of another call, which proves no access to this inode.
+            Ok(Done::Inode(id)) if id == inode => {
+                Ok(LockOutcome::Granted(self.locked_status(session, inode).await?.map(Box::new)))
+            }
             Ok(_) | Err(Error::Rejected(Reject::Locked)) => Ok(LockOutcome::Refused),
             Err(error) => Err(error),
         }

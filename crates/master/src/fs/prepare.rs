@@ -164,7 +164,7 @@ impl FileSystem {
         let is_only_cached = !last.inode.is_in_store() && last.path != resolved.mount.path;
         let needs_no_lookup = is_only_cached && !writes_through && !kind.overwrites;
         // Unless the policy keeps files in the cache, the name reaches the store sooner or later.
-        if !needs_no_lookup || resolved.effective_write_type() != Some(WriteType::MustCache) {
+        if !needs_no_lookup || !store_keys::stays_in_cache(resolved) {
             store_keys::check(path, resolved)?;
         }
         if needs_no_lookup || resolved.is_hidden() || self.has_run(operation).await? {

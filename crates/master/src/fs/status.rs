@@ -45,6 +45,7 @@ impl FileSystem {
         {
             match store_keys::check(path, &resolved) {
                 Err(Reject::Reserved(_)) => return Ok(current?),
+                Err(_) if store_keys::stays_in_cache(&resolved) => return Ok(current?),
                 checked => checked?,
             }
             // A recheck may have removed an entry that another kind of object has replaced.

@@ -1,8 +1,16 @@
 //! Refuses new names that the under store cannot hold, before a file that could never be uploaded exists in the cache.
 
 use meta::{Reject, Resolved};
-use types::{GfsPath, Name};
+use types::{GfsPath, Name, WriteType};
 use ufs::{RESERVED_PREFIX, StoreUri};
+
+/// Returns whether the policy keeps a new name below `resolved` out of the store, so that [`check`] does not apply.
+pub fn stays_in_cache(resolved: &Resolved) -> bool {
+    let last = resolved.last();
+    !last.inode.is_in_store()
+        && last.path != resolved.mount.path
+        && resolved.effective_write_type() == Some(WriteType::MustCache)
+}
 
 /// Fails if the store cannot hold `path`, whose known part is `resolved`. Sends no request.
 pub fn check(path: &GfsPath, resolved: &Resolved) -> Result<(), Reject> {

@@ -93,6 +93,10 @@ fn close(step: &mut Step<'_, '_>, id: SessionId) -> Outcome {
 }
 
 fn lock(step: &mut Step<'_, '_>, session: SessionId, inode: InodeId, wanted: &Lock) -> Outcome {
+    if inode >= step.counters.next_inode {
+        // It could become another user's private file.
+        return Err(Reject::LockDenied { user: step.caller.user.to_string() }.into());
+    }
     check_lockable(step.read(), step.caller, inode)??;
     let new = HeldLock { session, lock: *wanted, user: step.caller.user.clone() };
     change_locks(step, session, inode, wanted.range, |locks| locks.acquire(new))

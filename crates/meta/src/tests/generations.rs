@@ -160,6 +160,22 @@ fn an_unreported_upload_counts_as_committed_only_if_a_new_object_has_its_length(
 }
 
 #[test]
+fn an_unreported_append_that_counts_as_committed_replaces_its_cache_only_base() {
+    let mut world = with_appends("");
+    for command in ["create /f MUST_CACHE", "complete /f 10"] {
+        world.run_ok(command);
+    }
+    let (draft, _) = seal_append(&mut world, 100);
+    let (name, modified, owner, group, mode) = (types::Name::new("f").unwrap(), None, None, None, None);
+    let found =
+        UfsEntry { name, directory: false, length: 100, modified, fingerprint: etag("new"), owner, group, mode };
+    let settle = NativeOp::SettleInDoubt(world.intent().id, found);
+    assert_eq!(run(&mut world, settle), "ok");
+    assert!(is_remembered(&world, draft));
+    assert_eq!((world.file("/f").length, world.file("/f").fingerprint), (100, etag("new")));
+}
+
+#[test]
 fn a_cache_only_draft_does_not_hide_an_object_that_appeared_meanwhile() {
     let mut world = World::native("");
     let draft = begin(&mut world, "/f", Condition::Any);

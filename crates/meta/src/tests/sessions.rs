@@ -122,13 +122,27 @@ fn a_duplicate_request_does_not_lock_again_after_an_unlock() {
 fn the_locks_of_a_session_are_limited() {
     let mut world = with_sessions("");
     let lock = |number: u64| Op::Session(A, SessionOp::Lock { inode: InodeId(1 << 40 | number), lock: FLOCK });
+    assert_eq!(outcome_name(&world.run_as(root_user(), None, lock(0)).outcome), "LockDenied", "an unallocated id");
     let mut batch: Vec<_> = (0..=10_000).map(|inode| world.entry(root_user(), None, lock(inode))).collect();
+    (batch[0].1.ids.inode, batch[0].1.ids.count) = (InodeId(1 << 41), 1);
     batch.iter_mut().zip(0..).for_each(|((index, _), offset)| index.0 += offset);
     let (changes, applied) = world.namespace.apply(&world.store, &batch).unwrap();
     world.store.apply(&changes);
     assert_eq!([9_999, 10_000].map(|index| outcome_name(&applied[index].outcome)), ["ok", "TooLarge"]);
     run(&mut world, A, SessionOp::Close);
     assert_eq!(world.namespace.lock_count(), 0);
+}
+
+#[test]
+fn a_locked_placeholder_is_not_removed() {
+    let mut world = with_sessions("");
+    for command in ["create /f MUST_CACHE", "complete /f 0"] {
+        world.run_ok(command);
+    }
+    let (inode, container) = (world.inode("/f").id, world.container("/f"));
+    assert!(take(&mut world, B, inode, FLOCK));
+    world.run(Op::Native(NativeOp::RemovePlaceholder(path("/f"), container))).outcome.unwrap();
+    assert_eq!(world.inode("/f").id, inode);
 }
 
 #[test]

@@ -4,12 +4,14 @@ use super::{OpenDraft, commit};
 use crate::effect::{Done, Effect};
 use crate::entry::UfsEntry;
 use crate::key::intent_key;
+use crate::native::Condition;
 use crate::op::{close_intent, sync};
 use crate::record::{Inode, Intent, IntentKind};
 use crate::reject::Reject;
 use crate::step::{Outcome, Removal, Step};
 use crate::store::Family;
-use types::{Attempt, ContainerId, IntentId};
+use crate::walk::OpError;
+use types::{Attempt, ContainerId, Fingerprint, IntentId};
 
 pub(super) fn apply(step: &mut Step<'_, '_>, container: ContainerId) -> Outcome {
     let Some(open) = OpenDraft::find(step, container)? else { return Ok(Done::Nothing) };
@@ -24,6 +26,11 @@ pub(super) fn apply(step: &mut Step<'_, '_>, container: ContainerId) -> Outcome 
 
 /// Commits the draft if its upload was reported. Otherwise the object at its key counts as another program's.
 pub(super) fn settle(step: &mut Step<'_, '_>, id: IntentId, found: Option<&UfsEntry>) -> Outcome {
+    settle_with(step, id, found, false)
+}
+
+/// With `is_committed`, the object replaces a file that exists only in the cache.
+fn settle_with(step: &mut Step<'_, '_>, id: IntentId, found: Option<&UfsEntry>, is_committed: bool) -> Outcome {
     let intent = close_intent::find(step, id)?;
     let IntentKind::Publish { path, container, .. } = &intent.kind else {
         return Err(Reject::Invalid(format!("{id} does not belong to a draft")).into());
@@ -40,8 +47,8 @@ pub(super) fn settle(step: &mut Step<'_, '_>, id: IntentId, found: Option<&UfsEn
     } else if let Some(file) = target.last().inode.file()
         && let Some(found) = found
     {
-        if file.length == 0 && !target.last().inode.is_in_store() && !found.directory {
-            // An empty placeholder must not hide the object.
+        if (file.length == 0 || is_committed) && !target.last().inode.is_in_store() && !found.directory {
+            // Neither an empty placeholder nor the draft's predecessor may hide the object.
             step.cancel_persist(target.last().inode.container)?;
             sync::begin_generation(step, &target, found)?;
         } else {
@@ -60,14 +67,23 @@ pub(super) fn settle_in_doubt(step: &mut Step<'_, '_>, id: IntentId, found: &Ufs
     if let IntentKind::Publish { container, .. } = close_intent::find(step, id)?.kind
         && let Some(open) = OpenDraft::find(step, container)?
         && !open.is_uploaded()
-        && (open.draft.if_absent || open.draft.replaces.is_some())
+        && open.draft.condition != Condition::Any
         && found.fingerprint.is_some()
         && found.fingerprint != open.draft.replaces
+        && found.fingerprint != current_fingerprint(step, &open)?
         && open.draft.sealed.is_some_and(|(_, completion)| completion.length == found.length)
     {
         step.record_commit(container);
+        return settle_with(step, id, Some(found), true);
     }
     settle(step, id, Some(found))
+}
+
+/// The file that the draft replaces may have been persisted since the draft began.
+fn current_fingerprint(step: &Step<'_, '_>, open: &OpenDraft) -> Result<Option<Fingerprint>, OpError> {
+    let path = &open.draft.placement.path;
+    let target = step.walk_unchecked(path)?;
+    Ok(target.found(path).ok().and_then(|old| old.inode.file()?.fingerprint.clone()))
 }
 
 pub(super) fn discard(step: &mut Step<'_, '_>, containers: &[ContainerId]) -> Outcome {
