@@ -92,6 +92,7 @@ impl Edit {
         if record.is_unspooled || record.spool_file.is_some() != copy.is_some() {
             return None;
         }
+        let written: Vec<_> = record.written.chunks_exact(2).map(|bounds| bounds[0]..bounds[1]).collect();
         let edit = Edit {
             start: record.start,
             end: copy.as_ref().map_or(record.start, SpoolFile::end),
@@ -101,7 +102,7 @@ impl Edit {
             only_appends: record.only_appends,
             overwrites: record.overwrites,
             is_placeholder: record.is_placeholder,
-            written: record.dirty_length.is_none().then(Vec::new),
+            written: Some(written).filter(|written| !written.is_empty() || record.dirty_length.is_none()),
             processes: record.processes.clone(),
             last_append: record.last_append[..].try_into().ok(),
             attempt: record.attempt[..].try_into().ok().map(Attempt::from_numbers),
@@ -114,7 +115,8 @@ impl Edit {
         (record.base == edit.base.container().0).then_some((edit, dirty))
     }
 
-    fn record(&self, dirty: Option<Dirty>) -> EditRecord {
+    fn record(&self, dirty: Option<Dirty>, has_range_locks: bool) -> EditRecord {
+        let written = self.written.iter().filter(|_| has_range_locks).flatten();
         EditRecord {
             base: self.base.container().0,
             expected: self.expected.container().0,
@@ -130,6 +132,7 @@ impl Edit {
             is_placeholder: self.is_placeholder,
             processes: self.processes.clone(),
             last_append: self.last_append.into_iter().flatten().collect(),
+            written: written.flat_map(|range| [range.start, range.end]).collect(),
             attempt: self.attempt.into_iter().flat_map(Attempt::numbers).collect(),
         }
     }
@@ -187,6 +190,8 @@ pub(crate) struct Editor<'a> {
     actor: Actor,
     node: &'a Node,
     edit: &'a mut Edit,
+    /// The commit was not asked for by a writer.
+    is_early: bool,
 }
 
 impl<'a> Editor<'a> {
@@ -198,7 +203,8 @@ impl<'a> Editor<'a> {
         };
         // A node without changes follows appends by other clients.
         content.edit.take_if(|edit| !edit.is_based_on(&entry));
-        Editor { vfs, fs, actor, node, edit: content.edit.get_or_insert_with(|| Box::new(Edit::new(&entry))) }
+        let edit = content.edit.get_or_insert_with(|| Box::new(Edit::new(&entry)));
+        Editor { vfs, fs, actor, node, edit, is_early: false }
     }
 
     pub fn of(vfs: &'a Vfs, handle: &'a Handle, content: &'a mut Content) -> Editor<'a> {
@@ -207,10 +213,11 @@ impl<'a> Editor<'a> {
 
     /// Records the edit for the next daemon.
     pub fn save(&self) {
+        let has_range_locks = self.vfs.locks.has_range_locks(self.node.inode);
         let mut state = self.node.state.lock();
         // A change without a handle ends with its request, which the kernel would resend.
         if state.handles > 0 {
-            let record = Change::put(Kind::Edit, self.node.id.0, &self.edit.record(state.dirty));
+            let record = Change::put(Kind::Edit, self.node.id.0, &self.edit.record(state.dirty, has_range_locks));
             self.vfs.records.save_node(self.node, &mut state, [record]);
         }
     }

@@ -67,6 +67,7 @@ impl Handles {
         let mut state = node.state.lock();
         state.handles += 1;
         state.writers += u32::from(open.is_writable);
+        state.overwriters += u32::from(open.overwrites);
         records.save_node(&node, &mut state, [Change::put(Kind::Handle, id.0, &open)]);
         drop(state);
         let (opened, failure) = (Instant::now(), Mutex::new(open.failure.map(Errno::from_i32)));
@@ -86,6 +87,7 @@ impl Handles {
         let mut state = handle.node.state.lock();
         state.handles -= 1;
         state.writers -= u32::from(handle.open.is_writable);
+        state.overwriters -= u32::from(handle.open.overwrites);
         let deletions = [Kind::Handle, Kind::Listing].map(|kind| Change::delete(kind, handle.id.0));
         records.save_node(&handle.node, &mut state, deletions);
     }

@@ -47,6 +47,8 @@ pub(crate) struct State {
     pub handles: u32,
     /// The number of handles that are open for writing.
     pub writers: u32,
+    /// The number of handles that were opened with `O_TRUNC`, and must not write into another client's content.
+    pub overwriters: u32,
     pub was_opened: bool,
     /// The generation whose attributes the kernel has.
     pub announced: Option<FileId>,
@@ -108,6 +110,7 @@ impl Node {
             is_editing: false,
             handles: 0,
             writers: 0,
+            overwriters: 0,
             was_opened: false,
             announced: None,
             has_stale_pages: false,
@@ -151,7 +154,8 @@ impl Node {
         // A node with changes stays: the generation may come from its own commit, which also detects conflicts.
         let has_changes = state.dirty.is_some() || state.is_editing;
         let is_same = entry.status.folder || version(entry) == version(&state.entry);
-        if is_same || (!has_changes && state.backing_id.is_none() && extends(entry, &state.entry)) {
+        let is_rewritten = state.overwriters > 0 && entry.origin != state.entry.origin;
+        if is_same || (!has_changes && !is_rewritten && state.backing_id.is_none() && extends(entry, &state.entry)) {
             (state.entry, state.fetched, state.is_path_unverified) = (entry.clone(), requested, false);
         } else if !has_changes {
             state.link = Link::Superseded;

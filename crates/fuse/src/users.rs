@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::{Duration, Instant};
 
-const NOBODY: u32 = 65_534;
+pub(crate) const NOBODY: u32 = 65_534;
 const CACHED_MAX: usize = 4096;
 const CACHED_FOR: Duration = Duration::from_secs(60);
 

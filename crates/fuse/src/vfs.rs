@@ -37,7 +37,7 @@ use crate::nodes::Nodes;
 use crate::process::{Caller, Processes};
 use crate::recovery::Records;
 use crate::spool::Spool;
-use crate::users::Users;
+use crate::users::{NOBODY, Users};
 use client::FileSystem;
 use client::files::{Entry, Files};
 use fuser::{Errno, InitFlags};
@@ -142,6 +142,15 @@ impl Vfs {
         let status = self.processes.status(caller);
         let supplementary = status.groups.iter().copied().filter(|gid| *gid != caller.gid);
         std::iter::once(caller.gid).chain(supplementary).filter(|_| status.process != 0).collect()
+    }
+
+    /// Returns whether the kernel's permission check is enough. It takes `nobody` for any owner that this host lacks.
+    fn kernel_checks_access(&self, caller: Caller, entry: &Entry) -> bool {
+        let (status, users) = (&entry.status, &self.users);
+        let passes_for_owner = || caller.uid == NOBODY && users.uid(&status.owner) == NOBODY;
+        let passes_for_member = || users.gid(&status.group) == NOBODY && self.gids(caller).contains(&NOBODY);
+        self.config.options.default_permissions
+            && (self.is_own_user(caller.uid) || !(passes_for_owner() || passes_for_member()))
     }
 
     fn is_own_user(&self, uid: u32) -> bool {

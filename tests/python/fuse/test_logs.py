@@ -142,6 +142,18 @@ def test_the_default_interval_commits_and_a_negative_one_does_not(start_pair, st
     assert reader.read_file("never") == b""
 
 
+def test_part_of_a_new_file_does_not_replace_another_mounts_version(start_pair):
+    writer, reader = start_pair("goosefs.fuse.commit.interval=2s")
+    fd = writer.create("checkpoint", REWRITE)
+    reader.write_file("checkpoint", b"whole")
+    writer.write(fd, b"ha")
+    wait_for_periodic_commits(writer, reader)
+    assert reader.read_file("checkpoint") == b"whole"
+    writer.write(fd, b"lves")
+    writer.close(fd)
+    assert reader.read_file("checkpoint") == b"halves"
+
+
 def test_a_rewrite_is_committed_only_by_fsync_or_close(start_pair):
     writer, reader = start_pair(SHORT_INTERVAL)
     for name in ["truncated", "patched"]:

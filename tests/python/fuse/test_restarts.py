@@ -226,6 +226,21 @@ def test_locks_and_waits_continue(hosts, start_process, how):
 
 
 @every_way
+def test_writes_under_range_locks_are_still_merged(hosts, how):
+    a, b = hosts
+    a.write_file("f", b"........")
+    first, second = a.create("f", UPDATE), b.create("f", UPDATE)
+    a.lock(first, "posix", "exclusive", 0, 4)
+    a.pwrite(first, b"aaaa", 0)
+    a.mount.replace_daemon(how)
+    b.lock(second, "posix", "exclusive", 4, 4)
+    b.pwrite(second, b"bbbb", 4)
+    b.close(second)
+    a.close(first)
+    assert b.read_file("f") == b"aaaabbbb"
+
+
+@every_way
 def test_busy_programs_see_no_error(start_scratch, start_process, how):
     mount = start_scratch()
     appender, checker = start_process(mount), start_process(start_scratch())

@@ -4,10 +4,11 @@ import contextlib
 import errno
 import grp
 import os
+import uuid
 
 import pytest
 
-from fuse.conftest import LONG_TIMEOUTS, fails, needs_root
+from fuse.conftest import LONG_TIMEOUTS, NOBODY, fails, needs_root
 
 USER, TEAM = 45678, 34567
 pytestmark = needs_root
@@ -42,6 +43,20 @@ def test_a_process_has_the_access_of_its_groups(start_scratch, start_user, gid, 
     member.mkdir("team/d")
     member.rename("team/new", "team/d/new")
     assert other.sh("stat -c %u:%g team/d team/d/new; cat team/f") == f"{USER}:{TEAM}\n" * 2 + "data\nmore\n"
+
+
+def test_nobody_is_not_the_owner_of_an_unknown_users_cached_file(shared, start_mount, start_process):
+    root = f"/{uuid.uuid4().hex[:8]}"
+    shared.cli("fs", "mkdir", root)
+    mount = start_mount(shared, root, "allow_other")
+    mount.sh("chmod 755 .; echo secret >f; chmod 640 f")
+    shared.cli("fs", "chown", "no-such-user:no-such-group", f"{root}/f")
+    assert (mount / "f").read_bytes() == b"secret\n"
+    for uid, gid in [(NOBODY, USER), (USER, NOBODY)]:
+        process = start_process(mount)
+        process.become(uid, gid)
+        with fails(errno.EACCES):
+            process.read_file("f")
 
 
 def test_groups_belong_to_the_process_and_not_to_its_user(start_scratch, start_user):

@@ -11,7 +11,7 @@ import stat
 import pytest
 
 from conftest import eventually
-from fuse.conftest import MIB, NOBODY, REWRITE, UPDATE, content, fails, needs_root
+from fuse.conftest import MIB, NO_TIMEOUTS, NOBODY, REWRITE, SMALL_SPOOL, UPDATE, content, fails, needs_root
 from s3.gateway import Endpoint, local_port
 
 
@@ -107,6 +107,29 @@ def test_the_last_of_several_rewrites_wins(hosts, start_process, writes_first):
         step()
     second.close(late)
     assert remote.read_file("config.json") == first.read_file("config.json") == b"second"
+
+
+def test_a_rewrite_of_an_empty_file_does_not_patch_another_mounts_content(start_scratch, start_process):
+    local, remote = start_process(start_scratch(NO_TIMEOUTS)), start_process(start_scratch())
+    remote.write_file("f", b"")
+    fd = local.create("f", REWRITE)
+    remote.write_file("f", b"a much longer text")
+    local.stat("f")
+    local.write(fd, b"short")
+    local.close(fd)
+    assert remote.read_file("f") == b"short"
+
+
+def test_only_its_writer_can_rename_a_rewrite_without_a_copy(start_scratch, start_process):
+    mount, data = start_scratch(SMALL_SPOOL), content(24 * MIB)
+    writer, other = start_process(mount), start_process(mount)
+    writer.write_file("f", b"whole")
+    fd = writer.create("f", REWRITE, data)
+    with fails(errno.EBUSY):
+        other.rename("f", "g")
+    assert (start_scratch() / "f").read_bytes() == b"whole"
+    writer.close(fd)
+    assert other.read_file("f") == data
 
 
 def test_bytes_that_the_spool_refuses_are_not_read_back(start_scratch):

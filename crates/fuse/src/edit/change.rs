@@ -58,6 +58,7 @@ impl Editor<'_> {
         let edit = &mut *self.edit;
         (edit.only_appends, edit.is_sequential) = (false, is_sequential);
         edit.extends.take_if(|committed| offset < *committed);
+        edit.written = edit.written.take().and_then(|written| with_range(written, range.clone()));
         self.mark_dirty(self.length());
         let written = if is_sequential { self.extend(data).await } else { self.spool(offset, data) };
         self.finish_write(written, range, was_clean)
@@ -174,10 +175,12 @@ impl Editor<'_> {
             let mut state = self.node.state.lock();
             let length = state.length().max(range.end);
             state.mark_dirty(length);
-            self.edit.written = self.edit.written.take().and_then(|written| with_range(written, range));
         } else if was_clean {
             self.node.state.lock().dirty = None;
             self.replace(Edit::new(&self.node.entry()));
+        } else {
+            self.edit.written = None;
+            self.save();
         }
         written
     }

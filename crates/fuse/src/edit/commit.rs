@@ -49,26 +49,35 @@ impl Editor<'_> {
         }
     }
 
-    /// Like [`Editor::commit`], but keeps spooled changes after a failure. Retries transient ones for `patience`.
-    pub async fn try_commit(&mut self, patience: Duration) -> Result<()> {
-        let (started, mut retries, mut futile_conflicts, mut replaced) = (Instant::now(), 0, 0, None);
+    /// Like [`Editor::commit`], but keeps spooled changes after a failure. Retries transient ones until
+    /// `patience` has passed since the first.
+    async fn try_commit(&mut self, patience: Duration) -> Result<()> {
+        let (mut first_failure, mut retries, mut futile_conflicts, mut replaced) = (None, 0, 0, None);
         while self.node.dirty().is_some() && self.node.link() != Link::Unlinked {
             let (had_stream, previous) = (self.edit.stream.is_some(), replaced);
             let Err(failure) = self.attempt(&mut replaced).await else { continue };
-            futile_conflicts = if replaced == previous { futile_conflicts + 1 } else { 0 };
+            let is_futile = matches!(failure, Failure::Conflict) && replaced == previous;
+            futile_conflicts = if is_futile { futile_conflicts + 1 } else { 0 };
+            let failing_for = first_failure.get_or_insert_with(Instant::now).elapsed();
             let delay = match failure {
                 _ if self.edit.is_unspooled() => None,
                 Failure::Conflict if futile_conflicts >= FUTILE_CONFLICTS_MAX => None,
                 Failure::Conflict => Some(CONFLICT_RETRY.jittered(retries, random_id() as u64)),
                 // A stream may have broken long ago.
                 _ if had_stream && !failure.is_refusal() => Some(Duration::ZERO),
-                Failure::Transient(_) if started.elapsed() < patience => Some(RETRY.delay(retries)),
+                Failure::Transient(_) if failing_for < patience => Some(RETRY.delay(retries)),
                 Failure::Transient(_) | Failure::Final(_) => None,
             };
             tokio::time::sleep(delay.ok_or(failure.errno())?).await;
             retries += 1;
         }
         Ok(())
+    }
+
+    /// Commits a file that is still being written. The part so far never replaces what another client has committed.
+    pub async fn commit_early(&mut self) -> Result<()> {
+        self.is_early = true;
+        Box::pin(self.try_commit(Duration::ZERO)).await
     }
 
     /// Discards the changes, and makes the file's writers report `errno` until they are closed. Readers continue with
@@ -137,8 +146,12 @@ impl Editor<'_> {
                 return Ok(());
             }
         }
-        // A draft does not follow a rename.
-        let mut upload = match stream.filter(|stream| stream.replaces.status.path == current.status.path) {
+        // A draft does not follow a rename, and may be unconditional.
+        let is_usable = |stream: &Upload| {
+            stream.replaces.status.path == current.status.path
+                && (!self.is_early || current.status.file == self.edit.expected)
+        };
+        let mut upload = match stream.filter(|stream| is_usable(stream)) {
             Some(stream) => stream,
             None if self.edit.is_unspooled() => return Err(Errno::ESTALE.into()),
             None => {

@@ -39,12 +39,13 @@ impl Editor<'_> {
     ) -> std::result::Result<Box<Upload>, Failure> {
         let (edit, status, files) = (&*self.edit, &current.status, self.fs.files());
         let is_expected = status.file == edit.expected;
-        if !is_expected && !edit.only_appends && !edit.overwrites {
+        let overwrites = edit.overwrites && !self.is_early;
+        if !is_expected && !edit.only_appends && !overwrites {
             tracing::warn!(path = %status.path, "another client has replaced the file while this mount was changing it");
             return Err(Errno::ESTALE.into());
         }
         // The master lets an owner replace a read-only file only if the commit is conditional on the file's generation.
-        let is_unconditional = edit.overwrites && status.mode.bits() & 0o200 != 0;
+        let is_unconditional = overwrites && status.mode.bits() & 0o200 != 0;
         let condition = if is_unconditional { Condition::Any } else { Condition::Generation(status.file) };
         let write = WriteOptions { mode: status.mode, recursive: false, ..WriteOptions::default() };
         // The old object's headers are dropped, because they describe the old content: tools such as rclone keep a

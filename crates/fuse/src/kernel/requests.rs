@@ -56,7 +56,13 @@ impl Drop for Pause<'_> {
 
 /// The signals of the requests that are waiting, by request id.
 #[derive(Default)]
-pub(crate) struct Interrupts(Mutex<HashMap<u64, CancellationToken>>);
+pub(crate) struct Interrupts(Mutex<HashMap<u64, Waiting>>);
+
+#[derive(Default)]
+struct Waiting {
+    signal: CancellationToken,
+    is_abandoned: bool,
+}
 
 /// Whether a request may fail with `EINTR` in a process that lives on.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -70,12 +76,17 @@ pub(super) enum Effect {
 impl Interrupts {
     /// Returns a token that is cancelled when the caller of a waiting request gets any signal.
     pub fn signal(&self, caller: Caller) -> CancellationToken {
-        self.0.lock().entry(caller.request).or_default().clone()
+        self.0.lock().entry(caller.request).or_default().signal.clone()
+    }
+
+    /// Returns whether the caller has got `EINTR` already, and will never learn the result.
+    pub fn is_abandoned(&self, caller: Caller) -> bool {
+        self.0.lock().get(&caller.request).is_some_and(|waiting| waiting.is_abandoned)
     }
 
     /// Returns false if the request is not waiting.
     pub(super) fn deliver(&self, request: u64) -> bool {
-        self.0.lock().get(&request).map(CancellationToken::cancel).is_some()
+        self.0.lock().get(&request).map(|waiting| waiting.signal.cancel()).is_some()
     }
 
     pub(super) fn forget(&self, caller: Caller) {
@@ -90,10 +101,11 @@ impl Interrupts {
         loop {
             let is_stalled = effect == Effect::Query && started.elapsed() > STALLED_AFTER;
             match Status::of(caller.pid) {
-                Some(status) if status.is_dying() || (is_stalled && status.is_pending(libc::SIGINT)) => return,
-                None if is_stalled => return,
+                Some(status) if status.is_dying() || (is_stalled && status.is_pending(libc::SIGINT)) => break,
+                None if is_stalled => break,
                 _ => tokio::time::sleep(SIGNAL_CHECK_INTERVAL).await,
             }
         }
+        self.0.lock().entry(caller.request).or_default().is_abandoned = true;
     }
 }

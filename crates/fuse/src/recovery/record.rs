@@ -72,6 +72,9 @@ pub(crate) struct EditRecord {
     pub is_placeholder: bool,
     #[prost(uint64, tag = "14")]
     pub expected: u64,
+    /// The start and end of each written range, while the file has range locks.
+    #[prost(uint64, repeated, tag = "15")]
+    pub written: Vec<u64>,
 }
 
 #[derive(Clone, Message)]

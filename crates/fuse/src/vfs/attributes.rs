@@ -105,7 +105,7 @@ impl Vfs {
     /// Returns the entry that is now at the node's path, if the caller has the permission `right` on it.
     pub(super) async fn fetch(&self, caller: Caller, node: &Node, right: Right, holds: bool) -> Result<Arc<Entry>> {
         // The kernel's check is better, if there is one: it knows the capabilities of the process.
-        let access = Some(right).filter(|_| !self.config.options.default_permissions);
+        let access = Some(right).filter(|_| !self.kernel_checks_access(caller, &node.entry()));
         let (path, lookup) = (self.settled_path(node).await, Lookup { access, ..Lookup::default() });
         self.entry_at(caller, &path, lookup, holds).await.map(Arc::new).map_err(inode_errno)
     }

@@ -39,7 +39,9 @@ impl Actor {
     }
 
     fn relies_on(self, holder: &Holder) -> bool {
-        self.handle == Some(FileHandle(holder.handle)) || self.process_group == holder.process_group
+        // All processes that the mount cannot see have the group 0.
+        let is_in_group = self.process_group != 0 && self.process_group == holder.process_group;
+        self.handle == Some(FileHandle(holder.handle)) || is_in_group
     }
 }
 
@@ -111,11 +113,12 @@ impl Vfs {
                 self.locks.set(node.inode, owner, before.filter(|before| !before.is_flock), &self.records);
                 return Ok(Some(session));
             }
-            Ok(LockOutcome::Granted(current)) => self.enter(handle, current.map(Arc::from), requested).await,
+            Ok(LockOutcome::Granted(current)) => self.enter(caller, handle, current.map(Arc::from), requested).await,
             Err(error) if error.reason() == Reason::TooLarge => Err(Errno::ENOLCK),
             Err(error) => Err(errno(error)),
         };
-        if granted.is_err() && before.is_none() {
+        // A caller that was killed meanwhile may have closed its file before there was a holder to release.
+        if (granted.is_err() || self.interrupts.is_abandoned(caller)) && before.is_none() {
             let (vfs, node) = (self.clone(), node.clone());
             tokio::spawn(async move { (vfs.send_unlock(&node, holder, WHOLE_FILE).await, turn).0 });
         } else if before.is_none() {
@@ -125,7 +128,13 @@ impl Vfs {
     }
 
     /// Shows the new holder the file as the master has described it.
-    async fn enter(&self, handle: &Handle, current: Option<Arc<Entry>>, requested: Instant) -> Result<()> {
+    async fn enter(
+        &self,
+        caller: Caller,
+        handle: &Handle,
+        current: Option<Arc<Entry>>,
+        requested: Instant,
+    ) -> Result<()> {
         let (node, mut content) = (&handle.node, handle.node.content.write().await);
         let mut current = current.filter(|current| current.status.created == node.created);
         // The master withholds a path that the caller could not find by listing.
@@ -137,15 +146,22 @@ impl Vfs {
         if current.as_deref().is_some_and(is_other) && node.state.lock().fetched > requested {
             current = Some(self.locate_entry(&handle.fs, node).await?);
         }
+        // The previous daemon may have moved the file without dropping its pages.
+        let mut has_stale_pages = caller.is_resent;
         match current {
             None => self.mark_removed(node),
             Some(current) if !is_other(&current) => drop(node.update(&current, requested)),
             Some(_) if node.state.lock().backing_id.is_some() => return Err(Errno::ESTALE),
             Some(current) => {
-                Editor::of(self, handle, &mut content).move_to(current).await?;
-                drop(content);
-                self.kernel.invalidate_pages(node.id).await.ok();
+                // The move may commit changes, which a reader has no permission to do.
+                let writer = self.handles.writers(node).pop().filter(|_| !handle.open.is_writable);
+                Editor::of(self, writer.as_deref().unwrap_or(handle), &mut content).move_to(current).await?;
+                has_stale_pages = true;
             }
+        }
+        drop(content);
+        if has_stale_pages {
+            self.kernel.invalidate_pages(node.id).await.ok();
         }
         self.kernel.invalidate_attributes(node.id);
         Ok(())

@@ -44,7 +44,7 @@ impl Vfs {
         let mut content = handle.node.content.write().await;
         let Some(dirty) = handle.node.dirty() else { return };
         if content.edit.as_ref().is_some_and(|edit| edit.may_commit_early(dirty.length))
-            && Box::pin(Editor::of(&self, &handle, &mut content).try_commit(Duration::ZERO)).await.is_err()
+            && Editor::of(&self, &handle, &mut content).commit_early().await.is_err()
         {
             tracing::warn!(path = %handle.node.path(), "cannot commit an open file; its changes stay in the spool");
             handle.node.state.lock().dirty.iter_mut().for_each(|dirty| dirty.since = Instant::now());

@@ -95,6 +95,11 @@ impl Vfs {
         let removed = files.remove(&path, Remove::default()).await.map_err(errno);
         parent.invalidate();
         removed?;
+        // If the previous daemon has made the change, `entry` is a newer file of that name.
+        if caller.is_resent && files.entry(&path).await.is_ok_and(|current| current.inode == entry.inode) {
+            self.find_removed_files(&path).await;
+            return Ok(());
+        }
         let nodes = open.iter().map(|handle| handle.node.clone()).chain(self.nodes.newest(entry.inode));
         nodes.for_each(|node| self.mark_unlinked(&node));
         Ok(())

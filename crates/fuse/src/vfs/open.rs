@@ -209,7 +209,11 @@ impl Vfs {
 
     /// Returns whether an `open` for reading may rely on the metadata that the node has.
     fn is_fresh_for_reading(&self, caller: Caller, node: &Node) -> bool {
-        let (options, mut state) = (&self.config.options, node.state.lock());
+        let options = &self.config.options;
+        if options.default_permissions && !self.kernel_checks_access(caller, &node.entry()) {
+            return false;
+        }
+        let mut state = node.state.lock();
         let is_same_call = state.opener.take_if(|opener| *opener == caller.pid).is_some();
         let cached_for = options.attr_timeout(&state.entry);
         if options.nocto && !state.valid_for(cached_for).is_zero() {

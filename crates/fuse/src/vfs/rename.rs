@@ -55,10 +55,8 @@ impl Vfs {
             if Some(handle.node.inode) == target {
                 self.preserve(handle, &mut content).await;
                 replaced.push(&handle.node);
-            } else if content
-                .edit
-                .as_ref()
-                .is_some_and(|edit| self.commits_before_rename(caller, handle, edit, &source))
+            } else if let Some(edit) = &content.edit
+                && self.commits_before_rename(caller, handle, edit, &source)?
             {
                 Editor::of(self, handle, &mut content).commit().await?;
             }
@@ -67,11 +65,16 @@ impl Vfs {
 
         self.moving.send_modify(|moving| moving.push(from.clone()));
         let renamed = files.rename(&from, &to, existing).await.map_err(errno);
-        if renamed.is_ok() {
+        // If the previous daemon has made the change, `source` is a newer file of that name.
+        let was_done = caller.is_resent && files.entry(&to).await.is_ok_and(|entry| entry.inode != source.inode);
+        if renamed.is_ok() && !was_done {
             replaced.into_iter().for_each(|node| self.mark_unlinked(node));
             self.record_move(caller, &source, new_parent.id, &to).await;
         }
         self.moving.send_modify(|moving| moving.retain(|path| *path != from));
+        if renamed.is_ok() && was_done {
+            self.find_removed_files(&to).await;
+        }
         // `mv` now copies the file, and should get its current version.
         if renamed == Err(Errno::EXDEV) && !source.status.folder {
             Box::pin(self.current_entry(caller, &from)).await.ok();
@@ -82,11 +85,12 @@ impl Vfs {
     }
 
     /// A stream is bound to its path, and a crash must not leave an empty file in place of the target. A rewrite,
-    /// however, is complete only if its own writer renames it.
-    fn commits_before_rename(&self, caller: Caller, handle: &Handle, edit: &Edit, source: &Entry) -> bool {
+    /// however, is complete only if its own writer renames it. Errors: `EBUSY` for another's streaming rewrite.
+    fn commits_before_rename(&self, caller: Caller, handle: &Handle, edit: &Edit, source: &Entry) -> Result<bool> {
         let is_by_writer =
             || handle.node.inode == source.inode && edit.was_changed_by(self.processes.status(caller).process);
-        edit.is_unspooled() || !edit.is_rewrite() || is_by_writer()
+        let commits = !edit.is_rewrite() || is_by_writer();
+        if !commits && edit.is_unspooled() { Err(Errno::EBUSY) } else { Ok(commits) }
     }
 
     async fn record_move(&self, caller: Caller, source: &Entry, parent: INodeNo, to: &GfsPath) {

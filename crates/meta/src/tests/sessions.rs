@@ -139,10 +139,10 @@ fn a_locked_placeholder_is_not_removed() {
     for command in ["create /f MUST_CACHE", "complete /f 0"] {
         world.run_ok(command);
     }
-    let (inode, container) = (world.inode("/f").id, world.container("/f"));
+    let (inode, container) = (world.inode("/f"), world.container("/f"));
     assert!(take(&mut world, B, inode, FLOCK));
     world.run(Op::Native(NativeOp::RemovePlaceholder(path("/f"), container))).outcome.unwrap();
-    assert_eq!(world.inode("/f").id, inode);
+    assert_eq!(world.inode("/f"), inode);
 }
 
 #[test]
