@@ -107,6 +107,25 @@ def test_a_killed_process_releases_its_lock(hosts, kind):
 
 
 @every_kind
+def test_a_process_that_is_killed_behind_a_slow_unlock_leaves_no_lock(
+    cluster, bucket, proxy, start_mount, start_process
+):
+    mount = start_mount(cluster)
+    holder, waiter = start_process(mount), start_process(mount)
+    fd, waiting = hold(holder, "f", "flock"), waiter.open("f", os.O_RDONLY)
+    holder.write(fd, b"data")
+    with proxy.hold("PutObject") as held:
+        holder.start("unlock", fd, "flock")
+        held.wait()
+        waiter.start("lock", waiting, "flock")
+        waiter.wait_until_blocked()
+        waiter.popen.kill()
+        waiter.popen.wait(15)
+        eventually(lambda: mount.metric("open_handles") == 1)
+    holder.result()
+    eventually(lambda: holder.is_free("f", "flock"))
+
+
 def test_local_lock_keeps_locks_within_the_mount(start_scratch, start_process, kind):
     local = start_scratch("local_lock")
     holder, neighbor, remote = map(start_process, [local, local, start_scratch()])
