@@ -49,6 +49,8 @@ pub async fn serve(mut config: Config) -> Result<(), Error> {
     let mut terminate = signal(SignalKind::terminate()).map_err(system)?;
     // A terminal sends SIGINT to the supervisor too, which decides what it means.
     let mut interrupt = signal(SignalKind::interrupt()).map_err(system)?;
+    // Listening ignores the signal, which tools that rotate logs send.
+    let _hangup = signal(SignalKind::hangup()).map_err(system)?;
     let channel = Arc::new(Channel::inherited().map_err(system)?);
 
     let fs = client(&config);

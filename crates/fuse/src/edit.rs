@@ -192,6 +192,8 @@ pub(crate) struct Editor<'a> {
     edit: &'a mut Edit,
     /// The commit was not asked for by a writer.
     is_early: bool,
+    /// `fs` acts as the mount's own user instead of the writer.
+    is_mount_user: bool,
 }
 
 impl<'a> Editor<'a> {
@@ -204,7 +206,7 @@ impl<'a> Editor<'a> {
         // A node without changes follows appends by other clients.
         content.edit.take_if(|edit| !edit.is_based_on(&entry));
         let edit = content.edit.get_or_insert_with(|| Box::new(Edit::new(&entry)));
-        Editor { vfs, fs, actor, node, edit, is_early: false }
+        Editor { vfs, fs, actor, node, edit, is_early: false, is_mount_user: false }
     }
 
     pub fn of(vfs: &'a Vfs, handle: &'a Handle, content: &'a mut Content) -> Editor<'a> {
@@ -220,6 +222,17 @@ impl<'a> Editor<'a> {
             let record = Change::put(Kind::Edit, self.node.id.0, &self.edit.record(state.dirty, has_range_locks));
             self.vfs.records.save_node(self.node, &mut state, [record]);
         }
+    }
+
+    /// Continues as the mount's own user, if the writer's access is denied. An open file keeps the access that `open`
+    /// has checked, and its writer need not be able to read it. Returns whether to try again.
+    fn overcomes(&mut self, errno: Errno) -> bool {
+        let is_other_user = self.fs.config().user != self.vfs.fs.config().user;
+        if errno != Errno::EACCES || !is_other_user || self.actor.handle.is_none() {
+            return false;
+        }
+        (self.fs, self.is_mount_user) = (&self.vfs.fs, true);
+        true
     }
 
     /// Replaces the edit. The old copy goes only after the record has stopped naming it.

@@ -5,6 +5,7 @@
 //! the old one.
 
 use crate::edit::Edit;
+use crate::nodes::inode_number;
 use crate::vfs::{Passthrough, now};
 use client::files::Entry;
 use fuser::INodeNo;
@@ -40,6 +41,8 @@ pub(crate) struct State {
     /// The path comes from the previous daemon's record, which does not follow renames.
     pub is_path_unverified: bool,
     pub parent: INodeNo,
+    /// `st_ino`.
+    pub number: INodeNo,
     pub link: Link,
     pub dirty: Option<Dirty>,
     /// An editor is working, and may be about to set `dirty`.
@@ -105,6 +108,7 @@ impl Node {
             invalidated: None,
             is_path_unverified: false,
             parent,
+            number: inode_number(inode),
             link,
             dirty: None,
             is_editing: false,

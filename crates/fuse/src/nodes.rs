@@ -44,7 +44,7 @@ struct Slot {
     bytes: usize,
 }
 
-/// Returns `st_ino`, which is the same on every mount. FUSE reserves 0 and 1.
+/// Returns the usual `st_ino`, which is the same on every mount. FUSE reserves 0 and 1.
 pub(crate) fn inode_number(inode: InodeId) -> INodeNo {
     INodeNo(inode.0 + 2)
 }
@@ -86,7 +86,9 @@ impl Nodes {
             slot.node.state.lock().parent = parent;
             return slot.node.clone();
         }
+        let number = table.number_of_successor(entry.inode);
         let node = Node::new(table.allocate_id(entry.inode), parent, entry, requested);
+        node.state.lock().number = number;
         table.insert(node.clone(), 1);
         if table.bytes > self.limit_bytes / 8 * 7 {
             self.nearly_full.notify_one();
@@ -179,10 +181,22 @@ impl Table {
             self.aliases.remove(&inode);
             return inode_number(inode);
         }
-        self.alias_count += 1;
-        let alias = INodeNo(FIRST_ALIAS + self.alias_count);
+        let alias = self.next_alias();
         self.aliases.insert(inode, alias);
         alias
+    }
+
+    fn next_alias(&mut self) -> INodeNo {
+        self.alias_count += 1;
+        INodeNo(FIRST_ALIAS + self.alias_count)
+    }
+
+    /// Returns `st_ino` for a new generation. Readers such as `tail -F` keep the old one, and reopen the file only if
+    /// the number changes. Writers such as SQLite move to the new one when they lock it, and fail if the number changes.
+    fn number_of_successor(&mut self, inode: InodeId) -> INodeNo {
+        let Some(old) = self.newest(inode).map(|slot| slot.node.clone()) else { return inode_number(inode) };
+        let state = old.state.lock();
+        if state.handles > 0 && state.writers == 0 { self.next_alias() } else { state.number }
     }
 
     fn insert(&mut self, node: Arc<Node>, lookups: u64) {

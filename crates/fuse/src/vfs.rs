@@ -60,7 +60,7 @@ pub(crate) struct Vfs {
     pub metrics: Metrics,
     /// Passthrough was requested, and the kernel has not refused it.
     pub may_pass_through: AtomicBool,
-    fs: FileSystem,
+    pub fs: FileSystem,
     session: session::Session,
     supervisor_pid: u32,
     users: Users,

@@ -1,4 +1,4 @@
-"""Reads through a mount, beside a local file, `rclone mount` and the remote store, and the daemon's memory and restart."""
+"""Reads through a mount, beside a local file, `rclone mount` and the remote store; the daemon's memory and restart."""
 
 import concurrent.futures
 import contextlib

@@ -158,6 +158,15 @@ def increment(name, kind, times):
             unlock(fd, kind)
 
 
+def increment_record(name, offset, times):
+    fd = os.open(name, os.O_RDWR)
+    for _ in range(times):
+        lock(fd, "posix", "exclusive", offset, 8)
+        os.pwrite(fd, b"%08d" % (int(os.pread(fd, 8, offset)) + 1), offset)
+        unlock(fd, "posix", offset, 8)
+    os.close(fd)
+
+
 def append_lines(name, lines, sync_every=None):
     """Appends each line with one write. Reopens the file for each, unless `sync_every` is a number of lines."""
     if sync_every is None:

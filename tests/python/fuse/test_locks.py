@@ -106,7 +106,6 @@ def test_a_killed_process_releases_its_lock(hosts, kind):
     b.result()
 
 
-@every_kind
 def test_a_process_that_is_killed_behind_a_slow_unlock_leaves_no_lock(
     cluster, bucket, proxy, start_mount, start_process
 ):
@@ -126,6 +125,7 @@ def test_a_process_that_is_killed_behind_a_slow_unlock_leaves_no_lock(
     eventually(lambda: holder.is_free("f", "flock"))
 
 
+@every_kind
 def test_local_lock_keeps_locks_within_the_mount(start_scratch, start_process, kind):
     local = start_scratch("local_lock")
     holder, neighbor, remote = map(start_process, [local, local, start_scratch()])
@@ -156,6 +156,17 @@ def test_a_lock_on_a_removed_file_does_not_pass_to_a_new_one(hosts, kind):
     a.unlock(held, kind)
     a.close(held)
     assert not a.is_free("f", kind)
+
+
+@pytest.mark.parametrize("script", ["rm f", "mv f old", "touch new; mv new f"])
+def test_a_new_holder_sees_that_its_file_has_lost_its_name(start_scratch, start_process, script):
+    a, b = start_process(start_scratch(LONG_TIMEOUTS)), start_process(start_scratch(LONG_TIMEOUTS))
+    held = hold(a, "f", "flock")
+    waiting = begin_waiting(b, "f", "flock")
+    a.mount.sh(f"{script}; touch f")
+    a.close(held)
+    b.result()
+    assert b.stat("f").st_ino != b.fstat(waiting).st_ino
 
 
 def test_locks_and_waits_survive_a_failover(group, mount_group, start_process):
@@ -277,6 +288,13 @@ def test_a_locked_counter_loses_no_increment(hosts, start_process, kind):
     a.write_file("counter", b"0")
     together(*((process, "increment", "counter", kind, 15) for process in (a, b, start_process(a.mount))))
     assert b.read_file("counter") == b"45"
+
+
+def test_hosts_write_their_own_locked_ranges_at_the_same_time(hosts):
+    a, b = hosts
+    a.write_file("f", b"0" * 16)
+    together((a, "increment_record", "f", 0, 30), (b, "increment_record", "f", 8, 30))
+    assert a.read_file("f") == b"00000030" * 2
 
 
 def test_sqlite_transactions_on_two_mounts(hosts):

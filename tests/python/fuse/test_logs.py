@@ -87,7 +87,8 @@ def test_tail_follows_appends_and_rotation(hosts, tmp_path):
         tail = subprocess.Popen(["tail", "-F", "-s", "0.05", b.mount / "log"], stdout=stdout)
     try:
         eventually(lambda: output.read_bytes() == expected, what="the first line")
-        for word, before in [("second", ":"), ("third", ":"), ("rotated", "mv log log.1")]:
+        rotations = [("renamed", "mv log log.1"), ("truncated", "truncate -s 0 log"), ("rewritten", ": >log")]
+        for word, before in [("second", ":"), ("third", ":"), *rotations]:
             assert a.system(f"{before}; echo {word} >>log") == 0
             expected += f"{word}\n".encode()
             eventually(lambda expected=expected: output.read_bytes() == expected, what=f"the line {word}")

@@ -36,6 +36,13 @@ def test_the_supervisor_replaces_its_child(scratch):
     assert scratch.log().count(": mounted") == 1
 
 
+def test_sighup_is_ignored(scratch):
+    daemon = scratch.pid
+    for pid in (scratch.process.pid, daemon):
+        os.kill(pid, signal.SIGHUP)
+    consistently(lambda: scratch.pid == daemon and scratch.process.poll() is None)
+
+
 def test_a_new_daemon_serves_metrics_from_zero(scratch):
     (scratch / "f").write_bytes(content(MIB))
     assert scratch.metric("written_bytes_total") == MIB

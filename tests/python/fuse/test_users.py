@@ -8,7 +8,7 @@ import uuid
 
 import pytest
 
-from fuse.conftest import LONG_TIMEOUTS, NOBODY, fails, needs_root
+from fuse.conftest import APPEND, LONG_TIMEOUTS, NOBODY, fails, needs_root
 
 USER, TEAM = 45678, 34567
 pytestmark = needs_root
@@ -57,6 +57,22 @@ def test_nobody_is_not_the_owner_of_an_unknown_users_cached_file(shared, start_m
         process.become(uid, gid)
         with fails(errno.EACCES):
             process.read_file("f")
+
+
+@pytest.mark.parametrize(
+    "change", ["true", "chown 0:0 log", "mkdir -m 700 old; mv log old"], ids=["write-only", "chown", "moved"]
+)
+@pytest.mark.parametrize("flags", [APPEND, os.O_WRONLY], ids=["append", "patch"])
+def test_an_open_file_keeps_its_access(start_scratch, start_user, change, flags):
+    mount, other = start_scratch("allow_other"), start_scratch()
+    other.sh(f"chmod 755 .; printf old >log; chown 0:{USER} log; chmod 620 log")
+    writer = start_user(mount)
+    fd = writer.create("log", flags, b"N")
+    other.sh(change)
+    writer.close(fd)
+    assert other.sh("find . -name log -exec cat {} +") == ("oldN" if flags == APPEND else "Nld")
+    with fails(errno.EACCES, errno.ENOENT):
+        writer.read_file("log")
 
 
 def test_groups_belong_to_the_process_and_not_to_its_user(start_scratch, start_user):

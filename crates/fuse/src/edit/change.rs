@@ -142,7 +142,10 @@ impl Editor<'_> {
         if offset < start {
             self.copy()?.resize(0..end)?;
             let (entry, mut copy) = (self.node.entry(), self.edit.copy.take().expect("the copy was just used"));
-            let downloaded = Box::pin(self.download(&entry, start, &mut copy)).await;
+            let mut downloaded = Box::pin(self.download(&entry, start, &mut copy)).await;
+            if downloaded.is_err_and(|errno| self.overcomes(errno)) {
+                downloaded = Box::pin(self.download(&entry, start, &mut copy)).await;
+            }
             self.edit.start = if downloaded.is_ok() { 0 } else { start };
             self.edit.copy.insert(copy).resize(self.edit.start..end)?;
             self.save();
@@ -194,9 +197,12 @@ impl Editor<'_> {
             if (is_small || is_waiting) && self.spool(offset, data).is_ok() {
                 return Ok(());
             }
-            if let Some(memory) = self.vfs.budget.streams.try_reserve(STREAM_BYTES) {
+            while let Some(memory) = self.vfs.budget.streams.try_reserve(STREAM_BYTES) {
                 let begun = Box::pin(self.begin_stream(memory)).await;
-                self.keep_stream(begun).await?;
+                if !begun.as_ref().is_err_and(|failure| self.overcomes(failure.errno())) {
+                    self.keep_stream(begun).await?;
+                    break;
+                }
             }
         }
         if let Some(mut stream) = self.edit.stream.take() {

@@ -52,15 +52,17 @@ impl Editor<'_> {
     /// Like [`Editor::commit`], but keeps spooled changes after a failure. Retries transient ones until
     /// `patience` has passed since the first.
     async fn try_commit(&mut self, patience: Duration) -> Result<()> {
-        let (mut first_failure, mut retries, mut futile_conflicts, mut replaced) = (None, 0, 0, None);
+        let (mut first_failure, mut retries, mut futile_conflicts, mut last_replaced) = (None, 0, 0, None);
         while self.node.dirty().is_some() && self.node.link() != Link::Unlinked {
-            let (had_stream, previous) = (self.edit.stream.is_some(), replaced);
+            let (had_stream, mut replaced) = (self.edit.stream.is_some(), None);
             let Err(failure) = self.attempt(&mut replaced).await else { continue };
-            let is_futile = matches!(failure, Failure::Conflict) && replaced == previous;
+            let is_futile =
+                matches!(failure, Failure::Conflict) && std::mem::replace(&mut last_replaced, replaced) == replaced;
             futile_conflicts = if is_futile { futile_conflicts + 1 } else { 0 };
             let failing_for = first_failure.get_or_insert_with(Instant::now).elapsed();
             let delay = match failure {
                 _ if self.edit.is_unspooled() => None,
+                _ if self.overcomes(failure.errno()) => Some(Duration::ZERO),
                 Failure::Conflict if futile_conflicts >= FUTILE_CONFLICTS_MAX => None,
                 Failure::Conflict => Some(CONFLICT_RETRY.jittered(retries, random_id() as u64)),
                 // A stream may have broken long ago.
@@ -142,8 +144,12 @@ impl Editor<'_> {
                 self.adopt(current);
                 return Ok(());
             }
-            if self.merge(&current).await? {
-                return Ok(());
+            match self.merge(&current).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                // The generation was replaced during its download.
+                Err(Errno::ESTALE) => return Err(Failure::Conflict),
+                Err(errno) => return Err(errno.into()),
             }
         }
         // A draft does not follow a rename, and may be unconditional.

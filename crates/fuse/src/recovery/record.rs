@@ -34,6 +34,8 @@ pub(crate) struct NodeRecord {
     link: u32,
     #[prost(uint32, optional, tag = "4")]
     pub backing_id: Option<u32>,
+    #[prost(uint64, tag = "5")]
+    pub number: u64,
 }
 
 /// The fields of an [`crate::edit::Edit`]. The end of its data is the length of its spool file.
@@ -145,7 +147,13 @@ impl NodeRecord {
     pub fn of(state: &State) -> NodeRecord {
         let link = (0..).zip(LINKS).find_map(|(number, link)| (link == state.link).then_some(number));
         let link = link.expect("every link is listed");
-        NodeRecord { entry: state.entry.to_bytes(), parent: state.parent.0, link, backing_id: state.backing_id }
+        NodeRecord {
+            entry: state.entry.to_bytes(),
+            parent: state.parent.0,
+            link,
+            backing_id: state.backing_id,
+            number: state.number.0,
+        }
     }
 
     pub fn link(&self) -> Link {

@@ -5,7 +5,6 @@ use crate::budget::length_of;
 use crate::edit::Editor;
 use crate::error::{Result, errno, inode_errno};
 use crate::node::{Link, Node};
-use crate::nodes::inode_number;
 use crate::process::Caller;
 use client::FileSystem;
 use client::files::{Change, Entry, Lookup, Time};
@@ -176,6 +175,7 @@ impl Vfs {
         // Uncommitted attributes are not cached, because the commit may fail.
         let attr_ttl = if dirty.is_some() { Duration::ZERO } else { state.valid_for(options.attr_timeout(&entry)) };
         let entry_ttl = options.entry_timeout(&entry).saturating_sub(state.fetched.elapsed());
+        let ino = state.number;
         drop(state);
         let status = &entry.status;
         let (kind, size) = match &status.symlink {
@@ -184,7 +184,7 @@ impl Vfs {
             None => (FileType::RegularFile, length),
         };
         let attr = FileAttr {
-            ino: inode_number(node.inode),
+            ino,
             size,
             blocks: size.div_ceil(512),
             atime: system_time(entry.accessed),

@@ -1,7 +1,7 @@
 //! Keeps the kernel's caches of names, attributes and pages in step with the daemon.
 
 use super::Vfs;
-use crate::node::Node;
+use crate::node::{Link, Node};
 use crate::process::Caller;
 use fuser::INodeNo;
 use parking_lot::Mutex;
@@ -95,7 +95,12 @@ impl Vfs {
     }
 
     /// Makes the kernel ask again about recently used names, because a new lock may protect other files than `locked`.
-    pub(super) async fn expire_recent_names(&self, locked: &Node) {
+    /// The name by which that file was opened, `path`, expires only if it has lost it.
+    pub(super) async fn expire_recent_names(&self, locked: &Node, path: &GfsPath) {
+        if locked.link() != Link::Current || locked.path() != *path {
+            let name = (locked.state.lock().parent, path.file_name().to_owned());
+            timeout(INVALIDATION_WAIT, self.kernel.expire_names(vec![name])).await.ok();
+        }
         let (recent, now) = (std::mem::take(&mut *self.recent_names.0.lock()), Instant::now());
         let cached = recent.into_iter().filter(|(id, until)| *until > now && *id != locked.id);
         let ids: HashSet<_> = cached.map(|(id, _)| id).collect();

@@ -107,6 +107,7 @@ impl Vfs {
                 outcome => break (holder, requested, outcome),
             }
         };
+        let path = node.path();
         let granted = match outcome {
             Ok(LockOutcome::Refused) => {
                 // A conversion of a `flock` gives up the old lock.
@@ -122,7 +123,7 @@ impl Vfs {
             let (vfs, node) = (self.clone(), node.clone());
             tokio::spawn(async move { (vfs.send_unlock(&node, holder, WHOLE_FILE).await, turn).0 });
         } else if before.is_none() {
-            self.expire_recent_names(node).await;
+            self.expire_recent_names(node, &path).await;
         }
         granted.map(|()| None)
     }

@@ -25,6 +25,7 @@ impl Vfs {
             let mut state = node.state.lock();
             (state.was_opened, state.has_stale_pages, state.backing_id) = (true, false, record.backing_id);
             (state.invalidated, state.is_path_unverified) = (Some(state.fetched), id != INodeNo::ROOT.0);
+            state.number = INodeNo(record.number);
             drop(state);
             let backing = record.backing_id.map(|id| Arc::new(Backing::restore(&self.kernel, id)));
             node.content.try_write().map_err(io::Error::other)?.passthrough.backing = backing;

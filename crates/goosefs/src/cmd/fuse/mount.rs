@@ -87,6 +87,8 @@ async fn supervise(config: Config, log: Option<File>) -> CommandResult {
     let daemon_log = log.as_ref().map(File::try_clone).transpose()?;
     let launch = Launch::new(background::program()?, std::env::args_os().skip(1).collect(), daemon_log);
     let mut stop = StopSignals::listen()?;
+    // Listening ignores the signal, which tools that rotate logs send.
+    let _hangup = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup())?;
     let mut mount = match stop.run_until_signal(Mount::start(&config, launch)).await {
         None => return Ok(ExitCode::SUCCESS),
         Some(Err(::fuse::Error::DaemonFailed)) => return Ok(ExitCode::FAILURE),
