@@ -5,6 +5,7 @@
 //! the old one.
 
 use crate::edit::Edit;
+use crate::nodes::inode_number;
 use crate::vfs::{Passthrough, now};
 use client::files::Entry;
 use fuser::INodeNo;
@@ -40,6 +41,8 @@ pub(crate) struct State {
     /// The path comes from the previous daemon's record, which does not follow renames.
     pub is_path_unverified: bool,
     pub parent: INodeNo,
+    /// `st_ino`.
+    pub number: INodeNo,
     pub link: Link,
     pub dirty: Option<Dirty>,
     /// An editor is working, and may be about to set `dirty`.
@@ -47,6 +50,8 @@ pub(crate) struct State {
     pub handles: u32,
     /// The number of handles that are open for writing.
     pub writers: u32,
+    /// The number of handles that were opened with `O_TRUNC`, and must not write into another client's content.
+    pub overwriters: u32,
     pub was_opened: bool,
     /// The generation whose attributes the kernel has.
     pub announced: Option<FileId>,
@@ -103,11 +108,13 @@ impl Node {
             invalidated: None,
             is_path_unverified: false,
             parent,
+            number: inode_number(inode),
             link,
             dirty: None,
             is_editing: false,
             handles: 0,
             writers: 0,
+            overwriters: 0,
             was_opened: false,
             announced: None,
             has_stale_pages: false,
@@ -151,7 +158,8 @@ impl Node {
         // A node with changes stays: the generation may come from its own commit, which also detects conflicts.
         let has_changes = state.dirty.is_some() || state.is_editing;
         let is_same = entry.status.folder || version(entry) == version(&state.entry);
-        if is_same || (!has_changes && state.backing_id.is_none() && extends(entry, &state.entry)) {
+        let is_rewritten = state.overwriters > 0 && entry.origin != state.entry.origin;
+        if is_same || (!has_changes && !is_rewritten && state.backing_id.is_none() && extends(entry, &state.entry)) {
             (state.entry, state.fetched, state.is_path_unverified) = (entry.clone(), requested, false);
         } else if !has_changes {
             state.link = Link::Superseded;

@@ -87,7 +87,8 @@ def test_tail_follows_appends_and_rotation(hosts, tmp_path):
         tail = subprocess.Popen(["tail", "-F", "-s", "0.05", b.mount / "log"], stdout=stdout)
     try:
         eventually(lambda: output.read_bytes() == expected, what="the first line")
-        for word, before in [("second", ":"), ("third", ":"), ("rotated", "mv log log.1")]:
+        rotations = [("renamed", "mv log log.1"), ("truncated", "truncate -s 0 log"), ("rewritten", ": >log")]
+        for word, before in [("second", ":"), ("third", ":"), *rotations]:
             assert a.system(f"{before}; echo {word} >>log") == 0
             expected += f"{word}\n".encode()
             eventually(lambda expected=expected: output.read_bytes() == expected, what=f"the line {word}")
@@ -140,6 +141,18 @@ def test_the_default_interval_commits_and_a_negative_one_does_not(start_pair, st
     assert reader.read_file("events") == b""
     eventually(lambda: reader.read_file("events") == b"line\n", 60, "a periodic commit")
     assert reader.read_file("never") == b""
+
+
+def test_part_of_a_new_file_does_not_replace_another_mounts_version(start_pair):
+    writer, reader = start_pair("goosefs.fuse.commit.interval=2s")
+    fd = writer.create("checkpoint", REWRITE)
+    reader.write_file("checkpoint", b"whole")
+    writer.write(fd, b"ha")
+    wait_for_periodic_commits(writer, reader)
+    assert reader.read_file("checkpoint") == b"whole"
+    writer.write(fd, b"lves")
+    writer.close(fd)
+    assert reader.read_file("checkpoint") == b"halves"
 
 
 def test_a_rewrite_is_committed_only_by_fsync_or_close(start_pair):

@@ -4,10 +4,11 @@ import contextlib
 import errno
 import grp
 import os
+import uuid
 
 import pytest
 
-from fuse.conftest import LONG_TIMEOUTS, fails, needs_root
+from fuse.conftest import APPEND, LONG_TIMEOUTS, NOBODY, fails, needs_root
 
 USER, TEAM = 45678, 34567
 pytestmark = needs_root
@@ -42,6 +43,36 @@ def test_a_process_has_the_access_of_its_groups(start_scratch, start_user, gid, 
     member.mkdir("team/d")
     member.rename("team/new", "team/d/new")
     assert other.sh("stat -c %u:%g team/d team/d/new; cat team/f") == f"{USER}:{TEAM}\n" * 2 + "data\nmore\n"
+
+
+def test_nobody_is_not_the_owner_of_an_unknown_users_cached_file(shared, start_mount, start_process):
+    root = f"/{uuid.uuid4().hex[:8]}"
+    shared.cli("fs", "mkdir", root)
+    mount = start_mount(shared, root, "allow_other")
+    mount.sh("chmod 755 .; echo secret >f; chmod 640 f")
+    shared.cli("fs", "chown", "no-such-user:no-such-group", f"{root}/f")
+    assert (mount / "f").read_bytes() == b"secret\n"
+    for uid, gid in [(NOBODY, USER), (USER, NOBODY)]:
+        process = start_process(mount)
+        process.become(uid, gid)
+        with fails(errno.EACCES):
+            process.read_file("f")
+
+
+@pytest.mark.parametrize(
+    "change", ["true", "chown 0:0 log", "mkdir -m 700 old; mv log old"], ids=["write-only", "chown", "moved"]
+)
+@pytest.mark.parametrize("flags", [APPEND, os.O_WRONLY], ids=["append", "patch"])
+def test_an_open_file_keeps_its_access(start_scratch, start_user, change, flags):
+    mount, other = start_scratch("allow_other"), start_scratch()
+    other.sh(f"chmod 755 .; printf old >log; chown 0:{USER} log; chmod 620 log")
+    writer = start_user(mount)
+    fd = writer.create("log", flags, b"N")
+    other.sh(change)
+    writer.close(fd)
+    assert other.sh("find . -name log -exec cat {} +") == ("oldN" if flags == APPEND else "Nld")
+    with fails(errno.EACCES, errno.ENOENT):
+        writer.read_file("log")
 
 
 def test_groups_belong_to_the_process_and_not_to_its_user(start_scratch, start_user):

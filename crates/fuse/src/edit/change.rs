@@ -58,6 +58,7 @@ impl Editor<'_> {
         let edit = &mut *self.edit;
         (edit.only_appends, edit.is_sequential) = (false, is_sequential);
         edit.extends.take_if(|committed| offset < *committed);
+        edit.written = edit.written.take().and_then(|written| with_range(written, range.clone()));
         self.mark_dirty(self.length());
         let written = if is_sequential { self.extend(data).await } else { self.spool(offset, data) };
         self.finish_write(written, range, was_clean)
@@ -141,7 +142,10 @@ impl Editor<'_> {
         if offset < start {
             self.copy()?.resize(0..end)?;
             let (entry, mut copy) = (self.node.entry(), self.edit.copy.take().expect("the copy was just used"));
-            let downloaded = Box::pin(self.download(&entry, start, &mut copy)).await;
+            let mut downloaded = Box::pin(self.download(&entry, start, &mut copy)).await;
+            if downloaded.is_err_and(|errno| self.overcomes(errno)) {
+                downloaded = Box::pin(self.download(&entry, start, &mut copy)).await;
+            }
             self.edit.start = if downloaded.is_ok() { 0 } else { start };
             self.edit.copy.insert(copy).resize(self.edit.start..end)?;
             self.save();
@@ -174,10 +178,12 @@ impl Editor<'_> {
             let mut state = self.node.state.lock();
             let length = state.length().max(range.end);
             state.mark_dirty(length);
-            self.edit.written = self.edit.written.take().and_then(|written| with_range(written, range));
         } else if was_clean {
             self.node.state.lock().dirty = None;
             self.replace(Edit::new(&self.node.entry()));
+        } else {
+            self.edit.written = None;
+            self.save();
         }
         written
     }
@@ -191,9 +197,12 @@ impl Editor<'_> {
             if (is_small || is_waiting) && self.spool(offset, data).is_ok() {
                 return Ok(());
             }
-            if let Some(memory) = self.vfs.budget.streams.try_reserve(STREAM_BYTES) {
+            while let Some(memory) = self.vfs.budget.streams.try_reserve(STREAM_BYTES) {
                 let begun = Box::pin(self.begin_stream(memory)).await;
-                self.keep_stream(begun).await?;
+                if !begun.as_ref().is_err_and(|failure| self.overcomes(failure.errno())) {
+                    self.keep_stream(begun).await?;
+                    break;
+                }
             }
         }
         if let Some(mut stream) = self.edit.stream.take() {
