@@ -1,6 +1,6 @@
-//! Admits requests: finds their bucket name and user, and adds the signature rules that `s3s` leaves out.
+//! Admits requests: finds their bucket name and operation, and adds the signature rules that `s3s` leaves out.
 
-use crate::call::{Shared, User, header, parameter};
+use crate::call::{Shared, header, parameter};
 use crate::exchange::Exchange;
 use crate::{buckets, op, unsupported};
 use http::{HeaderMap, Uri};
@@ -32,15 +32,10 @@ impl S3Auth for Access {
 impl S3Access for Access {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         let exchange = Exchange::of(request.extensions_mut());
-        let user = match request.credentials() {
-            Some(credentials) => {
-                check_signature_scope(request.headers(), request.uri())?;
-                self.0.keys.get(&credentials.access_key).await?.user.clone()
-            }
-            None => self.0.config.anonymous_user.clone().ok_or_else(|| {
-                s3_error!(AccessDenied, "anonymous access is off; sign with a key from `goosefs s3key create`")
-            })?,
-        };
+        let path = request.s3_path();
+        if let Some(bucket) = path.get_bucket_name() {
+            exchange.set_target(bucket, path.get_object_key());
+        }
         let name = request.s3_op().name();
         let operation = op::NAMES.iter().copied().find(|served| *served == name);
         let operation = operation.ok_or_else(|| unsupported::refusal(name))?;
@@ -50,7 +45,6 @@ impl S3Access for Access {
             // The text and the parsed document are in memory together.
             exchange.reserve(2 * xml_length(request.headers())?).await?;
         }
-        request.extensions_mut().insert(User(user));
         Ok(())
     }
 }
@@ -93,7 +87,7 @@ fn xml_length(headers: &HeaderMap) -> S3Result<u64> {
 
 /// Requires that a verified signature expires and covers every `x-amz-*` header. Otherwise the holder of a presigned
 /// upload URL could add `x-amz-copy-source` and read other objects.
-fn check_signature_scope(headers: &HeaderMap, uri: &Uri) -> S3Result<()> {
+pub(crate) fn check_signature_scope(headers: &HeaderMap, uri: &Uri) -> S3Result<()> {
     let presigned = (parameter(uri, "Signature"), parameter(uri, "X-Amz-Signature"));
     let signed = match (headers.get("authorization"), presigned) {
         // Signature Version 2 covers all `x-amz-*` headers. It is boto3's default for presigned URLs.

@@ -36,7 +36,7 @@ impl Attributes {
     }
 }
 
-fn is_stored(name: &str) -> bool {
+pub(crate) fn is_stored(name: &str) -> bool {
     CONTENT_HEADERS.contains(&name) || name.starts_with(METADATA_PREFIX)
 }
 

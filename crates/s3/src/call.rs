@@ -11,7 +11,8 @@ use client::{FileSystem, WriteOptions};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use http::{HeaderMap, Uri};
-use s3s::{S3Error, S3Request, S3Result, TrailingHeaders};
+use parking_lot::Mutex;
+use s3s::{S3Error, S3Request, S3Result};
 use std::borrow::Cow;
 use std::sync::Arc;
 use types::{GfsPath, Mode};
@@ -41,9 +42,30 @@ impl Shared {
     }
 }
 
-/// A request extension with the authenticated user.
+/// A request extension with the authenticated user, and the parts of the request that `s3s` does not parse.
 #[derive(Clone)]
-pub(crate) struct User(pub String);
+pub(crate) struct Admitted {
+    pub user: String,
+    pub is_anonymous: bool,
+    /// The URI as the client sent it.
+    pub uri: Uri,
+    pub withheld: HeaderMap,
+    pub trailers: Option<Trailers>,
+}
+
+/// The trailers of an `aws-chunked` body, which are known once it has been read.
+#[derive(Clone, Default)]
+pub(crate) struct Trailers(Arc<Mutex<Option<HeaderMap>>>);
+
+impl Trailers {
+    pub fn set(&self, trailers: HeaderMap) {
+        *self.0.lock() = Some(trailers);
+    }
+
+    pub fn take(&self) -> Option<HeaderMap> {
+        self.0.lock().take()
+    }
+}
 
 /// An admitted request. `fs` and `files` act as its user.
 pub(crate) struct Call {
@@ -55,24 +77,26 @@ pub(crate) struct Call {
     pub files: Files,
     pub uri: Uri,
     pub headers: HeaderMap,
-    pub trailers: Option<TrailingHeaders>,
+    pub trailers: Option<Trailers>,
 }
 
 impl Call {
     /// Separates a request's context from its input.
     pub fn split<T>(shared: &Arc<Shared>, mut request: S3Request<T>) -> (Call, T) {
-        let User(user) = request.extensions.remove().expect("the access check precedes every operation");
+        let Admitted { user, is_anonymous, uri, withheld, trailers } =
+            request.extensions.remove().expect("authentication precedes every operation");
+        request.headers.extend(withheld);
         let fs = shared.fs.as_user(&user);
         let call = Call {
             shared: shared.clone(),
             exchange: Exchange::of(&request.extensions),
             user,
-            is_anonymous: request.credentials.is_none(),
+            is_anonymous,
             files: fs.files(),
             fs,
-            uri: request.uri,
+            uri,
             headers: request.headers,
-            trailers: request.trailing_headers,
+            trailers,
         };
         (call, request.input)
     }

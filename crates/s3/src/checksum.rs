@@ -9,7 +9,7 @@ use s3s::crypto::{Checksum as _, Md5};
 use s3s::{S3Error, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 
-const HEADER_PREFIX: &str = "x-amz-checksum-";
+pub(crate) const HEADER_PREFIX: &str = "x-amz-checksum-";
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]

@@ -2,7 +2,7 @@
 
 use crate::buckets::Location;
 use crate::call::Call;
-use crate::{object, unsupported};
+use crate::{error, object, unsupported};
 use client::Freshness;
 use client::files::{Condition, Entry, Lookup};
 use s3s::dto::{Timestamp, TimestampFormat};
@@ -25,7 +25,7 @@ pub(crate) fn is_modified(call: &Call, headers: Headers, entry: &Entry) -> S3Res
     let is_newer = |date: &str| Some(object::timestamp(entry.status.modified) > parse_date(date)?);
     let differs = |etags: &str| !matches(etags, entry);
     if if_match.map(differs).or_else(|| is_newer(unmodified_since?)) == Some(true) {
-        return Err(failed());
+        return Err(failed_on(headers[usize::from(if_match.is_none())]));
     }
     let differs_weakly = |etags: &str| differs(&etags.replace("W/\"", "\""));
     Ok(if_none_match.map(differs_weakly).or_else(|| is_newer(modified_since?)).unwrap_or(true))
@@ -44,10 +44,14 @@ pub(crate) async fn for_write(call: &Call, target: &Location) -> S3Result<Condit
     let current = call.find(target, Lookup { freshness: Some(Freshness::CURRENT), ..Lookup::default() });
     match (call.header("if-match"), call.header("if-none-match")) {
         (None, None) => Ok(Condition::Any),
-        (None, Some("*")) => current.await?.map_or(Ok(Condition::Absent), |_| Err(failed())),
+        (None, Some("*")) => current.await?.map_or(Ok(Condition::Absent), |_| Err(failed_on("if-none-match"))),
         (Some(etags), None) => {
             let current = current.await?.ok_or_else(|| object::no_such_key(&target.bucket, &target.key))?;
-            if matches(etags, &current) { Ok(Condition::Generation(current.status.file)) } else { Err(failed()) }
+            if matches(etags, &current) {
+                Ok(Condition::Generation(current.status.file))
+            } else {
+                Err(failed_on("if-match"))
+            }
         }
         (_, Some(_)) => Err(unsupported::refusal("If-None-Match on a write, except `*` without If-Match")),
     }
@@ -55,6 +59,13 @@ pub(crate) async fn for_write(call: &Call, target: &Location) -> S3Result<Condit
 
 pub(crate) fn failed() -> S3Error {
     s3_error!(PreconditionFailed, "the object does not meet a condition of the request")
+}
+
+/// Names the header in S3's spelling, such as `x-amz-copy-source-If-Match`.
+fn failed_on(header: &str) -> S3Error {
+    let words = ["If", "None", "Match", "Unmodified", "Since"];
+    let spell = |word| words.into_iter().find(|it| it.eq_ignore_ascii_case(word)).unwrap_or(word);
+    error::with_fields(failed(), vec![("Condition", header.split('-').map(spell).collect::<Vec<_>>().join("-"))])
 }
 
 /// Also accepts the store's ETag, which differs after a multipart upload.

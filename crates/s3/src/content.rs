@@ -53,7 +53,7 @@ impl Call {
         let is_chunked = self.header("x-amz-content-sha256").is_some_and(|kind| kind.starts_with("STREAMING-"))
             || self.headers.contains_key("x-amz-decoded-content-length");
         if is_chunked && self.trailers.is_none() {
-            return Err(s3_error!(InvalidRequest, "an aws-chunked body needs a SigV4 Authorization header"));
+            return Err(s3_error!(InvalidRequest, "an aws-chunked body needs x-amz-content-sha256: STREAMING-*"));
         }
         let name = if is_chunked { "x-amz-decoded-content-length" } else { "content-length" };
         match self.header(name).and_then(|text| text.parse().ok()) {
@@ -155,9 +155,6 @@ fn write_error(call: &Call, error: FileError) -> S3Error {
 fn body_error(error: StdError) -> S3Error {
     match error.to_string() {
         text if text.ends_with("Sha256Mismatch") => sha256_mismatch(),
-        text if text.ends_with("SignatureMismatch") => {
-            s3_error!(SignatureDoesNotMatch, "a chunk of the body does not match its signature")
-        }
         text => s3_error!(IncompleteBody, "the body is truncated or malformed: {text}"),
     }
 }

@@ -31,25 +31,58 @@ impl Error {
 /// Converts a failed operation on an object.
 pub(crate) fn to_s3(error: impl Into<FileError>) -> S3Error {
     let error = error.into();
-    let message = types::sentence(&error);
-    let code = match (error.reason(), error.kind()) {
-        (Reason::IsDirectory | Reason::NotDirectory, _) => return key_conflict(&message),
+    convert(error.reason(), error.kind(), types::sentence(&error))
+}
+
+fn convert(reason: Reason, kind: ErrorKind, message: String) -> S3Error {
+    let code = match (reason, kind) {
+        (Reason::IsDirectory | Reason::NotDirectory | Reason::NotEmpty, _) => return key_conflict(&message),
+        (Reason::NoSpace, _) | (_, ErrorKind::Full) => {
+            return custom("InsufficientStorage", StatusCode::INSUFFICIENT_STORAGE, message);
+        }
         (Reason::NotFound, _) => S3ErrorCode::NoSuchKey,
         (Reason::AlreadyExists | Reason::ConditionFailed, _) => S3ErrorCode::PreconditionFailed,
-        (Reason::MountRoot, _) | (_, ErrorKind::Denied) => S3ErrorCode::AccessDenied,
+        (Reason::Denied | Reason::NotOwner | Reason::ReadOnly | Reason::StoreDenied | Reason::MountRoot, _)
+        | (_, ErrorKind::Denied) => S3ErrorCode::AccessDenied,
         (Reason::NameTooLong, _) => S3ErrorCode::KeyTooLongError,
         (Reason::TooLarge, _) => S3ErrorCode::EntityTooLarge,
-        (Reason::Stale, _) | (_, ErrorKind::Unavailable | ErrorKind::Timeout) => S3ErrorCode::ServiceUnavailable,
+        (Reason::Reserved, _) => S3ErrorCode::InvalidArgument,
+        (Reason::IsSymlink | Reason::CrossMount | Reason::IntoItself | Reason::NoAttribute, _) => {
+            S3ErrorCode::InvalidRequest
+        }
+        (Reason::Busy, _) | (_, ErrorKind::Busy) => S3ErrorCode::SlowDown,
+        // SDKs repeat the request after a 503, which starts a new read or write.
+        (Reason::Stale | Reason::WriteExpired | Reason::SessionEnded, _)
+        | (_, ErrorKind::Unavailable | ErrorKind::Timeout) => S3ErrorCode::ServiceUnavailable,
         (Reason::Incomplete, _) => S3ErrorCode::OperationAborted,
-        // Includes refusals by the under store. Clients would take a 409 for a lost race and retry.
+        (Reason::Unsupported, _) | (_, ErrorKind::Unimplemented) => S3ErrorCode::NotImplemented,
+        // Includes other refusals by the under store. Clients would take a 409 for a lost race and retry.
         (_, ErrorKind::Precondition) => S3ErrorCode::InvalidRequest,
         (_, ErrorKind::Invalid) => S3ErrorCode::InvalidArgument,
-        (_, ErrorKind::Busy) => S3ErrorCode::SlowDown,
-        (_, ErrorKind::Unimplemented) => S3ErrorCode::NotImplemented,
-        (_, ErrorKind::Full) => return custom("InsufficientStorage", StatusCode::INSUFFICIENT_STORAGE, message),
         _ => S3ErrorCode::InternalError,
     };
     S3Error::with_message(code, message)
+}
+
+/// Elements of an error document besides the code and the message.
+pub(crate) type Fields = Vec<(&'static str, String)>;
+
+/// Carries fields as the source of an `S3Error`.
+#[derive(thiserror::Error, Debug)]
+#[error("{0:?}")]
+struct Details(Fields);
+
+/// Adds the fields that S3 sends with this error.
+pub(crate) fn with_fields(mut error: S3Error, fields: Fields) -> S3Error {
+    error.set_source(Box::new(Details(fields)));
+    error
+}
+
+pub(crate) fn fields(error: &S3Error) -> Fields {
+    error
+        .source()
+        .and_then(|source| source.downcast_ref::<Details>())
+        .map_or_else(Vec::new, |Details(fields)| fields.clone())
 }
 
 /// Turns the error for a missing path into `None`.
@@ -87,4 +120,36 @@ pub(crate) fn custom(code: &'static str, status: StatusCode, message: String) ->
     let mut error = S3Error::with_message(S3ErrorCode::Custom(code.into()), message);
     error.set_status_code(status);
     error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reason_decides_the_code_and_whether_clients_retry() {
+        use Reason::*;
+        for (reasons, code, status) in [
+            (&[NotFound][..], "NoSuchKey", 404),
+            (&[AlreadyExists, ConditionFailed], "PreconditionFailed", 412),
+            (&[Denied, NotOwner, ReadOnly, StoreDenied, MountRoot], "AccessDenied", 403),
+            (&[IsDirectory, NotDirectory, NotEmpty, IsSymlink], "InvalidRequest", 400),
+            (&[CrossMount, IntoItself, NoAttribute, Other], "InvalidRequest", 400),
+            (&[Reserved], "InvalidArgument", 400),
+            (&[NameTooLong], "KeyTooLongError", 400),
+            (&[TooLarge], "EntityTooLarge", 400),
+            (&[Incomplete], "OperationAborted", 409),
+            (&[Unsupported], "NotImplemented", 501),
+            (&[Busy], "SlowDown", 503),
+            (&[Stale, WriteExpired, SessionEnded], "ServiceUnavailable", 503),
+            (&[NoSpace], "InsufficientStorage", 507),
+        ] {
+            for reason in reasons {
+                // A store's refusals have this kind, whatever their cause.
+                let error = convert(*reason, ErrorKind::Precondition, String::new());
+                assert_eq!(error.code().as_str(), code, "{reason:?}");
+                assert_eq!(error.status_code().map(u16::from), Some(status), "{reason:?}");
+            }
+        }
+    }
 }

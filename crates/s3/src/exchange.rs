@@ -1,8 +1,9 @@
 //! The state of one request that the server and the operation share, including its part of the memory budget.
 //!
-//! `s3s` sits between the two and buffers a whole XML body or `aws-chunked` chunk before it passes anything on. The
-//! server therefore reports each frame that it receives, and the operation reports when data has come through.
+//! `s3s` sits between the two and buffers a whole XML body before it passes anything on. The server therefore
+//! reports each frame that it receives, and the operation reports when data has come through.
 
+use crate::error::{self, Fields};
 use bytes::Bytes;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use parking_lot::Mutex;
@@ -13,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// How long a request waits for memory before it gets `SlowDown`.
 const MEMORY_WAIT: Duration = Duration::from_secs(2);
-/// Maximum bytes that `s3s` may buffer: one chunk of 16 MiB, and the frames that overlap its ends.
+/// Maximum cost of the buffered frames. Only an XML body in very small frames reaches it.
 const BUFFERED_BYTES_MAX: u64 = 17 << 20;
 /// The cost of keeping a frame, apart from its data.
 const FRAME_BYTES: u64 = 64;
@@ -45,6 +46,9 @@ pub(crate) struct Exchange {
 #[derive(Default)]
 struct State {
     operation: Option<&'static str>,
+    /// The bucket and key that the path names.
+    target: Option<(String, Option<String>)>,
+    error_fields: Fields,
     is_running: bool,
     reservation: Option<OwnedSemaphorePermit>,
     buffered: Vec<Bytes>,
@@ -84,6 +88,24 @@ impl Exchange {
         self.state.lock().operation = Some(name);
     }
 
+    /// Returns the bucket and key, once the request is authenticated.
+    pub fn target(&self) -> Option<(String, Option<String>)> {
+        self.state.lock().target.clone()
+    }
+
+    pub fn set_target(&self, bucket: &str, key: Option<&str>) {
+        self.state.lock().target = Some((bucket.to_owned(), key.map(str::to_owned)));
+    }
+
+    /// Keeps the fields of the operation's error, which `s3s` would drop.
+    pub fn set_error_fields(&self, error: &S3Error) {
+        self.state.lock().error_fields = error::fields(error);
+    }
+
+    pub fn take_error_fields(&self) -> Fields {
+        std::mem::take(&mut self.state.lock().error_fields)
+    }
+
     /// Returns whether `s3s` has accepted the request and started the operation.
     pub fn is_running(&self) -> bool {
         self.state.lock().is_running
@@ -110,7 +132,7 @@ impl Exchange {
         state.buffered_bytes += frame.len() as u64 + FRAME_BYTES;
         state.buffered.push(frame);
         if state.buffered_bytes > BUFFERED_BYTES_MAX {
-            return Err(s3_error!(InvalidRequest, "a chunk of the body exceeds 16 MiB; send smaller chunks or parts"));
+            return Err(s3_error!(InvalidRequest, "the body arrives in too many small pieces; send larger chunks"));
         }
         let shortfall = state.shortfall(state.buffered_bytes);
         if shortfall > 0 {

@@ -11,6 +11,7 @@ mod call;
 mod checksum;
 mod conditions;
 mod content;
+mod encryption;
 mod error;
 mod exchange;
 mod keys;
@@ -51,6 +52,10 @@ pub struct GatewayConfig {
     pub region: String,
     /// The user of unsigned requests. `None` refuses them.
     pub anonymous_user: Option<String>,
+    /// The origins of web pages that may send signed requests. `*` stands for all.
+    pub cors_origins: Vec<String>,
+    /// The origins of web pages that may send unsigned requests. `*` stands for all.
+    pub anonymous_origins: Vec<String>,
     /// Permission bits removed from new files and directories.
     pub umask: u16,
     /// The budget for request and response bodies.

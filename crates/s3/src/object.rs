@@ -3,7 +3,7 @@
 use crate::buckets::Location;
 use crate::call::Call;
 use crate::checksum::{Checksum, md5_hex};
-use crate::error::if_present;
+use crate::error::{if_present, with_fields};
 use client::Freshness;
 use client::files::{Entry, Lookup};
 use s3s::dto::{ETag, Owner, Timestamp};
@@ -69,7 +69,8 @@ impl Call {
 }
 
 pub(crate) fn no_such_key(bucket: &str, key: &str) -> S3Error {
-    s3_error!(NoSuchKey, "the key {key:?} does not exist in {bucket}")
+    let error = s3_error!(NoSuchKey, "the key {key:?} does not exist in {bucket}");
+    with_fields(error, vec![("BucketName", bucket.to_owned()), ("Key", key.to_owned())])
 }
 
 /// Returns the ETag given at upload, else the store's, else one derived from the file's version.

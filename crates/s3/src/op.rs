@@ -7,11 +7,14 @@ mod delete;
 mod get;
 mod list;
 mod multipart;
+mod object_attributes;
 mod paging;
 mod put;
 mod tagging;
+mod versions;
 
 use crate::call::{Call, Shared};
+use crate::encryption;
 use s3s::{S3, S3Request, S3Response, S3Result, dto};
 use std::sync::Arc;
 
@@ -25,8 +28,10 @@ macro_rules! operations {
         impl S3 for Operations {$(
             async fn $method(&self, request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
                 let (call, input) = Call::split(&self.0, request);
+                Box::pin(encryption::check(&call)).await?;
                 call.exchange.set_running();
-                Box::pin($module::$method(&call, input)).await.map(S3Response::new)
+                let output = Box::pin($module::$method(&call, input)).await;
+                output.map(S3Response::new).inspect_err(|error| call.exchange.set_error_fields(error))
             }
         )*}
     };
@@ -38,10 +43,16 @@ operations! {
     GetBucketLocation: bucket::get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput;
     CreateBucket: bucket::create_bucket(CreateBucketInput) -> CreateBucketOutput;
     DeleteBucket: bucket::delete_bucket(DeleteBucketInput) -> DeleteBucketOutput;
+    GetBucketVersioning: versions::get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput;
+    GetObjectLockConfiguration:
+        versions::get_object_lock_configuration(GetObjectLockConfigurationInput) -> GetObjectLockConfigurationOutput;
+    ListObjectVersions: versions::list_object_versions(ListObjectVersionsInput) -> ListObjectVersionsOutput;
     ListObjects: list::list_objects(ListObjectsInput) -> ListObjectsOutput;
     ListObjectsV2: list::list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output;
     GetObject: get::get_object(GetObjectInput) -> GetObjectOutput;
     HeadObject: get::head_object(HeadObjectInput) -> HeadObjectOutput;
+    GetObjectAttributes:
+        object_attributes::get_object_attributes(GetObjectAttributesInput) -> GetObjectAttributesOutput;
     PutObject: put::put_object(PutObjectInput) -> PutObjectOutput;
     CopyObject: copy::copy_object(CopyObjectInput) -> CopyObjectOutput;
     UploadPartCopy: copy::upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput;

@@ -1,9 +1,14 @@
 //! Accepts connections, and ends them on a timeout or at shutdown.
 
 mod body;
+mod chunked;
+mod cors;
+mod error_document;
 mod handler;
 mod health;
+mod options;
 mod tls;
+mod verified;
 
 use crate::call::Shared;
 use crate::{Error, GatewayConfig};

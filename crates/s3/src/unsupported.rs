@@ -15,41 +15,24 @@ const HEADERS: &[(&str, &[&str])] = &[
     ("x-amz-mfa", &[]),
     ("x-amz-object-lock-", &[]),
     ("x-amz-object-ownership", &["ObjectWriter"]),
-    ("x-amz-server-side-encryption", &[]),
+    // `encryption` checks the algorithm itself.
+    ("x-amz-server-side-encryption-bucket-key-enabled", &["false"]),
+    ("x-amz-server-side-encryption-", &[]),
     ("x-amz-source-expected-bucket-owner", &[]),
     ("x-amz-storage-class", &["", "STANDARD"]),
     ("x-amz-website-redirect-location", &[]),
     ("x-amz-write-offset-bytes", &[]),
 ];
 
-/// Query parameters that SDKs add to any operation, in lower case.
-const COMMON_PARAMETERS: &[&str] = &[
-    "awsaccesskeyid",
-    "expires",
-    "signature",
-    "x-amz-algorithm",
-    "x-amz-content-sha256",
-    "x-amz-credential",
-    "x-amz-date",
-    "x-amz-expires",
-    "x-amz-security-token",
-    "x-amz-signature",
-    "x-amz-signedheaders",
-    "x-id",
-];
+/// Query parameters that SDKs add to any operation, in lower case. Those named `x-amz-*` have become headers.
+const COMMON_PARAMETERS: &[&str] = &["awsaccesskeyid", "expires", "x-id"];
 
 pub(crate) fn refusal(feature: &str) -> S3Error {
     s3_error!(NotImplemented, "GooseFS does not support {feature}")
 }
 
 pub(crate) fn check(operation: &str, method: &Method, headers: &HeaderMap, uri: &Uri) -> S3Result<()> {
-    for (name, value) in headers {
-        if let Some((_, accepted)) = HEADERS.iter().find(|(prefix, _)| name.as_str().starts_with(prefix))
-            && !accepted.iter().any(|accepted| value.as_bytes().eq_ignore_ascii_case(accepted.as_bytes()))
-        {
-            return Err(refusal(&format!("the header {name} with this value; remove it")));
-        }
-    }
+    headers.iter().try_for_each(|(name, value)| check_header(name.as_str(), value.as_bytes()))?;
     for (name, value) in parameters(uri) {
         if name == "versionId" {
             check_version(Some(&value))?;
@@ -58,8 +41,7 @@ pub(crate) fn check(operation: &str, method: &Method, headers: &HeaderMap, uri: 
         // `s3s` routes an unknown subresource to the plain operation: `PUT ?renameObject` would empty the object.
         let is_harmless = method.is_safe() && !value.is_empty();
         let is_known = own_parameters(operation).contains(&&*name)
-            || COMMON_PARAMETERS.iter().any(|common| name.eq_ignore_ascii_case(common))
-            || (!value.is_empty() && headers.get(&*name).is_some_and(|header| header == &*value));
+            || COMMON_PARAMETERS.iter().any(|common| name.eq_ignore_ascii_case(common));
         if !is_harmless && !is_known {
             return Err(refusal(&format!("the query parameter {name:?} in {operation}")));
         }
@@ -67,9 +49,21 @@ pub(crate) fn check(operation: &str, method: &Method, headers: &HeaderMap, uri: 
     Ok(())
 }
 
+pub(crate) fn check_header(name: &str, value: &[u8]) -> S3Result<()> {
+    match HEADERS.iter().find(|(prefix, _)| name.starts_with(prefix)) {
+        Some((_, accepted)) if !accepted.iter().any(|accepted| value.eq_ignore_ascii_case(accepted.as_bytes())) => {
+            Err(refusal(&format!("the header {name} with this value; remove it")))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Accepts only the version id that S3 gives to objects in an unversioned bucket.
 pub(crate) fn check_version(version: Option<&str>) -> S3Result<()> {
-    if matches!(version, None | Some("null")) { Ok(()) } else { Err(refusal("object versions")) }
+    match version {
+        None | Some("null") => Ok(()),
+        Some(_) => Err(s3_error!(InvalidArgument, "GooseFS buckets are unversioned, so the only version id is null")),
+    }
 }
 
 /// Returns the parameters of a mutation, or those of a read that may be empty.
@@ -79,6 +73,12 @@ fn own_parameters(operation: &str) -> &'static [&'static str] {
             &["continuation-token", "delimiter", "encoding-type", "marker", "prefix", "start-after"]
         }
         "ListMultipartUploads" => &["delimiter", "key-marker", "prefix", "upload-id-marker", "uploads"],
+        "ListObjectVersions" => {
+            &["delimiter", "encoding-type", "key-marker", "prefix", "version-id-marker", "versions"]
+        }
+        "GetBucketVersioning" => &["versioning"],
+        "GetObjectLockConfiguration" => &["object-lock"],
+        "GetObjectAttributes" => &["attributes"],
         "GetBucketLocation" => &["location"],
         "DeleteObjects" => &["delete"],
         "GetObjectTagging" | "PutObjectTagging" | "DeleteObjectTagging" => &["tagging"],

@@ -241,6 +241,8 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.proxy.s3.domains", Kind::List, "localhost", Proxy, "Domains for virtual-host addressing, in which `BUCKET.DOMAIN` names a bucket."),
     row("goosefs.proxy.s3.region", Text, "us-east-1", Proxy, "Region reported for every bucket. Requests may be signed for any region."),
     row("goosefs.proxy.s3.anonymous.user", Text, "", Proxy, "User whose permissions unsigned requests have. If unset, they are refused."),
+    row("goosefs.proxy.s3.anonymous.origins", Kind::List, "", Proxy, "Origins of web pages that may send unsigned requests, such as `https://app.example.com`, or `*` for all. If unset, no other origin may."),
+    row("goosefs.proxy.s3.cors.origins", Kind::List, "*", Proxy, "Origins of web pages that may use presigned URLs and other signed requests, such as `https://app.example.com`, or `*` for all. `none` allows no other origin."),
     row("goosefs.proxy.s3.memory.size", Kind::Bytes, "1GB", Proxy, "Memory budget for request and response bodies, at least 32MB. Requests beyond it get SlowDown."),
     row("goosefs.proxy.s3.connections.max", Kind::Int { min: 1, max: 1_000_000 }, "4096", Proxy, "Client connections served at once. Further ones get SlowDown."),
     row("goosefs.proxy.s3.idle.timeout", Kind::Duration, "60s", Proxy, "Time after which the gateway disconnects a client that neither sends nor receives."),

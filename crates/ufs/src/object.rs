@@ -48,7 +48,7 @@ pub use multipart::PART_BYTES_MIN;
 use opendal::options::DeleteOptions;
 use opendal::raw::{OpDelete, Servicer};
 use opendal::{HttpTransporter, Metadata, OperationContext, Operator};
-pub use options::BucketOptions;
+pub use options::{BucketOptions, encryption_algorithm};
 use request::Dialect;
 pub use s3::{Credential, S3Options};
 use scan::Depth;

@@ -49,11 +49,12 @@ class Response:
 
 @dataclasses.dataclass
 class Endpoint:
-    """A port and an access key."""
+    """A port and an access key. With a `certificate`, only `client` and `variables` can be used."""
 
     port: int
     key_id: str
     secret: str
+    certificate: str | None = None
 
     @classmethod
     def create_key(cls, cli, port, user):
@@ -62,17 +63,18 @@ class Endpoint:
 
     @property
     def url(self):
-        return f"http://127.0.0.1:{self.port}"
+        return f"{'https' if self.certificate else 'http'}://127.0.0.1:{self.port}"
 
-    def client(self, url=None, verify=None, **config):
+    def client(self, url=None, **config):
         """Returns a boto3 client with default settings, except that it does not retry, which would hide errors."""
         config = botocore.config.Config(proxies={}, retries={"total_max_attempts": 1}, **config)
         keys = {"aws_access_key_id": self.key_id, "aws_secret_access_key": self.secret}
-        return boto3.client("s3", REGION, endpoint_url=url or self.url, verify=verify, config=config, **keys)
+        return boto3.client("s3", REGION, endpoint_url=url or self.url, verify=self.certificate, config=config, **keys)
 
     def variables(self):
         keys = {"AWS_ACCESS_KEY_ID": self.key_id, "AWS_SECRET_ACCESS_KEY": self.secret}
-        return keys | {"AWS_ENDPOINT_URL": self.url, "AWS_DEFAULT_REGION": REGION}
+        trust = {"AWS_CA_BUNDLE": self.certificate} if self.certificate else {}
+        return keys | trust | {"AWS_ENDPOINT_URL": self.url, "AWS_DEFAULT_REGION": REGION, "AWS_REGION": REGION}
 
     def sign(self, method, target, body=b"", headers=(), payload=None):
         """Returns the bytes of a signed request. Nothing in it is validated or normalised."""

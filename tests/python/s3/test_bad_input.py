@@ -2,16 +2,13 @@
 
 import base64
 import hashlib
-import re
 import socket
 
-import botocore.credentials
 import pytest
-from botocore.awsrequest import AWSRequest
 
 from conftest import eventually
-from s3.gateway import MIB, Response, Signer, listed, read
-from stores.s3 import REGION
+from s3.chunks import signed_chunks
+from s3.gateway import MIB, Response, listed, read
 
 DELETE = b"<Delete><Object><Key>d/k</Key></Object></Delete>"
 WRONG_MD5 = {"Content-MD5": "A" * 22 + "=="}
@@ -62,12 +59,12 @@ def test_refused_headers(gateway, intact):
 
 def test_refused_operations_and_documents(gateway, intact):
     for code, *request in [
-        ("NotImplemented", "GET", "/data?versions"),
+        ("NotImplemented", "PUT", "/data?versioning", b"<VersioningConfiguration/>"),
         ("NotImplemented", "PUT", "/data/d/k?acl"),
         ("NotImplemented", "PUT", "/data/d/k?renameObject"),
         ("NotImplemented", "PUT", "/data/d/k?partNumber=1"),
         ("NotImplemented", "PUT", "/data/d/k?x-amz-acl=public-read"),
-        ("NotImplemented", "DELETE", "/data/d/k?versionId=1"),
+        ("InvalidArgument", "DELETE", "/data/d/k?versionId=1"),
         ("NotImplemented", "DELETE", "/data/d/k", b"", {"If-Match": '"other"'}),
         ("NotImplemented", "POST", "/data", b"form", {"Content-Type": "multipart/form-data; boundary=b"}),
         ("InvalidArgument", "GET", "/data?max-keys=-1"),
@@ -103,29 +100,28 @@ def test_unsigned_chunks_with_a_trailer(gateway, intact):
     assert put(b"new", 3, trailer).code == "BadDigest"
     for length, end in [(3, b""), (2, trailer), (4, trailer)]:
         assert put(b"new", length, end).code == "IncompleteBody"
-    assert b"exceeds 16 MiB" in put(bytes(18 * MIB), 18 * MIB, trailer).body
+    for body in [b"x\r\n", b"2\r\nnew\r\n", b"3\nnew\r\n", b"f" * 17 + b"\r\n", b"0" * 2000, b"9\r\nnew"]:
+        headers = {"x-amz-decoded-content-length": "3", "x-amz-trailer": "x-amz-checksum-sha1"}
+        response = gateway.request("PUT", "/data/d/k", body, headers, "STREAMING-UNSIGNED-PAYLOAD-TRAILER")
+        assert b"aws-chunked body is malformed" in response.body, body
 
 
 def test_signed_chunks(gateway, intact):
-    chunks, template = [b"old", b""], b"%x;chunk-signature=%s\r\n%s\r\n"
-    length = sum(len(template % (len(chunk), bytes(64), chunk)) for chunk in chunks)
-    headers = {"Content-Length": str(length), "x-amz-decoded-content-length": "3"}
-    request = gateway.sign("PUT", "/data/d/k", b"", headers, "STREAMING-AWS4-HMAC-SHA256-PAYLOAD")
-    date, signature = (re.search(rf"{name}(\w+)", request.decode())[1] for name in ["X-Amz-Date: ", "Signature="])
-    signer, context = Signer(botocore.credentials.Credentials("", gateway.secret), "s3", REGION), AWSRequest()
-    context.context["timestamp"] = date
-    for chunk in chunks:
-        hashes = [hashlib.sha256(data).hexdigest() for data in [b"", chunk]]
-        lines = ["AWS4-HMAC-SHA256-PAYLOAD", date, signer.credential_scope(context), signature, *hashes]
-        signature = signer.signature("\n".join(lines), context)
-        request += template % (len(chunk), signature.encode(), chunk)
-    with gateway.connect(request) as connection:
-        assert Response.read(connection).status == 200
-        connection.sendall(request.replace(b"\nold", b"\nnew"))
-        assert Response.read(connection).code == "SignatureDoesNotMatch"
+    request = signed_chunks(gateway, "/data/d/k", [b"ol", b"d"])
+    trailed = signed_chunks(gateway, "/data/d/k", [b"old"], trailer=True)
+    with gateway.connect() as connection:
+        for code, data in [
+            (None, request),
+            (None, trailed),
+            ("SignatureDoesNotMatch", request.replace(b"\nol\r", b"\nne\r")),
+            ("SignatureDoesNotMatch", request.replace(b"\n1;chunk-signature=", b"\n1;chunk-signature=0")[:-1]),
+            ("SignatureDoesNotMatch", trailed.replace(b"x-amz-checksum-sha1:", b"x-amz-checksum-sha2:")),
+            ("SignatureDoesNotMatch", trailed.replace(b"x-amz-trailer-signature", b"x-amz-trailer-different")),
+        ]:
+            connection.sendall(data)
+            assert Response.read(connection).code == code
 
 
 def test_non_ascii_headers_stay_text(gateway):
-    assert gateway.request("PUT", "/data/k", b"1", {"Content-Disposition": "é"}).code == "InvalidArgument"
     assert gateway.request("PUT", "/data/k", b"1", {"x-amz-meta-a": "é"}).status == 200
     assert gateway.request("HEAD", "/data/k").headers["x-amz-meta-a"] == "=?UTF-8?B?w6k=?="

@@ -178,7 +178,7 @@ def test_readers_see_the_old_object_or_the_new_one(s3):
 
 def test_put_fails_if_the_store_refuses(s3, proxy):
     s3.put_object(**AT, Body=b"old")
-    with proxy.refuse("PutObject"), fails("InvalidRequest") as failure:
+    with proxy.refuse("PutObject"), fails("AccessDenied") as failure:
         s3.put_object(**AT, Body=b"new")
     failure.match("the store denied access")
     assert read(s3, "d/k") == b"old"

@@ -2,9 +2,7 @@
 
 import contextlib
 import io
-import shutil
 import socket
-import subprocess
 
 import pytest
 
@@ -31,14 +29,8 @@ def test_health_and_metrics(gateway, s3):
     assert gateway.metric("sent_bytes_total") == gateway.metric("received_bytes_total") == 5
 
 
-@pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is not installed")
-def test_https_with_trailing_checksums(start_cluster, connect, bucket, tmp_path):
-    certificate, key = tmp_path / "certificate.pem", tmp_path / "key.pem"
-    command = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1"
-    subprocess.run([*command.split(), "-out", certificate, "-keyout", key], check=True, capture_output=True)
-    settings = {"goosefs.proxy.tls.certificate.file": certificate, "goosefs.proxy.tls.key.file": key}
-    gateway = connect(start_cluster(settings))
-    s3 = gateway.client(f"https://127.0.0.1:{gateway.port}", verify=str(certificate))
+def test_https_with_trailing_checksums(https_gateway, bucket):
+    s3 = https_gateway.client()
     for data in [b"", b"small", b"large" * 2 * MIB]:
         s3.upload_fileobj(io.BytesIO(data), "data", "k")
         assert read(s3, "k") == bucket.get("k") == data

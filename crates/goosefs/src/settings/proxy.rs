@@ -27,6 +27,8 @@ pub fn config(settings: &Settings) -> Result<GatewayConfig, Error> {
         domains: domains(settings)?,
         region: settings.word("goosefs.proxy.s3.region"),
         anonymous_user: settings.word_if_set("goosefs.proxy.s3.anonymous.user"),
+        cors_origins: origins(settings, "goosefs.proxy.s3.cors.origins")?,
+        anonymous_origins: origins(settings, "goosefs.proxy.s3.anonymous.origins")?,
         umask: roles::umask(settings)?,
         memory_bytes: settings.bytes(MEMORY),
         connections_max: settings
@@ -44,6 +46,27 @@ fn tls(settings: &Settings) -> Result<Option<TlsFiles>, Error> {
         (Some(_), None) => Err(settings.unusable(CERTIFICATE, format!("HTTPS also needs {KEY}"))),
         (None, Some(_)) => Err(settings.unusable(KEY, format!("HTTPS also needs {CERTIFICATE}"))),
     }
+}
+
+fn origins(settings: &Settings, key: &str) -> Result<Vec<String>, Error> {
+    let origins = settings.list(key);
+    if origins == ["none"] {
+        return Ok(Vec::new());
+    }
+    // Browsers leave out the default port, so an origin that has it would never match.
+    let is_origin = |origin: &str| {
+        origin.split_once("://").is_some_and(|(scheme, host)| {
+            let has_default_port =
+                matches!((scheme, host.rsplit(':').next()), ("http", Some("80")) | ("https", Some("443")));
+            !scheme.is_empty() && !host.is_empty() && !host.contains(['/', '*', ' ']) && !has_default_port
+        })
+    };
+    if !origins.iter().all(|origin| origin == "*" || is_origin(origin)) {
+        let remedy =
+            "use *, none, or origins such as https://app.example.com, without a path, wildcard or default port";
+        return Err(settings.unusable(key, remedy));
+    }
+    Ok(origins)
 }
 
 fn domains(settings: &Settings) -> Result<Vec<String>, Error> {

@@ -51,12 +51,17 @@ impl Selection {
             (None, Some(1)) => 0..length,
             (Some(range), None) => range.check(length).map_err(|_| {
                 call.exchange.set_header("content-range", &format!("bytes */{length}"));
-                s3_error!(InvalidRange, "the range is outside the object, which has {length} bytes")
+                let error = s3_error!(InvalidRange, "the range is outside the object, which has {length} bytes");
+                let fields =
+                    vec![("RangeRequested", range.to_header_string()), ("ActualObjectSize", length.to_string())];
+                error::with_fields(error, fields)
             })?,
             (Some(_), Some(_)) => return Err(s3_error!(InvalidRequest, "use either Range or partNumber")),
-            (None, Some(_)) => {
+            (None, Some(part)) => {
                 let message = "every object has one part; use Range instead".to_owned();
-                return Err(error::custom("InvalidPartNumber", StatusCode::RANGE_NOT_SATISFIABLE, message));
+                let error = error::custom("InvalidPartNumber", StatusCode::RANGE_NOT_SATISFIABLE, message);
+                let fields = vec![("PartNumberRequested", part.to_string()), ("ActualPartCount", "1".to_owned())];
+                return Err(error::with_fields(error, fields));
             }
         };
         let is_partial = !requested.is_empty();

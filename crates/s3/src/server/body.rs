@@ -1,5 +1,7 @@
-//! Reads a request body within the idle timeout and the memory budget.
+//! Reads and decodes a request body within the idle timeout and the memory budget.
 
+use super::chunked::Decoder;
+use crate::call::Trailers;
 use crate::exchange::Exchange;
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -24,6 +26,10 @@ struct State {
     incoming: Incoming,
     /// `None` once the rest of the body is being discarded.
     exchange: Option<Arc<Exchange>>,
+    /// Set until the end of an `aws-chunked` body.
+    decoder: Option<(Decoder, Trailers)>,
+    /// The rest of the last frame, which the decoder has not seen yet.
+    undecoded: Bytes,
     idle_timeout: Duration,
     idle: Option<Pin<Box<Sleep>>>,
     has_started: bool,
@@ -32,9 +38,22 @@ struct State {
 
 impl RequestBody {
     pub fn new(incoming: Incoming, exchange: Arc<Exchange>, idle_timeout: Duration) -> RequestBody {
-        let exchange = Some(exchange);
-        let state = State { incoming, exchange, idle_timeout, idle: None, has_started: false, failure: None };
+        let state = State {
+            incoming,
+            exchange: Some(exchange),
+            decoder: None,
+            undecoded: Bytes::new(),
+            idle_timeout,
+            idle: None,
+            has_started: false,
+            failure: None,
+        };
         RequestBody(Arc::new(Mutex::new(state)))
+    }
+
+    /// Treats the body, which must be unread, as `aws-chunked`.
+    pub fn decode_with(&self, decoder: Decoder) -> Trailers {
+        self.0.lock().decoder.insert((decoder, Trailers::default())).1.clone()
     }
 
     /// Returns the reason that reading failed, which `s3s` does not preserve.
@@ -50,6 +69,7 @@ impl RequestBody {
     /// client would not see the response.
     pub async fn discard(mut self) -> bool {
         self.0.lock().exchange = None;
+        self.0.lock().decoder = None;
         let to_end = async {
             while let Some(frame) = self.frame().await {
                 if frame.is_err() {
@@ -64,22 +84,43 @@ impl RequestBody {
 
 impl State {
     fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<S3Result<Option<Frame<Bytes>>>> {
+        let Some(mut data) = ready!(self.poll_decoded(context))? else { return Poll::Ready(Ok(None)) };
+        if let Some(exchange) = &self.exchange {
+            if data.len() < SMALL_FRAME_BYTES {
+                data = Bytes::copy_from_slice(&data);
+            }
+            exchange.buffer(data.clone())?;
+        }
+        Poll::Ready(Ok(Some(Frame::data(data))))
+    }
+
+    fn poll_decoded(&mut self, context: &mut Context<'_>) -> Poll<S3Result<Option<Bytes>>> {
+        while let Some((decoder, _)) = &mut self.decoder {
+            if let Some(data) = decoder.decode(&mut self.undecoded)? {
+                return Poll::Ready(Ok(Some(data)));
+            }
+            if let Some(data) = ready!(self.poll_socket(context))? {
+                self.undecoded = data;
+            } else if let Some((decoder, trailers)) = self.decoder.take() {
+                trailers.set(decoder.finish()?);
+                return Poll::Ready(Ok(None));
+            }
+        }
+        self.poll_socket(context)
+    }
+
+    fn poll_socket(&mut self, context: &mut Context<'_>) -> Poll<S3Result<Option<Bytes>>> {
         let Poll::Ready(frame) = Pin::new(&mut self.incoming).poll_frame(context) else {
             let limit = self.idle_timeout;
             ready!(self.idle.get_or_insert_with(|| Box::pin(sleep(limit))).as_mut().poll(context));
             return Poll::Ready(Err(s3_error!(RequestTimeout, "no part of the body arrived for {limit:?}")));
         };
         self.idle = None;
-        let mut frame =
-            frame.transpose().map_err(|error| s3_error!(IncompleteBody, "the body ended early: {error}"))?;
-        if let (Some(data), Some(exchange)) = (frame.as_mut().and_then(Frame::data_mut), &self.exchange) {
-            self.has_started = true;
-            if data.len() < SMALL_FRAME_BYTES {
-                *data = Bytes::copy_from_slice(data);
-            }
-            exchange.buffer(data.clone())?;
-        }
-        Poll::Ready(Ok(frame))
+        let frame = frame.transpose().map_err(|error| s3_error!(IncompleteBody, "the body ended early: {error}"))?;
+        // The only other kind of frame holds HTTP trailers, which end the body.
+        let data = frame.and_then(|frame| frame.into_data().ok());
+        self.has_started |= data.is_some();
+        Poll::Ready(Ok(data))
     }
 }
 
@@ -94,10 +135,12 @@ impl Body for RequestBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.lock().incoming.is_end_stream()
+        let state = self.0.lock();
+        state.decoder.is_none() && state.incoming.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.0.lock().incoming.size_hint()
+        let state = self.0.lock();
+        if state.decoder.is_some() { SizeHint::new() } else { state.incoming.size_hint() }
     }
 }

@@ -1,17 +1,18 @@
 //! Passes one request through `s3s`, and completes its response.
 
 use super::body::RequestBody;
-use super::health;
+use super::verified::Verified;
+use super::{cors, error_document, health, options};
 use crate::access::{Access, XML_BYTES_MAX};
-use crate::call::{Shared, header};
+use crate::call::{Shared, header, parameter};
 use crate::exchange::Exchange;
 use crate::op::Operations;
-use crate::{error, unsupported};
+use crate::{encryption, error, unsupported};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, StatusCode};
+use http::{HeaderValue, Method, Request, StatusCode, Uri};
 use http_body_util::StreamBody;
 use hyper::body::{Frame, Incoming};
 use s3s::config::{S3Config, StaticConfigProvider};
@@ -42,21 +43,19 @@ pub(super) enum Admission {
 pub(super) struct Handler {
     shared: Arc<Shared>,
     service: S3Service,
+    /// Tells apart the gateways behind a load balancer. It changes at every start.
+    host_id: u64,
     next_request_id: AtomicU64,
 }
 
 impl Handler {
     pub fn new(shared: Arc<Shared>) -> Arc<Handler> {
-        let mut limits = S3Config::default();
-        limits.xml_max_body_size = XML_BYTES_MAX;
-        let access = Access(shared.clone());
-        let mut service = S3ServiceBuilder::new(Operations(shared.clone()));
-        service.set_config(Arc::new(StaticConfigProvider::new(Arc::new(limits))));
-        service.set_host(access.clone());
-        service.set_validation(access.clone());
-        service.set_auth(access.clone());
-        service.set_access(access);
-        Arc::new(Handler { shared, service: service.build(), next_request_id: rpc::SystemEntropy.next_u64().into() })
+        let mut operations = service_builder(&shared);
+        operations.set_access(Access(shared.clone()));
+        let mut service = service_builder(&shared);
+        service.set_route(Verified { shared: shared.clone(), operations: operations.build() });
+        let [host_id, first_id] = [(); 2].map(|()| rpc::SystemEntropy.next_u64());
+        Arc::new(Handler { shared, service: service.build(), host_id, next_request_id: first_id.into() })
     }
 
     pub async fn respond(self: Arc<Self>, request: Request<Incoming>, admission: Admission) -> HttpResponse {
@@ -68,8 +67,9 @@ impl Handler {
         let exchange = Exchange::new(self.shared.budget.clone());
         head.extensions.insert(exchange.clone());
         let body = RequestBody::new(incoming, exchange.clone(), self.shared.config.idle_timeout);
+        let cors_headers = cors::response_headers(&self.shared.config, &head);
         let expects_continue = head.headers.contains_key("expect");
-        let mut pending = self.run(id, head, body.clone(), admission).boxed();
+        let mut pending = self.clone().run(id, head, body.clone(), admission).boxed();
         let mut response = loop {
             match timeout(KEEP_ALIVE_INTERVAL, &mut pending).await {
                 Ok(response) => break response,
@@ -83,6 +83,8 @@ impl Handler {
             response.headers_mut().insert("connection", HeaderValue::from_static("close"));
         }
         response.headers_mut().insert("x-amz-request-id", id.into());
+        response.headers_mut().insert("x-amz-id-2", self.host_id.into());
+        response.headers_mut().extend(cors_headers);
         response
     }
 
@@ -90,6 +92,9 @@ impl Handler {
         let (started, uri, exchange) = (Instant::now(), head.uri.clone(), Exchange::of(&head.extensions));
         let mut response = self.dispatch(&exchange, head, body, admission).await.unwrap_or_else(error_response);
         response.headers_mut().extend(exchange.take_headers());
+        if !response.status().is_success() {
+            response.headers_mut().remove(encryption::HEADER);
+        }
         // `s3s` sets the status of a partial response only for GetObject.
         if response.status() == StatusCode::OK && response.headers().contains_key("content-range") {
             *response.status_mut() = StatusCode::PARTIAL_CONTENT;
@@ -100,6 +105,11 @@ impl Handler {
             if status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED {
                 tracing::warn!(id, operation, path, response = ?String::from_utf8_lossy(&xml), "an S3 request failed");
             }
+            let xml = match operation {
+                _ if !status.is_success() => error_document::complete(&xml, self.error_fields(id, &uri, &exchange)),
+                "GetObjectAttributes" => unquote_etag(&xml),
+                _ => xml,
+            };
             *response.body_mut() = exchange.attach(escape_control_characters(xml)).into();
         }
         tracing::debug!(id, operation, path, status = status.as_u16(), "S3 request");
@@ -107,10 +117,26 @@ impl Handler {
         response
     }
 
+    /// Returns the fields of the operation's error, followed by those that describe the request.
+    fn error_fields(&self, id: u64, uri: &Uri, exchange: &Exchange) -> error::Fields {
+        let (bucket, key) = exchange.target().unzip();
+        let request = [
+            ("BucketName", bucket),
+            ("Key", key.flatten()),
+            ("UploadId", parameter(uri, "uploadId").map(String::from)),
+            ("Resource", Some(uri.path().to_owned())),
+            ("RequestId", Some(id.to_string())),
+            ("HostId", Some(self.host_id.to_string())),
+        ];
+        let mut fields = exchange.take_error_fields();
+        fields.extend(request.into_iter().filter_map(|(name, value)| Some((name, value?))));
+        fields
+    }
+
     async fn dispatch(
         &self,
         exchange: &Exchange,
-        head: Parts,
+        mut head: Parts,
         body: RequestBody,
         admission: Admission,
     ) -> S3Result<HttpResponse> {
@@ -118,17 +144,43 @@ impl Handler {
             return Err(s3_error!(SlowDown, "too many connections; retry, or raise goosefs.proxy.s3.connections.max"));
         }
         check_head(&head)?;
+        if cors::is_preflight(&head) {
+            exchange.set_operation("Preflight");
+            return cors::preflight(&self.shared.config, &head);
+        }
+        if options::is_presigned_v2(&head.uri) {
+            options::copy_from_query(&head.method, &head.uri, &mut head.headers)?;
+        }
+        head.extensions.insert(body.clone());
         let response = self.service.call(Request::from_parts(head, Body::http_body(body.clone()))).await;
         if let Some(failure) = body.take_failure() {
             return Err(failure);
         }
-        let response = response.map_err(|error| s3_error!(InternalError, "cannot encode the response: {error:?}"))?;
+        let response = response.map_err(encoding_failure)?;
         // `s3s` reports an XML body that fails verification as its own fault.
         if response.status() == StatusCode::INTERNAL_SERVER_ERROR && !exchange.is_running() && body.has_started() {
             return Err(error::sha256_mismatch());
         }
         response.body().bytes().and_then(|xml| error::explain(&xml)).map_or(Ok(response), Err)
     }
+}
+
+/// Configures what both passes through `s3s` need. The second has no signature to verify, but `s3s` calls the access
+/// check only if it has a source of keys.
+fn service_builder(shared: &Arc<Shared>) -> S3ServiceBuilder {
+    let mut limits = S3Config::default();
+    limits.xml_max_body_size = XML_BYTES_MAX;
+    let access = Access(shared.clone());
+    let mut service = S3ServiceBuilder::new(Operations(shared.clone()));
+    service.set_config(Arc::new(StaticConfigProvider::new(Arc::new(limits))));
+    service.set_host(access.clone());
+    service.set_validation(access.clone());
+    service.set_auth(access);
+    service
+}
+
+pub(super) fn encoding_failure(error: s3s::HttpError) -> S3Error {
+    s3_error!(InternalError, "cannot encode the response: {:?}", s3s::StdError::from(error))
 }
 
 fn check_head(head: &Parts) -> S3Result<()> {
@@ -166,6 +218,11 @@ fn keep_alive(pending: BoxFuture<'static, HttpResponse>) -> HttpResponse {
     let mut response = HttpResponse::new(Body::http_body_unsync(StreamBody::new(frames.map(Ok::<_, Infallible>))));
     response.headers_mut().insert("content-type", HeaderValue::from_static("application/xml"));
     response
+}
+
+/// GetObjectAttributes is the one operation whose ETag has no quotes.
+fn unquote_etag(xml: &[u8]) -> Bytes {
+    String::from_utf8_lossy(xml).replace("<ETag>\"", "<ETag>").replace("\"</ETag>", "</ETag>").into()
 }
 
 /// Writes control characters as references, as S3 does. A parser would turn a raw carriage return into a line feed.

@@ -5,9 +5,11 @@ use super::part::to_u64;
 use super::request::Dialect;
 use crate::error::UfsError;
 use crate::property::{CredentialSource, Properties, Setting, credential_sources};
+use crate::uri::{Scheme, StoreUri};
 use http::{HeaderMap, HeaderValue};
 use opendal::raw::format_content_md5;
 use reqsign_core::hash::{base64_decode, base64_encode};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// Options of a bucket beyond its address and key. They are read from mount properties; the default sets none.
@@ -117,6 +119,19 @@ impl BucketOptions {
         self.encryption = headers(properties, dialect, Setting::EncryptionKey, values)?;
         Ok(())
     }
+}
+
+/// Returns the `server-side-encryption` header that a mount sends with new objects, such as `AES256` or `aws:kms`.
+/// Returns `None` for SSE-C, and for a mount that leaves encryption to the bucket. It needs no secrets.
+pub fn encryption_algorithm(uri: &str, properties: &BTreeMap<String, String>) -> Option<String> {
+    let (uri, secrets, mut options) = (StoreUri::parse(uri).ok()?, BTreeMap::new(), BucketOptions::default());
+    let dialect = match uri.scheme {
+        Scheme::S3 => Dialect::S3,
+        Scheme::Cos => Dialect::Cos,
+        Scheme::Local | Scheme::Hdfs | Scheme::Ofs | Scheme::Memory => return None,
+    };
+    options.read_encryption(&Properties::check(&uri, properties, &secrets).ok()?, dialect).ok()?;
+    Some(options.encryption.get(dialect.header("server-side-encryption"))?.to_str().ok()?.to_owned())
 }
 
 fn customer_key(properties: &Properties<'_>, dialect: Dialect, key: Option<&str>) -> Result<HeaderMap, UfsError> {
