@@ -28,7 +28,7 @@ RANGES = {"range": ["bytes=0-0", "bytes=2-5", "bytes=5-", "bytes=9-99999", "byte
 OBJECT_HEADERS = [*STORED, "etag", "content-length", "content-range", "x-amz-tagging-count"]
 # Times, opaque tokens and the names of the bucket and its owner differ by nature.
 IGNORED = {"LastModified", "UploadId", "NextContinuationToken", "NextMarker", "NextPartNumberMarker"}
-IGNORED |= {"Name", "Bucket", "Location", "Owner", "Initiator"}
+IGNORED |= {"Name", "Bucket", "Location", "Owner", "Initiator", "NextKeyMarker", "NextVersionIdMarker"}
 
 
 def fields(element):
@@ -63,7 +63,7 @@ class Session:
         self.last = response = self.endpoint.request(method, target, body, md5 | dict(headers))
         if response.status >= 300:
             outcome = response.code
-        elif response.body.startswith((b"<?xml", b"<Tagging")):
+        elif response.body.startswith((b"<?xml", b"<Tagging", b"<Versioning")):
             outcome = fields(ElementTree.fromstring(response.body))
         else:
             names = OBJECT_HEADERS if method in ("GET", "HEAD") else ["etag"]
