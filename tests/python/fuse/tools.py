@@ -29,22 +29,26 @@ def crate(name):
     return extras.once(pins, build) / "bin" / name
 
 
-def pytorch():
-    """Returns a Python interpreter that has the CPU build of PyTorch."""
-    pins = HERE / "pytorch.txt"
+def conda(pins):
+    """Returns the `bin` directory of an environment with the conda-forge packages in the file `pins`."""
 
     def create(directory):
         installer = shutil.which("mamba") or shutil.which("conda")
-        installer = shutil.which("micromamba") or installer or pytest.skip("put micromamba on PATH to get PyTorch")
+        installer = shutil.which("micromamba") or installer or pytest.skip(f"put micromamba on PATH for {pins.name}")
         flags = ["--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]
         subprocess.run([installer, "create", *flags, "--prefix", directory / "env", "--file", pins], check=True)
 
-    return extras.once(pins, create) / "env/bin/python"
+    return extras.once(pins, create) / "env/bin"
 
 
-def training():
-    """Returns a Python interpreter that has PyTorch and the libraries in training.txt."""
-    pins, base = HERE / "training.txt", pytorch()
+def pytorch():
+    """Returns a Python interpreter that has the CPU build of PyTorch."""
+    return conda(HERE / "pytorch.txt") / "python"
+
+
+def training(pins=HERE / "training.txt"):
+    """Returns a Python interpreter that has PyTorch and the libraries in the file `pins`."""
+    base = pytorch()
 
     def create(directory):
         subprocess.run([base, "-m", "venv", "--system-site-packages", "--without-pip", directory], check=True)
