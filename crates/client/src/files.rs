@@ -13,6 +13,7 @@ mod error;
 mod list;
 mod lock;
 mod names;
+mod objects;
 mod operation;
 mod outcome;
 mod placeholder;
@@ -27,6 +28,7 @@ pub use error::{FileError, Reason};
 pub use list::{List, Page, Summary};
 pub use lock::{ListedLock, Lock, LockConflict, LockKind, LockOutcome, LockOwner, LockedFile};
 pub use names::Existing;
+pub use objects::ObjectKey;
 pub use session::{Session, SessionId};
 
 use crate::{FileSystem, Freshness};

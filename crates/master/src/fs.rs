@@ -11,6 +11,7 @@ mod locks;
 mod lookup;
 pub mod mounts;
 mod native;
+mod objects;
 mod pages;
 mod prepare;
 mod remove;
@@ -26,6 +27,7 @@ pub use crate::freshness::{Freshness, SyncTimes};
 pub use crate::level::Order;
 pub use list::Listing;
 pub use locks::{LockOutcome, LockedFile};
+pub use objects::ObjectKey;
 pub use pages::{EntryPage, PageQuery, SummaryStep};
 pub use prepare::MutationKind;
 

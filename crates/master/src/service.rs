@@ -13,6 +13,7 @@ pub mod jobs;
 mod metadata;
 pub mod metrics;
 pub mod namespace;
+mod objects;
 mod persistence;
 mod responses;
 pub mod savings;

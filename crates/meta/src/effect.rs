@@ -26,6 +26,11 @@ pub enum Effect {
         key: String,
         is_vacated: bool,
     },
+    /// Like a vacating `StoreChanged`, for exactly one object or marker. Keys below it have not changed.
+    ObjectDeleted {
+        mount: MountId,
+        key: String,
+    },
     /// A directory awaits garbage collection.
     Collect(InodeId),
     /// A persist was scheduled or may run again.

@@ -25,6 +25,7 @@ mod key;
 mod lock;
 mod namespace;
 mod native;
+mod objects;
 mod op;
 mod outcomes;
 mod permission;
@@ -71,6 +72,7 @@ pub use key::{
 pub use lock::{HeldLock, InodeLocks, Lock, LockKind, LockOwner, LockRange, check_lockable, locks, next_locks};
 pub use namespace::{Namespace, RepairOutcome};
 pub use native::*;
+pub use objects::{LEVEL_OBJECTS, ObjectChange, TAGS_XATTR};
 pub use op::close_stream::{check_reaches_store, may_stream, reaches_store};
 pub use op::set_attribute::{MAX_RECURSIVE_INODES, attribute_keys};
 pub use op::sync::has_new_attributes;

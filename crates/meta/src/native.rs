@@ -46,6 +46,8 @@ pub enum NativeOp {
     /// Removes the path if it is this generation, is empty and exists only in the cache. Otherwise does nothing.
     /// Proposed only from [`crate::LEVEL_SESSIONS`] on.
     RemovePlaceholder(GfsPath, ContainerId),
+    /// Records the results of deletes by key, in order. Proposed only from [`crate::LEVEL_OBJECTS`] on.
+    ChangeObjects(Vec<crate::ObjectChange>),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -132,6 +134,7 @@ impl NativeOp {
             }
             NativeOp::Symlink { .. } => 1,
             NativeOp::Abort(_)
+            | NativeOp::ChangeObjects(_)
             | NativeOp::Discard(_)
             | NativeOp::RemovePlaceholder(..)
             | NativeOp::Replace(_)

@@ -213,7 +213,7 @@ impl Mount {
     }
 
     /// Returns whether the store keeps owners and modes of its own.
-    pub(crate) fn has_modes(&self) -> bool {
+    pub fn has_modes(&self) -> bool {
         ["/", "file://", "hdfs://", "ofs://"].iter().any(|start| self.uri.starts_with(start))
     }
 

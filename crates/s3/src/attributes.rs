@@ -4,6 +4,7 @@ use crate::call::{Call, header};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use client::files::Entry;
 use http::HeaderMap;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::{S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -24,15 +25,31 @@ pub(crate) struct Attributes {
 
 impl Attributes {
     pub fn of_request(call: &Call) -> S3Result<Attributes> {
-        let tags = form_urlencoded::parse(call.header("x-amz-tagging").unwrap_or_default().as_bytes());
+        let tags = form_urlencoded::parse(call.header(Tags::HEADER).unwrap_or_default().as_bytes());
         Ok(Attributes { headers: stored_headers(&call.headers)?, tags: Tags::new(tags.into_owned())? })
     }
 
+    /// Returns the known attributes. The store may have other tags by now; see [`Call::tags_to_copy`].
     pub fn of(entry: &Entry) -> Attributes {
         let mut headers = entry.headers.clone().unwrap_or_default();
+        let stored = headers.remove(Tags::HEADER).unwrap_or_default();
         headers.retain(|name, _| is_stored(name));
-        let tags = entry.status.xattr.get(Tags::XATTR).and_then(|json| serde_json::from_slice(json).ok());
-        Attributes { headers, tags: tags.unwrap_or_default() }
+        let mut tags: BTreeMap<_, _> = form_urlencoded::parse(stored.as_bytes()).into_owned().collect();
+        let own = entry.status.xattr.get(Tags::XATTR).and_then(|json| serde_json::from_slice::<Tags>(json).ok());
+        tags.extend(own.unwrap_or_default().0);
+        Attributes { headers, tags: Tags(tags) }
+    }
+
+    /// Returns the headers of a write, which include its tags.
+    pub fn write_headers(&self) -> BTreeMap<String, String> {
+        let encode = |text: &String| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
+        let pairs: Vec<_> = self.tags.0.iter().map(|(key, value)| [key, value].map(encode).join("=")).collect();
+        let tags = (!pairs.is_empty()).then(|| (Tags::HEADER.to_owned(), pairs.join("&")));
+        self.headers.clone().into_iter().chain(tags).collect()
+    }
+
+    pub fn has_metadata_or_tags(&self) -> bool {
+        !self.tags.0.is_empty() || self.headers.keys().any(|name| name.starts_with(METADATA_PREFIX))
     }
 }
 
@@ -69,7 +86,9 @@ fn stored_headers(request: &HeaderMap) -> S3Result<BTreeMap<String, String>> {
 pub(crate) struct Tags(pub BTreeMap<String, String>);
 
 impl Tags {
+    /// The extended attribute of a file whose store does not have its tags. The master drops it after an upload.
     pub const XATTR: &str = "s3.tags";
+    const HEADER: &str = "x-amz-tagging";
 
     /// Checks S3's limits on tags.
     pub fn new(pairs: impl Iterator<Item = (String, String)>) -> S3Result<Tags> {

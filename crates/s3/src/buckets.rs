@@ -5,7 +5,7 @@
 
 use crate::call::Call;
 use crate::error::{if_present, to_s3};
-use client::files::Entry;
+use client::files::{Entry, ObjectKey};
 use client::{FileSystem, Namespace};
 use parking_lot::Mutex;
 use s3s::{S3Error, S3Result, s3_error};
@@ -104,10 +104,34 @@ impl MountTable {
         if scope.is_shadowed(&key[scope.prefix.len()..]) { Err(unmapped(bucket, key)) } else { Ok(scope) }
     }
 
-    /// Returns whether `key` is a mounted prefix without its final slash. Clients probe it before they list.
-    pub fn is_mount_point(&self, bucket: &str, key: &str) -> bool {
-        self.is_store(bucket)
-            && self.stores.iter().any(|store| store.bucket == bucket && store.prefix.strip_suffix('/') == Some(key))
+    /// Returns the directories that hold the keys with this prefix, in key order. There are several if the prefix is
+    /// outside the mounted prefixes of a store, but leads to them.
+    pub fn scopes(self: Arc<Self>, bucket: &str, prefix: &str) -> S3Result<Vec<Scope>> {
+        let mut below: Vec<&MountedStore> = self.mounted_below(bucket, prefix).collect();
+        if below.is_empty() {
+            return Ok(vec![self.scope(bucket, prefix)?]);
+        }
+        below.sort_by_key(|store| &store.prefix);
+        below.into_iter().map(|store| self.clone().scope(bucket, &store.prefix)).collect()
+    }
+
+    /// Returns the root of a namespace below `key`, if `key` is the marker of a directory above mounted prefixes. Such
+    /// a directory always exists, and cannot be changed.
+    pub fn ancestor_of(&self, bucket: &str, key: &str) -> Option<&GfsPath> {
+        self.mounted_below(bucket, key).next().filter(|_| key.ends_with('/')).map(|store| &store.root)
+    }
+
+    /// Returns whether `key` is a mounted prefix, or a directory above one, without its final slash. Clients probe it
+    /// before they list.
+    pub fn leads_to_mount(&self, bucket: &str, key: &str) -> bool {
+        self.mounted_below(bucket, key).any(|store| store.prefix[key.len()..].starts_with('/'))
+    }
+
+    /// Returns the stores whose mounted prefixes start with `prefix`, unless one of the mounted prefixes covers it.
+    fn mounted_below<'a>(&'a self, bucket: &str, prefix: &str) -> impl Iterator<Item = &'a MountedStore> + use<'a> {
+        let stores = || self.stores.iter().filter(|store| store.bucket == bucket);
+        let is_outside = self.is_store(bucket) && !stores().any(|store| prefix.starts_with(&store.prefix));
+        stores().filter(|store| is_outside && store.prefix.starts_with(prefix)).collect::<Vec<_>>().into_iter()
     }
 }
 
@@ -151,11 +175,20 @@ impl Location {
     pub fn is_marker(&self) -> bool {
         self.key.ends_with('/')
     }
+
+    pub fn object_key(&self) -> ObjectKey {
+        ObjectKey { path: self.path.clone(), is_marker: self.is_marker() }
+    }
 }
 
 impl Call {
     pub async fn scope(&self, bucket: &str, prefix: &str) -> S3Result<Scope> {
         self.shared.buckets.table().await?.scope(bucket, prefix)
+    }
+
+    /// Returns whether `key` is the marker of a directory above mounted prefixes.
+    pub async fn is_ancestor(&self, bucket: &str, key: &str) -> S3Result<bool> {
+        Ok(self.shared.buckets.table().await?.ancestor_of(bucket, key).is_some())
     }
 
     /// Maps a key, without checking that it or its bucket exists.

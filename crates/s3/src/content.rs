@@ -7,7 +7,7 @@ use crate::checksum::Digests;
 use crate::error::{sha256_mismatch, to_s3};
 use crate::object::Receipt;
 use bytes::Bytes;
-use client::files::{Begin, Commit, Condition, Draft, Entry, FileError, Reason};
+use client::files::{Commit, Condition, Draft, Entry, FileError, Reason};
 use client::read_ahead::{RangePolicy, RangeReader};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
@@ -98,9 +98,8 @@ impl Call {
                 "keys ending in {FOLDER_SUFFIX} are reserved for directory markers"
             ));
         }
-        let options = Begin { write: self.write_options(), condition, headers: Some(attributes.headers) };
         let draft =
-            Box::pin(self.files.begin(&target.path, options)).await.map_err(|error| write_error(self, error))?;
+            self.begin_tagged(&target.path, &attributes, condition).await.map_err(|error| write_error(self, error))?;
         Ok(Sink::new(draft, attributes.tags))
     }
 }

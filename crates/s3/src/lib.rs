@@ -18,6 +18,7 @@ mod metrics;
 mod object;
 mod op;
 mod server;
+mod tags;
 mod unsupported;
 mod upload;
 

@@ -39,9 +39,9 @@ impl Receipt {
 }
 
 impl Call {
-    /// Looks up an object. Incomplete files, symbolic links and implicit directories are not objects.
+    /// Looks up an object. Incomplete files, symbolic links and directories without a marker are not objects.
     pub async fn find(&self, location: &Location, lookup: Lookup) -> S3Result<Option<Entry>> {
-        let entry = if_present(self.files.entry_with(&location.path, lookup).await)?;
+        let entry = if_present(self.files.object(&location.object_key(), lookup).await)?;
         Ok(entry.filter(|Entry { status, implicit, .. }| match location.is_marker() {
             true => status.folder && !implicit,
             false => !status.folder && status.completed && status.symlink.is_none(),
@@ -55,8 +55,14 @@ impl Call {
 
     /// Like [`Call::object`]. `None` uses the configured freshness.
     pub async fn object_with(&self, bucket: &str, key: &str, freshness: Option<Freshness>) -> S3Result<Entry> {
-        if self.shared.buckets.table().await?.is_mount_point(bucket, key) {
+        let table = self.shared.buckets.table().await?;
+        if table.leads_to_mount(bucket, key) {
             return Err(no_such_key(bucket, key));
+        }
+        if let Some(root) = table.ancestor_of(bucket, key) {
+            let mut directory = self.bucket_entry(bucket, root).await?;
+            (directory.headers, directory.status.xattr) = Default::default();
+            return Ok(directory);
         }
         let location = self.locate(bucket, key).await?;
         let lookup = Lookup { headers: true, access: Some(Right::READ), freshness };

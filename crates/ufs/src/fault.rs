@@ -6,6 +6,7 @@ use crate::capability::Capabilities;
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::store::{Attributes, ObjectInfo, Page, PageToken, ReadStream, Removal, UnderStore, WriteOptions, Writer};
+use crate::tags::Tags;
 use crate::version::{ObjectVersion, VersionPage, first_key};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -273,6 +274,15 @@ impl UnderStore for Faulty {
     }
     async fn headers(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<BTreeMap<String, String>, UfsError> {
         Ok(self.apply(Verb::Stat, key, self.inner.headers(key, expected)).await?.0)
+    }
+    async fn tags(&self, key: &Key) -> Result<Tags, UfsError> {
+        Ok(self.apply(Verb::Stat, key, self.inner.tags(key)).await?.0)
+    }
+    async fn set_tags(&self, key: &Key, tags: &Tags) -> Result<(), UfsError> {
+        self.apply(Verb::SetAttributes, key, self.inner.set_tags(key, tags)).await.map(drop)
+    }
+    async fn put_marker(&self, dir: &Key, headers: &BTreeMap<String, String>) -> Result<(), UfsError> {
+        self.apply(Verb::MakeDir, dir, self.inner.put_marker(dir, headers)).await.map(drop)
     }
     async fn delete_versions(&self, objects: &[ObjectVersion]) -> Result<Vec<Result<Removal, UfsError>>, UfsError> {
         Ok(self.apply(Verb::Delete, &first_key(objects), self.inner.delete_versions(objects)).await?.0)

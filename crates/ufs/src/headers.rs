@@ -1,5 +1,6 @@
 //! The HTTP headers that users can store with an object. They use their S3 names for every store.
 
+use crate::tags::{ENCODED_TAGS_BYTES_MAX, TAGS_HEADER};
 use http::{HeaderName, HeaderValue};
 use std::collections::BTreeMap;
 
@@ -12,10 +13,18 @@ const METADATA_BYTES_MAX: usize = 2 << 10;
 /// S3 accepts 8 KiB of request headers. The rest is left for the signature and the mount's own headers.
 const TOTAL_BYTES_MAX: usize = 6 << 10;
 
-/// Accepts only content headers and `x-amz-meta-*`, with lower-case names and within S3's size limits. Any other
+/// Accepts only content headers, `x-amz-meta-*` and tags, with lower-case names and within S3's size limits. Any other
 /// header could override the mount's ACL or encryption.
 pub fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), String> {
-    let total_bytes: usize = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+    if let Some(tags) = headers.get(TAGS_HEADER)
+        && !((1..=ENCODED_TAGS_BYTES_MAX).contains(&tags.len()) && tags.bytes().all(|byte| byte.is_ascii_graphic()))
+    {
+        return Err(format!(
+            "the value of {TAGS_HEADER} must be URL-encoded, and have 1 to {ENCODED_TAGS_BYTES_MAX} bytes"
+        ));
+    }
+    let headers = headers.iter().filter(|(name, _)| *name != TAGS_HEADER);
+    let total_bytes: usize = headers.clone().map(|(name, value)| name.len() + value.len()).sum();
     if total_bytes > TOTAL_BYTES_MAX {
         return Err(format!("the headers have {total_bytes} bytes; the limit is {TOTAL_BYTES_MAX}"));
     }
@@ -54,6 +63,8 @@ mod tests {
             ("x-amz-meta-a", &"v".repeat(METADATA_BYTES_MAX - 1), true),
             ("x-amz-meta-a", &"v".repeat(METADATA_BYTES_MAX), false),
             ("expires", &"v".repeat(TOTAL_BYTES_MAX), false),
+            ("x-amz-tagging", "a=b%20c&d=", true),
+            ("x-amz-tagging", "a=b c", false),
             ("x-amz-acl", "public-read", false),
             ("content-length", "0", false),
             ("x-amz-meta-", "v", false),

@@ -13,6 +13,7 @@ use crate::capability::Capabilities;
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::store::{Attributes, ObjectInfo, Page, PageToken, ReadStream, Removal, UnderStore, WriteOptions, Writer};
+use crate::tags::Tags;
 use crate::version::{ObjectVersion, VersionPage, first_key};
 use async_trait::async_trait;
 use futures::future::BoxFuture;
@@ -418,6 +419,15 @@ impl UnderStore for Layered {
     }
     async fn headers(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<BTreeMap<String, String>, UfsError> {
         self.call(Verb::Stat, key, || self.inner.headers(key, expected)).await
+    }
+    async fn tags(&self, key: &Key) -> Result<Tags, UfsError> {
+        self.call(Verb::Stat, key, || self.inner.tags(key)).await
+    }
+    async fn set_tags(&self, key: &Key, tags: &Tags) -> Result<(), UfsError> {
+        self.call(Verb::SetAttributes, key, || self.inner.set_tags(key, tags)).await
+    }
+    async fn put_marker(&self, dir: &Key, headers: &BTreeMap<String, String>) -> Result<(), UfsError> {
+        self.call(Verb::MakeDir, dir, || self.inner.put_marker(dir, headers)).await
     }
     async fn delete_versions(&self, objects: &[ObjectVersion]) -> Result<Vec<Result<Removal, UfsError>>, UfsError> {
         let (key, limit) = (first_key(objects), self.core.options.transfer_timeout);

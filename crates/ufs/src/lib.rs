@@ -22,6 +22,7 @@ mod open;
 mod property;
 mod read_only;
 mod store;
+mod tags;
 mod upload;
 mod uri;
 mod version;
@@ -45,6 +46,7 @@ pub use store::{
     Attributes, COPIED_PREFIX_BYTES_MIN, Condition, LIST_LIMIT_MAX, ObjectInfo, ObjectKind, Page, PageToken,
     ReadStream, Removal, SKIPPED_SAMPLES, Skipped, SkippedKey, UnderStore, WriteOptions, Writer,
 };
+pub use tags::{TAGS_HEADER, Tags, decode_tags, encode_tags, set_tags_header};
 pub use upload::{Reservation, UploadBuffers, UploadLog};
 pub use uri::{Scheme, StoreUri};
 pub use version::{FOLDER_SUFFIX, ObjectVersion, VERSION_BATCH_MAX, VersionPage};

@@ -26,6 +26,7 @@ mod request;
 mod s3;
 mod scan;
 mod sign;
+mod tags;
 mod transport;
 mod write;
 mod xml;
@@ -38,6 +39,7 @@ use crate::store::{
     Attributes, Condition, ObjectInfo, ObjectKind, Page, PageToken, ReadStream, Removal, UnderStore, WriteOptions,
     Writer,
 };
+use crate::tags::{Tags, set_tags_header};
 use crate::uri::{Scheme, StoreUri};
 use crate::version::{ObjectVersion, VERSION_BATCH_MAX, VersionPage};
 use async_trait::async_trait;
@@ -183,7 +185,11 @@ impl Bucket {
     }
 
     async fn put_marker(&self, dir: &Key) -> Result<(), UfsError> {
-        let call = self.call(Verb::MakeDir, Method::PUT, dir).headers(&self.options.marker_headers());
+        self.put_marker_with(dir, &http::HeaderMap::new()).await
+    }
+
+    async fn put_marker_with(&self, dir: &Key, headers: &http::HeaderMap) -> Result<(), UfsError> {
+        let call = self.call(Verb::MakeDir, Method::PUT, dir).headers(&self.options.marker_headers()).headers(headers);
         // Buckets with Object Lock require a checksum even for an empty body.
         part::PartBuffer::new(None).take().attach(call).send().await.map(drop)
     }
@@ -429,14 +435,42 @@ impl UnderStore for ObjectStore {
     }
 
     async fn headers(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<BTreeMap<String, String>, UfsError> {
-        self.bucket.check_file_key(Verb::Stat, key)?;
+        if key.is_root() {
+            return Err(self.bucket.error(Verb::Stat, key, Failure::IsDirectory));
+        }
+        self.bucket.check_key_length(Verb::Stat, key)?;
         let head = self.bucket.head(Verb::Stat, key).await?;
         let head = head.ok_or_else(|| self.bucket.error(Verb::Stat, key, Failure::NotFound))?;
         let found = head.version.fingerprint.as_ref();
-        match expected.filter(|_| found != expected) {
-            Some(expected) => Err(self.bucket.changed_error(Verb::Stat, key, expected, found)),
-            None => Ok(headers::from_response(&head.headers, self.bucket.dialect)),
+        if let Some(expected) = expected.filter(|_| found != expected) {
+            return Err(self.bucket.changed_error(Verb::Stat, key, expected, found));
         }
+        let mut headers = headers::from_response(&head.headers, self.bucket.dialect);
+        if self.bucket.has_tags(&head) {
+            match self.tags(key).await {
+                Err(error) if matches!(error.failure(), Failure::Refused { .. } | Failure::Unsupported { .. }) => {}
+                tags => set_tags_header(&mut headers, &tags?),
+            }
+        }
+        Ok(headers)
+    }
+
+    async fn tags(&self, key: &Key) -> Result<Tags, UfsError> {
+        self.bucket.tags(Verb::Stat, key).await
+    }
+
+    async fn set_tags(&self, key: &Key, tags: &Tags) -> Result<(), UfsError> {
+        self.bucket.set_tags(key, tags).await
+    }
+
+    async fn put_marker(&self, dir: &Key, headers: &BTreeMap<String, String>) -> Result<(), UfsError> {
+        let dir = dir.to_dir();
+        if dir.is_root() || self.detect_capabilities().await?.directories {
+            return self.make_dir(&dir, None).await;
+        }
+        self.bucket.check_key_length(Verb::MakeDir, &dir)?;
+        let invalid = |words| self.bucket.error(Verb::MakeDir, &dir, Failure::BadRequest { words });
+        self.bucket.put_marker_with(&dir, &headers::to_request(headers, self.bucket.dialect).map_err(invalid)?).await
     }
 
     async fn delete_versions(&self, objects: &[ObjectVersion]) -> Result<Vec<Result<Removal, UfsError>>, UfsError> {

@@ -4,6 +4,7 @@ use crate::capability::Capabilities;
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::store::{Attributes, ObjectInfo, Page, PageToken, ReadStream, Removal, UnderStore, WriteOptions, Writer};
+use crate::tags::Tags;
 use crate::version::{ObjectVersion, VersionPage, first_key};
 use async_trait::async_trait;
 use std::collections::BTreeMap;
@@ -94,6 +95,15 @@ impl UnderStore for ReadOnly {
     }
     async fn headers(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<BTreeMap<String, String>, UfsError> {
         self.0.headers(key, expected).await
+    }
+    async fn tags(&self, key: &Key) -> Result<Tags, UfsError> {
+        self.0.tags(key).await
+    }
+    async fn set_tags(&self, key: &Key, _: &Tags) -> Result<(), UfsError> {
+        self.refuse(Verb::SetAttributes, Some(key))
+    }
+    async fn put_marker(&self, dir: &Key, _: &BTreeMap<String, String>) -> Result<(), UfsError> {
+        self.refuse(Verb::MakeDir, Some(dir))
     }
     async fn delete_versions(&self, objects: &[ObjectVersion]) -> Result<Vec<Result<Removal, UfsError>>, UfsError> {
         self.refuse(Verb::Delete, Some(&first_key(objects)))

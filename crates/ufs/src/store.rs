@@ -4,6 +4,7 @@ use crate::capability::Capabilities;
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::layered::RequestPolicy;
+use crate::tags::Tags;
 use crate::upload::{UploadBuffers, UploadLog};
 use crate::version::{ObjectVersion, VersionPage};
 use async_trait::async_trait;
@@ -131,6 +132,10 @@ impl Skipped {
 pub struct Page {
     pub entries: Vec<ObjectInfo>,
     pub skipped: Skipped,
+    /// In a bucket, the keys of the page that are not among `entries`: skipped keys, and other tools' markers.
+    pub omitted: Vec<ObjectVersion>,
+    /// In a bucket, whether the page includes the marker of the listed directory, which is not among `entries`.
+    pub has_marker: Option<bool>,
     /// `None` when the listing is complete. A short or even empty page may still have a successor.
     pub next: Option<PageToken>,
 }
@@ -358,10 +363,28 @@ pub trait UnderStore: Send + Sync + 'static {
         Err(UfsError::new(Verb::Rename, self.uri(), Some(from), Failure::Unsupported { words: message }))
     }
 
-    /// Returns an object's [`WriteOptions::headers`] with one request. Fails with `Changed` unless it is the `expected`
-    /// version. A store that keeps no headers returns none, without a request.
+    /// Returns an object's [`WriteOptions::headers`] with one request, or two if it has tags. A directory's key means
+    /// its marker. Fails with `Changed` unless it is the `expected` version.
+    /// A store that keeps no headers returns none, without a request.
     async fn headers(&self, _key: &Key, _expected: Option<&Fingerprint>) -> Result<BTreeMap<String, String>, UfsError> {
         Ok(BTreeMap::new())
+    }
+
+    /// Returns the tags of an object or marker, with one request. `Unsupported` if the store keeps no tags.
+    async fn tags(&self, key: &Key) -> Result<Tags, UfsError> {
+        let message = "this store keeps no tags".to_owned();
+        Err(UfsError::new(Verb::Stat, self.uri(), Some(key), Failure::Unsupported { words: message }))
+    }
+
+    /// Replaces the tags of an object or marker, with one request. `Unsupported` if the store keeps no tags.
+    async fn set_tags(&self, key: &Key, _tags: &Tags) -> Result<(), UfsError> {
+        let message = "this store keeps no tags".to_owned();
+        Err(UfsError::new(Verb::SetAttributes, self.uri(), Some(key), Failure::Unsupported { words: message }))
+    }
+
+    /// Like [`UnderStore::make_dir`], but a bucket's marker gets these [`WriteOptions::headers`].
+    async fn put_marker(&self, dir: &Key, _headers: &BTreeMap<String, String>) -> Result<(), UfsError> {
+        self.make_dir(dir, None).await
     }
 
     /// Deletes in bulk and returns one result per object, in order. Another version is kept (`Changed`) where the store

@@ -32,6 +32,7 @@ pub struct Begin {
     /// Checked at the start, and atomically at the commit.
     pub condition: Condition,
     /// Content headers and `x-amz-meta-*`, by lower-case name. `None` keeps the known headers of the replaced file.
+    /// `x-amz-tagging` holds the object's tags as a URL query; an append without it keeps the tags of its base.
     pub headers: Option<BTreeMap<String, String>>,
 }
 

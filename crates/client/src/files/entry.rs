@@ -61,6 +61,7 @@ impl Files {
             freshness: self.freshness(options.freshness),
             headers: options.headers,
             access: options.access.map_or(0, |right| right.bits().into()),
+            view: wire::lookup_request::View::Entry.into(),
         }
     }
 

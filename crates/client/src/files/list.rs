@@ -45,7 +45,7 @@ pub struct Summary {
 impl Files {
     /// Lists one page of a directory in byte order of names. Errors: `NotDirectory` for a file.
     pub async fn list(&self, directory: &GfsPath, options: &List) -> Result<Page> {
-        self.page(directory, options, Order::Names).await
+        self.page(directory, options, Order::Names, false).await
     }
 
     /// Lists one page in S3's key order. Keys are paths relative to `root`, and a directory's key ends in `/`.
@@ -56,7 +56,14 @@ impl Files {
     ///
     /// Errors: `Denied` if the listing has to enter a directory that the caller may not read.
     pub async fn list_keys(&self, root: &GfsPath, options: &List, recursive: bool) -> Result<Page> {
-        self.page(root, options, if recursive { Order::KeysRecursive } else { Order::Keys }).await
+        self.page(root, options, if recursive { Order::KeysRecursive } else { Order::Keys }, false).await
+    }
+
+    /// Like [`Files::list_keys`], but omits no key of a bucket. Directories with a marker are listed even if they have
+    /// entries, and so are the empty objects that other tools use as markers. Any other key that cannot be a path fails
+    /// the page that reaches it, with an error that names the key. Older masters answer as for [`Files::list_keys`].
+    pub async fn list_objects(&self, root: &GfsPath, options: &List, recursive: bool) -> Result<Page> {
+        self.page(root, options, if recursive { Order::KeysRecursive } else { Order::Keys }, true).await
     }
 
     /// Counts everything at and below `path`, loading it from the under store where needed.
@@ -76,7 +83,7 @@ impl Files {
         Ok(total)
     }
 
-    async fn page(&self, path: &GfsPath, options: &List, order: Order) -> Result<Page> {
+    async fn page(&self, path: &GfsPath, options: &List, order: Order, exact: bool) -> Result<Page> {
         let request = ListEntriesRequest {
             path: path.to_string(),
             freshness: self.freshness(options.freshness),
@@ -85,6 +92,7 @@ impl Files {
             after: options.after.clone().unwrap_or_default(),
             limit: u32::try_from(options.limit).unwrap_or(u32::MAX),
             locations: options.locations,
+            exact,
         };
         let page = self.fs.shared.master.call("list", path.as_str(), request).await?;
         FileError::check("list", path.as_str(), page.failure)?;

@@ -22,14 +22,18 @@ pub enum Existing {
 impl Files {
     /// Creates a directory. Errors: `AlreadyExists`, `ReadOnly`.
     pub async fn make_directory(&self, path: &GfsPath, options: MakeDirectory) -> Result<Entry> {
-        let request = MakeDirectoryRequest {
+        self.request_entry("make directory", path.as_str(), self.directory_request(path, options)).await
+    }
+
+    pub(super) fn directory_request(&self, path: &GfsPath, options: MakeDirectory) -> MakeDirectoryRequest {
+        MakeDirectoryRequest {
             operation: self.wire_operation(Request::MakeDirectory),
             path: path.to_string(),
             recursive: options.recursive,
             allow_exists: options.allow_exists,
             mode: options.mode.bits().into(),
-        };
-        self.request_entry("make directory", path.as_str(), request).await
+            marker: None,
+        }
     }
 
     /// Creates a symbolic link. It exists only in GooseFS, and servers never follow it.

@@ -109,6 +109,8 @@ requests_with_failure! { |it, call|
     native::ChangeEntryRequest, EntryResponse =>
         attributes(call.paths([it.path.as_str()]), it.owner(), it.group(), it.mode);
     native::ChangeXattrRequest, DoneResponse => call.paths([it.path.as_str()]).text("attribute", &it.name);
+    native::GetTagsRequest, native::GetTagsResponse => call.paths(it.key.as_ref().map(|key| key.path.as_str()));
+    native::SetTagsRequest, DoneResponse => call.paths(it.key.as_ref().map(|key| key.path.as_str()));
     native::StagingDirectoryRequest, native::StagingDirectoryResponse => call.paths(NO_PATHS);
     native::BeginGenerationRequest, native::BeginGenerationResponse => call.paths([it.path.as_str()]);
     native::SealGenerationRequest, DoneResponse => completion(call, it.completion.as_ref());
@@ -194,6 +196,23 @@ impl Audited<GetStatusBatchPResponse> for GetStatusBatchPRequest {
         let ItemFailures(failures) = response.extensions().get()?;
         let position = failures.binary_search_by_key(&index, |(index, _)| *index).ok()?;
         Some(Failure::from(&failures[position].1))
+    }
+}
+
+impl Audited<native::DeleteObjectsResponse> for native::DeleteObjectsRequest {
+    fn describe(&self, call: &mut Call) {
+        for key in self.keys.iter().take(BATCH_OPERATIONS_MAX) {
+            call.operation("DeleteObject", [key.path.as_str()]).flag("marker", key.is_marker);
+        }
+        if self.keys.is_empty() {
+            call.paths(NO_PATHS);
+        }
+    }
+
+    fn failure(response: &Response<native::DeleteObjectsResponse>, index: usize) -> Option<Failure<'_>> {
+        let response = response.get_ref();
+        let failure = response.failure.as_ref().or_else(|| response.outcomes.get(index)?.failure.as_ref())?;
+        Some(Failure { code: Code::from(failure.code), message: &failure.message })
     }
 }
 

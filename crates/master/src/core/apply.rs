@@ -144,7 +144,7 @@ impl Core {
             Effect::Collect(inode) => self.housekeeping.queue_collection(inode),
             Effect::Persist(container) => self.persists.reschedule(container),
             Effect::CancelPersist(container) => self.cancel_persist(container),
-            Effect::StoreChanged { .. } => {}
+            Effect::StoreChanged { .. } | Effect::ObjectDeleted { .. } => {}
             Effect::MountsChanged => self.actions.push(Action::MountsChanged),
             Effect::SessionOpened(id) => self.session_opened(now, id),
             Effect::SessionEnded(id) => self.session_ended(id),

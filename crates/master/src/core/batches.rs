@@ -48,6 +48,8 @@ impl Core {
             self.shared.check_pins()
         } else if matches!(op, Op::Native(meta::NativeOp::RemovePlaceholder(..))) {
             self.shared.check_placeholders()
+        } else if matches!(op, Op::Native(meta::NativeOp::ChangeObjects(_))) {
+            self.shared.check_objects()
         } else if matches!(op, Op::Job(_)) {
             self.shared.check_jobs("jobs")
         } else if matches!(op, Op::Native(_) | Op::AccessKey(_)) {

@@ -12,6 +12,8 @@ impl Core {
         for effect in &applied.effects {
             if let Effect::StoreChanged { mount, key, is_vacated } = effect {
                 self.shared.store_changes.lock().record(*mount, key, *is_vacated, index, now);
+            } else if let Effect::ObjectDeleted { mount, key } = effect {
+                self.shared.store_changes.lock().record_delete(*mount, key, index, now);
             }
         }
     }
@@ -32,7 +34,10 @@ impl Core {
         range.directories.retain_mut(|names| {
             let Some(key) = names.directory.below(root).filter(|key| !is_stale(key)) else { return false };
             let slash = if key.is_empty() { "" } else { "/" };
-            names.items.retain(|item| !is_stale(&format!("{key}{slash}{}", item.name)));
+            names.items.retain(|item| {
+                let key = format!("{key}{slash}{}", item.name);
+                !is_stale(&key) && (item.directory || !changes.was_deleted(mount, &key, seen))
+            });
             true
         });
         Ok(())

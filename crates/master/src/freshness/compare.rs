@@ -13,7 +13,7 @@ use crate::ufs::stores::store_error;
 use meta::{Inode, Observation, Status, UfsEntry};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{GfsPath, LogIndex, Monotonic, Name};
-use ufs::{Failure, Key, PageToken, Skipped};
+use ufs::{Failure, Key, ObjectInfo, ObjectVersion, PageToken, Skipped};
 
 /// Keys in a full page.
 pub const PAGE_KEYS: usize = 1_000;
@@ -36,11 +36,17 @@ pub struct Comparison {
     /// The store key after which the next page starts.
     pub next: Option<String>,
     pub(super) skipped: Skipped,
+    /// In a bucket, the entries of the page, and the keys that it left out.
+    pub(super) objects: Vec<ObjectVersion>,
+    pub(super) omitted: Vec<ObjectVersion>,
+    /// Listed keys, without a final slash, whose name belongs to an inode of the other kind or to a mount point.
+    pub(super) mismatched: BTreeSet<String>,
+    pub(super) markers: Option<ListedMarkers>,
     /// The listed ranges. The comparison removes the names that the namespace already has.
     pub(super) ranges: Vec<ListedRange>,
     /// The listing reflects all changes up to this log index.
     settled: LogIndex,
-    is_recursive: bool,
+    pub(super) is_recursive: bool,
     next_range: usize,
     /// Known directories for which a recursive page has no keys. They are added to `ranges`, so they need no listing of
     /// their own.
@@ -55,6 +61,14 @@ pub struct Comparison {
     unconfirmed: Vec<Observation>,
     /// Directories to look up once their entries have been processed.
     directories: Vec<GfsPath>,
+}
+
+/// The directory markers on a page of a bucket.
+pub(super) struct ListedMarkers {
+    pub keys: BTreeSet<String>,
+    /// The store key after which the page starts. `None` if it starts with the marker of its scope.
+    pub after: Option<String>,
+    pub may_lag: bool,
 }
 
 struct Frame {
@@ -93,7 +107,18 @@ impl Comparison {
         if capabilities.lagging_listings && fs.stores.was_vacated(reconciler.mount.id, &scope.key) {
             ranges[0].exists = !ranges[0].names.is_empty();
         }
-        let (next, skipped) = page.map(|page| (page.next, page.skipped)).unwrap_or_default();
+        let has_marker =
+            page.as_ref().map_or(Some(false), |page| page.has_marker).filter(|_| !capabilities.directories);
+        let ufs::Page { entries, next, skipped, omitted, .. } = page.unwrap_or_default();
+        let objects: Vec<_> = entries.into_iter().filter(|_| has_marker.is_some()).map(version_of).collect();
+        let markers = has_marker.map(|has_marker| {
+            let below = objects.iter().map(|it| &it.key).filter(|key| scope.is_recursive && key.ends_with('/'));
+            ListedMarkers {
+                keys: below.chain(has_marker.then_some(&scope.key)).cloned().collect(),
+                after: token.map(|token| token.key().to_owned()),
+                may_lag: capabilities.lagging_listings,
+            }
+        });
         let settled = if capabilities.lagging_listings { fs.checks.settled_index(fs.shared()) } else { seen };
         let (vacant, walk, conflicts, certain, unconfirmed, directories) = Default::default();
         let (reconciler, next) = (reconciler.clone(), next.map(|next| next.key().to_owned()));
@@ -104,6 +129,10 @@ impl Comparison {
             seen,
             next,
             skipped,
+            objects,
+            omitted,
+            mismatched: BTreeSet::new(),
+            markers,
             ranges,
             settled,
             is_recursive: scope.is_recursive,
@@ -236,10 +265,13 @@ impl Comparison {
     /// Compares an inode with the listed entry of its name.
     fn compare(&mut self, range: usize, status: Status, is_recent: bool) -> Result<(), Error> {
         let (belongs_to_store, inode) = (self.belongs_to_store(&status), status.spot.inode.clone());
-        let names = &mut self.ranges[range].names;
+        let ListedRange { names, key, .. } = &mut self.ranges[range];
         let Some((name, found)) = status.spot.name.as_ref().and_then(|name| names.remove_entry(name)) else {
             return Ok(());
         };
+        if !belongs_to_store || found.directory != inode.is_directory() {
+            self.mismatched.insert(format!("{key}{name}"));
+        }
         if !belongs_to_store {
             return Ok(());
         }
@@ -292,4 +324,9 @@ impl Comparison {
     fn is_recent(&self, inode: &Inode) -> bool {
         inode.changed > self.settled
     }
+}
+
+fn version_of(info: ObjectInfo) -> ObjectVersion {
+    let ObjectInfo { key, length, mtime_ns, fingerprint, .. } = info;
+    ObjectVersion { key: key.into(), length, mtime_ns, fingerprint, version_id: None }
 }

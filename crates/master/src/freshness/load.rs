@@ -82,8 +82,13 @@ impl Comparison {
         directories.retain(|(range, _)| {
             !reserved.covers(&range.key) && !fs.shared().store_changes.lock().has_changed(mount, &range.key, self.seen)
         });
+        // These records come first, because a recorded range is used at once.
+        self.record_omitted(&directories).await?;
         for (range, directory) in &directories {
             let id = directory.spot.inode.id;
+            if let Some(markers) = self.markers.as_ref().filter(|it| it.after.as_ref() < Some(&range.key)) {
+                fs.record_listed_marker(id, markers.keys.contains(&range.key), self.requested_at, markers.may_lag);
+            }
             fs.checks.record_range(
                 id,
                 &range.after,

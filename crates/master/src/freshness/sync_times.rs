@@ -3,6 +3,8 @@
 //! The record is bounded, and losing any of it only causes a recheck.
 
 use super::list_ahead::Walks;
+use super::markers::Marker;
+use super::omitted::Omitted;
 use super::ranges::{Listed, Ranges};
 use super::renew::Renewals;
 use super::request_locks::RequestLocks;
@@ -10,8 +12,9 @@ use crate::core::neighbours::Neighbours;
 use crate::shared::Shared;
 use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hash;
+use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use types::{GfsPath, InodeId, LogIndex, Monotonic};
@@ -30,6 +33,9 @@ pub struct SyncTimes {
     listed: RwLock<GenerationalMap<InodeId, Ranges>>,
     lookups: RwLock<GenerationalMap<InodeId, Monotonic>>,
     missing: RwLock<GenerationalMap<GfsPath, Monotonic>>,
+    markers: RwLock<GenerationalMap<InodeId, Marker>>,
+    /// The keys that have no inode, by directory and position.
+    omitted: RwLock<GenerationalMap<InodeId, BTreeMap<String, Omitted>>>,
     /// The applied index at earlier times, oldest first.
     samples: Mutex<VecDeque<(Monotonic, LogIndex)>>,
     pub(super) neighbours: Mutex<Neighbours>,
@@ -79,6 +85,53 @@ impl SyncTimes {
     /// Runs `query` on the listed ranges of a directory, if it has any.
     pub(super) fn ranges<T>(&self, directory: InodeId, query: impl FnOnce(&Ranges) -> Option<T>) -> Option<T> {
         query(self.listed.read().get(&directory)?)
+    }
+
+    pub(super) fn marker(&self, directory: InodeId) -> Option<Marker> {
+        self.markers.read().get(&directory).cloned()
+    }
+
+    /// Replaces the record of a marker, unless that is newer than `at`.
+    pub(super) fn update_marker(&self, directory: InodeId, at: Monotonic, new: impl FnOnce(Option<&Marker>) -> Marker) {
+        let mut table = self.markers.write();
+        if table.get(&directory).is_none_or(|known| known.at <= at) {
+            let marker = new(table.get(&directory));
+            table.weight += marker.headers.as_ref().map_or(0, |headers| headers.len());
+            *table.entry(directory, |_| 1) = marker;
+        }
+    }
+
+    /// Returns the omitted keys of a directory at the positions after `after`, up to and including `until`.
+    pub fn omitted(&self, directory: InodeId, after: &str, until: Option<&str>) -> Vec<(String, Omitted)> {
+        let table = self.omitted.read();
+        let Some(all) = table.get(&directory).filter(|_| until.is_none_or(|until| after < until)) else {
+            return Vec::new();
+        };
+        let range = all.range::<str, _>((Excluded(after), until.map_or(Unbounded, Included)));
+        range.map(|(position, omitted)| (position.clone(), omitted.clone())).collect()
+    }
+
+    pub fn omitted_at(&self, directory: InodeId, position: &str) -> Option<Omitted> {
+        self.omitted.read().get(&directory)?.get(position).cloned()
+    }
+
+    /// Replaces the omitted keys of a directory at the positions that `is_replaced` selects.
+    pub fn replace_omitted(
+        &self,
+        directory: InodeId,
+        is_replaced: impl Fn(&str) -> bool,
+        new: BTreeMap<String, Omitted>,
+    ) {
+        if new.is_empty() && self.omitted.read().get(&directory).is_none() {
+            return;
+        }
+        let mut table = self.omitted.write();
+        let all = table.entry(directory, BTreeMap::len);
+        let before = all.len();
+        all.retain(|position, _| !is_replaced(position));
+        all.extend(new);
+        let after = all.len();
+        table.weight = (table.weight + after).saturating_sub(before);
     }
 
     /// Returns an index up to which every change is old enough to appear in a lagging listing.

@@ -3,7 +3,7 @@
 
 use super::FileSystem;
 use crate::error::Error;
-use crate::freshness::{Bound, Covered, Demand, Freshness, ListPlan, PAGE_KEYS, just_before};
+use crate::freshness::{Bound, Covered, Demand, Freshness, ListPlan, Omitted, PAGE_KEYS, just_before};
 use crate::level::{KeyedEntry, Level, Order, overtaking_prefixes};
 use meta::{Reject, Status};
 use std::time::Duration;
@@ -31,6 +31,16 @@ pub(super) struct Cursor<'a> {
     since_yield: usize,
     may_load: bool,
     has_paused: bool,
+    /// The keys without an inode that the walk has passed. `None` unless the caller collects them.
+    omitted: Option<Vec<PassedKey>>,
+}
+
+/// A key or prefix of the store that has no inode.
+pub(super) struct PassedKey {
+    /// The key in the walk.
+    pub key: String,
+    pub directory: Status,
+    pub omitted: Omitted,
 }
 
 struct OpenDirectory {
@@ -78,7 +88,18 @@ impl<'a> Cursor<'a> {
             since_yield,
             may_load,
             has_paused,
+            omitted: None,
         }
+    }
+
+    /// Makes a walk in key order collect the keys that have no inode, for [`Cursor::take_omitted`].
+    pub fn collect_omitted(&mut self) {
+        self.omitted = Some(Vec::new());
+    }
+
+    /// Returns the keys without an inode that precede the last result of [`Cursor::next`], in order.
+    pub fn take_omitted(&mut self) -> Vec<PassedKey> {
+        self.omitted.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     pub fn with_range(self, prefix: &'a str, after: &'a str) -> Cursor<'a> {
@@ -179,6 +200,7 @@ impl<'a> Cursor<'a> {
                 continue;
             }
             let Some(gap) = self.gap(open, next.as_ref().map(|next| next.key.as_str())) else {
+                self.pass_omitted(open, next.as_ref().map(|next| next.key.as_str()));
                 if let Some(next) = &next {
                     open.position.clone_from(&next.key);
                 }
@@ -188,6 +210,20 @@ impl<'a> Cursor<'a> {
             Box::pin(self.fill(open, gap)).await?;
             if self.has_paused {
                 return Ok(None);
+            }
+        }
+    }
+
+    /// Collects the keys without an inode between the walk's position and `next`.
+    fn pass_omitted(&mut self, open: &OpenDirectory, next: Option<&str>) {
+        let Some(passed) = &mut self.omitted else { return };
+        let directory = open.level.directory();
+        for (position, omitted) in self.fs.checks.omitted(directory.spot.inode.id, &open.position, next) {
+            let key = format!("{}{position}", open.key);
+            // One level shows a subdirectory as a prefix, whatever is below it.
+            let is_shown = self.order == Order::Keys && next == Some(&position);
+            if key.starts_with(self.prefix) && key.as_str() > self.after && !is_shown {
+                passed.push(PassedKey { key, directory: directory.clone(), omitted });
             }
         }
     }

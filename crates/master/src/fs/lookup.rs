@@ -45,11 +45,13 @@ impl FileSystem {
         let store =
             stores.get(status.spot.mount).map_err(|it| Error::UnderStore { kind: it.kind, message: it.message })?;
         let key = Key::parse(&status.spot.key).map_err(|error| Error::Invalid(error.to_string()))?;
-        let headers = match store.headers(&key, file.fingerprint.as_ref()).await {
+        let mut headers = match store.headers(&key, file.fingerprint.as_ref()).await {
             Ok(headers) => headers,
             Err(error) if error.is_changed() || error.is_not_found() => return Ok(None),
             Err(error) => return Err(Error::UnderStore { kind: error.kind(), message: error.to_string() }),
         };
+        // Older workers refuse to upload a generation whose headers include tags.
+        headers.retain(|name, _| name != ufs::TAGS_HEADER || self.shared().has_objects());
         // Record only the headers of object stores. A file system returns them without IO, which is cheaper than a log
         // entry.
         if store.capabilities().etags

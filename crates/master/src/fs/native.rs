@@ -20,8 +20,9 @@ impl FileSystem {
         &self,
         principal: &Principal,
         operation: Option<OperationId>,
-        op: BeginGeneration,
+        mut op: BeginGeneration,
     ) -> Result<(Status, InodeId), Error> {
+        Box::pin(self.keep_tags(principal, &mut op, false)).await?;
         self.begin_as(NativeOp::Begin, principal, operation, op).await
     }
 
@@ -31,8 +32,9 @@ impl FileSystem {
         &self,
         principal: &Principal,
         operation: Option<OperationId>,
-        op: BeginGeneration,
+        mut op: BeginGeneration,
     ) -> Result<(Status, InodeId), Error> {
+        Box::pin(self.keep_tags(principal, &mut op, true)).await?;
         let has_appends = self.shared().feature_level() >= meta::LEVEL_SESSIONS;
         self.begin_as(if has_appends { NativeOp::BeginAppend } else { NativeOp::Begin }, principal, operation, op).await
     }

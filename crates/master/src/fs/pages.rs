@@ -22,6 +22,8 @@ pub struct PageQuery<'a> {
     /// At least 1.
     pub limit: usize,
     pub fresh: Freshness,
+    /// In key order, list the store's markers too, and fail instead of omitting a key that has no inode.
+    pub is_exact: bool,
 }
 
 #[derive(Default)]
@@ -41,6 +43,19 @@ pub struct SummaryStep {
 impl FileSystem {
     /// Reads one page of the entries below `root`.
     pub async fn page(&self, principal: &Principal, root: &GfsPath, query: &PageQuery<'_>) -> Result<EntryPage, Error> {
+        let page = self.walk_page(principal, root, query).await?;
+        if query.is_exact {
+            Box::pin(self.check_start(principal, root, query)).await?;
+        }
+        Ok(page)
+    }
+
+    async fn walk_page(
+        &self,
+        principal: &Principal,
+        root: &GfsPath,
+        query: &PageQuery<'_>,
+    ) -> Result<EntryPage, Error> {
         let demand = Demand { is_key_listing: query.order != Order::Names, ..self.demand(query.fresh) };
         // Programs refresh a directory by requesting its first name.
         if query.order == Order::Names
@@ -53,6 +68,9 @@ impl FileSystem {
         let cursor = Cursor::new(self, principal, demand, query.order).with_range(query.prefix, query.after);
         let mut cursor = cursor.with_expected_entries(query.limit);
         let mut page = EntryPage::default();
+        if query.is_exact {
+            cursor.collect_omitted();
+        }
         match query.prefix.rfind('/').filter(|_| query.order != Order::Names) {
             Some(slash) => {
                 let key = &query.prefix[..=slash];
@@ -62,9 +80,15 @@ impl FileSystem {
             None => cursor.enter(root, "").await?,
         }
         let (started, mut visits) = (self.shared().clock.monotonic(), 0);
-        while let Some(entry) = cursor.next().await? {
+        loop {
+            let next = cursor.next().await?;
+            if !page.add_omitted(cursor.take_omitted(), query)? {
+                return Ok(page);
+            }
+            let Some(entry) = next else { break };
             visits += 1;
-            let is_listed = self.is_listed(&cursor, &entry, query.order, demand).await?;
+            let is_listed = self.is_listed(&cursor, &entry, query.order, demand).await?
+                || (query.is_exact && self.has_marker(&entry.status, demand).await?);
             if is_listed && page.entries.len() == query.limit {
                 page.next = page.entries.last().map(|last| last.key.clone());
                 break;
@@ -75,7 +99,7 @@ impl FileSystem {
                 break;
             }
             // Only a small page justifies a further store request to find out whether it is the last.
-            if page.entries.len() == PAGE_KEYS {
+            if page.entries.len() >= PAGE_KEYS {
                 cursor.stop_loading();
             }
         }
@@ -142,7 +166,13 @@ impl FileSystem {
                 return Ok(None);
             };
             let directory = KeyedEntry { key: key.to_owned(), status };
-            return Ok(self.is_listed(cursor, &directory, Order::KeysRecursive, demand).await?.then_some(directory));
+            let is_listed = self.is_listed(cursor, &directory, Order::KeysRecursive, demand).await?;
+            if query.is_exact && !is_listed {
+                // The walk needs this page of the store next, and it shows the marker.
+                self.holds_objects(cursor, &directory, demand).await?;
+            }
+            let is_listed = is_listed || (query.is_exact && self.has_marker(&directory.status, demand).await?);
+            return Ok(is_listed.then_some(directory));
         }
         let is_directory = self.directory_status(principal, root, demand).await?.spot.inode.is_directory();
         if is_directory { Ok(None) } else { Err(Reject::ParentIsFile(root.clone()).into()) }
@@ -172,6 +202,14 @@ impl FileSystem {
                     && self.known_directory(&entry.status.spot.path).await.is_ok()
             }
         })
+    }
+
+    /// Returns whether an entry is a directory that still exists and has a marker. A mount point has no key.
+    async fn has_marker(&self, entry: &Status, demand: Demand) -> Result<bool, Error> {
+        Ok(entry.spot.inode.is_directory()
+            && entry.spot.path != entry.mount.path
+            && self.known_directory(&entry.spot.path).await.is_ok()
+            && Box::pin(self.marker(entry, self.bound(&entry.mount, demand), false)).await?.is_some())
     }
 
     /// Returns whether a recursive key listing of `directory` has entries. Returns true if the search takes too long.
@@ -208,7 +246,7 @@ impl SummaryStep {
 }
 
 /// Returns whether an inode has an S3 key of its own.
-fn is_object(inode: &Inode) -> bool {
+pub(super) fn is_object(inode: &Inode) -> bool {
     match &inode.node {
         Node::File(file) => file.complete && inode.extension().symlink.is_none(),
         Node::Directory(_) => !inode.extension().implicit,

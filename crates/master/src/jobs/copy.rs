@@ -215,7 +215,9 @@ impl Copier<'_> {
         let path = file.path.clone();
         let changed = || Failure::new(Cause::Transient, format!("{path} was changed during the copy"));
         let headers = self.fs.headers(&self.fs.stores, source).await?.filter(|it| ufs::check_headers(it).is_ok());
-        let begin = BeginGeneration { file, condition, headers: Some(headers.unwrap_or_default()) };
+        let mut headers = headers.unwrap_or_default();
+        self.fs.copy_tags(source, &mut headers).await?;
+        let begin = BeginGeneration { file, condition, headers: Some(headers) };
         let (draft, _) = match self.fs.begin_draft(self.principal, None, begin).await {
             // An interrupted attempt may have been committed by recovery.
             Err(Error::Rejected(Reject::AlreadyExists(_) | Reject::ConditionFailed(_))) => return Err(changed()),

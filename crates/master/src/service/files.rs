@@ -1,6 +1,7 @@
 //! goosefs.v1.FileSystem: translates the native protocol to and from [`FileSystem`] operations.
 
 use super::file_info::file_info_without_blocks;
+use super::objects::{self, object_key};
 use super::responses::{RpcResult, done_response, entry, entry_response, entry_with, failure};
 use super::{path, require_principal};
 use crate::background::Services;
@@ -17,7 +18,7 @@ use proto::admin::{
     ListEntriesRequest, ListEntriesResponse, LookupInodeRequest, LookupRequest, MakeDirectoryRequest,
     MakeSymlinkRequest, RemoveEntryRequest, RemovePlaceholderRequest, RenameEntryRequest, StagingDirectoryRequest,
     StagingDirectoryResponse, SummarizeRequest, SummarizeResponse, change_xattr_request, file_system_server,
-    list_entries_request,
+    list_entries_request, lookup_request::View,
 };
 use proto::convert::{self, operation_id::from_admin};
 use proto::grpc::file::FileSystemMasterCommonPOptions;
@@ -73,7 +74,8 @@ impl file_system_server::FileSystem for Files {
     async fn list_entries(&self, request: Request<ListEntriesRequest>) -> RpcResult<ListEntriesResponse> {
         let (principal, request) = (require_principal(&request)?, request.into_inner());
         let page = async {
-            let (path, query) = (path(Some(&request.path))?, page_query(&request)?);
+            let (path, mut query) = (path(Some(&request.path))?, page_query(&request)?);
+            query.is_exact &= self.fs.shared().has_objects();
             let stability = if query.order == Order::Names { Stability::new } else { Stability::of_keys };
             Ok((self.fs.page(&principal, &path, &query).await?, stability(&self.fs, query.fresh)))
         };
@@ -102,9 +104,16 @@ impl file_system_server::FileSystem for Files {
         let created = async {
             let (path, mode) = (path(Some(&request.path))?, convert::mode::from_number(request.mode.into())?);
             let MakeDirectoryRequest { recursive, allow_exists, .. } = request;
-            let op = Op::CreateDirectory(CreateDirectory { path: path.clone(), recursive, allow_exists, mode });
+            let (op, operation) = (
+                CreateDirectory { path: path.clone(), recursive, allow_exists, mode },
+                request.operation.map(from_admin),
+            );
+            if let Some(marker) = request.marker.filter(|_| self.fs.shared().has_objects()) {
+                return Box::pin(self.fs.put_marker(&principal, operation, op, marker.values.into_iter().collect()))
+                    .await;
+            }
             if let Done::Inode(inode) =
-                self.fs.submit_new(&principal, request.operation.map(from_admin), &path, op).await?
+                self.fs.submit_new(&principal, operation, &path, Op::CreateDirectory(op)).await?
             {
                 return self.fs.status_of(&principal, &path, inode).await;
             }
@@ -166,6 +175,33 @@ impl file_system_server::FileSystem for Files {
         done_response(changed.await)
     }
 
+    async fn delete_objects(
+        &self,
+        request: Request<wire::DeleteObjectsRequest>,
+    ) -> RpcResult<wire::DeleteObjectsResponse> {
+        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        Ok(Response::new(match objects::delete(self.fs.clone(), principal, request).await {
+            Ok(outcomes) => wire::DeleteObjectsResponse { failure: None, outcomes },
+            Err(error) => wire::DeleteObjectsResponse { failure: failure(error)?, ..Default::default() },
+        }))
+    }
+
+    async fn get_tags(&self, request: Request<wire::GetTagsRequest>) -> RpcResult<wire::GetTagsResponse> {
+        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let tags =
+            async { self.fs.get_tags(&principal, &object_key(request.key.as_ref())?, request.if_readable).await };
+        Ok(Response::new(match tags.await {
+            Ok(tags) => wire::GetTagsResponse { failure: None, tags: tags.into_iter().collect() },
+            Err(error) => wire::GetTagsResponse { failure: failure(error)?, ..Default::default() },
+        }))
+    }
+
+    async fn set_tags(&self, request: Request<wire::SetTagsRequest>) -> RpcResult<DoneResponse> {
+        let (principal, wire::SetTagsRequest { key, tags }) = (require_principal(&request)?, request.into_inner());
+        let tags = tags.into_iter().collect();
+        done_response(async { self.fs.set_tags(&principal, &object_key(key.as_ref())?, &tags).await }.await)
+    }
+
     async fn staging_directory(
         &self,
         request: Request<StagingDirectoryRequest>,
@@ -183,13 +219,22 @@ impl Files {
         let (path, bits) = (path(Some(&request.path))?, request.access);
         let access = u8::try_from(bits).ok().and_then(Right::from_bits);
         let access = access.ok_or_else(|| Error::Invalid(format!("{bits} is not a set of rwx bits; pass 0 to 7")))?;
+        let view = if self.fs.shared().has_objects() { request.view() } else { View::Entry };
         // The second iteration handles an object that changed before its headers were read.
         for fresh in [freshness(request.freshness)?, Freshness::Always] {
-            let status = self.fs.status(principal, &path, fresh).await?;
+            let status = match view {
+                View::Object => Box::pin(self.fs.object_status(principal, &path, fresh)).await?,
+                View::Entry | View::Marker => self.fs.status(principal, &path, fresh).await?,
+            };
             self.fs.caller(principal).check(access, &status.spot.inode, &path)?;
             self.fs.shared().access_tracker.record(status.spot.inode.container);
             let stable_for_ms = Stability::new(&self.fs, fresh).stable_for_ms(&status);
             let entry = Entry { stable_for_ms, ..entry(self.fs.shared(), &status) };
+            if view == View::Marker && status.spot.inode.is_directory() {
+                let marker = Box::pin(self.fs.marker_object(&status, fresh, request.headers)).await?;
+                let headers = marker.as_ref().map(|it| Headers { values: it.clone().into_iter().collect() });
+                return Ok(Entry { implicit: marker.is_none(), headers: headers.filter(|_| request.headers), ..entry });
+            }
             if !request.headers {
                 return Ok(entry);
             }
@@ -271,6 +316,7 @@ fn page_query(request: &ListEntriesRequest) -> Result<PageQuery<'_>, Error> {
         after: bounded_key(&request.after)?,
         limit: limit.unwrap_or(PAGE_ENTRIES_MAX),
         fresh: freshness(request.freshness)?,
+        is_exact: request.exact && order != Order::Names,
     })
 }
 

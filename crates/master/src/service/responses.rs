@@ -47,9 +47,13 @@ pub fn failure(error: Error) -> Result<Option<Failure>, tonic::Status> {
     if !error.is_final() {
         return Err(error.into());
     }
+    Ok(Some(describe(error)))
+}
+
+pub fn describe(error: Error) -> Failure {
     let reason = if let Error::Rejected(reject) = &error { reason(reject) } else { Reason::Other };
     let status = tonic::Status::from(error);
-    Ok(Some(Failure { code: status.code().into(), reason: reason.into(), message: status.message().to_owned() }))
+    Failure { code: status.code().into(), reason: reason.into(), message: status.message().to_owned() }
 }
 
 /// Returns the reason for a rejection that its status code alone does not identify.

@@ -66,6 +66,18 @@ impl Shared {
         self.check_level("conditional removals", meta::LEVEL_SESSIONS, "upgrade the other masters first")
     }
 
+    pub fn has_objects(&self) -> bool {
+        self.feature_level() >= meta::LEVEL_OBJECTS
+    }
+
+    /// The gateway has a fallback, so it should not wait for the level.
+    pub fn check_objects(&self) -> Result<(), Error> {
+        if self.has_objects() {
+            return Ok(());
+        }
+        Err(self.not_yet("deletes by key and the store's tags", meta::LEVEL_OBJECTS, "upgrade the other masters first"))
+    }
+
     pub fn check_pins(&self) -> Result<(), Error> {
         self.check_level("pins", meta::LEVEL_PINS, "upgrade the other masters first")
     }

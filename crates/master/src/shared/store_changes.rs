@@ -14,7 +14,7 @@ const CHANGES_MAX: usize = 100_000;
 const RETENTION: Duration = Duration::from_secs(120);
 
 pub struct StoreChanges {
-    /// Keys have no slash at the end.
+    /// Keys have no slash at the end. The delete of a single object is under [`exact`] of its key.
     by_key: HashMap<MountId, HashMap<Arc<str>, Change>>,
     oldest_first: VecDeque<(MountId, Arc<str>, LogIndex, Monotonic)>,
     /// Changes up to this index may have been forgotten.
@@ -42,6 +42,16 @@ impl StoreChanges {
         self.oldest_first.push_back((mount, key, index, now));
     }
 
+    /// Records the delete of one object or marker, which does not affect the keys below it.
+    pub fn record_delete(&mut self, mount: MountId, key: &str, index: LogIndex, now: Monotonic) {
+        self.record(mount, &exact(key), true, index, now);
+    }
+
+    /// Returns whether [`StoreChanges::record_delete`] has recorded this key after `seen`.
+    pub fn was_deleted(&self, mount: MountId, key: &str, seen: LogIndex) -> bool {
+        self.delete_of(mount, key).is_some_and(|change| change.index > seen)
+    }
+
     /// Returns whether every change after `seen` is still recorded.
     pub fn covers_since(&self, seen: LogIndex) -> bool {
         seen >= self.forgotten
@@ -54,7 +64,12 @@ impl StoreChanges {
 
     /// Returns whether a lagging listing may still show deleted objects at `key`.
     pub fn was_vacated(&self, mount: MountId, key: &str, now: Monotonic) -> bool {
-        self.at_or_above(mount, key).any(|change| change.vacated.is_some_and(|time| now < time + RETENTION))
+        let mut changes = self.at_or_above(mount, key).chain(self.delete_of(mount, key));
+        changes.any(|change| change.vacated.is_some_and(|time| now < time + RETENTION))
+    }
+
+    fn delete_of(&self, mount: MountId, key: &str) -> Option<Change> {
+        self.by_key.get(&mount)?.get(exact(key).as_str()).copied()
     }
 
     fn at_or_above(&self, mount: MountId, key: &str) -> impl Iterator<Item = Change> {
@@ -78,9 +93,25 @@ impl StoreChanges {
     }
 }
 
+/// Returns a form of the key that is not a prefix of any other, because no key starts with a slash.
+fn exact(key: &str) -> String {
+    format!("/{key}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_delete_of_one_object_covers_no_other_key() {
+        let (mut changes, mount, now) = (StoreChanges::new(LogIndex(5)), MountId(1), Monotonic::default());
+        changes.record_delete(mount, "a", LogIndex(7), now);
+        for (key, is_covered) in [("a", true), ("a/", false), ("a/b", false)] {
+            assert_eq!(changes.was_deleted(mount, key, LogIndex(6)), is_covered, "{key}");
+            assert_eq!(changes.was_vacated(mount, key, now), is_covered, "{key}");
+            assert!(!changes.has_changed(mount, key, LogIndex(6)), "{key}");
+        }
+    }
 
     #[test]
     fn a_change_covers_the_keys_below_it_and_is_forgotten_safely() {

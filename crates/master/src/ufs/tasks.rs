@@ -62,7 +62,8 @@ impl Stores {
         }
     }
 
-    fn check_lease(&self) -> Result<(), TaskError> {
+    /// Fails unless this master holds the leader lease, which every change of a store needs.
+    pub fn check_lease(&self) -> Result<(), TaskError> {
         if self.shared.has_lease() {
             return Ok(());
         }

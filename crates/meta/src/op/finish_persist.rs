@@ -4,6 +4,7 @@ use crate::effect::{Done, Effect};
 use crate::entry::FinishPersist;
 use crate::key::container_key;
 use crate::op::begin_persist::{find, stale};
+use crate::record::Inode;
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
 use crate::store::Family;
@@ -28,6 +29,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &FinishPersist) -> Outcome {
         file.fingerprint.clone_from(&op.fingerprint);
         file.locations.clear();
     })?;
+    step.edit(target, Inode::drop_uploaded_tags)?;
     step.effects.push(Effect::Evictable(op.container));
     Ok(Done::Inode(target.inode.id))
 }

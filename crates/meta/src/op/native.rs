@@ -5,6 +5,7 @@ mod append;
 mod attributes;
 mod begin;
 mod commit;
+mod objects;
 mod placeholder;
 mod symlink;
 
@@ -27,6 +28,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &NativeOp) -> Outcome {
         NativeOp::Discard(containers) => abort::discard(step, containers),
         NativeOp::Replace(op) => rename::apply(step, op, Existing::Replace),
         NativeOp::RemovePlaceholder(path, container) => placeholder::remove(step, path, *container),
+        NativeOp::ChangeObjects(changes) => objects::apply(step, changes),
         NativeOp::Symlink { path, target } => symlink::apply(step, path, target),
         NativeOp::SetTimes { path, modified, accessed } => attributes::set_times(step, path, *modified, *accessed),
         NativeOp::SetXattr(op, mode) => attributes::set_xattr(step, op, *mode),

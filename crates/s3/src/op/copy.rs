@@ -29,7 +29,7 @@ pub(super) async fn copy_object(call: &Call, input: dto::CopyObjectInput) -> S3R
     let (old, new) = (Attributes::of(&source), Attributes::of_request(call)?);
     let attributes = Attributes {
         headers: if new_headers { new.headers } else { old.headers },
-        tags: if new_tags { new.tags } else { old.tags },
+        tags: if new_tags { new.tags } else { call.tags_to_copy(&source).await? },
     };
     let entry = put::store(call, &target, attributes, condition, content).await?;
     let (e_tag, last_modified) = validators(&entry);

@@ -71,30 +71,52 @@ struct Page {
 }
 
 impl Page {
-    /// Collects the page that starts after the key `after`. The master groups keys only by `/`. For any other
-    /// delimiter, this lists recursively and forms the common prefixes itself.
+    /// Collects the page that starts after the key `after`.
     async fn read(call: &Call, bucket: &str, query: &Query, after: String) -> S3Result<Page> {
-        let scope = call.scope(bucket, &query.prefix).await?;
-        call.bucket_entry(bucket, &scope.root).await?;
+        let mut page = Page { last: after.clone(), ..Page::default() };
+        for scope in call.shared.buckets.table().await?.scopes(bucket, &query.prefix)? {
+            call.bucket_entry(bucket, &scope.root).await?;
+            match query.common_prefix(&scope.prefix) {
+                _ if page.is_truncated || query.limit == 0 => {}
+                Some(prefix) if prefix > page.last.as_str() => page.add_prefix(query, prefix),
+                Some(_) => {}
+                None => page.read_scope(call, &scope, query, &after).await?,
+            }
+        }
+        Ok(page)
+    }
+
+    /// Adds the keys of one directory. The master groups keys only by `/`. For any other delimiter, this lists
+    /// recursively and forms the common prefixes itself.
+    async fn read_scope(&mut self, call: &Call, scope: &Scope, query: &Query, after: &str) -> S3Result<()> {
         let mut options = List {
-            prefix: query.prefix[scope.prefix.len()..].to_owned(),
+            prefix: query.prefix.strip_prefix(&scope.prefix).unwrap_or_default().to_owned(),
             after: after.strip_prefix(&scope.prefix).map(str::to_owned),
             ..List::default()
         };
-        let mut is_exhausted = query.limit == 0 || (options.after.is_none() && after > scope.prefix);
-        let mut page = Page { last: after, ..Page::default() };
+        let mut is_exhausted = options.after.is_none() && after > scope.prefix.as_str();
         let recursive = query.delimiter.as_deref() != Some("/");
-        while !is_exhausted && !page.is_truncated {
+        while !is_exhausted && !self.is_truncated {
             // Request one more entry than fits, to learn whether this page is the last.
-            options.limit = query.limit - page.len() + 1;
-            let found = if_present(call.files.list_keys(&scope.root, &options, recursive).await)?.unwrap_or_default();
-            found.entries.iter().for_each(|entry| page.add(&scope, query, entry));
-            options.after = found.next.map(|next| page.skip_hidden(&scope, query, next));
+            options.limit = query.limit - self.len() + 1;
+            let found =
+                if_present(call.files.list_objects(&scope.root, &options, recursive).await)?.unwrap_or_default();
+            found.entries.iter().for_each(|entry| self.add(scope, query, entry));
+            options.after = found.next.map(|next| self.skip_hidden(scope, query, next));
             is_exhausted = options.after.is_none();
             // A further call would list the store again only to find one more key.
-            page.is_truncated |= page.len() == PAGE_ITEMS_MAX && !is_exhausted;
+            self.is_truncated |= self.len() == PAGE_ITEMS_MAX && !is_exhausted;
         }
-        Ok(page)
+        Ok(())
+    }
+
+    fn add_prefix(&mut self, query: &Query, prefix: &str) {
+        if self.len() == query.limit {
+            self.is_truncated = true;
+        } else {
+            self.prefixes.push(query.describe_prefix(prefix));
+            self.last = prefix.to_owned();
+        }
     }
 
     fn len(&self) -> usize {
@@ -109,11 +131,10 @@ impl Page {
         if common_prefix == Some(&self.last) || scope.is_shadowed(&key[scope.prefix.len()..]) {
             return;
         }
-        if self.len() == query.limit {
+        if let Some(prefix) = common_prefix {
+            self.add_prefix(query, prefix);
+        } else if self.len() == query.limit {
             self.is_truncated = true;
-        } else if let Some(prefix) = common_prefix {
-            self.prefixes.push(query.describe_prefix(prefix));
-            self.last = prefix.to_owned();
         } else {
             self.objects.push(dto::Object {
                 key: Some(query.encode(&key)),
@@ -136,7 +157,10 @@ impl Page {
         } else if scope.is_shadowed(&cursor) {
             cursor.split_inclusive('/').next()
         } else {
-            query.common_prefix(&self.last).filter(|prefix| *prefix == self.last).map(|it| &it[scope.prefix.len()..])
+            query
+                .common_prefix(&self.last)
+                .filter(|prefix| *prefix == self.last)
+                .and_then(|it| it.strip_prefix(&scope.prefix))
         };
         hidden.map(|prefix| format!("{prefix}{}", char::MAX)).unwrap_or_default().max(cursor)
     }

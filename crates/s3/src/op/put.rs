@@ -11,10 +11,13 @@ use crate::object::{self, Receipt};
 use client::MakeDirectory;
 use client::files::{Condition, Entry, Reason};
 use futures::TryStreamExt;
-use s3s::{S3Result, dto};
+use s3s::{S3Result, dto, s3_error};
 
 pub(super) async fn put_object(call: &Call, input: dto::PutObjectInput) -> S3Result<dto::PutObjectOutput> {
     let attributes = Attributes::of_request(call)?;
+    if call.is_ancestor(&input.bucket, &input.key).await? && !attributes.has_metadata_or_tags() {
+        return put_ancestor(call, input).await;
+    }
     let target = call.locate_target(&input.bucket, &input.key).await?;
     let condition = conditions::for_write(call, &target).await?;
     let entry = store(call, &target, attributes, condition, call.receive(input.body).await?).await?;
@@ -22,7 +25,19 @@ pub(super) async fn put_object(call: &Call, input: dto::PutObjectInput) -> S3Res
     Ok(with_checksum!(Receipt::checksum_of(&entry), output))
 }
 
-/// Writes a file, or makes a directory if the key ends in a slash.
+/// Accepts the marker of a directory above mounted prefixes, which exists already. Nothing reaches the store.
+async fn put_ancestor(call: &Call, input: dto::PutObjectInput) -> S3Result<dto::PutObjectOutput> {
+    let directory = call.object(&input.bucket, &input.key).await?;
+    if call.receive(input.body).await?.try_next().await?.is_some() {
+        return Err(s3_error!(AccessDenied, "{:?} is above the mounted prefixes, and cannot have content", input.key));
+    }
+    if !conditions::is_modified(call, conditions::READ, &directory)? {
+        return Err(conditions::failed());
+    }
+    Ok(dto::PutObjectOutput { e_tag: Some(object::etag(&directory)), ..Default::default() })
+}
+
+/// Writes a file, or a directory marker if the key ends in a slash.
 pub(super) async fn store(
     call: &Call,
     target: &Location,
@@ -40,8 +55,10 @@ pub(super) async fn store(
     digests.finish(call)?;
     let allow_exists = condition != Condition::Absent;
     let options = MakeDirectory { recursive: true, allow_exists, mode: call.directory_mode() };
-    call.files.make_directory(&target.path, options).await.map_err(|error| match error.reason() {
-        Reason::AlreadyExists if allow_exists => key_conflict(&error.to_string()),
-        _ => to_s3(error),
+    call.files.put_marker(&target.path, options, attributes.write_headers()).await.map_err(|error| {
+        match error.reason() {
+            Reason::AlreadyExists if allow_exists => key_conflict(&error.to_string()),
+            _ => to_s3(error),
+        }
     })
 }

@@ -1,17 +1,18 @@
-//! Object tags, which are kept in an extended attribute.
+//! GetObjectTagging, PutObjectTagging and DeleteObjectTagging.
 
-use crate::attributes::{Attributes, Tags};
+use crate::attributes::Tags;
 use crate::call::Call;
 use crate::checksum;
-use crate::error::to_s3;
-use client::files::{Reason, XattrMode};
 use s3s::{S3Result, dto};
 
 pub(super) async fn get_object_tagging(
     call: &Call,
     input: dto::GetObjectTaggingInput,
 ) -> S3Result<dto::GetObjectTaggingOutput> {
-    let Tags(tags) = Attributes::of(&call.object(&input.bucket, &input.key).await?).tags;
+    let Tags(tags) = match call.is_ancestor(&input.bucket, &input.key).await? {
+        true => Tags::default(),
+        false => call.tags(&call.object(&input.bucket, &input.key).await?).await?,
+    };
     let tag_set = tags.into_iter().map(|(key, value)| dto::Tag { key: Some(key), value: Some(value) }).collect();
     Ok(dto::GetObjectTaggingOutput { tag_set, version_id: None })
 }
@@ -34,10 +35,7 @@ pub(super) async fn delete_object_tagging(
 }
 
 async fn replace(call: &Call, bucket: &str, key: &str, tags: Tags) -> S3Result<()> {
-    let path = call.object(bucket, key).await?.status.path;
-    let changed = match tags.encode() {
-        Some(value) => call.files.set_xattr(&path, Tags::XATTR, &value, XattrMode::Any).await,
-        None => call.files.remove_xattr(&path, Tags::XATTR).await,
-    };
-    changed.or_else(|error| if error.reason() == Reason::NoAttribute { Ok(()) } else { Err(to_s3(error)) })
+    // A directory above a mounted prefix is an object, but not one that can be changed.
+    call.scope(bucket, key).await?;
+    call.set_tags(&call.object(bucket, key).await?, tags).await
 }

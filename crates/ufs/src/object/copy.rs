@@ -12,9 +12,9 @@ use crate::headers::CONTENT_HEADERS;
 use crate::key::Key;
 use crate::layered::RequestCost;
 use crate::store::{COPIED_PREFIX_BYTES_MIN, Condition};
+use crate::tags::encode_tags;
 use crate::version::ObjectVersion;
 use http::{HeaderMap, HeaderValue, Method};
-use opendal::raw::percent_encode_path;
 use std::ops::Range;
 use std::sync::Arc;
 use types::Fingerprint;
@@ -168,12 +168,9 @@ impl CopyJob<'_> {
         let ObjectStore { bucket, policy } = self.store;
         let mut headers = self.vendor_headers(&["meta-"]);
         headers.extend(self.source_headers(|name| CONTENT_HEADERS.contains(&name)));
-        if text(&self.source.headers, &bucket.dialect.header("tagging-count")).is_some_and(|count| count != "0") {
-            let call = bucket.call(Verb::Copy, Method::GET, self.from).query("tagging", "");
-            let tagging: xml::Tagging =
-                policy.run(Verb::Copy, self.from, RequestCost::Metadata, || call.document("Tagging")).await?;
-            let pair = |tag: &xml::Tag| [&tag.key, &tag.value].map(|text| percent_encode_path(text)).join("=");
-            let tags = tagging.tag_set.tags.iter().map(pair).collect::<Vec<_>>().join("&");
+        if bucket.has_tags(&self.source) {
+            let read = || bucket.tags(Verb::Copy, self.from);
+            let tags = encode_tags(&policy.run(Verb::Copy, self.from, RequestCost::Metadata, read).await?);
             headers.insert(bucket.dialect.header("tagging"), HeaderValue::try_from(tags).expect("percent-encoded"));
         }
         Ok(headers)

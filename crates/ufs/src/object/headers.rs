@@ -2,6 +2,7 @@
 
 use super::request::Dialect;
 use crate::headers::{CONTENT_HEADERS, METADATA_PREFIX, check_headers};
+use crate::tags::TAGS_HEADER;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::collections::BTreeMap;
 
@@ -10,6 +11,7 @@ pub(super) fn to_request(headers: &BTreeMap<String, String>, dialect: Dialect) -
     let translate = |(name, value): (&String, &String)| {
         let name = match name.strip_prefix(METADATA_PREFIX) {
             Some(rest) => dialect.header(&format!("meta-{rest}")),
+            None if name == TAGS_HEADER => dialect.header("tagging"),
             None => HeaderName::try_from(name).expect("the name was checked"),
         };
         // SigV4 signs runs of spaces as one. Sending that form keeps the signature valid.

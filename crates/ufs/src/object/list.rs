@@ -75,8 +75,12 @@ pub(super) async fn page(
         raw.more && raw.objects.len() >= VERSION_BATCH_MAX && raw.objects.last().is_some_and(is_undecided);
     let end = raw.objects.len() - usize::from(defers_last);
     let mut entries = stream::iter(first..end).map(|index| window.entry(index)).buffered(LOOKUPS_IN_FLIGHT);
-    let mut page = Page::default();
-    while let Some(entry) = entries.try_next().await? {
+    let mut page = Page { has_marker: Some(first == 1), ..Page::default() };
+    let mut objects = raw.objects[first..end].iter();
+    while let (Some(entry), Some(object)) = (entries.try_next().await?, objects.next()) {
+        if !matches!(&entry, Entry::Visible(info) if info.key.as_str() == object.key) {
+            page.omitted.push(object.clone());
+        }
         match entry {
             Entry::Visible(info) => page.entries.push(info),
             Entry::Invalid(key) => page.skipped.add_key(key),

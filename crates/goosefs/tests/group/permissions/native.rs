@@ -44,7 +44,7 @@ pub fn sessions(table: &mut Table, inode: InodeId) {
 pub fn lookups(table: &mut Table, path: &str) {
     let load = proto::convert::load_metadata::to_wire(types::LoadMetadata::Always);
     let freshness = Some(Freshness { load, sync_interval_ms: 0 });
-    entry_denied(table, LookupRequest { path: path.into(), freshness, headers: true, access: 0 });
+    entry_denied(table, LookupRequest { path: path.into(), freshness, headers: true, ..Default::default() });
     let list = ListEntriesRequest { path: path.into(), freshness, ..Default::default() };
     let (order, prefix) = (list_entries_request::Order::KeysRecursive.into(), path[1..].to_owned());
     for request in [ListEntriesRequest { path: "/".into(), order, prefix, ..Default::default() }, list] {
@@ -71,6 +71,18 @@ pub fn changes(table: &mut Table, path: &str) {
     denied(table, ChangeXattrRequest { path: path.into(), name: "user.a".into(), value, ..Default::default() });
 }
 
+/// Adds the calls that take S3 keys. `path` is a file in a private directory.
+pub fn objects(table: &mut Table, path: &str) {
+    let get_tags = proto::admin::GetTagsRequest { key: Some(object_key(path)), if_readable: false };
+    table.unary(PermissionDenied, get_tags, |response| outcome(response.failure));
+    let operation = Some(proto::convert::operation_id::to_admin(types::OperationId(7 << 64)));
+    let delete = proto::admin::DeleteObjectsRequest { operation, keys: vec![object_key(path)], directory_mode: 0o755 };
+    table.unary(PermissionDenied, delete, |response| {
+        outcome(response.outcomes.into_iter().next().and_then(|it| it.failure))
+    });
+    denied(table, proto::admin::SetTagsRequest { key: Some(object_key(path)), ..Default::default() });
+}
+
 pub fn creations(table: &mut Table, path: &str) {
     entry_denied(table, MakeDirectoryRequest { path: path.into(), ..Default::default() });
     entry_denied(table, MakeSymlinkRequest { operation: None, path: path.into(), target: "x".into() });
@@ -79,6 +91,10 @@ pub fn creations(table: &mut Table, path: &str) {
 pub fn overwrite(table: &mut Table, path: &str) {
     let begin = BeginGenerationRequest { path: path.into(), block_bytes: 1 << 20, ..Default::default() };
     table.unary(PermissionDenied, begin, |response| outcome(response.failure));
+}
+
+fn object_key(path: &str) -> proto::admin::ObjectKey {
+    proto::admin::ObjectKey { path: path.into(), is_marker: false }
 }
 
 fn denied(table: &mut Table, request: impl Unary<Answer = DoneResponse> + Debug) {

@@ -49,6 +49,7 @@ pub fn rows(private: &Files, public: &Files, store: &NewNamespace, ports: &Ports
     for path in ["/lake/private/new", "/lake/private/unloaded", "/lake/public/cached"] {
         native::overwrite(&mut table, path);
     }
+    native::objects(&mut table, "/lake/private/cached");
     changes(&mut table, "/lake/public/cached");
     changes(&mut table, "/lake/public/tree");
     for path in ["/lake/private/new", "/lake/private/tree/new", "/lake/public/new"] {

@@ -3,6 +3,7 @@
 use super::{check_target, hidden_name};
 use crate::effect::Done;
 use crate::native::{BeginGeneration, Condition, Draft, Placement};
+use crate::objects::TAGS_HEADER;
 use crate::record::{File, Inode, Node};
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
@@ -36,7 +37,10 @@ pub(super) fn apply(step: &mut Step<'_, '_>, op: &BeginGeneration) -> Outcome {
     }
     inode.extend(|extension| {
         extension.draft = Some(Box::new(draft));
-        extension.headers = Some(headers.clone().or_else(|| existing?.extension().headers.clone()).unwrap_or_default());
+        let mut headers = headers.clone().or_else(|| existing?.extension().headers.clone()).unwrap_or_default();
+        // A file system keeps no tags.
+        headers.retain(|name, _| name != TAGS_HEADER || !target.mount.has_modes());
+        extension.headers = Some(headers);
     });
     step.edit_directory(&drafts, |drafts| drafts.add_entries(1, false))?;
     Ok(Done::Inode(step.link(&drafts, &hidden_name(inode.container), inode).inode.id))

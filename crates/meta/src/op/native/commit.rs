@@ -144,6 +144,7 @@ fn publish(step: &mut Step<'_, '_>, open: &OpenDraft, target: &Resolved, complet
         if let Some(xattrs) = xattrs {
             inode.xattrs = xattrs;
         }
+        inode.drop_uploaded_tags();
     })?;
     if crate::read::pins(step.read())?.covers(step.read(), resolved.last().inode.id)? {
         step.effects.push(Effect::Repinned(draft.inode.container));

@@ -1,0 +1,91 @@
+//! Records and checks for clients that see the namespace as S3 keys. See `docs/design/0030-s3-gateway.md`.
+
+use crate::entry::UfsEntry;
+use crate::op::load_page::{DIRECTORY_MODE, FILE_MODE, loaded_file};
+use crate::permission::Caller;
+use crate::read::Status;
+use crate::record::{Directory, Inode, Node};
+use crate::reject::Reject;
+use crate::walk::Resolved;
+use serde::{Deserialize, Serialize};
+use types::{ContainerId, GfsPath, InodeId, Right};
+
+/// From this level, objects can be deleted by key, and the headers of a generation can include its tags.
+pub const LEVEL_OBJECTS: u32 = 14;
+/// The extended attribute that holds the tags that the under store does not have, as a JSON object.
+pub const TAGS_XATTR: &str = "s3.tags";
+/// The header with the tags that an upload gives to the under store.
+pub(crate) const TAGS_HEADER: &str = "x-amz-tagging";
+
+/// The result of a change that the leader has made, after it checked the caller's permissions.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum ObjectChange {
+    /// The store has deleted the object at `path`. The file there is removed if it is still `generation`.
+    Deleted { path: GfsPath, generation: Option<ContainerId> },
+    /// The store has deleted the marker of `path`, which need not be loaded.
+    MarkerDeleted { path: GfsPath },
+    /// The directory drops the marker headers and tags that GooseFS kept for it, and may become implicit.
+    Unmarked { directory: InodeId, is_implicit: bool },
+    /// The directory has lost its last known key. If the store has nothing there (`is_gone`), it is removed unless it
+    /// is in use again. Otherwise it stays until a listing finds that the store lacks it.
+    Emptied { directory: InodeId, is_gone: bool },
+}
+
+impl Resolved {
+    /// Returns whether the caller may remove the path. Missing components count as they would be loaded from a bucket.
+    /// With `is_below`, the question is about an unknown entry of the path, which counts as an unknown directory.
+    pub fn may_remove_object(&self, caller: &Caller, is_below: bool) -> bool {
+        let Some(root) = self.spots.iter().find(|ancestor| ancestor.mount == self.mount.id) else { return false };
+        let (change, loaded, last) = (Right::WRITE.and(Right::EXECUTE), &root.inode, self.last());
+        if self.mount.read_only || self.is_hidden() || (self.missing.is_empty() && last.is_mount_root()) {
+            return false;
+        }
+        if is_below || self.missing.len() > 1 {
+            return caller.is_allowed(change, (&loaded.owner, &loaded.group), DIRECTORY_MODE);
+        }
+        let (parent, entry) = if self.missing.is_empty() { (self.parent(), &last.inode) } else { (last, loaded) };
+        caller.check(change, &parent.inode, &parent.path).is_ok()
+            && caller.check_sticky(&parent.inode, entry, &parent.path).is_ok()
+    }
+}
+
+impl Status {
+    /// Fails unless the caller may change the headers or tags of the entry.
+    pub fn check_writer(&self, caller: &Caller) -> Result<(), Reject> {
+        if self.mount.read_only {
+            return Err(Reject::ReadOnly(self.mount.path.clone()));
+        }
+        if caller.user == self.spot.inode.owner {
+            return Ok(());
+        }
+        caller.check(Right::WRITE, &self.spot.inode, &self.spot.path)
+    }
+
+    /// Describes an empty object or a prefix in this directory that cannot have an inode, because another entry has its
+    /// name. The result has the directory's ids.
+    pub fn stand_in(&self, found: &UfsEntry) -> Status {
+        let (mode, node) = match found.directory {
+            true => (DIRECTORY_MODE, Node::Directory(Directory { persisted: true, ..Directory::default() })),
+            false => (FILE_MODE, Node::File(loaded_file(found))),
+        };
+        let directory = Inode::clone(&self.spot.inode);
+        let modified = found.modified.unwrap_or(directory.modified);
+        let mut inode = Inode { mode, node, modified, xattrs: Default::default(), extension: None, ..directory };
+        inode.extend(|extension| extension.headers = Some(Default::default()));
+        Status { spot: self.spot.child(found.name.clone(), inode), ..self.clone() }
+    }
+
+    /// Returns whether this is a result of [`Status::stand_in`].
+    pub fn is_stand_in(&self) -> bool {
+        self.spot.name.is_some() && self.spot.inode.id == self.spot.parent
+    }
+}
+
+impl Inode {
+    /// Drops the attribute with the tags of a persisted file, if its upload has given them to the store.
+    pub(crate) fn drop_uploaded_tags(&mut self) {
+        if self.is_in_store() && self.extension().headers.as_ref().is_some_and(|it| it.contains_key(TAGS_HEADER)) {
+            self.xattrs.remove(TAGS_XATTR);
+        }
+    }
+}

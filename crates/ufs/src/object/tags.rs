@@ -1,0 +1,40 @@
+//! Reads and replaces the tags of an object or directory marker.
+
+use super::request::{Call, Head};
+use super::transport::text;
+use super::{Bucket, xml};
+use crate::error::{Failure, UfsError, Verb};
+use crate::key::Key;
+use crate::tags::Tags;
+use http::Method;
+use quick_xml::escape::escape;
+
+impl Bucket {
+    pub(super) async fn tags(&self, verb: Verb, key: &Key) -> Result<Tags, UfsError> {
+        let tagging: xml::Tagging = self.tagging_call(verb, Method::GET, key)?.document("Tagging").await?;
+        Ok(tagging.tag_set.tags.into_iter().map(|tag| (tag.key, tag.value)).collect())
+    }
+
+    pub(super) async fn set_tags(&self, key: &Key, tags: &Tags) -> Result<(), UfsError> {
+        if tags.is_empty() {
+            return self.tagging_call(Verb::SetAttributes, Method::DELETE, key)?.send().await.map(drop);
+        }
+        let element = |(key, value): (&String, &String)| {
+            format!("<Tag><Key>{}</Key><Value>{}</Value></Tag>", escape(key), escape(value))
+        };
+        let document = format!("<Tagging><TagSet>{}</TagSet></Tagging>", tags.iter().map(element).collect::<String>());
+        self.tagging_call(Verb::SetAttributes, Method::PUT, key)?.xml(document).send().await.map(drop)
+    }
+
+    pub(super) fn has_tags(&self, head: &Head) -> bool {
+        text(&head.headers, &self.dialect.header("tagging-count")).is_some_and(|count| count != "0")
+    }
+
+    fn tagging_call<'a>(&'a self, verb: Verb, method: Method, key: &'a Key) -> Result<Call<'a>, UfsError> {
+        // The request could address the tags of the bucket.
+        if key.is_root() {
+            return Err(self.error(verb, key, Failure::IsDirectory));
+        }
+        Ok(self.call(verb, method, key).query("tagging", ""))
+    }
+}
