@@ -240,3 +240,13 @@ def test_an_append_to_a_gibibyte_log_sends_little(mount, bucket, proxy):
         assert client.get_object(**log, Range="bytes=-105")["Body"].read() == part[-100:] + b"line\n"
     finally:
         bucket.delete("log")
+
+
+@pytest.mark.parametrize("size", [1, 6 * MIB], ids=["sent again", "copied"])
+def test_an_append_keeps_the_tags_of_the_object(cluster, bucket, start_mount, start_process, size):
+    bucket.put("log", b"x" * size, Tagging="expires=soon")
+    writer = start_process(start_mount(cluster))
+    assert writer.system("echo line >>log") == 0
+    assert bucket.get("log") == b"x" * size + b"line\n"
+    found = bucket.client.get_object_tagging(Bucket=bucket.name, Key="log")["TagSet"]
+    assert found == [{"Key": "expires", "Value": "soon"}]

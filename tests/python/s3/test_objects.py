@@ -215,7 +215,7 @@ def test_a_prefix_disappears_with_its_last_key(s3, bucket):
     s3.delete_object(Bucket="data", Key="empty/deep")
     s3.delete_object(Bucket="data", Key="marked/")
     keys, _ = listed(s3)
-    assert keys == ["empty/deep/", "loaded/deep/k", "marked/deep/k", "plain/deep/k"]
+    assert keys == ["empty/deep/", "loaded/deep/k", "marked/deep/", "marked/deep/k", "plain/deep/k"]
     result = s3.delete_objects(Bucket="data", Delete={"Objects": [{"Key": key} for key in [*keys, "none", "../x"]]})
     assert [it["Key"] for it in result["Deleted"]] == [*keys, "none"]
     assert [it["Code"] for it in result["Errors"]] == ["InvalidArgument"]

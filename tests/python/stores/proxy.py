@@ -57,6 +57,8 @@ class Request:
             return "CreateMultipartUpload" if self.method == "POST" else "ListMultipartUploads"
         if "delete" in self.query:
             return "DeleteObjects"
+        if "tagging" in self.query:
+            return self.method.capitalize() + "ObjectTagging"
         if is_copy:
             return "CopyObject"
         if self.method == "GET" and not self.key:

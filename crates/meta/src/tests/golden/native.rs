@@ -84,3 +84,15 @@ fn append_entries_and_records_are_pinned() {
     text += &format!("commit-operation {}\n", commit_operation(ContainerId(5)));
     expect_file!["../../../golden/appends.txt"].assert_eq(&text);
 }
+
+#[test]
+fn object_changes_are_pinned() {
+    let changes = vec![
+        ObjectChange::Deleted { path: path("/a"), generation: Some(ContainerId(5)) },
+        ObjectChange::MarkerDeleted { path: path("/a") },
+        ObjectChange::Unmarked { directory: InodeId(6), is_implicit: true },
+        ObjectChange::Emptied { directory: InodeId(6), is_gone: false },
+    ];
+    let text = line("entry", &entry(Op::Native(NativeOp::ChangeObjects(changes))));
+    expect_file!["../../../golden/objects.txt"].assert_eq(&text);
+}
