@@ -216,8 +216,9 @@ impl<'a> Cursor<'a> {
 
     /// Collects the keys without an inode between the walk's position and `next`.
     fn pass_omitted(&mut self, open: &OpenDirectory, next: Option<&str>) {
-        let Some(passed) = &mut self.omitted else { return };
         let directory = open.level.directory();
+        // The keys of a mount that the walk has entered belong to another store.
+        let Some(passed) = self.omitted.as_mut().filter(|_| directory.spot.key.ends_with(&open.key)) else { return };
         for (position, omitted) in self.fs.checks.omitted(directory.spot.inode.id, &open.position, next) {
             let key = format!("{}{position}", open.key);
             // One level shows a subdirectory as a prefix, whatever is below it.

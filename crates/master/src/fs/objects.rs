@@ -34,6 +34,12 @@ impl FileSystem {
         Ok(if_present(found)?.filter(is_named))
     }
 
+    /// Fails below [`meta::LEVEL_OBJECTS`]. Only a leader that has applied its log knows the level.
+    async fn check_objects(&self) -> Result<(), Error> {
+        self.handle.read(|_| Ok(())).await?;
+        self.shared().check_objects()
+    }
+
     async fn change_objects(&self, operation: Option<OperationId>, changes: Vec<ObjectChange>) -> Result<(), Error> {
         if !changes.is_empty() {
             self.submit(&Principal::system(), operation, Op::Native(NativeOp::ChangeObjects(changes))).await?;

@@ -46,8 +46,8 @@ impl FileSystem {
         directory_mode: Mode,
     ) -> Result<Vec<Result<(), Error>>, Error> {
         self.handle.admit_change()?;
+        self.check_objects().await?;
         let has_run = self.has_run(Some(operation)).await?;
-        self.shared().check_objects()?;
         let caller = self.caller(principal);
         let (bulks, singles) = self.plan_deletes(&caller, keys).await?;
         let (mut outcomes, mut changes) = (vec![Ok(()); keys.len()], Vec::new());

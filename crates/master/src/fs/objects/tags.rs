@@ -59,7 +59,7 @@ impl FileSystem {
         is_append: bool,
     ) -> Result<(), Error> {
         if op.headers.as_ref().is_some_and(|headers| headers.contains_key(TAGS_HEADER)) {
-            return self.shared().check_objects();
+            return self.check_objects().await;
         }
         if !is_append && op.headers.is_some() {
             return Ok(());
@@ -86,9 +86,7 @@ impl FileSystem {
     }
 
     async fn tagged_object(&self, principal: &Principal, key: &ObjectKey) -> Result<Status, Error> {
-        // A master that has just become the leader may not have applied the entry that raised the level.
-        self.handle.read(|_| Ok(())).await?;
-        self.shared().check_objects()?;
+        self.check_objects().await?;
         let missing = || Error::from(Reject::NotFound(key.path.clone()));
         let status = self.object(principal, key, Freshness::Once).await?.ok_or_else(missing)?;
         if key.is_marker {
