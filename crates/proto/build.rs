@@ -32,6 +32,7 @@ const FILES: &[&str] = &[
     "goosefs/savings.proto",
     "goosefs/sessions.proto",
     "goosefs/tasks.proto",
+    "goosefs/transfers.proto",
     "goosefs/trees.proto",
     "goosefs/access_keys.proto",
 ];

@@ -19,6 +19,8 @@ mod placeholder;
 mod record;
 mod relayed;
 mod session;
+mod store_copy;
+mod store_upload;
 
 pub use attributes::{Change, Time, XattrMode};
 pub use draft::{Begin, Commit, Condition, Draft};
@@ -28,6 +30,8 @@ pub use list::{List, Page, Summary};
 pub use lock::{ListedLock, Lock, LockConflict, LockKind, LockOutcome, LockOwner, LockedFile};
 pub use names::Existing;
 pub use session::{Session, SessionId};
+pub use store_copy::CopyDirectives;
+pub use store_upload::{PartWriter, StoredPart};
 
 use crate::{FileSystem, Freshness};
 use proto::admin::{self as wire, DoneResponse, EntryResponse};

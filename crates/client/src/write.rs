@@ -8,11 +8,13 @@ mod checksum;
 mod data;
 mod link;
 mod many;
+mod transfer;
 mod upload;
 mod worker_stream;
 
 pub(crate) use data::DataWriter;
 pub(crate) use link::link_blocks;
+pub(crate) use transfer::Transfer;
 
 use crate::op::mutation_options;
 use crate::transport::Destination;

@@ -81,6 +81,7 @@ impl Services {
             self.active_sync.run(),
             crate::freshness::run(&self.fs),
             crate::ttl::run(&self.fs),
+            crate::store_uploads::run(&self.fs),
             self.savings.run()
         );
     }

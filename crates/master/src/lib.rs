@@ -33,6 +33,7 @@ mod service;
 mod sessions;
 mod shared;
 mod storage;
+mod store_uploads;
 mod ttl;
 mod ufs;
 mod ui;

@@ -21,7 +21,7 @@ const BODY_BYTES_MAX: u64 = 5 << 30;
 pub(crate) const STREAM_BYTES: u64 = 3 << 20;
 const READ_AHEAD: RangePolicy = RangePolicy { tail_bytes_max: 1 << 20, inner_bytes_max: 8 << 20 };
 /// Under stores treat a key with this suffix as a directory.
-const FOLDER_SUFFIX: &str = "_$folder$";
+pub(crate) const FOLDER_SUFFIX: &str = "_$folder$";
 /// Maximum lookups of an object that keeps being replaced before its first byte is read.
 pub(crate) const OPEN_ATTEMPTS: usize = 8;
 
@@ -49,7 +49,7 @@ impl Call {
         Ok(counted.boxed())
     }
 
-    fn declared_length(&self) -> S3Result<u64> {
+    pub fn declared_length(&self) -> S3Result<u64> {
         let is_chunked = self.header("x-amz-content-sha256").is_some_and(|kind| kind.starts_with("STREAMING-"))
             || self.headers.contains_key("x-amz-decoded-content-length");
         if is_chunked && self.trailers.is_none() {
@@ -116,6 +116,10 @@ impl Sink {
         Sink { draft: Box::new(draft), tags }
     }
 
+    pub fn draft(&mut self) -> &mut Draft {
+        &mut self.draft
+    }
+
     /// Writes `content`, verifies it against the request's checksums, and commits.
     pub async fn store(mut self, call: &Call, content: Content, mut digests: Digests) -> S3Result<Entry> {
         self.append(content, |chunk| digests.update(chunk)).await?;
@@ -131,20 +135,21 @@ impl Sink {
     }
 
     pub async fn commit(self, call: &Call, receipt: Receipt) -> S3Result<Entry> {
-        let encoded = (receipt.checksum.is_some() || receipt.upload.is_some()).then(|| to_json(&receipt));
-        let xattrs = [(Receipt::XATTR.to_owned(), encoded), (Tags::XATTR.to_owned(), self.tags.encode())].into();
-        let options = Commit { etag: Some(receipt.etag), xattrs, ..Commit::default() };
+        let options = commit_options(Some(receipt), &self.tags);
         Box::pin(self.draft.commit(options)).await.map_err(|error| write_error(call, error))
     }
+}
 
-    pub async fn abort(self) -> S3Result<()> {
-        Box::pin(self.draft.abort()).await.map_err(to_s3)
-    }
+/// Returns the attributes of a new generation. Without a receipt, its ETag is the under store's.
+pub(crate) fn commit_options(receipt: Option<Receipt>, tags: &Tags) -> Commit {
+    let encoded = receipt.as_ref().filter(|it| it.checksum.is_some() || it.upload.is_some()).map(to_json);
+    let xattrs = [(Receipt::XATTR.to_owned(), encoded), (Tags::XATTR.to_owned(), tags.encode())].into();
+    Commit { etag: receipt.map(|receipt| receipt.etag), xattrs, ..Commit::default() }
 }
 
 /// Asks for a retry if a condition fails that the client did not set: the source of a copy onto itself has changed, or
 /// the target of a cache-only write has reached the store.
-fn write_error(call: &Call, error: FileError) -> S3Error {
+pub(crate) fn write_error(call: &Call, error: FileError) -> S3Error {
     if error.reason() == Reason::ConditionFailed && call.header("if-match").is_none() {
         return s3_error!(SlowDown, "the object changed during the write; retry");
     }

@@ -1,29 +1,36 @@
 //! The stored state of a multipart upload: a private directory below the master's staging directory.
 //!
 //! ```text
-//! s3-<MD5 of the bucket name>-<upload id>/   mode 0700; the master removes it once it is abandoned
+//! s3-<MD5 of the bucket name>-<upload id>/   mode 0700; owns the store's upload; the master removes it once it is abandoned
 //!     manifest/                              its extended attribute holds the key, headers and tags
 //!     part-00001                             a MUST_CACHE file with the part's ETag and checksum
 //! ```
+//!
+//! The parts of a *relayed* upload go to the under store's own multipart upload, and their files are empty.
 //!
 //! The manifest is one level down because anyone can list the staging directory, extended attributes included.
 
 use crate::attributes::{Attributes, Tags, to_json};
 use crate::call::Call;
-use crate::checksum::{Algorithm, Digests, md5_hex};
-use crate::content::{Content, Sink};
+use crate::checksum::{Algorithm, md5_hex};
 use crate::error::{if_present, to_s3};
-use client::files::{Begin, Entry, List, Reason, XattrMode};
-use client::{MakeDirectory, Remove, WriteOptions};
+use crate::full_checksum;
+use crate::part::Part;
+use client::files::{Draft, Entry, Files, List, XattrMode};
+use client::{MakeDirectory, Remove};
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
-use types::{Clock, Entropy, GfsPath, Mode, Name, UnixMs, WriteType};
+use types::{Clock, Entropy, GfsPath, Mode, Name, UnixMs};
 
 pub(crate) const PARTS_MAX: i32 = 10_000;
 const MANIFEST: &str = "manifest";
 const MANIFEST_XATTR: &str = "s3.upload";
+/// Has another name, because a gateway of an earlier release would take the empty files for the parts.
+const RELAYED_MANIFEST_XATTR: &str = "s3.relayed-upload";
 const PART_PREFIX: &str = "part-";
 const ID_CHARS: usize = 32;
 const PARALLEL_LOOKUPS: usize = 16;
@@ -43,12 +50,13 @@ pub(crate) struct Upload {
     pub manifest: Manifest,
     pub owner: String,
     pub initiated: UnixMs,
-    directory: GfsPath,
+    pub is_relayed: bool,
+    pub directory: GfsPath,
 }
 
 impl Upload {
-    /// Creates the directory and manifest of a new upload, and returns its id.
-    pub async fn create(call: &Call, bucket: &str, manifest: &Manifest) -> S3Result<String> {
+    /// Creates the directory and manifest of a new upload, and returns its id. `draft` is a write of its key.
+    pub async fn create(call: &Call, bucket: &str, manifest: &Manifest, draft: &mut Draft) -> S3Result<String> {
         let id = format!("{:016x}{:016x}", rpc::SystemClock.unix().0, rpc::SystemEntropy.next_u64());
         let directory = directory(call, bucket, &id).await?;
         let holder = child(&directory, MANIFEST);
@@ -56,7 +64,21 @@ impl Upload {
             let private = MakeDirectory { mode: Mode::new(0o700), ..MakeDirectory::default() };
             call.files.make_directory(path, private).await.map_err(to_s3)?;
         }
-        call.files.set_xattr(&holder, MANIFEST_XATTR, &to_json(manifest), XattrMode::Any).await.map_err(to_s3)?;
+        // Only a pass over the data yields a SHA of the whole object.
+        let needs_data =
+            !manifest.composite && manifest.algorithm.is_some_and(|it| full_checksum::crc_of(it).is_none());
+        let tagging = manifest.attributes.tags.to_query();
+        let begun = if needs_data { Ok(false) } else { draft.begin_store_upload(&directory, &tagging).await };
+        let name = match begun {
+            Ok(true) => RELAYED_MANIFEST_XATTR,
+            Ok(false) => MANIFEST_XATTR,
+            Err(error) => {
+                // If this fails too, the directory expires.
+                abort(&call.files, &directory).await.ok();
+                return Err(to_s3(error));
+            }
+        };
+        call.files.set_xattr(&holder, name, &to_json(manifest), XattrMode::Any).await.map_err(to_s3)?;
         Ok(id)
     }
 
@@ -90,45 +112,72 @@ impl Upload {
     async fn load(call: &Call, directory: GfsPath) -> S3Result<Option<Upload>> {
         let holder = if_present(call.files.entry(&child(&directory, MANIFEST)).await)?;
         Ok(holder.and_then(|Entry { status, .. }| {
-            let manifest = serde_json::from_slice(status.xattr.get(MANIFEST_XATTR)?).ok()?;
+            let relayed = status.xattr.get(RELAYED_MANIFEST_XATTR);
+            let manifest = serde_json::from_slice(relayed.or(status.xattr.get(MANIFEST_XATTR))?).ok()?;
+            let is_relayed = relayed.is_some();
             let id = directory.file_name().rsplit('-').next()?.to_owned();
-            Some(Upload { id, manifest, owner: status.owner, initiated: status.created, directory })
+            Some(Upload { id, manifest, owner: status.owner, initiated: status.created, is_relayed, directory })
         }))
     }
 
-    /// Stores a part, atomically replacing an earlier one with the same number.
-    pub async fn write_part(&self, call: &Call, number: i32, content: Content) -> S3Result<Entry> {
-        if !(1..=PARTS_MAX).contains(&number) {
-            return Err(s3_error!(InvalidArgument, "the part number must be between 1 and {PARTS_MAX}"));
-        }
-        let digests = Digests::new(call, self.manifest.algorithm)?;
-        // Not recursive: a late part must not revive an aborted upload.
-        let write = WriteOptions { write_type: Some(WriteType::MustCache), recursive: false, ..Default::default() };
-        let path = child(&self.directory, &part_name(number));
-        let draft = Box::pin(call.files.begin(&path, Begin { write, ..Begin::default() })).await;
-        let draft = if_present(draft)?.ok_or_else(no_such_upload)?;
-        Sink::new(draft, Tags::default()).store(call, content, digests).await.map_err(map_missing_upload)
+    pub fn part_path(&self, number: i32) -> GfsPath {
+        child(&self.directory, &part_name(number))
     }
 
     /// Returns the parts with numbers above `after`, in order.
-    pub fn parts<'a>(&self, call: &'a Call, after: i32) -> BoxStream<'a, S3Result<(i32, Entry)>> {
+    pub fn parts<'a>(&self, call: &'a Call, after: i32) -> BoxStream<'a, S3Result<Part>> {
         let after = Some(part_name(after.clamp(0, PARTS_MAX)));
         let options = List { prefix: PART_PREFIX.to_owned(), after, locations: true, ..List::default() };
         let numbered = |entry: Entry| {
             let number = entry.status.path.file_name().strip_prefix(PART_PREFIX).and_then(|text| text.parse().ok());
-            futures::future::ok(number.map(|number| (number, entry)))
+            futures::future::ok(number.map(|number| Part::of(number, entry)))
         };
         call.entries(self.directory.clone(), options).map_err(map_missing_upload).try_filter_map(numbered).boxed()
     }
 
-    /// Removes the upload and frees its parts.
-    pub async fn remove(&self, call: &Call) -> S3Result<()> {
-        let options = Remove { recursive: true, unchecked: true, goosefs_only: false };
-        match call.files.remove(&self.directory, options).await {
-            Err(error) if error.reason() != Reason::NotFound => Err(to_s3(error)),
-            _ => Ok(()),
+    /// Removes the upload and frees its parts, in the cache and in the under store.
+    pub async fn abort(&self, call: &Call) -> S3Result<()> {
+        if self.is_relayed {
+            abort(&call.files, &self.directory).await
+        } else {
+            remove(&call.files, &self.directory).await
         }
     }
+
+    /// Removes a completed upload. Its files stay until `assembly`, if any, has cached the object from them.
+    pub async fn remove_completed(self, call: &Call, assembly: Option<BoxFuture<'static, ()>>) {
+        let Upload { id, directory, .. } = self;
+        let first = if assembly.is_some() { child(&directory, MANIFEST) } else { directory.clone() };
+        let warn = move |error: S3Error| {
+            tracing::warn!(id, error = ?error.message(), "cannot remove the parts of a completed upload; they will expire");
+        };
+        remove(&call.files, &first).await.unwrap_or_else(&warn);
+        let (Some(assembly), files) = (assembly, call.files.clone()) else { return };
+        // The response does not wait for this. If the gateway stops first, the directory expires.
+        tokio::spawn(async move {
+            assembly.await;
+            remove(&files, &directory).await.unwrap_or_else(warn);
+        });
+    }
+}
+
+impl Tags {
+    /// Returns the tags as a URL-encoded query, the form of `x-amz-tagging`.
+    pub fn to_query(&self) -> String {
+        let encode = |text: &String| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
+        self.0.iter().map(|(key, value)| [key, value].map(encode).join("=")).collect::<Vec<_>>().join("&")
+    }
+}
+
+/// Aborts the store's upload, if the directory has one, and only then removes the record of it.
+async fn abort(files: &Files, directory: &GfsPath) -> S3Result<()> {
+    if_present(files.abort_store_upload(directory).await)?;
+    remove(files, directory).await
+}
+
+async fn remove(files: &Files, directory: &GfsPath) -> S3Result<()> {
+    let options = Remove { recursive: true, unchecked: true, goosefs_only: false };
+    if_present(files.remove(directory, options).await).map(drop)
 }
 
 async fn directory(call: &Call, bucket: &str, id: &str) -> S3Result<GfsPath> {
@@ -148,10 +197,10 @@ fn child(directory: &GfsPath, name: &str) -> GfsPath {
 }
 
 /// Reports a missing staging path as a missing upload.
-fn map_missing_upload(error: S3Error) -> S3Error {
+pub(crate) fn map_missing_upload(error: S3Error) -> S3Error {
     if *error.code() == S3ErrorCode::NoSuchKey { no_such_upload() } else { error }
 }
 
-fn no_such_upload() -> S3Error {
+pub(crate) fn no_such_upload() -> S3Error {
     s3_error!(NoSuchUpload, "the upload does not exist; it may have been completed or aborted, or have expired")
 }

@@ -426,6 +426,9 @@ impl UnderStore for Layered {
             .await
             .map_err(mark_unknown_if_no_response)
     }
+    fn as_object_store(&self) -> Option<&crate::ObjectStore> {
+        self.transfers.as_ref()?.as_object_store()
+    }
     async fn abort_upload(&self, key: &Key, id: &str) -> Result<(), UfsError> {
         self.call(Verb::Delete, key, || self.inner.abort_upload(key, id)).await
     }

@@ -37,7 +37,10 @@ pub use key::{Key, KeyError, RESERVED_PREFIX};
 pub use layered::{BUCKET_COUNT, LATENCY_BOUNDS_US, LayerOptions, Layered, Metrics, RequestPolicy, VerbCounts};
 pub use local::LocalStore;
 pub use memory::MemoryStore;
-pub use object::{BucketOptions, CosOptions, Credential, ObjectStore, PART_BYTES_MIN, S3Options};
+pub use object::{
+    BucketOptions, CopyDirectives, CosOptions, Credential, ObjectStore, PART_BYTES_MIN, PartWriter, RelayedUpload,
+    S3Options,
+};
 pub use open::open;
 pub use property::{Property, PropertyUse, classify_property, is_secret, known_properties, property_prefixes};
 pub use read_only::ReadOnly;

@@ -22,6 +22,7 @@ mod network;
 mod options;
 mod part;
 mod read;
+mod relay;
 mod request;
 mod s3;
 mod scan;
@@ -41,6 +42,7 @@ use crate::store::{
 use crate::uri::{Scheme, StoreUri};
 use crate::version::{ObjectVersion, VERSION_BATCH_MAX, VersionPage};
 use async_trait::async_trait;
+pub use copy::CopyDirectives;
 pub use cos::CosOptions;
 use fail::Redactor;
 use http::Method;
@@ -49,6 +51,7 @@ use opendal::options::DeleteOptions;
 use opendal::raw::{OpDelete, Servicer};
 use opendal::{HttpTransporter, Metadata, OperationContext, Operator};
 pub use options::BucketOptions;
+pub use relay::{PartWriter, RelayedUpload};
 use request::Dialect;
 pub use s3::{Credential, S3Options};
 use scan::Depth;
@@ -82,6 +85,7 @@ struct Bucket {
     /// Empty until the kind of a COS bucket has been detected.
     is_accelerated: OnceCell<bool>,
     exclusive_creates: exclusive::ExclusiveCreates,
+    part_etags: parking_lot::Mutex<relay::PartEtags>,
     options: BucketOptions,
     transport: HttpTransporter,
     meter: metered::MeterSlot,
@@ -111,6 +115,7 @@ impl ObjectStore {
             is_aws: s3::host_of(&url).is_some_and(|host| host.trim_end_matches(".cn").ends_with(".amazonaws.com")),
             is_accelerated: OnceCell::new_with(is_accelerated),
             exclusive_creates: exclusive::ExclusiveCreates::default(),
+            part_etags: parking_lot::Mutex::default(),
             url,
             prefix: operator.info().root()[1..].to_owned(),
             dialect: if uri.scheme == Scheme::Cos { Dialect::Cos } else { Dialect::S3 },
@@ -175,6 +180,22 @@ impl Bucket {
             }
             Some(_) | None => Ok(Some(found)),
         }
+    }
+
+    /// Checks the condition of a write with a HEAD request, because some stores ignore conditional headers.
+    async fn check_condition(&self, key: &Key, condition: &Condition) -> Result<(), UfsError> {
+        let expected = match condition {
+            Condition::Any => return Ok(()),
+            Condition::Absent => None,
+            Condition::Is(expected) => Some(expected),
+        };
+        let found = self.head(Verb::Write, key).await?.map(|head| head.version);
+        if found.as_ref().map(|found| found.fingerprint.as_ref()) == expected.map(Some) {
+            return Ok(());
+        }
+        let expected = expected.map_or_else(|| "nothing".to_owned(), Fingerprint::to_string);
+        let found = found.map_or_else(|| "nothing".to_owned(), |found| found.to_string());
+        Err(self.error(Verb::Write, key, Failure::Changed { expected, found }))
     }
 
     fn changed_error(&self, verb: Verb, key: &Key, expected: &Fingerprint, found: Option<&Fingerprint>) -> UfsError {
@@ -379,6 +400,10 @@ impl UnderStore for ObjectStore {
 
     fn with_request_policy(&self, policy: RequestPolicy) -> Option<Arc<dyn UnderStore>> {
         Some(Arc::new(ObjectStore { bucket: self.bucket.clone(), policy }))
+    }
+
+    fn as_object_store(&self) -> Option<&ObjectStore> {
+        Some(self)
     }
 
     fn attach_meter(&self, meter: &Arc<UsageMeter>) -> bool {

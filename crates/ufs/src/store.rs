@@ -381,6 +381,12 @@ pub trait UnderStore: Send + Sync + 'static {
         None
     }
 
+    /// Returns the store as a bucket, which offers multipart uploads and copies to other programs. `None` for other
+    /// kinds of store, and for read-only ones.
+    fn as_object_store(&self) -> Option<&crate::ObjectStore> {
+        None
+    }
+
     /// Makes the store count its network requests in `meter`. `false` means that it does not, and [`crate::Layered`]
     /// counts one request for each operation instead.
     fn attach_meter(&self, _meter: &Arc<types::UsageMeter>) -> bool {

@@ -7,6 +7,7 @@
 //! for [`BlockStore::run_maintenance`]. This file holds the shared state; the submodules implement the operations.
 
 mod access_log;
+mod assembling;
 mod block;
 mod closed;
 mod corrupt;
@@ -85,6 +86,7 @@ pub(crate) struct Inner {
     state: Mutex<State>,
     access_log: AccessLog,
     prefetch_budget: Arc<PrefetchBudget>,
+    assemblies: assembling::Assemblies,
     /// The next serial number, which distinguishes the copies of a block on disk.
     serial: AtomicU64,
     /// Notified when there is maintenance work, or a change to report to the masters.

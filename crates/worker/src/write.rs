@@ -3,7 +3,10 @@
 //! Dropping a stream discards its uncommitted data. Lengths, under-store paths and write types come from the master.
 
 pub(crate) mod append;
+mod assembly;
 pub(crate) mod incomplete;
+mod part;
+pub(crate) mod transfer;
 
 use crate::block_store::{BlockStore, BlockStream, Lease};
 use crate::error::WorkerError;

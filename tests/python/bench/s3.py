@@ -4,6 +4,7 @@ import concurrent.futures
 import dataclasses
 import getpass
 import http.client
+import io
 import os
 import random
 import re
@@ -157,5 +158,31 @@ def uploads(run: Run) -> Iterator[Figure]:
     yield Figure(what, f"{peak:.0f} MiB", "under 512 MiB", peak < 512)
 
 
+def multipart(run: Run) -> Iterator[Figure]:
+    data = BLOCK * run.scaled(384)
+    cluster = run.cluster({"goosefs.worker.tieredstore.level0.dirs.quota": "1536MB"})
+    _, port = run.cleanup.enter_context(proxy_process(cluster, cluster.address))
+
+    def prepare(endpoint: Endpoint, bucket: str) -> Callable[[], float]:
+        client = endpoint.client()
+
+        def measure() -> float:
+            seconds, _ = harness.timed(lambda: client.upload_fileobj(io.BytesIO(data), bucket, "multipart"))
+            assert run.bucket.get("multipart") == data
+            client.delete_object(Bucket=bucket, Key="multipart")
+            return seconds
+
+        return measure
+
+    ours, direct = medians(
+        run,
+        prepare(Endpoint.create_key(cluster.cli, port, getpass.getuser()), "data"),
+        prepare(Endpoint(run.remote.port, ACCESS_KEY, SECRET_KEY), run.bucket.name),
+    )
+    what = f"boto3 upload of {len(data) // MIB} MiB to the remote store"
+    measured = f"{ours:.2f} s, {ours / direct:.2f}× a direct upload's {direct:.2f} s"
+    yield Figure(what, measured, "at most 1.15×", ours <= 1.15 * direct)
+
+
 if __name__ == "__main__":
-    harness.main({"small": small, "large": large, "listing": listing, "uploads": uploads})
+    harness.main({"small": small, "large": large, "listing": listing, "uploads": uploads, "multipart": multipart})

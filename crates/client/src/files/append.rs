@@ -12,10 +12,10 @@ use types::{ErrorKind, GfsPath, InodeId, PersistenceState};
 
 /// The persisted base of an append that the master has recorded.
 pub(super) struct Base {
-    inode: InodeId,
-    status: FileStatus,
+    pub inode: InodeId,
+    pub status: FileStatus,
     /// Whether the under store has copied the base, so that the writer has not cached it again.
-    is_copied: bool,
+    pub is_copied: bool,
 }
 
 impl Files {

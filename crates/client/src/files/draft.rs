@@ -67,7 +67,7 @@ pub(super) enum Content {
 
 /// An uncommitted generation, invisible to readers. Dropping it aborts the write in the background.
 pub struct Draft {
-    files: Files,
+    pub(super) files: Files,
     pub(super) entry: Entry,
     condition: Condition,
     /// The id of the begin. The commit has the next one, by which a master recognises a repeated begin after it.
@@ -76,6 +76,8 @@ pub struct Draft {
     /// Set for an append whose base may have cached blocks to hand over.
     pub(super) base: Option<Box<Base>>,
     fence: Option<SessionId>,
+    /// Whether the feature level permits transfers.
+    allows_transfers: bool,
     /// Sending on this channel stops the renewal of the lease. Dropping it without sending also aborts the draft.
     lease: oneshot::Sender<()>,
 }
@@ -123,7 +125,8 @@ impl Files {
         })?;
         let destination = Destination::Draft(entry.status.file.container());
         let data = DataWriter::new(self.fs.clone(), entry.status.clone(), write_type, destination);
-        Ok(Draft { files: self.clone(), entry, condition, operation, data, base: None, fence: None, lease })
+        let (files, allows_transfers) = (self.clone(), response.allows_transfers);
+        Ok(Draft { files, entry, condition, operation, data, base: None, fence: None, allows_transfers, lease })
     }
 
     fn hold_lease(self, path: GfsPath, file: FileId, mut ended: oneshot::Receiver<()>) -> BoxFuture<'static, ()> {
@@ -192,6 +195,11 @@ impl Draft {
             }
             Err(error) => Err(self.fail(error).await),
         }
+    }
+
+    /// Returns whether a worker may be asked to have the under store provide the content.
+    pub(super) fn may_transfer(&self) -> bool {
+        self.allows_transfers && self.data.uploads()
     }
 
     /// Aborts the draft after `error`, and returns the error.

@@ -7,8 +7,8 @@ mod dispatch;
 mod try_cache;
 
 use super::block::BlockWrite;
-use super::upload;
 use super::worker_stream::WorkerStream;
+use super::{Transfer, upload};
 use crate::transport::Destination;
 use crate::units::{length_of, signed_ms, to_usize};
 use crate::{Error, FileStatus, FileSystem, Result};
@@ -38,6 +38,8 @@ pub(crate) struct DataWriter {
     last_location: Option<FileLocation>,
     /// The stream to the under store. It is opened for the first chunk.
     upload: Option<WorkerStream>,
+    /// Takes the place of the upload if the under store has the content already.
+    transfer: Option<Box<Transfer>>,
     /// Whether data goes only to the under store, because of the write type or because the cache has failed.
     skips_cache: bool,
     /// Whether an ASYNC_THROUGH or TRY_CACHE file is uploaded now, because the cache cannot take it.
@@ -81,6 +83,7 @@ impl DataWriter {
             block: None,
             last_location: None,
             upload: None,
+            transfer: None,
             skips_cache: write_type == WriteType::Through,
             fell_back_to_store: false,
             is_upload_in_doubt: false,
@@ -100,9 +103,17 @@ impl DataWriter {
         Ok(())
     }
 
+    /// Makes the result of `transfer` the whole content, which has `length` bytes and counts as sent. Call it instead of
+    /// any write.
+    pub fn adopt(&mut self, transfer: Transfer, length: u64, crc32c: Option<u32>) {
+        self.transfer = Some(Box::new(transfer));
+        self.sent_bytes = length;
+        self.crc32c = self.crc32c.and(crc32c);
+    }
+
     /// Returns the worker that relays the open upload.
     pub fn uploader(&self) -> Option<WorkerId> {
-        self.upload.as_ref().map(|upload| upload.worker().worker)
+        self.upload.as_ref().map(|upload| upload.worker().worker).or_else(|| Some(self.transfer.as_ref()?.worker()))
     }
 
     /// Returns whether every byte written was also sent to the cache.
@@ -208,6 +219,9 @@ impl DataWriter {
 
     /// Commits the upload, then the last block.
     pub async fn commit_streams(&mut self) -> Result<()> {
+        if let Some(transfer) = self.transfer.take() {
+            Box::pin(transfer.finish(bytes::Bytes::new())).await?;
+        }
         if let Some(mut upload) = self.upload.take() {
             self.is_upload_in_doubt = true;
             upload.finish().await?;

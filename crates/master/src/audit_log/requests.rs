@@ -114,6 +114,8 @@ requests_with_failure! { |it, call|
     native::SealGenerationRequest, DoneResponse => completion(call, it.completion.as_ref());
     native::CommitGenerationRequest, EntryResponse => completion(call, it.completion.as_ref());
     native::RenewGenerationRequest, DoneResponse => call.paths(NO_PATHS).number("fileId", it.file);
+    native::BeginStoreUploadRequest, native::BeginStoreUploadResponse => call.paths([it.directory.as_str()]);
+    native::AbortStoreUploadRequest, DoneResponse => call.paths([it.directory.as_str()]);
     native::AbortGenerationRequest, DoneResponse => call.paths(NO_PATHS).number("fileId", it.file);
     native::SettleGenerationRequest, native::SettleGenerationResponse => call.paths(NO_PATHS).number("fileId", it.file);
 }

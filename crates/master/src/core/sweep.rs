@@ -2,6 +2,7 @@
 
 use super::{Core, Now, Origin};
 use crate::shared::STREAM_LIVE;
+use crate::store_uploads::{is_expired, owns_upload};
 use meta::{Caller, Inode, NativeOp, Op, Remove, SystemDirectory};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,8 +42,7 @@ impl Core {
                 && !(ends_chain && shared.streams.lock().is_live(inode.origin(), now.mono))
         });
         for (name, inode) in self.next_page(SystemDirectory::Staging) {
-            let idle_ms = u64::try_from(now.unix.0.saturating_sub(inode.modified.0)).unwrap_or(0);
-            if Duration::from_millis(idle_ms) > self.shared.config.staging_lifetime {
+            if is_expired(&inode, now.unix, self.shared.config.staging_lifetime) && !owns_upload(&inode) {
                 let path = SystemDirectory::Staging.path().child(&name);
                 self.queue_internal(
                     now,

@@ -10,6 +10,7 @@ use super::responses::{done_response, entry, failure};
 use super::{path, require_principal};
 use crate::error::Error;
 use crate::fs::{FileSystem, persist_delay};
+use crate::store_uploads::LEVEL_TRANSFERS;
 use meta::{BeginGeneration, Completion, Condition, CreateFile, ExpireIncomplete, Headers, NativeOp, Op, Reject};
 use prost::Message;
 use proto::admin::generations_server::Generations;
@@ -44,6 +45,7 @@ impl Generations for FileSystem {
                 failure: None,
                 entry: Some(wire::Entry { inode: self.shared().inode_number(inode), ..entry(self.shared(), &draft) }),
                 write_type: convert::write_type::to_wire(draft.spot.inode.file().map(|file| file.write_type)),
+                allows_transfers: self.shared().feature_level() >= LEVEL_TRANSFERS,
             },
             Err(error) => BeginGenerationResponse { failure: failure(error)?, ..Default::default() },
         }))
@@ -91,6 +93,23 @@ impl Generations for FileSystem {
             Ok(committed) => SettleGenerationResponse { failure: None, committed },
             Err(error) => SettleGenerationResponse { failure: failure(error)?, committed: false },
         }))
+    }
+
+    async fn begin_store_upload(
+        &self,
+        request: Request<wire::BeginStoreUploadRequest>,
+    ) -> RpcResult<wire::BeginStoreUploadResponse> {
+        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let (draft, directory) = (container(request.file)?, path(Some(&request.directory))?);
+        Ok(Response::new(match self.create_store_upload(&principal, draft, &directory, &request.tagging).await {
+            Ok(begun) => wire::BeginStoreUploadResponse { failure: None, begun },
+            Err(error) => wire::BeginStoreUploadResponse { failure: failure(error)?, begun: false },
+        }))
+    }
+
+    async fn abort_store_upload(&self, request: Request<wire::AbortStoreUploadRequest>) -> RpcResult<DoneResponse> {
+        let (principal, directory) = (require_principal(&request)?, path(Some(&request.get_ref().directory))?);
+        done_response(async { self.abort_in_store(&self.store_upload(&principal, &directory).await?).await }.await)
     }
 
     async fn discard_incomplete(

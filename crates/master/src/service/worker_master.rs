@@ -7,6 +7,7 @@ use crate::core::{Event, LoadRequest, RETRY_MS};
 use crate::damage::{damaged_file, intact_copies};
 use crate::driver::Handle;
 use crate::error::Error;
+use crate::fs::FileSystem;
 use crate::jobs::Jobs;
 use crate::ledger::Ledger;
 use crate::sessions::Sessions;
@@ -46,6 +47,7 @@ type RpcResult<T> = Result<Response<T>, Status>;
 
 pub struct WorkerService {
     handle: Handle,
+    fs: FileSystem,
     stores: Arc<Stores>,
     jobs: Arc<Jobs>,
     ledger: Arc<Ledger>,
@@ -58,6 +60,7 @@ impl WorkerService {
     pub fn new(services: &Services, groups: Arc<rpc::Groups>) -> WorkerService {
         WorkerService {
             handle: services.handle.clone(),
+            fs: services.fs.clone(),
             stores: services.stores.clone(),
             jobs: services.jobs.clone(),
             ledger: services.savings.ledger.clone(),
@@ -553,6 +556,11 @@ impl WorkerMaster for WorkerService {
             self.handle.shared.uploads.lock().finish(container);
         }
         Ok(Response::new(CloseStreamResponse { stale }))
+    }
+
+    async fn resolve_upload(&self, request: Request<ResolveUploadRequest>) -> RpcResult<ResolveUploadResponse> {
+        self.require_session(&request)?;
+        Ok(Response::new(self.resolve_store_upload(request.get_ref()).await?))
     }
 
     async fn abort_stream(&self, request: Request<AbortStreamRequest>) -> RpcResult<AbortStreamResponse> {

@@ -1,4 +1,5 @@
-//! CompleteMultipartUpload: streams the chosen parts into one new generation.
+//! CompleteMultipartUpload: makes the chosen parts one new generation. The under store joins the parts of a relayed
+//! upload, and the gateway streams those of any other.
 //!
 //! The parts stay until that generation is committed, so a failed completion can be repeated at any gateway.
 
@@ -6,13 +7,16 @@ use super::paging::url_encode;
 use crate::buckets::Location;
 use crate::call::Call;
 use crate::checksum::{Algorithm, Checksum, Hasher, choose_algorithm, md5_hex, with_checksum};
-use crate::conditions;
-use crate::content::STREAM_BYTES;
+use crate::content::{STREAM_BYTES, Sink};
+use crate::error::to_s3;
 use crate::object::{self, Receipt};
-use crate::upload::{PARTS_MAX, Upload};
+use crate::part::Part;
+use crate::upload::{PARTS_MAX, Upload, map_missing_upload};
+use crate::{conditions, full_checksum};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use client::files::{Entry, Lookup};
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
 use s3s::{S3Error, S3Result, dto, s3_error};
 
 const PART_BYTES_MIN: u64 = 5 << 20;
@@ -59,21 +63,58 @@ async fn complete(call: &Call, target: &Location, id: &str, listed: &[dto::Compl
     let parts = select_parts(call, &upload, listed).await?;
     check_sizes(call, &parts)?;
     let (algorithm, composite) = (choose_algorithm(call, upload.manifest.algorithm)?, upload.manifest.composite);
-    let mut hasher = Hasher::new(algorithm.filter(|_| !composite));
     let condition = conditions::for_write(call, target).await?;
     let mut sink = call.begin(target, upload.manifest.attributes.clone(), condition).await?;
-    for (number, part) in &parts {
-        let content = call.read(part, 0..part.status.length).await?.ok_or_else(|| invalid_part(*number))?;
+    let full_algorithm = algorithm.filter(|_| !composite);
+    let (full, assembly) = if upload.is_relayed {
+        (combine_checksums(full_algorithm, &parts)?, Some(join_in_store(&upload, &parts, &mut sink).await?))
+    } else {
+        (stream_parts(call, &parts, full_algorithm, &mut sink).await?, None)
+    };
+    let checksum = if composite { composite_checksum(algorithm, &parts) } else { full };
+    checksum.iter().try_for_each(|checksum| checksum.verify(call))?;
+    let committed = sink.commit(call, Receipt { etag: multipart_etag(listed), checksum, upload: Some(id.to_owned()) });
+    let entry = committed.await.map_err(|error| if upload.is_relayed { map_store_refusal(error) } else { error })?;
+    upload.remove_completed(call, assembly).await;
+    Ok(entry)
+}
+
+/// Writes the parts to `sink`, and returns their checksum.
+async fn stream_parts(
+    call: &Call,
+    parts: &[Part],
+    algorithm: Option<Algorithm>,
+    sink: &mut Sink,
+) -> S3Result<Option<Checksum>> {
+    let mut hasher = Hasher::new(algorithm);
+    for part in parts {
+        let content = call.read(&part.entry, 0..part.length()).await?.ok_or_else(|| invalid_part(part.number))?;
         sink.append(content, |chunk| hasher.update(chunk)).await?;
     }
-    let checksum = if composite { composite_checksum(algorithm, &parts) } else { hasher.finish() };
-    checksum.iter().try_for_each(|checksum| checksum.verify(call))?;
-    let entry =
-        sink.commit(call, Receipt { etag: multipart_etag(listed), checksum, upload: Some(id.to_owned()) }).await?;
-    if let Err(error) = upload.remove(call).await {
-        tracing::warn!(id, error = ?error.message(), "cannot remove the parts of a completed upload; they will expire");
+    Ok(hasher.finish())
+}
+
+/// Makes the commit of `sink` complete the store's upload. Returns a future that resolves once the object is cached.
+async fn join_in_store(upload: &Upload, parts: &[Part], sink: &mut Sink) -> S3Result<BoxFuture<'static, ()>> {
+    let stored = parts.iter().map(|part| part.stored.clone().ok_or_else(|| invalid_part(part.number)));
+    let stored = stored.collect::<S3Result<Vec<_>>>()?;
+    sink.draft().complete_upload(&upload.directory, &stored).await.map_err(|error| map_missing_upload(to_s3(error)))
+}
+
+fn combine_checksums(algorithm: Option<Algorithm>, parts: &[Part]) -> S3Result<Option<Checksum>> {
+    let Some(algorithm) = algorithm else { return Ok(None) };
+    let checksum = full_checksum::of_parts(algorithm, parts).ok_or_else(|| {
+        s3_error!(InvalidRequest, "a {} checksum must be requested when the upload is created", algorithm.name())
+    })?;
+    Ok(Some(checksum))
+}
+
+/// The store may have lost the upload to a lifecycle rule, or have the other of two concurrent parts with one number.
+fn map_store_refusal(error: S3Error) -> S3Error {
+    match error.message().filter(|message| message.contains("InvalidPart")) {
+        Some(cause) => s3_error!(InvalidPart, "the store has another version of a part; upload it again: {cause}"),
+        None => map_missing_upload(error),
     }
-    Ok(entry)
 }
 
 /// Returns the object if this completion has succeeded before, and the client only missed the response.
@@ -84,13 +125,13 @@ async fn earlier_result(call: &Call, target: &Location, id: &str, listed: &[dto:
 }
 
 /// Finds the stored part for each listed one. Both are in ascending order.
-async fn select_parts(call: &Call, upload: &Upload, listed: &[dto::CompletedPart]) -> S3Result<Vec<(i32, Entry)>> {
+async fn select_parts(call: &Call, upload: &Upload, listed: &[dto::CompletedPart]) -> S3Result<Vec<Part>> {
     let (mut stored, mut selected) = (upload.parts(call, 0), Vec::with_capacity(listed.len()));
     while let Some(wanted) = listed.get(selected.len()) {
         let wanted_number = wanted.part_number.unwrap_or_default();
         match stored.try_next().await? {
-            Some((number, _)) if number < wanted_number => {}
-            Some((number, part)) if number == wanted_number && matches(wanted, &part) => selected.push((number, part)),
+            Some(part) if part.number < wanted_number => {}
+            Some(part) if part.number == wanted_number && matches(wanted, &part.entry) => selected.push(part),
             _ => return Err(invalid_part(wanted_number)),
         }
     }
@@ -107,11 +148,11 @@ fn matches(listed: &dto::CompletedPart, stored: &Entry) -> bool {
         && claimed.into_iter().zip(&actual).all(|(claimed, actual)| claimed.is_none() || claimed == actual)
 }
 
-fn check_sizes(call: &Call, parts: &[(i32, Entry)]) -> S3Result<()> {
-    if let Some((number, _)) = parts.iter().rev().skip(1).find(|(_, part)| part.status.length < PART_BYTES_MIN) {
+fn check_sizes(call: &Call, parts: &[Part]) -> S3Result<()> {
+    if let Some(Part { number, .. }) = parts.iter().rev().skip(1).find(|part| part.length() < PART_BYTES_MIN) {
         return Err(s3_error!(EntityTooSmall, "part {number} is below 5 MiB, which only the last part may be"));
     }
-    let total: u64 = parts.iter().map(|(_, part)| part.status.length).sum();
+    let total: u64 = parts.iter().map(Part::length).sum();
     if call.header("x-amz-mp-object-size").is_some_and(|expected| expected.parse() != Ok(total)) {
         return Err(s3_error!(InvalidRequest, "the parts have {total} bytes, which differs from x-amz-mp-object-size"));
     }
@@ -124,10 +165,10 @@ fn multipart_etag(listed: &[dto::CompletedPart]) -> String {
     format!("{}-{}", md5_hex(&digests.flatten().collect::<Vec<u8>>()), listed.len())
 }
 
-fn composite_checksum(algorithm: Option<Algorithm>, parts: &[(i32, Entry)]) -> Option<Checksum> {
+fn composite_checksum(algorithm: Option<Algorithm>, parts: &[Part]) -> Option<Checksum> {
     let mut hasher = Hasher::new(algorithm);
-    for (_, part) in parts {
-        hasher.update(&BASE64_STANDARD.decode(Receipt::checksum_of(part)?.value).ok()?);
+    for part in parts {
+        hasher.update(&BASE64_STANDARD.decode(Receipt::checksum_of(&part.entry)?.value).ok()?);
     }
     hasher.finish().map(|checksum| Checksum { value: format!("{}-{}", checksum.value, parts.len()), ..checksum })
 }

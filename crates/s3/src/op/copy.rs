@@ -1,78 +1,167 @@
-//! CopyObject and UploadPartCopy. The data passes through the gateway.
+//! CopyObject and UploadPartCopy. An object store copies within itself; other data passes through the gateway.
 
 use super::put;
-use crate::attributes::Attributes;
+use crate::attributes::{Attributes, Tags};
+use crate::buckets::Location;
 use crate::call::Call;
-use crate::checksum::with_checksum;
-use crate::content::{Content, OPEN_ATTEMPTS, keeps_changing};
+use crate::checksum::{Algorithm, with_checksum};
+use crate::content::{FOLDER_SUFFIX, OPEN_ATTEMPTS, commit_options, keeps_changing, write_error};
 use crate::object::{self, Receipt};
+use crate::part::StoreCopy;
 use crate::upload::Upload;
 use crate::{conditions, unsupported};
 use client::Freshness;
-use client::files::{Condition, Entry};
+use client::files::{Begin, Condition, CopyDirectives, Entry, Reason};
 use s3s::{S3Result, dto, s3_error};
 use std::ops::Range;
+use types::{ErrorKind, FileId};
+
+/// The parameters of a CopyObject.
+struct ObjectCopy<'a> {
+    call: &'a Call,
+    target: Location,
+    condition: Condition,
+    new: Attributes,
+    new_headers: bool,
+    new_tags: bool,
+}
 
 pub(super) async fn copy_object(call: &Call, input: dto::CopyObjectInput) -> S3Result<dto::CopyObjectOutput> {
     let new_headers = replaces(call, "x-amz-metadata-directive")?;
     let new_tags = replaces(call, "x-amz-tagging-directive")?;
     let target = call.locate_target(&input.bucket, &input.key).await?;
-    let mut condition = conditions::for_write(call, &target).await?;
-    let (source, content) = open_source(call, &input.copy_source, None).await?;
-    if source.status.path == target.path && !new_headers && !new_tags {
-        return Err(s3_error!(InvalidRequest, "a copy of an object to itself must replace its metadata or tags"));
-    }
-    if source.status.path == target.path && condition == Condition::Any {
-        // A change of metadata must not put cached content over a newer object.
-        condition = Condition::Generation(source.status.file);
-    }
-    let (old, new) = (Attributes::of(&source), Attributes::of_request(call)?);
-    let attributes = Attributes {
-        headers: if new_headers { new.headers } else { old.headers },
-        tags: if new_tags { new.tags } else { old.tags },
-    };
-    let entry = put::store(call, &target, attributes, condition, content).await?;
+    let condition = conditions::for_write(call, &target).await?;
+    let copy = ObjectCopy { call, target, condition, new: Attributes::of_request(call)?, new_headers, new_tags };
+    let entry = copy.run(&input.copy_source).await?;
     let (e_tag, last_modified) = validators(&entry);
     let result = dto::CopyObjectResult { e_tag, last_modified, ..Default::default() };
     let copy_object_result = Some(with_checksum!(Receipt::checksum_of(&entry), result));
     Ok(dto::CopyObjectOutput { copy_object_result, ..Default::default() })
 }
 
+impl ObjectCopy<'_> {
+    async fn run(&self, source: &dto::CopySource) -> S3Result<Entry> {
+        let ObjectCopy { call, target, new, new_headers, new_tags, .. } = self;
+        let (bucket, key) = source_name(source)?;
+        for _ in 0..OPEN_ATTEMPTS {
+            let source = find_source(call, bucket, key, None).await?;
+            let is_in_place = source.status.path == target.path;
+            if is_in_place && !new_headers && !new_tags {
+                return Err(s3_error!(
+                    InvalidRequest,
+                    "a copy of an object to itself must replace its metadata or tags"
+                ));
+            }
+            let condition = match self.condition {
+                // A change of metadata must not put cached content over a newer object.
+                Condition::Any if is_in_place => Condition::Generation(source.status.file),
+                condition => condition,
+            };
+            match Box::pin(self.copy_in_store(&source, condition)).await? {
+                StoreCopy::Done(entry) => return Ok(*entry),
+                StoreCopy::SourceChanged => continue,
+                StoreCopy::Unsupported => {}
+            }
+            let Some(content) = call.read(&source, 0..object::length(&source)).await? else { continue };
+            let (old, new) = (Attributes::of(&source), new.clone());
+            let attributes = Attributes {
+                headers: if *new_headers { new.headers } else { old.headers },
+                tags: if *new_tags { new.tags } else { old.tags },
+            };
+            return put::store(call, target, attributes, condition, content).await;
+        }
+        Err(keeps_changing(key))
+    }
+
+    async fn copy_in_store(&self, source: &Entry, condition: Condition) -> S3Result<StoreCopy> {
+        let ObjectCopy { call, target, new, .. } = self;
+        let algorithm = Algorithm::of_request(call)?;
+        let checksum =
+            Receipt::checksum_of(source).filter(|it| Some(it.algorithm) == algorithm && !it.value.contains('-'));
+        // The ETag of a multipart upload is no MD5, so the copy takes the store's instead.
+        let etag = Some(object::etag(source).into_value()).filter(|etag| !etag.contains('-'));
+        let receipt = etag.map(|etag| Receipt { etag, checksum, upload: None });
+        let needs_data = algorithm.is_some() && receipt.as_ref().is_none_or(|receipt| receipt.checksum.is_none());
+        if needs_data || target.is_marker() || target.key.ends_with(FOLDER_SUFFIX) {
+            return Ok(StoreCopy::Unsupported);
+        }
+        let headers = if self.new_headers { new.headers.clone() } else { Attributes::of(source).headers };
+        let options = Begin { write: call.write_options(), condition, headers: Some(headers) };
+        let tagging = self.new_tags.then(|| new.tags.to_query());
+        let directives = CopyDirectives { replaces_headers: self.new_headers, tagging };
+        let mut commit = commit_options(receipt, &new.tags);
+        if !self.new_tags {
+            commit.xattrs.insert(Tags::XATTR.to_owned(), source.status.xattr.get(Tags::XATTR).cloned());
+        }
+        let copied = match call.files.begin_copy(&target.path, source, options, directives).await {
+            Ok(Some(draft)) => Box::pin(draft.commit(commit)).await,
+            Ok(None) => return Ok(StoreCopy::Unsupported),
+            Err(error) => Err(error),
+        };
+        let error = match copied {
+            Ok(entry) => return Ok(StoreCopy::Done(Box::new(entry))),
+            Err(error) => error,
+        };
+        match error.reason() {
+            Reason::Stale | Reason::NotFound => Ok(StoreCopy::SourceChanged),
+            // The store does not say which condition failed, but the client set none on the target.
+            Reason::AlreadyExists | Reason::ConditionFailed if self.condition == Condition::Any => {
+                Ok(StoreCopy::SourceChanged)
+            }
+            _ if error.kind() == ErrorKind::Unimplemented => Ok(StoreCopy::Unsupported),
+            _ => Err(write_error(call, error)),
+        }
+    }
+}
+
 pub(super) async fn upload_part_copy(
     call: &Call,
     input: dto::UploadPartCopyInput,
 ) -> S3Result<dto::UploadPartCopyOutput> {
-    let upload = Upload::open(call, &input.bucket, &input.key, &input.upload_id).await?;
-    let (_, content) = open_source(call, &input.copy_source, input.copy_source_range.as_deref()).await?;
-    let part = upload.write_part(call, input.part_number, content).await?;
+    let part = copy_part(call, &input).await?;
     let (e_tag, last_modified) = validators(&part);
     let result = dto::CopyPartResult { e_tag, last_modified, ..Default::default() };
     let copy_part_result = Some(with_checksum!(Receipt::checksum_of(&part), result));
     Ok(dto::UploadPartCopyOutput { copy_part_result, ..Default::default() })
 }
 
-/// Opens the store's current version of the source. A client that moves an object deletes the source next, so a copy of
-/// an older, cached version would lose the current one.
-async fn open_source(call: &Call, source: &dto::CopySource, range: Option<&str>) -> S3Result<(Entry, Content)> {
+async fn copy_part(call: &Call, input: &dto::UploadPartCopyInput) -> S3Result<Entry> {
+    let upload = Upload::open(call, &input.bucket, &input.key, &input.upload_id).await?;
+    let ((bucket, key), header) = (source_name(&input.copy_source)?, input.copy_source_range.as_deref());
+    // A client derives its ranges from the length that it was given, so they may not cover another version.
+    let known = if header.is_some() { Some(call.object(bucket, key).await?.status.file) } else { None };
+    for _ in 0..OPEN_ATTEMPTS {
+        let source = find_source(call, bucket, key, known).await?;
+        let range = source_range(header, object::length(&source))?;
+        match Box::pin(upload.copy_part(call, input.part_number, &source, range.clone())).await? {
+            StoreCopy::Done(part) => return Ok(*part),
+            StoreCopy::SourceChanged => continue,
+            StoreCopy::Unsupported => {}
+        }
+        if let Some(content) = call.read(&source, range.clone()).await? {
+            return upload.write_part(call, input.part_number, content, range.end - range.start).await;
+        }
+    }
+    Err(keeps_changing(key))
+}
+
+/// Returns the bucket and the key of a source.
+fn source_name(source: &dto::CopySource) -> S3Result<(&str, &str)> {
     let dto::CopySource::Bucket { bucket, key, version_id } = source else {
         return Err(unsupported::refusal("an ARN as the source of a copy"));
     };
     unsupported::check_version(version_id.as_deref())?;
-    // A client derives its ranges from the length that it was given, so they may not cover another version.
-    let known = if range.is_some() { Some(call.object(bucket, key).await?.status) } else { None };
-    for _ in 0..OPEN_ATTEMPTS {
-        let entry = call.object_with(bucket, key, Some(Freshness::CURRENT)).await?;
-        if known.as_ref().is_some_and(|known| known.file != entry.status.file) {
-            return Err(s3_error!(PreconditionFailed, "the source {key:?} was replaced; start the copy again"));
-        }
-        if !conditions::is_modified(call, conditions::COPY_SOURCE, &entry)? {
-            return Err(conditions::failed());
-        }
-        if let Some(content) = call.read(&entry, source_range(range, object::length(&entry))?).await? {
-            return Ok((entry, content));
-        }
+    Ok((bucket, key))
+}
+
+/// Finds the store's current version of the source, which must be `known` if that is set. A client that moves an object
+/// deletes the source next, so a copy of an older, cached version would lose the current one.
+async fn find_source(call: &Call, bucket: &str, key: &str, known: Option<FileId>) -> S3Result<Entry> {
+    let entry = call.object_with(bucket, key, Some(Freshness::CURRENT)).await?;
+    if known.is_some_and(|known| known != entry.status.file) {
+        return Err(s3_error!(PreconditionFailed, "the source {key:?} was replaced; start the copy again"));
     }
-    Err(keeps_changing(key))
+    if conditions::is_modified(call, conditions::COPY_SOURCE, &entry)? { Ok(entry) } else { Err(conditions::failed()) }
 }
 
 fn source_range(header: Option<&str>, length: u64) -> S3Result<Range<u64>> {

@@ -5,8 +5,9 @@ use crate::attributes::Attributes;
 use crate::call::Call;
 use crate::checksum::{Algorithm, with_checksum};
 use crate::object::{self, Receipt};
+use crate::part::Part;
 use crate::upload::{Manifest, Upload};
-use client::files::{Condition, Entry};
+use client::files::Condition;
 use futures::{StreamExt, TryStreamExt};
 use s3s::{S3Result, dto, s3_error};
 use std::collections::BTreeMap;
@@ -21,12 +22,13 @@ pub(super) async fn create_multipart_upload(
         (None | Some("COMPOSITE"), Some(_)) => true,
         _ => return Err(s3_error!(InvalidRequest, "a checksum type is COMPOSITE or FULL_OBJECT, with an algorithm")),
     };
-    // A user who cannot write the key must not fill the cache with parts.
+    // A user who cannot write the key must not fill the cache or the store with parts. The draft is then dropped.
     let target = call.locate_target(&input.bucket, &input.key).await?;
-    call.begin(&target, attributes.clone(), Condition::Any).await?.abort().await?;
+    let mut sink = call.begin(&target, attributes.clone(), Condition::Any).await?;
     let manifest = Manifest { key: target.key, attributes, algorithm, composite };
+    let upload_id = Upload::create(call, &input.bucket, &manifest, sink.draft()).await?;
     Ok(dto::CreateMultipartUploadOutput {
-        upload_id: Some(Upload::create(call, &input.bucket, &manifest).await?),
+        upload_id: Some(upload_id),
         bucket: Some(input.bucket),
         key: Some(input.key),
         checksum_algorithm: input.checksum_algorithm,
@@ -37,7 +39,8 @@ pub(super) async fn create_multipart_upload(
 
 pub(super) async fn upload_part(call: &Call, input: dto::UploadPartInput) -> S3Result<dto::UploadPartOutput> {
     let upload = Upload::open(call, &input.bucket, &input.key, &input.upload_id).await?;
-    let part = upload.write_part(call, input.part_number, call.receive(input.body).await?).await?;
+    let content = call.receive(input.body).await?;
+    let part = upload.write_part(call, input.part_number, content, call.declared_length()?).await?;
     let output = dto::UploadPartOutput { e_tag: Some(object::etag(&part)), ..Default::default() };
     Ok(with_checksum!(Receipt::checksum_of(&part), output))
 }
@@ -46,7 +49,7 @@ pub(super) async fn abort_multipart_upload(
     call: &Call,
     input: dto::AbortMultipartUploadInput,
 ) -> S3Result<dto::AbortMultipartUploadOutput> {
-    Upload::open(call, &input.bucket, &input.key, &input.upload_id).await?.remove(call).await?;
+    Upload::open(call, &input.bucket, &input.key, &input.upload_id).await?.abort(call).await?;
     Ok(dto::AbortMultipartUploadOutput::default())
 }
 
@@ -136,11 +139,12 @@ fn describe(upload: &Upload) -> dto::MultipartUpload {
     }
 }
 
-fn describe_part((number, entry): (i32, Entry)) -> dto::Part {
+fn describe_part(part: Part) -> dto::Part {
+    let (length, Part { number, entry, .. }) = (part.length(), part);
     let part = dto::Part {
         part_number: Some(number),
         e_tag: Some(object::etag(&entry)),
-        size: entry.status.length.try_into().ok(),
+        size: length.try_into().ok(),
         last_modified: Some(object::timestamp(entry.status.modified)),
         ..Default::default()
     };

@@ -2,6 +2,10 @@
 //!
 //! Object ACLs are not copied, because reading one costs a further request. The copy gets the mount's canned ACL.
 
+mod new_object;
+
+pub use new_object::CopyDirectives;
+
 use super::multipart::{Multipart, PART_BYTES_MAX, Receipt, Target, part_bytes};
 use super::request::{Call, Dialect, Head};
 use super::s3::host_of;
@@ -13,7 +17,7 @@ use crate::key::Key;
 use crate::layered::RequestCost;
 use crate::store::{COPIED_PREFIX_BYTES_MIN, Condition};
 use crate::version::ObjectVersion;
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderMap, Method};
 use opendal::raw::percent_encode_path;
 use std::ops::Range;
 use std::sync::Arc;
@@ -56,6 +60,20 @@ pub(super) async fn copy(
 
 pub(super) async fn head(store: &ObjectStore, key: &Key) -> Result<Option<Head>, UfsError> {
     store.policy.run(Verb::Copy, key, RequestCost::Metadata, || store.bucket.head(Verb::Copy, key)).await
+}
+
+/// Looks up the source of a copy. Fails with `Changed` if it is missing or another version.
+pub(super) async fn head_of_version(store: &ObjectStore, source: &ObjectVersion) -> Result<Head, UfsError> {
+    let key = Key::unchecked(&source.key);
+    match head(store, &key).await? {
+        Some(head) if head.version.fingerprint == source.fingerprint && head.version.length == source.length => {
+            Ok(head)
+        }
+        other => {
+            let found = other.map_or_else(|| "nothing".to_owned(), |head| head.version.to_string());
+            Err(store.bucket.error(Verb::Copy, &key, Failure::Changed { expected: source.to_string(), found }))
+        }
+    }
 }
 
 struct CopyJob<'a> {
@@ -165,18 +183,31 @@ impl CopyJob<'_> {
 
     /// Returns the headers and tags that a single-request copy keeps by itself, but a multipart copy does not.
     async fn content_headers(&self) -> Result<HeaderMap, UfsError> {
-        let ObjectStore { bucket, policy } = self.store;
-        let mut headers = self.vendor_headers(&["meta-"]);
-        headers.extend(self.source_headers(|name| CONTENT_HEADERS.contains(&name)));
-        if text(&self.source.headers, &bucket.dialect.header("tagging-count")).is_some_and(|count| count != "0") {
-            let call = bucket.call(Verb::Copy, Method::GET, self.from).query("tagging", "");
-            let tagging: xml::Tagging =
-                policy.run(Verb::Copy, self.from, RequestCost::Metadata, || call.document("Tagging")).await?;
-            let pair = |tag: &xml::Tag| [&tag.key, &tag.value].map(|text| percent_encode_path(text)).join("=");
-            let tags = tagging.tag_set.tags.iter().map(pair).collect::<Vec<_>>().join("&");
-            headers.insert(bucket.dialect.header("tagging"), HeaderValue::try_from(tags).expect("percent-encoded"));
+        let mut headers = self.metadata_headers();
+        if self.reports_tags() {
+            headers.extend(self.tagging_header().await?);
         }
         Ok(headers)
+    }
+
+    fn metadata_headers(&self) -> HeaderMap {
+        let mut headers = self.vendor_headers(&["meta-"]);
+        headers.extend(self.source_headers(|name| CONTENT_HEADERS.contains(&name)));
+        headers
+    }
+
+    fn reports_tags(&self) -> bool {
+        text(&self.source.headers, &self.store.bucket.dialect.header("tagging-count")).is_some_and(|count| count != "0")
+    }
+
+    /// Reads the source's tags, and returns the header that sets them.
+    async fn tagging_header(&self) -> Result<HeaderMap, UfsError> {
+        let ObjectStore { bucket, policy } = self.store;
+        let call = bucket.call(Verb::Copy, Method::GET, self.from).query("tagging", "");
+        let tagging: xml::Tagging =
+            policy.run(Verb::Copy, self.from, RequestCost::Metadata, || call.document("Tagging")).await?;
+        let pair = |tag: &xml::Tag| [&tag.key, &tag.value].map(|text| percent_encode_path(text)).join("=");
+        self.store.tagging_header(self.to, &tagging.tag_set.tags.iter().map(pair).collect::<Vec<_>>().join("&"))
     }
 
     /// Returns the source's vendor headers whose names continue with one of `stems`.

@@ -96,6 +96,23 @@ impl Multipart {
         task.await.map_err(|error| store.bucket.error(verb, key, interrupted(&error)))?
     }
 
+    /// Continues an upload that has these parts and belongs to another program. It is never aborted.
+    pub fn borrowed(target: Arc<Target>, receipts: Vec<Receipt>) -> Multipart {
+        let part_count = super::part::to_u64(receipts.len());
+        Multipart { target, in_flight: JoinSet::new(), receipts, part_count, is_open: false }
+    }
+
+    /// Returns whether this value must still complete or abort the upload.
+    pub fn is_owned(&self) -> bool {
+        self.is_open
+    }
+
+    /// Leaves the upload open, and returns its id.
+    pub fn into_id(mut self) -> String {
+        self.is_open = false;
+        self.target.id.clone()
+    }
+
     pub fn part_count(&self) -> u64 {
         self.part_count
     }
@@ -168,7 +185,9 @@ impl Multipart {
     /// Aborts the upload. After an error, retries continue in the background.
     pub async fn abort(mut self) -> Result<(), UfsError> {
         self.in_flight.shutdown().await;
-        self.target.abort().await?;
+        if self.is_open {
+            self.target.abort().await?;
+        }
         self.is_open = false;
         Ok(())
     }
@@ -193,6 +212,10 @@ impl Drop for Multipart {
 }
 
 impl Target {
+    pub fn existing(store: &ObjectStore, key: &Key, id: &str) -> Target {
+        Target { store: store.clone(), key: key.clone(), verb: Verb::Write, id: id.to_owned(), log: None }
+    }
+
     pub fn part_call(&self, number: u64) -> Call<'_> {
         let bucket = &self.store.bucket;
         let call = bucket.call(self.verb, Method::PUT, &self.key).headers(&bucket.options.customer_key);
@@ -212,7 +235,7 @@ impl Target {
         }
     }
 
-    fn error(&self, failure: Failure) -> UfsError {
+    pub fn error(&self, failure: Failure) -> UfsError {
         self.store.bucket.error(self.verb, &self.key, failure)
     }
 }

@@ -6,8 +6,10 @@
 use super::fail::with_causes;
 use super::options::Proxy;
 use super::part::Part;
+use super::relay::LiveBody;
 use super::s3::host_of;
-use futures::stream;
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
 use http::{Request, Response};
 use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport, HttpTransporter, Result};
 use opendal_http_transport_reqwest::ReqwestTransport;
@@ -51,9 +53,13 @@ pub(super) fn client(url: &str, proxy: Option<&Proxy>) -> std::result::Result<Ht
 struct Network(reqwest::Client);
 
 impl Network {
-    /// Streams a spilled part. OpenDAL's transport sends only bodies that are in memory.
-    async fn upload(&self, request: Request<Buffer>, part: Part) -> reqwest::Result<Response<HttpBody>> {
-        let request = request.map(|_| reqwest::Body::wrap_stream(part.into_stream()));
+    /// Streams a part that is spilled or still arriving. OpenDAL's transport sends only bodies that are in memory.
+    async fn upload(
+        &self,
+        request: Request<Buffer>,
+        part: BoxStream<'static, std::io::Result<Bytes>>,
+    ) -> reqwest::Result<Response<HttpBody>> {
+        let request = request.map(|_| reqwest::Body::wrap_stream(part));
         let received = self.0.execute(request.try_into()?).await?;
         let (status, headers) = (received.status(), received.headers().clone());
         let body = Buffer::from(received.bytes().await?);
@@ -66,7 +72,8 @@ impl Network {
 impl HttpTransport for Network {
     async fn fetch(&self, mut request: Request<Buffer>) -> Result<Response<HttpBody>> {
         let host = request.uri().authority().map(ToString::to_string).unwrap_or_default();
-        let response = match request.extensions_mut().remove::<Part>() {
+        let spilled = request.extensions_mut().remove().map(Part::into_stream);
+        let response = match spilled.or_else(|| request.extensions_mut().remove().map(LiveBody::into_stream)) {
             None => ReqwestTransport::new(self.0.clone()).fetch(request).await,
             Some(part) => self.upload(request, part).await.map_err(|error| {
                 Error::new(ErrorKind::Unexpected, "send a part").set_temporary().set_source(error.without_url())

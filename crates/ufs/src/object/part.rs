@@ -135,8 +135,11 @@ impl Part {
     pub async fn attach_with_md5<'a>(&self, call: Call<'a>) -> Call<'a> {
         let md5 = md5_of_stream(self.clone().into_stream()).await.and_then(|hex| u128::from_str_radix(&hex, 16).ok());
         // If the spill file is unreadable, the request fails too.
-        let digest = base64_encode(&md5.unwrap_or_default().to_be_bytes());
-        self.attach_body(call).header(HeaderName::from_static("content-md5"), digest)
+        self.attach_with_known_md5(call, md5.unwrap_or_default().to_be_bytes())
+    }
+
+    pub fn attach_with_known_md5<'a>(&self, call: Call<'a>, md5: [u8; 16]) -> Call<'a> {
+        self.attach_body(call).header(HeaderName::from_static("content-md5"), base64_encode(&md5))
     }
 
     /// A spilled part travels as a request extension, which the transport streams.

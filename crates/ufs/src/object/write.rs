@@ -36,7 +36,7 @@ pub(super) struct ObjectWriter {
     /// Length and CRC-64/XZ of the parts taken from `buffer`.
     length: u64,
     crc64: u64,
-    /// The upload starts with copied parts. `length` includes them, but the object's checksums are unknown.
+    /// The upload starts with parts that this writer did not send. `length` includes them, but the object's checksums are unknown.
     has_prefix: bool,
     /// Cleared while a call runs, so that a failed or cancelled call cannot lead to an object with a gap.
     is_usable: bool,
@@ -47,8 +47,24 @@ impl ObjectWriter {
         let invalid = |message| store.bucket.error(Verb::Write, key, Failure::BadRequest { words: message });
         let mut headers = headers::to_request(&options.headers, store.bucket.dialect).map_err(invalid)?;
         headers.extend(store.bucket.options.new_object_headers());
+        Ok(ObjectWriter::with_headers(store, key, options, headers))
+    }
+
+    /// Returns a writer that only completes `upload`, whose parts have `length` bytes in all.
+    pub fn completing(
+        store: &ObjectStore,
+        key: &Key,
+        options: WriteOptions,
+        upload: Multipart,
+        length: u64,
+    ) -> ObjectWriter {
+        let empty = ObjectWriter::with_headers(store, key, options, HeaderMap::new());
+        ObjectWriter { upload: Some(upload), length, has_prefix: true, ..empty }
+    }
+
+    fn with_headers(store: &ObjectStore, key: &Key, options: WriteOptions, headers: HeaderMap) -> ObjectWriter {
         let (store, key, buffer) = (store.clone(), key.clone(), PartBuffer::new(options.buffers.clone()));
-        Ok(ObjectWriter {
+        ObjectWriter {
             store,
             key,
             options,
@@ -59,7 +75,7 @@ impl ObjectWriter {
             crc64: 0,
             has_prefix: false,
             is_usable: true,
-        })
+        }
     }
 
     fn begin_call(&mut self) -> Result<(), UfsError> {
@@ -180,24 +196,17 @@ impl ObjectWriter {
                 self.upload.take().expect("a part was started").completed().await;
                 self.verify(Some(tag)).await
             }
+            // Another process may have completed the upload, and failed before it could report that.
+            Err(error) if error.is_not_found() && !upload.is_owned() => {
+                let unknown = error.clone().with_unknown_outcome();
+                self.recover(unknown, checksum::multipart_tag(upload.receipts())).await.map_err(|_| error)
+            }
             Err(error) => self.recover(error, checksum::multipart_tag(upload.receipts())).await,
         }
     }
 
-    /// Checks the condition with a HEAD request, because some stores ignore conditional headers.
     async fn check_condition(&self) -> Result<(), UfsError> {
-        let expected = match &self.options.condition {
-            Condition::Any => return Ok(()),
-            Condition::Absent => None,
-            Condition::Is(expected) => Some(expected),
-        };
-        let found = self.store.bucket.head(Verb::Write, &self.key).await?.map(|head| head.version);
-        if found.as_ref().map(|found| found.fingerprint.as_ref()) == expected.map(Some) {
-            return Ok(());
-        }
-        let expected = expected.map_or_else(|| "nothing".to_owned(), Fingerprint::to_string);
-        let found = found.map_or_else(|| "nothing".to_owned(), |found| found.to_string());
-        Err(self.error(Failure::Changed { expected, found }))
+        self.store.bucket.check_condition(&self.key, &self.options.condition).await
     }
 
     /// Turns an unknown outcome into success if the object's CRC-64 or ETag proves that it has this writer's content.

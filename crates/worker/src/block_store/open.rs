@@ -155,6 +155,7 @@ impl BlockStore {
                 directories.iter().map(|dir| dir.quota_bytes).sum(),
                 Arc::clone(&metrics),
             )),
+            assemblies: Mutex::default(),
             serial: AtomicU64::new(serial_max + 1),
             wake: Arc::new(Notify::new()),
             reconfigure_lock: Mutex::new(()),

@@ -25,6 +25,14 @@ impl MasterLink {
         Ok(call.await?.answers.into_iter().map(|resolved| resolved.answer).collect())
     }
 
+    pub async fn resolve_upload(
+        &self,
+        message: &wire::ResolveUploadRequest,
+    ) -> Result<wire::ResolveUploadResponse, WorkerError> {
+        let verb = "resolve a multipart upload at the master";
+        self.call(verb, message, |mut client, request| async move { client.resolve_upload(request).await }).await
+    }
+
     /// Returns the other workers that have an intact copy of a block, and whether the block is still needed.
     pub async fn find_copies(&self, block: BlockId) -> Result<wire::FindCopiesResponse, WorkerError> {
         let verb = "get block locations from the master";

@@ -10,7 +10,9 @@ use crate::error::WorkerError;
 use crate::metrics::Metrics;
 use crate::recent::Recent;
 use parking_lot::Mutex;
-use proto::internal::{Access, AssertedGroups, ResolveRequest, ResolveResponse};
+use proto::internal::{
+    Access, AssertedGroups, ResolveRequest, ResolveResponse, ResolveUploadRequest, ResolveUploadResponse,
+};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::hash::{BuildHasher, RandomState};
@@ -245,6 +247,13 @@ impl Resolver {
         self.resolve_for_writer(&request).await
     }
 
+    /// Resolves the multipart upload of the caller's staging directory. Waits up to [`WRITE_TIMEOUT`] for a master.
+    pub async fn for_upload(&self, caller: &Principal, directory: &str) -> Result<ResolveUploadResponse, WorkerError> {
+        let (directory, user) = (directory.to_owned(), user_of(caller)?.to_owned());
+        let request = ResolveUploadRequest { directory, user, groups: groups_of(caller) };
+        wait_for_master(WRITE_TIMEOUT, || self.link.resolve_upload(&request)).await
+    }
+
     async fn resolve_for_writer(&self, request: &ResolveRequest) -> Result<Arc<ResolvedFile>, WorkerError> {
         wait_for_master(WRITE_TIMEOUT, || async {
             self.metrics.resolves.inc();
@@ -330,9 +339,9 @@ fn store_write_request(caller: &Principal, mount: MountId, key: &str) -> Result<
 }
 
 /// Repeats `request` until a master responds, even with an error, or until `timeout` has passed.
-async fn wait_for_master<F>(timeout: Duration, request: impl Fn() -> F) -> Result<Arc<ResolvedFile>, WorkerError>
+async fn wait_for_master<T, F>(timeout: Duration, request: impl Fn() -> F) -> Result<T, WorkerError>
 where
-    F: Future<Output = Result<Arc<ResolvedFile>, WorkerError>>,
+    F: Future<Output = Result<T, WorkerError>>,
 {
     let deadline = Instant::now() + timeout;
     loop {

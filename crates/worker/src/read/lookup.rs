@@ -14,7 +14,14 @@ impl BlockRead {
     /// Returns the cached block if it has `piece`. Otherwise handles the miss and returns `None`.
     pub(super) async fn look_up(&mut self, piece: u32) -> Result<Option<Arc<Lease>>, WorkerError> {
         if self.lease.is_none() && !self.disk.is_bypassed() {
-            let lease = self.reads.store.lease(self.spec.block).await?;
+            let store = &self.reads.store;
+            let mut lease = store.lease(self.spec.block).await?;
+            if !lease.as_ref().is_some_and(|lease| lease.is_whole())
+                && let Some(assembly) = store.assembly_of(self.spec.block).map(Box::pin)
+            {
+                assembly.await;
+                lease = store.lease(self.spec.block).await?;
+            }
             self.lease = lease.filter(|lease| self.matches_version(lease)).map(Arc::new);
             if self.lease.is_none() && matches!(self.source, Source::Cache) && self.follow_appends()? {
                 return Ok(None);

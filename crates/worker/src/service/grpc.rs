@@ -9,6 +9,7 @@ mod fuzz;
 pub(crate) mod read_block;
 mod replies;
 mod service;
+mod transfer;
 pub(crate) mod write_block;
 
 pub use admin::Admin;

@@ -77,7 +77,7 @@ impl DataWriter {
 
     /// Opens the upload if the file needs one and has none yet.
     pub(super) async fn open_upload(&mut self) -> Result<()> {
-        if self.upload.is_none() && self.uploads() {
+        if self.upload.is_none() && self.transfer.is_none() && self.uploads() {
             self.upload = Some(upload::open(&self.fs, &self.status, &self.destination, self.write_type).await?);
         }
         Ok(())

@@ -18,6 +18,10 @@ pub fn by_id(table: &mut Table, inode: InodeId, draft: FileId) {
     entry_denied(table, CommitGenerationRequest { operation: None, completion });
     denied(table, AbortGenerationRequest { file });
     table.unary(PermissionDenied, SettleGenerationRequest { file }, |response| outcome(response.failure));
+    let directory = "/lake/private".to_owned();
+    let begin = BeginStoreUploadRequest { file, directory: directory.clone(), tagging: String::new() };
+    table.unary(PermissionDenied, begin, |response| outcome(response.failure));
+    denied(table, AbortStoreUploadRequest { directory });
     table.denied(DiscardIncompleteRequest { file });
     table.unary(Code::Ok, StagingDirectoryRequest {}, |response| outcome(response.failure));
 }

@@ -67,6 +67,10 @@ pub fn rows(private: &Files, public: &Files, store: &NewNamespace, ports: &Ports
         let (file, ufs_path) = (files.draft.file(), proto::convert::draft::to_wire(files.draft.file().container()));
         let link = admin::LinkBlocksRequest { file: file.to_wire(), is_cached: false };
         table.grpc(PermissionDenied, WORKER_ADMIN, "LinkBlocks", link);
+        let kind = Some(admin::open_transfer::Kind::Copy(admin::CopyObject::default()));
+        let open = admin::OpenTransfer { file: file.to_wire(), upload: String::new(), kind };
+        let step = Some(admin::transfer_request::Step::Open(open));
+        table.grpc(PermissionDenied, WORKER_ADMIN, "Transfer", admin::TransferRequest { step });
         block_writes(&mut table, &FileStatus { file, ufs_path, ..files.incomplete.clone() });
     }
     table.0
@@ -154,7 +158,7 @@ fn freshness(table: &mut Table) {
 fn cluster_key_only(table: &mut Table) {
     table.empty(Unauthenticated, WORKER_MASTER, "Prove Register Heartbeat FindCopies Resolve ResolveMany Mount");
     table.empty(Unauthenticated, WORKER_MASTER, "CloseStream AbortStream GrantPersist EndPersist ReportChanged");
-    table.empty(Unauthenticated, WORKER_MASTER, "PollTasks ReportTasks SealCopy");
+    table.empty(Unauthenticated, WORKER_MASTER, "PollTasks ReportTasks SealCopy ResolveUpload");
     table.empty(Unauthenticated, PEERS, "Deliver Fetch");
     table.unary(Unauthenticated, internal::PeerProveRequest::default(), |_| Ok(()));
     table.unary(Unauthenticated, internal::PeerNote::default(), |_| Ok(()));

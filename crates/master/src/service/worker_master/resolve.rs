@@ -7,7 +7,10 @@ use meta::{
     AnnounceStream, Family, File, Inode, Intent, IntentKind, Op, Record, Reject, ResolvedInode, Status as FileStatus,
 };
 use proto::convert;
-use proto::internal::{Access, AppendBase, ResolveRequest, ResolveResponse, UploadOptions, UploadedObject};
+use proto::internal::{
+    Access, AppendBase, AssertedGroups, ResolveRequest, ResolveResponse, ResolveUploadRequest, ResolveUploadResponse,
+    UploadOptions, UploadedObject,
+};
 use std::time::Duration;
 use types::{Attempt, ContainerId, MountId, PersistenceState, Principal, Proof, ReadPolicy, Right};
 
@@ -96,18 +99,36 @@ impl WorkerService {
         Ok(())
     }
 
+    /// Returns the user on whose behalf a worker asks.
+    async fn principal_of(&self, user: &str, asserted: Option<&AssertedGroups>) -> Principal {
+        let mapped = self.groups.lookup(user).await;
+        let groups = match asserted {
+            Some(asserted) => rpc::effective_groups(&asserted.names, &mapped, &self.handle.shared.config.supergroup),
+            None => mapped.to_vec(),
+        };
+        Principal { user: user.to_owned(), groups, proof: Proof::Claimed }
+    }
+
+    /// Returns the multipart upload of a staging directory, if the requesting user owns that.
+    pub(super) async fn resolve_store_upload(
+        &self,
+        request: &ResolveUploadRequest,
+    ) -> Result<ResolveUploadResponse, Error> {
+        let principal = self.principal_of(&request.user, request.groups.as_ref()).await;
+        let upload = self.fs.store_upload(&principal, &crate::service::path(Some(&request.directory))?).await?;
+        let mount = self.mount_of(MountId(upload.mount)).await?;
+        if mount.read_only {
+            return Err(Reject::ReadOnly(mount.path.clone()).into());
+        }
+        let cacheable = upload.is_cached && mount.allows_caching(&upload.path);
+        Ok(ResolveUploadResponse { mount: upload.mount, key: upload.key, id: upload.id, cacheable })
+    }
+
     async fn check_access(&self, request: &ResolveRequest, status: &FileStatus) -> Result<(), Error> {
         if request.user.is_empty() {
             return Ok(());
         }
-        let shared = &self.handle.shared;
-        let mapped = self.groups.lookup(&request.user).await;
-        let groups = match &request.groups {
-            Some(asserted) => rpc::effective_groups(&asserted.names, &mapped, &shared.config.supergroup),
-            None => mapped.to_vec(),
-        };
-        let principal = Principal { user: request.user.clone(), groups, proof: Proof::Claimed };
-        let caller = shared.authority.caller(&principal);
+        let caller = self.fs.caller(&self.principal_of(&request.user, request.groups.as_ref()).await);
         let resolved = &status.spot;
         // The writer of an incomplete file may write it regardless of its mode, as with an open descriptor.
         if request.access() == Access::Write || resolved.inode.extension().draft.is_some() {

@@ -10,11 +10,12 @@ use proto::admin::worker_admin_server::WorkerAdmin;
 use proto::admin::{
     CacheEstimate, CacheReportRequest, CacheReportResponse, DirectoryUse, HeldBlock, HeldBlocksRequest,
     HeldBlocksResponse, LinkBlocksRequest, LinkBlocksResponse, ReloadSettingsRequest, ReloadSettingsResponse,
-    StorageDirectory,
+    StorageDirectory, TransferRequest, TransferResponse,
 };
 use std::sync::Arc;
 use std::time::Duration;
-use tonic::{Request, Response, Status};
+use tonic::codegen::BoxStream;
+use tonic::{Request, Response, Status, Streaming};
 use types::{BlockId, FileId, Principal};
 
 /// How long `LinkBlocks` waits for the masters to learn the locations of the linked blocks.
@@ -54,6 +55,14 @@ impl WorkerAdmin for Admin {
             futures::future::join(reported, async { self.service.writes.store.wake().notify_one() }).await;
         }
         Ok(Response::new(LinkBlocksResponse {}))
+    }
+
+    async fn transfer(
+        &self,
+        request: Request<Streaming<TransferRequest>>,
+    ) -> Result<Response<BoxStream<TransferResponse>>, Status> {
+        let caller = Principal::clone(rpc::caller(request.extensions())?);
+        Ok(Response::new(Box::pin(super::transfer::serve(&self.service, caller, request.into_inner()))))
     }
 
     async fn cache_report(&self, _: Request<CacheReportRequest>) -> Result<Response<CacheReportResponse>, Status> {

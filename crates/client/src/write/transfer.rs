@@ -1,0 +1,172 @@
+//! A stream of `WorkerAdmin.Transfer`, by which a worker has an object store take a part, complete an upload or copy.
+//!
+//! The store may need minutes for a step, so steps have no timeout. A worker that hangs is detected by probes.
+
+use super::checksum;
+use crate::cluster::link::{self, Service};
+use crate::{Error, FileSystem, Result, WorkerStatus};
+use bytes::Bytes;
+use proto::admin::transfer_request::Step;
+use proto::admin::worker_admin_client::WorkerAdminClient;
+use proto::admin::{FinishTransfer, OpenTransfer, TransferData, TransferRequest, TransferResponse};
+use rpc::Connection;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming};
+use types::{BlockId, ErrorKind, WorkerId};
+
+/// Requests that may await their response. All transfers to a worker share one connection, whose flow-control window
+/// a stream must not fill while its store is slow.
+const UNANSWERED_MAX: usize = 4;
+/// The workers that are tried if others are unavailable or run an earlier release.
+const WORKERS_MAX: usize = 16;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// An open transfer. Dropping it before [`Transfer::finish`] changes no object.
+pub(crate) struct Transfer {
+    fs: FileSystem,
+    subject: String,
+    worker: WorkerStatus,
+    connection: Arc<Connection>,
+    requests: mpsc::Sender<TransferRequest>,
+    responses: Streaming<TransferResponse>,
+    unanswered: usize,
+    /// Dropped when the worker has ended the stream.
+    ended: Option<oneshot::Sender<()>>,
+}
+
+impl Transfer {
+    /// Opens a transfer at the first worker that accepts it, in the order in which the ring places `affinity`.
+    ///
+    /// Errors: `Unimplemented` if the store cannot do the work, or if no worker supports transfers.
+    pub async fn open(fs: &FileSystem, subject: &str, affinity: BlockId, open: OpenTransfer) -> Result<Transfer> {
+        let workers = &fs.shared.workers;
+        let live = workers.live(&fs.shared.master, "write", subject).await?;
+        let mut candidates = live.targets(affinity, WORKERS_MAX, |_| true);
+        candidates.sort_by_key(|worker| workers.is_avoided(worker.worker));
+        let mut failure: Option<Error> = None;
+        for worker in &candidates {
+            let status = match Transfer::open_at(fs, subject, worker, &open).await {
+                Ok(transfer) => return Ok(transfer),
+                Err(status) => status,
+            };
+            let error = Error::refused_by(worker, "write", subject, &status);
+            match error.kind() {
+                ErrorKind::Unavailable if !error.is_stale() => failure = Some(error),
+                ErrorKind::Unimplemented => failure = failure.or(Some(error)),
+                _ => return Err(error),
+            }
+        }
+        Err(failure.unwrap_or_else(|| Error::NoWorker { verb: "write", subject: subject.to_owned() }))
+    }
+
+    async fn open_at(
+        fs: &FileSystem,
+        subject: &str,
+        worker: &WorkerStatus,
+        open: &OpenTransfer,
+    ) -> std::result::Result<Transfer, Status> {
+        let workers = &fs.shared.workers;
+        // The pooled connection may date from before a restart of the worker.
+        let mut may_reconnect = true;
+        loop {
+            let connection = workers.grpc_connection(worker).await?;
+            let opened = workers.unless_hung(worker, PROBE_TIMEOUT, Box::pin(start(connection.service(), open))).await;
+            match opened {
+                Ok((requests, responses)) => {
+                    let (fs, subject, worker) = (fs.clone(), subject.to_owned(), worker.clone());
+                    return Ok(Transfer {
+                        fs,
+                        subject,
+                        worker,
+                        connection,
+                        requests,
+                        responses,
+                        unanswered: 0,
+                        ended: None,
+                    });
+                }
+                Err(status) => {
+                    let was_avoided = workers.is_avoided(worker.worker);
+                    workers.record_failure(worker, Some(&connection), &status);
+                    let is_broken =
+                        link::requires_reconnect(link::kind_of(&status)) && !rpc::is_server_response(&status);
+                    let is_last = was_avoided && workers.has_several();
+                    if !is_broken || is_last || !std::mem::take(&mut may_reconnect) {
+                        return Err(status);
+                    }
+                }
+            }
+        }
+    }
+
+    pub fn worker(&self) -> WorkerId {
+        self.worker.worker
+    }
+
+    /// Returns a channel that closes when the worker has ended the stream, or when this is dropped unfinished.
+    pub fn watch_end(&mut self) -> oneshot::Receiver<()> {
+        let (ended, receiver) = oneshot::channel();
+        self.ended = Some(ended);
+        receiver
+    }
+
+    /// Sends the next chunk of a part, and waits while the worker is behind. Returns `crc32c` extended by the chunk.
+    pub async fn send(&mut self, data: Bytes, crc32c: u32) -> Result<u32> {
+        let crcs = checksum::of_pieces(&data);
+        let crc32c = checksum::append(crc32c, &crcs, data.len());
+        self.request(Step::Data(TransferData { data, crcs }), UNANSWERED_MAX - 1).await?;
+        Ok(crc32c)
+    }
+
+    /// Completes the transfer, and returns the store's ETag if it is a part.
+    pub async fn finish(mut self, md5: Bytes) -> Result<String> {
+        let response = self.request(Step::Finish(FinishTransfer { md5 }), 0).await?;
+        if let Some(ended) = self.ended.take() {
+            tokio::spawn(async move {
+                self.next_response().await.ok();
+                drop(ended);
+            });
+        }
+        Ok(response.etag)
+    }
+
+    /// Sends a request, and waits until at most `unanswered` lack a response. Returns the last response that it read.
+    async fn request(&mut self, step: Step, unanswered: usize) -> Result<TransferResponse> {
+        // The channel has space for all unanswered requests. If the stream has ended, the responses have the cause.
+        let is_sent = self.requests.send(TransferRequest { step: Some(step) }).await.is_ok();
+        self.unanswered += 1;
+        let mut response = TransferResponse::default();
+        while self.unanswered > if is_sent { unanswered } else { 0 } {
+            response = self.next_response().await.map_err(|status| {
+                self.fs.shared.workers.record_failure(&self.worker, Some(&self.connection), &status);
+                Error::refused_by(&self.worker, "write", self.subject.as_str(), &status)
+            })?;
+            self.unanswered -= 1;
+        }
+        Ok(response)
+    }
+
+    async fn next_response(&mut self) -> std::result::Result<TransferResponse, Status> {
+        self.fs.shared.workers.unless_hung(&self.worker, PROBE_TIMEOUT, Box::pin(next(&mut self.responses))).await
+    }
+}
+
+/// Sends the `open` step and waits for its response.
+async fn start(
+    service: Service,
+    open: &OpenTransfer,
+) -> std::result::Result<(mpsc::Sender<TransferRequest>, Streaming<TransferResponse>), Status> {
+    let (requests, queued) = mpsc::channel(UNANSWERED_MAX);
+    requests.try_send(TransferRequest { step: Some(Step::Open(open.clone())) }).expect("the channel is empty");
+    let mut responses = WorkerAdminClient::new(service).transfer(ReceiverStream::new(queued)).await?.into_inner();
+    next(&mut responses).await?;
+    Ok((requests, responses))
+}
+
+async fn next(responses: &mut Streaming<TransferResponse>) -> std::result::Result<TransferResponse, Status> {
+    let ended = || rpc::transport_error(ErrorKind::Unavailable, "the worker ended the transfer early");
+    responses.message().await?.ok_or_else(ended)
+}

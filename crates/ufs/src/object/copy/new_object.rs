@@ -1,0 +1,132 @@
+//! Copies as S3's CopyObject makes them. Unlike the target of a rename, the copy is a new object: it gets the mount's
+//! encryption and storage class, and may get other headers and tags.
+
+use super::{COPY_PART_FACTOR, CopyJob, copy_part, head, head_of_version, with_source};
+use crate::error::{Failure, UfsError, Verb};
+use crate::key::Key;
+use crate::layered::RequestCost;
+use crate::object::multipart::{Multipart, PART_BYTES_MAX, part_bytes};
+use crate::object::request::Dialect;
+use crate::object::write::ObjectWriter;
+use crate::object::{ObjectStore, bare_tag, info, xml};
+use crate::store::{Condition, ObjectInfo, WriteOptions, Writer};
+use crate::version::ObjectVersion;
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method};
+use types::Fingerprint;
+
+/// The attributes of its source that a copy replaces.
+#[derive(Clone, Debug, Default)]
+pub struct CopyDirectives {
+    /// Whether the copy gets [`WriteOptions::headers`]. A copy onto its source always does, because stores require it.
+    pub replaces_headers: bool,
+    /// The new tags as a URL-encoded query, which may be empty. `None` keeps the source's.
+    pub tagging: Option<String>,
+}
+
+impl ObjectStore {
+    /// Prepares a copy of exactly the version `source`, and returns a writer whose [`Writer::finish`] publishes it.
+    /// The parts of a large object are copied by this call.
+    ///
+    /// Errors: `Changed` if that version is gone, from this call or from the writer.
+    pub async fn copy_object(
+        &self,
+        source: &ObjectVersion,
+        to: &Key,
+        mut directives: CopyDirectives,
+        options: WriteOptions,
+    ) -> Result<Box<dyn Writer>, UfsError> {
+        self.bucket.check_file_key(Verb::Copy, to)?;
+        let from = Key::unchecked(&source.key);
+        directives.replaces_headers |= from == *to;
+        let mut headers = self.bucket.options.new_object_headers();
+        if directives.replaces_headers {
+            headers.extend(self.content_request_headers(to, &options.headers)?);
+        }
+        headers.extend(self.tagging_header(to, directives.tagging.as_deref().unwrap_or_default())?);
+
+        let found = head_of_version(self, source).await?;
+        // For a copy onto its source, the condition on the source is also the one on the target.
+        let is_implied =
+            from == *to && source.fingerprint.clone().map(Condition::Is).as_ref() == Some(&options.condition);
+        let condition = if is_implied { Condition::Any } else { options.condition.clone() };
+        let initial_bytes = (self.bucket.options.part_bytes() * COPY_PART_FACTOR).min(PART_BYTES_MAX);
+        // More stores enforce a condition on the completion of an upload than on a copy.
+        if source.length == 0 || (source.length <= initial_bytes && condition == Condition::Any) {
+            headers.extend(directive_headers(&directives, self.bucket.dialect));
+            let (store, source, to) = (self.clone(), source.clone(), to.clone());
+            return Ok(Box::new(SingleCopy { store, source, to, headers, condition }));
+        }
+
+        let job = CopyJob { store: self, from: &from, source: found, to, condition: &condition };
+        if !directives.replaces_headers {
+            headers.extend(job.metadata_headers());
+        }
+        if directives.tagging.is_none() {
+            match job.tagging_header().await {
+                Err(error) if matches!(error.failure(), Failure::Unsupported { .. }) => {}
+                Err(error) if matches!(error.failure(), Failure::Refused { .. }) && !job.reports_tags() => {}
+                tags => headers.extend(tags?),
+            }
+        }
+        let mut upload = Multipart::begin(self, Verb::Copy, to, headers, options.log.clone()).await?;
+        let size = part_bytes(initial_bytes, Some(source.length), 0);
+        for index in 0..source.length.div_ceil(size) {
+            let range = index * size..source.length.min((index + 1) * size);
+            upload.add_part(|target, number| copy_part(target, number, source.clone(), range)).await?;
+        }
+        upload.drain_to(0).await?;
+        // A store that ignores the condition on each part could have mixed two versions of the source.
+        head_of_version(self, source).await?;
+        Ok(Box::new(ObjectWriter::completing(self, to, options, upload, source.length)))
+    }
+}
+
+fn directive_headers(directives: &CopyDirectives, dialect: Dialect) -> HeaderMap {
+    let replace = HeaderValue::from_static(if dialect == Dialect::Cos { "Replaced" } else { "REPLACE" });
+    [("metadata-directive", directives.replaces_headers), ("tagging-directive", directives.tagging.is_some())]
+        .into_iter()
+        .filter(|(_, replaces)| *replaces)
+        .map(|(name, _)| (dialect.header(name), replace.clone()))
+        .collect()
+}
+
+/// A copy that takes one request.
+struct SingleCopy {
+    store: ObjectStore,
+    source: ObjectVersion,
+    to: Key,
+    headers: HeaderMap,
+    condition: Condition,
+}
+
+#[async_trait]
+impl Writer for SingleCopy {
+    async fn write(&mut self, _: Bytes) -> Result<(), UfsError> {
+        let words = "a copy takes no further data".to_owned();
+        Err(self.store.bucket.error(Verb::Copy, &self.to, Failure::BadRequest { words }))
+    }
+
+    async fn finish(&mut self) -> Result<ObjectInfo, UfsError> {
+        let SingleCopy { store, source, to, headers, condition } = &*self;
+        let call = with_source(store.bucket.call(Verb::Copy, Method::PUT, to).headers(headers), source);
+        let send = || async {
+            store.bucket.check_condition(to, condition).await?;
+            call.parse::<xml::Stored>("CopyObjectResult", &call.send_if(condition).await?)
+        };
+        let stored = store.policy.publish(Verb::Copy, to, RequestCost::Bytes(source.length), send).await?;
+        let fingerprint = Some(Fingerprint::Etag(bare_tag(&stored.e_tag)));
+        let mut copy = ObjectVersion { key: to.to_string(), fingerprint, version_id: None, ..source.clone() };
+        if copy.fingerprint != source.fingerprint {
+            // A store that ignores the condition on the source may have copied a version of another length.
+            let found = head(store, to).await.map_err(UfsError::with_unknown_outcome)?.map(|head| head.version);
+            copy = found.filter(|found| found.fingerprint == copy.fingerprint).unwrap_or(copy);
+        }
+        Ok(info(to.clone(), &copy))
+    }
+
+    async fn abort(&mut self) -> Result<(), UfsError> {
+        Ok(())
+    }
+}

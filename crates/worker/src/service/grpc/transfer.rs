@@ -1,0 +1,89 @@
+//! Serves one stream of `WorkerAdmin.Transfer`, whose protocol `transfers.proto` describes.
+
+use super::service::Service;
+use super::status_of;
+use crate::error::WorkerError;
+use crate::write::transfer::Transfer;
+use bytes::Bytes;
+use proto::admin::transfer_request::Step;
+use proto::admin::{TransferRequest, TransferResponse};
+use rpc::wire::PIECE_BYTES;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming};
+use types::{ErrorKind, Principal};
+
+/// More than the requests that a client sends ahead.
+const QUEUED_RESPONSES: usize = 16;
+
+type Responses = mpsc::Sender<Result<TransferResponse, Status>>;
+
+/// Starts to serve `requests`. Until the `finish` step, the work ends when the client drops the responses.
+pub(super) fn serve(
+    service: &Service,
+    caller: Principal,
+    requests: Streaming<TransferRequest>,
+) -> ReceiverStream<Result<TransferResponse, Status>> {
+    let (responses, stream) = mpsc::channel(QUEUED_RESPONSES);
+    let (writes, tasks) = (Arc::clone(&service.writes), service.tasks.clone());
+    tokio::spawn(async move {
+        let received = tokio::select! {
+            received = receive(&writes, &caller, requests, &responses) => received,
+            () = responses.closed() => return,
+        };
+        match received {
+            Ok((transfer, md5)) => drop(tasks.spawn(finish(transfer, md5, responses))),
+            Err(error) => fail(&responses, &error).await,
+        }
+    });
+    ReceiverStream::new(stream)
+}
+
+/// Handles the requests before `finish`, and returns the MD5 in that one.
+async fn receive(
+    writes: &Arc<crate::write::Writes>,
+    caller: &Principal,
+    mut requests: Streaming<TransferRequest>,
+    responses: &Responses,
+) -> Result<(Transfer, Bytes), WorkerError> {
+    let out_of_order = || WorkerError::Invalid("a transfer must start with its only `open` step".into());
+    let Step::Open(open) = next_step(&mut requests).await? else { return Err(out_of_order()) };
+    let mut transfer = Transfer::open(writes, caller, open).await?;
+    loop {
+        responses.send(Ok(TransferResponse::default())).await.ok();
+        match next_step(&mut requests).await? {
+            Step::Open(_) => return Err(out_of_order()),
+            Step::Data(chunk) if chunk.data.chunks(PIECE_BYTES).map(rpc::crc32c).eq(chunk.crcs.iter().copied()) => {
+                transfer.append(chunk.data).await?;
+            }
+            Step::Data(_) => {
+                let words = "the data was corrupted in transit; send it again".to_owned();
+                return Err(WorkerError::Master { verb: "receive a part", kind: ErrorKind::Corrupt, words });
+            }
+            Step::Finish(finish) => return Ok((transfer, finish.md5)),
+        }
+    }
+}
+
+async fn next_step(requests: &mut Streaming<TransferRequest>) -> Result<Step, WorkerError> {
+    let step = requests.message().await.ok().flatten().and_then(|request| request.step);
+    step.ok_or_else(|| WorkerError::Cancelled { what: "of a transfer".into() })
+}
+
+async fn finish(transfer: Transfer, md5: Bytes, responses: Responses) {
+    match transfer.finish(&md5).await {
+        Ok(finished) => {
+            responses.send(Ok(TransferResponse { etag: finished.etag })).await.ok();
+            if let Some(assembly) = finished.assembly {
+                assembly.await;
+            }
+        }
+        Err(error) => fail(&responses, &error).await,
+    }
+}
+
+async fn fail(responses: &Responses, error: &WorkerError) {
+    tracing::debug!(error = %error.sentence(), "transfer rejected or interrupted");
+    responses.send(Err(status_of(error))).await.ok();
+}
