@@ -263,6 +263,11 @@ impl Workers {
         }
     }
 
+    /// Makes the next call replace a broken gRPC connection, without avoiding its worker.
+    pub(crate) fn discard_connection(&self, connection: &Arc<Connection>) {
+        self.grpc_pool.observe(connection, ErrorKind::Unavailable);
+    }
+
     /// Returns whether the last worker list had more than one live worker.
     pub(crate) fn has_several(&self) -> bool {
         self.state.lock().live.as_ref().is_some_and(|(live, _)| live.members.len() > 1)

@@ -48,26 +48,28 @@ impl Transfer {
         candidates.sort_by_key(|worker| workers.is_avoided(worker.worker));
         let mut failure: Option<Error> = None;
         for worker in &candidates {
-            let status = match Transfer::open_at(fs, subject, worker, &open).await {
-                Ok(transfer) => return Ok(transfer),
-                Err(status) => status,
-            };
-            let error = Error::refused_by(worker, "write", subject, &status);
-            match error.kind() {
-                ErrorKind::Unavailable if !error.is_stale() => failure = Some(error),
-                ErrorKind::Unimplemented => failure = failure.or(Some(error)),
-                _ => return Err(error),
+            let refused = |status| Error::refused_by(worker, "write", subject, &status);
+            match Transfer::open_at(fs, subject, worker, &open).await.map_err(refused) {
+                Ok(Some(transfer)) => return Ok(transfer),
+                Ok(None) => {
+                    let status =
+                        rpc::status(ErrorKind::Unimplemented, "it runs a release without transfers; upgrade it");
+                    failure.get_or_insert_with(|| refused(status));
+                }
+                Err(error) if error.kind() == ErrorKind::Unavailable && !error.is_stale() => failure = Some(error),
+                Err(error) => return Err(error),
             }
         }
         Err(failure.unwrap_or_else(|| Error::NoWorker { verb: "write", subject: subject.to_owned() }))
     }
 
+    /// Returns `None` if the worker runs an earlier release.
     async fn open_at(
         fs: &FileSystem,
         subject: &str,
         worker: &WorkerStatus,
         open: &OpenTransfer,
-    ) -> std::result::Result<Transfer, Status> {
+    ) -> std::result::Result<Option<Transfer>, Status> {
         let workers = &fs.shared.workers;
         // The pooled connection may date from before a restart of the worker.
         let mut may_reconnect = true;
@@ -75,9 +77,9 @@ impl Transfer {
             let connection = workers.grpc_connection(worker).await?;
             let opened = workers.unless_hung(worker, PROBE_TIMEOUT, Box::pin(start(connection.service(), open))).await;
             match opened {
-                Ok((requests, responses)) => {
+                Ok(streams) => {
                     let (fs, subject, worker) = (fs.clone(), subject.to_owned(), worker.clone());
-                    return Ok(Transfer {
+                    return Ok(streams.map(|(requests, responses)| Transfer {
                         fs,
                         subject,
                         worker,
@@ -86,17 +88,14 @@ impl Transfer {
                         responses,
                         unanswered: 0,
                         ended: None,
-                    });
+                    }));
+                }
+                Err(status) if is_broken(&status) && std::mem::take(&mut may_reconnect) => {
+                    workers.discard_connection(&connection);
                 }
                 Err(status) => {
-                    let was_avoided = workers.is_avoided(worker.worker);
                     workers.record_failure(worker, Some(&connection), &status);
-                    let is_broken =
-                        link::requires_reconnect(link::kind_of(&status)) && !rpc::is_server_response(&status);
-                    let is_last = was_avoided && workers.has_several();
-                    if !is_broken || is_last || !std::mem::take(&mut may_reconnect) {
-                        return Err(status);
-                    }
+                    return Err(status);
                 }
             }
         }
@@ -154,16 +153,23 @@ impl Transfer {
     }
 }
 
-/// Sends the `open` step and waits for its response.
+fn is_broken(status: &Status) -> bool {
+    link::requires_reconnect(link::kind_of(status)) && !rpc::is_server_response(status)
+}
+
+/// Sends the `open` step and waits for its response. Returns `None` if the worker lacks the call.
 async fn start(
     service: Service,
     open: &OpenTransfer,
-) -> std::result::Result<(mpsc::Sender<TransferRequest>, Streaming<TransferResponse>), Status> {
+) -> std::result::Result<Option<(mpsc::Sender<TransferRequest>, Streaming<TransferResponse>)>, Status> {
     let (requests, queued) = mpsc::channel(UNANSWERED_MAX);
     requests.try_send(TransferRequest { step: Some(Step::Open(open.clone())) }).expect("the channel is empty");
-    let mut responses = WorkerAdminClient::new(service).transfer(ReceiverStream::new(queued)).await?.into_inner();
+    let mut responses = match WorkerAdminClient::new(service).transfer(ReceiverStream::new(queued)).await {
+        Err(status) if link::kind_of(&status) == ErrorKind::Unimplemented => return Ok(None),
+        response => response?.into_inner(),
+    };
     next(&mut responses).await?;
-    Ok((requests, responses))
+    Ok(Some((requests, responses)))
 }
 
 async fn next(responses: &mut Streaming<TransferResponse>) -> std::result::Result<TransferResponse, Status> {

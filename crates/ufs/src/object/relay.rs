@@ -77,7 +77,7 @@ impl RelayedUpload {
     /// Errors: `Changed` if that version is gone, and `NotFound` if the upload is.
     pub async fn copy_part(&self, number: u32, source: &ObjectVersion, range: Range<u64>) -> Result<String, UfsError> {
         let copied = copy::copy_part(Arc::clone(&self.0), number.into(), source.clone(), range).await;
-        if copied.as_ref().is_ok() || copied.as_ref().is_err_and(UfsError::is_not_found) {
+        if copied.is_ok() || copied.as_ref().is_err_and(UfsError::is_not_found) {
             // Some stores ignore the condition on the source, and status 404 does not say what is missing.
             copy::head_of_version(&self.0.store, source).await?;
         }
