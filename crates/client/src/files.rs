@@ -20,6 +20,8 @@ mod placeholder;
 mod record;
 mod relayed;
 mod session;
+mod store_copy;
+mod store_upload;
 
 pub use attributes::{Change, Time, XattrMode};
 pub use draft::{Begin, Commit, Condition, Draft};
@@ -30,6 +32,8 @@ pub use lock::{ListedLock, Lock, LockConflict, LockKind, LockOutcome, LockOwner,
 pub use names::Existing;
 pub use objects::ObjectKey;
 pub use session::{Session, SessionId};
+pub use store_copy::CopyDirectives;
+pub use store_upload::{PartWriter, StoredPart};
 
 use crate::{FileSystem, Freshness};
 use proto::admin::{self as wire, DoneResponse, EntryResponse};
