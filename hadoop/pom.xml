@@ -227,7 +227,7 @@
       </dependencies>
     </profile>
     <profile>
-      <!-- The same for Spark 4, without Iceberg's AWS SDK, which conflicts with that of S3A. -->
+      <!-- The same for Spark 4, without Iceberg's AWS SDK, because S3A brings another version of the same classes. -->
       <id>spark4-tables</id>
       <dependencies>
         <dependency>

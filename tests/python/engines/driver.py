@@ -55,7 +55,9 @@ class Driver:
         assert self.process.stdout
         port, token = (self.process.stdout.readline().decode().strip() for _ in range(2))
         assert port.isdigit(), f"the JVM did not start: {port}\n{self.log()}"
-        self.gateway = JavaGateway(gateway_parameters=GatewayParameters(port=int(port), auth_token=token, read_timeout=600))
+        self.gateway = JavaGateway(
+            gateway_parameters=GatewayParameters(port=int(port), auth_token=token, read_timeout=600)
+        )
         self.java = self.gateway.jvm
 
     def log(self) -> str:

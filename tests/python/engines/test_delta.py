@@ -11,7 +11,9 @@ pytestmark = pytest.mark.full
 
 def test_a_table_is_changed_on_one_route_and_read_on_both(start_spark, root, other_root, bucket, cached):
     table, other = f"delta.`{root}/t`", f"delta.`{other_root}/t`"
-    with start_spark(documented("Delta Lake") | {"spark.databricks.delta.retentionDurationCheck.enabled": "false"}) as spark:
+    with start_spark(
+        documented("Delta Lake") | {"spark.databricks.delta.retentionDurationCheck.enabled": "false"}
+    ) as spark:
         properties = "TBLPROPERTIES (delta.checkpointInterval = 2)"
         spark.sql(f"CREATE TABLE {table} USING delta PARTITIONED BY (day) {properties} AS {select(ROWS)}")
         assert spark.sql(f"SELECT * FROM {other}") == ROWS
@@ -27,9 +29,10 @@ def test_a_table_is_changed_on_one_route_and_read_on_both(start_spark, root, oth
         assert spark.sql(f"SELECT * FROM {other}") == expected
 
 
-def test_a_commit_on_gfs_does_not_replace_one_made_directly_in_the_bucket(start_spark, bucket, cached):
-    # s3n:// stands for a job without GooseFS.
-    table, outside = "delta.`gfs:///lake/t`", f"delta.`s3n://{bucket.name}/t`"
+@pytest.mark.parametrize("freshness", ["default", "1h"])
+def test_a_commit_does_not_replace_one_made_without_goosefs(start_spark, freshness, servers, root, bucket, cached):
+    servers.cli("ns", "setPolicy", "--freshness", freshness, "lake")
+    table, outside = f"delta.`{root}/t`", f"delta.`s3n://{bucket.name}/t`"
     with start_spark(documented("Delta Lake") | {"spark.hadoop.fs.s3n.impl": BARE["fs.s3a.impl"]}) as spark:
         spark.sql(f"CREATE TABLE {table} USING delta AS {select(ROWS)}")
         assert spark.sql(f"SELECT * FROM {table}") == ROWS

@@ -36,12 +36,12 @@ def test_hadoop_file_io(start_spark, catalog, root, bucket, cached):
         assert cached(spark, QUERY) == ROWS
         change(spark, bucket)
         assert cached(spark, QUERY) == CHANGED
-        drop(spark, bucket)
+        spark.sql("DROP TABLE ice.db.t PURGE")
+        assert bucket.contents() == {}
 
 
-def test_s3_file_io_through_the_gateway(version, start_spark, catalog, gateway, bucket, direct, behind, cached):
-    if version != "spark3":
-        pytest.skip("Iceberg's AWS SDK conflicts with that of Hadoop 3.4.1")
+@pytest.mark.parametrize("version", ["spark3"], indirect=True)
+def test_s3_file_io_through_the_gateway(start_spark, catalog, gateway, bucket, direct, behind, cached):
     tables = catalog(f"s3://{bucket.name}")
 
     # The table predates the cache. The JAR's settings do not affect S3FileIO.
@@ -82,8 +82,3 @@ def change(spark, bucket):
     assert spark.sql(f"{QUERY} VERSION AS OF {first}") == ROWS
     spark.sql("CALL ice.system.expire_snapshots(table => 'db.t', older_than => TIMESTAMP '2999-01-01')")
     assert stored_ids(bucket, "warehouse/db/t/data/") == [number for number, _ in CHANGED]
-
-
-def drop(spark, bucket):
-    spark.sql("DROP TABLE ice.db.t PURGE")
-    assert bucket.contents() == {}
