@@ -1,6 +1,7 @@
 """Delta Lake tables. Their logs hold relative paths, so both routes can use one table."""
 
 import pytest
+from py4j.protocol import Py4JJavaError
 
 from engines.manual import documented
 from engines.rows import MORE, ROWS, select, stored_ids
@@ -30,7 +31,7 @@ def test_a_table_is_changed_on_one_route_and_read_on_both(start_spark, root, oth
 
 
 @pytest.mark.parametrize("freshness", ["default", "1h"])
-def test_a_commit_does_not_replace_one_made_without_goosefs(start_spark, freshness, servers, root, bucket, cached):
+def test_a_commit_does_not_replace_one_made_without_goosefs(start_spark, freshness, servers, route, root, bucket, cached):
     servers.cli("ns", "setPolicy", "--freshness", freshness, "lake")
     table, outside = f"delta.`{root}/t`", f"delta.`s3n://{bucket.name}/t`"
     with start_spark(documented("Delta Lake") | {"spark.hadoop.fs.s3n.impl": BARE["fs.s3a.impl"]}) as spark:
@@ -38,4 +39,10 @@ def test_a_commit_does_not_replace_one_made_without_goosefs(start_spark, freshne
         assert spark.sql(f"SELECT * FROM {table}") == ROWS
         spark.sql(f"INSERT INTO {outside} {select(MORE[:1])}")
         spark.sql(f"INSERT INTO {table} {select(MORE[1:])}")
-        assert cached(spark, f"SELECT * FROM {table}") == spark.sql(f"SELECT * FROM {outside}") == ROWS + MORE
+        assert spark.sql(f"SELECT * FROM {outside}") == ROWS + MORE
+        if (route, freshness) == ("gfs", "1h"):
+            # The conflict revealed the other commit, but its data file is missing from a listing that is still trusted.
+            with pytest.raises(Py4JJavaError, match="does not exist"):
+                spark.sql(f"SELECT * FROM {table}")
+            servers.cli("fs", "loadMetadata", "-R", "-F", "/lake/t")
+        assert cached(spark, f"SELECT * FROM {table}") == ROWS + MORE
