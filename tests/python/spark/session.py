@@ -9,6 +9,8 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+from py4j import java_gateway, protocol
+
 import extras
 from stores.jvm import classpath, jar
 from stores.s3 import clean_environment
@@ -82,3 +84,5 @@ def _end_jvm(context_class: Any) -> None:
     gateway.close()
     gateway.proc.kill()
     gateway.proc.wait()
+    # Each session converts the exceptions of every gateway in the process, which fails for other JVMs.
+    java_gateway.get_return_value = protocol.get_return_value

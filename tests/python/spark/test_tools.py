@@ -1,5 +1,6 @@
 """`hadoop fs` and DistCp, run through the classes that the `hadoop` script starts."""
 
+import getpass
 import subprocess
 
 import pytest
@@ -52,7 +53,9 @@ def test_hadoop_fs_on_gfs(hadoop, bucket, tmp_path):
     assert shell("-ls -R -C /data/out").split() == [b"/data/out/day", b"/data/out/day/file"]
     assert shell("-count /data/out").split() == [b"2", b"1", b"11", b"/data/out"]
     assert b"No such file or directory" in shell("-cat /data/in/file", status=1)
-    shell("-rm -r /data/out")
+    shell("-D fs.trash.interval=1440 -rm -r /data/out")
+    assert bucket.contents() == {f".Trash/{getpass.getuser()}/Current/data/out/day/file": b"new content"}
+    shell("-D fs.trash.interval=1440 -expunge -immediate")
     assert bucket.contents() == {}
 
 

@@ -193,6 +193,10 @@ final class Accelerator {
 
   boolean delete(Path path, boolean recursive, IoCall<Boolean> store) throws IOException {
     String mapped = mapTreeForChange(path);
+    if (mapped != null && qualify(path).isRoot()) {
+      // The connectors never empty a whole bucket.
+      return false;
+    }
     return mapped == null
         ? changeInStore(store, () -> report(path, it -> refresher.removed(it)))
         : naming(path, () -> operations.delete(mapped, recursive));
@@ -318,8 +322,8 @@ final class Accelerator {
       boolean createParents) throws IOException {
     FsPermission masked = Operations.forFile(permission, connector.getConf());
     long blockBytes = session.settings().blockBytes;
-    OutputStream out = naming(path, () -> operations.create(mapped, masked, overwrite, createParents, blockBytes));
-    return new FSDataOutputStream(out, statistics.get());
+    OpenFile file = naming(path, () -> operations.create(mapped, masked, overwrite, createParents, blockBytes));
+    return new FSDataOutputStream(new GooseOutputStream(file), statistics.get());
   }
 
   /** Runs the connector's change, and reports it even if it fails: part of it may have happened. */

@@ -14,10 +14,10 @@ final class Entry {
   final long length;
   /** The CRC32C of the content, or -1 if it is unknown. */
   final long crc32c;
+  final FsPermission permission;
   private final long blockBytes;
   private final long modifiedMs;
   private final long accessedMs;
-  private final FsPermission permission;
   private final String owner;
   private final String group;
   /** Empty unless locations were requested. */
@@ -37,6 +37,20 @@ final class Entry {
     for (int left = response.count(); left > 0; left--) {
       blocks.add(readBlock(response));
     }
+  }
+
+  /** Describes an empty entry that the master does not have yet. */
+  Entry(String name, boolean isDirectory, long blockBytes, long createdMs, FsPermission permission, String owner) {
+    this.name = name;
+    this.isDirectory = isDirectory;
+    this.blockBytes = blockBytes;
+    this.permission = permission;
+    this.owner = owner;
+    length = 0;
+    modifiedMs = createdMs;
+    accessedMs = createdMs;
+    group = "";
+    crc32c = -1;
   }
 
   FileStatus toStatus(Path path) {

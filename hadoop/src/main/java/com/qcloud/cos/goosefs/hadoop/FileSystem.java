@@ -1,10 +1,10 @@
 package com.qcloud.cos.goosefs.hadoop;
 
 import java.io.IOException;
-import java.io.OutputStream;
 import java.net.URI;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collection;
 import java.util.Collections;
 import java.util.EnumSet;
 import java.util.List;
@@ -49,7 +49,8 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
   private Path home;
   private Path workingDirectory;
   private Session session;
-  private Operations operations;
+  private GfsOperations operations;
+  private TrashRoots trash;
 
   @Override
   public void initialize(URI name, Configuration conf) throws IOException {
@@ -60,7 +61,8 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
     home = new Path(uri.getScheme(), uri.getAuthority(), "/user/" + user);
     workingDirectory = home;
     session = Session.acquire(this, conf, name.getAuthority());
-    operations = new Operations(session, false);
+    operations = new GfsOperations(session);
+    trash = new TrashRoots(operations, home.toUri().getPath());
     open.set(true);
   }
 
@@ -83,6 +85,36 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
   @Override
   public Path getHomeDirectory() {
     return home;
+  }
+
+  @Override
+  public Path getTrashRoot(Path path) {
+    try {
+      String shared = trash.sharedFor(resolve(path));
+      return shared == null ? super.getTrashRoot(path) : new Path(makeQualified(new Path(shared)), home.getName());
+    } catch (IOException e) {
+      Log.LOG.warn("Cannot find the namespace of {}; using the trash in the home directory", path, e);
+      return super.getTrashRoot(path);
+    }
+  }
+
+  @Override
+  public Collection<FileStatus> getTrashRoots(boolean allUsers) {
+    List<FileStatus> roots = new ArrayList<>(super.getTrashRoots(allUsers));
+    try {
+      for (String shared : trash.allShared()) {
+        Path directory = makeQualified(new Path(shared));
+        Path own = new Path(directory, home.getName());
+        if (allUsers) {
+          Collections.addAll(roots, listStatus(directory));
+        } else if (exists(own)) {
+          roots.add(getFileStatus(own));
+        }
+      }
+    } catch (IOException e) {
+      Log.LOG.warn("Cannot find the trash of all namespaces", e);
+    }
+    return roots;
   }
 
   @Override
@@ -156,6 +188,7 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
 
   @Override
   public boolean mkdirs(Path path, FsPermission permission) throws IOException {
+    trash.prepare(resolve(path));
     return operations.mkdirs(forWrite(path), Operations.forDirectory(permission, getConf()));
   }
 
@@ -244,6 +277,9 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
 
   @Override
   public ContentSummary getContentSummary(Path path) throws IOException {
+    if (operations.isPending(resolve(path))) {
+      return super.getContentSummary(path);
+    }
     Response summary = session.request("summary").add(forRead(path)).call();
     long bytes = summary.number();
     return new ContentSummary.Builder()
@@ -261,29 +297,29 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
 
   @Override
   public void setPermission(Path path, FsPermission permission) throws IOException {
-    change(path, permission.toShort(), null, null, -1, -1);
+    operations.change(forChange(path), permission.toShort(), null, null, -1, -1);
   }
 
   @Override
   public void setOwner(Path path, String owner, String group) throws IOException {
-    change(path, -1, owner, group, -1, -1);
+    operations.change(forChange(path), -1, owner, group, -1, -1);
   }
 
   @Override
   public void setTimes(Path path, long modifiedMs, long accessedMs) throws IOException {
-    change(path, -1, null, null, modifiedMs, accessedMs);
+    operations.change(forChange(path), -1, null, null, modifiedMs, accessedMs);
   }
 
   @Override
   public void setXAttr(Path path, String name, byte[] value, EnumSet<XAttrSetFlag> flags) throws IOException {
     byte[] bytes = value == null ? new byte[0] : value;
-    session.request("setXattr").add(forWrite(path)).add(checkXattrName(name)).add(bytes, bytes.length)
+    session.request("setXattr").add(forChange(path)).add(checkXattrName(name)).add(bytes, bytes.length)
         .add(flags.contains(XAttrSetFlag.CREATE)).add(flags.contains(XAttrSetFlag.REPLACE)).call();
   }
 
   @Override
   public void removeXAttr(Path path, String name) throws IOException {
-    session.request("removeXattr").add(forWrite(path)).add(checkXattrName(name)).call();
+    session.request("removeXattr").add(forChange(path)).add(checkXattrName(name)).call();
   }
 
   @Override
@@ -294,6 +330,9 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
   @Override
   public Map<String, byte[]> getXAttrs(Path path) throws IOException {
     Map<String, byte[]> attributes = new TreeMap<>();
+    if (operations.isPending(resolve(path))) {
+      return attributes;
+    }
     Response response = session.request("xattrs").add(forRead(path)).call();
     while (response.hasMore()) {
       attributes.put(response.text(), response.bytes());
@@ -329,15 +368,8 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
 
   private FSDataOutputStream createExactly(Path path, FsPermission permission, boolean overwrite,
       boolean createParents, long blockSize) throws IOException {
-    OutputStream out = operations.create(forWrite(path), permission, overwrite, createParents, blockSize);
-    return new FSDataOutputStream(out, statistics);
-  }
-
-  /** Changes the attributes that are not null or negative. */
-  private void change(Path path, int mode, String owner, String group, long modifiedMs, long accessedMs)
-      throws IOException {
-    session.request("change").add(forWrite(path))
-        .add(mode).add(owner).add(group).add(modifiedMs).add(accessedMs).call();
+    OpenFile file = operations.create(forWrite(path), permission, overwrite, createParents, blockSize);
+    return new FSDataOutputStream(new GooseOutputStream(file), statistics);
   }
 
   private static String checkXattrName(String name) {
@@ -355,6 +387,13 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
   private String forWrite(Path path) throws IOException {
     statistics.incrementWriteOps(1);
     return resolve(path);
+  }
+
+  /** Resolves a path whose attributes are about to change. */
+  private String forChange(Path path) throws IOException {
+    String resolved = forWrite(path);
+    operations.prepareChange(resolved);
+    return resolved;
   }
 
   private String resolve(Path path) throws IOException {

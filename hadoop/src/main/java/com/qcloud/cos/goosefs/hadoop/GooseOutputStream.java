@@ -11,13 +11,12 @@ import org.apache.hadoop.fs.Syncable;
 final class GooseOutputStream extends OutputStream implements Syncable, StreamCapabilities {
   private static final int BUFFER_BYTES = 256 << 10;
 
-  private final Handle writer;
+  private final OpenFile file;
   private final ByteBuffer buffer = ByteBuffer.allocate(BUFFER_BYTES);
   private boolean closed;
-  private IOException failure;
 
-  GooseOutputStream(Handle writer) {
-    this.writer = writer;
+  GooseOutputStream(OpenFile file) {
+    this.file = file;
   }
 
   @Override
@@ -41,7 +40,7 @@ final class GooseOutputStream extends OutputStream implements Syncable, StreamCa
   public synchronized void hflush() throws IOException {
     Log.warnOnce("GooseFS does not support hflush or hsync: a file is visible and durable only after close.");
     drain();
-    send(writer.request("flush"));
+    file.flush();
   }
 
   @Override
@@ -61,10 +60,9 @@ final class GooseOutputStream extends OutputStream implements Syncable, StreamCa
     }
     try {
       drain();
-      send(writer.request("commit"));
+      file.close();
     } finally {
       closed = true;
-      writer.close();
     }
   }
 
@@ -78,24 +76,15 @@ final class GooseOutputStream extends OutputStream implements Syncable, StreamCa
   }
 
   private void drain() throws IOException {
+    checkWritable();
     if (buffer.position() > 0) {
-      send(writer.request("write").add(buffer.array(), buffer.position()));
+      file.write(buffer.array(), buffer.position());
       buffer.clear();
     }
   }
 
-  private void send(Request request) throws IOException {
-    checkWritable();
-    try {
-      request.call();
-    } catch (IOException e) {
-      failure = e;
-      writer.close();
-      throw e;
-    }
-  }
-
   private void checkWritable() throws IOException {
+    IOException failure = file.failure();
     if (failure != null) {
       throw new IOException("the file was discarded after an earlier error: " + failure.getMessage(), failure);
     }

@@ -1,7 +1,9 @@
 package com.qcloud.cos.goosefs.hadoop;
 
+import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.util.NoSuchElementException;
+import java.util.SortedMap;
 import org.apache.hadoop.fs.FileStatus;
 import org.apache.hadoop.fs.LocatedFileStatus;
 import org.apache.hadoop.fs.Path;
@@ -16,6 +18,8 @@ final class Listing implements RemoteIterator<FileStatus> {
   private final Path shownAs;
   private final boolean located;
   private final PathFilter filter;
+  /** Entries that only this client may know yet. They follow those of the master. */
+  private final SortedMap<String, Entry> pending;
   private Response page = new Response(new byte[0]);
   /** The name after which the next page starts, or empty after the last page. */
   private String cursor = "";
@@ -28,19 +32,27 @@ final class Listing implements RemoteIterator<FileStatus> {
     this.shownAs = shownAs;
     this.located = located;
     this.filter = filter;
+    pending = operations.pendingEntries(path);
     Entry entry = operations.status(path, located, FsAction.NONE);
-    if (entry.isDirectory) {
-      loadPage();
-    } else {
+    if (!entry.isDirectory) {
       offer(entry, shownAs);
+      return;
+    }
+    try {
+      loadPage();
+    } catch (FileNotFoundException e) {
+      if (pending.isEmpty()) {
+        throw e;
+      }
     }
   }
 
   @Override
   public boolean hasNext() throws IOException {
-    while (next == null && (page.hasMore() || !cursor.isEmpty())) {
-      if (page.hasMore()) {
-        Entry entry = new Entry(page);
+    while (next == null && (page.hasMore() || !cursor.isEmpty() || !pending.isEmpty())) {
+      if (page.hasMore() || cursor.isEmpty()) {
+        Entry entry = page.hasMore() ? new Entry(page) : pending.get(pending.firstKey());
+        pending.remove(entry.name);
         // The prefix keeps a name with a colon from being parsed as a URI scheme.
         offer(entry, new Path(shownAs, new Path(null, null, "./" + entry.name)));
       } else {

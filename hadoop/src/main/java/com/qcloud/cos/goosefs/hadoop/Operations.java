@@ -2,10 +2,13 @@ package com.qcloud.cos.goosefs.hadoop;
 
 import java.io.FileNotFoundException;
 import java.io.IOException;
-import java.io.OutputStream;
 import java.util.ArrayList;
 import java.util.EnumSet;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Set;
+import java.util.SortedMap;
+import java.util.TreeMap;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.CreateFlag;
 import org.apache.hadoop.fs.FileAlreadyExistsException;
@@ -18,7 +21,7 @@ import org.apache.hadoop.fs.permission.FsAction;
 import org.apache.hadoop.fs.permission.FsPermission;
 
 /** File-system operations on GooseFS paths, with the results and exceptions of HDFS. */
-final class Operations {
+class Operations {
   private static final long BLOCK_BYTES_MIN = 1 << 20;
 
   private final Session session;
@@ -36,6 +39,29 @@ final class Operations {
 
   Entry status(String path, boolean located, FsAction access) throws IOException {
     return new Entry(query(session.request("status").add(path).add(located).add(access.ordinal())));
+  }
+
+  boolean exists(String path) throws IOException {
+    try {
+      status(path);
+      return true;
+    } catch (FileNotFoundException e) {
+      return false;
+    }
+  }
+
+  /** Returns the entries, by name, that a listing of the directory shows even if the master lacks them. */
+  SortedMap<String, Entry> pendingEntries(String directory) {
+    return new TreeMap<>();
+  }
+
+  Set<String> namespaceRoots() throws IOException {
+    Set<String> roots = new HashSet<>();
+    for (Response response = session.request("namespaces").call(); response.hasMore();) {
+      response.text();
+      roots.add(response.text());
+    }
+    return roots;
   }
 
   /** Compares a known path with the store. A status that decides a change must follow this call. */
@@ -63,13 +89,25 @@ final class Operations {
     return new CacheSource(session, reader, version, transparent ? session.settings().readTimeoutMs : 0, statistics);
   }
 
-  OutputStream create(String path, FsPermission permission, boolean overwrite, boolean createParents, long blockBytes)
+  OpenFile create(String path, FsPermission permission, boolean overwrite, boolean createParents, long blockBytes)
+      throws IOException {
+    Handle draft = begin(path, permission, overwrite, createParents, blockBytes);
+    return new OpenFile(this, path, draft, permission, blockBytes);
+  }
+
+  /** Starts a draft. */
+  Handle begin(String path, FsPermission permission, boolean overwrite, boolean createParents, long blockBytes)
       throws IOException {
     Handle writer = new Handle();
     Request request = session.request("create").add(writer.id).add(path).add(overwrite).add(createParents)
         .add(permission.toShort()).add(Math.max(blockBytes, BLOCK_BYTES_MIN)).add(transparent);
     writer.fill(request::call);
-    return new GooseOutputStream(writer);
+    return writer;
+  }
+
+  /** Changes the attributes that are not null or negative. */
+  void change(String path, int mode, String owner, String group, long modifiedMs, long accessedMs) throws IOException {
+    session.request("change").add(path).add(mode).add(owner).add(group).add(modifiedMs).add(accessedMs).call();
   }
 
   boolean mkdirs(String path, FsPermission permission) throws IOException {
@@ -77,12 +115,18 @@ final class Operations {
     return true;
   }
 
+  /** Deletes a file or tree. The root of a namespace is emptied and stays. The root of all namespaces is left alone. */
   boolean delete(String path, boolean recursive) throws IOException {
-    if ("/".equals(path)) {
+    if (isRoot(path) || isRoot(parent(path)) && namespaceRoots().contains(path)) {
       if (!recursive && new Listing(this, path, new Path(path), false, any -> true).hasNext()) {
         throw new PathIsNotEmptyDirectoryException(path);
       }
-      return false;
+      if (recursive && !isRoot(path)) {
+        for (FileStatus entry : list(path, new Path(path))) {
+          delete(child(path, entry.getPath().getName()), true);
+        }
+      }
+      return !isRoot(path);
     }
     try {
       session.request("delete").add(path).add(recursive).call();
@@ -94,11 +138,10 @@ final class Operations {
 
   /** Renames without replacing. An existing target directory receives the source as a child. */
   boolean move(String source, String target) throws IOException {
-    if ("/".equals(source)) {
+    if (isRoot(source)) {
       return false;
     }
-    String name = source.substring(source.lastIndexOf('/'));
-    String destination = isDirectory(target) ? ("/".equals(target) ? "" : target) + name : target;
+    String destination = isDirectory(target) ? child(target, source.substring(source.lastIndexOf('/') + 1)) : target;
     try {
       if (destination.equals(source)) {
         status(source);
@@ -121,6 +164,19 @@ final class Operations {
       throw new FileAlreadyExistsException("cannot rename " + source + " to itself");
     }
     session.request("rename").add(source).add(target).add(replace).call();
+  }
+
+  static boolean isRoot(String path) {
+    return "/".equals(path);
+  }
+
+  static String child(String directory, String name) {
+    return (isRoot(directory) ? "/" : directory + "/") + name;
+  }
+
+  /** Returns the parent's path. The root is its own parent. */
+  static String parent(String path) {
+    return path.substring(0, Math.max(path.lastIndexOf('/'), 1));
   }
 
   /** Applies the configured umask to the permission of a new file, which may be null. */
@@ -148,7 +204,7 @@ final class Operations {
   private boolean isDirectory(String path) throws IOException {
     recheck(path);
     try {
-      return new Operations(session, false).status(path).isDirectory;
+      return (transparent ? new Operations(session, false) : this).status(path).isDirectory;
     } catch (FileNotFoundException e) {
       return false;
     }

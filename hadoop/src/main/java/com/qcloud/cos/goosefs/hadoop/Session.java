@@ -32,6 +32,8 @@ final class Session {
   private static final long LINGER_NANOS = TimeUnit.MINUTES.toNanos(5);
   private static final Map<List<Object>, Session> SESSIONS = new HashMap<>();
 
+  final String user;
+  final OpenFiles openFiles = new OpenFiles();
   private final List<Object> key;
   private final Handle handle;
   private final ScheduledExecutorService background = Executors.newSingleThreadScheduledExecutor(DAEMONS);
@@ -42,7 +44,8 @@ final class Session {
   private final Set<Object> owners = Collections.newSetFromMap(new WeakHashMap<>());
   private long lastOwnedAt = System.nanoTime();
 
-  private Session(List<Object> key, Handle handle, Request connect) throws IOException {
+  private Session(List<Object> key, String user, Handle handle, Request connect) throws IOException {
+    this.user = user;
     this.key = key;
     this.handle = handle;
     connect.call();
@@ -67,7 +70,8 @@ final class Session {
         Handle handle = new Handle();
         Request connect = handle.request("connect").add(user).add(authority).add(siteDirectory);
         overrides.forEach((name, value) -> connect.add("goosefs." + name).add(value.trim()));
-        session = handle.fill(() -> new Session(key, handle, connect));
+        String actingUser = overrides.getOrDefault("security.login.username", user);
+        session = handle.fill(() -> new Session(key, actingUser, handle, connect));
         SESSIONS.put(key, session);
       }
       session.owners.add(owner);
