@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from conftest import eventually
 from engines.manual import documented
 from engines.rows import MORE, ROWS, select, stored_ids
 from spark.gateway import counting
@@ -47,7 +48,7 @@ def test_the_history_server_reads_an_event_log_on_gfs(start_spark, servers, buck
         history = spark.java.org.apache.spark.deploy.history.FsHistoryProvider(spark.session.sparkContext().getConf())
         with counting(spark.java) as counted:
             history.checkForLogs()
-        attempt = history.getApplicationInfo(application_id).get().attempts().head()
-        assert attempt.completed()
+            eventually(lambda: history.getApplicationInfo(application_id).isDefined(), 60, "the log to be replayed")
+        assert history.getApplicationInfo(application_id).get().attempts().head().completed()
         history.stop()
     assert counted["cached"] and behind.requests("GetObject") == []
