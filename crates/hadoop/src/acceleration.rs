@@ -8,7 +8,7 @@ use crate::message::{Request, Response};
 use crate::reader::Reader;
 use crate::recheck::if_present;
 use crate::runtime::{self, Pending};
-use crate::{files, handles};
+use crate::{files, handles, known};
 use client::files::List;
 use client::{FileStatus, FileSystem, Freshness};
 use futures::FutureExt;
@@ -16,7 +16,7 @@ use futures::future::join_all;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-use types::{Fingerprint, GfsPath, LoadMetadata, PersistenceState};
+use types::{ErrorKind, Fingerprint, FreshnessPolicy, GfsPath, LoadMetadata, PersistenceState};
 
 const RECENT: Freshness = Freshness { load: LoadMetadata::Once, sync_interval: Some(Duration::from_secs(10)) };
 /// How long [`locate`] waits for the master to load metadata from the store.
@@ -29,6 +29,18 @@ pub async fn namespaces(fs: &FileSystem, response: &mut Response) -> Result<()> 
     for namespace in fail_if_masters_down(fs, fs.namespaces()).await?? {
         response.bytes(namespace.ufs_uri).bytes(namespace.path);
     }
+    Ok(())
+}
+
+/// Writes the paths of the namespaces whose freshness lets the master give the status of known files.
+pub async fn trusted_namespaces(fs: &FileSystem, response: &mut Response) -> Result<()> {
+    let policies = match fs.freshness_policies().await {
+        Err(error) if error.kind() == ErrorKind::Unimplemented => Default::default(),
+        policies => policies?,
+    };
+    let is_trusted = |policy| matches!(policy, FreshnessPolicy::WithinMs(_) | FreshnessPolicy::Never);
+    let paths: Vec<_> = policies.into_iter().filter(|(_, policy)| is_trusted(*policy)).map(|(path, _)| path).collect();
+    response.texts(&paths);
     Ok(())
 }
 
@@ -86,7 +98,7 @@ pub async fn locate(fs: &FileSystem, request: &mut Request, response: &mut Respo
             match path.parent().filter(|_| follows_sibling) {
                 // Query planners locate the files of a directory one by one. A listing saves a store request for each
                 // of the others.
-                Some(directory) => load_directory(fs, &directory, RECENT).await,
+                Some(directory) => load_page(fs, &directory, known::before(path.file_name())).await,
                 None => Ok(fs.status_with(&path, Freshness::NOW).await.map(drop)?),
             }
         };
@@ -105,8 +117,9 @@ pub async fn known_status(fs: &FileSystem, path: &GfsPath) -> Result<Option<File
     if_present(fail_if_masters_down(fs, fs.status_with(path, Freshness::KNOWN)).await?)
 }
 
-async fn load_directory(fs: &FileSystem, directory: &GfsPath, freshness: Freshness) -> Result<()> {
-    fs.files().list(directory, &List { limit: 1, freshness: Some(freshness), ..List::default() }).await?;
+/// Makes the master load one page of the store's listing.
+async fn load_page(fs: &FileSystem, directory: &GfsPath, after: Option<String>) -> Result<()> {
+    fs.files().list(directory, &List { after, limit: 1, freshness: Some(RECENT), ..List::default() }).await?;
     Ok(())
 }
 

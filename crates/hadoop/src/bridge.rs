@@ -7,7 +7,7 @@ use crate::reader::Reader;
 use crate::recheck::{Needs, recheck};
 use crate::refresh::Refresh;
 use crate::writer::Writer;
-use crate::{acceleration, files, runtime, session, writer};
+use crate::{acceleration, files, known, runtime, session, writer};
 use jni::errors::ThrowRuntimeExAndDefault;
 use jni::objects::{JByteArray, JByteBuffer, JClass};
 use jni::strings::JNIString;
@@ -97,9 +97,12 @@ async fn dispatch(handle: Arc<Handle>, operation: String, mut request: Request) 
         "pingWorkers" => fs().ping_workers().await?,
 
         "namespaces" => acceleration::namespaces(fs(), output).await?,
+        "trustedNamespaces" => acceleration::trusted_namespaces(fs(), output).await?,
         "lookUp" => acceleration::look_up(fs(), input)?,
         "openVersion" => acceleration::open_version(fs(), input).await?,
         "locateObject" => acceleration::locate(fs(), input, output).await?,
+        "knownFile" => known::file(Refresh::new(fs(), input), input, output).await?,
+        "compareListing" => known::compare_listing(Refresh::new(fs(), input), input).await?,
         "refreshWritten" => Refresh::new(fs(), input).written(&input.path()?, input.flag()).await?,
         "refreshRemoved" => Refresh::new(fs(), input).removed(&input.path()?).await?,
         "refreshRenamed" => Refresh::new(fs(), input).renamed(&input.path()?, &input.path()?).await?,

@@ -7,6 +7,8 @@ use types::ErrorKind;
 pub type Result<T> = std::result::Result<T, Exception>;
 
 const IO: &str = "java/io/IOException";
+const ALREADY_EXISTS: &str = "org/apache/hadoop/fs/FileAlreadyExistsException";
+const NOT_EMPTY: &str = "org/apache/hadoop/fs/PathIsNotEmptyDirectoryException";
 const UNAVAILABLE: &str = "com/qcloud/cos/goosefs/hadoop/UnavailableException";
 const STALE: &str = "com/qcloud/cos/goosefs/hadoop/VersionMismatchException";
 
@@ -32,6 +34,10 @@ impl Exception {
         Exception { class: STALE, message }
     }
 
+    pub fn not_empty(directory: impl ToString) -> Exception {
+        Exception { class: NOT_EMPTY, message: directory.to_string() }
+    }
+
     pub fn closed() -> Exception {
         Exception::io("the GooseFS stream or file system is closed")
     }
@@ -50,12 +56,29 @@ impl From<FileError> for Exception {
     fn from(error: FileError) -> Exception {
         let class = match error.reason() {
             Reason::NotFound => "java/io/FileNotFoundException",
-            Reason::AlreadyExists | Reason::IsDirectory => "org/apache/hadoop/fs/FileAlreadyExistsException",
+            Reason::AlreadyExists | Reason::IsDirectory | Reason::IsSymlink => ALREADY_EXISTS,
             Reason::NotDirectory => "org/apache/hadoop/fs/ParentNotDirectoryException",
-            Reason::NotEmpty => "org/apache/hadoop/fs/PathIsNotEmptyDirectoryException",
+            Reason::NotEmpty => NOT_EMPTY,
             Reason::Denied | Reason::NotOwner | Reason::ReadOnly => "org/apache/hadoop/security/AccessControlException",
+            Reason::StoreDenied => "com/qcloud/cos/goosefs/hadoop/StoreDeniedException",
+            Reason::NoSpace => "org/apache/hadoop/fs/ClusterStorageCapacityExceededException",
+            // Hadoop's InvalidPathException is unchecked, and would bypass every fallback.
+            Reason::Reserved
+            | Reason::NameTooLong
+            | Reason::TooLarge
+            | Reason::CrossMount
+            | Reason::MountRoot
+            | Reason::IntoItself => "org/apache/hadoop/fs/InvalidRequestException",
             Reason::Stale => STALE,
-            _ if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Busy) => UNAVAILABLE,
+            Reason::Busy => UNAVAILABLE,
+            // Only HDFS has classes for these. The cluster has responded, so they must not open the circuit breaker.
+            Reason::WriteExpired
+            | Reason::Incomplete
+            | Reason::ConditionFailed
+            | Reason::NoAttribute
+            | Reason::SessionEnded
+            | Reason::Unsupported => IO,
+            _ if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Timeout) => UNAVAILABLE,
             _ => IO,
         };
         Exception { class, message: error.to_string() }

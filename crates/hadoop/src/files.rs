@@ -1,16 +1,19 @@
 //! Metadata calls. `Operations.java` builds Hadoop's semantics on them.
 
 use crate::acceleration::version_tag;
-use crate::error::Result;
+use crate::error::{Exception, Result};
 use crate::handles;
 use crate::message::{Request, Response};
 use crate::reader::Reader;
 use crate::recheck::{Needs, recheck};
-use client::files::{Change, Entry, Existing, List, Lookup, Time, XattrMode};
-use client::{BlockStatus, FileStatus, FileSystem, MakeDirectory, Remove};
-use types::{Mode, Right, UnixMs};
+use client::files::{Change, Entry, Existing, List, Lookup, Reason, Time, XattrMode};
+use client::{BlockStatus, FileStatus, FileSystem, Freshness, MakeDirectory, Remove};
+use futures::{StreamExt, TryStreamExt, stream};
+use types::{GfsPath, Mode, Right, UnixMs};
 
 const PAGE_ENTRIES: usize = 1000;
+/// Entries of a namespace's root that are deleted at once.
+const CONCURRENT_DELETES: usize = 16;
 
 pub async fn status(fs: &FileSystem, request: &mut Request, response: &mut Response) -> Result<()> {
     let (path, locations, rwx) = (request.path()?, request.flag(), request.number::<u8>());
@@ -63,7 +66,33 @@ pub async fn make_directories(fs: &FileSystem, request: &mut Request) -> Result<
 pub async fn delete(fs: &FileSystem, request: &mut Request) -> Result<()> {
     let (path, recursive) = (request.path()?, request.flag());
     recheck(fs, &path, if recursive { Needs::Tree } else { Needs::Emptiness }).await?;
-    Ok(fs.files().remove(&path, Remove { recursive, unchecked: recursive, goosefs_only: false }).await?)
+    let options = Remove { recursive, unchecked: recursive, goosefs_only: false };
+    match fs.files().remove(&path, options).await {
+        Err(error) if error.reason() == Reason::MountRoot && !path.is_root() => empty_root(fs, &path, options).await,
+        removed => Ok(removed?),
+    }
+}
+
+/// Deletes the entries that the root of a namespace has in the store now. Jobs overwrite a table by deleting its root.
+async fn empty_root(fs: &FileSystem, root: &GfsPath, options: Remove) -> Result<()> {
+    let remove = |entry: Entry| async move {
+        match fs.files().remove(&entry.status.path, options).await {
+            Err(error) if error.reason() == Reason::NotFound => Ok(()),
+            removed => removed,
+        }
+    };
+    let mut list = List { freshness: Some(Freshness::NOW), ..List::default() };
+    loop {
+        let page = fs.files().list(root, &list).await?;
+        if !options.recursive && !page.entries.is_empty() {
+            return Err(Exception::not_empty(root));
+        }
+        stream::iter(page.entries).map(remove).buffer_unordered(CONCURRENT_DELETES).try_collect::<()>().await?;
+        list.after = page.next;
+        if list.after.is_none() {
+            return Ok(());
+        }
+    }
 }
 
 pub async fn rename(fs: &FileSystem, request: &mut Request) -> Result<()> {

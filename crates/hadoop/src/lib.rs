@@ -8,6 +8,7 @@ mod bridge;
 mod error;
 mod files;
 mod handles;
+mod known;
 mod message;
 mod reader;
 mod recheck;

@@ -16,16 +16,16 @@ use tokio::time::timeout;
 use types::GfsPath;
 
 /// More new files than this in one directory are found by a listing instead of lookups.
-const LOOKUPS_MAX: usize = 16;
+pub const LOOKUPS_MAX: usize = 16;
 /// Directories that are refreshed at once.
 const CONCURRENT_DIRECTORIES: usize = 16;
 
 pub struct Refresh<'a> {
-    fs: &'a FileSystem,
+    pub fs: &'a FileSystem,
     /// Limits each call that the master serves without the store.
-    master_timeout: Duration,
+    pub master_timeout: Duration,
     /// Limits each call for which the master queries the store.
-    store_timeout: Duration,
+    pub store_timeout: Duration,
 }
 
 impl<'a> Refresh<'a> {
@@ -116,7 +116,7 @@ impl<'a> Refresh<'a> {
     }
 
     /// Compares one directory level with the store. Returns whether the master still has the directory.
-    async fn compare_entries(&self, directory: &GfsPath) -> Result<bool> {
+    pub async fn compare_entries(&self, directory: &GfsPath) -> Result<bool> {
         let options = List { limit: 1, freshness: Some(Freshness::NOW), ..List::default() };
         let page = async { if_present(self.fs.files().list(directory, &options).await) };
         Ok(within(self.store_timeout, page).await?.is_some())
@@ -135,7 +135,8 @@ impl<'a> Refresh<'a> {
         }
     }
 
-    async fn known(&self, path: &GfsPath) -> Result<Option<FileStatus>> {
+    /// Returns the status that the master has, without asking the store.
+    pub async fn known(&self, path: &GfsPath) -> Result<Option<FileStatus>> {
         within(self.master_timeout, known_status(self.fs, path)).await
     }
 
@@ -144,7 +145,7 @@ impl<'a> Refresh<'a> {
     }
 }
 
-async fn within<T>(limit: Duration, call: impl Future<Output = Result<T>>) -> Result<T> {
+pub async fn within<T>(limit: Duration, call: impl Future<Output = Result<T>>) -> Result<T> {
     let overdue = |_| Exception::unavailable(format!("no response within {} ms", limit.as_millis()));
     timeout(limit, call).await.map_err(overdue)?
 }

@@ -9,10 +9,12 @@ from collections.abc import Iterator
 
 from bench import harness
 from bench.driver import MIB, anonymous_bytes
-from bench.harness import Figure, Run
+from bench.harness import Figure, Run, timed
 from bench.tpch import QUERIES, Sample, Warehouse
-from spark.connectors import accelerated, connector_settings
+from spark.connectors import BARE, accelerated, connector_settings
 from spark.gateway import Job, Jvm, counting
+from spark.session import configure, spark_session
+from spark.small_files import ROWS_PER_FILE, small_files
 
 SCALE = 0.2
 
@@ -23,6 +25,10 @@ ETL = """
 # The queries of each workload, and its warm target as a fraction of the direct time.
 WORKLOADS = {"TPC-H": (list(QUERIES.values()), 0.71), "ETL": ([ETL], 0.71), "scan": ([SCAN], 0.5)}
 OVERHEAD_TARGET = 1.1
+
+SMALL_FILES = 2000
+SMALL_FILES_REQUESTS_TARGET = 100
+SMALL_FILES_SPEEDUP_TARGET = 3
 
 
 def queries(scheme: str, names: list[str], run: Run) -> Iterator[Figure]:
@@ -68,6 +74,39 @@ def describe(rounds: list[list[Sample]]) -> str:
     return f"{seconds(samples):.2f} s, {requests} requests, {megabytes:.1f} MB"
 
 
+def small(run: Run) -> Iterator[Figure]:
+    """Lists and sums a table of small files through S3A, in a namespace with an explicit freshness."""
+    count = run.scaled(SMALL_FILES)
+    run.bucket.put_many(small_files("table", count))
+    uri = f"s3a://{run.bucket.name}"
+    cluster = run.cluster(flags=["--freshness", "1h"])
+    spark = run.cleanup.enter_context(spark_session(run.directory, {}))
+
+    def measure(classes: dict[str, str]) -> Sample:
+        configure(spark, connector_settings("s3a", run.remote.port) | classes, uri)
+        run.remote.take_traffic()
+        with counting(spark._jvm) as counted:
+            elapsed, row = timed(lambda: spark.read.parquet(f"{uri}/table").groupBy().sum("value").first())
+        if row[0] != ROWS_PER_FILE * sum(range(count)):
+            raise AssertionError("the query returned a wrong sum")
+        return Sample(elapsed, run.remote.take_traffic(), counted)
+
+    cached = accelerated(cluster.address)
+    measure(cached)
+    # The baseline runs last, so that further JIT compilation favours it.
+    rounds = [(measure(cached), measure(BARE)) for _ in range(run.rounds)]
+    if any(warm.bytes_by_source["fallback"] or not warm.bytes_by_source["cached"] for warm, _ in rounds):
+        raise AssertionError("a warm run bypassed the cache")
+    name = f"s3a, {count} small files"
+    yield Figure(f"{name}, direct", describe([[direct] for _, direct in rounds]))
+    requests = max(warm.traffic.total_requests for warm, _ in rounds)
+    limit = SMALL_FILES_REQUESTS_TARGET
+    yield Figure(f"{name}, warm, store requests", str(requests), f"< {limit}", requests < limit)
+    speedup = statistics.median(direct.seconds / warm.seconds for warm, direct in rounds)
+    measured = f"{speedup:.1f}× faster; {describe([[warm] for warm, _ in rounds])}"
+    yield Figure(f"{name}, warm", measured, f"≥ {SMALL_FILES_SPEEDUP_TARGET}×", speedup >= SMALL_FILES_SPEEDUP_TARGET)
+
+
 def memory(run: Run) -> Iterator[Figure]:
     """Measures the JVM's growth outside its heap, which has a fixed size and is resident from the start."""
     streams = run.scaled(1000)
@@ -102,4 +141,4 @@ def memory(run: Run) -> Iterator[Figure]:
 if __name__ == "__main__":
     cosn = functools.partial(queries, "cosn", list(WORKLOADS))
     s3a = functools.partial(queries, "s3a", ["scan"])
-    harness.main({"cosn": cosn, "s3a": s3a, "memory": memory})
+    harness.main({"cosn": cosn, "s3a": s3a, "small-files": small, "memory": memory})

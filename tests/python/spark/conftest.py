@@ -47,8 +47,8 @@ def servers(tmp_path):
 def mount(servers, scheme, uri, behind):
     """Creates a namespace over a prefix of the bucket."""
 
-    def create(name="data", prefix=""):
-        servers.cli("ns", "create", name, f"{uri}/{prefix}", *namespace_flags(scheme, behind.server_port))
+    def create(name="data", prefix="", flags=()):
+        servers.cli("ns", "create", name, f"{uri}/{prefix}", *namespace_flags(scheme, behind.server_port), *flags)
 
     return create
 

@@ -27,13 +27,14 @@ class Jvm:
         schemes: Iterable[str],
         options: Iterable[str] = QUICK_START,
         own_jar: Path | None = None,
+        hadoop: str = "hadoop",
     ) -> None:
         self.site_file = directory / "goosefs-site.properties"
         self.site_file.touch()
         self._log = directory / "jvm.log"
-        libraries = classpath("hadoop", *schemes)
+        libraries, api = classpath(hadoop, *schemes), classpath("hadoop")
         source = HERE / "Reads.java"
-        reads = extras.once(source, lambda out: subprocess.check_call(["javac", "-cp", libraries, "-d", out, source]))
+        reads = extras.once(source, lambda out: subprocess.check_call(["javac", "-cp", api, "-d", out, source]))
         path = f"{HERE}:{reads}:{own_jar or jar()}:{libraries}:{find_jar_path()}"
         command = ["java", *options, "-cp", path, "py4j.GatewayServer", "--die-on-broken-pipe", "--enable-auth", "0"]
         environment = clean_environment() | {"GOOSEFS_CONF_DIR": str(directory)}

@@ -40,11 +40,14 @@ def spark_session(directory: Path, settings: Mapping[str, str], java_options: It
         "SPARK_DIST_CLASSPATH": f"{jar()}:{classpath('cosn', 's3a', 'spark-cloud')}",
         "SPARK_LOCAL_IP": "127.0.0.1",
     }
+    if settings.get("spark.master", "").startswith("local-cluster"):
+        environment |= {"SPARK_HOME": str(_own_home(directory)), "SPARK_SCALA_VERSION": "2.13"}
     options = [*java_options, f"-Dderby.system.home={directory}", f"-Djava.io.tmpdir={directory}"]
     defaults = {
         "spark.master": "local[2]",
         "spark.driver.memory": "2g",
         "spark.driver.extraJavaOptions": " ".join(options),
+        "spark.executor.extraJavaOptions": " ".join(options),
         "spark.hadoop.fs.cosn.tmp.dir": str(directory),
         "spark.hadoop.hadoop.tmp.dir": str(directory),
         "spark.sql.shuffle.partitions": "2",
@@ -72,6 +75,18 @@ def configure(spark: Any, settings: Mapping[str, str], uri: str) -> None:
         configuration.set(key, value)
     # The Hive client and existing relations hold copies of the old configuration, but share Hadoop's cache.
     hadoop.fs.Path(f"{uri}/").getFileSystem(configuration)
+
+
+def _own_home(directory: Path) -> Path:
+    """Returns a Spark installation in `directory`. A local cluster writes its executors' files there."""
+    import pyspark
+
+    home = directory / "spark"
+    home.mkdir()
+    (home / "RELEASE").touch()
+    for name in ("bin", "jars", "python"):
+        (home / name).symlink_to(Path(pyspark.__file__).with_name(name))
+    return home
 
 
 def _configures_hadoop(variable: str) -> bool:

@@ -1,6 +1,7 @@
 """Transparent acceleration with a healthy cluster."""
 
 import contextlib
+import getpass
 import re
 from pathlib import Path
 
@@ -124,6 +125,39 @@ def test_file_context_and_open_file_use_the_cache(job, bucket):
         assert counted["cached"] == len(DATA)
 
 
+def test_open_file_needs_no_request_for_the_status_that_it_is_given(job, bucket, direct, behind):
+    bucket.put("table/file", DATA)
+    wait_until_cached(job, "table/file", DATA)
+    for data, has_requests in [(DATA, False), (content(2), True), (content(2), False)]:
+        bucket.put("table/file", data)
+        (status,) = job.fs.listStatus(job.path("table"))
+        direct.clear()
+        behind.clear()
+        with contextlib.closing(job.fs.openFile(status.getPath()).withFileStatus(status).build().get()) as stream:
+            assert stream.readAllBytes() == data
+        assert (direct.requests(), bool(behind.requests())) == ([], has_requests)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("scheme", ["s3a"])
+@pytest.mark.parametrize("other", ["s3", "s3n"])
+def test_the_other_schemes_of_s3_are_cached(other, start_job, mount, bucket, settings):
+    mount()
+    bucket.put("file", DATA)
+    job = start_job({f"fs.{other}.impl": settings["fs.s3a.impl"]}, f"{other}://{bucket.name}")
+    wait_until_cached(job, "file", DATA)
+    assert job.fs.getFileStatus(job.path("file")).getPath() == job.path("file")
+
+
+def test_a_job_reads_from_the_store_if_that_refuses_the_namespace(job, start_job, servers, bucket, behind):
+    bucket.put("file", DATA)
+    gfs = start_job(uri=f"gfs://{servers.address}/data")
+    with behind.refuse():
+        assert sources(job, "file", DATA) == {"fallback": len(DATA)}
+        with raises("org.apache.hadoop.security.AccessControlException", "StoreDeniedException"):
+            gfs.read("file")
+
+
 def test_closing_one_file_system_leaves_the_others_working(job, start_job, bucket):
     bucket.put("file", DATA)
     other = start_job()
@@ -191,6 +225,19 @@ def test_an_exclusive_namespace_serves_metadata_and_writes(start_job, mount, buc
     assert job.fs.delete(job.path("table"), True)
     assert bucket.contents() == {}
     assert direct.requests() == behind.requests("GetObject") == []
+
+
+def test_an_exclusive_namespace_has_its_own_trash_and_can_be_emptied(start_job, mount, bucket):
+    bucket.put_many({"sales/file": DATA, "sales/kept": DATA, "other": DATA})
+    mount(prefix="sales")
+    job = start_job(EXCLUSIVE | {"fs.trash.interval": 1440})
+    trash = job.java.org.apache.hadoop.fs.Trash(job.fs, job.configuration)
+    assert trash.moveToTrash(job.path("sales/file"))
+    assert sorted(bucket.contents()) == ["other", f"sales/.Trash/{getpass.getuser()}/Current/sales/file", "sales/kept"]
+    trash.expungeImmediately()
+    assert sorted(bucket.contents()) == ["other", "sales/kept"]
+    assert job.fs.delete(job.path("sales"), True)
+    assert sorted(bucket.contents()) == ["other"]
 
 
 @pytest.mark.full

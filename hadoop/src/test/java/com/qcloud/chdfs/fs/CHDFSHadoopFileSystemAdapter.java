@@ -4,6 +4,9 @@ import java.io.IOException;
 import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Paths;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FSDataInputStream;
 import org.apache.hadoop.fs.FSDataOutputStream;
@@ -15,6 +18,11 @@ import org.apache.hadoop.util.Progressable;
 
 /** Stands in for Tencent's CHDFS connector, which downloads its implementation from the service. */
 public class CHDFSHadoopFileSystemAdapter extends org.apache.hadoop.fs.FilterFileSystem {
+  /** The serial numbers of the instances that have not been closed. */
+  public static final Set<Integer> OPEN = ConcurrentHashMap.newKeySet();
+  private static final AtomicInteger INSTANCES = new AtomicInteger();
+
+  private final int serial = INSTANCES.incrementAndGet();
   private URI uri;
 
   public CHDFSHadoopFileSystemAdapter() {
@@ -25,6 +33,13 @@ public class CHDFSHadoopFileSystemAdapter extends org.apache.hadoop.fs.FilterFil
   public void initialize(URI name, Configuration conf) throws IOException {
     uri = name;
     super.initialize(name, conf);
+    OPEN.add(serial);
+  }
+
+  @Override
+  public void close() throws IOException {
+    OPEN.remove(serial);
+    super.close();
   }
 
   @Override

@@ -3,7 +3,9 @@ package com.qcloud.cos.goosefs.hadoop;
 import java.io.IOException;
 import java.io.InterruptedIOException;
 import java.io.OutputStream;
+import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collection;
 import java.util.EnumSet;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -17,6 +19,7 @@ import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.FileStatus;
 import org.apache.hadoop.fs.FileSystem.Statistics;
 import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.fs.RemoteIterator;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.AccessControlException;
 
@@ -24,13 +27,12 @@ import org.apache.hadoop.security.AccessControlException;
  * Transparent acceleration for one connector instance. Each method takes the connector's own implementation as
  * {@code store}, and decides whether to call it.
  *
- * <p>By default only file content comes from the cache, and only for the version that the connector reports. In an
- * exclusive namespace, metadata and changes go through GooseFS too. Reads can fall back there, but changes cannot.
+ * <p>By default only file content comes from the cache, and only for the version that the connector reports. With
+ * an explicit freshness, the status of known files comes from the master. In an exclusive namespace, all metadata and
+ * changes go through GooseFS. Reads can fall back there, but changes cannot.
  */
 final class Accelerator {
   private static final ThreadLocal<Path> LAST_LOCATED_DIRECTORY = new ThreadLocal<>();
-  /** Set while a connector deletes, renames or copies. S3A then locates every file that it lists. */
-  private static final ThreadLocal<Boolean> IS_CHANGING = ThreadLocal.withInitial(() -> false);
 
   /** Differences between connectors. */
   enum Trait {
@@ -47,6 +49,7 @@ final class Accelerator {
 
   private final org.apache.hadoop.fs.FileSystem connector;
   private final StatusCall storeStatus;
+  private final KnownFiles.StatusFactory knownStatus;
   private final Supplier<Statistics> statistics;
   private final AtomicBoolean started = new AtomicBoolean();
   private List<Trait> traits;
@@ -54,11 +57,14 @@ final class Accelerator {
   private Monitor monitor;
   private Operations operations;
   private Refresher refresher;
+  private KnownFiles known;
 
   /** Creates an accelerator that passes everything to the store until it is started. */
-  Accelerator(org.apache.hadoop.fs.FileSystem connector, StatusCall storeStatus, Supplier<Statistics> statistics) {
+  Accelerator(org.apache.hadoop.fs.FileSystem connector, StatusCall storeStatus, KnownFiles.StatusFactory knownStatus,
+      Supplier<Statistics> statistics) {
     this.connector = connector;
-    this.storeStatus = storeStatus;
+    this.storeStatus = path -> ConnectorCalls.reading(() -> storeStatus.of(path));
+    this.knownStatus = knownStatus;
     this.statistics = statistics;
   }
 
@@ -78,7 +84,12 @@ final class Accelerator {
     monitor = session.monitor();
     operations = new Operations(session, true);
     refresher = new Refresher(session);
+    known = new KnownFiles(session, this::qualify);
     started.set(true);
+  }
+
+  boolean isStarted() {
+    return started.get();
   }
 
   void close() {
@@ -88,33 +99,42 @@ final class Accelerator {
     }
   }
 
-  /** Opens a file. If the caller expects a version (else null) that is not current, the connector handles that. */
-  FSDataInputStream open(Path path, Version expected, IoCall<FSDataInputStream> store) throws IOException {
-    if (!isEnabled()) {
+  /** Opens a file. {@code given} is the status that the caller has passed to openFile, or null. */
+  FSDataInputStream open(Path path, FileStatus given, IoCall<FSDataInputStream> original) throws IOException {
+    IoCall<FSDataInputStream> store = () -> ConnectorCalls.reading(original);
+    // The connector rejects a status that does not fit the path.
+    if (!isEnabled() || given != null && (!given.isFile() || !given.getPath().getName().equals(path.getName()))) {
       return store.call();
     }
     String mapped = mapForOpen(path);
     if (mapped == null ? monitor.mounts() != null : Refresher.isScratch(mapped) && !isExclusive(mapped)) {
       return store.call();
     }
-    CacheSource cache = null;
-    if (mapped != null && monitor.isAvailable()) {
+    CacheSource cache = mapped == null || isExclusive(mapped) ? null : openKnown(path, given);
+    Runnable onOutdated = cache == null ? null : () -> known.outdated(qualify(path));
+    if (cache == null && mapped != null && monitor.isAvailable()) {
       cache = isExclusive(mapped)
           ? query(path, () -> operations.open(mapped, statistics.get()), () -> null)
-          : openCurrentVersion(path, mapped, expected, store);
+          : openCurrentVersion(path, mapped, given, store);
     }
     if (cache == null) {
-      return new FSDataInputStream(new FallbackInputStream(store.call(), session));
+      return FallbackInputStream.wrap(store.call(), session);
     }
-    Source source = new FailoverSource(path, cache, session, () -> storeStatus.of(path), store);
+    Source source = new FailoverSource(path, cache, session, () -> storeStatus.of(path), store, onOutdated);
     boolean seeksPastEnd = traits.contains(Trait.SEEKS_PAST_END);
-    return new FSDataInputStream(new GooseInputStream(path, source, seeksPastEnd, statistics.get()));
+    FSDataInputStream stream = GooseInputStream.open(path, source, seeksPastEnd, statistics.get());
+    if (given != null) {
+      // The caller knows this version's length, so the stream must not switch to another version.
+      stream.seek(0);
+    }
+    return stream;
   }
 
   /** Returns the workers for a range of a file, or the connector's {@code defaults} if they are not known. */
   BlockLocation[] locate(FileStatus file, long start, long length, BlockLocation[] defaults) throws IOException {
     String mapped = file != null && file.isFile() && start < file.getLen() ? map(file.getPath()) : null;
-    if (mapped == null || !monitor.isAvailable() || IS_CHANGING.get() || Refresher.isScratch(mapped)) {
+    // S3A also locates every file that it deletes, renames or copies.
+    if (mapped == null || !monitor.isAvailable() || ConnectorCalls.isChanging() || Refresher.isScratch(mapped)) {
       return defaults;
     }
     boolean followsSibling = file.getPath().getParent().equals(LAST_LOCATED_DIRECTORY.get());
@@ -133,13 +153,67 @@ final class Accelerator {
 
   FileStatus getFileStatus(Path path) throws IOException {
     String mapped = mapExclusive(path);
-    IoCall<FileStatus> store = () -> storeStatus.of(path);
-    return mapped == null ? store.call() : query(path, () -> operations.status(mapped).toStatus(qualify(path)), store);
+    if (mapped != null) {
+      return query(path, () -> operations.status(mapped).toStatus(qualify(path)), () -> storeStatus.of(path));
+    }
+    FileStatus status = statusIfKnown(path);
+    return status == null ? storeStatus.of(path) : status;
+  }
+
+  /** Serves exists and isFile for a connector that does not build them on getFileStatus. */
+  boolean isKnownFileOr(Path path, IoCall<Boolean> store) throws IOException {
+    return mapExclusive(path) == null && statusIfKnown(path) != null || ConnectorCalls.reading(store);
   }
 
   FileStatus[] listStatus(Path path, IoCall<FileStatus[]> store) throws IOException {
     String mapped = mapExclusive(path);
-    return mapped == null ? store.call() : query(path, () -> operations.list(mapped, qualify(path)), store);
+    if (mapped != null) {
+      return query(path, () -> operations.list(mapped, qualify(path)), store);
+    }
+    FileStatus[] entries = ConnectorCalls.reading(store);
+    if (comparesListing(path)) {
+      known.listed(qualify(path), Arrays.asList(entries));
+    }
+    return entries;
+  }
+
+  /** Serves the iterators of a connector that does not build them on listStatus. */
+  <T extends FileStatus> RemoteIterator<T> list(Path path, IoCall<RemoteIterator<T>> store) throws IOException {
+    RemoteIterator<T> entries = ConnectorCalls.reading(store);
+    return comparesListing(path) ? new ComparedListing<>(entries, known) : entries;
+  }
+
+  /** Keeps the trash of an exclusive namespace inside it, because a rename cannot leave it. */
+  Path trashRoot(Path path, Path usual) {
+    try {
+      String mapped = mapExclusive(path);
+      if (mapped == null || sameNamespace(mapped, map(usual))) {
+        return usual;
+      }
+      Path root = qualify(path);
+      while (!root.isRoot() && sameNamespace(mapped, map(root.getParent()))) {
+        root = root.getParent();
+      }
+      return new Path(new Path(root, TrashRoots.NAME), connector.getHomeDirectory().getName());
+    } catch (IOException e) {
+      Log.LOG.warn("Cannot find the namespace of {}; using the trash in the home directory", path, e);
+      return usual;
+    }
+  }
+
+  Collection<FileStatus> trashRoots(boolean allUsers, Collection<FileStatus> usual) {
+    List<FileStatus> roots = new ArrayList<>(usual);
+    try {
+      MountTable mounts = hasExclusiveNamespaces() ? monitor.mounts() : null;
+      if (mounts != null) {
+        for (Path root : mounts.rootsIn(qualify(new Path("/")), session.settings().exclusiveNamespaces)) {
+          TrashRoots.collect(connector, new Path(root, TrashRoots.NAME), allUsers, roots);
+        }
+      }
+    } catch (IOException e) {
+      Log.LOG.warn("Cannot find the trash of all namespaces", e);
+    }
+    return roots;
   }
 
   FSDataOutputStream create(Path path, FsPermission permission, boolean overwrite, IoCall<FSDataOutputStream> store)
@@ -165,13 +239,16 @@ final class Accelerator {
 
   boolean truncate(Path path, IoCall<Boolean> store) throws IOException {
     rejectIfExclusive(path, "truncate");
+    changing(path);
     return changeInStore(store, () -> report(path, it -> refresher.written(it, false)));
   }
 
   void concat(Path target, Path[] sources, IoCall<Boolean> store) throws IOException {
     rejectIfExclusive(target, "concat");
+    changing(target);
     for (Path source : sources) {
       rejectIfExclusive(source, "concat");
+      changing(source);
     }
     changeInStore(store, () -> {
       report(target, it -> refresher.written(it, false));
@@ -181,31 +258,38 @@ final class Accelerator {
 
   /** Runs the connector's upload of a local file or tree. */
   void copyInStore(Path target, IoCall<Boolean> store) throws IOException {
+    changing(target);
     changeInStore(store, () -> report(target, it -> refresher.written(it, true)));
   }
 
   boolean mkdirs(Path path, FsPermission permission, IoCall<Boolean> store) throws IOException {
     String mapped = mapForChange(path);
-    return mapped == null
-        ? changeInStore(store, () -> report(path, it -> refresher.written(it, false)))
-        : naming(path, () -> operations.mkdirs(mapped, Operations.forDirectory(permission, connector.getConf())));
+    if (mapped == null) {
+      // Not recorded as a change: jobs call this for existing directories, and it alters no file.
+      return changeInStore(store, () -> report(path, it -> refresher.written(it, false)));
+    }
+    return naming(path, () -> {
+      TrashRoots.prepare(operations, mapped);
+      return operations.mkdirs(mapped, Operations.forDirectory(permission, connector.getConf()));
+    });
   }
 
   boolean delete(Path path, boolean recursive, IoCall<Boolean> store) throws IOException {
     String mapped = mapTreeForChange(path);
-    if (mapped != null && qualify(path).isRoot()) {
-      // The connectors never empty a whole bucket.
-      return false;
+    if (mapped == null) {
+      changing(path);
+      return changeInStore(store, () -> report(path, it -> refresher.removed(it)));
     }
-    return mapped == null
-        ? changeInStore(store, () -> report(path, it -> refresher.removed(it)))
-        : naming(path, () -> operations.delete(mapped, recursive));
+    // The connectors never empty a whole bucket.
+    return !qualify(path).isRoot() && naming(path, () -> operations.delete(mapped, recursive));
   }
 
   boolean rename(Path source, Path target, IoCall<Boolean> store) throws IOException {
     String from = mapTreeForChange(source);
     String to = mapForChange(target);
     if (from == null && to == null) {
+      changing(source);
+      changing(target);
       return changeInStore(store, () -> {
         report(target, it -> refresher.renamed(it, source.getName()));
         report(source, it -> refresher.removed(it));
@@ -232,7 +316,8 @@ final class Accelerator {
   /** Opens the connector's output stream, and reports the file when the stream is closed. */
   FSDataOutputStream writeInStore(Path path, IoCall<FSDataOutputStream> store) throws IOException {
     report(path, it -> refresher.creating(it));
-    FSDataOutputStream stream = store.call();
+    changing(path);
+    FSDataOutputStream stream = ConnectorCalls.changing(store);
     AtomicBoolean isOpen = new AtomicBoolean(true);
     return new FSDataOutputStream(stream, null, stream.getPos()) {
       @Override
@@ -250,19 +335,46 @@ final class Accelerator {
     };
   }
 
+  /** Notes that the connector is about to change a file or tree. From then on, this JVM asks the store about it. */
+  void changing(Path path) {
+    if (started.get()) {
+      KnownFiles.changing(qualify(path));
+    }
+  }
+
   /** Notes that the connector is about to complete a multipart upload. */
   void completingUpload(Path path) {
     report(path, it -> refresher.completingUpload(it));
   }
 
-  /** Returns null if the cache cannot serve the version that the store has now. */
-  private CacheSource openCurrentVersion(Path path, String mapped, Version expected, IoCall<FSDataInputStream> store)
+  private FileStatus statusIfKnown(Path path) throws IOException {
+    return isEnabled() ? known.status(qualify(path), knownStatus) : null;
+  }
+
+  private boolean comparesListing(Path path) throws IOException {
+    return isEnabled() && !ConnectorCalls.isChanging() && known.mayList(qualify(path));
+  }
+
+  /** Returns null unless the master may choose the version, and has the one that the caller expects. */
+  private CacheSource openKnown(Path path, FileStatus given) throws IOException {
+    CacheSource cache = known.open(qualify(path), statistics.get());
+    if (cache != null && given != null && !cache.version.matches(given)) {
+      cache.close();
+      return null;
+    }
+    return cache;
+  }
+
+  /** Returns null if the cache cannot serve the version that the connector has reported, or reports now. */
+  private CacheSource openCurrentVersion(Path path, String mapped, FileStatus given, IoCall<FSDataInputStream> store)
       throws IOException {
+    Version expected = given == null ? null : Version.of(given);
+    boolean usesGiven = expected != null && expected.hasEtag() && !KnownFiles.wasChanged(qualify(path));
     try (Handle lookup = new Handle()) {
       if (attempt(session.request("lookUp").add(lookup.id).add(mapped)::call) == null) {
         return null;
       }
-      FileStatus status = storeStatus.of(path);
+      FileStatus status = usesGiven ? given : storeStatus.of(path);
       if (!status.isFile() || expected != null && expected.hasEtag() && !expected.matches(status)) {
         return null;
       }
@@ -328,12 +440,9 @@ final class Accelerator {
 
   /** Runs the connector's change, and reports it even if it fails: part of it may have happened. */
   private static boolean changeInStore(IoCall<Boolean> store, Runnable report) throws IOException {
-    boolean wasChanging = IS_CHANGING.get();
-    IS_CHANGING.set(true);
     try {
-      return store.call();
+      return ConnectorCalls.changing(store);
     } finally {
-      IS_CHANGING.set(wasChanging);
       report.run();
     }
   }
@@ -360,6 +469,10 @@ final class Accelerator {
 
   private boolean isExclusive(String mapped) throws IOException {
     return session.settings().exclusiveNamespaces.contains(monitor.mounts().namespaceOf(mapped));
+  }
+
+  private boolean sameNamespace(String mapped, String other) throws IOException {
+    return other != null && monitor.mounts().namespaceOf(mapped).equals(monitor.mounts().namespaceOf(other));
   }
 
   /** Qualifies a path as the connectors do: they use their own bucket, whatever the path's authority is. */

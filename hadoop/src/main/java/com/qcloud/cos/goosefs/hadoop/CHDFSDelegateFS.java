@@ -4,11 +4,10 @@ import java.io.IOException;
 import java.net.URI;
 import java.net.URISyntaxException;
 import org.apache.hadoop.conf.Configuration;
-import org.apache.hadoop.fs.DelegateToFileSystem;
 
 /** {@link CHDFSHadoopFileSystem} for FileContext, for {@code fs.AbstractFileSystem.ofs.impl}. */
-public class CHDFSDelegateFS extends DelegateToFileSystem {
+public class CHDFSDelegateFS extends ConnectorDelegate {
   public CHDFSDelegateFS(URI uri, Configuration conf) throws IOException, URISyntaxException {
-    super(uri, new CHDFSHadoopFileSystem(), conf, uri.getScheme(), false);
+    super(uri, new CHDFSHadoopFileSystem(), conf);
   }
 }

@@ -3,6 +3,7 @@ package com.qcloud.cos.goosefs.hadoop;
 import com.qcloud.chdfs.fs.CHDFSHadoopFileSystemAdapter;
 import java.io.IOException;
 import java.net.URI;
+import java.util.Collection;
 import java.util.EnumSet;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.BlockLocation;
@@ -10,13 +11,15 @@ import org.apache.hadoop.fs.CreateFlag;
 import org.apache.hadoop.fs.FSDataInputStream;
 import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.FileStatus;
+import org.apache.hadoop.fs.Options.Rename;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.util.Progressable;
 
 /** Tencent's CHDFS connector with reads from the cache, for {@code fs.ofs.impl}. */
 public class CHDFSHadoopFileSystem extends CHDFSHadoopFileSystemAdapter {
-  private final Accelerator accelerator = new Accelerator(this, super::getFileStatus, () -> statistics);
+  private final Accelerator accelerator =
+      new Accelerator(this, super::getFileStatus, (path, entry, version) -> entry.toStatus(path), () -> statistics);
 
   @Override
   public void initialize(URI uri, Configuration conf) throws IOException {
@@ -89,6 +92,31 @@ public class CHDFSHadoopFileSystem extends CHDFSHadoopFileSystemAdapter {
   @Override
   public boolean rename(Path source, Path target) throws IOException {
     return accelerator.rename(source, target, () -> super.rename(source, target));
+  }
+
+  /** The inherited method probes both paths first. */
+  @Override
+  @SuppressWarnings("deprecation")
+  protected void rename(Path source, Path target, Rename... options) throws IOException {
+    ConnectorCalls.changing(() -> {
+      super.rename(source, target, options);
+      return null;
+    });
+  }
+
+  @Override
+  public boolean createNewFile(Path path) throws IOException {
+    return ConnectorCalls.changing(() -> super.createNewFile(path));
+  }
+
+  @Override
+  public Path getTrashRoot(Path path) {
+    return accelerator.trashRoot(path, super.getTrashRoot(path));
+  }
+
+  @Override
+  public Collection<FileStatus> getTrashRoots(boolean allUsers) {
+    return accelerator.trashRoots(allUsers, super.getTrashRoots(allUsers));
   }
 
   @Override

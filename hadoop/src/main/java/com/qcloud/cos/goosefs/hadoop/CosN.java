@@ -4,11 +4,10 @@ import java.io.IOException;
 import java.net.URI;
 import java.net.URISyntaxException;
 import org.apache.hadoop.conf.Configuration;
-import org.apache.hadoop.fs.DelegateToFileSystem;
 
 /** {@link CosNFileSystem} for FileContext, for {@code fs.AbstractFileSystem.cosn.impl}. */
-public class CosN extends DelegateToFileSystem {
+public class CosN extends ConnectorDelegate {
   public CosN(URI uri, Configuration conf) throws IOException, URISyntaxException {
-    super(uri, new CosNFileSystem(), conf, uri.getScheme(), false);
+    super(uri, new CosNFileSystem(), conf);
   }
 }

@@ -2,25 +2,43 @@ package com.qcloud.cos.goosefs.hadoop;
 
 import java.io.IOException;
 import java.net.URI;
+import java.util.Arrays;
+import java.util.Collection;
 import java.util.EnumSet;
+import java.util.concurrent.CompletableFuture;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.BlockLocation;
 import org.apache.hadoop.fs.CosFileSystem;
+import org.apache.hadoop.fs.CosNFileStatus;
 import org.apache.hadoop.fs.CreateFlag;
 import org.apache.hadoop.fs.FSDataInputStream;
 import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.FileStatus;
+import org.apache.hadoop.fs.Options.Rename;
 import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.fs.impl.OpenFileParameters;
 import org.apache.hadoop.fs.permission.FsPermission;
+import org.apache.hadoop.security.UserGroupInformation;
+import org.apache.hadoop.util.LambdaUtils;
 import org.apache.hadoop.util.Progressable;
 
 /** Tencent's COS connector with reads from the cache, for {@code fs.cosn.impl}. */
 public class CosNFileSystem extends CosFileSystem {
-  private final Accelerator accelerator = new Accelerator(this, super::getFileStatus, () -> statistics);
+  static {
+    HadoopRelease.defineMissingTypes();
+  }
+
+  private final Accelerator accelerator = new Accelerator(this, super::getFileStatus, this::statusOf, () -> statistics);
+  /** The connector reports these for every file. */
+  private String owner;
+  private String group;
 
   @Override
   public void initialize(URI uri, Configuration conf) throws IOException {
     super.initialize(uri, conf);
+    UserGroupInformation user = UserGroupInformation.getCurrentUser();
+    owner = user.getShortUserName();
+    group = Arrays.stream(user.getGroupNames()).findFirst().orElse(owner);
     if (getConf().getBoolean("fs.cosn.client-side-encryption.enabled", false)
         || "SSE-C".equals(getConf().getTrimmed("fs.cosn.server-side-encryption.algorithm"))) {
       Log.warnOnce("GooseFS does not accelerate " + getUri() + ", because the client holds its encryption key.");
@@ -34,6 +52,16 @@ public class CosNFileSystem extends CosFileSystem {
   @Override
   public FSDataInputStream open(Path path, int bufferSize) throws IOException {
     return accelerator.open(path, null, () -> super.open(path, bufferSize));
+  }
+
+  @Override
+  protected CompletableFuture<FSDataInputStream> openFileWithOptions(Path path, OpenFileParameters parameters)
+      throws IOException {
+    if (parameters.getStatus() == null || !parameters.getMandatoryKeys().isEmpty()) {
+      return super.openFileWithOptions(path, parameters);
+    }
+    return LambdaUtils.eval(new CompletableFuture<>(),
+        () -> accelerator.open(path, parameters.getStatus(), () -> super.open(path, parameters.getBufferSize())));
   }
 
   @Override
@@ -90,6 +118,31 @@ public class CosNFileSystem extends CosFileSystem {
     return accelerator.rename(source, target, () -> super.rename(source, target));
   }
 
+  /** The inherited method probes both paths first. */
+  @Override
+  @SuppressWarnings("deprecation")
+  protected void rename(Path source, Path target, Rename... options) throws IOException {
+    ConnectorCalls.changing(() -> {
+      super.rename(source, target, options);
+      return null;
+    });
+  }
+
+  @Override
+  public boolean createNewFile(Path path) throws IOException {
+    return ConnectorCalls.changing(() -> super.createNewFile(path));
+  }
+
+  @Override
+  public Path getTrashRoot(Path path) {
+    return accelerator.trashRoot(path, super.getTrashRoot(path));
+  }
+
+  @Override
+  public Collection<FileStatus> getTrashRoots(boolean allUsers) {
+    return accelerator.trashRoots(allUsers, super.getTrashRoots(allUsers));
+  }
+
   @Override
   public void close() throws IOException {
     try {
@@ -97,6 +150,11 @@ public class CosNFileSystem extends CosFileSystem {
     } finally {
       accelerator.close();
     }
+  }
+
+  private FileStatus statusOf(Path path, Entry entry, Version version) {
+    return new CosNFileStatus(entry.length, false, 1, getDefaultBlockSize(path), version.modifiedMs, 0, null, owner,
+        group, path, version.etag());
   }
 
   private boolean mayUseRanger() {

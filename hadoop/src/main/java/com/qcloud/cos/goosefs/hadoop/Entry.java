@@ -14,9 +14,9 @@ final class Entry {
   final long length;
   /** The CRC32C of the content, or -1 if it is unknown. */
   final long crc32c;
+  final long modifiedMs;
   final FsPermission permission;
   private final long blockBytes;
-  private final long modifiedMs;
   private final long accessedMs;
   private final String owner;
   private final String group;

@@ -22,6 +22,9 @@ final class FailoverSource implements Source {
   private final Monitor monitor;
   private final IoCall<FileStatus> storeStatus;
   private final IoCall<FSDataInputStream> storeOpen;
+  /** Set if the master chose the version. Called when the store turns out not to have it. */
+  private final Runnable onOutdated;
+  private volatile Version version;
   private volatile FSDataInputStream store;
   /** Set when the cluster works but cannot serve this version. */
   private volatile boolean uncacheable;
@@ -31,18 +34,31 @@ final class FailoverSource implements Source {
   private boolean unverified;
 
   FailoverSource(Path path, CacheSource cache, Session session,
-      IoCall<FileStatus> storeStatus, IoCall<FSDataInputStream> storeOpen) {
+      IoCall<FileStatus> storeStatus, IoCall<FSDataInputStream> storeOpen, Runnable onOutdated) {
     this.path = path;
     this.cache = cache;
     this.session = session;
     this.monitor = session.monitor();
     this.storeStatus = storeStatus;
     this.storeOpen = storeOpen;
+    this.onOutdated = onOutdated;
+    this.version = cache.version;
   }
 
   @Override
   public long length() {
-    return cache.length();
+    return version.length;
+  }
+
+  @Override
+  public synchronized boolean switchVersion() throws IOException {
+    if (onOutdated == null || store != null) {
+      return false;
+    }
+    version = Version.of(storeStatus.call());
+    uncacheable = true;
+    changed = false;
+    return true;
   }
 
   @Override
@@ -128,10 +144,17 @@ final class FailoverSource implements Source {
   }
 
   private void compareVersions() throws IOException {
-    if (!cache.version.matches(storeStatus.call())) {
-      changed = true;
+    try {
+      if (!version.matches(storeStatus.call())) {
+        changed = true;
+      }
+      checkUnchanged();
+    } catch (FileNotFoundException | VersionMismatchException e) {
+      if (onOutdated != null) {
+        onOutdated.run();
+      }
+      throw e;
     }
-    checkUnchanged();
   }
 
   private void checkUnchanged() throws VersionMismatchException {

@@ -12,9 +12,14 @@ final class FallbackInputStream extends BaseInputStream {
   private final FSDataInputStream in;
   private final Session session;
 
-  FallbackInputStream(FSDataInputStream in, Session session) {
+  private FallbackInputStream(FSDataInputStream in, Session session) {
     this.in = in;
     this.session = session;
+  }
+
+  /** A factory for the same reason as {@link GooseInputStream#open}. */
+  static FSDataInputStream wrap(FSDataInputStream in, Session session) {
+    return new FSDataInputStream(new FallbackInputStream(in, session));
   }
 
   @Override

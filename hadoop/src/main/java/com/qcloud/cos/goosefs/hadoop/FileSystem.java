@@ -103,13 +103,7 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
     List<FileStatus> roots = new ArrayList<>(super.getTrashRoots(allUsers));
     try {
       for (String shared : trash.allShared()) {
-        Path directory = makeQualified(new Path(shared));
-        Path own = new Path(directory, home.getName());
-        if (allUsers) {
-          Collections.addAll(roots, listStatus(directory));
-        } else if (exists(own)) {
-          roots.add(getFileStatus(own));
-        }
+        TrashRoots.collect(this, makeQualified(new Path(shared)), allUsers, roots);
       }
     } catch (IOException e) {
       Log.LOG.warn("Cannot find the trash of all namespaces", e);
@@ -141,7 +135,7 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
   @Override
   public FSDataInputStream open(Path path, int bufferSize) throws IOException {
     Source source = operations.open(forRead(path), statistics);
-    return new FSDataInputStream(new GooseInputStream(path, source, false, statistics));
+    return GooseInputStream.open(path, source, false, statistics);
   }
 
   @Override
@@ -188,7 +182,7 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
 
   @Override
   public boolean mkdirs(Path path, FsPermission permission) throws IOException {
-    trash.prepare(resolve(path));
+    TrashRoots.prepare(operations, resolve(path));
     return operations.mkdirs(forWrite(path), Operations.forDirectory(permission, getConf()));
   }
 

@@ -6,6 +6,7 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.IntFunction;
+import org.apache.hadoop.fs.FSDataInputStream;
 import org.apache.hadoop.fs.FSExceptionMessages;
 import org.apache.hadoop.fs.FileRange;
 import org.apache.hadoop.fs.FileSystem.Statistics;
@@ -18,16 +19,18 @@ final class GooseInputStream extends BaseInputStream {
 
   private final Path path;
   private final Source source;
-  private final long length;
   private final boolean seeksPastEnd;
   private final Statistics statistics;
   private final AtomicBoolean closed = new AtomicBoolean();
+  private volatile long length;
+  /** Whether the caller has done nothing yet that could depend on the file's length or content. */
+  private volatile boolean isUntouched = true;
   private long position;
   private byte[] buffer;
   private long bufferStart;
   private long bufferEnd;
 
-  GooseInputStream(Path path, Source source, boolean seeksPastEnd, Statistics statistics) {
+  private GooseInputStream(Path path, Source source, boolean seeksPastEnd, Statistics statistics) {
     this.path = path;
     this.source = source;
     this.length = source.length();
@@ -35,9 +38,18 @@ final class GooseInputStream extends BaseInputStream {
     this.statistics = statistics;
   }
 
+  /** A constructor call would make the JVM load this class with its caller, which fails before Hadoop 3.3. */
+  static FSDataInputStream open(Path path, Source source, boolean seeksPastEnd, Statistics statistics) {
+    return new FSDataInputStream(new GooseInputStream(path, source, seeksPastEnd, statistics));
+  }
+
   @Override
   public synchronized int read() throws IOException {
     checkOpen();
+    if (isUntouched) {
+      byte[] first = new byte[1];
+      return read(ByteBuffer.wrap(first)) < 0 ? -1 : first[0] & 0xff;
+    }
     if (position >= length) {
       return -1;
     }
@@ -52,6 +64,21 @@ final class GooseInputStream extends BaseInputStream {
 
   @Override
   public synchronized int read(ByteBuffer target) throws IOException {
+    boolean isFirst = isUntouched;
+    try {
+      return readNext(target);
+    } catch (VersionMismatchException e) {
+      // Other readers must fail: they may have taken their offsets from the old version's status.
+      if (!isFirst || !source.switchVersion()) {
+        throw e;
+      }
+      length = source.length();
+      buffer = null;
+      return readNext(target);
+    }
+  }
+
+  private int readNext(ByteBuffer target) throws IOException {
     ByteBuffer rest = window(position, target);
     long start = position;
     try {
@@ -89,6 +116,7 @@ final class GooseInputStream extends BaseInputStream {
   @Override
   public void readVectored(List<? extends FileRange> ranges, IntFunction<ByteBuffer> allocate) throws IOException {
     checkOpen();
+    isUntouched = false;
     VectoredReads.start(source, ranges, allocate);
     statistics.incrementBytesRead(VectoredReads.bytes(ranges));
   }
@@ -171,6 +199,7 @@ final class GooseInputStream extends BaseInputStream {
 
   private void checkPosition(long offset) throws IOException {
     checkOpen();
+    isUntouched = false;
     if (offset < 0) {
       throw new EOFException(path + ": " + FSExceptionMessages.NEGATIVE_SEEK);
     }

@@ -3,6 +3,7 @@ package com.qcloud.cos.goosefs.hadoop;
 import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.io.InterruptedIOException;
+import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
 import java.util.concurrent.CountDownLatch;
@@ -12,7 +13,7 @@ import org.apache.hadoop.security.AccessControlException;
 /**
  * Keeps the namespace table current, and acts as the circuit breaker of transparent acceleration.
  *
- * <p>After a failure only the background thread contacts the cluster, so a job waits once per outage.
+ * <p>After a failure only a background thread contacts the cluster, so a job waits once per outage.
  */
 final class Monitor {
   /** A failure this soon after a recovery continues the outage: no new warning, and a longer wait for the probe. */
@@ -31,7 +32,8 @@ final class Monitor {
   }
 
   void start() {
-    session.schedule(this::refresh, 0);
+    // Jobs wait for the first attempt, so it must not queue behind the work of other sessions.
+    Session.DAEMONS.newThread(this::refresh).start();
   }
 
   boolean isAvailable() {
@@ -71,7 +73,9 @@ final class Monitor {
 
   /** Records a failure after which the caller will use the store. Rethrows denials and interrupts. */
   void allowFallback(IOException failure) throws IOException {
-    if (failure instanceof AccessControlException || failure instanceof InterruptedIOException) {
+    // If the store refuses the namespace's credentials, it may still accept the job's.
+    boolean isDenial = failure instanceof AccessControlException && !(failure instanceof StoreDeniedException);
+    if (isDenial || failure instanceof InterruptedIOException) {
       throw failure;
     } else if (failure instanceof UnavailableException) {
       trip(failure);
@@ -85,10 +89,11 @@ final class Monitor {
 
   /** Stops all use of the cluster until a probe succeeds. */
   synchronized void trip(IOException cause) {
-    if (!available) {
+    boolean wasAvailable = available;
+    available = false;
+    if (!wasAvailable || session.hasEnded()) {
       return;
     }
-    available = false;
     Settings settings = session.settings();
     if (recoveredAt != null && System.nanoTime() - recoveredAt < RELAPSE_NANOS) {
       relapses = Math.min(relapses + 1, DOUBLINGS_MAX);
@@ -138,6 +143,7 @@ final class Monitor {
     while (response.hasMore()) {
       namespaces.put(response.text(), response.text());
     }
-    mounts = new MountTable(namespaces, settings.aliases);
+    List<String> trusted = session.request("trustedNamespaces").call(settings.timeoutMs).texts();
+    mounts = new MountTable(namespaces, settings.aliases, trusted);
   }
 }

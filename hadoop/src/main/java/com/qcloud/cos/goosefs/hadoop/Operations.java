@@ -117,16 +117,11 @@ class Operations {
 
   /** Deletes a file or tree. The root of a namespace is emptied and stays. The root of all namespaces is left alone. */
   boolean delete(String path, boolean recursive) throws IOException {
-    if (isRoot(path) || isRoot(parent(path)) && namespaceRoots().contains(path)) {
+    if (isRoot(path)) {
       if (!recursive && new Listing(this, path, new Path(path), false, any -> true).hasNext()) {
         throw new PathIsNotEmptyDirectoryException(path);
       }
-      if (recursive && !isRoot(path)) {
-        for (FileStatus entry : list(path, new Path(path))) {
-          delete(child(path, entry.getPath().getName()), true);
-        }
-      }
-      return !isRoot(path);
+      return false;
     }
     try {
       session.request("delete").add(path).add(recursive).call();

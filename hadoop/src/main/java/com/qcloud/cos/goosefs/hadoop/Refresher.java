@@ -53,7 +53,7 @@ final class Refresher {
       synchronized (uploads) {
         uploads.remove(path);
       }
-      send(request("refreshWritten").add(path).add(isTree));
+      send(session.timedRequest("refreshWritten").add(path).add(isTree));
     }
   }
 
@@ -68,13 +68,13 @@ final class Refresher {
       // too, because a reader may have listed the output meanwhile.
       reportUploadsIn(parent(path));
     }
-    send(request("refreshRemoved").add(path));
+    send(session.timedRequest("refreshRemoved").add(path));
   }
 
   /** Reports the target of a rename whose source had this name. */
   void renamed(String target, String name) {
     if (!isScratch(target)) {
-      send(request("refreshRenamed").add(target).add(("/".equals(target) ? "" : target) + "/" + name));
+      send(session.timedRequest("refreshRenamed").add(target).add(Operations.child(target, name)));
     }
   }
 
@@ -108,7 +108,7 @@ final class Refresher {
     if (paths.isEmpty()) {
       return;
     }
-    Request request = request("refreshUploaded");
+    Request request = session.timedRequest("refreshUploaded");
     paths.forEach(request::add);
     Response missing = send(request);
     if (missing != null) {
@@ -117,10 +117,6 @@ final class Refresher {
         missing.texts().stream().limit(RETRIED_UPLOADS_MAX).forEach(uploads::add);
       }
     }
-  }
-
-  private Request request(String operation) {
-    return session.request(operation).add(session.settings().timeoutMs).add(session.settings().readTimeoutMs);
   }
 
   /** Returns null if the master was not updated. */

@@ -4,11 +4,10 @@ import java.io.IOException;
 import java.net.URI;
 import java.net.URISyntaxException;
 import org.apache.hadoop.conf.Configuration;
-import org.apache.hadoop.fs.DelegateToFileSystem;
 
 /** {@link S3AFileSystem} for FileContext, for {@code fs.AbstractFileSystem.s3a.impl}. */
-public class S3A extends DelegateToFileSystem {
+public class S3A extends ConnectorDelegate {
   public S3A(URI uri, Configuration conf) throws IOException, URISyntaxException {
-    super(uri, new S3AFileSystem(), conf, uri.getScheme(), false);
+    super(uri, new S3AFileSystem(), conf);
   }
 }

@@ -3,6 +3,7 @@ package com.qcloud.cos.goosefs.hadoop;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.net.URI;
+import java.util.Collection;
 import java.util.EnumSet;
 import java.util.concurrent.CompletableFuture;
 import java.util.regex.Pattern;
@@ -14,9 +15,14 @@ import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.FSDataOutputStreamBuilder;
 import org.apache.hadoop.fs.FileStatus;
 import org.apache.hadoop.fs.FileUtil;
+import org.apache.hadoop.fs.LocatedFileStatus;
+import org.apache.hadoop.fs.Options.Rename;
 import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.fs.PathFilter;
+import org.apache.hadoop.fs.RemoteIterator;
 import org.apache.hadoop.fs.impl.OpenFileParameters;
 import org.apache.hadoop.fs.permission.FsPermission;
+import org.apache.hadoop.fs.s3a.S3AFileStatus;
 import org.apache.hadoop.fs.s3a.api.RequestFactory;
 import org.apache.hadoop.util.LambdaUtils;
 import org.apache.hadoop.util.Progressable;
@@ -27,8 +33,14 @@ public class S3AFileSystem extends org.apache.hadoop.fs.s3a.S3AFileSystem {
   private static final Pattern TUNING = Pattern.compile(
       "fs\\.option\\.openfile\\.(read\\.policy|buffer\\.size|length|split\\.(start|end))"
           + "|fs\\.s3a\\.(experimental\\.input\\.fadvise|readahead\\.range)");
+  /** From Hadoop 3.4 on, S3A keeps the quotes of an ETag. */
+  private static final String ETAG_QUOTE = HadoopRelease.has("org.apache.hadoop.fs.s3a.impl.AWSHeaders") ? "\"" : "";
 
-  private final Accelerator accelerator = new Accelerator(this, super::getFileStatus, () -> statistics);
+  static {
+    HadoopRelease.defineMissingTypes();
+  }
+
+  private final Accelerator accelerator = new Accelerator(this, super::getFileStatus, this::statusOf, () -> statistics);
 
   @Override
   public void initialize(URI uri, Configuration conf) throws IOException {
@@ -41,7 +53,7 @@ public class S3AFileSystem extends org.apache.hadoop.fs.s3a.S3AFileSystem {
     }
   }
 
-  /** Called from Hadoop 3.3.2 on. Must not become public: earlier releases lack the return type. */
+  /** Called from Hadoop 3.3.2 on. */
   @Override
   protected RequestFactory createRequestFactory() {
     return S3ARequests.watch(super.createRequestFactory(), accelerator, this::keyToQualifiedPath);
@@ -54,9 +66,8 @@ public class S3AFileSystem extends org.apache.hadoop.fs.s3a.S3AFileSystem {
         || !parameters.getMandatoryKeys().stream().allMatch(key -> TUNING.matcher(key).matches())) {
       return super.openFileWithOptions(path, parameters);
     }
-    Version expected = parameters.getStatus() == null ? null : Version.of(parameters.getStatus());
     return LambdaUtils.eval(new CompletableFuture<>(),
-        () -> accelerator.open(path, expected, () -> openInStore(path, parameters)));
+        () -> accelerator.open(path, parameters.getStatus(), () -> openInStore(path, parameters)));
   }
 
   @Override
@@ -80,6 +91,32 @@ public class S3AFileSystem extends org.apache.hadoop.fs.s3a.S3AFileSystem {
   }
 
   @Override
+  public RemoteIterator<FileStatus> listStatusIterator(Path path) throws IOException {
+    return accelerator.list(path, () -> super.listStatusIterator(path));
+  }
+
+  @Override
+  public RemoteIterator<LocatedFileStatus> listLocatedStatus(Path path, PathFilter filter) throws IOException {
+    return accelerator.list(path, () -> super.listLocatedStatus(path, filter));
+  }
+
+  @Override
+  public RemoteIterator<LocatedFileStatus> listFiles(Path path, boolean recursive) throws IOException {
+    return accelerator.list(path, () -> super.listFiles(path, recursive));
+  }
+
+  @Override
+  public boolean exists(Path path) throws IOException {
+    return accelerator.isKnownFileOr(path, () -> super.exists(path));
+  }
+
+  @Override
+  @SuppressWarnings("deprecation")
+  public boolean isFile(Path path) throws IOException {
+    return accelerator.isKnownFileOr(path, () -> super.isFile(path));
+  }
+
+  @Override
   public FSDataOutputStream create(Path path, FsPermission permission, boolean overwrite, int bufferSize,
       short replication, long blockSize, Progressable progress) throws IOException {
     if (isMagicCommitPath(path)) {
@@ -100,6 +137,9 @@ public class S3AFileSystem extends org.apache.hadoop.fs.s3a.S3AFileSystem {
   @Override
   @SuppressWarnings("rawtypes")
   public FSDataOutputStreamBuilder createFile(Path path) {
+    if (!accelerator.isStarted()) {
+      return super.createFile(path);
+    }
     try {
       return accelerator.writesThroughCache(path)
           ? createDataOutputStreamBuilder(this, path).create().overwrite(true).recursive()
@@ -136,6 +176,31 @@ public class S3AFileSystem extends org.apache.hadoop.fs.s3a.S3AFileSystem {
     return accelerator.rename(source, target, () -> super.rename(source, target));
   }
 
+  /** The inherited method probes both paths first. */
+  @Override
+  @SuppressWarnings("deprecation")
+  protected void rename(Path source, Path target, Rename... options) throws IOException {
+    ConnectorCalls.changing(() -> {
+      super.rename(source, target, options);
+      return null;
+    });
+  }
+
+  @Override
+  public boolean createNewFile(Path path) throws IOException {
+    return ConnectorCalls.changing(() -> super.createNewFile(path));
+  }
+
+  @Override
+  public Path getTrashRoot(Path path) {
+    return accelerator.trashRoot(path, super.getTrashRoot(path));
+  }
+
+  @Override
+  public Collection<FileStatus> getTrashRoots(boolean allUsers) {
+    return accelerator.trashRoots(allUsers, super.getTrashRoots(allUsers));
+  }
+
   @Override
   public void close() throws IOException {
     try {
@@ -143,6 +208,12 @@ public class S3AFileSystem extends org.apache.hadoop.fs.s3a.S3AFileSystem {
     } finally {
       accelerator.close();
     }
+  }
+
+  private FileStatus statusOf(Path path, Entry entry, Version version) {
+    String etag = version.hasEtag() ? ETAG_QUOTE + version.etag() + ETAG_QUOTE : null;
+    long blockBytes = getDefaultBlockSize(path);
+    return new S3AFileStatus(entry.length, version.modifiedMs, path, blockBytes, getUsername(), etag, null);
   }
 
   @SuppressWarnings("deprecation") // Hadoop 3.3.0 lacks the replacement.

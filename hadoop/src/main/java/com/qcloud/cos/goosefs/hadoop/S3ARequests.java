@@ -66,8 +66,10 @@ final class S3ARequests implements InvocationHandler {
   /** Allows directory markers: after a write, S3A may delete those of all parents, in whichever namespace. */
   private void checkChange(Object key) throws IOException {
     if (key instanceof String && !((String) key).endsWith("/")) {
-      accelerator.rejectIfExclusive(pathOfKey.apply((String) key),
+      Path path = pathOfKey.apply((String) key);
+      accelerator.rejectIfExclusive(path,
           "a direct change of the bucket (by an S3A committer, the multipart uploader or bulk delete)");
+      accelerator.changing(path);
     }
   }
 }

@@ -4,23 +4,24 @@ import java.io.File;
 import java.io.IOException;
 import java.net.URI;
 import java.net.URL;
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
+import java.util.Comparator;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.WeakHashMap;
-import java.util.concurrent.Executors;
-import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.Future;
 import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLongArray;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.security.UserGroupInformation;
 
-/** A native client and its background thread, shared by all file systems with the same user and settings. */
+/** A native client and its periodic work, shared by all file systems with the same user and settings. */
 final class Session {
   static final ThreadFactory DAEMONS = task -> {
     Thread thread = new Thread(task, "goosefs-client");
@@ -30,19 +31,22 @@ final class Session {
 
   /** An unused session is kept this long, because some jobs open and close a file system for every file. */
   private static final long LINGER_NANOS = TimeUnit.MINUTES.toNanos(5);
+  /** Bounds the connections of a server that acts for many users in turn. */
+  private static final int UNUSED_MAX = 8;
   private static final Map<List<Object>, Session> SESSIONS = new HashMap<>();
 
   final String user;
   final OpenFiles openFiles = new OpenFiles();
   private final List<Object> key;
   private final Handle handle;
-  private final ScheduledExecutorService background = Executors.newSingleThreadScheduledExecutor(DAEMONS);
   private final AtomicLongArray unreported = new AtomicLongArray(Counter.values().length);
   private volatile Settings settings;
   private volatile Monitor monitor;
   // Guarded by SESSIONS. The set is weak because FileContext never closes its file systems.
   private final Set<Object> owners = Collections.newSetFromMap(new WeakHashMap<>());
+  private final List<Future<?>> tasks = new ArrayList<>();
   private long lastOwnedAt = System.nanoTime();
+  private volatile boolean hasEnded;
 
   private Session(List<Object> key, String user, Handle handle, Request connect) throws IOException {
     this.user = user;
@@ -55,6 +59,7 @@ final class Session {
 
   /** Returns the current user's session without contacting the cluster. The authority may be null. */
   static Session acquire(Object owner, Configuration conf, String authority) throws IOException {
+    HadoopRelease.checkSupported();
     Counter.register();
     String user = UserGroupInformation.getCurrentUser().getShortUserName();
     Map<String, String> overrides = new TreeMap<>(conf.getPropsWithPrefix("goosefs."));
@@ -91,11 +96,21 @@ final class Session {
     synchronized (SESSIONS) {
       owners.remove(owner);
       lastOwnedAt = System.nanoTime();
+      endUnused();
     }
+  }
+
+  boolean hasEnded() {
+    return hasEnded;
   }
 
   Request request(String operation) {
     return handle.request(operation);
+  }
+
+  /** Starts a request of several steps, with one timeout for the master and one for the master's use of the store. */
+  Request timedRequest(String operation) {
+    return request(operation).add(settings.timeoutMs).add(settings.readTimeoutMs);
   }
 
   Settings settings() {
@@ -119,11 +134,12 @@ final class Session {
     return monitor;
   }
 
-  /** Runs a task on the background thread, unless the session has ended. */
+  /** Runs a task on a background thread, unless the session has ended. */
   void schedule(Runnable task, long delayMs) {
     synchronized (SESSIONS) {
-      if (!background.isShutdown()) {
-        background.schedule(task, delayMs, TimeUnit.MILLISECONDS);
+      if (!hasEnded) {
+        tasks.removeIf(Future::isDone);
+        tasks.add(Background.schedule(task, delayMs));
       }
     }
   }
@@ -136,15 +152,30 @@ final class Session {
   private void heartbeat() {
     report();
     synchronized (SESSIONS) {
-      if (!owners.isEmpty()) {
+      if (owners.isEmpty()) {
+        endUnused();
+      } else {
         lastOwnedAt = System.nanoTime();
-      } else if (System.nanoTime() - lastOwnedAt > LINGER_NANOS) {
-        SESSIONS.remove(key);
-        background.shutdownNow();
-        handle.close();
       }
     }
     schedule(this::heartbeat, settings.heartbeatIntervalMs);
+  }
+
+  /** Ends the sessions that have been unused for long, and the oldest ones beyond the limit. */
+  private static void endUnused() {
+    long now = System.nanoTime();
+    List<Session> unused = new ArrayList<>(SESSIONS.values());
+    unused.removeIf(session -> !session.owners.isEmpty() || !session.openFiles.within("/").isEmpty());
+    unused.sort(Comparator.comparingLong(session -> now - session.lastOwnedAt));
+    for (int index = 0; index < unused.size(); index++) {
+      Session session = unused.get(index);
+      if (index >= UNUSED_MAX || now - session.lastOwnedAt > LINGER_NANOS) {
+        SESSIONS.remove(session.key);
+        session.hasEnded = true;
+        session.tasks.forEach(task -> task.cancel(false));
+        session.handle.close();
+      }
+    }
   }
 
   /** Sends the counts since the last report. They are kept while the cluster is unavailable. */

@@ -14,5 +14,10 @@ interface Source extends Closeable {
   /** Fills the target, which must not reach past the end of the file. After a failure it may be partly filled. */
   void read(long position, ByteBuffer target, Access access) throws IOException;
 
+  /** Switches to the store's current version after a mismatch, if the caller did not choose the version. */
+  default boolean switchVersion() throws IOException {
+    return false;
+  }
+
   void unbuffer() throws IOException;
 }

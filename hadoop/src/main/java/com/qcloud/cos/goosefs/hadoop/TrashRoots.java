@@ -1,11 +1,14 @@
 package com.qcloud.cos.goosefs.hadoop;
 
-import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.util.ArrayList;
+import java.util.Collection;
+import java.util.Collections;
 import java.util.List;
 import java.util.Set;
 import java.util.TreeSet;
+import org.apache.hadoop.fs.FileStatus;
+import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.AccessControlException;
 
@@ -54,16 +57,28 @@ final class TrashRoots {
    * Precedes the creation of a directory. If that would create a shared directory, creates it with the mode of the
    * namespace's root. Hadoop would make it private to the first user who deletes something.
    */
-  void prepare(String directory) throws IOException {
-    String shared = directory.contains("/" + NAME + "/") ? sharedFor(directory) : null;
-    if (shared == null || !OpenFiles.isWithin(directory, shared)) {
+  static void prepare(Operations operations, String directory) throws IOException {
+    if (!directory.contains("/" + NAME + "/")) {
       return;
     }
-    try {
-      operations.status(shared);
-    } catch (FileNotFoundException e) {
+    String shared = Operations.child(rootOf(directory, operations.namespaceRoots()), NAME);
+    if (!OpenFiles.isWithin(directory, shared)) {
+      return;
+    }
+    if (!operations.exists(shared)) {
       int mode = operations.status(Operations.parent(shared)).permission.toShort() | STICKY;
       operations.mkdirs(shared, new FsPermission((short) mode));
+    }
+  }
+
+  /** Adds the current user's trash in a shared directory, or that of all users, if it exists. */
+  static void collect(org.apache.hadoop.fs.FileSystem fs, Path shared, boolean allUsers, Collection<FileStatus> roots)
+      throws IOException {
+    Path own = new Path(shared, fs.getHomeDirectory().getName());
+    if (allUsers && fs.exists(shared)) {
+      Collections.addAll(roots, fs.listStatus(shared));
+    } else if (fs.exists(own)) {
+      roots.add(fs.getFileStatus(own));
     }
   }
 

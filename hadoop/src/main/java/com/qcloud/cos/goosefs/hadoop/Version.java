@@ -6,10 +6,22 @@ import org.apache.hadoop.fs.FileStatus;
 final class Version {
   final String tag;
   final long length;
+  /** The modification time in whole seconds, as a lookup in an object store gives it, or -1 if it is not compared. */
+  final long modifiedMs;
 
   Version(String tag, long length) {
+    this(tag, length, -1);
+  }
+
+  private Version(String tag, long length, long modifiedMs) {
     this.tag = tag;
     this.length = length;
+    this.modifiedMs = modifiedMs;
+  }
+
+  /** Returns a version that the master has reported. */
+  static Version of(String tag, Entry entry) {
+    return new Version(tag, entry.length, wholeSeconds(entry.modifiedMs));
   }
 
   static Version of(FileStatus status) {
@@ -22,8 +34,20 @@ final class Version {
     return tag.startsWith("etag:");
   }
 
+  /** Returns the ETag without quotes, or null. */
+  String etag() {
+    return hasEtag() ? tag.substring(tag.indexOf(':') + 1) : null;
+  }
+
   boolean matches(FileStatus status) {
-    return length == status.getLen() && tag.equals(of(status).tag);
+    Version other = of(status);
+    // The CHDFS plug-in gives no ETag for an object of a metadata-accelerated bucket.
+    boolean isSameTime = hasEtag() && !other.hasEtag() && modifiedMs == wholeSeconds(status.getModificationTime());
+    return length == other.length && (tag.equals(other.tag) || isSameTime);
+  }
+
+  private static long wholeSeconds(long timeMs) {
+    return timeMs - timeMs % 1000;
   }
 
   /** Uses reflection, because the connectors and their releases have no common interface for it. */

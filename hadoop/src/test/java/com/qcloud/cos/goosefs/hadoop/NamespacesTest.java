@@ -7,6 +7,7 @@ import static org.junit.Assert.assertThrows;
 import static org.junit.Assert.assertTrue;
 
 import java.io.IOException;
+import org.apache.hadoop.fs.InvalidRequestException;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.PathIsNotEmptyDirectoryException;
 import org.apache.hadoop.fs.Trash;
@@ -52,6 +53,16 @@ public class NamespacesTest extends Fixture {
     assertEquals(0, fs.listStatus(root).length);
     assertTrue(fs.delete(root, false));
     assertTrue(fs.exists(root));
+  }
+
+  @Test
+  public void impossibleRequestsAreInvalid() throws IOException {
+    perform("create_namespace other");
+    Path file = write("file", data(1));
+    assertThrows(InvalidRequestException.class, () -> fs.rename(file, new Path("/other/file")));
+    assertThrows(InvalidRequestException.class, () -> fs.rename(new Path("/other"), new Path("/renamed")));
+    assertThrows(InvalidRequestException.class, () -> write(".goosefs-tmp-1", data(1)));
+    assertThrows(InvalidRequestException.class, () -> fs.setXAttr(file, "user.a", data(MIB)));
   }
 
   @Test

@@ -5,10 +5,15 @@ import static org.junit.Assert.assertEquals;
 import static org.junit.Assert.assertThrows;
 import static org.junit.Assert.assertTrue;
 
+import com.qcloud.chdfs.fs.CHDFSHadoopFileSystemAdapter;
+import java.io.File;
 import java.io.IOException;
 import java.io.InputStream;
 import java.net.URI;
 import java.util.Arrays;
+import java.util.HashSet;
+import java.util.Set;
+import java.util.concurrent.Callable;
 import org.apache.hadoop.fs.FSDataInputStream;
 import org.apache.hadoop.fs.FileContext;
 import org.apache.hadoop.fs.Path;
@@ -107,6 +112,53 @@ public class OfsTest extends Fixture {
     } finally {
       perform("resume");
     }
+  }
+
+  @Test
+  public void closedUsersLeaveFewThreadsAndDescriptors() throws Exception {
+    Path file = write("file", data(10));
+    read(file);
+    int threads = Thread.activeCount();
+    int descriptors = descriptors();
+    for (int user = 0; user < 100; user++) {
+      try (org.apache.hadoop.fs.FileSystem other = FileSystem.newInstance(OFS, conf, "user" + user)) {
+        assertArrayEquals(data(10), drain(other.open(file)));
+      }
+    }
+    eventually(() -> Thread.activeCount() < threads + 10 && descriptors() < descriptors + 50);
+    assertEquals(10, counted(Counter.CACHED, data(10), fs.open(file)));
+  }
+
+  @Test
+  public void fileContextClosesEachConnectorAfterItsStreams() throws Exception {
+    Path file = write("file", data(10));
+    FileContext context = FileContext.getFileContext(conf);
+    Set<Integer> before = new HashSet<>(CHDFSHadoopFileSystemAdapter.OPEN);
+    InputStream in = context.open(file);
+    Set<Integer> reading = openSince(before);
+    assertEquals(1, reading.size());
+    for (int call = 0; call < 20; call++) {
+      assertEquals(10, context.getFileStatus(file).getLen());
+    }
+    eventually(() -> afterCollection(() -> openSince(before).equals(reading)));
+    assertArrayEquals(data(10), drain(in));
+    in = null;
+    eventually(() -> afterCollection(() -> openSince(before).isEmpty()));
+  }
+
+  private static Set<Integer> openSince(Set<Integer> before) {
+    Set<Integer> open = new HashSet<>(CHDFSHadoopFileSystemAdapter.OPEN);
+    open.removeAll(before);
+    return open;
+  }
+
+  private static boolean afterCollection(Callable<Boolean> condition) throws Exception {
+    System.gc();
+    return condition.call();
+  }
+
+  private static int descriptors() {
+    return new File("/proc/self/fd").list().length;
   }
 
   private static long counted(Counter counter, byte[] expected, InputStream in) throws IOException {

@@ -1,0 +1,154 @@
+package com.qcloud.cos.goosefs.hadoop;
+
+import java.io.IOException;
+import java.io.InterruptedIOException;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.function.UnaryOperator;
+import org.apache.hadoop.fs.FileStatus;
+import org.apache.hadoop.fs.FileSystem.Statistics;
+import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.security.AccessControlException;
+
+/**
+ * Gets the status of files from the master, in namespaces with an explicit freshness. Such namespaces are called
+ * trusted.
+ *
+ * <p>The master is not asked about a path for which this JVM has better knowledge. Paths are qualified store paths.
+ */
+final class KnownFiles {
+  private static final int PATHS_MAX = 100_000;
+  /** Paths that this JVM has changed, as any user. */
+  private static final PathSet CHANGED = new PathSet(PATHS_MAX);
+  /** Files that a connector has shown in a version that the master may lack. */
+  private static final PathSet UNCONFIRMED = new PathSet(PATHS_MAX);
+
+  /** Builds the status that the connector would return. */
+  interface StatusFactory {
+    FileStatus of(Path path, Entry entry, Version version) throws IOException;
+  }
+
+  private final Session session;
+  private final Monitor monitor;
+  private final UnaryOperator<Path> qualify;
+
+  KnownFiles(Session session, UnaryOperator<Path> qualify) {
+    this.session = session;
+    this.monitor = session.monitor();
+    this.qualify = qualify;
+  }
+
+  /** Precedes a change of a file or tree. */
+  static void changing(Path path) {
+    if (!Refresher.isScratch(path.toUri().getPath())) {
+      CHANGED.add(path);
+    }
+  }
+
+  static boolean wasChanged(Path path) {
+    return CHANGED.covers(path);
+  }
+
+  /** Returns null if the connector must be asked. */
+  FileStatus status(Path path, StatusFactory factory) throws IOException {
+    Response response = lookUp(path, -1);
+    if (response == null) {
+      return null;
+    }
+    String tag = response.text();
+    Entry entry = new Entry(response);
+    return factory.of(path, entry, Version.of(tag, entry));
+  }
+
+  /** Returns null if the connector must be asked. */
+  CacheSource open(Path path, Statistics statistics) throws IOException {
+    if (!mayAsk(path)) {
+      return null;
+    }
+    Handle reader = new Handle();
+    Response response = reader.fill(() -> lookUp(path, reader.id));
+    if (response == null) {
+      reader.close();
+      return null;
+    }
+    Version version = Version.of(response.text(), new Entry(response));
+    return new CacheSource(session, reader, version, session.settings().readTimeoutMs, statistics);
+  }
+
+  /** Makes the master refresh a file whose version the store turned out not to have. */
+  void outdated(Path path) {
+    try {
+      // No known version matches this status.
+      listed(null, Collections.singletonList(new FileStatus(Long.MAX_VALUE, false, 0, 0, 0, path)));
+    } catch (InterruptedIOException e) {
+      UNCONFIRMED.add(path);
+    }
+  }
+
+  /** Returns whether a listing of this path may show files of a trusted namespace. */
+  boolean mayList(Path path) throws InterruptedIOException {
+    MountTable mounts = monitor.mounts();
+    return mounts == null || mounts.isTrusted(mounts.resolve(path)) || mounts.hasTrustedBelow(path);
+  }
+
+  /**
+   * Makes the master refresh the files that a connector's listing contradicts, for the sake of other JVMs too.
+   * {@code complete} is the directory if these are all its entries, and otherwise null.
+   */
+  void listed(Path complete, List<? extends FileStatus> entries) throws InterruptedIOException {
+    MountTable mounts = monitor.mounts();
+    String directory = complete == null ? null : mapTrusted(mounts, complete);
+    Request request = session.timedRequest("compareListing").add(directory);
+    List<Path> files = new ArrayList<>();
+    for (FileStatus entry : entries) {
+      Path path = qualify.apply(entry.getPath());
+      String mapped = mapTrusted(mounts, path);
+      if (entry.isFile() && (mapped != null || mounts == null)) {
+        request.add(mapped).add(Version.of(entry).tag).add(entry.getLen()).add(entry.getModificationTime());
+        files.add(path);
+      }
+    }
+    if (directory != null || !files.isEmpty()) {
+      files.forEach(mounts != null && send(request) ? UNCONFIRMED::remove : UNCONFIRMED::add);
+    }
+  }
+
+  private boolean mayAsk(Path path) throws InterruptedIOException {
+    return !ConnectorCalls.isInside() && mapTrusted(monitor.mounts(), path) != null && monitor.isAvailable()
+        && !CHANGED.covers(path) && !UNCONFIRMED.covers(path);
+  }
+
+  /** Returns null unless the master has the file. Opens it in the handle {@code reader}, unless that is -1. */
+  private Response lookUp(Path path, long reader) throws IOException {
+    String mapped = mayAsk(path) ? monitor.mounts().resolve(path) : null;
+    try {
+      Response response = mapped == null ? null : session.timedRequest("knownFile").add(mapped).add(reader).call();
+      return response != null && response.hasMore() ? response : null;
+    } catch (IOException e) {
+      monitor.allowFallback(e);
+      return null;
+    }
+  }
+
+  private boolean send(Request request) throws InterruptedIOException {
+    try {
+      return monitor.isAvailable() && request.call() != null;
+    } catch (InterruptedIOException e) {
+      throw e;
+    } catch (UnavailableException e) {
+      monitor.trip(e);
+    } catch (AccessControlException e) {
+      Log.LOG.debug("Cannot compare a listing with GooseFS", e);
+    } catch (IOException e) {
+      Log.warnOnce("listing", "Cannot compare a listing with GooseFS, so other processes may open older versions of its"
+          + " files: " + e.getMessage() + ". Further cases are logged at debug level.");
+    }
+    return false;
+  }
+
+  private static String mapTrusted(MountTable mounts, Path path) {
+    String mapped = mounts == null ? null : mounts.resolve(path);
+    return mapped != null && mounts.isTrusted(mapped) && !Refresher.isScratch(mapped) ? mapped : null;
+  }
+}
