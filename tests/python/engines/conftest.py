@@ -41,6 +41,13 @@ def start_spark(driver, servers, mount, direct):
     print(driver.log()[logged:][-4000:])
 
 
+@pytest.fixture(params=["default", "1h"])
+def freshness(request, start_spark, servers):
+    """Sets the namespace's freshness. Under a duration, accelerated jobs get file status from the master."""
+    servers.cli("ns", "setPolicy", "--freshness", request.param, "lake")
+    return request.param
+
+
 @pytest.fixture(params=["s3a", "gfs"])
 def route(request):
     return request.param

@@ -3,18 +3,13 @@
 import contextlib
 import importlib.util
 import json
-import subprocess
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from py4j.java_gateway import GatewayParameters, JavaGateway
-
 import extras
-from spark.gateway import QUICK_START
-from spark.session import LOG_SETTINGS, _configures_hadoop
-from stores.jvm import classpath, jar
-from stores.s3 import clean_environment
+from spark.gateway import QUICK_START, Py4jServer
+from spark.session import spark_environment
 
 # Profiles of hadoop/pom.xml.
 LIBRARIES = {"spark3": ("spark3-s3a", "spark3-tables"), "spark4": ("s3a", "spark-cloud", "spark4-tables")}
@@ -28,45 +23,19 @@ SMALL_JOBS = {
 }
 
 
-class Driver:
+class Driver(Py4jServer):
     """A JVM started by `spark-submit`. It runs one application after another."""
 
     def __init__(self, directory: Path, version: str) -> None:
         home = _install(version)
-        (directory / "log4j2.properties").write_text(LOG_SETTINGS)
-        (directory / "goosefs-site.properties").touch()
-        environment = {name: value for name, value in clean_environment().items() if not _configures_hadoop(name)} | {
-            "GOOSEFS_CONF_DIR": str(directory),
-            "SPARK_CONF_DIR": str(directory),
-            "SPARK_DIST_CLASSPATH": f"{jar()}:{classpath(*LIBRARIES[version])}",
-            "SPARK_HOME": str(home),
-            "SPARK_LOCAL_IP": "127.0.0.1",
-        }
         command = [
-            *(home / "bin/spark-submit", "--master", "local[2]", "--conf", f"spark.hadoop.hadoop.tmp.dir={directory}"),
+            *(f"{home}/bin/spark-submit", "--master", "local[2]"),
+            *("--conf", f"spark.hadoop.hadoop.tmp.dir={directory}"),
             *("--driver-java-options", " ".join([*QUICK_START, f"-Djava.io.tmpdir={directory}"])),
-            *("--class", "py4j.GatewayServer", "spark-internal", "--die-on-broken-pipe", "--enable-auth", "0"),
+            *("--class", "py4j.GatewayServer", "spark-internal"),
         ]
-        self._log = directory / "jvm.log"
-        with open(self._log, "wb") as log:
-            self.process = subprocess.Popen(
-                command, cwd=directory, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log
-            )
-        assert self.process.stdout
-        port, token = (self.process.stdout.readline().decode().strip() for _ in range(2))
-        assert port.isdigit(), f"the JVM did not start: {port}\n{self.log()}"
-        self.gateway = JavaGateway(
-            gateway_parameters=GatewayParameters(port=int(port), auth_token=token, read_timeout=600)
-        )
-        self.java = self.gateway.jvm
-
-    def log(self) -> str:
-        return self._log.read_text(errors="replace")
-
-    def close(self) -> None:
-        self.gateway.close()
-        self.process.kill()
-        self.process.communicate()
+        environment = spark_environment(directory, *LIBRARIES[version]) | {"SPARK_HOME": str(home)}
+        super().__init__(command, directory, environment)
 
     @contextlib.contextmanager
     def application(self, settings: Mapping[str, str]) -> Iterator["Application"]:

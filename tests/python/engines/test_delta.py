@@ -30,9 +30,9 @@ def test_a_table_is_changed_on_one_route_and_read_on_both(start_spark, root, oth
         assert spark.sql(f"SELECT * FROM {other}") == expected
 
 
-@pytest.mark.parametrize("freshness", ["default", "1h"])
-def test_a_commit_does_not_replace_one_made_without_goosefs(start_spark, freshness, servers, route, root, bucket, cached):
-    servers.cli("ns", "setPolicy", "--freshness", freshness, "lake")
+def test_a_commit_does_not_replace_one_made_without_goosefs(
+    start_spark, freshness, servers, route, root, bucket, cached
+):
     table, outside = f"delta.`{root}/t`", f"delta.`s3n://{bucket.name}/t`"
     with start_spark(documented("Delta Lake") | {"spark.hadoop.fs.s3n.impl": BARE["fs.s3a.impl"]}) as spark:
         spark.sql(f"CREATE TABLE {table} USING delta AS {select(ROWS)}")

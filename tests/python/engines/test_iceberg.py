@@ -30,7 +30,7 @@ def gateway(servers):
         yield Endpoint.create_key(servers.cli, port, getpass.getuser())
 
 
-def test_hadoop_file_io(start_spark, catalog, root, bucket, cached):
+def test_hadoop_file_io(start_spark, freshness, catalog, root, bucket, cached):
     with start_spark(documented("Iceberg with HadoopFileIO") | catalog(root)) as spark:
         spark.sql(CREATE)
         assert cached(spark, QUERY) == ROWS

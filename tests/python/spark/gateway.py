@@ -18,8 +18,34 @@ QUICK_START = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 CALL_SECONDS = 180
 
 
-class Jvm:
-    """`java` is the root of the Java packages. The JVM finds its site file in `directory`."""
+class Py4jServer:
+    """Runs `command`, which starts Py4J's `GatewayServer`. `java` is the root of the Java packages."""
+
+    def __init__(self, command: list[str], directory: Path, environment: Mapping[str, str]) -> None:
+        command = [*command, "--die-on-broken-pipe", "--enable-auth", "0"]
+        self._log = directory / "jvm.log"
+        with open(self._log, "wb") as log:
+            self.process = subprocess.Popen(
+                command, cwd=directory, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log
+            )
+        assert self.process.stdout
+        port, token = (self.process.stdout.readline().decode().strip() for _ in range(2))
+        assert port.isdigit(), f"the JVM did not start: {port}\n{self.log()}"
+        parameters = GatewayParameters(port=int(port), auth_token=token, read_timeout=CALL_SECONDS)
+        self.gateway = JavaGateway(gateway_parameters=parameters)
+        self.java = self.gateway.jvm
+
+    def log(self) -> str:
+        return self._log.read_text(errors="replace")
+
+    def close(self) -> None:
+        self.gateway.close()
+        self.process.kill()
+        self.process.communicate()
+
+
+class Jvm(Py4jServer):
+    """The JVM finds its site file in `directory`."""
 
     def __init__(
         self,
@@ -31,23 +57,13 @@ class Jvm:
     ) -> None:
         self.site_file = directory / "goosefs-site.properties"
         self.site_file.touch()
-        self._log = directory / "jvm.log"
         libraries, api = classpath(hadoop, *schemes), classpath("hadoop")
         source = HERE / "Reads.java"
         reads = extras.once(source, lambda out: subprocess.check_call(["javac", "-cp", api, "-d", out, source]))
         path = f"{HERE}:{reads}:{own_jar or jar()}:{libraries}:{find_jar_path()}"
-        command = ["java", *options, "-cp", path, "py4j.GatewayServer", "--die-on-broken-pipe", "--enable-auth", "0"]
+        command = ["java", *options, "-cp", path, "py4j.GatewayServer"]
         environment = clean_environment() | {"GOOSEFS_CONF_DIR": str(directory)}
-        with open(self._log, "wb") as log:
-            self.process = subprocess.Popen(
-                command, cwd=directory, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log
-            )
-        assert self.process.stdout
-        port, token = (self.process.stdout.readline().decode().strip() for _ in range(2))
-        assert port.isdigit(), f"the JVM did not start: {port}\n{self.log()}"
-        parameters = GatewayParameters(port=int(port), auth_token=token, read_timeout=CALL_SECONDS)
-        self.gateway = JavaGateway(gateway_parameters=parameters)
-        self.java = self.gateway.jvm
+        super().__init__(command, directory, environment)
         self._scratch = {"hadoop.tmp.dir": directory, "fs.cosn.tmp.dir": directory}
 
     def configuration(self, settings: Mapping[str, object]) -> Any:
@@ -56,17 +72,9 @@ class Jvm:
             configuration.set(key, str(value))
         return configuration
 
-    def log(self) -> str:
-        return self._log.read_text(errors="replace")
-
     def warnings(self) -> list[str]:
         """Returns the warnings and errors that the GooseFS client has logged."""
         return [line for line in self.log().splitlines() if line.startswith((f"WARN {PACKAGE}", f"ERROR {PACKAGE}"))]
-
-    def close(self) -> None:
-        self.gateway.close()
-        self.process.kill()
-        self.process.communicate()
 
 
 class Job:

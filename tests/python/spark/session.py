@@ -31,15 +31,7 @@ def spark_session(directory: Path, settings: Mapping[str, str], java_options: It
     from pyspark import SparkContext
     from pyspark.sql import SparkSession
 
-    (directory / "log4j2.properties").write_text(LOG_SETTINGS)
-    (directory / "goosefs-site.properties").touch()
-    environment = {name: value for name, value in clean_environment().items() if not _configures_hadoop(name)} | {
-        "GOOSEFS_CONF_DIR": str(directory),
-        "PYSPARK_PYTHON": sys.executable,
-        "SPARK_CONF_DIR": str(directory),
-        "SPARK_DIST_CLASSPATH": f"{jar()}:{classpath('cosn', 's3a', 'spark-cloud')}",
-        "SPARK_LOCAL_IP": "127.0.0.1",
-    }
+    environment = spark_environment(directory, "cosn", "s3a", "spark-cloud")
     if settings.get("spark.master", "").startswith("local-cluster"):
         environment |= {"SPARK_HOME": str(_own_home(directory)), "SPARK_SCALA_VERSION": "2.13"}
     options = [*java_options, f"-Dderby.system.home={directory}", f"-Djava.io.tmpdir={directory}"]
@@ -65,6 +57,19 @@ def spark_session(directory: Path, settings: Mapping[str, str], java_options: It
     finally:
         # PySpark would keep the JVM, with its old options, for the next session.
         _end_jvm(SparkContext)
+
+
+def spark_environment(directory: Path, *libraries: str) -> dict[str, str]:
+    """Writes configuration files to `directory`, and returns Spark's variables. `libraries` are Maven profiles."""
+    (directory / "log4j2.properties").write_text(LOG_SETTINGS)
+    (directory / "goosefs-site.properties").touch()
+    return {name: value for name, value in clean_environment().items() if not _configures_hadoop(name)} | {
+        "GOOSEFS_CONF_DIR": str(directory),
+        "PYSPARK_PYTHON": sys.executable,
+        "SPARK_CONF_DIR": str(directory),
+        "SPARK_DIST_CLASSPATH": f"{jar()}:{classpath(*libraries)}",
+        "SPARK_LOCAL_IP": "127.0.0.1",
+    }
 
 
 def configure(spark: Any, settings: Mapping[str, str], uri: str) -> None:
