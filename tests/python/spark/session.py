@@ -9,6 +9,8 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+from py4j import java_gateway, protocol
+
 import extras
 from stores.jvm import classpath, jar
 from stores.s3 import clean_environment
@@ -29,20 +31,15 @@ def spark_session(directory: Path, settings: Mapping[str, str], java_options: It
     from pyspark import SparkContext
     from pyspark.sql import SparkSession
 
-    (directory / "log4j2.properties").write_text(LOG_SETTINGS)
-    (directory / "goosefs-site.properties").touch()
-    environment = {name: value for name, value in clean_environment().items() if not _configures_hadoop(name)} | {
-        "GOOSEFS_CONF_DIR": str(directory),
-        "PYSPARK_PYTHON": sys.executable,
-        "SPARK_CONF_DIR": str(directory),
-        "SPARK_DIST_CLASSPATH": f"{jar()}:{classpath('cosn', 's3a', 'spark-cloud')}",
-        "SPARK_LOCAL_IP": "127.0.0.1",
-    }
+    environment = spark_environment(directory, "cosn", "s3a", "spark-cloud")
+    if settings.get("spark.master", "").startswith("local-cluster"):
+        environment |= {"SPARK_HOME": str(_own_home(directory)), "SPARK_SCALA_VERSION": "2.13"}
     options = [*java_options, f"-Dderby.system.home={directory}", f"-Djava.io.tmpdir={directory}"]
     defaults = {
         "spark.master": "local[2]",
         "spark.driver.memory": "2g",
         "spark.driver.extraJavaOptions": " ".join(options),
+        "spark.executor.extraJavaOptions": " ".join(options),
         "spark.hadoop.fs.cosn.tmp.dir": str(directory),
         "spark.hadoop.hadoop.tmp.dir": str(directory),
         "spark.sql.shuffle.partitions": "2",
@@ -62,6 +59,19 @@ def spark_session(directory: Path, settings: Mapping[str, str], java_options: It
         _end_jvm(SparkContext)
 
 
+def spark_environment(directory: Path, *libraries: str) -> dict[str, str]:
+    """Writes configuration files to `directory`, and returns Spark's variables. `libraries` are Maven profiles."""
+    (directory / "log4j2.properties").write_text(LOG_SETTINGS)
+    (directory / "goosefs-site.properties").touch()
+    return {name: value for name, value in clean_environment().items() if not _configures_hadoop(name)} | {
+        "GOOSEFS_CONF_DIR": str(directory),
+        "PYSPARK_PYTHON": sys.executable,
+        "SPARK_CONF_DIR": str(directory),
+        "SPARK_DIST_CLASSPATH": f"{jar()}:{classpath(*libraries)}",
+        "SPARK_LOCAL_IP": "127.0.0.1",
+    }
+
+
 def configure(spark: Any, settings: Mapping[str, str], uri: str) -> None:
     """Changes Hadoop's configuration, and replaces the cached file system of `uri`."""
     hadoop, configuration = spark._jvm.org.apache.hadoop, spark._jsc.hadoopConfiguration()
@@ -70,6 +80,18 @@ def configure(spark: Any, settings: Mapping[str, str], uri: str) -> None:
         configuration.set(key, value)
     # The Hive client and existing relations hold copies of the old configuration, but share Hadoop's cache.
     hadoop.fs.Path(f"{uri}/").getFileSystem(configuration)
+
+
+def _own_home(directory: Path) -> Path:
+    """Returns a Spark installation in `directory`. A local cluster writes its executors' files there."""
+    import pyspark
+
+    home = directory / "spark"
+    home.mkdir()
+    (home / "RELEASE").touch()
+    for name in ("bin", "jars", "python"):
+        (home / name).symlink_to(Path(pyspark.__file__).with_name(name))
+    return home
 
 
 def _configures_hadoop(variable: str) -> bool:
@@ -82,3 +104,5 @@ def _end_jvm(context_class: Any) -> None:
     gateway.close()
     gateway.proc.kill()
     gateway.proc.wait()
+    # Each session converts the exceptions of every gateway in the process, which fails for other JVMs.
+    java_gateway.get_return_value = protocol.get_return_value
