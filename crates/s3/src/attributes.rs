@@ -42,9 +42,7 @@ impl Attributes {
 
     /// Returns the headers of a write, which include its tags.
     pub fn write_headers(&self) -> BTreeMap<String, String> {
-        let encode = |text: &String| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
-        let pairs: Vec<_> = self.tags.0.iter().map(|(key, value)| [key, value].map(encode).join("=")).collect();
-        let tags = (!pairs.is_empty()).then(|| (Tags::HEADER.to_owned(), pairs.join("&")));
+        let tags = (!self.tags.0.is_empty()).then(|| (Tags::HEADER.to_owned(), self.tags.to_query()));
         self.headers.clone().into_iter().chain(tags).collect()
     }
 
@@ -106,6 +104,12 @@ impl Tags {
             }
         }
         Ok(Tags(tags))
+    }
+
+    /// Returns the tags as a URL-encoded query, the form of `x-amz-tagging`.
+    pub fn to_query(&self) -> String {
+        let encode = |text: &String| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
+        self.0.iter().map(|(key, value)| [key, value].map(encode).join("=")).collect::<Vec<_>>().join("&")
     }
 
     /// Returns the value of the extended attribute, or `None` if there are no tags.

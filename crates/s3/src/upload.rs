@@ -10,7 +10,7 @@
 //!
 //! The manifest is one level down because anyone can list the staging directory, extended attributes included.
 
-use crate::attributes::{Attributes, Tags, to_json};
+use crate::attributes::{Attributes, to_json};
 use crate::call::Call;
 use crate::checksum::{Algorithm, md5_hex};
 use crate::error::{if_present, to_s3};
@@ -21,7 +21,6 @@ use client::{MakeDirectory, Remove};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 use types::{Clock, Entropy, GfsPath, Mode, Name, UnixMs};
@@ -158,14 +157,6 @@ impl Upload {
             assembly.await;
             remove(&files, &directory).await.unwrap_or_else(warn);
         });
-    }
-}
-
-impl Tags {
-    /// Returns the tags as a URL-encoded query, the form of `x-amz-tagging`.
-    pub fn to_query(&self) -> String {
-        let encode = |text: &String| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
-        self.0.iter().map(|(key, value)| [key, value].map(encode).join("=")).collect::<Vec<_>>().join("&")
     }
 }
 

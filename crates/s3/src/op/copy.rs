@@ -66,7 +66,7 @@ impl ObjectCopy<'_> {
             let (old, new) = (Attributes::of(&source), new.clone());
             let attributes = Attributes {
                 headers: if *new_headers { new.headers } else { old.headers },
-                tags: if *new_tags { new.tags } else { old.tags },
+                tags: if *new_tags { new.tags } else { call.tags_to_copy(&source).await? },
             };
             return put::store(call, target, attributes, condition, content).await;
         }
@@ -85,14 +85,21 @@ impl ObjectCopy<'_> {
         if needs_data || target.is_marker() || target.key.ends_with(FOLDER_SUFFIX) {
             return Ok(StoreCopy::Unsupported);
         }
-        let headers = if self.new_headers { new.headers.clone() } else { Attributes::of(source).headers };
-        let options = Begin { write: call.write_options(), condition, headers: Some(headers) };
-        let tagging = self.new_tags.then(|| new.tags.to_query());
-        let directives = CopyDirectives { replaces_headers: self.new_headers, tagging };
-        let mut commit = commit_options(receipt, &new.tags);
-        if !self.new_tags {
-            commit.xattrs.insert(Tags::XATTR.to_owned(), source.status.xattr.get(Tags::XATTR).cloned());
+        let mut attributes = Attributes::of(source);
+        if self.new_headers {
+            attributes.headers.clone_from(&new.headers);
         }
+        // The store copies the tags that it has, but the source may have more.
+        let has_own_tags = source.status.xattr.contains_key(Tags::XATTR);
+        if self.new_tags {
+            attributes.tags = new.tags.clone();
+        } else if has_own_tags {
+            attributes.tags = call.tags_to_copy(source).await?;
+        }
+        let options = Begin { write: call.write_options(), condition, headers: Some(attributes.write_headers()) };
+        let tagging = (self.new_tags || has_own_tags).then(|| attributes.tags.to_query());
+        let directives = CopyDirectives { replaces_headers: self.new_headers, tagging };
+        let commit = commit_options(receipt, &attributes.tags);
         let copied = match call.files.begin_copy(&target.path, source, options, directives).await {
             Ok(Some(draft)) => Box::pin(draft.commit(commit)).await,
             Ok(None) => return Ok(StoreCopy::Unsupported),
