@@ -163,7 +163,7 @@ def test_the_worker_repeats_a_part_that_the_store_did_not_confirm(s3, bucket, pr
 
 
 def test_refusals_by_the_store_leave_the_upload_open(s3, bucket, proxy):
-    with proxy.refuse("CreateMultipartUpload"), fails("InvalidRequest"):
+    with proxy.refuse("CreateMultipartUpload"), fails("AccessDenied"):
         Upload(s3, "k")
     upload = Upload(s3, "k").put(1, b"1")
     for operation, call in [
@@ -171,7 +171,7 @@ def test_refusals_by_the_store_leave_the_upload_open(s3, bucket, proxy):
         ("CompleteMultipartUpload", upload.complete),
         ("AbortMultipartUpload", lambda: s3.abort_multipart_upload(**upload.at)),
     ]:
-        with proxy.refuse(operation), fails("InvalidRequest"):
+        with proxy.refuse(operation), fails("AccessDenied"):
             call()
     upload.complete()
     assert bucket.get("k") == b"1" and "Uploads" not in s3.list_multipart_uploads(Bucket="data")

@@ -128,7 +128,7 @@ def test_copies_stream_if_the_store_has_none(s3, bucket, proxy):
 
 def test_a_refused_copy_changes_nothing(s3, bucket, proxy):
     bucket.put_many({"source": b"new", "copy": b"old"})
-    with proxy.refuse("CopyObject"), fails("InvalidRequest"):
+    with proxy.refuse("CopyObject"), fails("AccessDenied"):
         copy(s3)
     assert read(s3, "copy") == bucket.get("copy") == b"old"
 

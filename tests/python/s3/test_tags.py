@@ -92,7 +92,7 @@ def test_a_store_that_denies_tagging_fails_only_the_tagging_calls(s3, bucket, pr
     s3.put_object(**AT, Body=b"1")
     proxy.refuse(where=is_tagging)
     for call in [lambda: tags(s3), lambda: put_tags(s3, TAGS)]:
-        with fails("InvalidRequest"):
+        with fails("AccessDenied"):
             call()
     s3.copy_object(Bucket="data", Key="copy", CopySource=AT)
     assert bucket.get("copy") == b"1"
