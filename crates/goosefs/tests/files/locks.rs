@@ -7,7 +7,7 @@ use client::files::{
 use client::{MakeDirectory, Remove};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
-use testkit::eventually;
+use testkit::{eventually, eventually_async};
 use testkit::proxy::{Fault, Rule};
 use types::{InodeId, Mode, WriteType};
 
@@ -157,14 +157,20 @@ async fn time_without_a_serving_master_does_not_expire_a_session() {
     let timeout = 2 * SHORT;
     let (_, session) = open_session(&world.disk, timeout).await;
     world.cluster.pause_master();
-    tokio::time::sleep(timeout).await;
+    outlast(timeout).await;
     world.cluster.resume_master();
-    tokio::time::sleep(SHORT / 4).await;
+    outlast(SHORT / 4).await;
     session.renew(&[]).await.expect("renewed after a pause");
     world.cluster.kill9_master();
-    tokio::time::sleep(timeout).await;
+    outlast(timeout).await;
     world.cluster.start_master();
     session.renew(&[]).await.expect("renewed after a restart");
+}
+
+/// Waits until a timer of the master that has this period is due. Any call would disturb what is being tested.
+async fn outlast(period: Duration) {
+    let due = Instant::now() + period;
+    eventually_async(period + TIMEOUT, || async { Instant::now() > due }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,10 +1,11 @@
 //! How long an entry may be used without another lookup, also after it was recorded as bytes.
 
 use crate::cluster::{BUCKET, path};
-use crate::world::World;
+use crate::world::{TIMEOUT, World};
 use client::files::{Entry, List, Lookup};
 use client::{Freshness, NewNamespace};
 use std::time::Duration;
+use testkit::eventually_async;
 use types::FreshnessPolicy;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -30,8 +31,7 @@ async fn entries_of_a_read_only_namespace_are_stable_until_their_recheck() {
     let unset = periods().await;
     assert!(unset.iter().all(|seconds| (20..=54).contains(seconds)), "{unset:?}");
     let earlier = with(within(3600)).await;
-    tokio::time::sleep(Duration::from_millis(20)).await;
-    assert!((Duration::from_secs(1)..earlier).contains(&with(within(3600)).await));
+    eventually_async(TIMEOUT, || async { (Duration::from_secs(1)..earlier).contains(&with(within(3600)).await) }).await;
     assert_eq!([with(Freshness::NOW).await, with(within(30)).await], [Duration::ZERO; 2]);
     let keys = files.list_keys(&directory, &List::default(), false).await.expect("listed");
     assert_eq!(keys.entries[0].stable_for, Duration::ZERO);
