@@ -5,7 +5,7 @@ use super::{FileSystem, Freshness};
 use crate::error::Error;
 use crate::freshness::{Demand, PAGE_KEYS};
 use crate::level::{KeyedEntry, Order};
-use meta::{Inode, Node, Reject};
+use meta::{Inode, Node, Reject, Status};
 use std::time::Duration;
 use types::{GfsPath, Monotonic, Principal};
 
