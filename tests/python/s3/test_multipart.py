@@ -27,6 +27,11 @@ def used_bytes(cluster):
     return int(cluster.cli("fs", "getUsedBytes").split()[-1])
 
 
+def open_uploads(bucket):
+    """Counts the store's uploads to `k`. Without a prefix, MinIO lists those of all buckets."""
+    return len(bucket.client.list_multipart_uploads(Bucket=bucket.name, Prefix="k").get("Uploads", []))
+
+
 def test_managed_transfers(s3, bucket):
     s3.upload_fileobj(io.BytesIO(PART * 2), "data", "k", {"Metadata": {"a": "1"}})
     s3.copy({"Bucket": "data", "Key": "k"}, "data", "copy")
@@ -77,22 +82,22 @@ def test_staged_parts_must_fit_in_the_cache_but_need_no_second_copy_there(start_
 def test_a_cache_only_policy_stages_the_parts(start_cluster, connect, bucket):
     s3 = connect(start_cluster(flags=["--wPolicy", "MUST_CACHE"])).client()
     upload = Upload(s3, "k").put(1, PART).put(2, b"end")
-    assert bucket.open_uploads() == []
+    assert open_uploads(bucket) == 0
     upload.complete()
     assert (read(s3, "k"), bucket.keys()) == (PART + b"end", [])
 
 
 def test_parts_reach_the_store_as_they_arrive_and_need_no_cache_space(start_cluster, connect, bucket, proxy):
     s3 = connect(start_cluster(SMALL_CACHE)).client()
-    upload = Upload(s3, "k", Tagging="a=b%20c%26", ContentType="text/x").put(1, PART * 4).put(2, PART[::-1] * 2)
+    upload = Upload(s3, "k", Tagging="a=b%20c%3D", ContentType="text/x").put(1, PART * 4).put(2, PART[::-1] * 2)
     upload.put(3, b"")
     assert [request.request_bytes for request in proxy.requests("UploadPart")] == [20 * MIB, 10 * MIB, 0]
     proxy.clear()
     upload.complete()
     assert sum(request.request_bytes for request in proxy.requests()) < 1000 and len(proxy.requests()) <= 5
     assert read(s3, "k") == bucket.get("k") == PART * 4 + PART[::-1] * 2
-    assert bucket.client.get_object_tagging(Bucket=bucket.name, Key="k")["TagSet"] == [{"Key": "a", "Value": "b c&"}]
-    assert (bucket.head("k")["ContentType"], bucket.open_uploads()) == ("text/x", [])
+    assert bucket.client.get_object_tagging(Bucket=bucket.name, Key="k")["TagSet"] == [{"Key": "a", "Value": "b c="}]
+    assert (bucket.head("k")["ContentType"], open_uploads(bucket)) == ("text/x", 0)
 
 
 @pytest.mark.parametrize("block_size", ["64MB", "3000001"])
@@ -127,7 +132,7 @@ def test_parts_obey_the_rules_of_the_cache(cluster, s3, bucket, proxy, tmp_path,
         (tmp_path / "hot").write_text("/data/hot\n")
         cluster.cli("ns", "cacheRestrict", "--apply", tmp_path / "hot")
     upload = Upload(s3, "k").put(1, PART)
-    assert bucket.open_uploads() == ["k"]
+    assert open_uploads(bucket) == 1
     upload.complete()
     assert read(s3, "k") == PART
     assert sum(request.response_bytes for request in proxy.requests("GetObject")) == len(PART)
@@ -234,7 +239,7 @@ def test_an_upload_begun_by_the_previous_release_stays_in_the_cache(start_cluste
     with proxy_process(cluster, cluster.address) as (_, port):
         upload.client = dataclasses.replace(gateway, port=port).client()
         upload.put(2, b"end")
-        assert bucket.open_uploads() == []
+        assert open_uploads(bucket) == 0
         upload.complete()
     assert bucket.get("k") == PART + b"end"
 
@@ -255,7 +260,7 @@ def test_unfinished_uploads_free_their_space(cluster, connect, bucket, end):
     gateway = connect(cluster)
     upload = Upload(gateway.client(), "k").put(1, PART)
     eventually(lambda: used_bytes(cluster) >= len(PART), 60, "the part to be counted")
-    assert bucket.open_uploads() == ["k"]
+    assert open_uploads(bucket) == 1
     if end == "abort":
         upload.client.abort_multipart_upload(**upload.at)
     else:
@@ -265,7 +270,7 @@ def test_unfinished_uploads_free_their_space(cluster, connect, bucket, end):
         s3 = dataclasses.replace(gateway, port=port).client()
         eventually(lambda: "Uploads" not in s3.list_multipart_uploads(Bucket="data"), 90, "the upload to go")
     eventually(lambda: used_bytes(cluster) == 0, 60, "the part to be freed")
-    assert bucket.open_uploads() == []
+    assert open_uploads(bucket) == 0
 
 
 def test_upload_survives_a_gateway_restart_and_a_master_failover(group):

@@ -17,7 +17,7 @@ SOURCE = {"Bucket": "data", "Key": "source"}
 SMALL_CACHE = {"goosefs.worker.tieredstore.level0.dirs.quota": "8MB"}
 ATTRIBUTES = {"ContentType": "text/old", "Metadata": {"old": "1"}, "Tagging": "old=1"}
 REPLACE_METADATA = {"MetadataDirective": "REPLACE", "ContentType": "text/new", "Metadata": {"new": "1"}}
-REPLACE_TAGS = {"TaggingDirective": "REPLACE", "Tagging": "new=a%20b%26"}
+REPLACE_TAGS = {"TaggingDirective": "REPLACE", "Tagging": "new=a%20b%3D"}
 STORE_COPIES = ("CopyObject", "UploadPartCopy")
 
 
@@ -48,7 +48,7 @@ def test_the_store_copies_with_the_requested_attributes(start_cluster, connect, 
     for arguments, expected in [
         ({}, ("text/old", {"old": "1"}, {"old": "1"})),
         (REPLACE_METADATA, ("text/new", {"new": "1"}, {"old": "1"})),
-        (REPLACE_TAGS, ("text/old", {"old": "1"}, {"new": "a b&"})),
+        (REPLACE_TAGS, ("text/old", {"old": "1"}, {"new": "a b="})),
         (REPLACE_METADATA | {"TaggingDirective": "REPLACE"}, ("text/new", {"new": "1"}, {})),
     ]:
         result, head = copy(s3, **arguments), s3.head_object(Bucket="data", Key="copy")
@@ -58,7 +58,7 @@ def test_the_store_copies_with_the_requested_attributes(start_cluster, connect, 
     assert {request.operation for request in proxy.requests(STORE_COPIES)} == {operation}
     assert moved_bytes(proxy) < 100_000 and len(proxy.requests()) < 4 * 15
     assert read(s3, "copy") == bucket.get("copy") == DATA * repeats
-    assert bucket.open_uploads() == []
+    assert not bucket.client.list_multipart_uploads(Bucket=bucket.name, Prefix="copy").get("Uploads")
 
 
 @pytest.mark.parametrize("data", [DATA, b""], ids=["large", "empty"])
@@ -69,7 +69,7 @@ def test_a_copy_onto_itself_keeps_the_tags_and_the_cached_blocks(s3, bucket, pro
     copy(s3, "source", **REPLACE_METADATA)
     assert attributes(bucket, "source") == ("text/new", {"new": "1"}, {"old": "1"})
     copy(s3, "source", **REPLACE_TAGS)
-    assert attributes(bucket, "source") == ("text/new", {"new": "1"}, {"new": "a b&"})
+    assert attributes(bucket, "source") == ("text/new", {"new": "1"}, {"new": "a b="})
     assert read(s3, "source") == data and moved_bytes(proxy) < 100_000
 
 

@@ -24,6 +24,8 @@ const UNANSWERED_MAX: usize = 4;
 const WORKERS_MAX: usize = 16;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
+type Streams = (mpsc::Sender<TransferRequest>, Streaming<TransferResponse>);
+
 /// An open transfer. Dropping it before [`Transfer::finish`] changes no object.
 pub(crate) struct Transfer {
     fs: FileSystem,
@@ -45,6 +47,10 @@ impl Transfer {
         let workers = &fs.shared.workers;
         let live = workers.live(&fs.shared.master, "write", subject).await?;
         let mut candidates = live.targets(affinity, WORKERS_MAX, |_| true);
+        // Workers that share a host also share their points on the ring, which then returns only one of them.
+        let placed: Vec<WorkerId> = candidates.iter().map(|worker| worker.worker).collect();
+        let others = live.members.iter().filter(|worker| !placed.contains(&worker.worker));
+        candidates.extend(others.take(WORKERS_MAX - placed.len()).cloned());
         candidates.sort_by_key(|worker| workers.is_avoided(worker.worker));
         let mut failure: Option<Error> = None;
         for worker in &candidates {
@@ -158,10 +164,7 @@ fn is_broken(status: &Status) -> bool {
 }
 
 /// Sends the `open` step and waits for its response. Returns `None` if the worker lacks the call.
-async fn start(
-    service: Service,
-    open: &OpenTransfer,
-) -> std::result::Result<Option<(mpsc::Sender<TransferRequest>, Streaming<TransferResponse>)>, Status> {
+async fn start(service: Service, open: &OpenTransfer) -> std::result::Result<Option<Streams>, Status> {
     let (requests, queued) = mpsc::channel(UNANSWERED_MAX);
     requests.try_send(TransferRequest { step: Some(Step::Open(open.clone())) }).expect("the channel is empty");
     let mut responses = match WorkerAdminClient::new(service).transfer(ReceiverStream::new(queued)).await {

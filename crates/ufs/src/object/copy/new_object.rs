@@ -52,14 +52,19 @@ impl ObjectStore {
             from == *to && source.fingerprint.clone().map(Condition::Is).as_ref() == Some(&options.condition);
         let condition = if is_implied { Condition::Any } else { options.condition.clone() };
         let initial_bytes = (self.bucket.options.part_bytes() * COPY_PART_FACTOR).min(PART_BYTES_MAX);
+        let job = CopyJob { store: self, from: &from, source: found, to, condition: &condition };
         // More stores enforce a condition on the completion of an upload than on a copy.
         if source.length == 0 || (source.length <= initial_bytes && condition == Condition::Any) {
+            // MinIO drops this header unless the request repeats it.
+            if !directives.replaces_headers && job.source.headers.contains_key("expires") {
+                headers.extend(job.metadata_headers());
+                directives.replaces_headers = true;
+            }
             headers.extend(directive_headers(&directives, self.bucket.dialect));
             let (store, source, to) = (self.clone(), source.clone(), to.clone());
-            return Ok(Box::new(SingleCopy { store, source, to, headers, condition }));
+            return Ok(Box::new(SingleCopy { store, source, to, headers, condition: condition.clone() }));
         }
 
-        let job = CopyJob { store: self, from: &from, source: found, to, condition: &condition };
         if !directives.replaces_headers {
             headers.extend(job.metadata_headers());
         }
