@@ -47,7 +47,7 @@ impl Transfer {
         let workers = &fs.shared.workers;
         let live = workers.live(&fs.shared.master, "write", subject).await?;
         let mut candidates = live.targets(affinity, WORKERS_MAX, |_| true);
-        // Workers that share a host also share their points on the ring, which then returns only one of them.
+        // The ring returns only one worker of each host.
         let placed: Vec<WorkerId> = candidates.iter().map(|worker| worker.worker).collect();
         let others = live.members.iter().filter(|worker| !placed.contains(&worker.worker));
         candidates.extend(others.take(WORKERS_MAX - placed.len()).cloned());
