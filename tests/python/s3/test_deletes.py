@@ -73,9 +73,9 @@ def test_a_key_that_the_store_refuses_stays(s3, bucket, proxy):
     bucket.delete("d/a")
     refusal = b"<Error><Key>d/b</Key><Code>AccessDenied</Code><Message>locked</Message></Error>"
     with proxy.respond("DeleteObjects", body=b"<DeleteResult>" + refusal + b"</DeleteResult>"):
-        assert delete(s3, ["d/a", "d/b"]) == {"d/b": "InvalidRequest"}
+        assert delete(s3, ["d/a", "d/b"]) == {"d/b": "AccessDenied"}
     with proxy.refuse("DeleteObjects"):
-        assert delete(s3, ["d/b"]) == {"d/b": "InvalidRequest"}
+        assert delete(s3, ["d/b"]) == {"d/b": "AccessDenied"}
     with fails("NoSuchKey"):
         read(s3, "d/a")
     assert read(s3, "d/b") == b"1"
