@@ -1,6 +1,6 @@
 //! Admits requests: finds their bucket name and operation, and adds the signature rules that `s3s` leaves out.
 
-use crate::call::{Shared, header, parameter};
+use crate::call::{Shared, header, parameter, parameters};
 use crate::exchange::Exchange;
 use crate::{buckets, op, unsupported};
 use http::{HeaderMap, Uri};
@@ -92,6 +92,11 @@ pub(crate) fn check_signature_scope(headers: &HeaderMap, uri: &Uri) -> S3Result<
     let signed = match (headers.get("authorization"), presigned) {
         // Signature Version 2 covers all `x-amz-*` headers. It is boto3's default for presigned URLs.
         (None, (Some(_), None)) => {
+            // `s3s` leaves a repeated subresource out of the signature, but still routes by it.
+            let mut names = std::collections::HashSet::new();
+            if let Some((name, _)) = parameters(uri).find(|(name, _)| !names.insert(name.clone())) {
+                return Err(s3_error!(InvalidArgument, "the query parameter {name:?} is repeated"));
+            }
             return check_expiry(uri, "Expires", rpc::SystemClock.unix().0 / 1000 + CLOCK_SKEW_SECONDS);
         }
         (None, (None, Some(_))) => {

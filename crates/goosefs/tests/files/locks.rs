@@ -7,8 +7,8 @@ use client::files::{
 use client::{MakeDirectory, Remove};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
-use testkit::{eventually, eventually_async};
 use testkit::proxy::{Fault, Rule};
+use testkit::{eventually, eventually_async};
 use types::{InodeId, Mode, WriteType};
 
 const SHORT: Duration = Duration::from_secs(2);

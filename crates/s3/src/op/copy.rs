@@ -82,7 +82,10 @@ impl ObjectCopy<'_> {
         let etag = Some(object::etag(source).into_value()).filter(|etag| !etag.contains('-'));
         let receipt = etag.map(|etag| Receipt { etag, checksum, upload: None });
         let needs_data = algorithm.is_some() && receipt.as_ref().is_none_or(|receipt| receipt.checksum.is_none());
-        if needs_data || target.is_marker() || target.key.ends_with(FOLDER_SUFFIX) {
+        // An empty object may be a marker of another tool, which is no file. A copy in place would keep the cached tags.
+        let clears_tags = self.new_tags && new.tags.0.is_empty() && source.status.path == target.path;
+        let is_special = object::length(source) == 0 || (clears_tags && !Attributes::of(source).tags.0.is_empty());
+        if needs_data || is_special || target.is_marker() || target.key.ends_with(FOLDER_SUFFIX) {
             return Ok(StoreCopy::Unsupported);
         }
         let mut attributes = Attributes::of(source);

@@ -49,18 +49,24 @@ impl FileSystem {
         self.check_objects().await?;
         let has_run = self.has_run(Some(operation)).await?;
         let caller = self.caller(principal);
-        let (bulks, singles) = self.plan_deletes(&caller, keys).await?;
+        let (bulks, mut singles) = self.plan_deletes(&caller, keys).await?;
+        singles.retain(|_| !has_run);
         let (mut outcomes, mut changes) = (vec![Ok(()); keys.len()], Vec::new());
         for bulk in bulks.iter().filter(|_| !has_run) {
-            for (item, outcome) in bulk.items.iter().zip(self.delete_in_store(bulk).await?) {
+            let deleted = match self.delete_in_store(bulk).await {
+                Ok(deleted) => deleted,
+                Err(error) => return self.change_objects(None, changes).await.and(Err(error)),
+            };
+            for (item, outcome) in bulk.items.iter().zip(deleted) {
                 if outcome.is_ok() {
                     changes.extend(self.record_delete(&caller, &keys[item.number], &item.resolved));
                 }
                 outcomes[item.number] = outcome;
             }
         }
-        // A repetition of the call must not delete what was written since, and must not hide a failure.
-        self.change_objects(outcomes.iter().all(Result::is_ok).then_some(operation), changes).await?;
+        // A repetition of the call must not delete what was written since, and must not skip what is not done.
+        let is_done = singles.is_empty() && outcomes.iter().all(Result::is_ok);
+        self.change_objects(is_done.then_some(operation), changes).await?;
         for bulk in &bulks {
             let files = bulk.items.iter().filter(|item| outcomes[item.number].is_ok() && !item.key.is_dir());
             self.recheck_rewritten(&bulk.mount, files.map(|item| (&keys[item.number].path, &item.key)).collect())

@@ -5,7 +5,7 @@ use super::{ObjectKey, store_key};
 use crate::error::Error;
 use crate::fs::{FileSystem, Freshness, POLL_INTERVAL};
 use crate::ufs::stores::store_error;
-use meta::{BeginGeneration, Headers, NativeOp, Op, Reject, SetXattr, Status, TAGS_XATTR, XattrMode};
+use meta::{BeginGeneration, Headers, NativeOp, Op, Reject, ReservedKeys, SetXattr, Status, TAGS_XATTR, XattrMode};
 use std::sync::Arc;
 use types::{Principal, Right};
 use ufs::{Failure, TAGS_HEADER, Tags, UnderStore, set_tags_header};
@@ -22,7 +22,7 @@ impl FileSystem {
         Ok(stored.into_iter().flatten().chain(attribute(&status)).collect())
     }
 
-    /// Replaces the tags of an object. Waits for an upload of the file that is in progress.
+    /// Replaces the tags of an object. Waits for an upload or rename of the file that is in progress.
     pub async fn set_tags(&self, principal: &Principal, key: &ObjectKey, tags: &Tags) -> Result<(), Error> {
         let mut header = Headers::new();
         set_tags_header(&mut header, tags);
@@ -31,11 +31,15 @@ impl FileSystem {
         loop {
             let status = self.tagged_object(principal, key).await?;
             status.check_writer(&self.caller(principal))?;
-            if self.try_set_tags(&status, tags).await? {
+            // A rename that has copied the object already would not take the new tags along.
+            if !self.is_reserved(&status).await?
+                && self.try_set_tags(&status, tags).await?
+                && !self.is_reserved(&status).await?
+            {
                 return Ok(());
             }
             if self.shared().clock.monotonic() >= deadline {
-                return Err(Reject::Busy(format!("Busy: {} is being persisted; try again", key.path)).into());
+                return Err(Reject::Busy(format!("Busy: {} is being persisted or moved; try again", key.path)).into());
             }
             self.handle.pause(POLL_INTERVAL).await?;
         }
@@ -93,6 +97,11 @@ impl FileSystem {
             self.marker_object(&status, Freshness::Once, false).await?.ok_or_else(missing)?;
         }
         Ok(status)
+    }
+
+    async fn is_reserved(&self, status: &Status) -> Result<bool, Error> {
+        let reserved = self.handle.read(|read| ReservedKeys::of(read, status.mount.id)).await?;
+        Ok(reserved.covers(&status.spot.key))
     }
 
     /// Returns the store that holds the tags of an entry, if it may keep any.
