@@ -165,7 +165,7 @@ impl FileSystem {
         self.shared().timeout(self.shared().config.request_timeout, work).await.ok_or(timed_out)
     }
 
-    pub(super) async fn is_reserved(&self, Status { spot: resolved, .. }: &Status) -> Result<bool, Error> {
+    pub(crate) async fn is_reserved(&self, Status { spot: resolved, .. }: &Status) -> Result<bool, Error> {
         Ok(self.handle.read(|read| ReservedKeys::of(read, resolved.mount)).await?.covers(&resolved.key))
     }
 

@@ -5,7 +5,7 @@ use super::{ObjectKey, store_key};
 use crate::error::Error;
 use crate::fs::{FileSystem, Freshness, POLL_INTERVAL};
 use crate::ufs::stores::store_error;
-use meta::{BeginGeneration, Headers, NativeOp, Op, Reject, ReservedKeys, SetXattr, Status, TAGS_XATTR, XattrMode};
+use meta::{BeginGeneration, Headers, NativeOp, Op, Reject, SetXattr, Status, TAGS_XATTR, XattrMode};
 use std::sync::Arc;
 use types::{Principal, Right};
 use ufs::{Failure, TAGS_HEADER, Tags, UnderStore, set_tags_header};
@@ -97,11 +97,6 @@ impl FileSystem {
             self.marker_object(&status, Freshness::Once, false).await?.ok_or_else(missing)?;
         }
         Ok(status)
-    }
-
-    async fn is_reserved(&self, status: &Status) -> Result<bool, Error> {
-        let reserved = self.handle.read(|read| ReservedKeys::of(read, status.mount.id)).await?;
-        Ok(reserved.covers(&status.spot.key))
     }
 
     /// Returns the store that holds the tags of an entry, if it may keep any.
