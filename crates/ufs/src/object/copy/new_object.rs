@@ -39,7 +39,6 @@ impl ObjectStore {
     ) -> Result<Box<dyn Writer>, UfsError> {
         self.bucket.check_file_key(Verb::Copy, to)?;
         let from = Key::unchecked(&source.key);
-        directives.replaces_headers |= from == *to;
         let mut headers = self.bucket.options.new_object_headers();
         if directives.replaces_headers {
             headers.extend(self.content_request_headers(to, &options.headers)?);
@@ -51,6 +50,11 @@ impl ObjectStore {
         let is_implied =
             from == *to && source.fingerprint.clone().map(Condition::Is).as_ref() == Some(&options.condition);
         let condition = if is_implied { Condition::Any } else { options.condition.clone() };
+        let job = CopyJob { store: self, from: &from, source: found, to, condition: &condition };
+        // Stores require that a copy onto its source replaces the headers, so it sends the current ones again.
+        if from == *to && !std::mem::replace(&mut directives.replaces_headers, true) {
+            headers.extend(job.metadata_headers());
+        }
         let initial_bytes = (self.bucket.options.part_bytes() * COPY_PART_FACTOR).min(PART_BYTES_MAX);
         let job = CopyJob { store: self, from: &from, source: found, to, condition: &condition };
         // More stores enforce a condition on the completion of an upload than on a copy.
