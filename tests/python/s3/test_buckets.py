@@ -106,7 +106,7 @@ def test_a_listing_fails_instead_of_omitting_a_key(s3, bucket, hidden):
     others = ["d/0", "d/a", "d/x/k", "d/z", "e/k"]
     bucket.put_many(dict.fromkeys(others, b"1") | {hidden: b""})
     assert hidden in bucket.keys()
-    queries = [{"Prefix": prefix} for prefix in [hidden, hidden.rpartition("/")[0] + "/", "d/", ""]]
+    queries = [{"Prefix": prefix} for prefix in [hidden.rstrip("/"), hidden, hidden.rpartition("/")[0] + "/", "d/", ""]]
     for query, size in itertools.product([*queries, {"StartAfter": hidden[:-1]}], [1000, 1]):
         with fails("InvalidRequest") as error:
             listed(s3, MaxKeys=size, **query)
@@ -115,6 +115,15 @@ def test_a_listing_fails_instead_of_omitting_a_key(s3, bucket, hidden):
     assert listed(s3, StartAfter="d/y")[0] == ["d/z", "e/k"]
     bucket.delete(hidden)
     assert listed(s3)[0] == others
+
+
+@pytest.mark.moto
+def test_a_file_is_not_omitted_after_a_key_below_it_was_loaded(s3, bucket):
+    bucket.put_many({"d/a": b"1", "d/a/b/k": b"1"})
+    assert listed(s3, Prefix="d/a/b/")[0] == ["d/a/b/k"]
+    with fails("InvalidRequest") as error:
+        listed(s3, Prefix="d/")
+    assert '"d/a' in str(error.value)
 
 
 @pytest.mark.moto

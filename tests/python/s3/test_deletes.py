@@ -132,7 +132,7 @@ def test_an_earlier_listing_does_not_bring_a_key_back(s3, bucket, proxy):
         s3.head_object(Bucket="data", Key="k")
 
 
-def test_a_delete_survives_a_restart_of_the_master(cluster, gateway, s3, bucket, proxy):
+def test_a_delete_survives_a_restart_of_the_master(cluster, connect, gateway, s3, bucket, proxy):
     keys = ["d/a", "d/b"]
     for key in keys:
         s3.put_object(Bucket="data", Key=key, Body=b"1")
@@ -143,6 +143,7 @@ def test_a_delete_survives_a_restart_of_the_master(cluster, gateway, s3, bucket,
             held.wait()
             cluster.restart()
         assert deleted.result() == {}
+    s3 = connect(cluster).client()
     with fails("404"):
         s3.head_object(Bucket="data", Key="d/a")
     assert (listed(s3, Delimiter="/"), bucket.keys()) == (([], []), [])

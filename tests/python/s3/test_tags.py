@@ -30,7 +30,7 @@ def is_tagging(request):
 
 
 @pytest.mark.parametrize("key", ["d/k", "d/"])
-def test_tags_reach_the_store_and_come_from_it(s3, cluster, bucket, key):
+def test_tags_reach_the_store_and_come_from_it(s3, cluster, connect, bucket, key):
     at = {"Bucket": "data", "Key": key}
     s3.put_object(**at, Tagging="a=1&b=x%20y")
     assert stored(bucket, key) == tags(s3, key) == {"a": "1", "b": "x y"}
@@ -38,6 +38,7 @@ def test_tags_reach_the_store_and_come_from_it(s3, cluster, bucket, key):
     assert tags(s3, key) == {"theirs": "1"}
     put_tags(s3, TAGS, key)
     cluster.restart()
+    s3 = connect(cluster).client()
     assert stored(bucket, key) == tags(s3, key) == TAGS
     s3.delete_object_tagging(**at)
     assert stored(bucket, key) == tags(s3, key) == {}
@@ -114,6 +115,7 @@ def test_a_local_store_keeps_tags_in_goosefs(start_local, connect):
     s3.copy_object(Bucket="data", Key="copy", CopySource=AT)
     put_tags(s3, {"a": "1"})
     cluster.restart()
+    s3 = connect(cluster).client()
     assert (tags(s3), tags(s3, "d/"), tags(s3, "copy")) == ({"a": "1"}, TAGS, TAGS)
 
 
@@ -159,6 +161,7 @@ def test_tags_of_the_previous_release_stay(start_cluster, connect, bucket, old_b
         assert bucket.keys() == ["d/k"]
 
     cluster.restart()
+    s3 = connect(cluster).client()
     put_tags(bucket.client, {"theirs": "1"}, bucket=bucket.name)
     eventually(lambda: tags(s3) == TAGS | {"theirs": "1"}, 30, "the tags of both")
     s3.copy_object(**AT, CopySource=AT, MetadataDirective="REPLACE")
