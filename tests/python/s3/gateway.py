@@ -2,6 +2,7 @@
 
 import contextlib
 import dataclasses
+import getpass
 import http.client
 import json
 import re
@@ -108,6 +109,15 @@ def local_port(cluster):
     """Returns the S3 port that `goosefs local` printed."""
     pattern = re.compile(r"S3 +https?://127.0.0.1:(\d+)\n")
     return int(eventually(lambda: pattern.findall(cluster.output()), START_SECONDS, "the S3 address")[-1])
+
+
+def restart(cluster):
+    """Restarts `goosefs local` with its gateway on a new port, and returns a client of the superuser."""
+    (port,) = free_ports(1)
+    cluster.overrides["goosefs.proxy.web.port"] = port
+    cluster.restart()
+    eventually(lambda: local_port(cluster) == port, START_SECONDS, "the new S3 address")
+    return Endpoint.create_key(cluster.cli, port, getpass.getuser()).client()
 
 
 @contextlib.contextmanager

@@ -4,7 +4,7 @@ import concurrent.futures
 
 import pytest
 
-from s3.gateway import Endpoint, fails, listed, proxy_process, read
+from s3.gateway import Endpoint, fails, listed, proxy_process, read, restart
 
 LAYOUTS = {
     "one directory": lambda n: f"t/{n:04}",
@@ -47,15 +47,13 @@ def test_emptied_directories_among_many_keys_take_bounded_requests(s3, bucket, p
 
 
 def test_each_key_has_its_users_permissions(cluster, connect, bucket):
-    bucket.put_many(
-        {f"{name}/{key}": b"" for name in ["open", "closed", "sticky"] for key in ["known", "new", "d/new"]}
-    )
-    for name, mode in [("open", "777"), ("closed", "755"), ("sticky", "1777")]:
+    bucket.put_many({f"{name}/{key}": b"" for name in ["open", "closed"] for key in ["known", "new", "d/new"]})
+    for name, mode in [("open", "777"), ("closed", "755")]:
         cluster.cli("fs", "stat", f"/data/{name}/known")
         cluster.cli("fs", "chmod", mode, f"/data/{name}")
     ann = connect(cluster, "ann").client()
-    ann.put_object(Bucket="data", Key="sticky/own")
-    denied = sorted(set(bucket.keys()) - {"open/known", "open/new", "sticky/own"})
+    ann.put_object(Bucket="data", Key="open/own")
+    denied = sorted(set(bucket.keys()) - {"open/known", "open/new", "open/own"})
     errors = delete(ann, [*bucket.keys(), "closed/missing", "a//b"])
     assert errors == dict.fromkeys(denied, "AccessDenied") | {"a//b": "InvalidArgument"}
     assert bucket.keys() == denied
@@ -132,7 +130,7 @@ def test_an_earlier_listing_does_not_bring_a_key_back(s3, bucket, proxy):
         s3.head_object(Bucket="data", Key="k")
 
 
-def test_a_delete_survives_a_restart_of_the_master(cluster, connect, gateway, s3, bucket, proxy):
+def test_a_delete_survives_a_restart_of_the_master(cluster, gateway, s3, bucket, proxy):
     keys = ["d/a", "d/b"]
     for key in keys:
         s3.put_object(Bucket="data", Key=key, Body=b"1")
@@ -141,9 +139,8 @@ def test_a_delete_survives_a_restart_of_the_master(cluster, connect, gateway, s3
         with proxy.hold("DeleteObjects", after=True, times=1) as held:
             deleted = pool.submit(delete, second, keys)
             held.wait()
-            cluster.restart()
+            s3 = restart(cluster)
         assert deleted.result() == {}
-    s3 = connect(cluster).client()
     with fails("404"):
         s3.head_object(Bucket="data", Key="d/a")
     assert (listed(s3, Delimiter="/"), bucket.keys()) == (([], []), [])

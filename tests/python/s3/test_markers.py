@@ -2,7 +2,7 @@
 
 import pytest
 
-from s3.gateway import fails, listed
+from s3.gateway import fails, listed, restart
 
 MODE = {"mode": "16877", "uid": "1000"}
 
@@ -47,7 +47,7 @@ def test_only_the_named_key_is_deleted(s3, cluster, bucket, is_listed):
     assert (listed(s3, Delimiter="/"), bucket.keys()) == (([], []), [])
 
 
-def test_a_marker_is_a_key_of_its_own(anywhere, connect):
+def test_a_marker_is_a_key_of_its_own(anywhere):
     cluster, s3 = anywhere
     put(s3, "a/b/", "a/b/c/k", "late/k", "late/", "plain/k")
     for _restarted in range(2):
@@ -57,8 +57,7 @@ def test_a_marker_is_a_key_of_its_own(anywhere, connect):
         for key in ["a/", "a/b/c/", "plain/"]:
             with fails("404"):
                 metadata(s3, key)
-        cluster.restart()
-        s3 = connect(cluster).client()
+        s3 = restart(cluster)
     delete(s3, "a/b/c/k", "late/", "plain/k")
     assert listed(s3)[0] == ["a/b/", "late/k"]
     delete(s3, "a/b/", "late/k")
@@ -66,13 +65,12 @@ def test_a_marker_is_a_key_of_its_own(anywhere, connect):
     put(s3, "a", "late", "plain")
 
 
-def test_a_marker_keeps_its_metadata(anywhere, connect):
+def test_a_marker_keeps_its_metadata(anywhere):
     cluster, s3 = anywhere
     at = {"Bucket": "data", "Key": "d/"}
     s3.put_object(**at, Metadata=MODE, ContentType="a/b")
     put(s3, "d/k")
-    cluster.restart()
-    s3 = connect(cluster).client()
+    s3 = restart(cluster)
     assert (metadata(s3, "d/"), s3.head_object(**at)["ContentType"]) == (MODE, "a/b")
     s3.copy_object(**at, CopySource=at, MetadataDirective="REPLACE", Metadata={"mode": "16832"})
     s3.copy_object(Bucket="data", Key="copy/", CopySource=at)

@@ -5,7 +5,7 @@ import concurrent.futures
 import pytest
 
 from conftest import eventually
-from s3.gateway import Endpoint, Upload, fails, proxy_process
+from s3.gateway import Endpoint, Upload, fails, proxy_process, restart
 
 AT = {"Bucket": "data", "Key": "d/k"}
 TAGS = {"tier": "cold storage", "é": "a+b=c/d", "empty": ""}
@@ -30,15 +30,14 @@ def is_tagging(request):
 
 
 @pytest.mark.parametrize("key", ["d/k", "d/"])
-def test_tags_reach_the_store_and_come_from_it(s3, cluster, connect, bucket, key):
+def test_tags_reach_the_store_and_come_from_it(s3, cluster, bucket, key):
     at = {"Bucket": "data", "Key": key}
     s3.put_object(**at, Tagging="a=1&b=x%20y")
     assert stored(bucket, key) == tags(s3, key) == {"a": "1", "b": "x y"}
     put_tags(bucket.client, {"theirs": "1"}, key, bucket.name)
     assert tags(s3, key) == {"theirs": "1"}
     put_tags(s3, TAGS, key)
-    cluster.restart()
-    s3 = connect(cluster).client()
+    s3 = restart(cluster)
     assert stored(bucket, key) == tags(s3, key) == TAGS
     s3.delete_object_tagging(**at)
     assert stored(bucket, key) == tags(s3, key) == {}
@@ -114,8 +113,7 @@ def test_a_local_store_keeps_tags_in_goosefs(start_local, connect):
         s3.put_object(Bucket="data", Key=key, Tagging=ENCODED)
     s3.copy_object(Bucket="data", Key="copy", CopySource=AT)
     put_tags(s3, {"a": "1"})
-    cluster.restart()
-    s3 = connect(cluster).client()
+    s3 = restart(cluster)
     assert (tags(s3), tags(s3, "d/"), tags(s3, "copy")) == ({"a": "1"}, TAGS, TAGS)
 
 
@@ -127,7 +125,7 @@ def test_a_later_persist_uploads_the_last_tags(start_cluster, connect, bucket):
     assert (tags(s3), bucket.keys()) == (TAGS, [])
     cluster.cli("fs", "persist", "/data/d/k")
     assert stored(bucket) == TAGS
-    put_tags(bucket.client, {}, bucket=bucket.name)
+    bucket.client.delete_object_tagging(Bucket=bucket.name, Key="d/k")
     assert tags(s3) == {}
 
 
@@ -160,8 +158,7 @@ def test_tags_of_the_previous_release_stay(start_cluster, connect, bucket, old_b
         new.delete_object(Bucket="data", Key="e/k")
         assert bucket.keys() == ["d/k"]
 
-    cluster.restart()
-    s3 = connect(cluster).client()
+    s3 = restart(cluster)
     put_tags(bucket.client, {"theirs": "1"}, bucket=bucket.name)
     eventually(lambda: tags(s3) == TAGS | {"theirs": "1"}, 30, "the tags of both")
     s3.copy_object(**AT, CopySource=AT, MetadataDirective="REPLACE")
