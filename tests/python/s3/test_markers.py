@@ -2,7 +2,7 @@
 
 import pytest
 
-from s3.gateway import fails, listed
+from s3.gateway import fails, listed, restart
 
 MODE = {"mode": "16877", "uid": "1000"}
 
@@ -57,7 +57,7 @@ def test_a_marker_is_a_key_of_its_own(anywhere):
         for key in ["a/", "a/b/c/", "plain/"]:
             with fails("404"):
                 metadata(s3, key)
-        cluster.restart()
+        s3 = restart(cluster)
     delete(s3, "a/b/c/k", "late/", "plain/k")
     assert listed(s3)[0] == ["a/b/", "late/k"]
     delete(s3, "a/b/", "late/k")
@@ -70,7 +70,7 @@ def test_a_marker_keeps_its_metadata(anywhere):
     at = {"Bucket": "data", "Key": "d/"}
     s3.put_object(**at, Metadata=MODE, ContentType="a/b")
     put(s3, "d/k")
-    cluster.restart()
+    s3 = restart(cluster)
     assert (metadata(s3, "d/"), s3.head_object(**at)["ContentType"]) == (MODE, "a/b")
     s3.copy_object(**at, CopySource=at, MetadataDirective="REPLACE", Metadata={"mode": "16832"})
     s3.copy_object(Bucket="data", Key="copy/", CopySource=at)
