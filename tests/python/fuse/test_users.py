@@ -8,7 +8,7 @@ import uuid
 
 import pytest
 
-from fuse.conftest import APPEND, LONG_TIMEOUTS, NOBODY, fails, needs_root
+from fuse.conftest import LONG_TIMEOUTS, NOBODY, fails, needs_root
 
 USER, TEAM = 45678, 34567
 pytestmark = needs_root
@@ -52,7 +52,7 @@ def test_nobody_is_not_the_owner_of_an_unknown_users_cached_file(shared, start_m
     mount.sh("chmod 755 .; echo secret >f; chmod 640 f")
     shared.cli("fs", "chown", "no-such-user:no-such-group", f"{root}/f")
     assert (mount / "f").read_bytes() == b"secret\n"
-    for uid, gid in [(NOBODY, USER), (USER, NOBODY)]:
+    for uid, gid in [(NOBODY["user"], USER), (USER, NOBODY["group"])]:
         process = start_process(mount)
         process.become(uid, gid)
         with fails(errno.EACCES):
@@ -62,15 +62,15 @@ def test_nobody_is_not_the_owner_of_an_unknown_users_cached_file(shared, start_m
 @pytest.mark.parametrize(
     "change", ["true", "chown 0:0 log", "mkdir -m 700 old; mv log old"], ids=["write-only", "chown", "moved"]
 )
-@pytest.mark.parametrize("flags", [APPEND, os.O_WRONLY], ids=["append", "patch"])
+@pytest.mark.parametrize("flags", [os.O_APPEND, 0], ids=["append", "patch"])
 def test_an_open_file_keeps_its_access(start_scratch, start_user, change, flags):
     mount, other = start_scratch("allow_other"), start_scratch()
     other.sh(f"chmod 755 .; printf old >log; chown 0:{USER} log; chmod 620 log")
     writer = start_user(mount)
-    fd = writer.create("log", flags, b"N")
+    fd = writer.create("log", os.O_WRONLY | flags, b"N")
     other.sh(change)
     writer.close(fd)
-    assert other.sh("find . -name log -exec cat {} +") == ("oldN" if flags == APPEND else "Nld")
+    assert other.sh("find . -name log -exec cat {} +") == ("oldN" if flags else "Nld")
     with fails(errno.EACCES, errno.ENOENT):
         writer.read_file("log")
 

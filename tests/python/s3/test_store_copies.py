@@ -73,6 +73,14 @@ def test_a_copy_onto_itself_keeps_the_tags_and_the_cached_blocks(s3, bucket, pro
     assert read(s3, "source") == data and moved_bytes(proxy) < 100_000
 
 
+def test_a_change_of_tags_by_a_copy_keeps_another_programs_headers(s3, bucket):
+    s3.put_object(Bucket="data", Key="source", Body=b"data", ContentType="text/old")
+    at = {"Bucket": bucket.name, "Key": "source"}
+    bucket.client.copy_object(**at, CopySource=at, **REPLACE_METADATA)
+    copy(s3, "source", **REPLACE_TAGS)
+    assert attributes(bucket, "source") == ("text/new", {"new": "1"}, {"new": "a b="})
+
+
 @pytest.mark.minio
 @pytest.mark.parametrize("in_parts", [False, True])
 def test_a_source_that_changes_during_a_copy_is_copied_whole(s3, bucket, proxy, in_parts):

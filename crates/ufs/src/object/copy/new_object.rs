@@ -19,7 +19,7 @@ use types::Fingerprint;
 /// The attributes of its source that a copy replaces.
 #[derive(Clone, Debug, Default)]
 pub struct CopyDirectives {
-    /// Whether the copy gets [`WriteOptions::headers`]. A copy onto its source always does, because stores require it.
+    /// Whether the copy gets [`WriteOptions::headers`].
     pub replaces_headers: bool,
     /// The new tags as a URL-encoded query, which may be empty. `None` keeps the source's.
     pub tagging: Option<String>,
@@ -56,7 +56,6 @@ impl ObjectStore {
             headers.extend(job.metadata_headers());
         }
         let initial_bytes = (self.bucket.options.part_bytes() * COPY_PART_FACTOR).min(PART_BYTES_MAX);
-        let job = CopyJob { store: self, from: &from, source: found, to, condition: &condition };
         // More stores enforce a condition on the completion of an upload than on a copy.
         if source.length == 0 || (source.length <= initial_bytes && condition == Condition::Any) {
             // MinIO drops this header unless the request repeats it.
