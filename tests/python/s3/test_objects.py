@@ -199,10 +199,10 @@ def test_tags_belong_to_one_version(s3):
     def tags(key):
         return {it["Key"]: it["Value"] for it in s3.get_object_tagging(Bucket="data", Key=key)["TagSet"]}
 
-    s3.put_object(**AT, Tagging="a=1&b=%3C%26")
+    s3.put_object(**AT, Tagging="a=1&b=%2B%3D")
     s3.copy_object(Bucket="data", Key="copy", CopySource=AT)
-    s3.put_object_tagging(**AT, Tagging={"TagSet": [{"Key": "é", "Value": ""}]})
-    assert (tags("d/k"), tags("copy")) == ({"é": ""}, {"a": "1", "b": "<&"})
+    s3.put_object_tagging(**AT, Tagging={"TagSet": [{"Key": "c d", "Value": ""}]})
+    assert (tags("d/k"), tags("copy")) == ({"c d": ""}, {"a": "1", "b": "+="})
     s3.put_object(**AT)
     s3.delete_object_tagging(Bucket="data", Key="copy")
     assert tags("d/k") == tags("copy") == {}

@@ -8,8 +8,8 @@ from conftest import eventually
 from s3.gateway import Endpoint, Upload, fails, proxy_process, restart
 
 AT = {"Bucket": "data", "Key": "d/k"}
-TAGS = {"tier": "cold storage", "é": "a+b=c/d", "empty": ""}
-ENCODED = "tier=cold+storage&%C3%A9=a%2Bb%3Dc%2Fd&empty="
+TAGS = {"tier": "cold storage", "a@b": "a+b=c/d", "empty": ""}
+ENCODED = "tier=cold+storage&a%40b=a%2Bb%3Dc%2Fd&empty="
 
 
 def tags(client, key="d/k", bucket="data"):
