@@ -163,7 +163,9 @@ def test_closing_one_file_system_leaves_the_others_working(job, start_job, bucke
     other = start_job()
     wait_until_cached(other, "file", DATA)
     other.close()
+    other.close()
     assert sources(job, "file", DATA) == {"cached": len(DATA)}
+    job.write("output", DATA)
 
 
 def test_hadoop_and_the_master_count_the_bytes(job, servers, bucket, scheme):

@@ -6,6 +6,7 @@ import java.util.Arrays;
 import java.util.Collection;
 import java.util.EnumSet;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.BlockLocation;
 import org.apache.hadoop.fs.CosFileSystem;
@@ -29,6 +30,7 @@ public class CosNFileSystem extends CosFileSystem {
   }
 
   private final Accelerator accelerator = new Accelerator(this, super::getFileStatus, this::statusOf, () -> statistics);
+  private final AtomicBoolean isClosed = new AtomicBoolean();
   /** The connector reports these for every file. */
   private String owner;
   private String group;
@@ -145,6 +147,10 @@ public class CosNFileSystem extends CosFileSystem {
 
   @Override
   public void close() throws IOException {
+    // Each call of the inherited method drops a reference to a buffer pool that all instances share.
+    if (isClosed.getAndSet(true)) {
+      return;
+    }
     try {
       super.close();
     } finally {
