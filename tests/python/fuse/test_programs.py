@@ -4,6 +4,7 @@ import collections
 import grp
 import os
 import re
+import tempfile
 
 import pytest
 
@@ -17,6 +18,14 @@ UNSUPPORTED = {
     "ctime": r"^rename::changed_ctime_success::|^ftruncate::unchanged_ctime_failed$",
     "link counts": r"^rename::updates_link_parent$",
 }
+
+
+@pytest.fixture
+def short_store():
+    """A directory whose name is shorter than a mount point's, so that it can hold every path of the mount."""
+    with tempfile.TemporaryDirectory() as directory:
+        os.chmod(directory, 0o755)
+        yield directory
 
 
 @pytest.fixture
@@ -106,14 +115,17 @@ def test_pytorch_trains_and_resumes_from_a_checkpoint(cluster, bucket, start_mou
 
 @needs_root
 @pytest.mark.full
-def test_pjdfstest(start_scratch, tmp_path):
+def test_pjdfstest(shared, start_mount, short_store, tmp_path):
     pjdfstest, config = tools.crate("pjdfstest"), tmp_path / "pjdfstest.toml"
     config.write_text(f"""
         features = {{ posix_fallocate = {{}}, rename_ctime = {{}}, utime_now = {{}}, utimensat = {{}} }}
         settings = {{ naptime = 0.01, allow_remount = false, expected_failures = [] }}
         dummy_auth.entries = [["nobody", "{grp.getgrgid(65534).gr_name}"], ["daemon", "daemon"]]
     """)
-    output = start_scratch("allow_other").sh('"$@" -p "$PWD" || :', pjdfstest, "-c", config, "-s", tmp_path)
+    shared.cli("ns", "create", "pjdfstest", short_store)
+    output = start_mount(shared, "/pjdfstest", "allow_other").sh(
+        '"$@" -p "$PWD" || :', pjdfstest, "-c", config, "-s", tmp_path
+    )
     print(output)
     counts = collections.Counter()
     for name, result in re.findall(r"^(\S+) +(ok|skipped|FAILED)$", output, re.MULTILINE):
