@@ -90,7 +90,8 @@ async fn check_cost_of_appends(workers: usize) {
     assert_log(mount, "log", &content).await;
     assert!(read_pinned(mount, &first).await == content[..LARGE], "the first generation stays readable");
     let stats = proxy.stats();
-    assert!(stats.up_bytes < 4_000 && stats.of("GET") == 0, "{stats:?}");
+    assert!(stats.up_bytes < 4_000 && stats.down_bytes < 10_000, "{stats:?}");
+    assert_eq!(stats.of("GET"), 4, "each append reads only the tags");
     assert_eq!((stats.of("PUT"), stats.of("POST")), (4 * 2, 4 * 2), "a copied and a new part for each append");
     eventually(TIMEOUT, || usize::try_from(world.cached_bytes()) == Ok(content.len()));
 }
@@ -118,7 +119,7 @@ async fn a_small_log_is_sent_again_and_leaves_no_retired_copies() {
     }
     assert_log(mount, "log", &content).await;
     let stats = world.bucket.proxy.stats();
-    assert_eq!((stats.of("PUT"), stats.of("POST"), stats.of("GET")), (10, 0, 0));
+    assert_eq!((stats.of("PUT"), stats.of("POST"), stats.of("GET")), (10, 0, 10), "the GETs read the tags");
     eventually(TIMEOUT, || usize::try_from(world.cached_bytes()) == Ok(content.len()));
     assert!(read_pinned(mount, &first).await == content[..100_000]);
 }
@@ -137,7 +138,8 @@ async fn appends_across_block_boundaries_keep_the_content_the_checksum_and_the_c
             assert_log(&mount, "log", &whole[..end]).await;
             assert_eq!(entry.status.crc32c(), Some(rpc::crc32c(&whole.as_bytes()[..end])));
         }
-        assert_eq!(world.bucket.proxy.stats().of("GET"), 0);
+        let stats = world.bucket.proxy.stats();
+        assert!(stats.of("GET") <= 5 && stats.down_bytes < 10_000, "only the tags are read: {stats:?}");
     }
 }
 
@@ -255,7 +257,7 @@ async fn a_worker_restart_fails_the_open_append_and_keeps_the_linked_blocks() {
     append(&mount, &second, "two\n").await.expect("appended");
     content += "one\ntwo\n";
     assert_log(&mount, "log", &content).await;
-    assert_eq!(world.bucket.proxy.stats().of("GET"), 0);
+    assert_eq!(world.bucket.proxy.stats().of("GET"), 1, "only the tags are read");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

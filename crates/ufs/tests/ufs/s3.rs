@@ -325,7 +325,10 @@ async fn foreign_markers_and_shadowed_keys_resolve_alike_at_every_page_size() {
         assert_eq!(store.stat(&listed.to_file()).await.expect("a stat").expect("it exists").key, listed);
     }
     assert_eq!(store.stat(&key("x_$folder$")).await, Ok(None));
-    assert_eq!(store.list(&key("x/"), None, 10).await, Ok(ufs::Page::default()));
+    assert_eq!(
+        store.list(&key("x/"), None, 10).await,
+        Ok(ufs::Page { has_marker: Some(false), ..ufs::Page::default() })
+    );
 }
 
 #[tokio::test]
