@@ -4,10 +4,10 @@ use crate::call::{Call, header};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use client::files::Entry;
 use http::HeaderMap;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::{S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use ufs::TAGS_HEADER;
 
 pub(crate) const CONTENT_HEADERS: [&str; 6] =
     ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"];
@@ -16,6 +16,8 @@ const METADATA_BYTES_MAX: usize = 2048;
 const TAGS_MAX: usize = 10;
 const TAG_KEY_CHARS_MAX: usize = 128;
 const TAG_VALUE_CHARS_MAX: usize = 256;
+const TAG_PUNCTUATION: &str = "+-=._:/@";
+const RESERVED_TAG_PREFIX: &str = "aws:";
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Attributes {
@@ -25,16 +27,15 @@ pub(crate) struct Attributes {
 
 impl Attributes {
     pub fn of_request(call: &Call) -> S3Result<Attributes> {
-        let tags = form_urlencoded::parse(call.header(Tags::HEADER).unwrap_or_default().as_bytes());
+        let tags = form_urlencoded::parse(call.header(TAGS_HEADER).unwrap_or_default().as_bytes());
         Ok(Attributes { headers: stored_headers(&call.headers)?, tags: Tags::new(tags.into_owned())? })
     }
 
     /// Returns the known attributes. The store may have other tags by now; see [`Call::tags_to_copy`].
     pub fn of(entry: &Entry) -> Attributes {
         let mut headers = entry.headers.clone().unwrap_or_default();
-        let stored = headers.remove(Tags::HEADER).unwrap_or_default();
+        let mut tags = ufs::decode_tags(&headers.remove(TAGS_HEADER).unwrap_or_default());
         headers.retain(|name, _| is_stored(name));
-        let mut tags: BTreeMap<_, _> = form_urlencoded::parse(stored.as_bytes()).into_owned().collect();
         let own = entry.status.xattr.get(Tags::XATTR).and_then(|json| serde_json::from_slice::<Tags>(json).ok());
         tags.extend(own.unwrap_or_default().0);
         Attributes { headers, tags: Tags(tags) }
@@ -42,8 +43,9 @@ impl Attributes {
 
     /// Returns the headers of a write, which include its tags.
     pub fn write_headers(&self) -> BTreeMap<String, String> {
-        let tags = (!self.tags.0.is_empty()).then(|| (Tags::HEADER.to_owned(), self.tags.to_query()));
-        self.headers.clone().into_iter().chain(tags).collect()
+        let mut headers = self.headers.clone();
+        ufs::set_tags_header(&mut headers, &self.tags.0);
+        headers
     }
 
     pub fn has_metadata_or_tags(&self) -> bool {
@@ -86,18 +88,21 @@ pub(crate) struct Tags(pub BTreeMap<String, String>);
 impl Tags {
     /// The extended attribute of a file whose store does not have its tags. The master drops it after an upload.
     pub const XATTR: &str = "s3.tags";
-    const HEADER: &str = "x-amz-tagging";
 
-    /// Checks S3's limits on tags.
+    /// Checks S3's rules for tags. S3 counts their characters in UTF-16.
     pub fn new(pairs: impl Iterator<Item = (String, String)>) -> S3Result<Tags> {
-        let fits = |text: &str, limit| text.chars().count() <= limit && !text.contains(char::is_control);
+        let fits = |text: &str, limit| text.encode_utf16().count() <= limit && text.chars().all(is_tag_character);
         let mut tags = BTreeMap::new();
         for (key, value) in pairs {
             if key.is_empty() || !fits(&key, TAG_KEY_CHARS_MAX) || !fits(&value, TAG_VALUE_CHARS_MAX) {
                 return Err(s3_error!(
                     InvalidTag,
-                    "a tag has 1 to {TAG_KEY_CHARS_MAX} printable characters, and its value up to {TAG_VALUE_CHARS_MAX}"
+                    "the key of a tag has 1 to {TAG_KEY_CHARS_MAX} characters, and its value up to \
+                     {TAG_VALUE_CHARS_MAX}; use only letters, digits, spaces and {TAG_PUNCTUATION}"
                 ));
+            }
+            if key.starts_with(RESERVED_TAG_PREFIX) {
+                return Err(s3_error!(InvalidTag, "tag keys that start with {RESERVED_TAG_PREFIX} are reserved"));
             }
             if tags.insert(key, value).is_some() || tags.len() > TAGS_MAX {
                 return Err(s3_error!(InvalidTag, "an object has at most {TAGS_MAX} tags, with distinct keys"));
@@ -108,14 +113,17 @@ impl Tags {
 
     /// Returns the tags as a URL-encoded query, the form of `x-amz-tagging`.
     pub fn to_query(&self) -> String {
-        let encode = |text: &String| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
-        self.0.iter().map(|(key, value)| [key, value].map(encode).join("=")).collect::<Vec<_>>().join("&")
+        ufs::encode_tags(&self.0)
     }
 
     /// Returns the value of the extended attribute, or `None` if there are no tags.
     pub fn encode(&self) -> Option<Vec<u8>> {
         (!self.0.is_empty()).then(|| to_json(self))
     }
+}
+
+fn is_tag_character(it: char) -> bool {
+    it.is_alphanumeric() || (it.is_whitespace() && !it.is_control()) || TAG_PUNCTUATION.contains(it)
 }
 
 pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {

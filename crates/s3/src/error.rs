@@ -58,6 +58,8 @@ fn convert(reason: Reason, kind: ErrorKind, message: String) -> S3Error {
         (Reason::Unsupported, _) | (_, ErrorKind::Unimplemented) => S3ErrorCode::NotImplemented,
         // Includes other refusals by the under store. Clients would take a 409 for a lost race and retry.
         (_, ErrorKind::Precondition) => S3ErrorCode::InvalidRequest,
+        // Only the message carries the store's error code.
+        (_, ErrorKind::Invalid) if message.contains(": InvalidTag") => S3ErrorCode::InvalidTag,
         (_, ErrorKind::Invalid) => S3ErrorCode::InvalidArgument,
         _ => S3ErrorCode::InternalError,
     };

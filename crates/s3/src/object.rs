@@ -4,7 +4,6 @@ use crate::buckets::Location;
 use crate::call::Call;
 use crate::checksum::{Checksum, md5_hex};
 use crate::error::{if_present, with_fields};
-use client::Freshness;
 use client::files::{Entry, Lookup};
 use s3s::dto::{ETag, Owner, Timestamp};
 use s3s::{S3Error, S3Result, s3_error};
@@ -50,11 +49,11 @@ impl Call {
 
     /// Returns an object that the user may read, with its headers. Errors: `NoSuchKey`, `NoSuchBucket`.
     pub async fn object(&self, bucket: &str, key: &str) -> S3Result<Entry> {
-        self.object_with(bucket, key, None).await
+        self.object_with(bucket, key, Lookup { headers: true, ..Lookup::default() }).await
     }
 
-    /// Like [`Call::object`]. `None` uses the configured freshness.
-    pub async fn object_with(&self, bucket: &str, key: &str, freshness: Option<Freshness>) -> S3Result<Entry> {
+    /// Like [`Call::object`]. `lookup` sets the freshness, and whether the headers are loaded.
+    pub async fn object_with(&self, bucket: &str, key: &str, lookup: Lookup) -> S3Result<Entry> {
         let table = self.shared.buckets.table().await?;
         if table.leads_to_mount(bucket, key) {
             return Err(no_such_key(bucket, key));
@@ -65,7 +64,7 @@ impl Call {
             return Ok(directory);
         }
         let location = self.locate(bucket, key).await?;
-        let lookup = Lookup { headers: true, access: Some(Right::READ), freshness };
+        let lookup = Lookup { access: Some(Right::READ), ..lookup };
         if let Some(entry) = self.find(&location, lookup).await? {
             return Ok(entry);
         }

@@ -81,6 +81,26 @@ def test_a_change_of_tags_by_a_copy_keeps_another_programs_headers(s3, bucket):
     assert attributes(bucket, "source") == ("text/new", {"new": "1"}, {"new": "a b="})
 
 
+@pytest.mark.parametrize(
+    ("data", "key", "arguments"),
+    [
+        (b"data", "copy", {}),
+        (b"data", "copy", {"ChecksumAlgorithm": "SHA256"}),
+        (b"", "copy", {}),
+        (b"data", "source", REPLACE_TAGS),
+        (b"data", "source", {"TaggingDirective": "REPLACE"}),
+    ],
+    ids=["in the store", "streamed", "empty", "new tags", "no tags"],
+)
+def test_a_copy_has_the_current_headers_of_its_source(s3, bucket, data, key, arguments):
+    s3.put_object(**SOURCE, Body=data, **ATTRIBUTES)
+    at = {"Bucket": bucket.name, "Key": "source"}
+    bucket.client.copy_object(**at, CopySource=at, **REPLACE_METADATA)
+    copy(s3, key, **arguments)
+    for head in [bucket.head(key), s3.head_object(Bucket="data", Key=key)]:
+        assert (head["ContentType"], head["Metadata"]) == ("text/new", {"new": "1"})
+
+
 @pytest.mark.minio
 @pytest.mark.parametrize("in_parts", [False, True])
 def test_a_source_that_changes_during_a_copy_is_copied_whole(s3, bucket, proxy, in_parts):
@@ -147,6 +167,20 @@ def test_a_copy_has_the_requested_checksum(s3, proxy):
     assert copy(s3, ChecksumAlgorithm="CRC32")["ChecksumCRC32"] == base64.b64encode(crc).decode()
     assert copy(s3, ChecksumAlgorithm="SHA256")["ChecksumSHA256"] == base64.b64encode(sha).decode()
     assert len(proxy.requests("CopyObject")) == 1
+
+
+@pytest.mark.parametrize("is_streamed", [False, True])
+def test_a_copy_keeps_the_checksum_of_its_source(s3, proxy, is_streamed):
+    if is_streamed:
+        proxy.refuse(STORE_COPIES, status=501, code="NotImplemented")
+    for data in [b"content", b""]:
+        s3.put_object(**SOURCE, Body=data, ChecksumAlgorithm="SHA256")
+        expected = base64.b64encode(hashlib.sha256(data).digest()).decode()
+        for key in ["copy", "source"]:
+            result = copy(s3, key, **REPLACE_METADATA)
+            head = s3.head_object(Bucket="data", Key=key, ChecksumMode="ENABLED")
+            assert result["ChecksumSHA256"] == head["ChecksumSHA256"] == expected
+    assert is_streamed or [request.status for request in proxy.requests("CopyObject")] == [200, 200]
 
 
 def test_copies_and_parts_have_their_users_permissions(cluster, connect, bucket):

@@ -1,6 +1,7 @@
 """Tags, which belong to the store where it can keep them."""
 
 import concurrent.futures
+import urllib.parse
 
 import pytest
 
@@ -96,6 +97,47 @@ def test_a_store_that_denies_tagging_fails_only_the_tagging_calls(s3, bucket, pr
             call()
     s3.copy_object(Bucket="data", Key="copy", CopySource=AT)
     assert bucket.get("copy") == b"1"
+
+
+def tagged_writes(s3, values):
+    encoded = urllib.parse.urlencode(values)
+    return [
+        lambda: put_tags(s3, values),
+        lambda: s3.put_object(**AT, Body=b"2", Tagging=encoded),
+        lambda: s3.put_object(Bucket="data", Key="marker/", Tagging=encoded),
+        lambda: s3.copy_object(Bucket="data", Key="copy", CopySource=AT, TaggingDirective="REPLACE", Tagging=encoded),
+        lambda: Upload(s3, "parts", Tagging=encoded),
+    ]
+
+
+def test_tags_that_s3_forbids_do_not_block_a_later_persist(start_cluster, connect, bucket):
+    cluster = start_cluster(flags=["--wPolicy", "MUST_CACHE"])
+    s3 = connect(cluster).client()
+    s3.put_object(**AT, Body=b"1")
+    longest = {"é" * 128: "数" * 256, "x-aws:_.": "aws:1"}
+    put_tags(s3, longest)
+    assert tags(s3) == longest
+    put_tags(s3, TAGS)
+    # The last letter takes two positions in UTF-16.
+    for values in [{"a": "&"}, {"a*": "1"}, {"aws:a": "1"}, {"k" * 129: ""}, {"a": "v" * 257}, {"\U00020000" * 65: ""}]:
+        for write in tagged_writes(s3, values):
+            with fails("InvalidTag"):
+                write()
+    cluster.cli("fs", "persist", "/data/d/k")
+    assert (bucket.get("d/k"), stored(bucket)) == (b"1", TAGS)
+
+
+def test_a_tag_that_the_store_rejects_is_invalid(s3, bucket, proxy):
+    def sets_tags(request):
+        has_header = any(name.lower() == "x-amz-tagging" for name in request.headers)
+        return has_header or (request.method == "PUT" and is_tagging(request))
+
+    s3.put_object(**AT, Body=b"1")
+    proxy.refuse(where=sets_tags, status=400, code="InvalidTag")
+    for write in tagged_writes(s3, TAGS):
+        with fails("InvalidTag"):
+            write()
+    assert (bucket.get("d/k"), stored(bucket), tags(s3)) == (b"1", {}, {})
 
 
 def test_a_store_without_tagging_leaves_the_tags_in_goosefs(s3, bucket, proxy):

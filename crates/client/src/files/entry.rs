@@ -38,7 +38,8 @@ pub struct Entry {
 pub struct Lookup {
     /// `None` uses the configured freshness.
     pub freshness: Option<Freshness>,
-    /// Load [`Entry::headers`]. Costs one request to the under store per generation.
+    /// Load [`Entry::headers`]. Costs one request to the under store per generation, or per call if the freshness
+    /// always checks the store.
     pub headers: bool,
     /// Fail with `Denied` unless the caller has these permissions on the entry.
     pub access: Option<Right>,

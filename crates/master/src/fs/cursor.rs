@@ -2,6 +2,7 @@
 //! range.
 
 use super::FileSystem;
+use super::objects::if_present;
 use crate::error::Error;
 use crate::freshness::{Bound, Covered, Demand, Freshness, ListPlan, Omitted, PAGE_KEYS, just_before};
 use crate::level::{KeyedEntry, Level, Order, overtaking_prefixes};
@@ -304,12 +305,5 @@ impl<'a> Cursor<'a> {
     /// Returns the part of the walk's prefix that applies to the names in the directory `key`.
     fn name_prefix(&self, key: &str) -> &'a str {
         self.prefix.strip_prefix(key).unwrap_or_default()
-    }
-}
-
-fn if_present<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
-    match result {
-        Err(Error::Rejected(Reject::NotFound(_) | Reject::ParentIsFile(_))) => Ok(None),
-        other => other.map(Some),
     }
 }

@@ -1,10 +1,9 @@
 //! Lookups by inode and by under-store URI, and the headers of objects.
 
-use super::FileSystem;
+use super::{FileSystem, Freshness};
 use crate::error::Error;
 use crate::ufs::stores::Stores;
-use meta::{Caller, Mount, Reject, Status};
-use std::collections::BTreeMap;
+use meta::{Caller, Headers, Mount, Reject, Status};
 use types::{GfsPath, InodeId, PersistenceState, Right};
 use ufs::{Key, StoreUri};
 
@@ -24,7 +23,7 @@ impl FileSystem {
         };
         let mut found = self.handle.read(find).await?;
         if let Some((file, true)) = found.as_ref().filter(|(status, _)| !status.spot.inode.is_directory())
-            && self.recheck(file, self.bound(&file.mount, self.demand(super::Freshness::Once))).await?
+            && self.recheck(file, self.bound(&file.mount, self.demand(Freshness::Once))).await?
         {
             found = self.handle.read(find).await?;
         }
@@ -34,16 +33,22 @@ impl FileSystem {
 
     /// Returns an entry's headers, and reads them from the under store if they are unknown. Returns `None` if the
     /// object was replaced or removed there.
-    pub async fn headers(&self, stores: &Stores, status: &Status) -> Result<Option<BTreeMap<String, String>>, Error> {
+    ///
+    /// [`Freshness::Always`] also reads known headers again, because they can change while the ETag stays the same.
+    pub async fn headers(&self, stores: &Stores, status: &Status, fresh: Freshness) -> Result<Option<Headers>, Error> {
         let inode = &status.spot.inode;
-        if let Some(headers) = &inode.extension().headers {
-            return Ok(Some(headers.clone()));
-        }
-        let Some(file) = inode.file().filter(|file| file.persistence == PersistenceState::Persisted) else {
-            return Ok(Some(BTreeMap::new()));
+        let known = inode.extension().headers.as_ref();
+        let asks_store = known.is_none() || (fresh == Freshness::Always && !status.is_stand_in());
+        let Some(file) = inode.file().filter(|file| asks_store && file.persistence == PersistenceState::Persisted)
+        else {
+            return Ok(Some(known.cloned().unwrap_or_default()));
         };
         let store =
             stores.get(status.spot.mount).map_err(|it| Error::UnderStore { kind: it.kind, message: it.message })?;
+        // A file system keeps no headers.
+        if known.is_some() && !store.capabilities().etags {
+            return Ok(known.cloned());
+        }
         let key = Key::parse(&status.spot.key).map_err(|error| Error::Invalid(error.to_string()))?;
         let mut headers = match store.headers(&key, file.fingerprint.as_ref()).await {
             Ok(headers) => headers,
@@ -55,9 +60,10 @@ impl FileSystem {
         // Record only the headers of object stores. A file system returns them without IO, which is cheaper than a log
         // entry.
         if store.capabilities().etags
+            && known != Some(&headers)
             && let Err(error) = self.record_headers(inode.container, headers.clone()).await
         {
-            tracing::debug!(path = %status.spot.path, %error, "cannot record headers; the next lookup reads them again");
+            tracing::debug!(path = %status.spot.path, %error, "cannot record the headers of an object");
         }
         Ok(Some(headers))
     }

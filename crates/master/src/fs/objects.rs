@@ -48,7 +48,8 @@ impl FileSystem {
     }
 }
 
-fn if_present<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+/// Turns the error for a missing path into `None`.
+pub(super) fn if_present<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(Error::Rejected(Reject::NotFound(_) | Reject::ParentIsFile(_))) => Ok(None),
         other => other.map(Some),

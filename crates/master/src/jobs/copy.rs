@@ -214,8 +214,8 @@ impl Copier<'_> {
         }
         let path = file.path.clone();
         let changed = || Failure::new(Cause::Transient, format!("{path} was changed during the copy"));
-        let headers = self.fs.headers(&self.fs.stores, source).await?.filter(|it| ufs::check_headers(it).is_ok());
-        let mut headers = headers.unwrap_or_default();
+        let headers = self.fs.headers(&self.fs.stores, source, Freshness::Once).await?;
+        let mut headers = headers.filter(|it| ufs::check_headers(it).is_ok()).unwrap_or_default();
         self.fs.copy_tags(source, &mut headers).await?;
         let begin = BeginGeneration { file, condition, headers: Some(headers) };
         let (draft, _) = match self.fs.begin_draft(self.principal, None, begin).await {

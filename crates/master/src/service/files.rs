@@ -238,7 +238,7 @@ impl Files {
             if !request.headers {
                 return Ok(entry);
             }
-            if let Some(headers) = Box::pin(self.fs.headers(&self.fs.stores, &status)).await? {
+            if let Some(headers) = Box::pin(self.fs.headers(&self.fs.stores, &status, fresh)).await? {
                 return Ok(Entry { headers: Some(Headers { values: headers.into_iter().collect() }), ..entry });
             }
         }

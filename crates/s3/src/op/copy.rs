@@ -11,10 +11,14 @@ use crate::part::StoreCopy;
 use crate::upload::Upload;
 use crate::{conditions, unsupported};
 use client::Freshness;
-use client::files::{Begin, Condition, CopyDirectives, Entry, Reason};
+use client::files::{Begin, Condition, CopyDirectives, Entry, Lookup, Reason};
 use s3s::{S3Result, dto, s3_error};
 use std::ops::Range;
 use types::{ErrorKind, FileId};
+
+/// Finds the store's current version of a source. A client that moves an object deletes the source next, so a copy of
+/// an older, cached version would lose the current one.
+const CURRENT: Lookup = Lookup { freshness: Some(Freshness::CURRENT), headers: false, access: None };
 
 /// The parameters of a CopyObject.
 struct ObjectCopy<'a> {
@@ -41,10 +45,10 @@ pub(super) async fn copy_object(call: &Call, input: dto::CopyObjectInput) -> S3R
 
 impl ObjectCopy<'_> {
     async fn run(&self, source: &dto::CopySource) -> S3Result<Entry> {
-        let ObjectCopy { call, target, new, new_headers, new_tags, .. } = self;
+        let ObjectCopy { call, target, new_headers, new_tags, .. } = self;
         let (bucket, key) = source_name(source)?;
         for _ in 0..OPEN_ATTEMPTS {
-            let source = find_source(call, bucket, key, None).await?;
+            let source = find_source(call, bucket, key, Lookup { headers: true, ..CURRENT }, None).await?;
             let is_in_place = source.status.path == target.path;
             if is_in_place && !new_headers && !new_tags {
                 return Err(s3_error!(
@@ -63,42 +67,46 @@ impl ObjectCopy<'_> {
                 StoreCopy::Unsupported => {}
             }
             let Some(content) = call.read(&source, 0..object::length(&source)).await? else { continue };
-            let (old, new) = (Attributes::of(&source), new.clone());
-            let attributes = Attributes {
-                headers: if *new_headers { new.headers } else { old.headers },
-                tags: if *new_tags { new.tags } else { call.tags_to_copy(&source).await? },
-            };
-            return put::store(call, target, attributes, condition, content).await;
+            let attributes = self.attributes(&source, true).await?;
+            return put::store(call, target, attributes, condition, content, self.algorithm(&source)?).await;
         }
         Err(keeps_changing(key))
     }
 
+    /// Returns the attributes of the copy. Tags that it keeps are requested from the store only if it `reads_tags`.
+    async fn attributes(&self, source: &Entry, reads_tags: bool) -> S3Result<Attributes> {
+        let mut attributes = Attributes::of(source);
+        if self.new_headers {
+            attributes.headers.clone_from(&self.new.headers);
+        }
+        if self.new_tags {
+            attributes.tags.clone_from(&self.new.tags);
+        } else if reads_tags {
+            attributes.tags = self.call.tags_to_copy(source).await?;
+        }
+        Ok(attributes)
+    }
+
+    /// Returns the checksum algorithm of the copy: the request's, or else that of a source that was written whole.
+    fn algorithm(&self, source: &Entry) -> S3Result<Option<Algorithm>> {
+        let kept = whole_receipt(source).and_then(|receipt| receipt.checksum);
+        Ok(Algorithm::of_request(self.call)?.or(kept.map(|checksum| checksum.algorithm)))
+    }
+
     async fn copy_in_store(&self, source: &Entry, condition: Condition) -> S3Result<StoreCopy> {
         let ObjectCopy { call, target, new, .. } = self;
-        let algorithm = Algorithm::of_request(call)?;
-        let checksum =
-            Receipt::checksum_of(source).filter(|it| Some(it.algorithm) == algorithm && !it.value.contains('-'));
-        // The ETag of a multipart upload is no MD5, so the copy takes the store's instead.
-        let etag = Some(object::etag(source).into_value()).filter(|etag| !etag.contains('-'));
-        let receipt = etag.map(|etag| Receipt { etag, checksum, upload: None });
-        let needs_data = algorithm.is_some() && receipt.as_ref().is_none_or(|receipt| receipt.checksum.is_none());
+        let receipt = whole_receipt(source);
+        let known = receipt.as_ref().and_then(|receipt| receipt.checksum.as_ref());
+        let needs_data = self.algorithm(source)? != known.map(|checksum| checksum.algorithm);
         // An empty object may be a marker of another tool, which is no file. A copy in place would keep the cached tags.
         let clears_tags = self.new_tags && new.tags.0.is_empty() && source.status.path == target.path;
         let is_special = object::length(source) == 0 || (clears_tags && !Attributes::of(source).tags.0.is_empty());
         if needs_data || is_special || target.is_marker() || target.key.ends_with(FOLDER_SUFFIX) {
             return Ok(StoreCopy::Unsupported);
         }
-        let mut attributes = Attributes::of(source);
-        if self.new_headers {
-            attributes.headers.clone_from(&new.headers);
-        }
         // The store copies the tags that it has, but the source may have more.
         let has_own_tags = source.status.xattr.contains_key(Tags::XATTR);
-        if self.new_tags {
-            attributes.tags = new.tags.clone();
-        } else if has_own_tags {
-            attributes.tags = call.tags_to_copy(source).await?;
-        }
+        let attributes = self.attributes(source, has_own_tags).await?;
         let options = Begin { write: call.write_options(), condition, headers: Some(attributes.write_headers()) };
         let tagging = (self.new_tags || has_own_tags).then(|| attributes.tags.to_query());
         let directives = CopyDirectives { replaces_headers: self.new_headers, tagging };
@@ -124,6 +132,12 @@ impl ObjectCopy<'_> {
     }
 }
 
+/// Returns the ETag and checksum that a copy shares with its source. Those of a multipart upload depend on its parts.
+fn whole_receipt(source: &Entry) -> Option<Receipt> {
+    let etag = Some(object::etag(source).into_value()).filter(|etag| !etag.contains('-'))?;
+    Some(Receipt { etag, checksum: Receipt::checksum_of(source), upload: None })
+}
+
 pub(super) async fn upload_part_copy(
     call: &Call,
     input: dto::UploadPartCopyInput,
@@ -141,7 +155,7 @@ async fn copy_part(call: &Call, input: &dto::UploadPartCopyInput) -> S3Result<En
     // A client derives its ranges from the length that it was given, so they may not cover another version.
     let known = if header.is_some() { Some(call.object(bucket, key).await?.status.file) } else { None };
     for _ in 0..OPEN_ATTEMPTS {
-        let source = find_source(call, bucket, key, known).await?;
+        let source = find_source(call, bucket, key, CURRENT, known).await?;
         let range = source_range(header, object::length(&source))?;
         match Box::pin(upload.copy_part(call, input.part_number, &source, range.clone())).await? {
             StoreCopy::Done(part) => return Ok(*part),
@@ -164,10 +178,9 @@ fn source_name(source: &dto::CopySource) -> S3Result<(&str, &str)> {
     Ok((bucket, key))
 }
 
-/// Finds the store's current version of the source, which must be `known` if that is set. A client that moves an object
-/// deletes the source next, so a copy of an older, cached version would lose the current one.
-async fn find_source(call: &Call, bucket: &str, key: &str, known: Option<FileId>) -> S3Result<Entry> {
-    let entry = call.object_with(bucket, key, Some(Freshness::CURRENT)).await?;
+/// Finds the source, which must meet the request's conditions, and be `known` if that is set.
+async fn find_source(call: &Call, bucket: &str, key: &str, lookup: Lookup, known: Option<FileId>) -> S3Result<Entry> {
+    let entry = call.object_with(bucket, key, lookup).await?;
     if known.is_some_and(|known| known != entry.status.file) {
         return Err(s3_error!(PreconditionFailed, "the source {key:?} was replaced; start the copy again"));
     }

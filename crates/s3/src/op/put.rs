@@ -3,7 +3,7 @@
 use crate::attributes::Attributes;
 use crate::buckets::Location;
 use crate::call::Call;
-use crate::checksum::{Digests, with_checksum};
+use crate::checksum::{Algorithm, Digests, with_checksum};
 use crate::conditions;
 use crate::content::{Content, marker_with_content};
 use crate::error::{key_conflict, to_s3};
@@ -20,7 +20,7 @@ pub(super) async fn put_object(call: &Call, input: dto::PutObjectInput) -> S3Res
     }
     let target = call.locate_target(&input.bucket, &input.key).await?;
     let condition = conditions::for_write(call, &target).await?;
-    let entry = store(call, &target, attributes, condition, call.receive(input.body).await?).await?;
+    let entry = store(call, &target, attributes, condition, call.receive(input.body).await?, None).await?;
     let output = dto::PutObjectOutput { e_tag: Some(object::etag(&entry)), ..Default::default() };
     Ok(with_checksum!(Receipt::checksum_of(&entry), output))
 }
@@ -37,15 +37,17 @@ async fn put_ancestor(call: &Call, input: dto::PutObjectInput) -> S3Result<dto::
     Ok(dto::PutObjectOutput { e_tag: Some(object::etag(&directory)), ..Default::default() })
 }
 
-/// Writes a file, or a directory marker if the key ends in a slash.
+/// Writes a file, or a directory marker if the key ends in a slash. A file gets a checksum of `algorithm`, or else
+/// of the request's.
 pub(super) async fn store(
     call: &Call,
     target: &Location,
     attributes: Attributes,
     condition: Condition,
     mut content: Content,
+    algorithm: Option<Algorithm>,
 ) -> S3Result<Entry> {
-    let digests = Digests::new(call, None)?;
+    let digests = Digests::new(call, algorithm)?;
     if !target.is_marker() {
         return call.begin(target, attributes, condition).await?.store(call, content, digests).await;
     }

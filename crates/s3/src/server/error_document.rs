@@ -13,7 +13,7 @@ pub(super) fn complete(xml: &Bytes, fields: Fields) -> Bytes {
         // A character that XML forbids would make the whole error unreadable.
         let is_text = !value.contains(|it: char| it.is_control() || matches!(it, '\u{FFFE}' | '\u{FFFF}'));
         if is_text && !written.contains(&name) {
-            let value = value.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+            let value = quick_xml::escape::partial_escape(value);
             document.extend_from_slice(format!("<{name}>{value}</{name}>").as_bytes());
         }
         written.push(name);
