@@ -5,7 +5,9 @@ use crate::cmd::{CommandResult, Context, PathArg};
 use crate::progress;
 use crate::settings::value::duration;
 use client::{FileStatus, FileSystem};
-use futures::TryStreamExt;
+use futures::StreamExt;
+use indicatif::ProgressFinish;
+use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -15,7 +17,9 @@ use types::{ErrorKind, GfsPath, PersistenceState};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(clap::Args, Debug)]
-#[command(after_help = "Example:\n  goosefs fs persist -t 5min /data/results")]
+#[command(
+    after_help = "A file that cannot be persisted, such as one that is still open, does not stop the others. It is reported at the end, and the exit code is 1.\n\nExample:\n  goosefs fs persist -t 5min /data/results"
+)]
 pub struct Args {
     #[arg(required = true, value_name = "PATH")]
     pub(super) paths: Vec<PathArg>,
@@ -33,43 +37,96 @@ fn parse_time(text: &str) -> Result<Duration, String> {
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let fs = context.connect_at(&args.paths.iter().collect::<Vec<_>>()).await?;
-    let mut exit = ExitCode::SUCCESS;
-    for path in &args.paths {
-        let is_unpersisted =
-            |s: &FileStatus| std::future::ready(!s.folder && s.persistence != PersistenceState::Persisted);
-        let unpersisted: Vec<FileStatus> =
-            walk::below(&fs, path.path.clone()).try_filter(is_unpersisted).try_collect().await?;
-        let (links, files): (Vec<_>, Vec<_>) = unpersisted.into_iter().partition(|status| status.symlink.is_some());
-        match &links[..] {
-            [] => {}
-            [link] => eprintln!("skipped {}: symbolic links exist only in GooseFS", link.path),
-            [link, ..] => {
-                eprintln!("skipped {} symbolic links, such as {}: they exist only in GooseFS", links.len(), link.path)
-            }
-        }
-        for file in &files {
-            fs.schedule_persist(&file.path, args.wait).await?;
-        }
-        let bar = progress::bytes(files.iter().map(|file| file.length).sum(), "persist");
-        for file in &files {
-            let parked = await_persisted(&fs, &file.path, args.timeout + args.wait).await?;
-            bar.inc(file.length);
-            if let Some(reason) = parked {
-                bar.suspend(|| eprintln!("cannot persist {}: {reason}", file.path));
-                exit = ExitCode::FAILURE;
-            } else {
-                bar.suspend(|| println!("persisted file {} with size {}", file.path, file.length));
-            }
-        }
-        bar.finish_and_clear();
+    let mut failures = Failures::default();
+    let outcome = persist_all(&fs, args, &mut failures).await;
+    for failure in &failures.0 {
+        eprintln!("goosefs: {}", types::sentence(failure.as_ref()));
     }
-    Ok(exit)
+    outcome?;
+    Ok(if failures.0.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The errors of single paths, which are reported after all other files have been uploaded.
+#[derive(Default)]
+struct Failures(Vec<anyhow::Error>);
+
+impl Failures {
+    /// Records an error. Returns it instead if a server is unreachable, because further calls would each time out.
+    fn record(&mut self, error: anyhow::Error) -> anyhow::Result<()> {
+        let kind = error.downcast_ref::<client::Error>().map(client::Error::kind);
+        if matches!(kind, Some(ErrorKind::Unavailable | ErrorKind::Timeout)) {
+            return Err(error);
+        }
+        self.0.push(error);
+        Ok(())
+    }
+}
+
+async fn persist_all(fs: &FileSystem, args: &Args, failures: &mut Failures) -> anyhow::Result<()> {
+    let mut scheduled = Vec::new();
+    for path in &args.paths {
+        for file in unpersisted_files(fs, &path.path, failures).await? {
+            match fs.schedule_persist(&file.path, args.wait).await {
+                Ok(()) => scheduled.push(file),
+                Err(error) => failures.record(error.into())?,
+            }
+        }
+    }
+    let bar = progress::bytes(scheduled.iter().map(|file| file.length).sum(), "persist")
+        .with_finish(ProgressFinish::AndClear);
+    // Only a finished upload restarts the timeout, so a store outage costs one timeout instead of one per file.
+    let mut last_progress = Instant::now();
+    for FileStatus { path, length, .. } in &scheduled {
+        match await_persisted_since(fs, path, last_progress, args.timeout + args.wait).await {
+            Ok(None) => {
+                bar.suspend(|| println!("persisted file {path} with size {length}"));
+                last_progress = Instant::now();
+            }
+            Ok(Some(reason)) => failures.record(anyhow::anyhow!("cannot persist {path}: {reason}"))?,
+            Err(error) => failures.record(error)?,
+        }
+        bar.inc(*length);
+    }
+    Ok(())
+}
+
+/// Lists the unpersisted files at or below `root`. If a listing fails, returns the files found before it.
+async fn unpersisted_files(
+    fs: &FileSystem,
+    root: &GfsPath,
+    failures: &mut Failures,
+) -> anyhow::Result<Vec<FileStatus>> {
+    let (mut files, mut links) = (Vec::new(), Vec::new());
+    let mut entries = pin!(walk::below(fs, root.clone()));
+    while let Some(entry) = entries.next().await {
+        match entry {
+            Ok(status) if status.folder || status.persistence == PersistenceState::Persisted => {}
+            Ok(status) if status.symlink.is_some() => links.push(status.path),
+            Ok(status) => files.push(status),
+            Err(error) => failures.record(error.into())?,
+        }
+    }
+    match &links[..] {
+        [] => {}
+        [link] => eprintln!("skipped {link}: symbolic links exist only in GooseFS"),
+        [link, ..] => eprintln!("skipped {} symbolic links, such as {link}: they exist only in GooseFS", links.len()),
+    }
+    Ok(files)
 }
 
 /// Waits until the file is persisted or parked, which means that the master has stopped retrying its upload. Returns
 /// the reason if it is parked.
 pub async fn await_persisted(fs: &FileSystem, path: &GfsPath, timeout: Duration) -> anyhow::Result<Option<String>> {
-    let deadline = Instant::now() + timeout;
+    await_persisted_since(fs, path, Instant::now(), timeout).await
+}
+
+async fn await_persisted_since(
+    fs: &FileSystem,
+    path: &GfsPath,
+    start: Instant,
+    timeout: Duration,
+) -> anyhow::Result<Option<String>> {
+    let deadline = start + timeout;
     loop {
         match fs.status(path).await?.persistence {
             PersistenceState::Persisted => return Ok(None),
