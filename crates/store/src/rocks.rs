@@ -64,7 +64,8 @@ impl RocksStore {
     pub fn format(dir: &Path, cluster: ClusterId) -> Result<(), StoreError> {
         let context = format!("cannot format the metadata database at {}", dir.display());
         fs::create_dir_all(dir).map_err(|error| from_io(&context, &error))?;
-        if fs::read_dir(dir).map_err(|error| from_io(&context, &error))?.next().is_some() {
+        let mut entries = fs::read_dir(dir).map_err(|error| from_io(&context, &error))?;
+        if !entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == crate::LOST_FOUND)) {
             let context = format!("{context}: the directory is not empty; move its contents elsewhere");
             return Err(StoreError { what: context, kind: ErrorKind::AlreadyExists });
         }

@@ -20,7 +20,9 @@ use ufs::{Scheme, StoreUri};
 /// The entries that a worker creates in a storage directory.
 const WORKER_ENTRIES: [&str; 5] = ["identity.json", "directories.json", "lock", "blocks", "damaged"];
 /// The file that identifies a directory as a worker's storage directory.
-const WORKER_MARKER: &str = "identity.json";
+pub(super) const WORKER_MARKER: &str = "identity.json";
+/// The directory that ext4 creates in the root of a file system.
+const LOST_FOUND: &str = "lost+found";
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -283,12 +285,12 @@ fn remove(path: &Path) -> std::io::Result<()> {
     }
 }
 
-/// Returns whether a directory is empty or does not exist.
+/// Returns whether a directory is empty, apart from `lost+found`, or does not exist.
 ///
 /// Errors: the path cannot be read or is not a directory.
 pub fn is_empty(directory: &Path) -> anyhow::Result<bool> {
     match std::fs::read_dir(directory) {
-        Ok(mut entries) => Ok(entries.next().is_none()),
+        Ok(mut entries) => Ok(entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == LOST_FOUND))),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(true),
         Err(error) => Err(directory_error("read", directory, &error)),
     }

@@ -41,10 +41,13 @@ pub fn format_to_join(config: &MasterConfig, entropy: &dyn Entropy, force: bool)
     format_directories(config, entropy, force, true)
 }
 
-/// Removes the contents of a directory. The directory itself is kept, because it may be a mount point.
+/// Removes the contents of a directory. The directory and its `lost+found` are kept, because it may be a mount point.
 fn clear_dir(dir: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
+        if entry.file_name() == store::LOST_FOUND {
+            continue;
+        }
         match entry.file_type()?.is_dir() {
             true => std::fs::remove_dir_all(entry.path())?,
             false => std::fs::remove_file(entry.path())?,

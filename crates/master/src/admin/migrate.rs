@@ -87,7 +87,7 @@ fn check_journal_is_empty(config: &MasterConfig) -> Result<(), Error> {
     let dir = &config.journal_dir;
     create_dir(dir)?;
     let unreadable = |error| Error::Start(format!("cannot list {}: {error}", dir.display()));
-    if std::fs::read_dir(dir).map_err(unreadable)?.flatten().any(|entry| entry.file_name() != "lost+found") {
+    if std::fs::read_dir(dir).map_err(unreadable)?.flatten().any(|entry| entry.file_name() != store::LOST_FOUND) {
         return Err(Error::Start(format!(
             "{} is not empty; set goosefs.master.journal.folder to an empty local directory for the Raft journal",
             dir.display()

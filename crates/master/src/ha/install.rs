@@ -279,7 +279,7 @@ impl Files for Dirs<'_> {
         let dir = self.metastore;
         for entry in fs::read_dir(dir).map_err(io_error("list", dir))? {
             let path = entry.map_err(io_error("list", dir))?.path();
-            if path != self.incoming() {
+            if path != self.incoming() && !path.ends_with(store::LOST_FOUND) {
                 remove_all(&path)?;
             }
         }

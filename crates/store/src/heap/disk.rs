@@ -66,7 +66,7 @@ impl HeapDisk for DirDisk {
     }
     fn list(&self) -> io::Result<Vec<String>> {
         let names = fs::read_dir(&self.dir)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
-        names.filter(|name| !matches!(name, Ok(name) if name == LOCK || durable::is_partial(name))).collect()
+        names.filter(|name| !matches!(name, Ok(name) if name == LOCK || name == crate::LOST_FOUND || durable::is_partial(name))).collect()
     }
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         fs::read(self.dir.join(name))

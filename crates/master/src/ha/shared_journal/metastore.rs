@@ -16,7 +16,7 @@ const MARKER_FILE: &str = "shared-journal";
 const MAGIC: &str = "goosefs-shared-metastore-1";
 const FORMAT_FILE: &str = "FORMAT";
 /// Entries that are not part of a database.
-const OTHER_ENTRIES: [&str; 3] = [MARKER_FILE, "shared-journal.tmp", "lost+found"];
+const OTHER_ENTRIES: [&str; 3] = [MARKER_FILE, "shared-journal.tmp", store::LOST_FOUND];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Marker {
