@@ -5,6 +5,7 @@
 use super::Error;
 use super::properties;
 use super::table::TABLE;
+use super::text_file;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -162,7 +163,8 @@ fn syntax_warning(RawSetting { key, text, source }: &RawSetting) -> Option<Strin
 }
 
 fn read_site_file(path: &Path) -> Result<Vec<RawSetting>, Error> {
-    let text = crate::text_file::read(path).map_err(|source| Error::Unreadable { path: path.to_owned(), source })?;
+    let text = text_file::read(path, text_file::CONFIG_BYTES_MAX)
+        .map_err(|source| Error::Unreadable { path: path.to_owned(), source })?;
     let properties = properties::parse(&text).map_err(|error| Error::BadLine {
         path: path.to_owned(),
         line: error.line,

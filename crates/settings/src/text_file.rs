@@ -1,14 +1,28 @@
 //! Reads text files that users write, in the encodings and line endings that editors produce.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
+
+/// The maximum size of a configuration file, such as the site file.
+pub const CONFIG_BYTES_MAX: u64 = 1 << 20;
+/// The maximum size of a file that lists paths.
+pub const LIST_BYTES_MAX: u64 = 16 << 20;
 
 /// Reads a file as text with `\n` line endings and without byte order marks.
 ///
 /// Accepts UTF-8, and UTF-16 with a byte order mark. A line that is not valid UTF-8 is read as Latin-1, the encoding of
 /// Java properties files, so a comment in a legacy encoding does not affect other lines.
-pub fn read(path: &Path) -> io::Result<String> {
-    decode(&std::fs::read(path)?)
+///
+/// Errors: `FileTooLarge` after `bytes_max` bytes, so an endless device or pipe is refused too.
+pub fn read(path: &Path, bytes_max: u64) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(bytes_max + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > bytes_max {
+        let reason = format!("it is larger than the limit of {} MiB", bytes_max >> 20);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, reason));
+    }
+    decode(&bytes)
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "unsupported text encoding (save the file as UTF-8)"))
 }
 

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 pub struct Args {
     #[arg(required_unless_present = "list", value_name = "PATH")]
     pub(super) paths: Vec<PathArg>,
-    /// Local file with one path per line, without wildcards; blank lines and lines that start with # are ignored
+    /// Local file of up to 16 MiB with one path per line, without wildcards; blank lines and lines that start with # are ignored
     #[arg(long, alias = "index", value_name = "FILE")]
     list: Option<PathBuf>,
     /// Number of workers that cache each block
@@ -39,7 +39,9 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     }
     let mut paths: Vec<String> = args.paths.iter().map(|arg| arg.path.to_string()).collect();
     if let Some(file) = &args.list {
-        let listed = text_file::read(file).map_err(anyhow::Error::from).and_then(|text| parse_list(&text));
+        let listed = text_file::read(file, text_file::LIST_BYTES_MAX)
+            .map_err(anyhow::Error::from)
+            .and_then(|text| parse_list(&text));
         paths.extend(listed.with_context(|| format!("cannot read the path list {}", file.display()))?);
     }
     let (kind, replicas) = (JobKind::Load.into(), Some(args.replication));

@@ -10,6 +10,9 @@ use client::jobs::{JobState, JobStatus, NewJob};
 use indicatif::ProgressFinish;
 use std::process::ExitCode;
 
+/// The most files that a master keeps in progress for one job.
+const BATCH_SIZE_MAX: i64 = 4096;
+
 #[derive(clap::Args, Debug)]
 pub struct Options {
     /// Only count the files and bytes; for a load, also check that they fit
@@ -25,7 +28,7 @@ pub struct Options {
     #[arg(long, value_name = "N", default_value_t = 3000, value_parser = clap::value_parser!(u32).range(1..))]
     active_jobs: u32,
     /// Maximum number of files in progress, up to 4096 [default: 1024 for a load, otherwise 64]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=BATCH_SIZE_MAX))]
     batch_size: Option<u32>,
     /// Fail the job if it has not finished after this time, such as 30min; -1 for no limit
     #[arg(long, value_name = "TIME", default_value = "24h", allow_negative_numbers = true, value_parser = parse_lifetime)]

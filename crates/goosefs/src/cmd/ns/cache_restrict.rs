@@ -5,6 +5,7 @@
 use super::ls::display_name;
 use crate::cmd::{CommandResult, Context};
 use crate::output;
+use crate::settings::text_file;
 use anyhow::Context as _;
 use client::Namespace;
 use serde_json::json;
@@ -20,7 +21,7 @@ use types::GfsPath;
         again. Other namespaces are unchanged. Data that is already cached stays until it is evicted;\n\
         see goosefs fs free.")]
 pub struct Args {
-    /// File that lists the cacheable paths
+    /// File of up to 16 MiB that lists the cacheable paths
     #[arg(long, value_name = "FILE")]
     apply: PathBuf,
 }
@@ -40,7 +41,8 @@ pub struct ListArgs {
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let file = args.apply.display();
-    let text = crate::settings::text_file::read(&args.apply).with_context(|| format!("cannot read {file}"))?;
+    let text =
+        text_file::read(&args.apply, text_file::LIST_BYTES_MAX).with_context(|| format!("cannot read {file}"))?;
     let paths = parse(&text).with_context(|| format!("cannot use {file}"))?;
     anyhow::ensure!(!paths.is_empty(), "{file} lists no paths; to cache a whole namespace, list its mount point");
     context.connect().await?.restrict_cache(&paths).await?;

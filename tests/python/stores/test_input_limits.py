@@ -1,0 +1,34 @@
+"""Oversized files and values are refused with their limit."""
+
+import pytest
+
+TLS_FILES = [f"-Dgoosefs.proxy.tls.{name}.file=/dev/zero" for name in ["certificate", "key"]]
+
+
+@pytest.fixture
+def run(start_local):
+    return start_local().run
+
+
+@pytest.mark.parametrize(
+    ("arguments", "limit"),
+    [
+        (["fs", "distributedLoad", "--list", "/dev/zero"], "limit of 16 MiB"),
+        (["ns", "cacheRestrict", "--apply", "/dev/zero"], "limit of 16 MiB"),
+        (["fs", "distributedLoad", "--batch-size", "4097", "/"], "1..=4096"),
+        (["proxy", "-Dgoosefs.proxy.web.bind.host=127.0.0.1", *TLS_FILES], "at most 1 MiB"),
+    ],
+)
+def test_oversized_input_is_refused(run, arguments, limit):
+    done = run(*arguments)
+    assert done.returncode != 0 and limit in done.stderr, done.stderr
+
+
+def test_the_site_file_is_limited_to_one_mebibyte(run, tmp_path):
+    site = tmp_path / "site"
+    site.write_bytes(b"#" * (1 << 20))
+    assert run("getConf", environment={"GOOSEFS_CONFIG_FILE": str(site)}).returncode == 0
+    site.write_bytes(b"#" * (1 << 20) + b"\n")
+    for file in [str(site), "/dev/zero"]:
+        done = run("getConf", environment={"GOOSEFS_CONFIG_FILE": file})
+        assert done.returncode != 0 and file in done.stderr and "limit of 1 MiB" in done.stderr
