@@ -89,6 +89,15 @@ impl FileSystem {
         self.shared.master.trust_addresses();
     }
 
+    /// Allows or forbids short-circuit reads, which are allowed by default. Without them, a worker on this host is
+    /// reached over TCP like any other.
+    ///
+    /// Call it before the first read or write. It also applies to clones, and to clients that
+    /// [`FileSystem::as_user`] creates afterwards.
+    pub fn set_short_circuit(&self, is_allowed: bool) {
+        self.shared.workers.native_pool.set_short_circuit(is_allowed);
+    }
+
     /// Returns the host and port of each master: those registered in ZooKeeper, or else the configured ones.
     ///
     /// Errors: [`crate::Error::NoMaster`] if ZooKeeper has never responded.

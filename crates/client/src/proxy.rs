@@ -61,6 +61,7 @@ impl FileSystem {
         let config = Arc::new(config);
         let master = Master::proxied(config.clone(), groups, &self.shared.master);
         let client = FileSystem { shared: Shared::new(config, master) };
+        client.set_short_circuit(self.shared.workers.native_pool.allows_short_circuit());
         users.push((client.clone(), Instant::now()));
         client
     }

@@ -13,6 +13,8 @@ pub struct Config {
     pub client: ClientConfig,
     /// Set in ZooKeeper mode.
     pub zookeeper: Option<client::ZooKeeper>,
+    /// Whether to read directly from the files of a worker on this host.
+    pub short_circuit: bool,
     /// The GooseFS directory to mount.
     pub root: GfsPath,
     pub mount_point: PathBuf,

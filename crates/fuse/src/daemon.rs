@@ -170,6 +170,7 @@ fn client(config: &Config) -> FileSystem {
     // The budget assumes this chunk size.
     (client.read_chunk_bytes, client.write_chunk_bytes) = (to_usize(CHUNK_BYTES), to_usize(CHUNK_BYTES));
     let fs = FileSystem::lazy_with(client, config.zookeeper.clone());
+    fs.set_short_circuit(config.short_circuit);
     if env::var_os(FIRST_START_VARIABLE).is_none() {
         fs.trust_addresses();
     }

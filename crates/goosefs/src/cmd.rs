@@ -197,7 +197,9 @@ impl Context {
         {
             (config.masters, zookeeper) = (path.masters.clone(), None);
         }
-        Ok(self.connection.get_or_try_init(|| Box::pin(FileSystem::connect_with(config, zookeeper))).await?.clone())
+        let fs = self.connection.get_or_try_init(|| Box::pin(FileSystem::connect_with(config, zookeeper))).await?;
+        fs.set_short_circuit(self.settings.switch(crate::settings::client::SHORT_CIRCUIT));
+        Ok(fs.clone())
     }
 }
 

@@ -3,7 +3,8 @@
 use crate::error::Result;
 use crate::message::{Request, Response};
 use client::FileSystem;
-use settings::{Inputs, SITE_FILE, Settings, client::client, value, zookeeper};
+use settings::client::{SHORT_CIRCUIT, client};
+use settings::{Inputs, SITE_FILE, Settings, value, zookeeper};
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -33,7 +34,9 @@ impl Session {
         }
         let mut settings = Settings::load(&inputs)?;
         settings.set_default("goosefs.security.login.username", user)?;
-        Ok(Session { fs: FileSystem::lazy_with(client(&settings)?, zookeeper::ensemble(&settings)?), inputs })
+        let fs = FileSystem::lazy_with(client(&settings)?, zookeeper::ensemble(&settings)?);
+        fs.set_short_circuit(settings.switch(SHORT_CIRCUIT));
+        Ok(Session { fs, inputs })
     }
 }
 

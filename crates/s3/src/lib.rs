@@ -45,6 +45,8 @@ pub struct GatewayConfig {
     pub client: client::ClientConfig,
     /// Set in ZooKeeper mode.
     pub zookeeper: Option<client::ZooKeeper>,
+    /// Whether to read directly from the files of a worker on this host.
+    pub short_circuit: bool,
     /// The cluster key or a worker token.
     pub key_file: PathBuf,
     /// Serve HTTPS instead of HTTP.

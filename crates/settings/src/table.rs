@@ -323,6 +323,7 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.user.network.data.transfer.chunk.size", Bytes, "1MB", Client, "Message size for writes. Values above 4032KB are reduced to that limit."),
     row("goosefs.user.streaming.reader.chunk.size.bytes", Bytes, "1MB", Client, "Message size for reads. Values above 4032KB are reduced to that limit."),
     row("goosefs.user.streaming.reader.max.prefetch.window", Kind::Int { min: 0, max: 1024 }, "8", Client, "Number of messages that a worker may send ahead of a sequential reader."),
+    row("goosefs.user.short.circuit.enabled", Bool, "true", Client, "Read cached blocks directly from the files of a worker on the same host. If false, commands, mounts, the S3 gateway and the Hadoop client reach every worker over TCP."),
     row("goosefs.user.file.writetype.default", WRITE_TYPES, "", Client, "Write type of new files. If unset, the namespace's write policy applies."),
     row("goosefs.user.file.readtype.default", Choice(&["CACHE", "NO_CACHE", "CACHE_PROMOTE"]), "CACHE", Client, "Whether reads add data to the cache. CACHE_PROMOTE is treated as CACHE; promotion follows the namespace's read policy."),
     row("goosefs.user.file.metadata.load.type", Choice(&["NEVER", "ONCE", "ALWAYS"]), "ONCE", Client, "When to load metadata from the under store: never, as the namespace's freshness says, or on every request."),

@@ -91,7 +91,7 @@ pub(crate) struct Workers {
     config: Arc<ClientConfig>,
     state: Mutex<WorkersState>,
     grpc_pool: Pool,
-    native_pool: Arc<ConnectionPool>,
+    pub(crate) native_pool: Arc<ConnectionPool>,
 }
 
 /// Returns the fields that determine a worker's points on the ring.

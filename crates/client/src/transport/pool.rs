@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use rpc::{BlockConnection, LocalSocket, Login};
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Status;
@@ -24,6 +25,8 @@ const GRPC_ONLY_LIFETIME: Duration = Duration::from_secs(300);
 /// The connections to all workers. They belong to the Tokio runtime that opened them.
 pub(crate) struct ConnectionPool {
     login: Login,
+    /// Whether to connect to the lease sockets of workers on this host.
+    short_circuit: AtomicBool,
     state: Mutex<PoolState>,
 }
 
@@ -55,7 +58,16 @@ impl PoolState {
 
 impl ConnectionPool {
     pub(crate) fn new(login: Login) -> Arc<ConnectionPool> {
-        Arc::new(ConnectionPool { login, state: Mutex::default() })
+        Arc::new(ConnectionPool { login, short_circuit: AtomicBool::new(true), state: Mutex::default() })
+    }
+
+    pub(crate) fn allows_short_circuit(&self) -> bool {
+        self.short_circuit.load(Ordering::Relaxed)
+    }
+
+    /// Allows or forbids short-circuit reads from workers that have not been contacted yet.
+    pub(crate) fn set_short_circuit(&self, is_allowed: bool) {
+        self.short_circuit.store(is_allowed, Ordering::Relaxed);
     }
 
     /// Returns a connection to `address` (`host:port`), or `None` if that worker lacks the native protocol.
@@ -116,7 +128,10 @@ impl ConnectionPool {
 
     /// Connects to the lease socket that a worker has advertised, unless it is connected already.
     async fn connect_leases(&self, address: &str, lease_address: &str) {
-        if lease_address.is_empty() || self.state.lock().has_leases_at(address, lease_address) {
+        if !self.allows_short_circuit()
+            || lease_address.is_empty()
+            || self.state.lock().has_leases_at(address, lease_address)
+        {
             return;
         }
         let leases = FdLeases::open(lease_address, &self.login).await;

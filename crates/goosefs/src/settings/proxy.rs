@@ -25,6 +25,7 @@ pub fn config(settings: &Settings) -> Result<GatewayConfig, Error> {
         // A shared site file must neither override the namespaces' write policies nor supply store credentials.
         client: ClientConfig { write_type: None, stores: Vec::new(), ..roles::client(settings)? },
         zookeeper: super::zookeeper::ensemble(settings)?,
+        short_circuit: settings.switch(super::client::SHORT_CIRCUIT),
         key_file: settings.path("goosefs.security.secret.key.file"),
         tls: tls(settings)?,
         domains: domains(settings)?,

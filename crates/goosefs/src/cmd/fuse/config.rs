@@ -31,6 +31,7 @@ pub fn build(settings: &Settings, mount_point: PathBuf, root: GfsPath, options: 
     Ok(Config {
         client: roles::client(settings)?,
         zookeeper: crate::settings::zookeeper::ensemble(settings)?,
+        short_circuit: settings.switch(crate::settings::client::SHORT_CIRCUIT),
         source: settings.word("goosefs.fuse.fs.name"),
         spool_dir: settings.path("goosefs.fuse.spool.dir"),
         spool_bytes: settings.bytes("goosefs.fuse.spool.quota"),
