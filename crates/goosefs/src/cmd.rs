@@ -1,5 +1,6 @@
 //! Command-line definition and dispatch.
 
+mod cache_disks;
 mod completions;
 mod docs;
 mod format;

@@ -231,10 +231,11 @@ fn print_restored(restored: &::master::Restored) {
 }
 
 fn format_worker(options: &FormatOptions, settings: &Settings) -> anyhow::Result<()> {
-    for directory in roles::worker(settings)?.directories {
-        format_directory(options, &directory)?;
+    let config = roles::worker(settings)?;
+    for directory in &config.directories {
+        format_directory(options, directory)?;
     }
-    Ok(())
+    super::cache_disks::accept(&config)
 }
 
 fn format_directory(options: &FormatOptions, directory: &DirectoryConfig) -> anyhow::Result<()> {

@@ -1,7 +1,7 @@
 //! `goosefs worker`
 
 use super::role::{self, DRAIN_TIMEOUT, StopSignals};
-use super::{CommandResult, ServerArgs};
+use super::{CommandResult, ServerArgs, cache_disks};
 use crate::settings::{Inputs, Settings, roles};
 use ::worker::{Env, Worker};
 
@@ -18,10 +18,13 @@ pub fn run(args: Args, inputs: Inputs, settings: Settings) -> CommandResult {
     role::run("worker", args.server.log_dir.as_deref(), &settings, || {
         let config = roles::worker(&settings)?;
         config.setting_warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        let env = Env {
-            settings: roles::settings_reloader(&settings, move || Ok(Settings::load(&inputs)?)),
-            ..Env::system()
+        cache_disks::check(&config)?;
+        let reload = move || {
+            let reloaded = Settings::load(&inputs)?;
+            cache_disks::check(&roles::worker(&reloaded)?)?;
+            Ok(reloaded)
         };
+        let env = Env { settings: roles::settings_reloader(&settings, reload), ..Env::system() };
         Ok(async move {
             let mut stop = StopSignals::listen()?;
             let worker = Worker::start(config, env).await?;
