@@ -155,12 +155,20 @@ fn format_master(options: &FormatOptions, initial_state: InitialState<'_>, setti
         InitialState::Joining => ::master::format_to_join(&config, &SystemEntropy, non_empty.is_some())?,
         InitialState::FromBackup(file) => restore(&config, non_empty.is_some(), file)?,
     };
+    // The id that all masters derive from their key is not the cluster id, which a group's first leader chooses.
+    let formatted =
+        if config.group.is_some() { format!("a master of {}", group_name(cluster)) } else { cluster.to_string() };
     println!(
-        "Formatted {cluster}: journal {}, metadata {}",
+        "Formatted {formatted}: journal {}, metadata {}",
         config.journal_dir.display(),
         config.metastore_dir.display()
     );
     Ok(())
+}
+
+/// Returns the name of a group of masters in `formatMaster`'s output and in the masters' logs.
+pub fn group_name(id: ClusterId) -> String {
+    format!("group-{:032x}", id.0)
 }
 
 /// Creates the root store if it is a local directory inside the work directory. A missing directory elsewhere only

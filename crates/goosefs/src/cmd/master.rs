@@ -4,9 +4,13 @@ use super::role::{self, DRAIN_TIMEOUT, StopSignals};
 use super::{CommandResult, ServerArgs};
 use crate::settings::{Settings, roles};
 use ::master::{Ended, Master};
-use rpc::{SystemClock, SystemEntropy};
+use rpc::{ClusterKey, SystemClock, SystemEntropy};
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::sync::Arc;
+
+/// The binary of this process, which stays executable after its file was removed.
+const RUNNING_BINARY: &str = "/proc/self/exe";
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs formatMaster && goosefs master --log-dir /var/log/goosefs")]
@@ -33,6 +37,14 @@ pub fn run(args: Args, settings: Settings) -> CommandResult {
             None => {}
         }
         let has_shared_journal = config.zookeeper.is_some();
+        // The master itself reports a key that cannot be read.
+        if config.group.is_some()
+            && let Ok(key) = ClusterKey::load(&config.key_file)
+        {
+            tracing::info!("starting a master of {}", super::format::group_name(key.group_id()));
+        }
+        // Resolve the path now: once an upgrade has replaced the file, the kernel appends " (deleted)" to it.
+        let program = std::env::current_exe().unwrap_or_else(|_| RUNNING_BINARY.into());
         Ok(async move {
             let mut stop = StopSignals::listen()?;
             let starting = Master::start(config, Arc::new(SystemClock), Arc::new(SystemEntropy));
@@ -44,7 +56,7 @@ pub fn run(args: Args, settings: Settings) -> CommandResult {
             let failed = async {
                 match master.ended().await {
                     Ended::Failed(reason) => reason,
-                    Ended::Reopen => restart_process(has_shared_journal),
+                    Ended::Reopen => restart_process(&program, has_shared_journal),
                 }
             };
             let served = stop.wait(failed).await;
@@ -55,20 +67,18 @@ pub fn run(args: Args, settings: Settings) -> CommandResult {
     })
 }
 
-/// Replaces this process with a new run of the same program and arguments. No old state stays open, and the new start
-/// installs the snapshot or rejoins the shared journal. Returns only on failure, with the error message.
-fn restart_process(has_shared_journal: bool) -> String {
+/// Replaces this process with a new run of `program`, with the same arguments. No old state stays open, and the new
+/// start installs the snapshot or rejoins the shared journal. Returns only on failure, with the error message.
+fn restart_process(program: &Path, has_shared_journal: bool) -> String {
     if !has_shared_journal {
         tracing::info!("restarting to install the snapshot");
     }
-    let program = match std::env::current_exe() {
-        Ok(program) => program,
-        Err(error) => {
-            return format!("cannot locate the executable for a restart: {error}; restart the master");
-        }
+    let execute = |file: &Path| {
+        let arguments = std::env::args_os().skip(1).filter(|arg| arg != "--recover-from-quorum-loss");
+        std::process::Command::new(file).arg0(program).args(arguments).exec()
     };
-    let error = std::process::Command::new(&program)
-        .args(std::env::args_os().skip(1).filter(|arg| arg != "--recover-from-quorum-loss"))
-        .exec();
-    format!("cannot execute {} for a restart: {error}; restart the master", program.display())
+    let error = execute(program);
+    tracing::warn!(program = %program.display(), %error, "cannot execute the program; restarting the running binary");
+    let error = execute(Path::new(RUNNING_BINARY));
+    format!("cannot execute {RUNNING_BINARY} for a restart: {error}; restart the master")
 }
