@@ -1,4 +1,4 @@
-//! `fsadmin doctor` prints one sentence for a healthy cluster, and lists the problems of an unhealthy one.
+//! `fsadmin doctor` prints one line per check for a healthy cluster, and lists the problems of an unhealthy one.
 
 use super::support::{BUCKET, Bucket, Local};
 use super::{block_on, json_number, run_err, run_ok, run_with_code};
@@ -9,7 +9,7 @@ fn doctor_reports_a_healthy_cluster_and_lists_lost_storage_by_worker() {
     let home = dir.path();
     let healthy = Local::start(&dir.path().join("healthy"));
     let output = run_ok(&healthy, home, &["fsadmin", "doctor"]);
-    assert!(output.starts_with("Nothing is wrong: ") && output.lines().count() == 1, "{output}");
+    assert!(output.starts_with("Nothing is wrong:\n  servers ") && output.contains("\n  storage "), "{output}");
     assert_eq!(
         run_ok(&healthy, home, &["fsadmin", "doctor", "storage", "--json"]),
         "{\"healthy\":true,\"storage\":[]}\n"

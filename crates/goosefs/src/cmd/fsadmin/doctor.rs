@@ -150,14 +150,19 @@ fn if_supported<T>(response: client::Result<T>, finding: fn(T) -> Finding) -> cl
     }
 }
 
-/// Formats the reported problems or, if there are none, one sentence that lists the checks that passed.
+/// Formats the reported problems or, if there are none, one line for each check that passed.
 fn format_text(findings: &[(&str, Finding)]) -> String {
     let problems: Vec<&str> = findings.iter().map(|(_, f)| f.text.as_str()).filter(|text| !text.is_empty()).collect();
     if !problems.is_empty() {
         return problems.join("\n");
     }
-    let summaries: Vec<&str> = findings.iter().map(|(_, finding)| finding.healthy_summary).collect();
-    format!("Nothing is wrong: {}.\n", summaries.join("; "))
+    if let [(_, finding)] = findings {
+        return format!("Nothing is wrong: {}.\n", finding.healthy_summary);
+    }
+    let width = findings.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
+    let lines: Vec<String> =
+        findings.iter().map(|(name, finding)| format!("  {name:width$}  {}\n", finding.healthy_summary)).collect();
+    format!("Nothing is wrong:\n{}", lines.concat())
 }
 
 fn to_json(findings: &[(&str, Finding)], is_healthy: bool) -> serde_json::Value {
@@ -177,9 +182,10 @@ mod tests {
     }
 
     #[test]
-    fn report_shows_only_problems_or_one_sentence_if_healthy() {
+    fn report_shows_only_problems_or_one_line_per_check_if_healthy() {
         let healthy = [("storage", finding("all work", "")), ("keys", finding("all are shown", ""))];
-        assert_eq!(format_text(&healthy), "Nothing is wrong: all work; all are shown.\n");
+        assert_eq!(format_text(&healthy), "Nothing is wrong:\n  storage  all work\n  keys     all are shown\n");
+        assert_eq!(format_text(&healthy[..1]), "Nothing is wrong: all work.\n");
         assert_eq!(to_json(&healthy, true).to_string(), "{\"healthy\":true,\"keys\":[],\"storage\":[]}");
         let unhealthy = [("storage", finding("all work", "one is lost\n")), ("keys", finding("all are shown", ""))];
         assert_eq!(format_text(&unhealthy), "one is lost\n");
