@@ -177,8 +177,7 @@ impl Writer {
     /// touches another file or object that has taken the path.
     pub async fn cancel(mut self) -> Result<()> {
         self.data.reset_streams();
-        // The upload may still complete and overwrite the next file at this path. A delete waits for it, whereas a
-        // discard does not.
+        // The upload may still complete. A delete waits for it and removes its object, whereas a discard may leave that.
         if self.data.is_upload_in_doubt() {
             Box::pin(self.fs.remove_if_incomplete(self.data.status(), false)).await?;
         }

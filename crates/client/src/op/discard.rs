@@ -7,7 +7,7 @@ use types::ErrorKind;
 impl FileSystem {
     /// Removes the file that `status` describes and frees its blocks, unless it is complete or gone by now. Follows a
     /// rename, and never touches another file that has taken the path. An object that was uploaded in full stays in the
-    /// under store.
+    /// under store. If an upload is completing, this waits a few seconds for its worker to abandon it or roll it back.
     ///
     /// Errors: Denied for another user's file.
     pub async fn discard_incomplete(&self, status: &FileStatus) -> Result<()> {

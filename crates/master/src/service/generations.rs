@@ -20,12 +20,14 @@ use proto::admin::{
     SealGenerationRequest, SettleGenerationRequest, SettleGenerationResponse, begin_generation_request,
 };
 use proto::convert;
+use std::time::Duration;
 use tonic::{Request, Response};
 use types::{ContainerId, GfsPath, UnixMs};
 
 /// Maximum size of a completion, because a sealed draft stores it in its inode record.
 const COMPLETION_BYTES_MAX: usize = 256 << 10;
 const ETAG_BYTES_MAX: usize = 128;
+const UPLOAD_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 type RpcResult<T> = Result<Response<T>, tonic::Status>;
 
@@ -129,9 +131,16 @@ impl Generations for FileSystem {
                 return Err(Error::Invalid(format!("{file} is a draft; abort it instead")).into());
             }
             match self.submit(&principal, None, Op::ExpireIncomplete(ExpireIncomplete { container })).await {
-                Ok(_) | Err(Error::Rejected(Reject::Stale(_))) => {}
+                Ok(_) => {}
+                Err(Error::Rejected(Reject::Stale(_))) => return Ok(Response::new(DiscardIncompleteResponse {})),
                 Err(error) => return Err(error.into()),
             }
+        }
+        // A worker whose upload completes now deletes the object again. Until then, the caller could take that object
+        // for a stored file, or lose a new one with the same content.
+        let shared = self.shared();
+        while shared.uploads.lock().is_completing(container, shared.clock.monotonic()) {
+            tokio::time::sleep(UPLOAD_POLL_INTERVAL).await;
         }
         Ok(Response::new(DiscardIncompleteResponse {}))
     }

@@ -120,6 +120,11 @@ impl Uploads {
             || all.any(|upload| upload.mount == mount && upload.may_complete(now) && is_within(&upload.key, key))
     }
 
+    /// Returns whether a tracked upload of this file may still complete.
+    pub fn is_completing(&self, container: ContainerId, now: Monotonic) -> bool {
+        self.by_container.get(&container).is_some_and(|uploads| uploads.iter().any(|upload| upload.may_complete(now)))
+    }
+
     /// Whether an upload of this file may have completed without a report.
     pub fn may_have_completed(&self, container: ContainerId) -> bool {
         self.is_partial || self.by_container.contains_key(&container)
@@ -145,7 +150,9 @@ mod tests {
             assert_eq!(uploads.may_complete(mount, key, at(10)), expected, "{key}");
         }
         assert!(!uploads.may_complete(MountId(2), "a/f", at(10)));
+        assert!(uploads.is_completing(ContainerId(2), at(10)) && !uploads.is_completing(ContainerId(2), at(5_000)));
         uploads.finish(ContainerId(2));
+        assert!(!uploads.is_completing(ContainerId(2), at(10)));
         assert!(!uploads.may_complete(mount, "b", at(10)));
         uploads.record(ContainerId(1), mount, "a/f", at(4_000));
         assert!(uploads.may_complete(mount, "a/f", at(8_999)));
