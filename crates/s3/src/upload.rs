@@ -16,7 +16,7 @@ use crate::checksum::{Algorithm, md5_hex};
 use crate::error::{if_present, to_s3};
 use crate::full_checksum;
 use crate::part::Part;
-use client::files::{Draft, Entry, Files, List, XattrMode};
+use client::files::{Draft, Entry, Files, List, Reason, XattrMode};
 use client::{MakeDirectory, Remove};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -30,6 +30,8 @@ const MANIFEST: &str = "manifest";
 const MANIFEST_XATTR: &str = "s3.upload";
 /// Has another name, because a gateway of an earlier release would take the empty files for the parts.
 const RELAYED_MANIFEST_XATTR: &str = "s3.relayed-upload";
+/// Marks a relayed upload that the store may have completed.
+const COMPLETING_XATTR: &str = "s3.completing";
 const PART_PREFIX: &str = "part-";
 const ID_CHARS: usize = 32;
 const PARALLEL_LOOKUPS: usize = 16;
@@ -132,6 +134,22 @@ impl Upload {
             futures::future::ok(number.map(|number| Part::of(number, entry)))
         };
         call.entries(self.directory.clone(), options).map_err(map_missing_upload).try_filter_map(numbered).boxed()
+    }
+
+    /// Records that the store is about to be asked for the completion. Returns whether this is the first attempt.
+    pub async fn record_attempt(&self, call: &Call) -> S3Result<bool> {
+        match call.files.set_xattr(&child(&self.directory, MANIFEST), COMPLETING_XATTR, b"1", XattrMode::Create).await {
+            Ok(()) => Ok(true),
+            Err(error) if error.reason() == Reason::AlreadyExists => Ok(false),
+            Err(error) => Err(map_missing_upload(to_s3(error))),
+        }
+    }
+
+    /// Reverts [`Upload::record_attempt`] after the store reported that it does not have the upload.
+    pub async fn forget_attempt(&self, call: &Call) {
+        if let Err(error) = call.files.remove_xattr(&child(&self.directory, MANIFEST), COMPLETING_XATTR).await {
+            tracing::debug!(id = self.id, %error, "cannot record that a completion failed");
+        }
     }
 
     /// Removes the upload and frees its parts, in the cache and in the under store.

@@ -203,6 +203,18 @@ def test_direct_changes_to_the_upload_and_its_key_are_noticed(s3, bucket, proxy)
     assert read(s3, "k") == b"theirs"
 
 
+@pytest.mark.minio
+def test_an_older_object_with_the_same_content_does_not_pass_for_a_completion(s3, bucket, proxy):
+    Upload(s3, "k", Metadata={"version": "old"}).put(1, b"same").complete()
+    upload = Upload(s3, "k", Metadata={"version": "new"}).put(1, b"same")
+    in_store = proxy.requests("UploadPart")[-1].query["uploadId"]
+    bucket.client.abort_multipart_upload(Bucket=bucket.name, Key="k", UploadId=in_store)
+    for _ in range(2):
+        with fails("NoSuchUpload"):
+            upload.complete()
+    assert s3.head_object(Bucket="data", Key="k")["Metadata"] == {"version": "old"}
+
+
 @pytest.mark.parametrize("algorithm", ["CRC32", "CRC32C", "CRC64NVME", "SHA256"])
 def test_full_object_checksums_equal_those_of_a_single_put(s3, gateway, algorithm):
     header, requested = f"x-amz-checksum-{algorithm.lower()}", {"x-amz-checksum-algorithm": algorithm}

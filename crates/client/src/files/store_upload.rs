@@ -117,12 +117,16 @@ impl Draft {
     /// Makes these parts of the upload of `directory` the content of this write-through draft, whose path must be the
     /// upload's. Write nothing else. [`Draft::commit`] then completes the upload, which stays open if that fails.
     ///
+    /// - `is_first_attempt`: unless it is set, the commit also succeeds if the upload is gone and the object has its
+    ///   content, because an earlier attempt may have completed it.
+    ///
     /// Returns a future that resolves once the worker has cached the object from its parts, or the draft has failed.
     /// Removing the staged files earlier leaves the object uncached.
     pub fn complete_upload<'a>(
         &'a mut self,
         directory: &'a GfsPath,
         parts: &'a [StoredPart],
+        is_first_attempt: bool,
     ) -> BoxFuture<'a, Result<BoxFuture<'static, ()>>> {
         Box::pin(async move {
             let to_wire = |part: &StoredPart| UploadedPart {
@@ -131,7 +135,7 @@ impl Draft {
                 length: part.length,
                 file: part.file.to_wire(),
             };
-            let kind = Kind::Complete(CompleteUpload { parts: parts.iter().map(to_wire).collect() });
+            let kind = Kind::Complete(CompleteUpload { parts: parts.iter().map(to_wire).collect(), is_first_attempt });
             let mut transfer = self.open_for_upload(directory, Some(kind)).await?;
             let ended = transfer.watch_end();
             let combine =

@@ -16,8 +16,7 @@ use crate::{conditions, full_checksum};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use client::files::{Entry, Lookup};
 use futures::TryStreamExt;
-use futures::future::BoxFuture;
-use s3s::{S3Error, S3Result, dto, s3_error};
+use s3s::{S3Error, S3ErrorCode, S3Result, dto, s3_error};
 
 const PART_BYTES_MIN: u64 = 5 << 20;
 /// The memory for one part's metadata.
@@ -66,16 +65,19 @@ async fn complete(call: &Call, target: &Location, id: &str, listed: &[dto::Compl
     let condition = conditions::for_write(call, target).await?;
     let mut sink = call.begin(target, upload.manifest.attributes.clone(), condition).await?;
     let full_algorithm = algorithm.filter(|_| !composite);
-    let (full, assembly) = if upload.is_relayed {
-        (combine_checksums(full_algorithm, &parts)?, Some(join_in_store(&upload, &parts, &mut sink).await?))
+    let full = if upload.is_relayed {
+        combine_checksums(full_algorithm, &parts)?
     } else {
-        (stream_parts(call, &parts, full_algorithm, &mut sink).await?, None)
+        stream_parts(call, &parts, full_algorithm, &mut sink).await?
     };
     let checksum = if composite { composite_checksum(algorithm, &parts) } else { full };
     checksum.iter().try_for_each(|checksum| checksum.verify(call))?;
-    let committed = sink.commit(call, Receipt { etag: multipart_etag(listed), checksum, upload: Some(id.to_owned()) });
-    let entry = committed.await.map_err(|error| if upload.is_relayed { map_store_refusal(error) } else { error })?;
-    upload.remove_completed(call, assembly).await;
+    let receipt = Receipt { etag: multipart_etag(listed), checksum, upload: Some(id.to_owned()) };
+    if upload.is_relayed {
+        return join_in_store(call, upload, &parts, sink, receipt).await;
+    }
+    let entry = sink.commit(call, receipt).await?;
+    upload.remove_completed(call, None).await;
     Ok(entry)
 }
 
@@ -94,11 +96,26 @@ async fn stream_parts(
     Ok(hasher.finish())
 }
 
-/// Makes the commit of `sink` complete the store's upload. Returns a future that resolves once the object is cached.
-async fn join_in_store(upload: &Upload, parts: &[Part], sink: &mut Sink) -> S3Result<BoxFuture<'static, ()>> {
+/// Completes the store's upload as the content of `sink`.
+async fn join_in_store(
+    call: &Call,
+    upload: Upload,
+    parts: &[Part],
+    mut sink: Sink,
+    receipt: Receipt,
+) -> S3Result<Entry> {
     let stored = parts.iter().map(|part| part.stored.clone().ok_or_else(|| invalid_part(part.number)));
     let stored = stored.collect::<S3Result<Vec<_>>>()?;
-    sink.draft().complete_upload(&upload.directory, &stored).await.map_err(|error| map_missing_upload(to_s3(error)))
+    let is_first_attempt = upload.record_attempt(call).await?;
+    let assembly = sink.draft().complete_upload(&upload.directory, &stored, is_first_attempt).await;
+    let assembly = assembly.map_err(|error| map_missing_upload(to_s3(error)))?;
+    let committed = sink.commit(call, receipt).await.map_err(map_store_refusal);
+    match &committed {
+        Ok(_) => upload.remove_completed(call, Some(assembly)).await,
+        Err(error) if *error.code() == S3ErrorCode::NoSuchUpload => upload.forget_attempt(call).await,
+        Err(_) => {}
+    }
+    committed
 }
 
 fn combine_checksums(algorithm: Option<Algorithm>, parts: &[Part]) -> S3Result<Option<Checksum>> {

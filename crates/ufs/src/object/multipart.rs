@@ -102,11 +102,6 @@ impl Multipart {
         Multipart { target, in_flight: JoinSet::new(), receipts, part_count, is_open: false }
     }
 
-    /// Returns whether this value must still complete or abort the upload.
-    pub fn is_owned(&self) -> bool {
-        self.is_open
-    }
-
     /// Leaves the upload open, and returns its id.
     pub fn into_id(mut self) -> String {
         self.is_open = false;

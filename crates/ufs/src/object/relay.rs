@@ -84,15 +84,22 @@ impl RelayedUpload {
         Ok(bare_tag(&copied?.tag))
     }
 
-    /// Returns a writer whose [`Writer::finish`] completes the upload with these part numbers and ETags. It also
-    /// succeeds if an earlier attempt has completed it, and the object's ETag proves that.
+    /// Returns a writer whose [`Writer::finish`] completes the upload with these part numbers and ETags.
     ///
     /// - `length`: the sum of the parts' lengths.
-    pub fn completion(&self, parts: Vec<(u32, String)>, length: u64, condition: Condition) -> Box<dyn Writer> {
+    /// - `is_repeated`: an earlier attempt may have completed the upload. The writer then also succeeds if the upload is
+    ///   gone and the object has the expected ETag.
+    pub fn completion(
+        &self,
+        parts: Vec<(u32, String)>,
+        length: u64,
+        condition: Condition,
+        is_repeated: bool,
+    ) -> Box<dyn Writer> {
         let receipt =
             |(number, tag): (u32, String)| Receipt { number: number.into(), tag: format!("\"{tag}\""), crc32c: None };
         let upload = Multipart::borrowed(Arc::clone(&self.0), parts.into_iter().map(receipt).collect());
         let options = WriteOptions { condition, ..WriteOptions::default() };
-        Box::new(ObjectWriter::completing(&self.0.store, &self.0.key, options, upload, length))
+        Box::new(ObjectWriter::completing(&self.0.store, &self.0.key, options, upload, length, is_repeated))
     }
 }

@@ -38,6 +38,8 @@ pub(super) struct ObjectWriter {
     crc64: u64,
     /// The upload starts with parts that this writer did not send. `length` includes them, but the object's checksums are unknown.
     has_prefix: bool,
+    /// Another process may have completed the upload, and failed before it could report that.
+    may_be_complete: bool,
     /// Cleared while a call runs, so that a failed or cancelled call cannot lead to an object with a gap.
     is_usable: bool,
 }
@@ -57,9 +59,10 @@ impl ObjectWriter {
         options: WriteOptions,
         upload: Multipart,
         length: u64,
+        may_be_complete: bool,
     ) -> ObjectWriter {
         let empty = ObjectWriter::with_headers(store, key, options, HeaderMap::new());
-        ObjectWriter { upload: Some(upload), length, has_prefix: true, ..empty }
+        ObjectWriter { upload: Some(upload), length, has_prefix: true, may_be_complete, ..empty }
     }
 
     fn with_headers(store: &ObjectStore, key: &Key, options: WriteOptions, headers: HeaderMap) -> ObjectWriter {
@@ -74,6 +77,7 @@ impl ObjectWriter {
             length: 0,
             crc64: 0,
             has_prefix: false,
+            may_be_complete: false,
             is_usable: true,
         }
     }
@@ -196,8 +200,7 @@ impl ObjectWriter {
                 self.upload.take().expect("a part was started").completed().await;
                 self.verify(Some(tag)).await
             }
-            // Another process may have completed the upload, and failed before it could report that.
-            Err(error) if error.is_not_found() && !upload.is_owned() => {
+            Err(error) if error.is_not_found() && self.may_be_complete => {
                 let unknown = error.clone().with_unknown_outcome();
                 self.recover(unknown, checksum::multipart_tag(upload.receipts())).await.map_err(|_| error)
             }

@@ -63,8 +63,9 @@ impl Transfer {
                 State::Part(Box::new(PartWrite::open(writes, caller, &draft, upload.await?, part)))
             }
             Kind::CopyPart(part) => State::CopiedPart { etag: copy_part(writes, caller, upload, part).await? },
-            Kind::Complete(CompleteUpload { parts }) => {
-                State::Completion(Box::new(open_completion(writes, caller, draft, upload.await?, &parts)?), parts)
+            Kind::Complete(completion) => {
+                let write = open_completion(writes, caller, draft, upload.await?, &completion)?;
+                State::Completion(Box::new(write), completion.parts)
             }
             Kind::Copy(copy) => State::Copy(Box::new(open_copy(writes, caller, draft, copy).await?)),
         }))
@@ -133,7 +134,7 @@ fn open_completion(
     caller: &Principal,
     draft: Arc<ResolvedFile>,
     upload: Upload,
-    parts: &[UploadedPart],
+    CompleteUpload { parts, is_first_attempt }: &CompleteUpload,
 ) -> Result<StoreWrite, WorkerError> {
     parts.iter().try_for_each(|part| check_part(part.number, part.length))?;
     if parts.is_empty() || !parts.is_sorted_by(|a, b| a.number < b.number) {
@@ -145,7 +146,7 @@ fn open_completion(
     }
     let length = parts.iter().map(|part| part.length).sum();
     let etags = parts.iter().map(|part| (part.number, part.etag.clone())).collect();
-    let writer = upload.store.completion(etags, length, options.condition);
+    let writer = upload.store.completion(etags, length, options.condition, !is_first_attempt);
     Ok(StoreWrite::without_data(writes, caller, draft, (upload.mounted, key), writer, length))
 }
 
@@ -160,7 +161,7 @@ async fn open_copy(
         try_join(writes.mounts.get(draft.mount), resolve_source(writes, caller, copy.source)).await?;
     let version = stored_version(&source, draft.mount, &mounted, &key)?;
     // The directives decide the tags.
-    headers.remove("x-amz-tagging");
+    headers.remove(ufs::TAGS_HEADER);
     let directives = CopyDirectives { replaces_headers: copy.replaces_headers, tagging: copy.tagging };
     let options = WriteOptions { condition, headers, ..writes.uploads.options(draft.mount) };
     let writer = bucket_of(&mounted, &key)?.copy_object(&version, &key, directives, options).await;

@@ -87,7 +87,7 @@ impl ObjectStore {
         upload.drain_to(0).await?;
         // A store that ignores the condition on each part could have mixed two versions of the source.
         head_of_version(self, source).await?;
-        Ok(Box::new(ObjectWriter::completing(self, to, options, upload, source.length)))
+        Ok(Box::new(ObjectWriter::completing(self, to, options, upload, source.length, false)))
     }
 }
 
