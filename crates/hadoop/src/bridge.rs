@@ -4,7 +4,7 @@ use crate::error::{Exception, Result};
 use crate::handles::{self, Handle};
 use crate::message::{Request, Response};
 use crate::reader::Reader;
-use crate::recheck::{Needs, recheck};
+use crate::recheck::{Needs, recheck, recheck_tree};
 use crate::refresh::Refresh;
 use crate::writer::Writer;
 use crate::{acceleration, files, known, runtime, session, writer};
@@ -113,6 +113,7 @@ async fn dispatch(handle: Arc<Handle>, operation: String, mut request: Request) 
         "summary" => files::summary(fs(), input, output).await?,
         "capacity" => files::capacity(fs(), output).await?,
         "open" => files::open(fs(), input, output).await?,
+        "recheckTree" => recheck_tree(fs(), input.path()?).await?,
         "recheck" => recheck(fs(), &input.path()?, Needs::Type).await?,
         "mkdirs" => files::make_directories(fs(), input).await?,
         "delete" => files::delete(fs(), input).await?,

@@ -52,7 +52,10 @@ pub async fn open(fs: &FileSystem, request: &mut Request, response: &mut Respons
     let lookup = Lookup { access: Some(Right::READ), ..Lookup::default() };
     let status = fs.files().entry_with(&path, lookup).await?.status;
     response.bytes(version_tag(&status).unwrap_or_default()).number(status.length);
-    handle.fill(Reader::new(fs, if is_pinned { fs.open_pinned(status) } else { fs.open_status(status) }?));
+    handle.fill(match is_pinned {
+        true => Reader::new(fs, fs.open_pinned(status)?),
+        false => Reader::with_retries(fs, fs.open_status(status)?, fs.config().polling_timeout),
+    });
     Ok(())
 }
 

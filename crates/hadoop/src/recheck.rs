@@ -44,6 +44,24 @@ pub async fn recheck(fs: &FileSystem, path: &GfsPath, needs: Needs) -> Result<()
     Ok(())
 }
 
+/// Brings the master's knowledge of `root`, and of everything below it, up to date.
+pub async fn recheck_tree(fs: &FileSystem, root: GfsPath) -> Result<()> {
+    recheck(fs, &root, Needs::Type).await?;
+    let mut directories = vec![root];
+    while let Some(directory) = directories.pop() {
+        let mut list = List { freshness: Some(Freshness::NOW), ..List::default() };
+        while let Some(page) = if_present(fs.files().list(&directory, &list).await)? {
+            let subdirectories = page.entries.into_iter().filter(|entry| entry.status.folder);
+            directories.extend(subdirectories.map(|entry| entry.status.path));
+            list.after = page.next;
+            if list.after.is_none() {
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Returns whether a directory without known entries once had some. If such a directory has no marker object, the store
 /// no longer shows it, and a comparison would drop it. Hadoop expects a directory to outlast its entries.
 fn was_emptied(directory: &Entry) -> bool {

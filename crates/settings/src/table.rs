@@ -315,7 +315,7 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.security.auth_to_local", KERBEROS),
     unneeded("goosefs.security.kerberos.{rest}", KERBEROS),
     // client
-    row("goosefs.user.master.polling.timeout", Duration, "30s", Client, "Timeout for asking a master whether it is the leader."),
+    row("goosefs.user.master.polling.timeout", Duration, "30s", Client, "Timeout for asking a master whether it is the leader. Reads on gfs:// also wait this long for a worker."),
     row("goosefs.user.network.rpc.connect.timeout", Duration, "30s", Client, "Connection timeout."),
     row("goosefs.user.network.rpc.timeout", Duration, "5min", Client, "Timeout of a request to the master, including retries."),
     row("goosefs.user.streaming.data.timeout", Duration, "1h", Client, "Idle timeout of a data stream to or from a worker."),

@@ -27,6 +27,8 @@ def run(cluster, classes, directory="/test", **runtime):
         "create_namespace": create_namespace,
         "pause": lambda: cluster.process.send_signal(signal.SIGSTOP),
         "resume": lambda: cluster.process.send_signal(signal.SIGCONT),
+        "kill": cluster.kill,
+        "start": cluster.start,
         "await_location": lambda path: eventually(lambda: "127.0.0.1" in cluster.cli("fs", "location", path)),
     }
     properties = {"uri": f"gfs://{cluster.address}/", "directory": directory, "store": cluster.store}
@@ -49,6 +51,10 @@ def test_contract_suites_on_a_bucket(cluster):
 
 def test_gfs_ofs_and_jvm_safety(start_local):
     run(start_local(), OWN_TESTS)
+
+
+def test_outside_writers_and_restarts(start_local):
+    run(start_local(), ["OutsideChangesTest"])
 
 
 @pytest.mark.full

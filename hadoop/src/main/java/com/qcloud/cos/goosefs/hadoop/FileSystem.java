@@ -201,6 +201,16 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
     return operations.delete(forWrite(path), recursive);
   }
 
+  /** A move copies the store's current state, because its delete removes all that the store has. */
+  @Override
+  public void copyToLocalFile(boolean deleteSource, Path source, Path target, boolean useRawLocalFileSystem)
+      throws IOException {
+    if (deleteSource) {
+      operations.recheckTree(resolve(source));
+    }
+    super.copyToLocalFile(deleteSource, source, target, useRawLocalFileSystem);
+  }
+
   @Override
   public boolean rename(Path source, Path target) throws IOException {
     return operations.move(forWrite(source), resolve(target));

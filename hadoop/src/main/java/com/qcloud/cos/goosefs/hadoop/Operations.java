@@ -69,6 +69,11 @@ class Operations {
     session.request("recheck").add(path).call();
   }
 
+  /** Compares a path and everything below it with the store. */
+  void recheckTree(String path) throws IOException {
+    session.request("recheckTree").add(path).call();
+  }
+
   FileStatus[] list(String path, Path shownAs) throws IOException {
     List<FileStatus> statuses = new ArrayList<>();
     Listing listing = new Listing(this, path, shownAs, false, any -> true);
