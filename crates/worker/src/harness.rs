@@ -13,7 +13,6 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Collected};
 use proto::grpc::block::block_worker_server::BlockWorkerServer;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::sync::{oneshot, watch};
@@ -128,7 +127,7 @@ impl Harness {
 
     /// Returns whether a master currently accepts this worker.
     pub fn is_registered(&self) -> bool {
-        self.assembly.registered.load(Ordering::Relaxed)
+        self.assembly.readiness.is_accepted()
     }
 
     /// Panics if the block store's accounting is inconsistent.

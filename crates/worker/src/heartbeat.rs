@@ -5,4 +5,5 @@
 
 mod core;
 pub(crate) mod driver;
+pub(crate) mod readiness;
 mod usage;

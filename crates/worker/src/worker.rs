@@ -8,6 +8,7 @@ use crate::block_store::BlockStore;
 use crate::block_store::io::BlockIo;
 use crate::config::WorkerConfig;
 use crate::error::WorkerError;
+use crate::heartbeat::readiness::Readiness;
 use crate::master_client::MasterLink;
 use crate::master_client::dial::{Dial, TcpDialer};
 use crate::master_client::discovery::Discovery;
@@ -29,7 +30,6 @@ use rpc::{
 };
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -70,7 +70,7 @@ pub struct Worker {
     link: Arc<MasterLink>,
     store: BlockStore,
     metrics: Arc<Metrics>,
-    registered: Arc<AtomicBool>,
+    readiness: Arc<Readiness>,
     tasks: TaskTracker,
     fetcher: Fetcher,
     stop: watch::Sender<bool>,
@@ -138,6 +138,7 @@ impl Worker {
             })?;
 
             let tcp = TcpDialer::new(config.master_timeout);
+            let tcp = if config.masters.len() > 1 || config.zookeeper.is_some() { tcp.with_keepalive() } else { tcp };
             let (dial, config): (Arc<dyn Dial>, _) = match config.zookeeper.clone() {
                 Some(zookeeper) => {
                     (Arc::new(Discovery::new(zookeeper, tcp)), WorkerConfig { masters: Discovery::slots(), ..config })
@@ -163,12 +164,9 @@ impl Worker {
             let writes = &assembly.service.writes;
             let cleanup = Arc::clone(&writes.uploads).run_cleanup(Arc::clone(&writes.mounts), Arc::clone(&env.clock));
             let _cleanup = AbortOnDropHandle::new(tokio::spawn(cleanup));
-            let Assembly { leader: link, fetcher, tasks, registered, .. } = assembly;
-            let pages = router(Web {
-                store: store.clone(),
-                metrics: Arc::clone(&metrics),
-                registered: Arc::clone(&registered),
-            });
+            let Assembly { leader: link, fetcher, tasks, readiness, .. } = assembly;
+            let pages =
+                router(Web { store: store.clone(), metrics: Arc::clone(&metrics), readiness: Arc::clone(&readiness) });
             let web = tokio::spawn(async move {
                 let mut stopped = stopped;
                 let end = async move {
@@ -184,7 +182,7 @@ impl Worker {
                 link,
                 store,
                 metrics,
-                registered,
+                readiness,
                 tasks,
                 fetcher,
                 stop,
@@ -205,7 +203,7 @@ impl Worker {
     }
     /// Returns whether a master currently accepts this worker.
     pub fn is_registered(&self) -> bool {
-        self.registered.load(Ordering::Relaxed)
+        self.readiness.is_accepted()
     }
     /// Returns the reason why a reachable master rejects this worker. Registration is still retried.
     pub async fn refusal(&self) -> Option<String> {

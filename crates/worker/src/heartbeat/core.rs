@@ -177,6 +177,11 @@ impl Core {
         matches!(self.phase, Phase::Registered(_))
     }
 
+    /// Returns whether the worker is registered, and its last heartbeat has not failed.
+    fn is_accepted(&self) -> bool {
+        matches!(&self.phase, Phase::Registered(session) if session.failures == 0)
+    }
+
     /// Returns whether the master has acknowledged every change that this core has received.
     fn is_reported(&self) -> bool {
         let Phase::Registered(session) = &self.phase else { return false };

@@ -3,6 +3,7 @@
 //! Actions run in their own tasks and report back as events. All decisions are made in the core.
 
 use super::core::{Action, CHANGES_MAX, Commands, Event, Heartbeat, MasterIndex, Masters};
+use super::readiness::Readiness;
 use super::usage::{Receipt, UsageReporter, capacity_estimate};
 use crate::block_store::{BlockStore, Identity, RateLimit};
 use crate::error::WorkerError;
@@ -21,7 +22,7 @@ use parking_lot::Mutex;
 use proto::internal::{HeartbeatRequest, HeartbeatResponse};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tier::Class;
 use tokio::sync::{mpsc, watch};
@@ -55,8 +56,7 @@ pub struct Components {
     pub rpc_port: u16,
     pub web_port: u16,
     pub setting_warnings: Vec<String>,
-    /// The loop sets this while the worker is registered with at least one master.
-    pub registered: Arc<AtomicBool>,
+    pub readiness: Arc<Readiness>,
     pub report_waiters: Arc<ReportWaiters>,
 }
 
@@ -184,7 +184,7 @@ impl Driver {
             actions.extend(self.pass_changes(now));
             actions.extend(self.core.step(now, &Event::ReportNow));
         }
-        self.components.registered.store(self.core.is_registered(), Ordering::Relaxed);
+        self.components.readiness.set_accepted(self.core.is_accepted());
         for (master, action) in actions {
             self.execute(master, action);
         }
@@ -314,6 +314,7 @@ impl Driver {
                 Err(_) if link.is_vacant() => return Event::HeartbeatFailed { sequence, kind: ErrorKind::NotFound },
                 Err(error) => {
                     components.metrics.heartbeat_failures.inc();
+                    components.readiness.record_failure(&error);
                     warn!(error = %error.sentence(), "heartbeat failed");
                     return Event::HeartbeatFailed { sequence, kind: error.kind() };
                 }
@@ -406,6 +407,7 @@ async fn register(components: &Components, master: MasterIndex, resume_point: Re
             Event::Registered { worker: response.worker, epoch, interval: response.heartbeat_interval }
         }
         Err(error) => {
+            components.readiness.record_failure(&error);
             if error.kind().is_transient() && is_group {
                 // This is normal for a standby that does not know the session yet, or while one master is down.
                 debug!(master = master.0, error = %error.sentence(), "not yet registered with this master");

@@ -9,6 +9,11 @@ use tonic::transport::Endpoint;
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
 
+/// While a call waits, a master that has been quiet for this long is sent a ping.
+const PING_AFTER: Duration = Duration::from_millis(500);
+/// Its calls fail if it does not answer within this time.
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// A channel to one master. A request that gets no response fails with a status.
 pub type MasterChannel = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
 
@@ -28,6 +33,7 @@ pub trait Dial: Send + Sync + 'static {
 /// Connects to masters over TCP.
 pub struct TcpDialer {
     connect_timeout: Duration,
+    has_keepalive: bool,
     /// Connections run here, so that they outlive the runtime of the caller that opens them.
     runtime: Handle,
 }
@@ -35,7 +41,12 @@ pub struct TcpDialer {
 impl TcpDialer {
     /// Creates a dialer whose connections run on the current runtime.
     pub fn new(connect_timeout: Duration) -> TcpDialer {
-        TcpDialer { connect_timeout, runtime: Handle::current() }
+        TcpDialer { connect_timeout, has_keepalive: false, runtime: Handle::current() }
+    }
+
+    /// Makes calls to a silent master fail quickly, so that they can go to another one.
+    pub fn with_keepalive(self) -> TcpDialer {
+        TcpDialer { has_keepalive: true, ..self }
     }
 }
 
@@ -43,10 +54,13 @@ impl TcpDialer {
 impl Dial for TcpDialer {
     async fn dial(&self, address: &str) -> Result<MasterChannel, WorkerError> {
         let verb = "connect to the master";
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        let mut endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| WorkerError::Invalid(format!("{address:?} is not a valid master address: {error}")))?
             .connect_timeout(self.connect_timeout)
             .tcp_nodelay(true);
+        if self.has_keepalive {
+            endpoint = endpoint.http2_keep_alive_interval(PING_AFTER).keep_alive_timeout(PING_TIMEOUT);
+        }
         match self.runtime.spawn(async move { endpoint.connect().await }).await {
             Ok(Ok(channel)) => {
                 Ok(BoxCloneSyncService::new(channel.map_err(|error| Status::from_error(Box::new(error)))))
@@ -57,5 +71,23 @@ impl Dial for TcpDialer {
             }
             Err(_) => Err(WorkerError::Stopping),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proto::internal::HelloRequest;
+    use proto::internal::worker_master_client::WorkerMasterClient;
+
+    #[tokio::test]
+    async fn call_to_a_silent_master_fails_as_unavailable() {
+        let limit = Duration::from_secs(60);
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = silent.local_addr().expect("it is bound").to_string();
+        let channel = TcpDialer::new(limit).with_keepalive().dial(&address).await.expect("the kernel accepts it");
+        let mut client = WorkerMasterClient::new(channel);
+        let response = tokio::time::timeout(limit, client.hello(HelloRequest::default())).await.expect("the call ends");
+        assert_eq!(rpc::kind_of(&response.expect_err("nothing responds")), types::ErrorKind::Unavailable);
     }
 }

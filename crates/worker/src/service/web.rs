@@ -3,6 +3,7 @@
 mod page;
 
 use crate::block_store::BlockStore;
+use crate::heartbeat::readiness::Readiness;
 use crate::metrics::Metrics;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
@@ -10,14 +11,13 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The state behind the web pages.
 #[derive(Clone)]
 pub struct Web {
     pub store: BlockStore,
     pub metrics: Arc<Metrics>,
-    pub registered: Arc<AtomicBool>,
+    pub readiness: Arc<Readiness>,
 }
 
 impl Web {
@@ -33,7 +33,7 @@ impl Web {
         metrics.blocks.set(i64::try_from(self.store.block_count()).unwrap_or(i64::MAX));
         metrics.budget_bytes.set(signed(self.store.budget().total_bytes()));
         metrics.budget_held_bytes.set(signed(self.store.budget().held_bytes()));
-        metrics.registered.set(i64::from(self.registered.load(Ordering::Relaxed)));
+        metrics.registered.set(i64::from(self.readiness.is_accepted()));
     }
 }
 
@@ -52,11 +52,10 @@ pub fn router(web: Web) -> Router {
         .with_state(web)
 }
 
-async fn ready(State(web): State<Web>) -> (StatusCode, &'static str) {
-    if web.registered.load(Ordering::Relaxed) {
-        (StatusCode::OK, "registered\n")
-    } else {
-        (StatusCode::SERVICE_UNAVAILABLE, "no master has accepted this worker yet\n")
+async fn ready(State(web): State<Web>) -> (StatusCode, String) {
+    match web.readiness.problem() {
+        None => (StatusCode::OK, "registered\n".to_owned()),
+        Some(problem) => (StatusCode::SERVICE_UNAVAILABLE, format!("{problem}\n")),
     }
 }
 

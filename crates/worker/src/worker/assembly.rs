@@ -6,6 +6,7 @@ use crate::budget::Budget;
 use crate::config::WorkerConfig;
 use crate::error::WorkerError;
 use crate::heartbeat::driver;
+use crate::heartbeat::readiness::Readiness;
 use crate::jobs::TaskRunner;
 use crate::master_client::MasterLink;
 use crate::master_client::dial::Dial;
@@ -24,7 +25,6 @@ use crate::write::incomplete::IncompleteFiles;
 use parking_lot::Mutex;
 use rpc::WorkerToken;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use tier::Admission;
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
@@ -75,7 +75,7 @@ pub struct Assembly {
     pub fetcher: Fetcher,
     pub tasks: TaskTracker,
     pub service: Arc<Service>,
-    pub registered: Arc<AtomicBool>,
+    pub readiness: Arc<Readiness>,
 }
 
 impl Assembly {
@@ -146,8 +146,8 @@ impl Assembly {
         let operators = Operators { user: config.superuser.clone(), group: config.supergroup.clone() };
         let report_waiters = Arc::default();
         let service = Arc::new(Service { reads, writes, tasks: tasks.clone(), loads, operators, report_waiters });
-        let registered = Arc::new(AtomicBool::new(false));
-        Assembly { config, transports, store, metrics, mounts, links, leader, fetcher, tasks, service, registered }
+        let readiness = Arc::default();
+        Assembly { config, transports, store, metrics, mounts, links, leader, fetcher, tasks, service, readiness }
     }
 
     /// Creates the background driver of a worker that clients reach at these ports.
@@ -187,7 +187,7 @@ impl Assembly {
             rpc_port,
             web_port,
             setting_warnings: self.config.setting_warnings.clone(),
-            registered: Arc::clone(&self.registered),
+            readiness: Arc::clone(&self.readiness),
             report_waiters: Arc::clone(&self.service.report_waiters),
         };
         driver::Driver::new(components, self.transports.entropy.next_u64())

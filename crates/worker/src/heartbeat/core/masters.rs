@@ -36,6 +36,11 @@ impl Masters {
         self.cores.iter().any(Core::is_registered)
     }
 
+    /// Returns whether at least one master accepts the worker's heartbeats.
+    pub fn is_accepted(&self) -> bool {
+        self.cores.iter().any(Core::is_accepted)
+    }
+
     /// Returns whether the worker is registered, and all of its masters have acknowledged every change so far.
     pub fn is_reported(&self) -> bool {
         self.is_registered() && self.cores.iter().all(|core| core.is_reported() || !core.is_registered())
