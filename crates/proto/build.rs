@@ -34,6 +34,7 @@ const FILES: &[&str] = &[
     "goosefs/tasks.proto",
     "goosefs/transfers.proto",
     "goosefs/trees.proto",
+    "goosefs/workers.proto",
     "goosefs/access_keys.proto",
 ];
 

@@ -51,6 +51,7 @@ pub use op::remove::Remove;
 pub use op::set_attributes::SetAttributes;
 pub use op::status::Freshness;
 pub use proto::admin::AccessKey;
+pub use proto::admin::ForgetWorkerResponse as ForgottenWorkers;
 pub use proto::admin::{
     AuditFinding, AuditMetadataResponse as AuditReport, BackupResponse as Backup, CacheReportResponse as CacheReport,
     DamagedFile, LeftBlocks, MasterInfoResponse as MasterInfo, MetadataReportResponse as MetadataReport, Namespace,

@@ -18,6 +18,7 @@ mod savings;
 pub(crate) mod set_attributes;
 pub(crate) mod status;
 mod tree;
+mod workers;
 
 use crate::FileSystem;
 use proto::convert;

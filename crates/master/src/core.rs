@@ -338,12 +338,17 @@ impl Core {
         self.load_task_done(now, id, result);
     }
 
+    /// Drops the block locations of a worker, and takes back its persists.
+    fn worker_lost(&mut self, worker: types::WorkerId, session: Option<crate::workers::locations::Session>) {
+        session.into_iter().for_each(|session| self.shared.locations.close(session));
+        self.persists.worker_lost(worker);
+    }
+
     fn tick(&mut self, now: Now) {
         self.shared.timers.fire(now.mono);
         let lost = self.shared.registry.lock().expire(now.mono, self.config.worker_timeout);
         for (worker, session) in lost {
-            session.into_iter().for_each(|session| self.shared.locations.close(session));
-            self.persists.worker_lost(worker);
+            self.worker_lost(worker, session);
         }
         self.flush_if_due();
         self.update_session_gauges();

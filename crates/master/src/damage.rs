@@ -1,8 +1,11 @@
 //! Finds files with data loss: the only copy of a block is corrupt or missing.
 
+use crate::driver::Handle;
 use crate::error::Error;
 use crate::shared::Shared;
-use meta::Inode;
+use crate::shared::yielding::ENTRIES_PER_STEP;
+use bytes::Bytes;
+use meta::{Family, Inode, Record as _};
 use proto::admin::DamagedFile;
 use types::{BlockId, ContainerId, PersistenceState, WorkerId};
 
@@ -21,6 +24,36 @@ pub fn damaged_files(shared: &Shared) -> Result<Vec<DamagedFile>, Error> {
     let without_copy = last_scan.iter().flat_map(|stats| &stats.without_copy);
     let without_copy = without_copy.filter_map(|container| file_without_copy(shared, *container).transpose());
     files.chain(without_copy).take(MAX_LISTED_FILES).collect()
+}
+
+/// Returns some paths and the number of the files that lack a block which `workers` may hold. Cost: reads every inode.
+pub async fn files_only_on(handle: &Handle, workers: &[WorkerId]) -> Result<(Vec<String>, u64), Error> {
+    let (shared, mut paths, mut count, mut from) = (&handle.shared, Vec::new(), 0, Bytes::new());
+    loop {
+        let page = handle.read(|read| read.scan(Family::Edges, &from, meta::KEYS_END, ENTRIES_PER_STEP)).await?;
+        let Some((last, _)) = page.last() else { return Ok((paths, count)) };
+        from = meta::key_after(last);
+        for (_, record) in &page {
+            let inode = Inode::decode(record)?;
+            if missing_block(shared, &inode).is_none() || !may_hold(workers, &inode) {
+                continue;
+            }
+            // A deleted file stays among the inodes until it is collected.
+            let Some(status) = shared.read_any(|read| meta::by_container(read, inode.container))? else { continue };
+            count += 1;
+            if paths.len() < MAX_LISTED_FILES {
+                paths.push(status.spot.path.to_string());
+            }
+        }
+        shared.yield_queue.yield_step().await;
+    }
+}
+
+/// Returns whether the log records a block of the file on one of `workers`, or records no locations for it, as for
+/// a MUST_CACHE file.
+fn may_hold(workers: &[WorkerId], inode: &Inode) -> bool {
+    let locations = inode.file().map_or(&[][..], |file| &file.locations);
+    locations.is_empty() || locations.iter().flat_map(|(_, holders)| holders).any(|holder| workers.contains(holder))
 }
 
 /// Returns the first block of a complete, unpersisted file that no live worker holds, if there is one.

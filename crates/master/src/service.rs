@@ -25,6 +25,7 @@ pub mod web;
 mod webhook;
 pub mod worker_manager;
 pub mod worker_master;
+pub mod workers;
 
 use crate::error::Error;
 use std::sync::Arc;

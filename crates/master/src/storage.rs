@@ -53,7 +53,7 @@ pub fn open_namespace(
     let shared = Arc::new(Shared::new(config.clone(), published, clock, entropy));
     let namespace = Namespace::open(&shared.state.latest())?;
     for worker in shared.read_any(meta::workers)? {
-        shared.registry.lock().add_expected(&worker);
+        shared.registry.lock().add_expected(&worker, shared.started);
     }
     Ok((shared, namespace))
 }

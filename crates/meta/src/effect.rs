@@ -49,6 +49,8 @@ pub enum Effect {
     LocksChanged(InodeId),
     /// A generation was retired only for the sessions that have it open. It can be discarded once none has.
     Retained(ContainerId),
+    /// The record of a worker was written or removed. Every master updates its list of workers.
+    WorkerChanged(WorkerId),
 }
 
 /// The result of an accepted entry, which is returned to its caller.

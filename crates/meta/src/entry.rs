@@ -131,6 +131,7 @@ pub enum Op {
     RecordUsage(crate::RecordUsage),
     Freshness(crate::FreshnessOp),
     Session(crate::SessionId, crate::SessionOp),
+    ForgetWorker(ForgetWorker),
 }
 
 /// Reports the result of one step of a rename or delete. Returns `Done::Pending` while the operation continues. Ids: 1
@@ -462,6 +463,16 @@ pub struct RegisterWorker {
     pub web_port: u16,
     /// The leader has no live session for the id at this address, so a worker with blank disks may take over the id.
     pub session_lost: bool,
+}
+
+/// From this level, workers can be forgotten.
+pub const LEVEL_WORKERS: u32 = 14;
+
+/// Removes a worker's record, unless it has registered again since `epoch`. Proposed only from [`LEVEL_WORKERS`] on.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ForgetWorker {
+    pub worker: WorkerId,
+    pub epoch: types::SessionEpoch,
 }
 
 /// Restricts which paths workers cache. For each namespace that contains any of `paths`, those paths replace its

@@ -21,6 +21,7 @@ pub(crate) mod expire_incomplete;
 pub(crate) mod fail_persist;
 pub(crate) mod finish_persist;
 pub(crate) mod forget_operations;
+mod forget_worker;
 pub(crate) mod format;
 mod freshness;
 pub(crate) mod grant_persist;
@@ -89,6 +90,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Op) -> Outcome {
         Op::UpdateRootMount(op) => update_root_mount::apply(step, op),
         Op::DeleteMount(op) => delete_mount::apply(step, op),
         Op::RegisterWorker(op) => register_worker::apply(step, op),
+        Op::ForgetWorker(op) => forget_worker::apply(step, op),
         Op::ForgetOperations(op) => forget_operations::apply(step, op),
         Op::RaiseRules(op) => raise_rules::apply(step, op),
         Op::SetXattr(op) => set_xattr::apply(step, op),

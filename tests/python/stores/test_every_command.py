@@ -162,6 +162,7 @@ TRANSCRIPTS = {
     "fsadmin persist retry": [("fsadmin persist retry", "no failed upload")],
     "fsadmin persist resolve": [("fsadmin persist resolve --keep store {d}/f", 1), ("fs cat {d}/f", "^hello$")],
     "fsadmin reloadWorker": [("fsadmin reloadWorker --json", r'"changes":\[\].*{state}/cache')],
+    "fsadmin worker forget": [("fsadmin worker forget --force {worker}", 1), ("fsadmin report", "Live Workers: 1$")],
     "fsadmin ui": [("fsadmin ui", r"^http://127.0.0.1:\d+/login\?token=[\w-]+$")],
     "fsadmin report": [("fsadmin report", "Live Workers: 1$")],
     "fsadmin report summary": [("fsadmin report summary --json", '"liveWorkers":1,')],

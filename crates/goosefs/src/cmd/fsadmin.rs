@@ -10,6 +10,7 @@ mod reload_worker;
 mod report;
 mod restored;
 mod ui;
+mod worker;
 
 use super::{CommandResult, Context};
 
@@ -41,6 +42,9 @@ pub enum Command {
     Restored(restored::Command),
     /// Print a link that logs in to the web UI
     Ui(ui::Args),
+    /// Manage workers
+    #[command(subcommand)]
+    Worker(worker::Command),
 }
 
 impl Command {
@@ -56,6 +60,7 @@ impl Command {
             Command::Report(args) => report::run(&args, context).await,
             Command::Restored(command) => command.run(context).await,
             Command::Ui(args) => ui::run(&args, context).await,
+            Command::Worker(command) => command.run(context).await,
         }
     }
 }

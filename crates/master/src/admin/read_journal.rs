@@ -186,6 +186,7 @@ fn decode_content(entry: &LogEntry, location: &str) -> Result<Content, Error> {
         | Op::Sync(_)
         | Op::DeleteMount(_)
         | Op::RegisterWorker(_)
+        | Op::ForgetWorker(_)
         | Op::ForgetOperations(_)
         | Op::RaiseRules(_)
         | Op::SetXattr(_)

@@ -167,6 +167,7 @@ requests! { |it, call|
     native::CreateAccessKeyRequest => call.paths(NO_PATHS).text("accessKeyId", &it.id).text("owner", &it.user);
     native::RevokeAccessKeyRequest => call.paths(NO_PATHS).text("accessKeyId", &it.id);
     native::BackupRequest => call.paths(NO_PATHS).text("target", &it.directory);
+    native::ForgetWorkerRequest => call.paths(NO_PATHS).text("worker", &it.worker).flag("force", it.force);
     native::ElectRequest => call.paths(NO_PATHS).text("master", &it.address);
     native::ChangeMembersRequest => match &it.step {
         Some(Step::Add(address)) => call.operation("AddMaster", NO_PATHS).text("master", address),

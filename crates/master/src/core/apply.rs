@@ -6,7 +6,7 @@ use crate::workers::pins::is_pinned;
 use journal::Role;
 use meta::{Applied, Effect, Entry, Op, Record};
 use std::sync::atomic::Ordering;
-use types::{ContainerId, LogIndex};
+use types::{ContainerId, LogIndex, WorkerId};
 
 /// Number of changes that are applied and published together. The last entry of a batch may exceed it. This bounds how
 /// long a reader may have to retry.
@@ -150,7 +150,17 @@ impl Core {
             Effect::SessionEnded(id) => self.session_ended(id),
             Effect::LocksChanged(inode) => self.shared.lock_waiters.wake(inode),
             Effect::Retained(container) => self.generation_retained(container),
+            Effect::WorkerChanged(id) => self.worker_changed(now, id),
         }
+    }
+
+    /// Makes the registry follow the log, so that a master also misses a worker that has never contacted it.
+    fn worker_changed(&mut self, now: Now, id: WorkerId) {
+        if let Some(record) = self.namespace.workers().get(&id) {
+            return self.shared.registry.lock().add_expected(record, now.mono);
+        }
+        let session = self.shared.registry.lock().remove(id);
+        self.worker_lost(id, session);
     }
 
     /// Tells each worker that holds blocks of the file whether it may evict them.

@@ -44,6 +44,8 @@ impl Core {
             self.shared.check_freshness()
         } else if matches!(op, Op::Session(..)) {
             self.shared.check_sessions()
+        } else if matches!(op, Op::ForgetWorker(_)) {
+            self.shared.check_workers()
         } else if matches!(op, Op::Pin(_)) {
             self.shared.check_pins()
         } else if matches!(op, Op::Native(meta::NativeOp::RemovePlaceholder(..))) {

@@ -1,7 +1,7 @@
 //! The leader's background scan of all inodes, which feeds namespace statistics and metadata expiry.
 //!
-//! Each tick reads a few records, so results are approximate. The scan repeats periodically and restarts on a new
-//! leader.
+//! Each tick reads a few records, so results are approximate. The scan repeats periodically, and early
+//! when it may find other files without a copy. It restarts on a new leader.
 
 use super::{Core, Now};
 use crate::damage::missing_block;
@@ -21,15 +21,25 @@ pub struct Scan {
     /// When the last scan ended.
     ended_at: Option<Monotonic>,
     last_tick: Monotonic,
+    /// The numbers of live and of lost workers when the last scan began.
+    workers: (usize, usize),
 }
 
 impl Core {
     pub(super) fn tick_scan(&mut self, now: Now) {
         let Some(config) = self.config.walk else { return };
         let elapsed = now.mono - std::mem::replace(&mut self.scan.last_tick, now.mono);
-        if self.scan.progress.is_none() && self.scan.ended_at.is_none_or(|ended_at| now.mono - ended_at >= config.every)
-        {
-            self.scan.progress = Some((Bytes::new(), NamespaceStatistics::begin(now.unix)));
+        if self.scan.progress.is_none() {
+            let workers = {
+                let registry = self.shared.registry.lock();
+                (registry.live_count(), registry.lost_count())
+            };
+            let (lost_now, lost_before) = (workers.1, self.scan.workers.1);
+            let is_outdated = workers != self.scan.workers && lost_now + lost_before > 0;
+            if is_outdated || self.scan.ended_at.is_none_or(|ended_at| now.mono - ended_at >= config.every) {
+                self.scan.workers = workers;
+                self.scan.progress = Some((Bytes::new(), NamespaceStatistics::begin(now.unix)));
+            }
         }
         if self.is_expiry_queue_full() {
             return;

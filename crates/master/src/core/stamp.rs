@@ -102,6 +102,7 @@ fn id_count(op: &Op) -> u32 {
         | Op::UpdateRootMount(_)
         | Op::DeleteMount(_)
         | Op::RegisterWorker(_)
+        | Op::ForgetWorker(_)
         | Op::ForgetOperations(_)
         | Op::RaiseRules(_)
         | Op::SetXattr(_)

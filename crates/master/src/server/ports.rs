@@ -18,6 +18,7 @@ use crate::service::trees::Trees;
 use crate::service::version::Version;
 use crate::service::worker_manager::WorkerManager;
 use crate::service::worker_master::WorkerService;
+use crate::service::workers::WorkersService;
 use proto::admin::access_keys_server::AccessKeysServer;
 use proto::admin::admin_server::AdminServer;
 use proto::admin::batches_server::BatchesServer;
@@ -28,6 +29,7 @@ use proto::admin::jobs_server::JobsServer;
 use proto::admin::savings_server::SavingsServer;
 use proto::admin::sessions_server::SessionsServer;
 use proto::admin::tree_operations_server::TreeOperationsServer;
+use proto::admin::workers_server::WorkersServer;
 use proto::grpc::block::worker_manager_master_client_service_server::WorkerManagerMasterClientServiceServer;
 use proto::grpc::file::file_system_master_client_service_server::FileSystemMasterClientServiceServer;
 use proto::grpc::metric::metrics_master_client_service_server::MetricsMasterClientServiceServer;
@@ -167,6 +169,7 @@ pub(super) fn serve_clients(
     register!(auditor.wrap(Arc::new(Files::new(&services))), admin::file_system_calls, FileSystemServer);
     register!(auditor.wrap(Arc::new(fs.clone())), admin::generations_calls, GenerationsServer);
     register!(auditor.wrap(Arc::new(SessionService::new(&services))), admin::sessions_calls, SessionsServer);
+    register!(auditor.wrap(Arc::new(WorkersService(fs.clone()))), admin::workers_calls, WorkersServer);
     register!(auditor.wrap(Arc::new(services.clone())), admin::data_freshness_calls, DataFreshnessServer);
     register!(auditor.wrap(admin), admin::admin_calls, AdminServer);
 

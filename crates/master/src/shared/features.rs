@@ -78,6 +78,10 @@ impl Shared {
         Err(self.not_yet("deletes by key and the store's tags", meta::LEVEL_OBJECTS, "upgrade the other masters first"))
     }
 
+    pub fn check_workers(&self) -> Result<(), Error> {
+        self.check_level("removals of workers", meta::LEVEL_WORKERS, "upgrade the other masters first")
+    }
+
     pub fn check_pins(&self) -> Result<(), Error> {
         self.check_level("pins", meta::LEVEL_PINS, "upgrade the other masters first")
     }

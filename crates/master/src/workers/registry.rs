@@ -130,9 +130,14 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// Adds a worker that is recorded in the log but has not contacted this master yet.
-    pub fn add_expected(&mut self, record: &meta::WorkerRecord) {
-        self.workers.entry(record.id).or_insert_with(|| Worker::new(record, Monotonic::default()));
+    /// Adds a worker that is recorded in the log but has not contacted this master yet. Its timeout starts `now`.
+    pub fn add_expected(&mut self, record: &meta::WorkerRecord, now: Monotonic) {
+        self.workers.entry(record.id).or_insert_with(|| Worker::new(record, now));
+    }
+
+    /// Removes a worker that the log no longer records, and returns its location session.
+    pub fn remove(&mut self, id: WorkerId) -> Option<Session> {
+        self.workers.remove(&id)?.location_session
     }
 
     /// Starts a registration whose blocks are recorded under `location_session`, and ends the worker's older sessions.
@@ -381,7 +386,13 @@ impl Registry {
     pub fn expire(&mut self, now: Monotonic, timeout: Duration) -> Vec<(WorkerId, Option<Session>)> {
         let mut lost = Vec::new();
         for worker in self.workers.values_mut() {
-            if worker.state == State::Live && now - worker.last_contact > timeout {
+            let is_awaited = match worker.state {
+                State::Live => true,
+                // A block report that is arriving may take longer than the timeout.
+                State::Expected => worker.location_session.is_none(),
+                State::Lost => false,
+            };
+            if is_awaited && now - worker.last_contact > timeout {
                 worker.state = State::Lost;
                 lost.push((worker.id, worker.location_session.take()));
             }
@@ -523,6 +534,16 @@ mod tests {
         );
         registry.finish_registration(WorkerId(7), SessionEpoch(2), at(7000));
         assert_eq!(registry.take_commands(WorkerId(7), SessionEpoch(2)).free, [ContainerId(9)]);
+    }
+
+    #[test]
+    fn worker_known_only_from_the_log_is_lost_unless_it_starts_to_register() {
+        let (mut registry, timeout) = (Registry::default(), Duration::from_secs(1));
+        registry.add_expected(&record(1), at(9000));
+        assert!(registry.expire(at(9500), timeout).is_empty());
+        assert_eq!(registry.expire(at(10_500), timeout), [(WorkerId(7), None)]);
+        registry.begin_registration(&record(2), Locations::default().open(WorkerId(7)), 0, at(11_000));
+        assert!(registry.expire(at(20_000), timeout).is_empty());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Assigns a worker a new epoch and its id, which survives restarts and disk replacement.
 
-use crate::effect::Done;
+use crate::effect::{Done, Effect};
 use crate::entry::RegisterWorker;
 use crate::key::worker_key;
 use crate::record::WorkerRecord;
@@ -22,6 +22,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &RegisterWorker) -> Outcome {
         identity: op.identity,
     };
     step.txn.put(Family::Workers, worker_key(id), &record);
+    step.effects.push(Effect::WorkerChanged(id));
     Ok(Done::Worker { id, epoch })
 }
 

@@ -211,6 +211,7 @@ fn ops() -> Vec<(&'static str, Op)> {
         Op::RecordUsage(RecordUsage { sequence: 3, minutes: vec![(UnixMs(8), UsageBucket::default())] }),
         Op::Freshness(crate::FreshnessOp::ResumeRules),
         Op::Session(SessionId(1), SessionOp::Close),
+        Op::ForgetWorker(ForgetWorker { worker: WorkerId(7), epoch: SessionEpoch(12) }),
     ];
     ops.into_iter().map(|op| (op_name(&op), op)).collect()
 }
@@ -307,6 +308,7 @@ fn op_name(op: &Op) -> &'static str {
         Op::RecordUsage(_) => "RecordUsage",
         Op::Freshness(_) => "Freshness",
         Op::Session(..) => "Session",
+        Op::ForgetWorker(_) => "ForgetWorker",
         Op::Job(_) => "Job",
         Op::AdvanceTree(_) => "AdvanceTree",
         Op::RemoveListed(_) => "RemoveListed",

@@ -174,6 +174,7 @@ fn superuser_only(table: &mut Table, ports: &Ports) {
     table.denied(admin::CheckStoresRequest {});
     table.denied(admin::DamagedFilesRequest {});
     table.denied(admin::FailedPersistsRequest::default());
+    table.denied(admin::ForgetWorkerRequest::default());
     table.denied(admin::ListLeftoversRequest {});
     table.denied(admin::ListLocksRequest::default());
     table.denied(admin::ListPinsRequest {});

@@ -1,4 +1,5 @@
-//! Unavailable masters and lost workers. Both are normal during maintenance, so they do not affect the exit code.
+//! Unavailable masters and lost workers. Both are normal during maintenance, so they affect the exit code only if every
+//! worker is lost.
 
 use super::Finding;
 use client::MasterInfo;
@@ -16,10 +17,14 @@ pub fn finding(info: &MasterInfo) -> Finding {
     }
     if !workers.is_empty() {
         text.push_str(&format!("Lost workers: {}\n", workers.join(", ")));
-        text.push_str("Check their logs and restart them, unless they were removed on purpose.\n");
+        text.push_str("Check their logs and restart them, or remove them with goosefs fsadmin worker forget.\n");
+    }
+    let is_healthy = workers.is_empty() || info.live_workers > 0;
+    if !is_healthy {
+        text.push_str("No worker is live, so the cache can neither read nor write files.\n");
     }
     let document = json!({ "unavailableMasters": masters, "lostWorkers": workers });
-    Finding { healthy_summary: "no server is known to be down", is_healthy: true, text, document }
+    Finding { healthy_summary: "no server is known to be down", is_healthy, text, document }
 }
 
 #[cfg(test)]
@@ -32,7 +37,7 @@ mod tests {
         let member =
             |address: &str, leads, active| Member { address: address.into(), leads, active, ..Member::default() };
         let members = vec![member("m1:9202", true, false), member("m2:9202", false, true)];
-        let mut info = MasterInfo { members, ..MasterInfo::default() };
+        let mut info = MasterInfo { members, live_workers: 1, ..MasterInfo::default() };
         assert_eq!(finding(&info).text, "");
 
         info.members.push(member("m3:9202", false, false));
@@ -41,5 +46,8 @@ mod tests {
         assert!(is_healthy);
         assert!(text.contains("Unavailable masters: m3:9202\n") && text.contains("Lost workers: w1:9203\n"), "{text}");
         assert_eq!(document, json!({ "unavailableMasters": ["m3:9202"], "lostWorkers": ["w1:9203"] }));
+
+        info.live_workers = 0;
+        assert!(!finding(&info).is_healthy);
     }
 }
