@@ -31,6 +31,7 @@ def spark_session(directory: Path, settings: Mapping[str, str], java_options: It
     from pyspark import SparkContext
     from pyspark.sql import SparkSession
 
+    assert SparkContext._gateway is None, "PySpark allows one JVM per process, and another session is still open"
     environment = spark_environment(directory, "cosn", "s3a", "spark-cloud")
     if settings.get("spark.master", "").startswith("local-cluster"):
         environment |= {"SPARK_HOME": str(_own_home(directory)), "SPARK_SCALA_VERSION": "2.13"}

@@ -24,7 +24,7 @@ S3A_COMMITTERS = ["directory", "partitioned", "magic"]
 CLOUD = "org.apache.spark.internal.io.cloud"
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def session(tmp_path_factory):
     directory = tmp_path_factory.mktemp("spark")
     settings = {
