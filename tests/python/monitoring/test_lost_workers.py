@@ -6,6 +6,7 @@ import urllib.error
 import urllib.request
 
 import pytest
+
 from conftest import Group, eventually, free_ports, get
 
 SECONDS = 90
