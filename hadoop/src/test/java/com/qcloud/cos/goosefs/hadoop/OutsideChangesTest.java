@@ -1,6 +1,7 @@
 package com.qcloud.cos.goosefs.hadoop;
 
 import static org.junit.Assert.assertArrayEquals;
+import static org.junit.Assert.assertEquals;
 import static org.junit.Assert.assertFalse;
 
 import java.io.IOException;
@@ -22,7 +23,7 @@ public class OutsideChangesTest extends Fixture {
     write("in/sub/replaced", data(10));
     fs.listStatus(path("in"));
     fs.listStatus(path("in/sub"));
-    java.nio.file.Path stored = Paths.get(System.getProperty("test.store"), path("in").toUri().getPath());
+    java.nio.file.Path stored = inStore(path("in"));
     Files.write(stored.resolve("added"), data(20));
     Files.write(stored.resolve("sub/replaced"), data(30));
 
@@ -31,6 +32,15 @@ public class OutsideChangesTest extends Fixture {
     assertArrayEquals(data(20), Files.readAllBytes(target.resolve("added")));
     assertArrayEquals(data(30), Files.readAllBytes(target.resolve("sub/replaced")));
     assertFalse(Files.exists(stored));
+  }
+
+  @Test
+  public void theLogOfADeltaTableIsListedInTheStore() throws IOException {
+    write("_delta_log/0.json", data(10));
+    Path last = write("_delta_log/1.json", data(10));
+    assertEquals(2, fs.listStatus(last.getParent()).length);
+    Files.delete(inStore(last));
+    assertEquals(1, fs.listStatus(last.getParent()).length);
   }
 
   @Test
@@ -45,5 +55,9 @@ public class OutsideChangesTest extends Fixture {
       perform("start");
       assertArrayEquals(data(MIB), read.get());
     }
+  }
+
+  private static java.nio.file.Path inStore(Path path) {
+    return Paths.get(System.getProperty("test.store"), path.toUri().getPath());
   }
 }
