@@ -263,6 +263,6 @@ fn a_worker_without_a_master_logs_the_address_and_waits() {
     let web = ([127, 0, 0, 1], ports[2]).into();
     let (status, body) = testkit::process::http_get(web, "/readyz").expect("the request succeeds");
     assert_eq!(status, 503);
-    assert_contains_all(&body, &["no master has accepted this worker"]);
+    assert_contains_all(&body, &["no master accepts this worker", &format!("127.0.0.1:{}", ports[0])]);
     assert!(worker.terminate(super::TIMEOUT).expect("the process stops").success());
 }
