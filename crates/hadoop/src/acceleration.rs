@@ -6,7 +6,7 @@
 use crate::error::{Exception, Result};
 use crate::message::{Request, Response};
 use crate::reader::Reader;
-use crate::recheck::if_present;
+use crate::recheck::{freshness_policies, if_present};
 use crate::runtime::{self, Pending};
 use crate::{files, handles, known};
 use client::files::List;
@@ -16,7 +16,7 @@ use futures::future::join_all;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-use types::{ErrorKind, Fingerprint, FreshnessPolicy, GfsPath, LoadMetadata, PersistenceState};
+use types::{Fingerprint, FreshnessPolicy, GfsPath, LoadMetadata, PersistenceState};
 
 const RECENT: Freshness = Freshness { load: LoadMetadata::Once, sync_interval: Some(Duration::from_secs(10)) };
 /// How long [`locate`] waits for the master to load metadata from the store.
@@ -34,10 +34,7 @@ pub async fn namespaces(fs: &FileSystem, response: &mut Response) -> Result<()> 
 
 /// Writes the paths of the namespaces whose freshness lets the master give the status of known files.
 pub async fn trusted_namespaces(fs: &FileSystem, response: &mut Response) -> Result<()> {
-    let policies = match fs.freshness_policies().await {
-        Err(error) if error.kind() == ErrorKind::Unimplemented => Default::default(),
-        policies => policies?,
-    };
+    let policies = freshness_policies(fs).await?;
     let is_trusted = |policy| matches!(policy, FreshnessPolicy::WithinMs(_) | FreshnessPolicy::Never);
     let paths: Vec<_> = policies.into_iter().filter(|(_, policy)| is_trusted(*policy)).map(|(path, _)| path).collect();
     response.texts(&paths);

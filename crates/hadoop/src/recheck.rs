@@ -5,6 +5,7 @@
 use crate::error::Result;
 use client::files::{Entry, FileError, List, Lookup, Reason};
 use client::{FileSystem, Freshness};
+use std::collections::BTreeMap;
 use std::iter::successors;
 use types::{ErrorKind, FreshnessPolicy, GfsPath, PersistenceState};
 
@@ -47,6 +48,14 @@ pub async fn recheck(fs: &FileSystem, path: &GfsPath, needs: Needs) -> Result<()
     Ok(())
 }
 
+/// Returns the freshness policy of each namespace, by path. A master of an earlier release has none.
+pub async fn freshness_policies(fs: &FileSystem) -> Result<BTreeMap<String, FreshnessPolicy>> {
+    match fs.freshness_policies().await {
+        Err(error) if error.kind() == ErrorKind::Unimplemented => Ok(BTreeMap::new()),
+        policies => Ok(policies?),
+    }
+}
+
 /// Returns the freshness for a listing of `directory`, or `None` for the configured one.
 ///
 /// Delta Lake numbers its next commit by listing its log. If another program has recreated the table, an old listing
@@ -56,10 +65,7 @@ pub async fn listing_freshness(fs: &FileSystem, directory: &GfsPath) -> Result<O
     if directory.file_name() != DELTA_LOG {
         return Ok(None);
     }
-    let policies = match fs.freshness_policies().await {
-        Err(error) if error.kind() == ErrorKind::Unimplemented => return Ok(None),
-        policies => policies?,
-    };
+    let policies = freshness_policies(fs).await?;
     let policy = successors(Some(directory.clone()), GfsPath::parent).find_map(|path| policies.get(path.as_str()));
     Ok((policy == Some(&FreshnessPolicy::Unset)).then_some(Freshness::CURRENT))
 }
