@@ -61,13 +61,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_use_the_most_informative_unit() {
+    fn sizes_use_the_largest_unit_that_they_reach() {
         for (bytes, expected) in [
             (0, "0B"),
-            (5120, "5120B"),
+            (1023, "1023B"),
+            (1024, "1.00KB"),
             (5632, "5.50KB"),
+            ((1 << 20) - 1, "1.00MB"),
+            (4_201_308, "4.01MB"),
             (64 << 20, "64.00MB"),
-            (5 << 30, "5120.00MB"),
+            (5 << 30, "5.00GB"),
             (10 << 30, "10.00GB"),
             (117 << 40, "117.00TB"),
             (6 << 50, "6.00PB"),

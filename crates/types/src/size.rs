@@ -1,19 +1,18 @@
 //! Human-readable byte sizes.
 
-/// A size switches to the next larger unit only above this many of that unit, so that small sizes keep their precision.
-const UNIT_THRESHOLD: f64 = 5.0;
+/// The smallest number that would be printed as `1024.00`.
+const NEXT_UNIT: f64 = 1023.995;
 
-/// Formats a size with base 1024, as in `512B`, `5120B`, `5.50KB` or `64.00MB`. A unit is used only for sizes above
-/// five of that unit.
+/// Formats a size with base 1024 in the largest unit that it reaches, as in `512B`, `5.50KB` or `4.01MB`.
 pub fn size(bytes: u64) -> String {
-    #[allow(clippy::cast_precision_loss)] // Only two decimals are shown.
-    let mut number = bytes as f64;
-    if number <= UNIT_THRESHOLD * 1024.0 {
+    if bytes < 1024 {
         return format!("{bytes}B");
     }
+    #[allow(clippy::cast_precision_loss)] // Only two decimals are shown.
+    let mut number = bytes as f64;
     for unit in ["KB", "MB", "GB", "TB"] {
         number /= 1024.0;
-        if number <= UNIT_THRESHOLD * 1024.0 {
+        if number < NEXT_UNIT {
             return format!("{number:.2}{unit}");
         }
     }

@@ -28,9 +28,9 @@ fn a_tree_is_loaded_once_and_not_at_all_if_it_does_not_fit() {
         |path: &str| json_number(&run_ok(&local, home, &["fs", "du", "-s", "-m", "--json", path]), "cachedBytes");
 
     let plan = run_ok(&local, home, &["fs", "load", "-dryrun", "/in"]);
-    assert!(plan.starts_with("/in would be loaded: 4 files, 1171.88KB\n") && plan.contains("it fits"), "{plan}");
+    assert!(plan.starts_with("/in would be loaded: 4 files, 1.14MB\n") && plan.contains("it fits"), "{plan}");
     assert_eq!(cached_per_worker("/in"), 0);
-    assert_eq!(run_ok(&local, home, &["fs", "load", "/in"]), "/in loaded: 4 files, 1171.88KB\n");
+    assert_eq!(run_ok(&local, home, &["fs", "load", "/in"]), "/in loaded: 4 files, 1.14MB\n");
     assert_eq!(cached_per_worker("/in"), 4 * 300_000);
     // The master learns the block locations a moment later.
     eventually(TIMEOUT, || cached_per_master("/in") == 4 * 300_000);
@@ -49,7 +49,7 @@ fn a_tree_is_loaded_once_and_not_at_all_if_it_does_not_fit() {
         (0, 0),
         "the master is up to date when the worker responds"
     );
-    assert_eq!(run_ok(&local, home, &["fs", "load", "/in"]), "/in loaded: 4 files, 1171.88KB\n");
+    assert_eq!(run_ok(&local, home, &["fs", "load", "/in"]), "/in loaded: 4 files, 1.14MB\n");
     assert!(
         run_err(&local, home, &["fs", "freeWorker", "nobody"]).contains(&worker),
         "the error must list the workers"
@@ -59,7 +59,7 @@ fn a_tree_is_loaded_once_and_not_at_all_if_it_does_not_fit() {
     std::fs::create_dir(local.store().join("tight")).expect("created");
     std::fs::write(local.store().join("tight/one"), vec![7; (2 << 20) / 100 * 97]).expect("written");
     let message = run_err(&local, home, &["fs", "load", "/tight"]);
-    let shortage = format!("1986.51KB would be placed on {worker}, which can hold 1843.");
+    let shortage = format!("1.94MB would be placed on {worker}, which can hold 1.80MB");
     assert!(message.contains(&shortage), "{message}");
     let plan = run_ok(&local, home, &["fs", "load", "-dryrun", "/tight"]);
     assert!(plan.contains(&shortage), "{plan}");
@@ -90,7 +90,7 @@ fn a_load_is_refused_if_it_exceeds_the_namespace_share_or_a_directory() {
     run_ok(&local, home, &["ns", "create", "lake", home.join("lake").to_str().expect("valid UTF-8")]);
     assert!(run_ok(&local, home, &["fs", "load", "-dryrun", "/lake"]).ends_with("it fits\n"));
     run_ok(&local, home, &["ns", "setCacheShare", "--max", "10", "lake"]);
-    let shortage = format!("1464.84KB would be placed on {worker}, where /lake is limited to 819.20KB");
+    let shortage = format!("1.43MB would be placed on {worker}, where /lake is limited to 819.20KB");
     let plan = run_ok(&local, home, &["fs", "load", "-dryrun", "/lake"]);
     assert!(plan.contains(&shortage), "{plan}");
     let message = run_err(&local, home, &["fs", "load", "/lake"]);
@@ -99,8 +99,7 @@ fn a_load_is_refused_if_it_exceeds_the_namespace_share_or_a_directory() {
     std::fs::write(local.store().join("long"), vec![7; 6 << 20]).expect("written");
     let message = run_err(&local, home, &["fs", "load", "/long"]);
     assert!(
-        message
-            .contains(&format!("a block of 6.00MB would be placed on {worker}, whose largest directory has 4096.00KB")),
+        message.contains(&format!("a block of 6.00MB would be placed on {worker}, whose largest directory has 4.00MB")),
         "{message}"
     );
 }

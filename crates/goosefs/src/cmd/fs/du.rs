@@ -18,7 +18,7 @@ const MEMORY_TIER: &str = "MEM";
 #[derive(clap::Args, Debug)]
 #[command(
     disable_help_flag = true,
-    after_help = "Examples:\n  goosefs fs du -h /data\n  goosefs fs du -g -m /data        per worker, with bytes in memory\n\nPrints:\n  File Size     In GooseFS       Path\n  10.00MB       5120.00KB (50%)  /data/f\n\nWith -m:\n  File Size     In GooseFS       In Memory        Path\n  10.00MB       10.00MB (100%)   5120.00KB (50%)  /data/f"
+    after_help = "Examples:\n  goosefs fs du -h /data\n  goosefs fs du -g -m /data        per worker, with bytes in memory\n\nPrints:\n  File Size     In GooseFS       Path\n  10.00MB       5.00MB (50%)     /data/f\n\nWith -m:\n  File Size     In GooseFS       In Memory        Path\n  10.00MB       10.00MB (100%)   5.00MB (50%)     /data/f"
 )]
 pub struct Args {
     #[arg(value_name = "PATH")]
@@ -203,7 +203,7 @@ mod tests {
         let grouped = Row { by_worker, ..half };
         assert_eq!(
             format_text(&grouped, true, false),
-            "10.00MB       5120.00KB (50%)  /data/f\n              5120.00KB          h1:9203\n"
+            "10.00MB       5.00MB (50%)     /data/f\n              5.00MB             h1:9203\n"
         );
     }
 
@@ -220,8 +220,8 @@ mod tests {
         assert_eq!(
             format!("{}\n{}", header(true), format_text(&row, true, true)),
             "File Size     In GooseFS       In Memory        Path\n\
-             10.00MB       10.00MB (100%)   5120.00KB (50%)  /data/f\n\
-             \x20             10.00MB          5120.00KB          h1:9203\n\
+             10.00MB       10.00MB (100%)   5.00MB (50%)     /data/f\n\
+             \x20             10.00MB          5.00MB             h1:9203\n\
              \x20             1000B            0B                 h2:9203\n"
         );
         let ungrouped = Row { by_worker: BTreeMap::new(), ..row };
