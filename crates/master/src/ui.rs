@@ -4,6 +4,7 @@
 //! appear in the audit log. `maud` escapes all text. See `docs/design/0036-web-ui-and-audit-log.md`.
 
 mod actions;
+mod cached_share;
 mod chart;
 mod health;
 mod layout;

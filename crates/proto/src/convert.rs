@@ -11,6 +11,7 @@ pub mod draft;
 pub mod fingerprint;
 pub mod freshness;
 pub mod id;
+pub mod job;
 pub mod load_metadata;
 pub mod mode;
 pub mod operation_id;

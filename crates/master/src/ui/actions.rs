@@ -1,4 +1,4 @@
-//! `POST /actions/…`: load, free, pin, unpin and cancel.
+//! `POST /actions/…`: load, free, pin, unpin, cancel and retry.
 //!
 //! The operand is a query parameter, because browsers rewrite line breaks in form fields, and a file name may hold one.
 
@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use proto::admin::admin_server::Admin as _;
 use proto::admin::jobs_server::Jobs as _;
-use proto::admin::{CancelJobRequest, JobKind, PinRequest, SubmitJobRequest};
+use proto::admin::{CancelJobRequest, JobKind, PinRequest, RetryJobRequest, SubmitJobRequest};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action {
@@ -19,10 +19,11 @@ pub enum Action {
     Pin,
     Unpin,
     Cancel,
+    Retry,
 }
 
 impl Action {
-    const ALL: [Action; 5] = [Action::Load, Action::Free, Action::Pin, Action::Unpin, Action::Cancel];
+    const ALL: [Action; 6] = [Action::Load, Action::Free, Action::Pin, Action::Unpin, Action::Cancel, Action::Retry];
 
     fn name(self) -> &'static str {
         match self {
@@ -31,6 +32,7 @@ impl Action {
             Action::Pin => "pin",
             Action::Unpin => "unpin",
             Action::Cancel => "cancel",
+            Action::Retry => "retry",
         }
     }
 
@@ -41,12 +43,17 @@ impl Action {
             Action::Pin => "Pin",
             Action::Unpin => "Unpin",
             Action::Cancel => "CancelJob",
+            Action::Retry => "RetryJob",
         }
+    }
+
+    fn controls_job(self) -> bool {
+        matches!(self, Action::Cancel | Action::Retry)
     }
 
     /// Renders a form that performs the action on `operand`, a path or a job id.
     pub fn form(self, visit: &Visit, operand: &str, button: &Markup) -> Markup {
-        let parameter = if self == Action::Cancel { "job" } else { "path" };
+        let parameter = if self.controls_job() { "job" } else { "path" };
         form(visit, &text::link(&format!("/actions/{}", self.name()), &[(parameter, operand)]), button)
     }
 }
@@ -71,9 +78,7 @@ pub async fn perform(Path(name): Path<String>, visit: Visit, form: SignedForm) -
     };
     match done {
         Ok(next) => Redirect::to(&next).into_response(),
-        Err(problem) => {
-            problem.page(&visit, Some(if action == Action::Cancel { &layout::JOBS } else { &layout::FILES }))
-        }
+        Err(problem) => problem.page(&visit, Some(if action.controls_job() { &layout::JOBS } else { &layout::FILES })),
     }
 }
 
@@ -95,6 +100,10 @@ async fn run(visit: &Visit, action: Action) -> Result<String, Problem> {
         Action::Cancel => {
             let request = CancelJobRequest { id: visit.query.job.unwrap_or_default(), operation: None };
             visit.ui.jobs.cancel_job(visit.request(request)?).await?
+        }
+        Action::Retry => {
+            let request = RetryJobRequest { id: visit.query.job.unwrap_or_default(), operation: None };
+            visit.ui.jobs.retry_job(visit.request(request)?).await?
         }
     };
     Ok(text::job_link(job.get_ref().id))

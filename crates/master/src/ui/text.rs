@@ -4,6 +4,8 @@ use super::layout;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::time::Duration;
 
+pub use types::size as bytes;
+
 const ESCAPED_IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
 pub const HIDDEN: &str = "******";
 /// Shown for a value that does not exist.
@@ -66,11 +68,6 @@ pub fn byte_unit(bytes: f64) -> (&'static str, f64) {
     unit
 }
 
-pub fn bytes(bytes: u64) -> String {
-    let (unit, size) = byte_unit(bytes as f64);
-    if bytes < 1024 { format!("{bytes} B") } else { format!("{:.1} {unit}", bytes as f64 / size) }
-}
-
 /// Groups digits by thousands.
 pub fn count(count: u64) -> String {
     if count < 1000 { count.to_string() } else { format!("{},{:03}", self::count(count / 1000), count % 1000) }
@@ -122,7 +119,6 @@ mod tests {
 
     #[test]
     fn formats_numbers() {
-        assert_eq!([0, 1023, 1024, 3 << 29].map(bytes), ["0 B", "1023 B", "1.0 KB", "1.5 GB"]);
         assert_eq!([7, 1000, 1_002_003].map(count), ["7", "1,000", "1,002,003"]);
         assert_eq!([-1e-6, -0.0123, 12.5].map(|amount| money(amount, "USD")), ["0.00 USD", "-0.0123 USD", "12.50 USD"]);
     }

@@ -58,7 +58,15 @@ pub fn bar(part: u64, whole: u64) -> Markup {
     html! { progress value=(part) max=(whole.max(1)) aria-hidden="true" {} }
 }
 
-/// Renders a table that scrolls sideways on a narrow screen. A header that starts with `#` marks a numeric column.
+/// Renders a bar followed by its percentage, for an element of class `share`.
+pub fn percent_bar(percent: u64) -> Markup {
+    html! { (bar(percent, 100)) span { (percent) "%" } }
+}
+
+/// Renders a table. A header that starts with `#` marks a numeric column.
+///
+/// On a narrow screen the table scrolls sideways. Inside an element of class `stacked`, each row becomes a block
+/// instead, whose cells are captioned with their `data-label`.
 pub fn table(label: &str, headers: &[&str], rows: &Markup) -> Markup {
     html! {
         div.card.table role="region" aria-label=(label) tabindex="0" {

@@ -84,8 +84,8 @@ impl BlockRead {
     /// Records the client's access for the cache advisor and the recent usage, and promotes the block if its namespace
     /// is configured for that.
     ///
-    /// A load fills the advisor's shadow caches as a write does, without counting as a read. A prefetch hint does count,
-    /// because the advisor merges the read that follows into it.
+    /// A load fills the advisor's shadow caches as a write does, without counting as a read. A prefetch hint does
+    /// count, because the advisor merges the read that follows into it.
     pub(super) fn record_block_access(&self) {
         let (Some(lease), Some(outcome)) = (&self.lease, self.stats.first_lookup) else { return };
         let access = match outcome {

@@ -1,8 +1,9 @@
 //! Formats one job as text or JSON.
 
-use crate::output::{columns, percent, size, time};
+use crate::output::{columns, size, time};
 use client::jobs::{JobKind, JobState, JobStatus, JobTally};
 use jiff::tz::TimeZone;
+use proto::convert::job::done_percent;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
 use types::UnixMs;
@@ -118,7 +119,7 @@ pub fn progress(job: &JobStatus) -> String {
         _ if job.state() == JobState::Completed => "100%".to_owned(),
         _ if job.scanning || job.waits_for_worker => activity(job).to_owned(),
         0 => "-".to_owned(),
-        total => format!("{}%", percent(job.processed_bytes, total)),
+        _ => format!("{}%", done_percent(job)),
     }
 }
 

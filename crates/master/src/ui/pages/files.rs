@@ -8,7 +8,7 @@ use crate::ui::actions::Action;
 use crate::ui::problem::Problem;
 use crate::ui::text;
 use crate::ui::visit::Visit;
-use crate::ui::widgets::{self, Tone, badge, bar};
+use crate::ui::widgets::{self, Tone, badge};
 use maud::{Markup, html};
 use proto::admin::file_system_server::FileSystem as _;
 use proto::admin::{self as wire, LookupRequest};
@@ -92,7 +92,7 @@ fn actions(visit: &Visit, path: &GfsPath, is_pinned: bool) -> Markup {
 
 fn cached_share(info: &FileInfo) -> Markup {
     let percent = u64::try_from(info.in_goose_fs_percentage()).unwrap_or(0);
-    html! { span.share { (bar(percent, 100)) span { (percent) "%" } } }
+    html! { span.share { (widgets::percent_bar(percent)) } }
 }
 
 fn persistence(info: &FileInfo) -> Markup {

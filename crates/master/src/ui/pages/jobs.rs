@@ -3,11 +3,12 @@
 use crate::ui::actions::Action;
 use crate::ui::problem::Problem;
 use crate::ui::visit::Visit;
-use crate::ui::widgets::{self, Tone, badge, bar, definition_list, notice};
+use crate::ui::widgets::{self, Tone, badge, definition_list, notice};
 use crate::ui::{layout, text};
 use maud::{Markup, html};
 use proto::admin::jobs_server::Jobs as _;
 use proto::admin::{GetJobRequest, JobState, JobStatus, JobTally, ListJobsRequest};
+use proto::convert::job::done_percent;
 use std::sync::Arc;
 
 pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
@@ -21,12 +22,12 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
         @for job in jobs.iter().rev() {
             tr {
                 th scope="row" { a href=(text::job_link(job.id)) { "Job " (job.id) } }
-                td { (kind(job)) }
-                td.text { (paths(job)) }
-                td { (state(job)) }
-                td { (progress(job)) }
-                td.muted { (text::time(job.queued_unix_ms)) }
-                td { (cancel(&visit, job)) }
+                td data-label="State" { (state(job)) }
+                td data-label="Progress" { (progress(job)) }
+                td data-label="Type" { (kind(job)) }
+                td.muted data-label="Submitted" { (text::time(job.queued_unix_ms)) }
+                td.text.whole data-label="Path" { (paths(job)) }
+                td { (action(&visit, job)) }
             }
         }
     };
@@ -35,7 +36,8 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
         @if jobs.is_empty() {
             (widgets::empty("No jobs", "Choose Load on a directory in the file browser, or run:", Some("goosefs fs distributedLoad PATH")))
         } @else {
-            (widgets::table("Jobs", &["Job", "Type", "Path", "State", "Progress", "Submitted", "Action"], &rows))
+            @let headers = ["Job", "State", "Progress", "Type", "Submitted", "Path", "Action"];
+            div.stacked { (widgets::table("Jobs", &headers, &rows)) }
         }
     })
 }
@@ -47,13 +49,13 @@ fn details(visit: &Visit, job: &JobStatus) -> Markup {
     };
     let failures = html! {
         @for failure in &job.failures {
-            tr { th scope="row" { (widgets::file_link(&failure.path)) } td.text { (widgets::message(&failure.reason)) } }
+            tr { th scope="row" { (widgets::file_link(&failure.path)) } td.text.whole { (widgets::message(&failure.reason)) } }
         }
     };
     html! {
         div.heading {
             h1 { a href=(layout::JOBS.path) { "Jobs" } span.muted { " / " } "Job " (job.id) }
-            div.actions { (cancel(visit, job)) }
+            div.actions { (action(visit, job)) }
         }
         @if !job.error.is_empty() { (notice(Tone::Bad, &widgets::message(&job.error))) }
         section.card.wide {
@@ -71,7 +73,7 @@ fn details(visit: &Visit, job: &JobStatus) -> Markup {
                 ("Updated", html! { (text::time(job.updated_unix_ms)) }),
             ]))
         }
-        @if !job.failures.is_empty() { (widgets::table("Failures", &["File", "Error"], &failures)) }
+        @if !job.failures.is_empty() { div.stacked { (widgets::table("Failures", &["File", "Error"], &failures)) } }
     }
 }
 
@@ -100,16 +102,15 @@ fn state(job: &JobStatus) -> Markup {
 }
 
 fn progress(job: &JobStatus) -> Markup {
-    let total = u128::from(job.total.unwrap_or_default().bytes);
-    let share = (u128::from(job.processed_bytes) * 100).checked_div(total).unwrap_or(0);
-    let percent = if job.state() == JobState::Completed { 100 } else { u64::try_from(share).unwrap_or(100) };
-    html! { span.share { (bar(percent, 100)) span { (percent) "%" } } }
+    html! { span.share.bad[job.state() == JobState::Failed] { (widgets::percent_bar(done_percent(job))) } }
 }
 
-fn cancel(visit: &Visit, job: &JobStatus) -> Markup {
-    html! {
-        @if matches!(job.state(), JobState::Created | JobState::Running) {
-            (Action::Cancel.form(visit, &job.id.to_string(), &html! { button aria-label={ "Cancel job " (job.id) } { "Cancel" } }))
-        }
-    }
+/// Renders the action that the job's state allows, if there is one.
+fn action(visit: &Visit, job: &JobStatus) -> Markup {
+    let (action, label) = match job.state() {
+        JobState::Created | JobState::Running => (Action::Cancel, "Cancel"),
+        JobState::Failed | JobState::Canceled => (Action::Retry, "Retry"),
+        JobState::Completed => return html! {},
+    };
+    action.form(visit, &job.id.to_string(), &html! { button aria-label={ (label) " job " (job.id) } { (label) } })
 }

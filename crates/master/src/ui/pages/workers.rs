@@ -1,4 +1,4 @@
-//! The workers, and their storage directories.
+//! The workers: their phases, traffic and storage directories.
 
 use crate::ui::problem::Problem;
 use crate::ui::text;
@@ -6,41 +6,133 @@ use crate::ui::visit::Visit;
 use crate::ui::widgets::{self, Tone, badge, bar};
 use crate::workers::registry::{Directory, State, Worker};
 use maud::{Markup, html};
+use proto::admin::{DrainProgress, ProblemKind, ServerProblem, WorkerPhase};
+use std::cmp::Reverse;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
     let registry = visit.shared().registry.lock();
     let mut workers: Vec<&Worker> = registry.list().collect();
-    workers.sort_by_key(|worker| (worker.state == State::Live, &worker.host, worker.rpc_port));
+    workers.sort_by_cached_key(|worker| {
+        (worker.state != State::Lost, Reverse(urgency(worker)), &worker.host, worker.rpc_port)
+    });
     let rows = html! { @for worker in &workers { (row(&visit, worker)) } };
-    let headers = ["Worker", "State", "Storage", "#Unpersisted or pinned", "#Last heartbeat", "Started"];
+    let headers = ["Worker", "State", "Storage", "#Read", "#Written", "#Unpersisted or pinned", "#Last heartbeat"];
     Ok(html! {
         h1 { "Workers" }
         @if workers.is_empty() {
             (widgets::empty("No worker has registered", "Start one on each cache host:", Some("goosefs worker")))
         } @else {
-            (widgets::table("Workers", &headers, &rows))
+            div.stacked { (widgets::table("Workers", &headers, &rows)) }
         }
     })
 }
 
+/// Returns the tone of the worker's worst condition.
+fn urgency(worker: &Worker) -> Tone {
+    let has_failed_directory = worker.directories.iter().any(|directory| !directory.failure.is_empty());
+    if has_failed_directory || !worker.problems.is_empty() { Tone::Bad } else { phase(worker).0 }
+}
+
+fn phase(worker: &Worker) -> (Tone, &'static str) {
+    match worker.phase() {
+        WorkerPhase::Active => (Tone::Good, "Active"),
+        WorkerPhase::Draining => (Tone::Warning, "Draining"),
+        WorkerPhase::Drained => (Tone::Warning, "Drained"),
+        WorkerPhase::Stopping => (Tone::Warning, "Stopping"),
+        WorkerPhase::Stopped => (Tone::Warning, "Stopped"),
+        WorkerPhase::Registering => (Tone::Warning, "Registering"),
+        WorkerPhase::Lost => (Tone::Bad, "Lost"),
+        WorkerPhase::Unknown => (Tone::Warning, "Unknown"),
+    }
+}
+
 fn row(visit: &Visit, worker: &Worker) -> Markup {
     let silence = visit.shared().clock.monotonic() - worker.last_contact;
+    let ((tone, phase), traffic) = (phase(worker), &worker.traffic);
+    // The last rates of a worker that is not live are out of date.
+    let rate = |bytes_per_second, total_bytes| {
+        html! {
+            @if worker.state == State::Live {
+                (text::bytes(bytes_per_second)) "/s"
+                div.note { (text::bytes(total_bytes)) " since start" }
+            } @else {
+                (text::NONE)
+            }
+        }
+    };
     html! {
         tr {
-            th scope="row" { (widgets::name(&format!("{}:{}", worker.host, worker.rpc_port))) }
-            td {
-                @match worker.state {
-                    State::Live => (badge(Tone::Good, "Live")),
-                    State::Expected => (badge(Tone::Warning, "Not registered")),
-                    State::Lost => (badge(Tone::Bad, "Lost")),
-                }
+            th scope="row" {
+                (widgets::name(&worker.address()))
+                @let version = if worker.release.is_empty() { "unknown" } else { &worker.release };
+                div.note { "Version " (widgets::name(version)) }
+                @if worker.started_unix_ms != 0 { div.note { "Started " (text::time(worker.started_unix_ms)) } }
             }
-            td { @for directory in &worker.directories { (storage(visit, directory)) } }
-            td.number { (text::bytes(worker.persist_used_bytes)) }
-            td.number { @if worker.state == State::Expected { (text::NONE) } @else { (text::duration(silence)) " ago" } }
-            td.muted { (text::time(worker.started_unix_ms)) }
+            td.text.whole data-label="State" { (badge(tone, phase)) (departure(visit, worker)) }
+            td.text.whole data-label="Storage" {
+                @for directory in &worker.directories { (storage(visit, directory)) }
+                @for problem in &worker.problems { (cache_problem(visit, problem)) }
+                @if worker.directories.is_empty() { (text::NONE) }
+            }
+            td.number data-label="Read" { (rate(traffic.read_bytes_per_second, traffic.read_bytes)) }
+            td.number data-label="Written" { (rate(traffic.written_bytes_per_second, traffic.written_bytes)) }
+            td.number data-label="Unpersisted or pinned" { (text::bytes(worker.persist_used_bytes)) }
+            td.number data-label="Last heartbeat" {
+                @if worker.state == State::Expected { (text::NONE) } @else { (text::duration(silence)) " ago" }
+            }
         }
+    }
+}
+
+/// Renders the progress of a drain or shutdown.
+fn departure(visit: &Visit, worker: &Worker) -> Markup {
+    match (worker.phase(), &worker.departure) {
+        (WorkerPhase::Drained, _) => html! { div.note { "Safe to stop" } },
+        (WorkerPhase::Draining | WorkerPhase::Stopping, Some(departure)) => remaining_work(visit, &departure.progress),
+        _ => html! {},
+    }
+}
+
+/// Renders the work that remains before a worker can stop. The obstacle names a file, so it needs a session.
+fn remaining_work(visit: &Visit, progress: &DrainProgress) -> Markup {
+    let total_bytes = progress.copied_bytes.saturating_add(progress.bytes);
+    let counts = [
+        (progress.blocks, "block", " to copy"),
+        (progress.uploads, "file", " to upload"),
+        (progress.open_files, "open file", ""),
+        (u64::from(progress.write_streams), "write stream", ""),
+    ];
+    html! {
+        @if total_bytes > 0 {
+            div { (bar(progress.copied_bytes, total_bytes)) }
+            div.note { (text::bytes(progress.copied_bytes)) " of " (text::bytes(total_bytes)) " copied" }
+        }
+        @for (count, noun, task) in counts { @if count > 0 { div.note { (text::counted(count, noun)) (task) } } }
+        @if progress.list_expiry_ms > 0 {
+            @let wait = Duration::from_secs(progress.list_expiry_ms.div_ceil(1000));
+            div.note { "Clients may list it for " (text::duration(wait)) }
+        }
+        @if !progress.obstacle.is_empty() {
+            div.note {
+                @if visit.session.is_some() { (widgets::message(&progress.obstacle)) }
+                @else { "Delayed; log in to see why" }
+            }
+        }
+    }
+}
+
+/// Renders a problem of the worker's cache. Its text may name a directory, so it needs a session.
+fn cache_problem(visit: &Visit, problem: &ServerProblem) -> Markup {
+    let label = match problem.kind() {
+        ProblemKind::ShrunkenDirectory => "Disk full",
+        ProblemKind::Unevictable => "Full of unevictable data",
+        _ => "Problem",
+    };
+    html! {
+        div.share { (badge(Tone::Bad, label)) }
+        @if visit.session.is_some() { div.note { (widgets::message(&problem.text)) } }
     }
 }
 
@@ -57,7 +149,8 @@ fn storage(visit: &Visit, directory: &Directory) -> Markup {
             }
         }
         @if visit.session.is_some() {
-            div.note { (widgets::name(&directory.path)) " " (widgets::message(&directory.failure)) }
+            div.note { (widgets::name(&directory.path)) }
+            @if !directory.failure.is_empty() { div.note { (widgets::message(&directory.failure)) } }
         }
     }
 }

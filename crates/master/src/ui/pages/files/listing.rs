@@ -1,6 +1,7 @@
 //! One page of a directory. It starts after a name, so its cost does not depend on the directory's size.
 
 use super::{PAGE_ROWS, cached_share, freshness, persistence};
+use crate::ui::cached_share::{CachedShare, footnote, measure};
 use crate::ui::problem::Problem;
 use crate::ui::visit::Visit;
 use crate::ui::widgets::{self, Tone, badge, notice};
@@ -23,9 +24,12 @@ pub async fn render(visit: &Visit, path: &GfsPath, is_loaded: bool, pins: &Pins)
     };
     let (filter, after) = (visit.query.filter.as_str(), visit.query.after.as_str());
     let link = |after| text::link(layout::FILES.path, &[("path", path.as_str()), ("filter", filter), ("after", after)]);
+    let directories = page.entries.iter().filter(|entry| entry.info.as_ref().is_some_and(FileInfo::folder));
+    let shares = measure(visit, &directories.map(|entry| InodeId(entry.inode)).collect::<Vec<_>>()).await?;
     let rows = html! {
         @for entry in &page.entries {
-            @if let Some(info) = &entry.info { (row(info, pins.inodes.contains(&InodeId(entry.inode)))) }
+            @let inode = InodeId(entry.inode);
+            @if let Some(info) = &entry.info { (row(info, pins.inodes.contains(&inode), shares.get(&inode))) }
         }
     };
     Ok(html! {
@@ -37,7 +41,8 @@ pub async fn render(visit: &Visit, path: &GfsPath, is_loaded: bool, pins: &Pins)
             button { "Filter" }
         }
         @if !page.entries.is_empty() {
-            (widgets::table("Entries", &["Name", "#Size", "Cached", "Persistence", "Owner", "Modified"], &rows))
+            (widgets::table("Entries", &["Name", "Cached", "#Size", "Persistence", "Owner", "Modified"], &rows))
+            (footnote(&shares))
         } @else if !filter.is_empty() || !after.is_empty() {
             (widgets::empty("No matching entries", "The filter matches the start of a name, and is case-sensitive.", None))
         } @else if caveat.is_none() {
@@ -81,7 +86,7 @@ async fn list(visit: &Visit, path: &GfsPath, load: LoadMetadataPType) -> Result<
     page.failure.take().map_or(Ok(page), |failure| Err(failure.into()))
 }
 
-fn row(info: &FileInfo, is_pinned: bool) -> Markup {
+fn row(info: &FileInfo, is_pinned: bool, share: Option<&CachedShare>) -> Markup {
     let length = u64::try_from(info.length()).unwrap_or(0);
     html! {
         tr {
@@ -90,11 +95,11 @@ fn row(info: &FileInfo, is_pinned: bool) -> Markup {
                 @if is_pinned { " " (badge(Tone::Plain, "Pinned")) }
             }
             @if info.folder() {
+                td.cached { @if let Some(share) = share { (share.render()) } }
                 td.number.muted { "directory" }
-                td.muted { (text::NONE) }
             } @else {
-                td.number { (text::bytes(length)) }
                 td { (cached_share(info)) }
+                td.number { (text::bytes(length)) }
             }
             td { (persistence(info)) }
             td { (widgets::name(info.owner())) }

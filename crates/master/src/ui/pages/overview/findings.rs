@@ -10,7 +10,8 @@ use maud::{Markup, html};
 pub fn render(visit: &Visit, checkup: Option<&Checkup>, live_workers: usize) -> Markup {
     let result = checkup.map(|checkup| &checkup.findings);
     let findings = result.and_then(|result| result.as_deref().ok()).unwrap_or_default();
-    let (passed, failed): (Vec<_>, Vec<_>) = findings.iter().partition(|finding| finding.text.is_empty());
+    let (passed, mut failed): (Vec<_>, Vec<_>) = findings.iter().partition(|finding| finding.text.is_empty());
+    failed.sort_by_key(|finding| !finding.is_problem);
     let outages = outages(visit, live_workers);
     let (tone, verdict) = match result {
         _ if !outages.is_empty() || failed.iter().any(|finding| finding.is_problem) => (Tone::Bad, "Needs attention"),
@@ -22,23 +23,36 @@ pub fn render(visit: &Visit, checkup: Option<&Checkup>, live_workers: usize) -> 
     let age = checkup.map(|checkup| text::duration(visit.shared().clock.monotonic() - checkup.ended));
     html! {
         section class={ "card health " (tone.class()) } aria-label="Health" {
-            details {
-                summary {
-                    (badge(tone, verdict))
-                    @match result {
-                        Some(Ok(_)) => span { (passed.len()) " of " (findings.len()) " doctor checks passed" },
-                        Some(Err(_)) => span { "The doctor checks could not run" },
-                        None => span { "The doctor checks are still running; reload in a moment" },
-                    }
-                    @if let Some(age) = age { span.muted { (age) " ago" } }
+            p.verdict {
+                (badge(tone, verdict))
+                @match result {
+                    Some(Ok(_)) if tone == Tone::Good => span { "The doctor found nothing wrong" },
+                    Some(Ok(_)) if failed.is_empty() => {},
+                    Some(Ok(_)) => span { "The doctor found " (tally(&failed)) },
+                    Some(Err(_)) => span { "The doctor checks could not run" },
+                    None => span { "The doctor checks are still running; reload in a moment" },
                 }
-                ul { @for finding in passed { li { b { (text::label(finding.category)) ": " } (finding.verified) } } }
+                @if let Some(age) = age { span.muted { (age) " ago" } }
             }
             @for outage in outages { div.finding { h2 { (outage) } } }
-            @for finding in failed { (render_finding(visit, finding)) }
+            @for finding in &failed { (render_finding(visit, finding)) }
             @if let Some(Err(error)) = result { div.finding { (details(visit, error)) } }
+            @if !passed.is_empty() {
+                details {
+                    summary { (passed.len()) " of " (findings.len()) " checks passed" }
+                    ul { @for finding in passed { li { b { (text::label(finding.category)) ": " } (finding.verified) } } }
+                }
+            }
         }
     }
+}
+
+/// Returns a text such as "1 problem and 2 warnings".
+fn tally(failed: &[&DoctorFinding]) -> String {
+    let problems = failed.iter().filter(|finding| finding.is_problem).count();
+    let counts = [(problems, "problem"), (failed.len() - problems, "warning")];
+    let present = counts.into_iter().filter(|(count, _)| *count > 0);
+    present.map(|(count, noun)| text::counted(count as u64, noun)).collect::<Vec<_>>().join(" and ")
 }
 
 /// Returns the conditions that stop service, which the master knows without running a check.
