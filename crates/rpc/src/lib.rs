@@ -9,8 +9,10 @@ mod clock;
 mod compat;
 mod error;
 mod grpc;
+pub mod liveness;
 mod native;
 mod retry;
+mod roster;
 mod server;
 mod status;
 
@@ -37,6 +39,7 @@ pub use native::{
     ReadPriority, SEND_BYTES, WriteSink, WriteSinkFuture, crc32c, crc32c_append, is_in_memory, reserve_for_read, wire,
 };
 pub use retry::{Attempt, RetryPolicy, retry};
+pub use roster::{MasterPort, Roster};
 pub use server::calls::active_calls_on_thread;
 pub use server::latencies::CallLatencies;
 pub use server::load_shedder::LoadShedder;

@@ -22,7 +22,7 @@ use hyper::body::Incoming;
 pub use overload::{LoadShedService, Overload};
 pub(crate) use overload::{OverloadMonitor, is_never_shed};
 pub(crate) use preface::{DEDICATED_PREFACE, send_and_close};
-use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
+use socket2::{Domain, Protocol, Socket, Type};
 use std::convert::Infallible;
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
@@ -44,9 +44,6 @@ const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 const BACKLOG: i32 = 1024;
 /// The capacity of each thread's queue of accepted connections.
 const DISPATCH_QUEUE_CAPACITY: usize = 64;
-/// Idle time before TCP keepalive probes start. A dead peer is detected after about this time plus nine probes.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The configuration of a server. The defaults are the production values.
 #[derive(Clone, Debug)]
@@ -273,7 +270,7 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_reuse_address(true)?;
     // Accepted sockets inherit both options.
     socket.set_tcp_nodelay(true)?;
-    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL))?;
+    crate::liveness::enable_keepalive(&socket)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     socket.set_nonblocking(true)?;

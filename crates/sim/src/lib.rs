@@ -141,8 +141,7 @@ impl Plan {
     fn peer_status(&self) -> PeerStatus {
         PeerStatus {
             rules: if self.first_rules { meta::FIRST_FEATURE_LEVEL } else { meta::MAX_FEATURE_LEVEL },
-            priority: 0,
-            web_port: 0,
+            ..PeerStatus::default()
         }
     }
 

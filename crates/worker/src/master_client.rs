@@ -1,13 +1,15 @@
 //! The client of the masters' internal service.
 //!
 //! [`MasterLink`] finds the leader, keeps an authenticated session with it, and fails over to the next master. The
-//! calls are grouped by purpose in `registration`, `lookups`, `writes` and `tasks`, and `resolve` caches file lookups.
-//! This module only sends requests: [`crate::heartbeat`] decides when to register and send heartbeats.
+//! calls are grouped by purpose in `registration`, `lookups`, `writes` and `tasks`, `resolve` caches file lookups, and
+//! `members` follows the membership of the group. This module only sends requests: [`crate::heartbeat`] decides when to
+//! register and send heartbeats.
 
 pub(crate) mod dial;
 pub(crate) mod discovery;
 mod handshake;
 mod lookups;
+mod members;
 pub(crate) mod registration;
 pub(crate) mod report_waiters;
 pub(crate) mod resolve;
@@ -20,18 +22,20 @@ use crate::error::WorkerError;
 use dial::Dial;
 use handshake::Session;
 use parking_lot::Mutex;
-use rpc::WorkerToken;
+use rpc::{MasterPort, Roster, WorkerToken};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Request, Response, Status};
-use types::{Backoff, ErrorKind};
+use types::{Backoff, ErrorKind, Term};
 
 /// After all masters have failed, calls fail immediately for this long instead of each waiting for the same failure.
 const FAIL_FAST_PERIOD: Duration = Duration::from_millis(300);
-/// Delays between rounds over several masters while none of them leads.
-const ROUND_BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(500));
+/// Delays between rounds over several masters while none of them leads. They grow only after [`QUICK_ROUNDS`], which
+/// outlast an election.
+const ROUND_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+const QUICK_ROUNDS: u32 = 20;
 /// How long a handshake may stay unanswered before the next master is contacted as well.
 const HEDGE_DELAY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(1600));
 /// Attempts of one call to a single master. The first may use an expired session, and the second may reach a master
@@ -40,20 +44,25 @@ const SINGLE_MASTER_ATTEMPTS: usize = 4;
 
 /// A connection to one of a list of masters. All calls are cancel-safe: dropping one only discards its response.
 pub struct MasterLink {
-    masters: Vec<String>,
+    /// The addresses of the masters, which all links of a worker share.
+    roster: Arc<Mutex<Roster>>,
+    /// The only slot of the roster that this link uses. `None` for the link that follows the leader.
+    slot: Option<usize>,
     token: Arc<WorkerToken>,
     /// Time limit of a call, including its retries.
     timeout: Duration,
     dial: Arc<dyn Dial>,
-    worker_identity: Mutex<Identity>,
+    worker_identity: Arc<Mutex<Identity>>,
     state: tokio::sync::Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
     session: Option<Arc<Session>>,
-    /// Index of the master to try first, modulo the number of masters.
+    /// The slot to try first, modulo the number of slots.
     first_master: usize,
+    /// The term of the last leader that a heartbeat has pointed out.
+    leader_term: Term,
     fail_fast_until: Option<Instant>,
     last_error: String,
     /// Set if a master rejected this worker in the last handshake.
@@ -68,6 +77,7 @@ enum RetryAt {
 }
 
 impl MasterLink {
+    /// Creates the link that follows the leader.
     pub fn new(
         masters: Vec<String>,
         token: Arc<WorkerToken>,
@@ -75,8 +85,12 @@ impl MasterLink {
         dial: Arc<dyn Dial>,
         identity: Identity,
     ) -> MasterLink {
-        let worker_identity = Mutex::new(identity);
-        MasterLink { masters, token, timeout, dial, worker_identity, state: tokio::sync::Mutex::default() }
+        if masters.len() > 1 {
+            dial.enable_pings();
+        }
+        let roster = Arc::new(Mutex::new(Roster::new(MasterPort::Workers, masters)));
+        let worker_identity = Arc::new(Mutex::new(identity));
+        MasterLink { roster, slot: None, token, timeout, dial, worker_identity, state: tokio::sync::Mutex::default() }
     }
 
     /// Returns this worker's identity, which changes when it joins a cluster.
@@ -86,11 +100,6 @@ impl MasterLink {
 
     pub fn set_identity(&self, identity: Identity) {
         *self.worker_identity.lock() = identity;
-    }
-
-    /// Returns whether no master currently has an address on this link.
-    pub fn is_vacant(&self) -> bool {
-        !self.masters.is_empty() && self.masters.iter().all(|master| self.dial.resolve(master).is_none())
     }
 
     /// Returns the reason for which a master rejected this worker in the last handshake, if one did.
@@ -126,14 +135,16 @@ impl MasterLink {
         let deadline = Instant::now() + timeout;
         let mut last_error = String::new();
         // A group of masters soon elects a new leader, so only the deadline limits its attempts.
-        let is_group = self.masters.len() > 1;
+        let masters = if self.slot.is_some() { 1 } else { self.roster.lock().in_use().len().max(1) };
+        let is_group = masters > 1;
         let attempts_max = if is_group { usize::MAX } else { SINGLE_MASTER_ATTEMPTS };
         for number in 0..attempts_max {
-            if is_group && number >= self.masters.len() && !back_off(number / self.masters.len(), deadline).await {
+            let round = u32::try_from(number / masters).unwrap_or(u32::MAX);
+            if is_group && round > 0 && number % masters == 0 && !back_off(round, deadline).await {
                 break;
             }
-            // The delay grows with each attempt, so that a distant leader is not always overtaken by a standby.
-            let hedge_delay = HEDGE_DELAY.delay(u32::try_from(number).unwrap_or(u32::MAX));
+            // The delay grows with each round, so that a distant leader is not always overtaken by a standby.
+            let hedge_delay = HEDGE_DELAY.delay(round);
             let session = match self.session(verb, hedge_delay, deadline).await {
                 Err(error @ WorkerError::NoMaster { .. }) if is_group && Instant::now() < deadline => {
                     last_error = error.sentence();
@@ -141,7 +152,12 @@ impl MasterLink {
                 }
                 session => session?,
             };
-            match timeout_at(deadline, attempt(Arc::clone(&session))).await {
+            let outcome = tokio::select! {
+                biased;
+                outcome = timeout_at(deadline, attempt(Arc::clone(&session))) => outcome,
+                () = session.deposed.cancelled() => Ok(Err(Status::unavailable("another master leads now"))),
+            };
+            match outcome {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(status)) => match rpc::kind_of(&status) {
                     ErrorKind::Unauthenticated => {
@@ -192,10 +208,10 @@ impl MasterLink {
         if state.fail_fast_until.is_none_or(|until| Instant::now() >= until) {
             state.rejection = None;
             match self.connect(state.first_master, hedge_delay, deadline).await {
-                Ok((master, session)) => {
+                Ok(session) => {
                     let session = Arc::new(session);
                     state.session = Some(Arc::clone(&session));
-                    state.first_master = master;
+                    state.first_master = session.slot;
                     state.fail_fast_until = None;
                     return Ok(session);
                 }
@@ -209,8 +225,8 @@ impl MasterLink {
 }
 
 /// Sleeps before an attempt in the given round over all masters. Returns false if that would pass the deadline.
-async fn back_off(round: usize, deadline: Instant) -> bool {
-    let retry_at = Instant::now() + ROUND_BACKOFF.delay(u32::try_from(round).unwrap_or(u32::MAX));
+async fn back_off(round: u32, deadline: Instant) -> bool {
+    let retry_at = Instant::now() + ROUND_BACKOFF.delay(round.saturating_sub(QUICK_ROUNDS));
     if retry_at >= deadline {
         return false;
     }

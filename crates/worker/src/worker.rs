@@ -3,6 +3,7 @@
 pub(crate) mod assembly;
 pub(crate) mod ramdisk;
 pub(crate) mod reload;
+mod shutdown;
 
 use crate::block_store::BlockStore;
 use crate::block_store::io::BlockIo;
@@ -37,7 +38,7 @@ use tokio::time::timeout;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tower::Layer;
 use tracing::{info, warn};
-use types::{Clock, Entropy, WorkerId};
+use types::{Clock, Entropy, UnixMs, WorkerId};
 
 /// Maximum number of blocking threads per serving thread. A hung disk occupies 64 of them.
 const DISK_THREADS: usize = 512;
@@ -71,6 +72,7 @@ pub struct Worker {
     store: BlockStore,
     metrics: Arc<Metrics>,
     readiness: Arc<Readiness>,
+    started: UnixMs,
     tasks: TaskTracker,
     fetcher: Fetcher,
     stop: watch::Sender<bool>,
@@ -138,7 +140,6 @@ impl Worker {
             })?;
 
             let tcp = TcpDialer::new(config.master_timeout);
-            let tcp = if config.masters.len() > 1 || config.zookeeper.is_some() { tcp.with_keepalive() } else { tcp };
             let (dial, config): (Arc<dyn Dial>, _) = match config.zookeeper.clone() {
                 Some(zookeeper) => {
                     (Arc::new(Discovery::new(zookeeper, tcp)), WorkerConfig { masters: Discovery::slots(), ..config })
@@ -164,7 +165,7 @@ impl Worker {
             let writes = &assembly.service.writes;
             let cleanup = Arc::clone(&writes.uploads).run_cleanup(Arc::clone(&writes.mounts), Arc::clone(&env.clock));
             let _cleanup = AbortOnDropHandle::new(tokio::spawn(cleanup));
-            let Assembly { leader: link, fetcher, tasks, readiness, .. } = assembly;
+            let Assembly { leader: link, fetcher, tasks, readiness, started, .. } = assembly;
             let pages =
                 router(Web { store: store.clone(), metrics: Arc::clone(&metrics), readiness: Arc::clone(&readiness) });
             let web = tokio::spawn(async move {
@@ -183,6 +184,7 @@ impl Worker {
                 store,
                 metrics,
                 readiness,
+                started,
                 tasks,
                 fetcher,
                 stop,

@@ -4,6 +4,7 @@
 
 pub(crate) mod append;
 mod assembly;
+pub(crate) mod completing;
 pub(crate) mod incomplete;
 mod part;
 pub(crate) mod transfer;
@@ -16,6 +17,7 @@ use crate::metrics::Metrics;
 use crate::under_store::mounts::{Mounted, Mounts, parse_key};
 use crate::under_store::report::{report_with_retries, roll_back_upload};
 use crate::under_store::uploads::Uploads;
+use crate::write::completing::CompletingStreams;
 use crate::write::incomplete::IncompleteFiles;
 use bytes::Bytes;
 use rpc::Checksums;
@@ -41,6 +43,7 @@ pub struct Writes {
     pub mounts: Arc<Mounts>,
     pub uploads: Arc<Uploads>,
     pub incomplete: Arc<IncompleteFiles>,
+    pub completing: Arc<CompletingStreams>,
     pub metrics: Arc<Metrics>,
     pub clock: Arc<dyn Clock>,
 }
@@ -443,17 +446,20 @@ impl StoreWrite {
 
     /// Completes the upload and reports it to the master. An empty stream creates an empty object.
     async fn commit(mut self) -> Result<u64, WorkerError> {
+        let completion = self.writes.completing.begin(self.file.container, self.mount, self.key.as_str());
         // Fencing: check that no other file has taken over this key.
         let resolved = self.writes.resolver.for_completion(&self.renewal.caller, &self.file, self.key.as_str()).await;
         let is_owner = match resolved {
             Ok(current) => current.container == self.file.container && !current.complete,
             Err(error) => {
+                completion.settle();
                 self.abort().await;
                 return Err(error);
             }
         };
         if !is_owner {
             let key = self.key.to_string();
+            completion.settle();
             self.abort().await;
             return Err(WorkerError::Refused(format!("{key} now belongs to another file; this write was aborted")));
         }
@@ -477,6 +483,7 @@ impl StoreWrite {
         let link: &MasterLink = self.writes.resolver.link();
         let written = object.fingerprint.as_ref();
         if report_with_retries(|| link.close_stream(self.file.container, written, self.written_bytes)).await? {
+            completion.settle();
             if let Err(error) = self.commit_cached_block().await {
                 self.stop_caching(&error);
             }

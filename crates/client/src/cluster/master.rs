@@ -1,6 +1,7 @@
 //! Calls to the leader, with leader discovery, retries and failover.
 
 use crate::cluster::link::{self, Link, RETRIES, Service, kind_of};
+use crate::cluster::members::Members;
 use crate::error::IN_ZOOKEEPER;
 use crate::{ClientConfig, Error, MasterTransport, Result};
 use bytes::Bytes;
@@ -41,6 +42,7 @@ pub(crate) struct Master {
     transport: Option<Arc<dyn MasterTransport>>,
     /// Set in ZooKeeper mode, where it replaces the configured list of masters.
     directory: Option<Arc<Directory>>,
+    members: Arc<Members>,
     /// The connection to the last known leader.
     current: Mutex<Option<Arc<Link>>>,
     /// This is held during a search, so that concurrent callers share one connection instead of opening many.
@@ -54,6 +56,7 @@ impl Master {
     pub(crate) fn new(config: Arc<ClientConfig>) -> Master {
         Master {
             login: link::login(&config),
+            members: Members::new(config.clone()),
             config,
             transport: None,
             directory: None,
@@ -78,7 +81,7 @@ impl Master {
 
     fn addresses(&self, until: Instant) -> BoxFuture<'_, std::result::Result<Vec<(String, u16)>, SearchError>> {
         Box::pin(async move {
-            let Some(directory) = &self.directory else { return Ok(self.config.masters.clone()) };
+            let Some(directory) = &self.directory else { return Ok(self.members.addresses()) };
             let members = match timeout_at(until, directory.members()).await {
                 Ok(members) => members.map_err(|error| (error.to_string(), error.kind()))?,
                 Err(_) => return Err(("ZooKeeper does not respond".to_owned(), ErrorKind::Unavailable)),
@@ -105,6 +108,7 @@ impl Master {
             },
             transport: proxy.transport.clone(),
             directory: proxy.directory.clone(),
+            members: proxy.members.clone(),
             was_connected,
             ..Master::new(config)
         }
@@ -226,7 +230,15 @@ impl Master {
         if self.was_connected.load(Ordering::Relaxed) { self.config.polling_timeout } else { FIRST_SEARCH_TIMEOUT }
     }
 
+    /// Returns the members to keep up to date, unless ZooKeeper or a custom transport supplies the masters.
+    fn followed_members(&self) -> Option<&Arc<Members>> {
+        (self.directory.is_none() && self.transport.is_none()).then_some(&self.members)
+    }
+
     fn forget(&self, link: &Arc<Link>) {
+        if let Some(members) = self.followed_members() {
+            members.leader_lost();
+        }
         let mut current = self.current.lock();
         if current.as_ref().is_some_and(|current| Arc::ptr_eq(current, link)) {
             *current = None;
@@ -254,6 +266,9 @@ impl Master {
                 found => found?,
             };
             *self.current.lock() = Some(link.clone());
+            if let Some(members) = self.followed_members() {
+                members.connected(&link);
+            }
             Ok(link)
         })
     }
@@ -281,6 +296,9 @@ impl Master {
                 }
                 Err(failure) => failure,
             };
+            if let Some(members) = self.followed_members() {
+                members.leader_lost();
+            }
             let delay = SEARCH_BACKOFF.pause(attempt.saturating_sub(QUICK_ROUNDS), kind, self.entropy().next_u64());
             match delay.map(|delay| Instant::now() + delay).filter(|next| *next < until) {
                 Some(next) => sleep_until(next).await,
@@ -298,7 +316,7 @@ impl Master {
         if let Some(ZooKeeper { address, path, .. }) = self.zookeeper() {
             return Error::NoMaster { masters: format!("{IN_ZOOKEEPER} {address}{path}"), why };
         }
-        let masters: Vec<_> = self.config.masters.iter().map(|(host, port)| format!("{host}:{port}")).collect();
+        let masters: Vec<_> = self.members.addresses().iter().map(|(host, port)| format!("{host}:{port}")).collect();
         Error::NoMaster { masters: masters.join(","), why }
     }
 
@@ -316,7 +334,12 @@ impl Master {
         let open = async |host: &str, port: u16| {
             let (config, transport) = (&self.config, self.transport.as_ref());
             let opened = Link::open(host, port, self.login.clone(), config, transport, until).await.map(Arc::new);
-            opened.map_err(|error| (types::sentence(&error), error.kind()))
+            let link = opened.map_err(|error| (types::sentence(&error), error.kind()))?;
+            match self.members.admits(&link, until).await {
+                Ok(true) => Ok(link),
+                Ok(false) => Err((format!("{host}:{port} belongs to another cluster"), ErrorKind::Unavailable)),
+                Err(status) => Err((format!("{host}:{port}: {}", status.message()), ErrorKind::Unavailable)),
+            }
         };
         if let ([(host, port)], None) = (masters.as_slice(), &self.directory) {
             return open(host, *port).await;
@@ -334,6 +357,10 @@ impl Master {
                 },
                 Ok(false) => failure = (format!("{host}:{port} is a standby; {hint}"), ErrorKind::Unavailable),
                 Err((why, kind)) if kind.is_transient() => failure = (why, kind),
+                // Another program may have taken over the address of a former member.
+                Err((why, _)) if masters.len() > self.config.masters.len() && self.directory.is_none() => {
+                    failure = (why, ErrorKind::Unavailable);
+                }
                 Err(fatal) => return Err(fatal),
             }
         }

@@ -167,6 +167,7 @@ impl Core {
             leader: self.node.leader(),
             term: self.node.term(),
             committed: self.node.committed(),
+            is_catching_up: self.node.is_catching_up(),
             followers,
             peers: self.group.peers.clone(),
         };

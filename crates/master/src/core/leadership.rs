@@ -14,7 +14,7 @@ impl Core {
         if may_stamp && !self.is_leading {
             self.is_leading = true;
             self.stamper.lead(&self.namespace, now);
-            self.shared.uploads.lock().start_leading(&self.shared.state.latest(), now.mono);
+            self.shared.uploads.lock().start_leading(&self.shared.state.latest(), self.node.term(), now.mono);
             self.shared.persist_backoff.lock().reset();
             if self.namespace.cluster().is_none() {
                 self.stamper.start_at_random(self.shared.entropy.next_u64());

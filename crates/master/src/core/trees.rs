@@ -70,7 +70,9 @@ impl Core {
     pub(super) fn start_tree(&mut self, id: IntentId, resume_at: Option<Monotonic>) -> bool {
         let Some((intent, tree)) = tree_of(&self.namespace, id) else { return false };
         self.shared.uploads.lock().fence(id, intent.mount, &tree.source.key);
-        let run = Run { not_before: resume_at.unwrap_or_default(), is_in_doubt: resume_at.is_some(), ..Run::default() };
+        // Nothing in the store is changed until the listing is in the log.
+        let not_before = resume_at.filter(|_| !matches!(tree.phase, TreePhase::Listing { .. })).unwrap_or_default();
+        let run = Run { not_before, is_in_doubt: resume_at.is_some(), ..Run::default() };
         self.trees.runs.insert(id, run);
         true
     }

@@ -60,6 +60,8 @@ struct Identity {
     own_address: String,
     priority: u32,
     web_port: u16,
+    rpc_port: u16,
+    internal_port: u16,
     cluster: ClusterId,
     token: WorkerToken,
     /// The membership as of this member's applied index.
@@ -89,6 +91,8 @@ impl Identity {
             own_address,
             priority: 0,
             web_port: 0,
+            rpc_port: 0,
+            internal_port: 0,
             cluster: key.group_id(),
             token: key.peer_token(),
             members: Mutex::new(members),
@@ -228,7 +232,13 @@ impl Peers {
         let disk_space = config.disk_space;
         let identity =
             Identity::new(config.group, config.own_address, config.members.clone(), key, disk_space, is_leader);
-        let identity = Arc::new(Identity { priority: config.priority, web_port: config.web_port, ..identity });
+        let identity = Arc::new(Identity {
+            priority: config.priority,
+            web_port: config.web_port,
+            rpc_port: handle.shared.config.rpc_addr.port(),
+            internal_port: handle.shared.config.internal_addr.port(),
+            ..identity
+        });
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("fetch")

@@ -1,10 +1,12 @@
 //! goosefs.internal.v1.WorkerMaster: serves workers on the internal port.
 
+mod copies;
+mod reports;
 mod resolve;
+mod shutdown;
 
 use crate::background::Services;
-use crate::core::{Event, LoadRequest, RETRY_MS};
-use crate::damage::{damaged_file, intact_copies};
+use crate::core::{LoadRequest, RETRY_MS};
 use crate::driver::Handle;
 use crate::error::Error;
 use crate::fs::FileSystem;
@@ -12,21 +14,15 @@ use crate::jobs::Jobs;
 use crate::ledger::Ledger;
 use crate::sessions::Sessions;
 use crate::ufs::stores::Stores;
-use crate::workers::locations::Session as LocationSession;
-use crate::workers::pins::is_pinned;
-use crate::workers::registry::{Commands, Directory, HeartbeatAction};
-use meta::{
-    CloseStream, Done, FailPersist, Family, FinishPersist, GrantPersist, Op, Record, RegisterWorker, WorkerRecord,
-};
+use meta::{CloseStream, Done, FailPersist, FinishPersist, GrantPersist, Op};
 use parking_lot::Mutex;
-use proto::admin::DamagedFile;
 use proto::convert;
 use proto::internal::worker_master_server::WorkerMaster;
 use proto::internal::*;
 use rpc::{SessionKey, Side, Transcript, WorkerToken};
 use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
-use types::{Attempt, BlockId, ContainerId, MountId, PersistenceState, Principal, SessionEpoch, WorkerId};
+use types::{Attempt, ContainerId, MountId, Principal};
 
 /// The version of this protocol.
 pub const VERSION: u32 = 1;
@@ -38,10 +34,6 @@ const SESSIONS_MAX: usize = 10_000;
 const RESOLVE_BATCH_MAX: usize = 1_000;
 /// A worker's error text is truncated to this many characters.
 const ERROR_CHARS_MAX: usize = 1_000;
-/// Maximum damaged blocks recorded for one worker.
-const DAMAGED_BLOCKS_MAX: usize = 10_000;
-/// Blocks of a registration that are recorded between two yields. They occupy a thread for about half a millisecond.
-const BLOCKS_PER_STEP: usize = 1_000;
 
 type RpcResult<T> = Result<Response<T>, Status>;
 
@@ -113,145 +105,6 @@ impl WorkerService {
                 Ok(true)
             }
             Err(error) => Err(error),
-        }
-    }
-
-    /// Records the blocks that a worker holds. Blocks of deleted containers are queued to be freed, and the master that
-    /// leads at that time sends the command. A standby may not have applied a container's creation yet, so it keeps the
-    /// blocks of such containers.
-    fn record_blocks(
-        &self,
-        worker: WorkerId,
-        location_session: LocationSession,
-        blocks: &[BlockReport],
-    ) -> Result<(), Error> {
-        let shared = &self.handle.shared;
-        // Read these before any lookup, so that containers created later are not mistaken for deleted ones.
-        let (applied, next_container) = (shared.applied(), self.next_container());
-        let (skipped_ids, pins) = shared.read_any(|read| Ok((meta::skipped_containers(read)?, meta::pins(read)?)))?;
-        let mut last: Option<(ContainerId, bool)> = None;
-        for report in blocks {
-            let Some(block) = BlockId::from_wire(report.block.cast_signed()) else { continue };
-            let container = block.container();
-            let is_live = match last {
-                Some((id, is_live)) if id == container => is_live,
-                Some(_) | None => shared.state.is_live(container),
-            };
-            last = Some((container, is_live));
-            if is_live || container >= next_container {
-                shared.locations.add(location_session, block, report.resident_bytes);
-                if report.unpersisted {
-                    shared.streams.lock().record_report(container, shared.clock.monotonic());
-                }
-                if report.unpersisted || !pins.inodes.is_empty() {
-                    match (shared.read_any(|read| is_pinned(read, &pins, container))?, report.unpersisted) {
-                        (Some(true), false) => shared.registry.lock().queue_pin(worker, container),
-                        (Some(false), true) => shared.registry.lock().queue_evictable(worker, container),
-                        _ => {}
-                    }
-                }
-            } else if skipped_ids.contains(container) {
-                shared.registry.lock().quarantine(worker, block, report.resident_bytes);
-            } else {
-                shared.registry.lock().queue_free(worker, container, 1);
-            }
-        }
-        if shared.applied() != applied {
-            self.drop_deleted(blocks)?;
-        }
-        Ok(())
-    }
-
-    /// Records a worker's damaged blocks that are in no under store. The leader logs the file of each newly damaged
-    /// block.
-    fn record_damaged(&self, worker: WorkerId, epoch: SessionEpoch, damaged: &[DamagedBlock]) -> Result<(), Error> {
-        let shared = &self.handle.shared;
-        let blocks = damaged.iter().filter_map(|it| Some((BlockId::from_wire(it.block.cast_signed())?, it.offset)));
-        let newly_damaged =
-            shared.registry.lock().set_damaged(worker, epoch, blocks.take(DAMAGED_BLOCKS_MAX).collect());
-        for block in newly_damaged.into_iter().filter(|_| shared.leads()) {
-            if let Some(DamagedFile { path, offset, host, rpc_port, .. }) = damaged_file(shared, worker, block)? {
-                tracing::error!(path, offset, %block, worker = format!("{host}:{rpc_port}"), "the only copy of a file is damaged");
-            }
-        }
-        Ok(())
-    }
-
-    /// Removes the locations of files that were deleted while their blocks were being recorded. The delete could not
-    /// remove the rows that were added after it.
-    fn drop_deleted(&self, blocks: &[BlockReport]) -> Result<(), Error> {
-        let reported = blocks.iter().filter_map(|report| BlockId::from_wire(report.block.cast_signed()));
-        let mut containers: Vec<ContainerId> = reported.map(BlockId::container).collect();
-        containers.dedup();
-        let next_container = self.next_container();
-        let skipped_ids = self.handle.shared.read_any(|read| meta::skipped_containers(read))?;
-        for container in containers {
-            if container >= next_container
-                || skipped_ids.contains(container)
-                || self.handle.shared.state.is_live(container)
-            {
-                continue;
-            }
-            for (worker, blocks) in self.handle.shared.locations.remove_container(container) {
-                self.handle.shared.registry.lock().queue_free(worker, container, blocks);
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the next container id to be allocated. An unknown container below it was deleted. This master may not
-    /// have applied the creation of higher ones yet.
-    fn next_container(&self) -> ContainerId {
-        self.handle.shared.counters().map(|counters| counters.next_container).unwrap_or_default()
-    }
-
-    fn worker_record(&self, id: WorkerId) -> Result<Option<WorkerRecord>, Error> {
-        self.handle.shared.read_any(|read| {
-            let bytes = read.get(Family::Workers, &meta::worker_key(id))?;
-            bytes.map(|bytes| WorkerRecord::decode(&bytes)).transpose()
-        })
-    }
-
-    /// Assigns a worker its id and a new epoch, through the log.
-    async fn new_session(&self, header: &RegisterHead) -> Result<WorkerRecord, Error> {
-        let shared = &self.handle.shared;
-        let existing_id = (header.worker != 0).then_some(WorkerId(header.worker));
-        let live_elsewhere = existing_id.is_some_and(|id| shared.registry.lock().is_live(id));
-        let identity = <[u8; 16]>::try_from(header.identity.as_ref())
-            .map_err(|_| Error::Invalid("a worker identity must have 16 bytes".to_owned()))?;
-        let op = RegisterWorker {
-            worker: existing_id,
-            new_id: WorkerId((shared.entropy.next_u64() >> 2).max(1)),
-            identity: u128::from_be_bytes(identity),
-            host: header.host.clone(),
-            rpc_port: port(header.rpc_port)?,
-            web_port: port(header.web_port)?,
-            session_lost: !live_elsewhere,
-        };
-        let done = self.submit(Op::RegisterWorker(op)).await?;
-        let Done::Worker { id, epoch } = done else {
-            return Err(Error::Refused("unexpected outcome of a worker registration; report this".to_owned()));
-        };
-        // A delayed registration may run concurrently with a later one, and carry an older list of blocks. Each may use
-        // only the session that it started: if they shared one, the older list could prevail.
-        let record = self.worker_record(id)?.filter(|record| record.epoch == epoch);
-        record.ok_or_else(|| {
-            Error::NotFound(format!("{id} has a newer registration, so {epoch} has ended; register again"))
-        })
-    }
-
-    /// Finds the existing session with which a worker registers at this master too.
-    fn existing_session(&self, header: &RegisterHead) -> Result<WorkerRecord, Error> {
-        let (id, epoch) = (WorkerId(header.worker), SessionEpoch(header.epoch));
-        match self.worker_record(id)? {
-            Some(record) if record.epoch == epoch => Ok(record),
-            Some(record) if record.epoch > epoch => {
-                Err(Error::NotFound(format!("{id} has started {}, so {epoch} has ended; register again", record.epoch)))
-            }
-            Some(_) | None if self.handle.shared.leads() => {
-                Err(Error::NotFound(format!("{epoch} of {id} is unknown; register again")))
-            }
-            Some(_) | None => Err(Error::Starting("it has not applied this worker's registration yet")),
         }
     }
 
@@ -327,140 +180,28 @@ impl WorkerMaster for WorkerService {
         }
         let key = self.token.session(transcript);
         sessions.authenticate(&request.session, key);
-        Ok(Response::new(ProveResponse {}))
+        drop(sessions);
+        Ok(Response::new(ProveResponse { masters: self.handle.shared.master_list() }))
     }
 
     async fn register(&self, request: Request<Streaming<RegisterRequest>>) -> RpcResult<RegisterResponse> {
         self.require_session(&request)?;
-        let shared = self.handle.shared.clone();
-        let mut parts = request.into_inner();
-        let Some(RegisterRequest { part: Some(register_request::Part::Head(header)) }) = parts.message().await? else {
-            return Err(Error::Invalid("a registration must begin with a header".to_owned()).into());
-        };
-        let (cluster, incarnation) = self.cluster()?;
-        if header.incarnation > incarnation {
-            let message = format!(
-                "this worker belongs to cluster incarnation {}, but this master belongs to the abandoned incarnation \
-                 {incarnation}; stop this master",
-                header.incarnation
-            );
-            return Err(Error::Refused(message).into());
-        }
-        let record = if header.epoch == 0 { self.new_session(&header).await? } else { self.existing_session(&header)? };
-        let (id, epoch) = (record.id, record.epoch);
-        let location_session = shared.locations.open(id);
-        let previous_location_session = {
-            let mut registry = shared.registry.lock();
-            let previous_location_session =
-                registry.begin_registration(&record, location_session, header.sequence, shared.clock.monotonic());
-            let directories = header.directories.into_iter().map(directory).collect();
-            registry.set_usage(id, epoch, directories, header.persist_used_bytes, Some(header.started_unix_ms));
-            registry.set_setting_warnings(id, epoch, header.setting_warnings);
-            previous_location_session
-        };
-        // Processing a million blocks takes half a second, so yield to other requests in between.
-        let mut since_yield = 0;
-        if let Some(location_session) = previous_location_session {
-            for removed in shared.locations.closing(location_session) {
-                shared.yield_queue.yield_after(removed, &mut since_yield).await;
-            }
-        }
-        while let Some(part) = parts.message().await? {
-            match part.part {
-                Some(register_request::Part::Blocks(blocks)) => {
-                    for chunk in blocks.blocks.chunks(BLOCKS_PER_STEP) {
-                        self.record_blocks(id, location_session, chunk)?;
-                        shared.yield_queue.yield_after(chunk.len(), &mut since_yield).await;
-                    }
-                }
-                Some(register_request::Part::Head(_)) | None => {
-                    return Err(
-                        Error::Invalid("a registration must have one header, followed by blocks".to_owned()).into()
-                    );
-                }
-            }
-        }
-        if !shared.registry.lock().finish_registration(id, epoch, shared.clock.monotonic()) {
-            return Err(Error::Refused(format!("{id} has a newer registration")).into());
-        }
-        if shared.leads() {
-            self.handle.send(Event::WorkerReady(id))?;
-        }
-        tracing::info!(worker = %id, %epoch, host = %record.host, port = record.rpc_port, "worker registered");
-        Ok(Response::new(RegisterResponse {
-            worker: id.0,
-            epoch: epoch.0,
-            incarnation,
-            heartbeat_interval_ms: u32::try_from(shared.config.heartbeat_interval.as_millis()).unwrap_or(u32::MAX),
-            cluster: cluster.into(),
-        }))
+        self.register_worker(request.into_inner()).await
     }
 
     async fn heartbeat(&self, request: Request<HeartbeatRequest>) -> RpcResult<HeartbeatResponse> {
         self.require_session(&request)?;
-        let shared = self.handle.shared.clone();
-        let heartbeat = request.into_inner();
-        let (id, epoch) = (WorkerId(heartbeat.worker), SessionEpoch(heartbeat.epoch));
-        let (action, location_session) = {
-            let mut registry = shared.registry.lock();
-            (
-                registry.check_heartbeat(id, epoch, heartbeat.sequence, shared.clock.monotonic()),
-                registry.location_session(id, epoch),
-            )
-        };
-        let leads = shared.leads();
-        let commands = match (action, location_session) {
-            (HeartbeatAction::Register, _) | (HeartbeatAction::Apply, None) => {
-                return Ok(Response::new(HeartbeatResponse { register: true, ..Default::default() }));
-            }
-            (HeartbeatAction::Repeat(commands), _) => commands,
-            (HeartbeatAction::Apply, Some(location_session)) => {
-                for raw in &heartbeat.removed {
-                    if let Some(block) = BlockId::from_wire(raw.cast_signed()) {
-                        let is_last = shared.locations.remove(location_session, block);
-                        let mut registry = shared.registry.lock();
-                        registry.unquarantine(id, block);
-                        if !leads {
-                            registry.block_dropped(id, block.container(), is_last);
-                        }
-                    }
-                }
-                self.record_blocks(id, location_session, &heartbeat.added)?;
-                for (name, increment) in &heartbeat.metrics {
-                    shared.metrics.workers.add(name, *increment);
-                }
-                self.record_damaged(id, epoch, &heartbeat.damaged)?;
-                if leads {
-                    self.ledger.add(&shared, &heartbeat.usage);
-                }
-                if let Some(estimate) = heartbeat.capacity_estimate {
-                    self.ledger.set_estimate(id, estimate);
-                }
-                let mut registry = shared.registry.lock();
-                let directories = heartbeat.directories.into_iter().map(directory).collect();
-                registry.set_usage(id, epoch, directories, heartbeat.persist_used_bytes, None);
-                registry.acknowledge_mounts(id, epoch, heartbeat.mounts_version);
-                // Only the leader sends commands. A standby queues them and sends them once it leads.
-                if leads {
-                    registry.take_commands(id, epoch)
-                } else {
-                    registry.trim_queues(id);
-                    Commands::default()
-                }
-            }
-        };
-        let mounts_version = shared.registry.lock().mounts_version();
-        let has_jobs = heartbeat
-            .job_capacity_bytes
-            .is_some_and(|bytes| self.jobs.dispatcher.heartbeat(id, bytes, shared.clock.monotonic()));
-        let (term, usage_recorded) = (shared.term().0, leads);
-        Ok(Response::new(HeartbeatResponse {
-            term,
-            mounts_version,
-            has_jobs,
-            usage_recorded,
-            ..heartbeat_response(commands)
-        }))
+        self.apply_heartbeat(request.into_inner())
+    }
+
+    async fn stop_worker(&self, request: Request<StopWorkerRequest>) -> RpcResult<StopWorkerResponse> {
+        self.require_session(&request)?;
+        Ok(Response::new(self.record_shutdown(request.get_ref()).await?))
+    }
+
+    async fn find_copies(&self, request: Request<FindCopiesRequest>) -> RpcResult<FindCopiesResponse> {
+        self.require_session(&request)?;
+        Ok(Response::new(self.other_copies(request.get_ref()).await?))
     }
 
     async fn poll_tasks(&self, request: Request<PollTasksRequest>) -> RpcResult<PollTasksResponse> {
@@ -480,22 +221,6 @@ impl WorkerMaster for WorkerService {
         self.require_session(&request)?;
         self.jobs.seal_copy(request.into_inner()).await?;
         Ok(Response::new(SealCopyResponse {}))
-    }
-
-    async fn find_copies(&self, request: Request<FindCopiesRequest>) -> RpcResult<FindCopiesResponse> {
-        self.require_session(&request)?;
-        let FindCopiesRequest { worker, block } = request.into_inner();
-        let block = BlockId::from_wire(block.cast_signed())
-            .ok_or_else(|| Error::Invalid(format!("{block} is not a valid block id")))?;
-        let container = block.container();
-        let find = |read: &dyn meta::Read| Ok((meta::by_container(read, container)?, meta::skipped_containers(read)?));
-        let (status, skipped_ids) = self.handle.read(find).await?;
-        let unneeded = match status.as_ref().and_then(|status| status.spot.inode.file()) {
-            Some(file) => file.persistence == PersistenceState::Persisted,
-            None => container < self.next_container() && !skipped_ids.contains(container),
-        };
-        let addresses = intact_copies(&self.handle.shared, WorkerId(worker), block);
-        Ok(Response::new(FindCopiesResponse { addresses, unneeded }))
     }
 
     async fn resolve(&self, request: Request<ResolveRequest>) -> RpcResult<ResolveResponse> {
@@ -582,6 +307,15 @@ impl WorkerMaster for WorkerService {
         Ok(Response::new(AbortStreamResponse {}))
     }
 
+    async fn report_uploads(&self, request: Request<ReportUploadsRequest>) -> RpcResult<ReportUploadsResponse> {
+        self.require_session(&request)?;
+        let (report, shared) = (request.get_ref(), &self.handle.shared);
+        let uploads = report.uploads.iter().map(|it| (ContainerId(it.container), MountId(it.mount), it.key.as_str()));
+        let (worker, term) = (types::WorkerId(report.worker), types::Term(report.term));
+        shared.uploads.lock().apply_report(worker, term, uploads, shared.clock.monotonic());
+        Ok(Response::new(ReportUploadsResponse {}))
+    }
+
     async fn grant_persist(&self, request: Request<GrantPersistRequest>) -> RpcResult<GrantPersistResponse> {
         self.require_session(&request)?;
         let request = request.into_inner();
@@ -643,37 +377,5 @@ impl WorkerMaster for WorkerService {
                 .await?;
         }
         Ok(Response::new(ReportChangedResponse {}))
-    }
-}
-
-fn port(raw: u32) -> Result<u16, Error> {
-    u16::try_from(raw).map_err(|_| Error::Invalid(format!("{raw} is not a valid port; use 1 to 65535")))
-}
-
-fn directory(wire: proto::internal::Directory) -> Directory {
-    Directory {
-        tier: wire.tier,
-        alias: wire.tier_alias,
-        path: wire.path,
-        capacity_bytes: wire.capacity_bytes,
-        used_bytes: wire.used_bytes,
-        failure: wire.lost,
-    }
-}
-
-fn heartbeat_response(commands: Commands) -> HeartbeatResponse {
-    let raw = |containers: Vec<ContainerId>| containers.into_iter().map(|id| id.0).collect();
-    HeartbeatResponse {
-        register: false,
-        free: raw(commands.free),
-        evictable: raw(commands.evictable),
-        persist: commands.persist,
-        cancel_persist: raw(commands.cancel_persist),
-        term: 0,
-        mounts_version: 0,
-        has_jobs: false,
-        usage_recorded: false,
-        pin: raw(commands.pin),
-        report: commands.report,
     }
 }

@@ -4,6 +4,7 @@ use super::Shared;
 use crate::error::Error;
 use journal::{Follower, MemberId, Membership};
 use parking_lot::Mutex;
+use proto::admin::{MasterAddress, MasterList};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,7 +22,7 @@ pub struct Leadership {
 }
 
 /// The status that a master announces when another master connects to it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PeerStatus {
     /// The highest feature level that the master supports.
     pub rules: u32,
@@ -29,6 +30,9 @@ pub struct PeerStatus {
     pub priority: u32,
     /// The port of the master's web UI, or 0 if it is unknown.
     pub web_port: u16,
+    /// The master's ports for clients and for workers, or 0 if they are unknown.
+    pub rpc_port: u16,
+    pub internal_port: u16,
 }
 
 /// The group, as this master sees it.
@@ -37,6 +41,8 @@ pub struct GroupView {
     pub leader: Option<MemberId>,
     pub term: Term,
     pub committed: LogIndex,
+    /// Whether this master has yet to apply entries that were committed before it started.
+    pub is_catching_up: bool,
     /// Empty unless this master leads.
     pub followers: Vec<Follower>,
     /// The best candidate for a transfer of leadership. `None` unless this master leads.
@@ -88,6 +94,29 @@ impl Shared {
 
     pub fn group(&self) -> GroupView {
         self.group.view.lock().clone()
+    }
+
+    /// Returns the addresses of the group's members, for workers and clients to follow. `None` outside a Raft group.
+    pub fn master_list(&self) -> Option<MasterList> {
+        // The index is read first, so that the members are at least as new.
+        let (index, counters) = (self.applied().0, self.counters()?);
+        let view = self.group.view.lock();
+        let (own_id, members) = (view.own_id?, view.members.as_ref()?);
+        let masters = members.iter().filter_map(|(id, member)| {
+            let (rpc_port, internal_port) = match id == own_id {
+                true => (self.config.rpc_addr.port(), self.config.internal_addr.port()),
+                false => view.peers.get(&id).map_or((0, 0), |peer| (peer.rpc_port, peer.internal_port)),
+            };
+            let host = member.address.rsplit_once(':')?.0.to_owned();
+            Some(MasterAddress { member: id.0, host, rpc_port: rpc_port.into(), internal_port: internal_port.into() })
+        });
+        Some(MasterList {
+            cluster: counters.cluster?.0.to_be_bytes().to_vec().into(),
+            incarnation: counters.incarnation.0,
+            index,
+            sender: own_id.0,
+            masters: masters.collect(),
+        })
     }
 
     pub fn set_group(&self, view: GroupView) {

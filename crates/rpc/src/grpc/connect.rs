@@ -4,6 +4,7 @@ use super::encoded::Encoded;
 use crate::auth::identify::AuthType;
 use crate::auth::login::Login;
 use crate::error::Error;
+use crate::liveness::{KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_PROBES, enable_keepalive};
 use crate::server::DEDICATED_PREFACE;
 use crate::status::decode_response;
 use bytes::Bytes;
@@ -16,9 +17,7 @@ use parking_lot::Mutex;
 use proto::Unary;
 use proto::grpc::sasl::sasl_authentication_service_client::SaslAuthenticationServiceClient;
 use proto::grpc::sasl::{ChannelAuthenticationScheme, SaslMessage, SaslMessageType};
-use socket2::{SockRef, TcpKeepalive};
 use std::io;
-use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
@@ -36,9 +35,6 @@ pub const CHANNEL_ID: &str = "channel-id";
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 const MAX_FRAME_BYTES: u32 = 1 << 20;
-/// Idle time before TCP keepalive probes start. A dead server is detected after about this time plus nine probes.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The identity with which a client connects.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -106,6 +102,7 @@ impl Connection {
                 .tcp_nodelay(true)
                 .tcp_keepalive(Some(KEEPALIVE_IDLE))
                 .tcp_keepalive_interval(Some(KEEPALIVE_INTERVAL))
+                .tcp_keepalive_retries(Some(KEEPALIVE_PROBES))
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
                 .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
                 .max_frame_size(MAX_FRAME_BYTES)
@@ -165,8 +162,7 @@ impl Connection {
 /// Enables TCP_NODELAY, and TCP keepalive so that the connection detects a dead server.
 pub(crate) fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL);
-    SockRef::from(stream).set_tcp_keepalive(&keepalive)
+    enable_keepalive(stream)
 }
 
 /// Connects and requests a dedicated server thread ([`crate::ServerConfig::apart`]), for traffic that would delay the

@@ -4,12 +4,13 @@ use super::connection;
 use super::dedicated;
 use super::preface;
 use super::{ConnectionCounts, Core};
-use crate::native;
+use crate::{liveness, native};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use std::convert::Infallible;
 use std::io;
 use std::net::TcpStream;
+use std::os::fd::AsRawFd;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -88,8 +89,13 @@ pub(super) async fn run<S, B>(
                 let (core, service, threads) = (core.clone(), service.clone(), threads.clone());
                 tasks.spawn(async move {
                     let _guard = guard;
+                    let vanished = liveness::peer_vanished(stream.as_raw_fd());
                     let served = pin!(connection::serve(stream, buffered, service, &core, threads.as_ref()));
-                    core.overload_monitor.track(served).await;
+                    tokio::select! {
+                        biased;
+                        () = core.overload_monitor.track(served) => {}
+                        () = vanished => tracing::debug!("closed the connection of a client whose host does not respond"),
+                    }
                 });
             }
         }

@@ -18,8 +18,9 @@ use crate::metrics::Metrics;
 use crate::repair::Repairer;
 use crate::under_store::mounts::Mounts;
 use crate::under_store::persist::{Persister, Task};
+use crate::write::completing::CompletingStreams;
 use parking_lot::Mutex;
-use proto::internal::{HeartbeatRequest, HeartbeatResponse};
+use proto::internal::{HeartbeatRequest, HeartbeatResponse, ReportUploadsRequest};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,24 +29,25 @@ use tier::Class;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::{debug, error, info, warn};
-use types::{Attempt, Clock, ContainerId, ErrorKind, Monotonic, MountId, SessionEpoch, Term};
+use types::{Attempt, Clock, ContainerId, ErrorKind, Monotonic, MountId, SessionEpoch, Term, UnixMs};
 
 /// Maximum interval between two ticks of the core.
 const TICK: Duration = Duration::from_millis(50);
 /// Ticks between two rounds of block store maintenance, unless the store requests one earlier.
 const MAINTENANCE_TICKS: u32 = 10;
+/// Interval between two checks for masters that no link reaches.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 /// Capacity of the queue of results. Tasks wait when it is full.
 const QUEUED_INPUTS_MAX: usize = 1024;
 
 /// The components and settings that the loop uses.
 pub struct Components {
     pub store: BlockStore,
-    /// One link for each master, in the order of the settings. They carry registrations and heartbeats.
-    pub links: Vec<Arc<MasterLink>>,
     /// The link that follows the current leader.
     pub leader: Arc<MasterLink>,
     pub resolver: Arc<Resolver>,
     pub mounts: Arc<Mounts>,
+    pub completing: Arc<CompletingStreams>,
     pub persister: Arc<Persister>,
     pub repairer: Arc<Repairer>,
     pub jobs: Arc<TaskRunner>,
@@ -55,7 +57,9 @@ pub struct Components {
     pub host: String,
     pub rpc_port: u16,
     pub web_port: u16,
+    pub started: UnixMs,
     pub setting_warnings: Vec<String>,
+    pub shown_settings: Vec<(String, String)>,
     pub readiness: Arc<Readiness>,
     pub report_waiters: Arc<ReportWaiters>,
 }
@@ -64,6 +68,11 @@ pub struct Components {
 pub struct Driver {
     components: Arc<Components>,
     core: Masters,
+    /// One link for each master. They carry registrations and heartbeats.
+    links: Vec<Arc<MasterLink>>,
+    /// The addresses of the members that no link reached at the last check.
+    missing_members: Vec<String>,
+    members_checked_at: Monotonic,
     tasks: JoinSet<()>,
     input_sender: mpsc::Sender<Input>,
     inputs: mpsc::Receiver<Input>,
@@ -107,11 +116,15 @@ struct HeartbeatState {
 
 impl Driver {
     pub fn new(components: Components, seed: u64) -> Driver {
-        let master_count = components.links.len();
+        let links = components.leader.links_from(0);
+        let master_count = links.len();
         let (input_sender, inputs) = mpsc::channel(QUEUED_INPUTS_MAX);
         Driver {
             usage: Arc::new(Mutex::new(UsageReporter::new(components.clock.monotonic()))),
+            members_checked_at: components.clock.monotonic(),
             components: Arc::new(components),
+            links,
+            missing_members: Vec::new(),
             core: Masters::new(master_count, seed),
             tasks: JoinSet::new(),
             input_sender,
@@ -172,6 +185,7 @@ impl Driver {
     fn step(&mut self, input: Input) {
         if input.event == Event::Tick {
             self.maintain_if_due();
+            self.add_members_if_due();
         }
         let now = self.components.clock.monotonic();
         let mut actions = self.pass_changes(now);
@@ -189,6 +203,24 @@ impl Driver {
             self.execute(master, action);
         }
         self.components.report_waiters.wake_if(|| self.core.is_reported() && !self.components.store.has_changes());
+    }
+
+    /// Opens links to the members of the group that no link reaches.
+    fn add_members_if_due(&mut self) {
+        let (leader, now) = (&self.components.leader, self.components.clock.monotonic());
+        if now - self.members_checked_at < MEMBERS_INTERVAL {
+            return;
+        }
+        self.members_checked_at = now;
+        self.missing_members = leader.add_members(&self.missing_members);
+        // The only master's link is the leader link, which will move once there are others.
+        let kept = if self.links.len() > 1 { self.links.len() } else { 0 };
+        self.links.splice(kept.., leader.links_from(kept));
+        while self.heartbeats.len() < self.links.len() {
+            self.seed = self.seed.wrapping_add(1);
+            self.core.add(self.seed);
+            self.heartbeats.push(HeartbeatState::default());
+        }
     }
 
     fn pass_changes(&mut self, now: Monotonic) -> Vec<(MasterIndex, Action)> {
@@ -246,7 +278,9 @@ impl Driver {
         match action {
             Action::Register => {
                 let resume_point = self.core.resume_point(master);
-                self.spawn_action(Some(master), async move { register(&components, master, resume_point).await });
+                let (link, is_group) = (Arc::clone(&self.links[master.0]), self.links.len() > 1);
+                let action = async move { register(&components, &link, is_group, master, resume_point).await };
+                self.spawn_action(Some(master), action);
             }
             Action::Heartbeat(heartbeat) => self.send_heartbeat(master, heartbeat),
             Action::Free(container) => {
@@ -305,13 +339,12 @@ impl Driver {
         let state = &self.heartbeats[master.0];
         let (mounts_version, receipt) = (Arc::clone(&state.mounts_version), state.receipt.clone());
         let (components, usage) = (Arc::clone(&self.components), Arc::clone(&self.usage));
+        let (link, worker) = (Arc::clone(&self.links[master.0]), request.worker);
         self.spawn_action(Some(master), async move {
-            let link = &components.links[master.0];
             let started = components.clock.monotonic();
             let response = match link.heartbeat(request).await {
                 Ok(response) => response,
-                // The master has left the ZooKeeper election, perhaps for good.
-                Err(_) if link.is_vacant() => return Event::HeartbeatFailed { sequence, kind: ErrorKind::NotFound },
+                Err(_) if link.has_left() => return Event::HeartbeatFailed { sequence, kind: ErrorKind::NotFound },
                 Err(error) => {
                     components.metrics.heartbeat_failures.inc();
                     components.readiness.record_failure(&error);
@@ -323,6 +356,19 @@ impl Driver {
             components.metrics.heartbeat_seconds.record(components.clock.monotonic() - started);
             if let Some(receipt) = receipt.filter(|_| response.usage_recorded) {
                 usage.lock().mark_recorded(receipt);
+            }
+            if let Some(list) = &response.masters {
+                link.update_members(list);
+            }
+            if response.usage_recorded {
+                components.leader.follow(&link, Term(response.term));
+            }
+            if response.report_uploads
+                && let Some(uploads) = components.completing.list()
+                && let Err(error) =
+                    link.report_uploads(ReportUploadsRequest { worker, term: response.term, uploads }).await
+            {
+                debug!(error = %error.sentence(), "the leader asks again with the next heartbeat");
             }
             if response.has_jobs {
                 components.jobs.wake.notify_one();
@@ -371,6 +417,9 @@ impl Driver {
             job_capacity_bytes: Some(components.store.evictable_capacity_bytes()),
             usage,
             capacity_estimate: components.store.try_hit_ratio_estimates().map(capacity_estimate),
+            read_bytes: components.metrics.read_bytes.get().wrapping_add(components.metrics.lent_bytes.get()),
+            written_bytes: components.metrics.write_bytes.get(),
+            problems: components.store.problems(),
         };
         state.pending_request = Some(request.clone());
         request
@@ -391,12 +440,16 @@ async fn refresh_mount(components: Arc<Components>, mount: MountId) {
 }
 
 /// Registers with one master, logs the result and returns it as an event.
-async fn register(components: &Components, master: MasterIndex, resume_point: ResumePoint) -> Event {
-    let link = &components.links[master.0];
+async fn register(
+    components: &Components,
+    link: &MasterLink,
+    is_group: bool,
+    master: MasterIndex,
+    resume_point: ResumePoint,
+) -> Event {
     if link.is_vacant() {
         return Event::RegistrationFailed(ErrorKind::Unavailable);
     }
-    let is_group = components.links.len() > 1;
     // The block list that is taken next includes all changes so far. In a group, the other masters still need them.
     while !is_group && !components.store.take_changes(CHANGES_MAX).is_empty() {}
     match send_registration(components, link, resume_point).await {
@@ -431,10 +484,11 @@ async fn send_registration(
         host: components.host.clone(),
         rpc_port: components.rpc_port,
         web_port: components.web_port,
-        started_unix_ms: components.clock.unix().0,
+        started_unix_ms: components.started.0,
         directories: components.store.directories(),
         non_evictable_bytes: components.store.non_evictable_bytes(),
         setting_warnings: components.setting_warnings.clone(),
+        shown_settings: components.shown_settings.clone(),
     };
     let response = link.register(info, components.store.reports(), resume_point).await?;
     let previous = components.leader.identity();
@@ -447,7 +501,6 @@ async fn send_registration(
     if assigned != previous {
         components.store.save_identity(assigned).await?;
         components.leader.set_identity(assigned);
-        components.links.iter().for_each(|link| link.set_identity(assigned));
     }
     Ok(response)
 }

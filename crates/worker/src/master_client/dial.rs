@@ -1,6 +1,8 @@
 //! Opens connections to a master's internal port. [`crate::master_client`] implements the protocol.
 
 use crate::error::WorkerError;
+use rpc::liveness::{KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_PROBES};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tonic::Status;
@@ -28,12 +30,15 @@ pub trait Dial: Send + Sync + 'static {
     fn resolve(&self, master: &str) -> Option<String> {
         Some(master.to_owned())
     }
+
+    /// Makes calls on later connections fail quickly if their master is silent, so that they can go to another one.
+    fn enable_pings(&self) {}
 }
 
 /// Connects to masters over TCP.
 pub struct TcpDialer {
     connect_timeout: Duration,
-    has_keepalive: bool,
+    sends_pings: AtomicBool,
     /// Connections run here, so that they outlive the runtime of the caller that opens them.
     runtime: Handle,
 }
@@ -41,12 +46,7 @@ pub struct TcpDialer {
 impl TcpDialer {
     /// Creates a dialer whose connections run on the current runtime.
     pub fn new(connect_timeout: Duration) -> TcpDialer {
-        TcpDialer { connect_timeout, has_keepalive: false, runtime: Handle::current() }
-    }
-
-    /// Makes calls to a silent master fail quickly, so that they can go to another one.
-    pub fn with_keepalive(self) -> TcpDialer {
-        TcpDialer { has_keepalive: true, ..self }
+        TcpDialer { connect_timeout, sends_pings: AtomicBool::new(false), runtime: Handle::current() }
     }
 }
 
@@ -57,8 +57,11 @@ impl Dial for TcpDialer {
         let mut endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| WorkerError::Invalid(format!("{address:?} is not a valid master address: {error}")))?
             .connect_timeout(self.connect_timeout)
-            .tcp_nodelay(true);
-        if self.has_keepalive {
+            .tcp_nodelay(true)
+            .tcp_keepalive(Some(KEEPALIVE_IDLE))
+            .tcp_keepalive_interval(Some(KEEPALIVE_INTERVAL))
+            .tcp_keepalive_retries(Some(KEEPALIVE_PROBES));
+        if self.sends_pings.load(Ordering::Relaxed) {
             endpoint = endpoint.http2_keep_alive_interval(PING_AFTER).keep_alive_timeout(PING_TIMEOUT);
         }
         match self.runtime.spawn(async move { endpoint.connect().await }).await {
@@ -71,6 +74,10 @@ impl Dial for TcpDialer {
             }
             Err(_) => Err(WorkerError::Stopping),
         }
+    }
+
+    fn enable_pings(&self) {
+        self.sends_pings.store(true, Ordering::Relaxed);
     }
 }
 
@@ -85,7 +92,9 @@ mod tests {
         let limit = Duration::from_secs(60);
         let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = silent.local_addr().expect("it is bound").to_string();
-        let channel = TcpDialer::new(limit).with_keepalive().dial(&address).await.expect("the kernel accepts it");
+        let dialer = TcpDialer::new(limit);
+        dialer.enable_pings();
+        let channel = dialer.dial(&address).await.expect("the kernel accepts it");
         let mut client = WorkerMasterClient::new(channel);
         let response = tokio::time::timeout(limit, client.hello(HelloRequest::default())).await.expect("the call ends");
         assert_eq!(rpc::kind_of(&response.expect_err("nothing responds")), types::ErrorKind::Unavailable);

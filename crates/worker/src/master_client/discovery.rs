@@ -35,6 +35,10 @@ impl Dial for Discovery {
         self.tcp.dial(address).await
     }
 
+    fn enable_pings(&self) {
+        self.tcp.enable_pings();
+    }
+
     fn resolve(&self, slot: &str) -> Option<String> {
         let members = self.election.members().into_iter().take(SLOTS);
         let registered: Vec<String> =

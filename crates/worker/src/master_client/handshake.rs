@@ -14,6 +14,7 @@ use rpc::{SessionKey, Side, Transcript};
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
 use tonic::metadata::{Binary, MetadataValue};
 use tonic::{Request, Status};
 use types::{ClusterId, ErrorKind, Incarnation};
@@ -29,6 +30,10 @@ pub(super) struct Session {
     header: MetadataValue<Binary>,
     /// Decrypts the secrets that the master sends in this session.
     pub(super) key: SessionKey,
+    /// The master's slot in the roster.
+    pub(super) slot: usize,
+    /// Cancelled once another master is known to lead, so that calls do not wait for this one.
+    pub(super) deposed: CancellationToken,
 }
 
 impl Session {
@@ -41,7 +46,8 @@ impl Session {
 }
 
 impl MasterLink {
-    /// Returns the first session to be established, with the index of its master.
+    /// Returns the first session to be established. A rejection counts only if no master accepts the worker,
+    /// because another cluster may have taken over the address of a former member.
     ///
     /// Handshakes overlap, so that a silent master cannot use up the deadline. They start in order from `first`,
     /// because standbys accept them too: if all started at once, the nearest standby would win every time.
@@ -50,16 +56,14 @@ impl MasterLink {
         first: usize,
         hedge_delay: Duration,
         deadline: Instant,
-    ) -> Result<(usize, Session), WorkerError> {
-        let resolve = |index: usize| Some((index, self.dial.resolve(&self.masters[index % self.masters.len()])?));
-        let mut candidates: VecDeque<(usize, String)> =
-            (first..first + self.masters.len()).filter_map(resolve).collect();
+    ) -> Result<Session, WorkerError> {
+        let mut candidates = VecDeque::from(self.candidates(first));
         let mut handshakes = FuturesUnordered::new();
-        let mut failures = Vec::new();
+        let (mut failures, mut rejection) = (Vec::new(), None);
         loop {
-            handshakes.extend(candidates.pop_front().map(|(index, address)| async move {
-                let outcome = timeout_at(deadline, self.handshake(&address)).await;
-                (index, address, outcome)
+            handshakes.extend(candidates.pop_front().map(|(slot, address)| async move {
+                let outcome = timeout_at(deadline, self.handshake(slot, &address)).await;
+                (address, outcome)
             }));
             let finished = tokio::select! {
                 biased;
@@ -67,18 +71,18 @@ impl MasterLink {
                 () = tokio::time::sleep(hedge_delay), if !candidates.is_empty() => continue,
             };
             match finished {
-                Some((index, _, Ok(Ok(session)))) => return Ok((index, session)),
-                Some((_, _, Ok(Err(error)))) if error.kind() != ErrorKind::Unavailable => return Err(error),
-                Some((_, _, Ok(Err(error)))) => failures.push(error.sentence()),
-                Some((_, address, Err(_))) => failures.push(format!("{address} timed out")),
+                Some((_, Ok(Ok(session)))) => return Ok(session),
+                Some((_, Ok(Err(error)))) if error.kind() != ErrorKind::Unavailable => rejection = Some(error),
+                Some((_, Ok(Err(error)))) => failures.push(error.sentence()),
+                Some((address, Err(_))) => failures.push(format!("{address} timed out")),
                 None => break,
             }
         }
         let words = if failures.is_empty() { "no master address is known".to_owned() } else { failures.join("; ") };
-        Err(WorkerError::NoMaster { verb: "connect to a master", words })
+        Err(rejection.unwrap_or(WorkerError::NoMaster { verb: "connect to a master", words }))
     }
 
-    async fn handshake(&self, address: &str) -> Result<Session, WorkerError> {
+    async fn handshake(&self, slot: usize, address: &str) -> Result<Session, WorkerError> {
         let verb = "connect to the master";
         let to_error = |status: Status| {
             let kind = rpc::kind_of(&status);
@@ -119,14 +123,17 @@ impl MasterLink {
         check_same_cluster(address, &identity, cluster, Incarnation(response.incarnation))?;
         let proof = Bytes::copy_from_slice(&self.token.prove(Side::Worker, &transcript));
         let prove = wire::ProveRequest { session: response.session.clone(), proof };
-        client.prove(prove).await.map_err(|status| match rpc::kind_of(&status) {
+        let proven = client.prove(prove).await.map_err(|status| match rpc::kind_of(&status) {
             // The master's proof showed that the keys match, so it must have restarted and lost the challenge.
             ErrorKind::Unauthenticated => to_error(Status::unavailable(status.message())),
             _ => to_error(status),
         })?;
+        if proven.into_inner().masters.is_some_and(|list| !self.may_use(slot, &list)) {
+            return Err(to_error(Status::unavailable("this worker already reaches that master at another address")));
+        }
         let key = self.token.session(&transcript);
         let header = MetadataValue::from_bytes(&response.session);
-        Ok(Session { client, header, key })
+        Ok(Session { client, header, key, slot, deposed: CancellationToken::new() })
     }
 }
 

@@ -26,6 +26,7 @@ pub struct WorkerInfo {
     pub directories: Vec<DirectoryReport>,
     pub non_evictable_bytes: u64,
     pub setting_warnings: Vec<String>,
+    pub shown_settings: Vec<(String, String)>,
 }
 
 /// The existing session under which a worker registers with another master of the group.
@@ -70,6 +71,8 @@ impl MasterLink {
             epoch: resume_point.epoch,
             sequence: resume_point.sequence,
             setting_warnings: info.setting_warnings,
+            release: env!("CARGO_PKG_VERSION").to_owned(),
+            settings: info.shown_settings.into_iter().collect(),
         };
         let call = self.call_with_session("register with the master", self.timeout * TIMEOUT_FACTOR, |session| {
             let messages = registration_messages(head.clone(), Arc::clone(&blocks));
@@ -88,6 +91,11 @@ impl MasterLink {
     pub async fn heartbeat(&self, message: wire::HeartbeatRequest) -> Result<wire::HeartbeatResponse, WorkerError> {
         self.call("send a heartbeat", &message, |mut client, request| async move { client.heartbeat(request).await })
             .await
+    }
+
+    pub async fn stop_worker(&self, message: wire::StopWorkerRequest) -> Result<wire::StopWorkerResponse, WorkerError> {
+        let verb = "announce the shutdown";
+        self.call(verb, &message, |mut client, request| async move { client.stop_worker(request).await }).await
     }
 }
 

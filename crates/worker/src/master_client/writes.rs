@@ -32,6 +32,13 @@ impl MasterLink {
         }
     }
 
+    /// Tells a new leader which write streams this worker is completing.
+    pub async fn report_uploads(&self, message: wire::ReportUploadsRequest) -> Result<(), WorkerError> {
+        let verb = "report the running uploads to the master";
+        self.call(verb, &message, |mut client, request| async move { client.report_uploads(request).await }).await?;
+        Ok(())
+    }
+
     /// Requests permission to make the object of a persist attempt visible.
     pub async fn grant_persist(&self, container: ContainerId, attempt: Attempt) -> Result<(), WorkerError> {
         let verb = "ask the master to complete a persist";

@@ -21,6 +21,7 @@ use crate::under_store::mounts::{Mounts, OpenStore};
 use crate::under_store::persist::Persister;
 use crate::under_store::uploads::Uploads;
 use crate::write::Writes;
+use crate::write::completing::CompletingStreams;
 use crate::write::incomplete::IncompleteFiles;
 use parking_lot::Mutex;
 use rpc::WorkerToken;
@@ -28,7 +29,7 @@ use std::sync::Arc;
 use tier::Admission;
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
-use types::{Clock, Entropy};
+use types::{Clock, Entropy, UnixMs};
 use ufs::LayerOptions;
 
 #[cfg(test)]
@@ -68,14 +69,13 @@ pub struct Assembly {
     store: BlockStore,
     metrics: Arc<Metrics>,
     mounts: Arc<Mounts>,
-    /// One link to each master.
-    links: Vec<Arc<MasterLink>>,
     /// The link that follows the current leader.
     pub leader: Arc<MasterLink>,
     pub fetcher: Fetcher,
     pub tasks: TaskTracker,
     pub service: Arc<Service>,
     pub readiness: Arc<Readiness>,
+    pub started: UnixMs,
 }
 
 impl Assembly {
@@ -87,17 +87,8 @@ impl Assembly {
         identity: Identity,
         metrics: Arc<Metrics>,
     ) -> Assembly {
-        let timeout = config.master_timeout;
-        let link = |masters: &[String]| {
-            let (token, dial) = (Arc::clone(&transports.token), Arc::clone(&transports.dial));
-            Arc::new(MasterLink::new(masters.to_vec(), token, timeout, dial, identity))
-        };
-        let leader = link(&config.masters);
-        // With a single master, its link is the leader link.
-        let links = match &config.masters[..] {
-            [] | [_] => vec![Arc::clone(&leader)],
-            several => several.iter().map(|master| link(std::slice::from_ref(master))).collect(),
-        };
+        let (token, dial) = (Arc::clone(&transports.token), Arc::clone(&transports.dial));
+        let leader = Arc::new(MasterLink::new(config.masters.clone(), token, config.master_timeout, dial, identity));
         let tasks = TaskTracker::new();
         let resolver =
             Arc::new(Resolver::new(Arc::clone(&leader), Arc::clone(&transports.clock), Arc::clone(&metrics)));
@@ -128,6 +119,7 @@ impl Assembly {
             store: store.clone(),
             resolver: Arc::clone(&resolver),
             fetcher: fetcher.clone(),
+            peers: Arc::clone(&transports.peers),
             history: AccessHistory::default(),
             admission: Mutex::new(Admission::new(config.admission)),
             metrics: Arc::clone(&metrics),
@@ -136,6 +128,7 @@ impl Assembly {
         let writes = Arc::new(Writes {
             store: store.clone(),
             incomplete: Arc::new(IncompleteFiles::new(Arc::clone(&resolver))),
+            completing: Arc::new(CompletingStreams::new(Arc::clone(&transports.clock))),
             uploads: Arc::new(Uploads::new(&config.work_dir, Arc::clone(store.budget()))),
             resolver,
             mounts: Arc::clone(&mounts),
@@ -146,8 +139,8 @@ impl Assembly {
         let operators = Operators { user: config.superuser.clone(), group: config.supergroup.clone() };
         let report_waiters = Arc::default();
         let service = Arc::new(Service { reads, writes, tasks: tasks.clone(), loads, operators, report_waiters });
-        let readiness = Arc::default();
-        Assembly { config, transports, store, metrics, mounts, links, leader, fetcher, tasks, service, readiness }
+        let (readiness, started) = (Arc::default(), transports.clock.unix());
+        Assembly { config, transports, store, metrics, mounts, leader, fetcher, tasks, service, readiness, started }
     }
 
     /// Creates the background driver of a worker that clients reach at these ports.
@@ -169,10 +162,10 @@ impl Assembly {
         };
         let components = driver::Components {
             store: self.store.clone(),
-            links: self.links.clone(),
             leader: Arc::clone(&self.leader),
             resolver: Arc::clone(&self.service.reads.resolver),
             mounts: Arc::clone(&self.mounts),
+            completing: Arc::clone(&self.service.writes.completing),
             persister: Arc::new(persister),
             repairer: Arc::new(repairer),
             jobs: Arc::new(TaskRunner::new(
@@ -186,7 +179,9 @@ impl Assembly {
             host: self.config.hostname.clone(),
             rpc_port,
             web_port,
+            started: self.started,
             setting_warnings: self.config.setting_warnings.clone(),
+            shown_settings: self.config.shown_settings.clone(),
             readiness: Arc::clone(&self.readiness),
             report_waiters: Arc::clone(&self.service.report_waiters),
         };

@@ -155,6 +155,7 @@ impl Master {
             upload: None,
             successor: None,
             promotes: false,
+            has_cached_blocks: false,
             sole_worker: state.sole_worker,
         })
     }
@@ -215,7 +216,7 @@ impl WorkerMaster for Master {
             .map_err(|e| Status::unauthenticated(e.to_string()))?;
         *key = Some(self.token.session(transcript));
         state.sessions.insert(request.session.to_vec());
-        Ok(Response::new(ProveResponse {}))
+        Ok(Response::new(ProveResponse::default()))
     }
 
     async fn register(

@@ -551,7 +551,7 @@ fn standby_rejects_requests_immediately_with_not_leader() {
 }
 
 fn peer_status(member: MemberId, level: u32, priority: u32) -> Event {
-    Event::Met(member, PeerStatus { rules: level, priority, web_port: 0 })
+    Event::Met(member, PeerStatus { rules: level, priority, ..PeerStatus::default() })
 }
 
 #[test]

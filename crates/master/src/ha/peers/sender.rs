@@ -303,8 +303,13 @@ async fn handshake<C: HandshakeClient>(route: &Route, mut client: C) -> Result<P
     let proof = identity.token.prove(Side::Worker, &transcript).to_vec().into();
     let prove = PeerProveRequest { session: response.session.clone(), proof };
     client.prove(prove).await.map_err(|status| status.message().to_owned())?;
-    let web_port = u16::try_from(response.web_port).unwrap_or(0);
-    let status =
-        PeerStatus { rules: response.rules.max(meta::FIRST_FEATURE_LEVEL), priority: response.priority, web_port };
+    let port = |port: u32| u16::try_from(port).unwrap_or(0);
+    let status = PeerStatus {
+        rules: response.rules.max(meta::FIRST_FEATURE_LEVEL),
+        priority: response.priority,
+        web_port: port(response.web_port),
+        rpc_port: port(response.rpc_port),
+        internal_port: port(response.internal_port),
+    };
     Ok(PeerConnection { client, session: response.session, status })
 }

@@ -218,6 +218,8 @@ impl Peers for PeerService {
             rules: meta::MAX_FEATURE_LEVEL,
             priority: identity.priority,
             web_port: identity.web_port.into(),
+            rpc_port: identity.rpc_port.into(),
+            internal_port: identity.internal_port.into(),
         }))
     }
 

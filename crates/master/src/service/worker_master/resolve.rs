@@ -241,6 +241,7 @@ impl WorkerService {
             complete: file.complete,
             write_type: file.write_type.number(),
             persisted,
+            has_cached_blocks: shared.locations.has(resolved.inode.container),
             cacheable: status.mount.allows_caching(&resolved.path)
                 && (access == Access::Write || status.mount.read_policy != Some(ReadPolicy::NoCache)),
             right_valid_ms: u32::try_from(shared.config.right_valid.as_millis()).unwrap_or(u32::MAX),

@@ -9,7 +9,7 @@ use super::{Action, CHANGES_MAX, Commands, Core, Event, Phase};
 use crate::master_client::registration::ResumePoint;
 use types::{ContainerId, ErrorKind, Monotonic, SessionEpoch, Term, WorkerId};
 
-/// The position of a master in the worker's settings.
+/// The slot of a master in the worker's roster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct MasterIndex(pub usize);
 
@@ -29,6 +29,15 @@ impl Masters {
     pub fn new(count: usize, seed: u64) -> Masters {
         let cores = (0..count).zip(seed..=u64::MAX).map(|(_, seed)| Core::new(seed)).collect();
         Masters { cores, session: None, requested_epochs: vec![0; count], term: Term(0) }
+    }
+
+    /// Adds a master, with which the worker registers at the next tick.
+    pub fn add(&mut self, seed: u64) {
+        if let [Core { phase: Phase::Registered(session), .. }] = &self.cores[..] {
+            self.session = Some((session.worker, session.epoch));
+        }
+        self.cores.push(Core::new(seed));
+        self.requested_epochs.push(0);
     }
 
     /// Returns whether the worker is registered with at least one master.

@@ -1,0 +1,90 @@
+//! Follows the membership of the group: which link reaches which master, and which master leads.
+
+use super::MasterLink;
+use proto::admin::MasterList;
+use std::sync::Arc;
+use types::Term;
+
+impl MasterLink {
+    /// Returns one link for each slot of the roster from `first` on. With a single master, its link is this one.
+    pub fn links_from(self: &Arc<Self>, first: usize) -> Vec<Arc<MasterLink>> {
+        let count = self.roster.lock().slot_count();
+        if count <= 1 {
+            return if first == 0 { vec![Arc::clone(self)] } else { Vec::new() };
+        }
+        let link = |slot| MasterLink {
+            roster: Arc::clone(&self.roster),
+            slot: Some(slot),
+            token: Arc::clone(&self.token),
+            timeout: self.timeout,
+            dial: Arc::clone(&self.dial),
+            worker_identity: Arc::clone(&self.worker_identity),
+            state: tokio::sync::Mutex::default(),
+        };
+        (first..count).map(link).map(Arc::new).collect()
+    }
+
+    /// Returns whether no master currently has an address on this link.
+    pub fn is_vacant(&self) -> bool {
+        self.slot.is_some() && self.candidates(0).is_empty()
+    }
+
+    /// Returns whether this link's master has left the group or the ZooKeeper election.
+    pub fn has_left(&self) -> bool {
+        self.is_vacant() || self.slot.is_some_and(|slot| self.roster.lock().has_left(slot))
+    }
+
+    pub fn update_members(&self, list: &MasterList) {
+        self.roster.lock().update(list);
+    }
+
+    /// Adds the members that no link reaches, if they are in `missing_before`, and returns all that were missing. The
+    /// delay between two calls lets a configured address that leads to such a member respond first.
+    pub fn add_members(&self, missing_before: &[String]) -> Vec<String> {
+        let mut roster = self.roster.lock();
+        let missing = roster.missing();
+        for address in missing.iter().filter(|address| missing_before.contains(address)) {
+            self.dial.enable_pings();
+            roster.add(address.clone());
+        }
+        missing
+    }
+
+    /// Moves this link to the master of `link`, which leads in `term`. Calls that wait for a former leader start again.
+    pub fn follow(&self, link: &MasterLink, term: Term) {
+        // A search that is running needs no help.
+        let (Some(slot), Ok(mut state)) = (link.slot, self.state.try_lock()) else { return };
+        if term <= state.leader_term {
+            return;
+        }
+        // The first session may predate the discovery of the group, and then sends no pings.
+        let is_first = std::mem::replace(&mut state.leader_term, term) == Term::default();
+        if let Some(session) = state.session.take_if(|session| session.slot != slot) {
+            session.deposed.cancel();
+        }
+        state.session.take_if(|_| is_first);
+        (state.first_master, state.fail_fast_until) = (slot, None);
+    }
+
+    /// Returns the slots that this link may use, with their current addresses, starting at `first`.
+    pub(super) fn candidates(&self, first: usize) -> Vec<(usize, String)> {
+        let (mut slots, count) = {
+            let roster = self.roster.lock();
+            (roster.in_use(), roster.slot_count())
+        };
+        slots.retain(|(slot, _)| self.slot.is_none_or(|own| own == *slot));
+        slots.sort_by_key(|(slot, _)| *slot < first % count);
+        slots.into_iter().filter_map(|(slot, name)| Some((slot, self.dial.resolve(&name)?))).collect()
+    }
+
+    /// Applies the list from a handshake. Returns false if this link would register with a master that another link
+    /// already reaches.
+    pub(super) fn may_use(&self, slot: usize, list: &MasterList) -> bool {
+        let mut roster = self.roster.lock();
+        if self.slot.is_none() && roster.slot_count() > 1 {
+            roster.update(list);
+            return true;
+        }
+        roster.identify(slot, list)
+    }
+}
