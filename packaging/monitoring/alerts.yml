@@ -1,6 +1,7 @@
 # Prometheus alert rules for GooseFS. See monitoring.md in the manual.
 #
 # Job names must start with "goosefs". If one Prometheus scrapes several clusters, give each a `cluster` label.
+# GooseFSDoctorFindsProblem needs a second job that scrapes /metrics/doctor on the masters.
 groups:
   - name: goosefs
     rules:
@@ -16,6 +17,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Prometheus cannot scrape {{ $labels.instance }}."
+      - alert: GooseFSDoctorFindsProblem
+        # The range bridges a change of leader.
+        expr: max by (cluster, category) (max_over_time(goosefs_doctor_status[3m])) == 2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The health check {{ $labels.category }} fails. Run goosefs fsadmin doctor."
       - alert: GooseFSMasterLagging
         expr: Master_LastAppliedCommitJournalIndex < on (cluster) group_left () max by (cluster) (Master_LastAppliedCommitJournalIndex offset 2m)
         for: 5m
@@ -62,14 +70,26 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Workers have stopped sending heartbeats. Run goosefs fsadmin report capacity -lost."
+      - alert: GooseFSDrainBlocked
+        expr: Cluster_BlockedDrains > 0 and Master_IsLeader == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A worker cannot finish its drain. Run goosefs fsadmin worker ls."
       - alert: GooseFSStorageDirectoryFailed
         expr: goosefs_worker_directory_working == 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Directory {{ $labels.path }} on {{ $labels.instance }} accepts no data."
+      - alert: GooseFSStorageDirectoryShrunk
+        expr: goosefs_worker_directory_usable_bytes < goosefs_worker_directory_capacity_bytes / 2 and goosefs_worker_directory_working == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Other files leave directory {{ $labels.path }} on {{ $labels.instance }} less than half of its quota."
       - alert: GooseFSCacheFullOfUnevictableData
-        expr: goosefs_worker_kept_bytes / goosefs_worker_capacity_bytes > 0.9
+        expr: goosefs_worker_unevictable_percent >= 85
         for: 15m
         labels: {severity: warning}
         annotations:

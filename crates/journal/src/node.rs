@@ -4,6 +4,7 @@
 //! work from [`Node::drain`]. The node tracks its role, term, vote, lease and pending proposals. It is deterministic:
 //! it uses no clock, thread or random source, and reads the log only through its [`LogReader`].
 
+mod catch_up;
 mod config;
 mod lease;
 mod logger;
@@ -88,6 +89,7 @@ pub struct Node {
     received_offer: Option<SnapshotOffer>,
     /// The commit index at startup, until it has been reported to a leader.
     unreported_commit: Option<LogIndex>,
+    catch_up: catch_up::CatchUp,
     applied: LogIndex,
 }
 
@@ -148,6 +150,7 @@ impl Node {
             snapshot_retention: BTreeMap::new(),
             received_offer: None,
             unreported_commit: Some(LogIndex(raft.raft.raft_log.committed)).filter(|committed| committed.0 > 0),
+            catch_up: catch_up::CatchUp::default(),
             applied: boot.applied,
             config,
             raft,
@@ -283,6 +286,9 @@ impl Node {
         let from = MemberId(message.from);
         if self.config.members.member(from).is_some() {
             self.last_contact.insert(from, self.now);
+        }
+        if message.term >= self.raft.raft.term {
+            self.catch_up.observe(&message);
         }
         match message.get_msg_type() {
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote if !self.may_vote(&message) => return Ok(()),
@@ -472,6 +478,10 @@ impl Node {
     }
     pub fn term(&self) -> Term {
         Term(self.raft.raft.term)
+    }
+    /// Returns whether this Raft follower has yet to apply entries that were committed before it started.
+    pub fn is_catching_up(&self) -> bool {
+        !self.is_shared() && self.role() != Role::Leader && !self.catch_up.is_complete(self.applied)
     }
     /// Returns the highest index known to be committed.
     pub fn committed(&self) -> LogIndex {

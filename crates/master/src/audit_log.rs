@@ -9,15 +9,14 @@ mod requests;
 mod writer;
 
 pub use call::{Call, Failure};
-pub use requests::ItemFailures;
+pub use requests::{Audited, ItemFailures};
 pub use writer::Writer;
 
 use parking_lot::{Condvar, Mutex};
 use proto::{Observed, Observer, Reply};
-use requests::Audited;
 use std::io::Write as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tonic::{Code, Request};
 use types::{Clock, UnixMs};
@@ -38,6 +37,7 @@ pub struct AuditLog {
     queue: Mutex<Queue>,
     wake_writer: Condvar,
     lost: AtomicU64,
+    is_failing: AtomicBool,
 }
 
 #[derive(Default)]
@@ -64,7 +64,13 @@ impl Queue {
 
 impl AuditLog {
     pub fn new(is_enabled: bool, clock: Arc<dyn Clock>) -> AuditLog {
-        AuditLog { is_enabled, clock, queue: Mutex::default(), wake_writer: Condvar::new(), lost: AtomicU64::new(0) }
+        let (lost, is_failing) = (AtomicU64::new(0), AtomicBool::new(false));
+        AuditLog { is_enabled, clock, queue: Mutex::default(), wake_writer: Condvar::new(), lost, is_failing }
+    }
+
+    /// Returns whether the last attempt to write records failed.
+    pub fn is_failing(&self) -> bool {
+        self.is_failing.load(Ordering::Relaxed)
     }
 
     /// Returns the number of records dropped since the master started.

@@ -3,8 +3,9 @@
 //! A metric's name, type and description are declared where its value is read, so none can be exported without them.
 
 mod exposition;
+pub mod problems;
 
-pub use exposition::{CONTENT_TYPE, prometheus};
+pub use exposition::{CONTENT_TYPE, doctor_statuses, prometheus};
 
 use crate::background::Services;
 use crate::shared::Shared;
@@ -70,7 +71,9 @@ fn workers(shared: &Shared) -> Vec<Sample> {
         ]);
     }
     let free = total_capacity.saturating_sub(total_used);
+    let blocked_drains = registry.list().filter_map(problems::drain_obstacle).count() as u64;
     samples.extend([
+        Sample::gauge("Cluster.BlockedDrains", "Draining workers that an obstacle holds up", blocked_drains),
         Sample::gauge("Cluster.CapacityTotal", "Capacity of the live workers, in bytes", total_capacity),
         Sample::gauge("Cluster.CapacityUsed", "Used space on the live workers, in bytes", total_used),
         Sample::gauge("Cluster.CapacityFree", "Free space on the live workers, in bytes", free),

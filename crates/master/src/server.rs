@@ -192,7 +192,7 @@ impl Master {
             let disk_monitor =
                 monitor_disks(services.disk_space.clone(), config.journal_dir.clone(), config.metastore_dir.clone());
             let disk_monitor = tokio::spawn(disk_monitor);
-            let pages = crate::service::web::routes(services.clone()).merge(crate::ui::routes(ui));
+            let pages = crate::service::web::routes(services.clone(), ui.clone()).merge(crate::ui::routes(ui));
             let pages = pages.into_make_service_with_connect_info::<SocketAddr>();
             let web = tokio::spawn(async move {
                 if let Err(err) = axum::serve(web, pages).await {

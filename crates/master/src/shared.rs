@@ -9,6 +9,7 @@ pub mod access_tracking;
 pub mod admission;
 pub mod expiry_guards;
 mod features;
+pub mod gateways;
 mod group;
 pub mod lock_waiters;
 pub mod open_generations;
@@ -33,6 +34,7 @@ use crate::workers::registry::Registry;
 use access_tracking::AccessTracker;
 use admission::Admission;
 use expiry_guards::ExpiryGuards;
+use gateways::Gateways;
 use group::GroupStatus;
 use lock_waiters::LockWaiters;
 use meta::{Authority, Read, StoreError};
@@ -87,6 +89,7 @@ pub struct Shared {
     // The sessions of clients.
     pub sessions: Mutex<SessionTable>,
     pub lock_waiters: LockWaiters,
+    pub gateways: Mutex<Gateways>,
 }
 
 impl Shared {
@@ -127,6 +130,7 @@ impl Shared {
             expiry_guards: ExpiryGuards::default(),
             sessions: Mutex::default(),
             lock_waiters: LockWaiters::default(),
+            gateways: Mutex::default(),
             config,
         }
     }

@@ -29,7 +29,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub fn new(config: GatewayConfig, token: rpc::WorkerToken) -> Shared {
+    pub fn new(config: GatewayConfig, token: Arc<rpc::WorkerToken>) -> Shared {
         let fs = FileSystem::lazy_with(config.client.clone(), config.zookeeper.clone());
         fs.set_short_circuit(config.short_circuit);
         Shared {

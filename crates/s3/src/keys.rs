@@ -13,13 +13,13 @@ const LIFETIME: Duration = Duration::from_secs(5);
 
 pub(crate) struct Keys {
     fs: FileSystem,
-    token: WorkerToken,
+    token: Arc<WorkerToken>,
     /// Holds only keys that exist, so the master's limit on keys bounds it.
     cached: Mutex<HashMap<String, (Instant, Arc<AccessKeySecret>)>>,
 }
 
 impl Keys {
-    pub fn new(fs: FileSystem, token: WorkerToken) -> Keys {
+    pub fn new(fs: FileSystem, token: Arc<WorkerToken>) -> Keys {
         Keys { fs, token, cached: Mutex::default() }
     }
 

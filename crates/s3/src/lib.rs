@@ -15,6 +15,7 @@ mod encryption;
 mod error;
 mod exchange;
 mod full_checksum;
+mod heartbeat;
 mod keys;
 mod metrics;
 mod object;
@@ -47,6 +48,10 @@ pub struct GatewayConfig {
     pub zookeeper: Option<client::ZooKeeper>,
     /// Whether to read directly from the files of a worker on this host.
     pub short_circuit: bool,
+    /// The host that reports show if `listen` is a wildcard address.
+    pub hostname: String,
+    /// The settings that are not at their defaults, with secrets hidden.
+    pub shown_settings: Vec<(String, String)>,
     /// The cluster key or a worker token.
     pub key_file: PathBuf,
     /// Serve HTTPS instead of HTTP.

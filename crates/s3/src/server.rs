@@ -11,7 +11,7 @@ mod tls;
 mod verified;
 
 use crate::call::Shared;
-use crate::{Error, GatewayConfig};
+use crate::{Error, GatewayConfig, heartbeat};
 use futures::future::BoxFuture;
 use handler::{Admission, Handler};
 use hyper::server::conn::http1;
@@ -43,18 +43,23 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Starts listening. The cluster need not be up: the gateway connects on the first request.
+    /// Starts listening. The cluster need not be up: the gateway connects when it can.
     pub fn start(config: GatewayConfig) -> BoxFuture<'static, Result<Gateway, Error>> {
         Box::pin(async move {
-            let token = rpc::WorkerToken::load(&config.key_file)?;
+            let token = Arc::new(rpc::WorkerToken::load(&config.key_file)?);
             let tls = config.tls.as_ref().map(tls::acceptor).transpose()?;
             let failed = |source| Error::Listen { address: config.listen, source };
             let listener = TcpListener::bind(config.listen).await.map_err(failed)?;
             let address: SocketAddr = listener.local_addr().map_err(failed)?;
             let url = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
-            let (shared, stopping) = (Arc::new(Shared::new(config, token)), CancellationToken::new());
-            let server = Server { handler: Handler::new(shared.clone()), shared, tls, stopping: stopping.clone() };
-            Ok(Gateway { url, stopping, task: AbortOnDropHandle::new(tokio::spawn(Arc::new(server).accept(listener))) })
+            let (shared, stopping) = (Arc::new(Shared::new(config, token.clone())), CancellationToken::new());
+            let server =
+                Arc::new(Server { handler: Handler::new(shared.clone()), shared, tls, stopping: stopping.clone() });
+            let serve = async move {
+                let heartbeats = heartbeat::run(&server.shared.config, address, &token, &server.stopping);
+                futures::future::join(server.clone().accept(listener), heartbeats).await;
+            };
+            Ok(Gateway { url, stopping, task: AbortOnDropHandle::new(tokio::spawn(serve)) })
         })
     }
 

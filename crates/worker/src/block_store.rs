@@ -23,6 +23,7 @@ mod maintenance;
 mod migrate;
 mod open;
 mod prefetch_budget;
+mod problems;
 mod reconfigure;
 mod repair;
 mod report;

@@ -104,6 +104,7 @@ metrics! {
         capacity_bytes "capacity_bytes" "Total quota of the healthy storage directories";
         used_bytes "used_bytes" "Bytes of blocks in all storage directories";
         kept_bytes "kept_bytes" "Bytes of non-evictable blocks, including reservations";
+        unevictable_percent "unevictable_percent" "Non-evictable blocks as a percentage of the amount at which writes to the cache fail";
         blocks "blocks" "Blocks on this worker";
         registered "registered" "1 while a master accepts this worker's heartbeats";
     }
@@ -225,6 +226,11 @@ fn register_directories(registry: &mut Registry, directories: &[DirectoryReport]
         registry.register(name, help, family);
     };
     gauge("directory_capacity_bytes", "Quota of a storage directory", |directory| directory.capacity_bytes);
+    gauge(
+        "directory_usable_bytes",
+        "Part of a storage directory's quota that its file system has space for",
+        |directory| directory.usable_bytes,
+    );
     gauge("directory_used_bytes", "Bytes of blocks in a storage directory", |directory| directory.used_bytes);
     gauge("directory_hour_bytes", "Bytes of a storage directory that clients used in the last hour", |directory| {
         directory.recent_usage.hour_bytes
@@ -277,6 +283,7 @@ mod tests {
             medium: Medium::Ssd,
             path: "/a \"b\"".into(),
             capacity_bytes: 10,
+            usable_bytes: 10,
             used_bytes: 9,
             recent_usage: RecentUsage { hour_bytes: 3, day_bytes: 8 },
             failure: String::new(),

@@ -45,3 +45,25 @@ tests:
           - {labels: '{alertname="GooseFSPersistsFailing", instance="a"}', value: 1}
           - {labels: '{alertname="GooseFSUnpersistedDataCorrupt", instance="b"}', value: 1}
           - {labels: '{alertname="GooseFSGatewayErrors", instance="c"}', value: 1}
+
+  - name: drift, which only a bug can cause, raises an alert
+    interval: 1m
+    input_series:
+      - {series: 'Master_BlockLocationDrift{instance="a"}', values: 0x4 1x5}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="GooseFSBlockLocationDrift"}', value: 1}
+
+  - name: a finding of the doctor keeps firing when the leader changes
+    interval: 1m
+    input_series:
+      - {series: 'goosefs_doctor_status{instance="a", category="damage"}', values: 2x10 stale}
+      - {series: 'goosefs_doctor_status{instance="b", category="damage"}', values: _x12 2x10}
+      - {series: 'goosefs_doctor_status{instance="b", category="settings"}', values: 1x22}
+    promql_expr_test:
+      - expr: count by (alertname, category) (ALERTS{alertstate="firing"})
+        eval_time: 13m
+        exp_samples:
+          - {labels: '{alertname="GooseFSDoctorFindsProblem", category="damage"}', value: 1}

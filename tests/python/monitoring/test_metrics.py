@@ -1,23 +1,21 @@
 """/metrics on every role, and the shipped dashboard and alert rules on a real Prometheus."""
 
-import contextlib
 import getpass
 import json
 import os
 import re
 import shutil
 import subprocess
-import urllib.parse
 from pathlib import Path
 
 import pytest
 
-from conftest import START_SECONDS, eventually, free_ports, get
+from conftest import eventually, get
 from fuse.mount import Mount, why_unavailable
+from monitoring.prometheus import SHIPPED, prometheus
 from s3.gateway import Endpoint, local_port, read
 
 HERE = Path(__file__).parent
-SHIPPED = HERE.parents[2] / "packaging/monitoring"
 METRIC_NAME = re.compile(r"\b(?:goosefs|Master|Cluster)_\w+")
 
 
@@ -74,29 +72,6 @@ def test_promtool_accepts_the_alert_rules_and_they_fire_when_they_should():
         assert done.returncode == 0, done.stdout + done.stderr
 
 
-@contextlib.contextmanager
-def prometheus(directory, ports):
-    """Scrapes the ports every second, and yields a function that calls Prometheus's HTTP API."""
-    program = shutil.which("prometheus") or pytest.skip("Prometheus is not installed")
-    scrape = {"job_name": "goosefs", "static_configs": [{"targets": [f"127.0.0.1:{port}" for port in ports]}]}
-    intervals = {"scrape_interval": "1s", "evaluation_interval": "1s"}
-    config = {"global": intervals, "rule_files": [str(SHIPPED / "alerts.yml")], "scrape_configs": [scrape]}
-    (directory / "prometheus.yml").write_text(json.dumps(config))
-    (port,) = free_ports(1)
-
-    def api(path, **parameters):
-        page = get(port, f"/api/v1/{path}?{urllib.parse.urlencode(parameters)}")
-        return page and json.loads(page)["data"]
-
-    flags = ["--config.file=prometheus.yml", "--storage.tsdb.path=data", f"--web.listen-address=127.0.0.1:{port}"]
-    with subprocess.Popen([program, *flags], cwd=directory) as process:
-        try:
-            eventually(lambda: get(port, "/-/ready"), START_SECONDS, "Prometheus to be ready")
-            yield api
-        finally:
-            process.kill()
-
-
 @pytest.mark.full
 def test_the_dashboard_and_the_alerts_work_on_prometheus(cluster, fs, bucket, tmp_path):
     if reason := why_unavailable():
@@ -109,7 +84,7 @@ def test_the_dashboard_and_the_alerts_work_on_prometheus(cluster, fs, bucket, tm
     s3 = Endpoint.create_key(cluster.cli, local_port(cluster), getpass.getuser()).client()
     ports = [cluster.ports["web"], cluster.ports["worker_web"], local_port(cluster)]
 
-    with Mount(cluster) as mount, prometheus(tmp_path, [*ports, mount.port]) as api:
+    with Mount(cluster) as mount, prometheus(tmp_path, [*ports, mount.port], masters=ports[:1]) as api:
 
         def has_numbers(query):
             return any(it["value"][1] != "NaN" for it in (api("query", query=query) or {}).get("result", []))
@@ -124,12 +99,12 @@ def test_the_dashboard_and_the_alerts_work_on_prometheus(cluster, fs, bucket, tm
 
         # The list is printed on a failure, when it holds the queries that are left.
         eventually(work_until_all_have_numbers, 90, queries)
-        assert [target["health"] for target in api("targets")["activeTargets"]] == ["up"] * 4
+        eventually(lambda: [target["health"] for target in api("targets")["activeTargets"]] == ["up"] * 5)
         assert api("metadata", metric="Master_RefusedCalls")["Master_RefusedCalls"][0]["type"] == "counter"
 
         # A rule about a misspelled metric would never fire.
         named = set(METRIC_NAME.findall((SHIPPED / "alerts.yml").read_text()))
-        assert named - set(api("label/__name__/values")) == set()
+        eventually(lambda: named <= set(api("label/__name__/values")), what=f"samples of each of {named}")
         eventually(lambda: {rule["health"] for rule in api("rules")["groups"][0]["rules"]} == {"ok"})
         assert [alert for alert in api("alerts")["alerts"] if alert["state"] == "firing"] == []
         families(get(mount.port, "/metrics"))

@@ -10,6 +10,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -53,18 +54,18 @@ impl Drop for Writer {
 /// Writes batches until the log is closed. A batch that cannot be written is retried, while the queue absorbs new
 /// records.
 fn run(log: &AuditLog, config: &AuditLogConfig) {
-    let (mut batch, mut is_failing, mut is_open) = (Vec::new(), false, true);
+    let (mut batch, mut is_open) = (Vec::new(), true);
     let file = config.file.display();
     while is_open {
         is_open = log.next_batch(&mut batch, FLUSH_INTERVAL);
         let result = append(config, &mut batch);
+        let was_failing = log.is_failing.swap(result.is_err(), Ordering::Relaxed);
         match &result {
             Err(error) if !is_open => tracing::error!(%file, %error, "the last audit records are lost"),
-            Err(error) if !is_failing => tracing::error!(%file, %error, "cannot write the audit log; retrying"),
-            Ok(()) if is_failing => tracing::info!(%file, lost = log.lost(), "the audit log is writable again"),
+            Err(error) if !was_failing => tracing::error!(%file, %error, "cannot write the audit log; retrying"),
+            Ok(()) if was_failing => tracing::info!(%file, lost = log.lost(), "the audit log is writable again"),
             Ok(()) | Err(_) => {}
         }
-        is_failing = result.is_err();
         batch.shrink_to(4 * BATCH_BYTES);
     }
 }

@@ -5,6 +5,7 @@
 
 use crate::background::Services;
 use crate::config::prices::Estimate;
+use crate::config::ui::Findings;
 use crate::shared::Shared;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, text};
@@ -29,6 +30,26 @@ pub fn prometheus(services: &Services) -> String {
     page.add_latencies(shared);
     for (path, usage) in services.savings.ledger.totals() {
         page.add_usage(&path, &usage, &shared.config.prices.estimate(&usage));
+    }
+    page.into_text()
+}
+
+/// Returns the result of each of the doctor's checks. If they could not run, the only category is `doctor`.
+pub fn doctor_statuses(findings: Option<&Findings>) -> String {
+    let mut page = Page::default();
+    let mut add = |category: &str, status: u8| {
+        let help = "Result of a category of fsadmin doctor: 0 passed, 1 warning, 2 problem";
+        let (name, labels) = ("goosefs_doctor_status".to_owned(), vec![("category", category.to_owned())]);
+        page.add(name, MetricType::Gauge, help, labels, Value::Number(status.into()));
+    };
+    match findings {
+        Some(Ok(findings)) => {
+            for finding in findings {
+                add(finding.category, if finding.is_problem { 2 } else { u8::from(!finding.text.is_empty()) });
+            }
+        }
+        Some(Err(_)) => add("doctor", 2),
+        None => {}
     }
     page.into_text()
 }

@@ -194,6 +194,11 @@ impl Lease {
         self.block.table.lock().mount
     }
 
+    /// Returns the under-store object from which the block can be fetched again, if it is known.
+    pub fn origin(&self) -> Option<Origin> {
+        self.block.table.lock().origin.clone()
+    }
+
     /// Returns a file descriptor and the checksums for a short-circuit read. Returns `None` if the block is incomplete,
     /// or its disk hangs or has no descriptors.
     pub fn short_circuit_file(&self) -> Option<(OwnedFd, Checksums)> {

@@ -159,6 +159,10 @@ impl Inner {
         let is_affected = |dir: &&Directory| match error {
             AllocationError::ReadShare { dir: index, .. } => dir.spec.index == index,
             AllocationError::NoRoom { tier, .. } => dir.spec.tier == tier,
+            AllocationError::NoDirectory { .. } => {
+                let is_temporarily_closed = dir.shut.as_ref().is_some_and(|reason| reason.may_pass);
+                is_temporarily_closed && !dir.is_lost() && !self.dir(dir.spec.index).disk.is_hung()
+            }
             _ => false,
         };
         match state.tiers.directories().find(|dir| is_affected(dir) && dir.disk_bytes < dir.spec.capacity_bytes) {

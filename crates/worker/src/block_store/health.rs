@@ -1,13 +1,14 @@
 //! Storage directory health: counts IO errors, measures free space, and closes, reopens or abandons directories.
 
 use super::layout::Dir;
+use super::problems::is_shrunken;
 use super::{BlockStore, Inner, State};
 use crate::error::{WorkerError, is_resource_exhaustion};
 use crate::metrics::namespaces::RemovalCause;
 use std::io::ErrorKind as IoKind;
 use std::time::Duration;
 use tier::{Class, Directory, ReadOnlyReason};
-use tracing::{error, info};
+use tracing::{error, info, warn};
 use types::{BlockId, DirIndex, Monotonic};
 
 /// Failed reads after which a directory is closed to writes. It is abandoned once it holds no non-evictable blocks.
@@ -17,6 +18,10 @@ const READ_FAILURES_MAX: u32 = 16;
 const FAILURE_DECAY_INTERVAL: Duration = Duration::from_secs(60);
 /// A directory that was closed because its file system was full reopens when 1/N of its capacity is free there.
 const REOPEN_DIVISOR: u64 = 100;
+/// A directory is full when its file system's free space and its own evictable blocks add up to less than 1/N of its
+/// capacity, and to less than `FULL_BYTES_MAX`.
+const FULL_DIVISOR: u64 = 20;
+const FULL_BYTES_MAX: u64 = 128 << 20;
 
 impl BlockStore {
     /// Sets the time of subsequent block accesses, and decays the counts of failed reads. Call it at least every few
@@ -122,11 +127,12 @@ impl Inner {
     }
 
     /// Measures the free bytes and inodes of a directory's file system, which other programs may use and which may be
-    /// smaller than the quota. Reopens a temporarily closed directory if it has space, since its disk has just
-    /// responded.
+    /// smaller than the quota. Closes the directory if eviction cannot make space there, so that the masters place
+    /// blocks elsewhere. Reopens a temporarily closed directory if it has space, since its disk has just responded.
     pub(super) fn measure_space(&self, dir: &Dir) {
         let Ok(space) = self.io.space(&dir.root) else { return };
         let mut state = self.state.lock();
+        let was_shrunken = state.tiers.directory(dir.index).is_some_and(is_shrunken);
         state.tiers.set_file_system_size(dir.index, space.total_bytes);
         let Some(directory) = state.tiers.directory(dir.index).filter(|directory| !directory.is_lost()) else { return };
         let allocated_bytes = directory.used_bytes + directory.reserved_bytes;
@@ -139,12 +145,19 @@ impl Inner {
         } else {
             allocated_bytes + space.free_bytes
         };
+        let spare_bytes = usable_bytes.saturating_sub(directory.kept_bytes);
+        let spare_bytes_min = (directory.capacity_bytes() / FULL_DIVISOR).min(FULL_BYTES_MAX);
         state.tiers.set_disk_capacity(dir.index, usable_bytes);
-        if is_temporarily_closed && has_space {
+        if spare_bytes < spare_bytes_min {
+            let why = if is_short_of_inodes { "its file system is out of inodes" } else { "its file system is full" };
+            self.close_to_writes(&mut state, dir.index, ReadOnlyReason { why: why.to_owned(), may_pass: true });
+        } else if is_temporarily_closed && has_space && spare_bytes >= spare_bytes_min + spare_bytes_min / 2 {
             info!(dir = %dir.root.display(), "storage directory accepts writes again");
             state.tiers.set_read_only(dir.index, None);
-            drop(state);
             self.wake.notify_one();
+        }
+        if !was_shrunken && state.tiers.directory(dir.index).is_some_and(is_shrunken) {
+            warn!(dir = %dir.root.display(), usable_bytes, "other files leave a storage directory less than half of its quota");
         }
     }
 }

@@ -31,6 +31,8 @@ pub struct DirectoryReport {
     pub medium: Medium,
     pub path: PathBuf,
     pub capacity_bytes: u64,
+    /// The part of `capacity_bytes` that other files on the disk leave to the cache.
+    pub usable_bytes: u64,
     pub used_bytes: u64,
     /// The part of `used_bytes` that clients accessed recently.
     pub recent_usage: RecentUsage,
@@ -87,6 +89,7 @@ impl BlockStore {
                 medium: dir.spec.medium,
                 path: self.inner.dir(dir.spec.index).root.clone(),
                 capacity_bytes: if retiring { dir.used_bytes } else { dir.capacity_bytes() },
+                usable_bytes: dir.usable_bytes().min(dir.capacity_bytes()),
                 used_bytes: dir.used_bytes,
                 recent_usage: state.tiers.recent_usage(dir.spec.index),
                 failure: dir.unwritable_reason().unwrap_or_default().to_owned(),

@@ -105,7 +105,7 @@ impl BlockStream {
                     let placement = state.tiers.place(block, minimum, class);
                     (placement.map_err(|error| inner.allocation_error(&state, error))?, minimum)
                 }
-                Err(other) => return Err(other.into()),
+                Err(other) => return Err(inner.allocation_error(&state, other)),
             };
             let evicted = inner.apply_evictions(&mut state, placement.dir, &placement.moves);
             let namespace = inner.metrics.spaces.index_of(mount);

@@ -30,6 +30,7 @@ impl Web {
         metrics.capacity_bytes.set(signed(working().map(|dir| dir.capacity_bytes).sum()));
         metrics.used_bytes.set(signed(working().map(|dir| dir.used_bytes).sum()));
         metrics.kept_bytes.set(signed(self.store.non_evictable_bytes()));
+        metrics.unevictable_percent.set(signed(self.store.unevictable_percent()));
         metrics.blocks.set(i64::try_from(self.store.block_count()).unwrap_or(i64::MAX));
         metrics.budget_bytes.set(signed(self.store.budget().total_bytes()));
         metrics.budget_held_bytes.set(signed(self.store.budget().held_bytes()));

@@ -1,10 +1,12 @@
 //! `goosefs fsadmin doctor`: one file per category.
 
+mod capacity;
 mod damage;
 mod keys;
 mod leftovers;
 mod metadata;
 pub(super) mod persists;
+mod problems;
 mod quarantine;
 pub(super) mod restored;
 mod servers;
@@ -18,12 +20,14 @@ use crate::cmd::{CommandResult, Context};
 use clap::ValueEnum;
 use client::{ClientConfig, FileSystem};
 use master::{Doctor, DoctorFinding};
+use proto::admin::Server;
 use serde_json::json;
 use std::process::ExitCode;
+use tokio::sync::OnceCell;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Without a category, runs every check except metadata, which reads every record.\n\nExamples:\n  goosefs fsadmin doctor\n  goosefs fsadmin doctor storage --json\n  goosefs fsadmin doctor metadata\n  goosefs fsadmin doctor metadata --repair\n\nCtrl-C stops a metadata audit; completed repairs are kept.\n\nExits with 1 if it finds a problem. The categories servers and settings only warn."
+    after_help = "Without a category, runs every check except metadata, which reads every record.\n\nExamples:\n  goosefs fsadmin doctor\n  goosefs fsadmin doctor storage --json\n  goosefs fsadmin doctor metadata\n  goosefs fsadmin doctor metadata --repair\n\nCtrl-C stops a metadata audit; completed repairs are kept.\n\nExits with 1 if it finds a problem. Warnings, such as a lost worker while others are live, do not change the exit code."
 )]
 pub struct Args {
     /// The check to run; by default all except metadata
@@ -39,8 +43,10 @@ pub struct Args {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Debug)]
 enum Category {
-    /// Unavailable masters and lost workers; they do not affect the exit code
+    /// Unavailable or lagging masters, lost workers, blocked drains and failing audit logs
     Servers,
+    /// Nearly full disks of masters, caches full of unevictable data, and cache disks that other files occupy
+    Capacity,
     /// Storage directories that workers have taken out of service
     Storage,
     /// Objects of under stores that cannot be shown, because their key is not a valid path or is shadowed
@@ -70,7 +76,7 @@ pub struct Finding {
     /// A description of the healthy state, shown if no category reports anything.
     healthy_summary: &'static str,
     /// Whether no problem remains, possibly after a repair.
-    is_healthy: bool,
+    pub is_healthy: bool,
     /// The problems found, with advice or the repairs made. Empty if there is nothing to report.
     pub text: String,
     pub document: serde_json::Value,
@@ -87,10 +93,10 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
         anyhow::bail!("--repair applies only to the category metadata");
     }
     let fs = context.connect().await?;
-    let mut findings = Vec::new();
-    for category in args.category.map_or_else(routine_categories, |category| vec![category]) {
-        findings.push(check(&fs, category, args.repair).await?);
-    }
+    let findings = match args.category {
+        Some(category) => vec![check(&fs, &OnceCell::new(), category, args.repair).await?],
+        None => routine_checks(&fs).await?,
+    };
     let is_healthy = findings.iter().all(|(_, finding)| finding.is_healthy);
     if args.json {
         println!("{}", to_json(&findings, is_healthy));
@@ -107,25 +113,47 @@ pub fn for_web_ui(superuser: String) -> Doctor {
         let masters = vec![(master.ip().to_string(), master.port())];
         let fs = FileSystem::lazy(ClientConfig { masters, user: superuser.clone(), ..ClientConfig::default() });
         Box::pin(async move {
-            let mut findings = Vec::new();
-            for category in routine_categories() {
-                let checked = check(&fs, category, false).await.map_err(|error| types::sentence(error.as_ref()));
-                let (category, Finding { healthy_summary, is_healthy, text, .. }) = checked?;
-                findings.push(DoctorFinding { category, verified: healthy_summary, is_problem: !is_healthy, text });
-            }
-            Ok(findings)
+            let findings = routine_checks(&fs).await.map_err(|error| types::sentence(error.as_ref()))?;
+            let convert = |(category, Finding { healthy_summary, is_healthy, text, .. })| DoctorFinding {
+                category,
+                verified: healthy_summary,
+                is_problem: !is_healthy,
+                text,
+            };
+            Ok(findings.into_iter().map(convert).collect())
         })
     })
 }
 
-/// Returns every category except the metadata audit, which reads every record.
-fn routine_categories() -> Vec<Category> {
-    Category::value_variants().iter().copied().filter(|category| *category != Category::Metadata).collect()
+/// Checks every category except the metadata audit, which reads every record. `fsadmin report`, the web UI and the
+/// leader's `/metrics/doctor` show these results too.
+pub(super) async fn routine_checks(fs: &FileSystem) -> anyhow::Result<Vec<(&'static str, Finding)>> {
+    let (mut findings, servers) = (Vec::new(), OnceCell::new());
+    for category in Category::value_variants().iter().filter(|category| **category != Category::Metadata) {
+        findings.push(check(fs, &servers, *category, false).await?);
+    }
+    Ok(findings)
 }
 
-async fn check(fs: &FileSystem, category: Category, repair: bool) -> anyhow::Result<(&'static str, Finding)> {
+/// Returns no servers if the leader is of an earlier release.
+async fn list_servers(fs: &FileSystem) -> client::Result<Vec<Server>> {
+    match fs.list_servers(false).await {
+        Err(error) if error.kind() == types::ErrorKind::Unimplemented => Ok(Vec::new()),
+        response => Ok(response?.servers),
+    }
+}
+
+/// Checks one category. `listed` keeps the list of servers for the next one.
+async fn check(
+    fs: &FileSystem,
+    listed: &OnceCell<Vec<Server>>,
+    category: Category,
+    repair: bool,
+) -> anyhow::Result<(&'static str, Finding)> {
+    let servers = || listed.get_or_try_init(|| list_servers(fs));
     Ok(match category {
-        Category::Servers => ("servers", servers::finding(&fs.master_info().await?)),
+        Category::Servers => ("servers", servers::finding(&fs.master_info().await?, servers().await?)),
+        Category::Capacity => ("capacity", capacity::finding(&fs.master_info().await?, servers().await?)),
         Category::Storage => ("storage", storage::check(fs).await?),
         Category::Keys => ("keys", keys::check(fs).await?),
         Category::Damage => ("damage", damage::check(fs).await?),

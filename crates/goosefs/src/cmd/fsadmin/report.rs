@@ -6,18 +6,21 @@ mod metadata;
 mod metrics;
 mod namespace_stats;
 mod savings;
+mod servers;
+mod setting_differences;
 mod stores;
 mod summary;
 
 use crate::cmd::{CommandResult, Context};
 use clap::ValueEnum;
 use client::{CacheReport, FileSystem, WorkerStatus};
+use proto::admin::ListServersResponse;
 use std::process::ExitCode;
 use std::time::Duration;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  goosefs fsadmin report\n  goosefs fsadmin report capacity -live\n  goosefs fsadmin report metrics --json\n  goosefs fsadmin report metadata\n  goosefs fsadmin report cache\n  goosefs fsadmin report savings --period 7d"
+    after_help = "Examples:\n  goosefs fsadmin report\n  goosefs fsadmin report servers\n  goosefs fsadmin report capacity -live\n  goosefs fsadmin report metrics --json\n  goosefs fsadmin report metadata\n  goosefs fsadmin report cache\n  goosefs fsadmin report savings --period 7d"
 )]
 pub struct Args {
     /// Report to show
@@ -39,8 +42,10 @@ pub struct Args {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Debug)]
 enum Report {
-    /// Master status, worker counts and total capacity
+    /// Master status, versions, gateways, worker counts, total capacity and the doctor's verdict
     Summary,
+    /// Each master, worker and gateway with its state and version, and the settings that differ between them
+    Servers,
     /// Each worker's capacity, recent usage, cache hits, evictions by cause and under-store traffic saved
     Capacity,
     /// All master metrics
@@ -67,6 +72,7 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let fs = context.connect().await?;
     match args.report {
         Report::Summary => summary::run(&fs, args.json).await?,
+        Report::Servers => servers::run(&fs, args.json).await?,
         Report::Capacity => capacity::run(&fs, args).await?,
         Report::Metrics => metrics::run(&fs, args.json).await?,
         Report::Ufs => stores::run(&fs, args.json).await?,
@@ -84,4 +90,12 @@ async fn fetch_cache_reports(fs: &FileSystem) -> client::Result<Vec<(WorkerStatu
         response.inspect_err(|error| eprintln!("{error}")).ok().map(|report| (worker, report))
     };
     Ok(fs.cache_reports().await?.into_iter().filter_map(skip_failed).collect())
+}
+
+/// Returns `None` if the leader is of an earlier release.
+async fn fetch_servers(fs: &FileSystem) -> client::Result<Option<ListServersResponse>> {
+    match fs.list_servers(false).await {
+        Err(error) if error.kind() == types::ErrorKind::Unimplemented => Ok(None),
+        response => response.map(Some),
+    }
 }

@@ -101,7 +101,7 @@ async fn unpersisted_blocks_hold_up_a_drain_across_restarts() {
         store = open_at(Arc::new(io.clone()), &both[1..]).expect("the store reopens").0;
     }
     let changes = reconfigure(&store, &[config("/b", 10 * MIB)]).expect("the quota grows");
-    assert_eq!(changes, ["/b now has a quota of 10.00MB (was 3072.00KB)"]);
+    assert_eq!(changes, ["/b now has a quota of 10.00MB (was 3.00MB)"]);
     settle(&store).await;
     assert_eq!(paths(&store), ["/b"]);
     assert_all_cached(&store, 0..6).await;

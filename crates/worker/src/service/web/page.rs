@@ -51,6 +51,7 @@ fn page(
             medium,
             path,
             capacity_bytes,
+            usable_bytes,
             used_bytes,
             recent_usage: recent,
             failure,
@@ -59,6 +60,9 @@ fn page(
         } = directory;
         let path = escaped(&path.display().to_string());
         let (class, state) = match (failure.as_str(), retiring) {
+            ("", false) if usable_bytes < capacity_bytes => {
+                ("", format!("healthy; its disk has space for {}", size(*usable_bytes)))
+            }
             ("", false) => ("", "healthy".to_owned()),
             ("", true) => ("", "draining".to_owned()),
             (why, _) => ("bad", escaped(why)),
@@ -181,6 +185,7 @@ mod tests {
             medium: Medium::Mem,
             path: "/a<b".into(),
             capacity_bytes: 64 << 20,
+            usable_bytes: 64 << 20,
             used_bytes: 32 << 20,
             recent_usage: RecentUsage { hour_bytes: 8 << 20, day_bytes: 32 << 20 },
             failure: "it failed & fails".into(),
@@ -200,7 +205,7 @@ mod tests {
         for part in ["8.00MB (25%)", "/lake", "3 (75%)", "-16.00MB, 0 requests", "2 room"] {
             assert!(page.contains(part), "{part} is in {page}");
         }
-        for part in ["32.00MB of 64.00MB", "/a&lt;b", "it failed &amp; fails", "2929.69KB (75%)", "is not registered"] {
+        for part in ["32.00MB of 64.00MB", "/a&lt;b", "it failed &amp; fails", "2.86MB (75%)", "is not registered"] {
             assert!(page.contains(part), "{part} is in {page}");
         }
     }

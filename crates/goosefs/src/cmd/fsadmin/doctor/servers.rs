@@ -1,11 +1,13 @@
-//! Unavailable masters and lost workers. Both are normal during maintenance, so they affect the exit code only if every
-//! worker is lost.
+//! Unavailable masters, lost workers, and the servers' own problems. Absent servers are normal during maintenance, so
+//! they affect the exit code only if no worker is left.
 
-use super::Finding;
+use super::problems::Problems;
+use super::{Finding, capacity};
 use client::MasterInfo;
+use proto::admin::Server;
 use serde_json::json;
 
-pub fn finding(info: &MasterInfo) -> Finding {
+pub fn finding(info: &MasterInfo, servers: &[Server]) -> Finding {
     let unavailable = info.members.iter().filter(|member| !member.leads && !member.active);
     let masters: Vec<&str> = unavailable.map(|member| member.address.as_str()).collect();
     let mut workers: Vec<String> = info.lost.iter().map(|lost| format!("{}:{}", lost.host, lost.rpc_port)).collect();
@@ -19,11 +21,15 @@ pub fn finding(info: &MasterInfo) -> Finding {
         text.push_str(&format!("Lost workers: {}\n", workers.join(", ")));
         text.push_str("Check their logs and restart them, or remove them with goosefs fsadmin worker forget.\n");
     }
-    let is_healthy = workers.is_empty() || info.live_workers > 0;
-    if !is_healthy {
+    let has_no_worker = info.live_workers == 0
+        && (!workers.is_empty() || servers.iter().any(|server| server.role == "worker" && server.state == "stopped"));
+    if has_no_worker {
         text.push_str("No worker is live, so the cache can neither read nor write files.\n");
     }
-    let document = json!({ "unavailableMasters": masters, "lostWorkers": workers });
+    let problems = Problems::of(servers, |kind| !capacity::KINDS.contains(&kind));
+    text.push_str(&problems.to_text("Servers that need attention:"));
+    let is_healthy = !has_no_worker && problems.are_only_warnings();
+    let document = json!({ "unavailableMasters": masters, "lostWorkers": workers, "problems": problems.to_json() });
     Finding { healthy_summary: "no server is known to be down", is_healthy, text, document }
 }
 
@@ -38,16 +44,16 @@ mod tests {
             |address: &str, leads, active| Member { address: address.into(), leads, active, ..Member::default() };
         let members = vec![member("m1:9202", true, false), member("m2:9202", false, true)];
         let mut info = MasterInfo { members, live_workers: 1, ..MasterInfo::default() };
-        assert_eq!(finding(&info).text, "");
+        assert_eq!(finding(&info, &[]).text, "");
 
         info.members.push(member("m3:9202", false, false));
         info.lost.push(LostWorker { host: "w1".into(), rpc_port: 9203, ..LostWorker::default() });
-        let Finding { is_healthy, text, document, .. } = finding(&info);
+        let Finding { is_healthy, text, document, .. } = finding(&info, &[]);
         assert!(is_healthy);
         assert!(text.contains("Unavailable masters: m3:9202\n") && text.contains("Lost workers: w1:9203\n"), "{text}");
-        assert_eq!(document, json!({ "unavailableMasters": ["m3:9202"], "lostWorkers": ["w1:9203"] }));
+        assert_eq!(document, json!({ "unavailableMasters": ["m3:9202"], "lostWorkers": ["w1:9203"], "problems": [] }));
 
         info.live_workers = 0;
-        assert!(!finding(&info).is_healthy);
+        assert!(!finding(&info, &[]).is_healthy);
     }
 }

@@ -317,7 +317,7 @@ mod tests {
     File States: 980 persisted, 10 lost
     File Statistics: as of 11-22-2025 19:00:12:000, from a scan of 12 s
     Size On Disk: 78.12KB (80 bytes per inode)
-    Cache: 3000B of 256.00MB, 10 of 1000000 entries (300 bytes per entry)
+    Cache: 2.93KB of 256.00MB, 10 of 1000000 entries (300 bytes per entry)
     Containers: 0B of memory
     Block Locations: 0 in 0B of memory
 
@@ -327,13 +327,13 @@ Caches:
 
 Database (ROCKS):
     Family  Keys  On Disk  Memtables  To Be Compacted  Level 0 Files
-    edges   1000  78.12KB  4096B      0B               1
-    Block Cache: 1024.00KB of 8.00MB
+    edges   1000  78.12KB  4.00KB     0B               1
+    Block Cache: 1.00MB of 8.00MB
     Stalls: none
 
 Files by time since last modification:
     Days       Files  Share  Size
-    0 to 1     495    50%    1024.00KB
+    0 to 1     495    50%    1.00MB
     1 or more  495    50%    9.00MB
 
 Largest directories:

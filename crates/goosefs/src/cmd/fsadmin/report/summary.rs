@@ -1,20 +1,89 @@
 //! `goosefs fsadmin report summary`
 
+use super::{fetch_servers, servers};
+use crate::cmd::fsadmin::doctor::{self, Finding};
 use crate::output;
 use client::{FileSystem, MasterInfo};
 use jiff::tz::TimeZone;
+use proto::admin::{ListServersResponse, Server};
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use types::UnixMs;
 
 pub async fn run(fs: &FileSystem, json: bool) -> anyhow::Result<()> {
     let info = fs.master_info().await?;
+    let listed = fetch_servers(fs).await?;
+    if !json {
+        // Print this part before the checks, which wait for stores that hang.
+        print!(
+            "{}{}",
+            format_text(&info, &TimeZone::system()),
+            listed.as_ref().map(format_servers).unwrap_or_default()
+        );
+    }
+    let findings = doctor::routine_checks(fs).await;
     if json {
-        println!("{}", to_json(&info));
+        let mut document = to_json(&info);
+        if let Some(listed) = &listed {
+            document["featureLevel"] = json!(listed.feature_level);
+            document["gateways"] = json!(gateways(listed));
+            document["workerStates"] = json!(count(listed, "worker", |worker| &worker.state));
+            let versions = ROLES.map(|(role, _)| (role, count(listed, role, servers::version)));
+            document["versions"] = json!(BTreeMap::from(versions));
+        }
+        document["problems"] = json!(findings.as_ref().ok().map(|findings| categories(findings, false)));
+        document["warnings"] = json!(findings.as_ref().ok().map(|findings| categories(findings, true)));
+        println!("{document}");
     } else {
-        print!("{}", format_text(&info, &TimeZone::system()));
+        println!("    Health: {}", findings.map_or_else(|error| format!("not checked ({error})"), |all| verdict(&all)));
     }
     Ok(())
+}
+
+const ROLES: [(&str, &str); 3] = [("master", "Master"), ("worker", "Worker"), ("gateway", "Gateway")];
+
+/// Counts the servers of one role by `property`.
+fn count<'a>(listed: &'a ListServersResponse, role: &str, property: fn(&Server) -> &str) -> BTreeMap<&'a str, usize> {
+    let mut counts = BTreeMap::new();
+    for server in listed.servers.iter().filter(|server| server.role == role) {
+        *counts.entry(property(server)).or_default() += 1;
+    }
+    counts
+}
+
+fn gateways(listed: &ListServersResponse) -> Vec<&str> {
+    listed.servers.iter().filter(|server| server.role == "gateway").map(|server| server.address.as_str()).collect()
+}
+
+fn format_servers(listed: &ListServersResponse) -> String {
+    let mut out = format!("    Feature Level: {}\n", servers::feature_level(listed));
+    let mut field = |name: &str, counts: BTreeMap<&str, usize>| {
+        let counts: Vec<String> = counts.iter().map(|(value, count)| format!("{value} ({count})")).collect();
+        if !counts.is_empty() {
+            out.push_str(&format!("    {name}: {}\n", counts.join(", ")));
+        }
+    };
+    field("Worker States", count(listed, "worker", |worker| &worker.state));
+    for (role, name) in ROLES {
+        field(&format!("{name} Versions"), count(listed, role, servers::version));
+    }
+    let gateways = gateways(listed).join(", ");
+    out + &format!("    S3 Gateways: {}\n", if gateways.is_empty() { "none" } else { &gateways })
+}
+
+/// Returns the doctor's categories that have only warnings, or those that have problems.
+fn categories(findings: &[(&'static str, Finding)], only_warnings: bool) -> Vec<&'static str> {
+    let reported = findings.iter().filter(|(_, finding)| !finding.text.is_empty());
+    reported.filter(|(_, finding)| finding.is_healthy == only_warnings).map(|(category, _)| *category).collect()
+}
+
+fn verdict(findings: &[(&'static str, Finding)]) -> String {
+    let groups = [("problems", categories(findings, false)), ("warnings", categories(findings, true))];
+    let reported = groups.iter().filter(|(_, categories)| !categories.is_empty());
+    let parts: Vec<String> =
+        reported.map(|(name, categories)| format!("{name} in {}", categories.join(", "))).collect();
+    if parts.is_empty() { "nothing is wrong".to_owned() } else { parts.join("; ") + "; run goosefs fsadmin doctor" }
 }
 
 /// Returns the capacity and the used bytes, summed over all tiers.

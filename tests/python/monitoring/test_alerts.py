@@ -1,0 +1,184 @@
+"""The alerts without a row in `faults` fire on a real cluster too. Only their durations and ranges are shortened."""
+
+import concurrent.futures
+import contextlib
+import getpass
+import itertools
+import os
+import re
+import threading
+import time
+
+import botocore.exceptions
+import pytest
+
+from conftest import eventually, get
+from fuse.mount import Mount, why_unavailable
+from monitoring.faults import FAULTS, corrupt
+from monitoring.fleet import SECONDS, running_fleet
+from monitoring.prometheus import RULES, firing, prometheus, shortened
+from s3.gateway import Endpoint, proxy_process, read
+
+# Only a bug in the master causes drift, so alerts_test.yml tests its rule with synthetic samples.
+NOT_STAGED = {"BlockLocationDrift"}
+STAGED = set()
+# The long election timeout lets a commit take seconds, and the short queueing limit lets one client overload a master.
+SETTINGS = {"goosefs.master.embedded.journal.election.timeout": "4s", "goosefs.master.overload.wait": "20ms"}
+
+
+def stages(*alerts):
+    STAGED.update(alerts)
+    return pytest.mark.full
+
+
+@pytest.fixture(scope="module")
+def fleet(tmp_path_factory, moto_server):
+    with running_fleet(tmp_path_factory.mktemp("alerts"), moto_server, SETTINGS) as fleet:
+        yield fleet
+
+
+@contextlib.contextmanager
+def watching(fleet, directory, *ports):
+    """Yields a function that repeats `action` until an alert fires. No alert fires at the start or at the end."""
+    ports = [*fleet.web_ports(), *ports]
+    with prometheus(directory, ports, rules=shortened(RULES)) as api:
+
+        def is_quiet():
+            scraped = (api("query", query="count_over_time(up[1m]) >= 3") or {}).get("result", [])
+            return len(scraped) == len(ports) and not firing(api)
+
+        eventually(is_quiet, SECONDS, "a quiet start")
+        yield lambda alert, action=lambda: None: eventually(lambda: (action(), alert in firing(api))[1], SECONDS, alert)
+        eventually(is_quiet, SECONDS, "all alerts to end")
+
+
+def standbys(fleet):
+    leader = fleet.leader()
+    return [n for n in fleet.MASTERS if n != leader]
+
+
+def mkdir(fleet):
+    fleet.run("fs", "mkdir", f"/{os.urandom(8).hex()}")
+
+
+@contextlib.contextmanager
+def callers(count, call):
+    """Repeats `call` with a new number on `count` threads, whether it fails or not."""
+    stop, numbers = threading.Event(), itertools.count()
+
+    def repeat():
+        while not stop.is_set():
+            with contextlib.suppress(Exception):
+                call(next(numbers))
+
+    with concurrent.futures.ThreadPoolExecutor(count) as threads:
+        for _ in range(count):
+            threads.submit(repeat)
+        try:
+            yield
+        finally:
+            stop.set()
+
+
+@stages("NoLeader", "ServerDown")
+def test_a_lost_majority(fleet, tmp_path):
+    with watching(fleet, tmp_path) as fires:
+        leader, lost = fleet.leader(), standbys(fleet)
+        for n in lost:
+            fleet.kill(n)
+        fires("NoLeader")
+        fires("ServerDown")
+        assert get(fleet.ports[leader]["web"], "/readyz") is None
+        for n in lost:
+            fleet.start_master(n)
+
+
+@stages("MasterLagging")
+def test_a_standby_that_the_leader_cannot_reach(fleet, tmp_path):
+    with watching(fleet, tmp_path) as fires:
+        n = standbys(fleet)[0]
+        fleet.kill(n)
+        misbound = fleet.master(n) | {"goosefs.master.embedded.journal.bind.host": "127.0.0.2"}
+        fleet.spawn(f"master{n}", fleet.command(["master"], f"master{n}", misbound))
+        mkdir(fleet)
+        fires("MasterLagging")
+        assert get(fleet.ports[n]["web"], "/readyz") is None
+        unavailable = fleet.document("doctor", "servers")["servers"]["unavailableMasters"]
+        assert unavailable == [f"127.0.0.1:{fleet.ports[n]['journal']}"]
+        fleet.kill(n)
+        fleet.start_master(n)
+
+
+@stages("CommitsSlow")
+def test_standbys_that_stall(fleet, tmp_path):
+    def commit_during_a_stall():
+        stalled = standbys(fleet)
+        for n in stalled:
+            fleet.pause(n)
+        with concurrent.futures.ThreadPoolExecutor() as threads:
+            threads.submit(mkdir, fleet)
+            time.sleep(2.5)
+            for n in stalled:
+                fleet.resume(n)
+
+    with watching(fleet, tmp_path) as fires:
+        fires("CommitsSlow", commit_during_a_stall)
+
+
+@stages("MasterOverloaded")
+def test_more_callers_than_the_master_can_serve(fleet, tmp_path):
+    with watching(fleet, tmp_path) as fires, fleet.client() as client:
+        with callers(200, lambda number: client.mkdir(f"/busy/{number}/" + "a/" * 50, recursive=True)):
+            fires("MasterOverloaded")
+
+
+@stages("AuditRecordsLost")
+def test_an_audit_disk_that_stays_full(fleet, tmp_path):
+    long_path = "/" + "/".join(["x" * 250] * 16)
+    with watching(fleet, tmp_path) as fires, fleet.client() as client:
+        with fleet.filled("audit"), callers(4, lambda _: client.rename(long_path, long_path + "y")):
+            fires("AuditRecordsLost")
+
+
+@stages("DiskCorruptsData")
+def test_a_corrupt_copy_of_a_stored_file(fleet, tmp_path):
+    with watching(fleet, tmp_path) as fires, fleet.client() as client:
+        corrupt(fleet, "/data/stored", "CACHE_THROUGH")
+        assert client.read_file("/data/stored") == fleet.bucket.get("stored")
+        fires("DiskCorruptsData")
+
+
+@stages("StoreReadsFailing")
+def test_a_store_that_refuses_reads(fleet, tmp_path):
+    fleet.bucket.put("refused", b"x")
+    with watching(fleet, tmp_path) as fires, fleet.proxy.refuse("GetObject"):
+        fires("StoreReadsFailing", lambda: fleet.attempt("fs", "cat", "/data/refused"))
+
+
+@stages("GatewayErrors")
+def test_a_gateway_that_cannot_read(fleet, tmp_path):
+    corrupt(fleet, "/data/for-s3", "MUST_CACHE")
+    with proxy_process(fleet, fleet.address) as (_, port), watching(fleet, tmp_path, port) as fires:
+        s3 = Endpoint.create_key(fleet.cli, port, getpass.getuser()).client()
+
+        def fail():
+            with pytest.raises(botocore.exceptions.ClientError):
+                read(s3, "for-s3")
+
+        fires("GatewayErrors", fail)
+        fleet.run("fs", "rm", "/data/for-s3")
+
+
+@stages("MountErrors")
+def test_a_mount_that_cannot_read(fleet, tmp_path):
+    if reason := why_unavailable():
+        pytest.skip(reason)
+    corrupt(fleet, "/data/for-fuse", "MUST_CACHE")
+    with Mount(fleet) as mount, watching(fleet, tmp_path, mount.port) as fires:
+        fires("MountErrors", lambda: mount.sh("! cat for-fuse"))
+        fleet.run("fs", "rm", "/data/for-fuse")
+
+
+def test_every_shipped_alert_has_a_test():
+    staged = STAGED.union(*(fault.alerts for fault in FAULTS))
+    assert set(re.findall(r"alert: GooseFS(\w+)", RULES)) == staged | NOT_STAGED
