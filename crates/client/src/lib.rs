@@ -58,6 +58,7 @@ pub use proto::admin::{
     NamespaceUse, QuarantinedFile, ReloadSettingsResponse as ReloadedSettings, SkippedKeysResponse as SkippedKeys,
     StorageDirectory,
 };
+pub use proto::admin::{DrainProgress, WorkerDetails, WorkerPhase};
 pub use proto::admin::{FailedPersist, FailedPersistsResponse as FailedPersists, SettingWarning, StoreFailure};
 pub use proto::admin::{Inconsistency, SyncPoint, TtlAction, TtlRule};
 pub use proto::admin::{Leftover, TreeOperation};

@@ -208,6 +208,24 @@ pub struct WorkerStatus {
 }
 
 impl WorkerStatus {
+    /// Describes the holder of a block that is missing from this client's worker list. It receives no new blocks.
+    pub(crate) fn unlisted(location: &Location) -> WorkerStatus {
+        WorkerStatus {
+            worker: location.worker,
+            host: location.host.clone(),
+            port: location.port,
+            state: WorkerState::Inactive,
+            alive: true,
+            last_contact_s: 0,
+            capacity_bytes: 0,
+            used_bytes: 0,
+            persist_used_bytes: 0,
+            started: UnixMs(0),
+            virtual_nodes: 0,
+            forbid_write: true,
+        }
+    }
+
     pub(crate) fn location(&self) -> Location {
         Location { worker: self.worker, host: self.host.clone(), port: self.port }
     }
@@ -240,11 +258,10 @@ impl WorkerStatus {
             used_bytes: unsigned(info.used_bytes),
             persist_used_bytes: unsigned(info.persist_used_bytes),
             started: UnixMs(info.start_time_ms.unwrap_or(0)),
-            virtual_nodes: info
-                .virtual_node_num
-                .and_then(|count| u32::try_from(count).ok())
-                .filter(|count| *count > 0)
-                .unwrap_or(placement::VIRTUAL_NODES),
+            virtual_nodes: match info.virtual_node_num.and_then(|count| u32::try_from(count).ok()) {
+                _ if state == WireState::Inactive => 0,
+                count => count.unwrap_or(placement::VIRTUAL_NODES),
+            },
             forbid_write: info.forbid_write.unwrap_or(false),
             host,
         })

@@ -195,6 +195,8 @@ pub struct MasterConfig {
     pub heartbeat_interval: Duration,
     /// Time without a heartbeat after which a worker is considered lost (`goosefs.master.worker.timeout`).
     pub worker_timeout: Duration,
+    /// How long clients may keep using a worker list.
+    pub worker_list_lifetime: Duration,
     /// Number of points per worker on the hash ring (`goosefs.master.consistent.hash.virtual.node.num.per.worker`).
     pub virtual_nodes: u32,
 }
@@ -284,6 +286,7 @@ impl MasterConfig {
             right_valid: Duration::from_secs(30),
             heartbeat_interval: Duration::from_secs(1),
             worker_timeout: Duration::from_secs(10),
+            worker_list_lifetime: Duration::ZERO,
             virtual_nodes: 100,
         }
     }

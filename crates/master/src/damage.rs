@@ -4,6 +4,7 @@ use crate::driver::Handle;
 use crate::error::Error;
 use crate::shared::Shared;
 use crate::shared::yielding::ENTRIES_PER_STEP;
+use crate::workers::registry::Worker;
 use bytes::Bytes;
 use meta::{Family, Inode, Record as _};
 use proto::admin::DamagedFile;
@@ -35,7 +36,12 @@ pub async fn files_only_on(handle: &Handle, workers: &[WorkerId]) -> Result<(Vec
         from = meta::key_after(last);
         for (_, record) in &page {
             let inode = Inode::decode(record)?;
-            if missing_block(shared, &inode).is_none() || !may_hold(workers, &inode) {
+            let is_only_there = match missing_block(shared, &inode) {
+                Some(_) if may_hold(workers, &inode) => true,
+                // The locations of a stopped worker are still known.
+                missing => missing_block_without(shared, &inode, workers) != missing,
+            };
+            if !is_only_there {
                 continue;
             }
             // A deleted file stays among the inodes until it is collected.
@@ -58,12 +64,17 @@ fn may_hold(workers: &[WorkerId], inode: &Inode) -> bool {
 
 /// Returns the first block of a complete, unpersisted file that no live worker holds, if there is one.
 pub fn missing_block(shared: &Shared, inode: &Inode) -> Option<BlockId> {
+    missing_block_without(shared, inode, &[])
+}
+
+fn missing_block_without(shared: &Shared, inode: &Inode, ignored: &[WorkerId]) -> Option<BlockId> {
     let file = inode.file().filter(|file| file.complete && file.persistence != PersistenceState::Persisted)?;
     let blocks = file.length.div_ceil(file.block_bytes.max(1));
     if blocks == 0 {
         return None;
     }
-    let replicas = shared.locations.of(inode.container);
+    let mut replicas = shared.locations.of(inode.container);
+    replicas.retain(|(_, worker, _)| !ignored.contains(worker));
     let index = (0..blocks).find(|block| replicas.binary_search_by_key(block, |(index, ..)| *index).is_err())?;
     inode.container.block(index)
 }
@@ -89,7 +100,7 @@ pub fn damaged_file(shared: &Shared, worker: WorkerId, block: BlockId) -> Result
     let Some(file) = resolved.inode.file().filter(|file| file.persistence != PersistenceState::Persisted) else {
         return Ok(None);
     };
-    if !intact_copies(shared, worker, block).is_empty() {
+    if !intact_copies(shared, worker, block, |_| true).is_empty() {
         return Ok(None);
     }
     let registry = shared.registry.lock();
@@ -104,11 +115,16 @@ pub fn damaged_file(shared: &Shared, worker: WorkerId, block: BlockId) -> Result
 }
 
 /// Returns the `host:port` of the other workers that hold the block and have not reported it as corrupt.
-pub fn intact_copies(shared: &Shared, worker: WorkerId, block: BlockId) -> Vec<String> {
+pub fn intact_copies(
+    shared: &Shared,
+    worker: WorkerId,
+    block: BlockId,
+    filter: impl Fn(&Worker) -> bool,
+) -> Vec<String> {
     let replicas = shared.locations.of(block.container());
     let others = replicas.iter().filter(|(index, holder, _)| *index == block.index() && *holder != worker);
     let registry = shared.registry.lock();
     let others = others.filter_map(|(_, other, _)| registry.get(*other));
-    let intact = others.filter(|other| !other.damaged().contains_key(&block));
-    intact.map(|other| format!("{}:{}", other.host, other.rpc_port)).collect()
+    let intact = others.filter(|other| other.is_serving() && !other.damaged().contains_key(&block));
+    intact.filter(|other| filter(other)).map(Worker::address).collect()
 }

@@ -5,8 +5,10 @@
 //! of it is idempotent. See `docs/design/0031-jobs.md`.
 
 mod attributes;
+mod capacity;
 mod control;
 mod copy;
+mod departure;
 mod dispatcher;
 mod failure;
 mod load;
@@ -47,9 +49,9 @@ impl Jobs {
         Jobs { fs, dispatcher: Dispatcher::default() }
     }
 
-    /// Runs jobs and the replication checker for as long as it is polled.
+    /// Runs jobs, the replication checker and the drains of workers for as long as it is polled.
     pub async fn run(&self) {
-        futures::join!(schedule(self), replication::check_forever(self));
+        futures::join!(schedule(self), replication::check_forever(self), departure::run(self));
     }
 }
 

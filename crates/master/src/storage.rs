@@ -52,8 +52,11 @@ pub fn open_namespace(
     let published = Published::new(state, &config.cache, clock.clone(), entropy.next_u64())?;
     let shared = Arc::new(Shared::new(config.clone(), published, clock, entropy));
     let namespace = Namespace::open(&shared.state.latest())?;
+    let orders = shared.read_any(meta::worker_orders)?;
     for worker in shared.read_any(meta::workers)? {
-        shared.registry.lock().add_expected(&worker, shared.started);
+        let mut registry = shared.registry.lock();
+        registry.add_expected(&worker, shared.started);
+        registry.set_orders(worker.id, orders.of(worker.id), shared.started);
     }
     Ok((shared, namespace))
 }

@@ -619,6 +619,8 @@ fn check_state_record(read: &dyn Read, key: &[u8], value: &Bytes) -> Result<(), 
         decode_record::<crate::savings::UsageSequence>(value).map(drop)
     } else if key == LEFTOVERS_KEY {
         decode_record::<Leftovers>(value).map(drop)
+    } else if key == crate::worker_orders::WORKER_ORDERS_KEY {
+        decode_record::<crate::WorkerOrders>(value).map(drop)
     } else if key == job::JOB_TABLE_KEY {
         decode_record::<job::JobTable>(value).map(drop)
     } else if key == job::REPLICATION_KEY {

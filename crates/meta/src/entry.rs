@@ -132,6 +132,7 @@ pub enum Op {
     Freshness(crate::FreshnessOp),
     Session(crate::SessionId, crate::SessionOp),
     ForgetWorker(ForgetWorker),
+    Worker(crate::WorkerOp),
 }
 
 /// Reports the result of one step of a rename or delete. Returns `Done::Pending` while the operation continues. Ids: 1
@@ -465,7 +466,7 @@ pub struct RegisterWorker {
     pub session_lost: bool,
 }
 
-/// From this level, workers can be forgotten.
+/// From this level, workers can be drained, stopped gracefully and forgotten.
 pub const LEVEL_WORKERS: u32 = 14;
 
 /// Removes a worker's record, unless it has registered again since `epoch`. Proposed only from [`LEVEL_WORKERS`] on.

@@ -44,6 +44,7 @@ mod tree;
 mod ttl;
 mod txn;
 mod walk;
+mod worker_orders;
 
 #[cfg(test)]
 mod tests;
@@ -91,6 +92,7 @@ pub use tree::*;
 pub use ttl::*;
 pub use txn::{KEYS_END, after as key_after, for_each_between};
 pub use walk::{INNER_WRITE_TYPE, Resolved, ResolvedInode, resolve};
+pub use worker_orders::{Drain, OrderChange, Orders, Shutdown, WorkerOp, WorkerOrders, worker_orders};
 
 #[doc(hidden)]
 pub use compat::*;

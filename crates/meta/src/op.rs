@@ -33,6 +33,7 @@ pub(crate) mod mark_lost;
 mod native;
 pub(crate) mod note_use;
 pub(crate) mod open_load;
+mod order_worker;
 mod pin;
 pub(crate) mod raise_rules;
 pub(crate) mod register_worker;
@@ -91,6 +92,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Op) -> Outcome {
         Op::DeleteMount(op) => delete_mount::apply(step, op),
         Op::RegisterWorker(op) => register_worker::apply(step, op),
         Op::ForgetWorker(op) => forget_worker::apply(step, op),
+        Op::Worker(op) => order_worker::apply(step, op),
         Op::ForgetOperations(op) => forget_operations::apply(step, op),
         Op::RaiseRules(op) => raise_rules::apply(step, op),
         Op::SetXattr(op) => set_xattr::apply(step, op),

@@ -5,6 +5,7 @@ use crate::extension::{Extension, Field};
 use crate::job::{Job, JobPaths, JobTable, ReplicationRules};
 use crate::store::StoreError;
 use crate::tree::{Leftovers, ManifestPage, TreeFailure, TreeOperation};
+use crate::worker_orders::WorkerOrders;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use smol_str::SmolStr;
@@ -592,6 +593,7 @@ records! {
     Detached 1 "detached directory";
     Persist 1 "persist";
     WorkerRecord 1 "worker";
+    WorkerOrders 1 "worker orders";
     SkippedContainers 1 "skipped containers";
     Pins 1 "pins";
     Job 1 "job";

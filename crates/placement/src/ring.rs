@@ -29,6 +29,8 @@ pub struct Member {
 pub struct Ring {
     points: Vec<(i64, u32)>,
     ids: Vec<WorkerId>,
+    /// The members that have points.
+    owners: Vec<WorkerId>,
     hosts: Vec<u32>,
 }
 
@@ -60,7 +62,8 @@ impl Ring {
             }
             same
         });
-        Ring { points, ids: members.iter().map(|member| member.id).collect(), hosts }
+        let owners = members.iter().filter(|member| member.virtual_nodes > 0).map(|member| member.id).collect();
+        Ring { points, ids: members.iter().map(|member| member.id).collect(), owners, hosts }
     }
 
     /// Returns the number of workers on the ring.
@@ -83,12 +86,29 @@ impl Ring {
         self.walk(block.to_wire(), count, failed)
     }
 
+    /// Returns the worker for another replica of `block`: the first eligible one on the ring that is not `taken`. It
+    /// shares a host with one of those only if no other host is left. Workers without points are never chosen.
+    pub fn next_owner(
+        &self,
+        block: BlockId,
+        taken: &[WorkerId],
+        is_eligible: impl Fn(WorkerId) -> bool,
+    ) -> Option<WorkerId> {
+        let host = |id: &WorkerId| self.ids.iter().position(|other| other == id).map(|index| self.hosts[index]);
+        let is_free = |id: WorkerId| !taken.contains(&id) && is_eligible(id);
+        let is_on_other_host = |id: WorkerId| taken.iter().all(|other| host(other) != host(&id));
+        self.candidates(block, 1, |id| !is_free(id) || !is_on_other_host(id))
+            .pop()
+            .or_else(|| self.candidates(block, 1, |id| !is_free(id)).pop())
+            .or_else(|| self.owners.iter().copied().find(|id| is_free(*id)))
+    }
+
     /// Implements [`Ring::candidates`]. Each attempt hashes `key` with the attempt number, and takes the next point.
     fn walk(&self, key: i64, count: usize, failed: impl Fn(WorkerId) -> bool) -> Vec<WorkerId> {
         let mut chosen = Vec::with_capacity(count.min(self.ids.len()));
         let mut hosts_taken: Vec<u32> = Vec::with_capacity(chosen.capacity());
         let mut seen = vec![false; self.ids.len()];
-        let mut unseen = self.members_with_points();
+        let mut unseen = self.owners.len();
         for attempt in 0..MAX_ATTEMPTS {
             if chosen.len() == count || unseen == 0 {
                 break;
@@ -105,12 +125,6 @@ impl Ring {
             }
         }
         chosen
-    }
-
-    /// Returns an upper bound on the number of members that a walk can find. It may include members without points, in
-    /// which case [`MAX_ATTEMPTS`] ends the walk.
-    fn members_with_points(&self) -> usize {
-        if self.points.is_empty() { 0 } else { self.ids.len() }
     }
 
     /// Returns the index of the member that owns the first point at or after `target`, wrapping around at the end.

@@ -221,7 +221,8 @@ pub const TABLE: &[Setting] = &[
     // master: workers
     row("goosefs.master.worker.heartbeat.interval", Duration, "1s", Master, "Interval between a worker's heartbeats."),
     row("goosefs.master.worker.timeout", Duration, "60s", Master, "Time without a heartbeat after which a worker is considered lost."),
-    row("goosefs.master.consistent.hash.virtual.node.num.per.worker", Kind::Int { min: 1, max: 10_000 }, "1000", Master, "Number of virtual nodes per worker on the hash ring that places blocks."),
+    row("goosefs.master.worker.list.lifetime", Duration, "35s", Master, "How long a draining or stopping worker keeps serving after it has left the worker list. Clients refresh that list every 30 s."),
+    row("goosefs.master.consistent.hash.virtual.node.num.per.worker", Kind::Int { min: 1, max: 10_000 }, "1000", Master, "Number of virtual nodes of the largest worker on the hash ring that places blocks. Smaller workers get fewer, in proportion to their capacity."),
     unneeded("goosefs.master.startup.block.integrity.check.enabled", "blocks without a file are found when workers report them."),
     unneeded("goosefs.master.periodic.block.integrity.check.interval", "blocks without a file are found when workers report them."),
     row("goosefs.master.replication.check.interval", Duration, "1min", Master, "Interval between checks of the bounds set by `fs setReplication`. With -1, they are checked only when the bounds, the workers or the leader change."),
@@ -285,6 +286,7 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.worker.ufs.read.timeout", Duration, "40s", Worker, "How long a failing or stalled under-store read, or a failing upload request, is retried. A read's timer restarts whenever data arrives."),
     row("goosefs.worker.persist.concurrency", Kind::Int { min: 1, max: 1024 }, "4", Worker, "Maximum number of files that a worker persists concurrently."),
     row("goosefs.worker.master.timeout", Duration, "10s", Worker, "Timeout of a worker's request to a master."),
+    row("goosefs.worker.shutdown.timeout", Duration, "60s", Worker, "After SIGTERM, the longest time for which a worker finishes uploads and waits for clients to stop using it. With -1, it does not wait."),
     row("goosefs.worker.rpc.threads", Kind::Int { min: 0, max: 1024 }, "0", Worker, "Number of RPC threads. 0 means one per core."),
     unneeded("goosefs.worker.ufs.instream.cache.enabled", "under-store connections are always reused."),
     unneeded("goosefs.worker.network.reader.buffer.size", "buffers follow goosefs.worker.process.memory.budget."),

@@ -34,6 +34,8 @@ impl DirectoryConfig {
 pub struct WorkerConfig {
     /// Start-up warnings about settings, shown by `fsadmin doctor`.
     pub setting_warnings: Vec<String>,
+    /// The settings that are not at their defaults, with secrets hidden. Reports compare them between servers.
+    pub shown_settings: Vec<(String, String)>,
     /// The name clients, masters and other workers use for this worker.
     pub hostname: String,
     /// `goosefs.worker.rpc.port`: BlockWorker and SASL. Port 0 picks a free one.
@@ -110,6 +112,7 @@ impl WorkerConfig {
         let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
         WorkerConfig {
             setting_warnings: Vec::new(),
+            shown_settings: Vec::new(),
             hostname: "127.0.0.1".into(),
             rpc_addr: loopback,
             web_addr: loopback,

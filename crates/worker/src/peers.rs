@@ -102,6 +102,7 @@ impl Peers for TcpPeers {
             block: block.to_wire().cast_unsigned(),
             offset: range.start,
             length: range.end - range.start,
+            from_worker: true,
             ..ReadBlock::default()
         };
         let connection = send_request(address, &identity, block, &remaining).await?;

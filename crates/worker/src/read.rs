@@ -21,6 +21,7 @@ use crate::budget::BUFFER_BYTES;
 use crate::error::WorkerError;
 use crate::master_client::resolve::{ResolvedFile, Resolver};
 use crate::metrics::Metrics;
+use crate::peers::Peers;
 use crate::under_store::fetch::{AccessHistory, Fetcher, Received, Subscription, UNREAD_PIECES_MAX};
 use bypass::DiskState;
 use bytes::Bytes;
@@ -47,6 +48,7 @@ pub struct Reads {
     pub store: BlockStore,
     pub resolver: Arc<Resolver>,
     pub fetcher: Fetcher,
+    pub peers: Arc<dyn Peers>,
     pub history: AccessHistory,
     pub admission: Mutex<Admission>,
     pub metrics: Arc<Metrics>,
@@ -267,6 +269,12 @@ impl BlockRead {
             }
         }
         Err(WorkerError::Busy { what: "changes to a block during a read", limit: CHUNK_ATTEMPTS_MAX })
+    }
+
+    /// Returns the arguments for a read of the bytes that have not been returned yet.
+    pub fn remainder(&self) -> (Arc<Reads>, Arc<Principal>, ReadSpec) {
+        let spec = ReadSpec { offset: self.next_offset, length: Some(self.end_offset - self.next_offset), ..self.spec };
+        (Arc::clone(&self.reads), Arc::clone(&self.caller), spec)
     }
 
     /// Returns whether all bytes of the range have been returned.

@@ -126,7 +126,8 @@ pub async fn receive_block(
     mut chunks: ChunkStream,
 ) -> Result<(), WorkerError> {
     store.quarantine(block).await?;
-    let mut stream = store.create(block, file.mount, class_of(file.write_type), length).await?;
+    let class = if file.is_persisted { Class::Evictable } else { class_of(file.write_type) };
+    let mut stream = store.create(block, file.mount, class, length).await?;
     while let Some(data) = chunks.try_next().await? {
         stream.append(data, Checksums::default()).await?;
     }

@@ -2,5 +2,6 @@
 
 pub(crate) mod grpc;
 pub(crate) mod native;
+mod relay;
 pub(crate) mod short_circuit;
 pub(crate) mod web;

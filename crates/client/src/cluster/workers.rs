@@ -4,7 +4,7 @@ use crate::cluster::link::{self, Service, kind_of};
 use crate::cluster::master::Master;
 use crate::status::BlockStatus;
 use crate::transport::{ConnectionPool, PooledConnection};
-use crate::{ClientConfig, Error, Result, WorkerStatus};
+use crate::{ClientConfig, Error, Location, Result, WorkerStatus};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use placement::{Member, Ring};
@@ -43,7 +43,7 @@ const FAILED_WORKERS_MAX: usize = 3;
 /// The live workers at one moment, and the ring they form.
 pub(crate) struct LiveWorkers {
     pub members: Vec<WorkerStatus>,
-    ring: Arc<Ring>,
+    pub ring: Arc<Ring>,
 }
 
 #[derive(Default)]
@@ -114,13 +114,14 @@ impl LiveWorkers {
         LiveWorkers { ring, members }
     }
 
-    fn get(&self, id: WorkerId) -> Option<&WorkerStatus> {
+    pub(crate) fn get(&self, id: WorkerId) -> Option<&WorkerStatus> {
         self.members.get(self.members.binary_search_by_key(&id, |worker| worker.worker).ok()?)
     }
 
     /// Returns the workers to read `block` from, best first. The list is empty only if no worker is live.
     ///
     /// It starts with up to `count` healthy workers: those that report the block, then those that the ring chooses.
+    /// A worker that reports the block need not be in this list, because it may have just joined or be about to leave.
     /// Avoided workers that report the block follow, because they may have the only copy. Other avoided workers are
     /// used only if no healthy one is left.
     pub(crate) fn sources(
@@ -129,31 +130,32 @@ impl LiveWorkers {
         count: usize,
         is_avoided: impl Fn(WorkerId) -> bool,
     ) -> Vec<WorkerStatus> {
-        let reported = block.locations.iter().map(|location| location.worker).filter(|id| !is_avoided(*id));
+        let holder = |at: &Location| self.get(at.worker).cloned().unwrap_or_else(|| WorkerStatus::unlisted(at));
+        let reported = |is_listed: bool| {
+            block.locations.iter().filter(move |location| self.get(location.worker).is_some() == is_listed)
+        };
+        // An unlisted holder may be gone, so it does not take the place of a listed worker.
+        let count = count.min(self.members.len()) + reported(false).filter(|at| !is_avoided(at.worker)).count();
+        let healthy = reported(true).chain(reported(false)).filter(|at| !is_avoided(at.worker)).map(holder);
         // The ring is searched only if too few workers report the block.
-        let placed = std::iter::once_with(|| self.ring.candidates(block.block, count, &is_avoided)).flatten();
-        let mut chosen = self.distinct(reported.chain(placed), count);
+        let placed = std::iter::once_with(|| self.on_ring(block.block, count, &is_avoided)).flatten();
+        let mut chosen = distinct(healthy.chain(placed), count);
         if chosen.is_empty() {
-            let reported = block.locations.iter().map(|location| location.worker);
-            return self.distinct(reported.chain(self.ring.candidates(block.block, count, |_| false)), count);
+            return distinct(reported(true).map(holder).chain(self.on_ring(block.block, count, |_| false)), count);
         }
-        let holders = block.locations.iter().map(|location| location.worker).filter(|id| is_avoided(*id));
-        chosen.extend(holders.filter_map(|id| self.get(id)).cloned());
+        chosen.extend(reported(true).filter(|at| is_avoided(at.worker)).map(holder));
         chosen
     }
 
-    fn distinct(&self, ids: impl Iterator<Item = WorkerId>, count: usize) -> Vec<WorkerStatus> {
-        let count = count.min(self.members.len());
-        let mut chosen: Vec<WorkerStatus> = Vec::with_capacity(count);
-        let mut workers = ids.filter_map(|id| self.get(id));
-        while chosen.len() < count
-            && let Some(worker) = workers.next()
+    fn on_ring(&self, block: BlockId, count: usize, is_skipped: impl Fn(WorkerId) -> bool) -> Vec<WorkerStatus> {
+        let mut ids = self.ring.candidates(block, count, &is_skipped);
+        // The ring has one worker of each host. If hosts run out, a second worker on a host is better than none.
+        while ids.len() < count.min(self.members.len())
+            && let Some(next) = self.ring.next_owner(block, &ids, |id| !is_skipped(id))
         {
-            if chosen.iter().all(|other| other.worker != worker.worker) {
-                chosen.push(worker.clone());
-            }
+            ids.push(next);
         }
-        chosen
+        ids.into_iter().filter_map(|id| self.get(id)).cloned().collect()
     }
 
     /// Returns up to `count` eligible workers to write `block` to, best first.
@@ -164,8 +166,30 @@ impl LiveWorkers {
         is_eligible: impl Fn(&WorkerStatus) -> bool,
     ) -> Vec<WorkerStatus> {
         let ids = self.ring.candidates(block, count, |id| !self.get(id).is_some_and(&is_eligible));
-        self.distinct(ids.into_iter(), count)
+        ids.into_iter().filter_map(|id| self.get(id)).cloned().collect()
     }
+
+    /// Returns up to `count` eligible workers to offer a single copy of `block` to. They may share a host.
+    pub(crate) fn fallback_targets(
+        &self,
+        block: BlockId,
+        count: usize,
+        is_eligible: impl Fn(&WorkerStatus) -> bool,
+    ) -> Vec<WorkerStatus> {
+        self.on_ring(block, count, |id| !self.get(id).is_some_and(&is_eligible))
+    }
+}
+
+fn distinct(mut workers: impl Iterator<Item = WorkerStatus>, count: usize) -> Vec<WorkerStatus> {
+    let mut chosen: Vec<WorkerStatus> = Vec::with_capacity(count);
+    while chosen.len() < count
+        && let Some(worker) = workers.next()
+    {
+        if chosen.iter().all(|other| other.worker != worker.worker) {
+            chosen.push(worker);
+        }
+    }
+    chosen
 }
 
 impl Workers {
@@ -219,7 +243,15 @@ impl Workers {
             let live = Arc::new(LiveWorkers::new(members, previous.as_deref()));
             let mut state = self.state.lock();
             state.live = Some((live.clone(), Instant::now() + LIST_LIFETIME));
-            state.avoided.retain(|id, _| live.get(*id).is_some());
+            // A worker that has restarted or returned gets a new chance.
+            let has_restarted = |id| {
+                let started = |list: &LiveWorkers| list.get(id).map(|worker| worker.started);
+                started(&live).is_some() && previous.as_deref().is_some_and(|list| started(list) != started(&live))
+            };
+            state.avoided.retain(|id, _| !has_restarted(*id));
+            // Files that stay open still name a worker that has left, and should not keep retrying it.
+            let unlisted = state.avoided.iter_mut().filter(|(id, _)| live.get(**id).is_none());
+            unlisted.for_each(|(_, period)| *period = Avoidance::start());
             Ok(live)
         })
     }
@@ -438,7 +470,7 @@ impl Workers {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::{Location, WorkerState};
+    use crate::WorkerState;
     use types::{ContainerId, UnixMs};
 
     fn workers(config: Arc<ClientConfig>) -> Workers {
@@ -482,13 +514,13 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn reported_locations_come_first_and_unknown_workers_are_skipped() {
+    fn reported_locations_come_first_and_unlisted_holders_follow_them() {
         let live = LiveWorkers::new((1..=5).map(worker).collect(), None);
         let ring = ids(&live.sources(&block(&[]), 3, |_| false));
         assert_eq!(ring.len(), 3);
         let unlikely = (1..=5).find(|id| !ring.contains(id)).expect("the ring chose only three of five");
         let found = ids(&live.sources(&block(&[99, unlikely]), 3, |_| false));
-        assert_eq!(found, [unlikely, ring[0], ring[1]]);
+        assert_eq!(found, [unlikely, 99, ring[0], ring[1]]);
     }
 
     #[test]

@@ -6,11 +6,12 @@ use crate::status::BlockStatus;
 use crate::{Error, FileStatus, FileSystem, Result, WorkerStatus, read, transport};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
+use placement::Budget;
 use proto::admin::HeldBlock;
 use std::borrow::Cow;
 use std::collections::HashMap;
 use tonic::Status;
-use types::{BlockId, ErrorKind, WorkerId};
+use types::{BlockId, ErrorKind, MountId, WorkerId};
 
 /// Maximum number of blocks in one query to a worker.
 pub(crate) const BLOCKS_PER_CHECK: usize = 10_000;
@@ -127,13 +128,41 @@ impl FileSystem {
     ///
     /// Errors: Precondition for an incomplete or unpersisted file; the error of the first block that fails. Cost:
     /// uncached bytes cross the network once, from the under store to a worker.
-    pub async fn load(&self, file: &FileStatus, mut progress: impl FnMut(Loaded)) -> Result<()> {
-        let Err(error) = self.load_version(file, &mut progress).await else { return Ok(()) };
-        let (newer, _) = self.newer_version(file, error).await?;
-        self.load_version(&newer, progress).await
+    pub async fn load(&self, file: &FileStatus, progress: impl FnMut(Loaded)) -> Result<()> {
+        self.load_onto(file, &[], progress).await
     }
 
-    async fn load_version(&self, file: &FileStatus, mut progress: impl FnMut(Loaded)) -> Result<()> {
+    /// Like [`FileSystem::load`], but first offers each block to its entry of `workers`.
+    #[doc(hidden)]
+    pub async fn load_onto(
+        &self,
+        file: &FileStatus,
+        workers: &[WorkerId],
+        mut progress: impl FnMut(Loaded),
+    ) -> Result<()> {
+        let Err(error) = self.load_version(file, workers, &mut progress).await else { return Ok(()) };
+        let (newer, _) = self.newer_version(file, error).await?;
+        self.load_version(&newer, workers, progress).await
+    }
+
+    /// Chooses a worker with room in `budget` for each block of `file`, as a load job does. Errors: NoWorker.
+    #[doc(hidden)]
+    pub async fn place_load(&self, file: &FileStatus, budget: &mut Budget) -> Result<Vec<WorkerId>> {
+        let live = self.shared.workers.live(&self.shared.master, "place", file.path.as_str()).await?;
+        let place = |block: &BlockStatus| {
+            let holders = block.locations.iter().filter_map(|location| live.get(location.worker));
+            let holders: Vec<WorkerId> = holders.filter(|it| it.virtual_nodes > 0).map(|it| it.worker).collect();
+            budget.place(&live.ring, (block.block, MountId(file.mount_id.cast_unsigned()), block.length), &holders, &[])
+        };
+        Ok(file.blocks.iter().filter_map(place).collect())
+    }
+
+    async fn load_version(
+        &self,
+        file: &FileStatus,
+        workers: &[WorkerId],
+        mut progress: impl FnMut(Loaded),
+    ) -> Result<()> {
         let path = || file.path.to_string();
         if file.folder {
             return Err(Error::IsDirectory { verb: "load", path: path() });
@@ -147,7 +176,7 @@ impl FileSystem {
         let live = self.shared.workers.live(&self.shared.master, "load", file.path.as_str()).await?;
         let live = &*live;
         let mut loads = stream::iter(0..file.blocks.len())
-            .map(|index| async move { self.load_block(file, index, live).await })
+            .map(|index| async move { self.load_block(file, index, workers.get(index).copied(), live).await })
             .buffer_unordered(PARALLEL_LOADS);
         while let Some(loaded) = loads.next().await {
             progress(loaded?);
@@ -170,6 +199,7 @@ impl FileSystem {
         &'a self,
         file: &'a FileStatus,
         index: usize,
+        preferred: Option<WorkerId>,
         live: &'a LiveWorkers,
     ) -> BoxFuture<'a, Result<Loaded>> {
         Box::pin(async move {
@@ -184,7 +214,10 @@ impl FileSystem {
                 .ok_or_else(|| refused("the file has no copy in an under store to load from".into()))?;
             let mut error = Error::NoWorker { verb: "load", subject: file.path.to_string() };
             let workers = &self.shared.workers;
-            for worker in live.sources(block, self.config().read_workers.max(1), |id| workers.is_avoided(id)) {
+            let preferred = preferred.filter(|id| !workers.is_avoided(*id)).and_then(|id| live.get(id));
+            let mut others = live.sources(block, self.config().read_workers.max(1), |id| workers.is_avoided(id));
+            others.retain(|other| preferred.is_none_or(|preferred| preferred.worker != other.worker));
+            for worker in preferred.cloned().into_iter().chain(others) {
                 workers.record_attempt(&worker);
                 let fetch = |service| transport::sync_cache(service, block.block, block.length, store.clone());
                 match workers.call(&worker, fetch).await {

@@ -203,5 +203,6 @@ fn request(spec: &ReadSpec) -> ReadBlock {
         positioned: spec.prefetch_window.is_none(),
         passes: spec.bypasses_cache,
         checked: false,
+        from_worker: false,
     }
 }

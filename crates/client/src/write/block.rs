@@ -48,7 +48,12 @@ impl BlockWrite {
         let is_eligible = |worker: &WorkerStatus| !is_async || has_free_space(worker, config);
         let is_avoided = |worker: &WorkerStatus| shared.workers.is_avoided(worker.worker);
         let tries = count + SPARE_WORKERS;
-        let mut candidates = live.targets(block, tries, |worker| is_eligible(worker) && !is_avoided(worker));
+        let is_healthy = |worker: &WorkerStatus| is_eligible(worker) && !is_avoided(worker);
+        let mut candidates = if count > 1 {
+            live.targets(block, tries, is_healthy)
+        } else {
+            live.fallback_targets(block, tries, is_healthy)
+        };
         if !is_async || file.ufs_path.is_empty() || block.index() > 0 {
             // Avoided workers may have recovered, and this write cannot fall back to an upload instead.
             candidates.extend(live.targets(block, tries, |worker| is_eligible(worker) && is_avoided(worker)));

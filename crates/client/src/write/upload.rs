@@ -46,7 +46,9 @@ async fn open_preferring(
     let mut candidates: Vec<&WorkerStatus> = live.members.iter().collect();
     let random_index = usize::try_from(fs.operation_id().0 % 1_000_000_007).unwrap_or(0) % candidates.len().max(1);
     candidates.rotate_left(random_index);
-    candidates.sort_by_key(|worker| (workers.is_avoided(worker.worker), Some(worker.worker) != preferred));
+    let rank =
+        |it: &&WorkerStatus| (workers.is_avoided(it.worker), it.virtual_nodes == 0, Some(it.worker) != preferred);
+    candidates.sort_by_key(rank);
     let target = WriteTarget::Upload(Box::new(Upload {
         destination: destination.clone(),
         mount_id: file.mount_id,

@@ -19,6 +19,7 @@ pub fn run(args: Args, inputs: Inputs, settings: Settings) -> CommandResult {
         let config = roles::worker(&settings)?;
         config.setting_warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         cache_disks::check(&config)?;
+        let shutdown_timeout = settings.duration_or_off("goosefs.worker.shutdown.timeout");
         let reload = move || {
             let reloaded = Settings::load(&inputs)?;
             cache_disks::check(&roles::worker(&reloaded)?)?;
@@ -31,7 +32,13 @@ pub fn run(args: Args, inputs: Inputs, settings: Settings) -> CommandResult {
             let (rpc, web) = (worker.rpc_addr(), worker.web_addr());
             tracing::info!(%rpc, %web, "worker ready");
             let served = stop.wait(std::future::pending()).await;
-            stop.while_stopping(worker.stop(DRAIN_TIMEOUT)).await;
+            let stopping = async {
+                if let Some(limit) = shutdown_timeout {
+                    worker.leave(limit).await;
+                }
+                worker.stop(DRAIN_TIMEOUT).await;
+            };
+            stop.while_stopping(stopping).await;
             served
         })
     })

@@ -26,6 +26,8 @@ pub fn config(settings: &Settings) -> Result<GatewayConfig, Error> {
         client: ClientConfig { write_type: None, stores: Vec::new(), ..roles::client(settings)? },
         zookeeper: super::zookeeper::ensemble(settings)?,
         short_circuit: settings.switch(super::client::SHORT_CIRCUIT),
+        hostname: network::worker_hostname(settings).unwrap_or(master),
+        shown_settings: super::ui::explicit_settings(settings),
         key_file: settings.path("goosefs.security.secret.key.file"),
         tls: tls(settings)?,
         domains: domains(settings)?,

@@ -133,6 +133,7 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         right_valid: settings.duration("goosefs.master.right.lifetime")?,
         heartbeat_interval,
         worker_timeout,
+        worker_list_lifetime: settings.duration("goosefs.master.worker.list.lifetime")?,
         virtual_nodes: small(settings, "goosefs.master.consistent.hash.virtual.node.num.per.worker"),
     })
 }
@@ -329,6 +330,7 @@ pub fn worker(settings: &Settings) -> Result<WorkerConfig, Error> {
     let setting_warnings = worker_warnings(settings, &directories);
     Ok(WorkerConfig {
         setting_warnings,
+        shown_settings: super::ui::explicit_settings(settings),
         hostname,
         rpc_addr,
         web_addr,

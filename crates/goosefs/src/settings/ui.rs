@@ -11,6 +11,12 @@ pub fn config(settings: &Settings) -> Result<UiConfig, Error> {
     Ok(UiConfig { session_lifetime, settings: displayed_settings(settings), doctor: None })
 }
 
+/// Lists the keys and displayed values of the settings that are not at their defaults.
+pub fn explicit_settings(settings: &Settings) -> Vec<(String, String)> {
+    let explicit = displayed_settings(settings).into_iter().filter(|setting| setting.source.is_some());
+    explicit.map(|setting| (setting.key, setting.value)).collect()
+}
+
 /// Lists the settings with their secrets hidden. A value can also contain a secret through a `${key}` reference or in a
 /// URL.
 fn displayed_settings(settings: &Settings) -> Vec<ShownSetting> {

@@ -187,6 +187,7 @@ fn decode_content(entry: &LogEntry, location: &str) -> Result<Content, Error> {
         | Op::DeleteMount(_)
         | Op::RegisterWorker(_)
         | Op::ForgetWorker(_)
+        | Op::Worker(_)
         | Op::ForgetOperations(_)
         | Op::RaiseRules(_)
         | Op::SetXattr(_)

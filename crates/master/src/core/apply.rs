@@ -156,11 +156,22 @@ impl Core {
 
     /// Makes the registry follow the log, so that a master also misses a worker that has never contacted it.
     fn worker_changed(&mut self, now: Now, id: WorkerId) {
-        if let Some(record) = self.namespace.workers().get(&id) {
-            return self.shared.registry.lock().add_expected(record, now.mono);
+        let Some(record) = self.namespace.workers().get(&id) else {
+            let session = self.shared.registry.lock().remove(id);
+            return self.worker_lost(id, session);
+        };
+        let orders = meta::worker_orders(&self.shared.state.latest()).map(|orders| orders.of(id));
+        let mut registry = self.shared.registry.lock();
+        registry.add_expected(record, now.mono);
+        match orders {
+            Ok(orders) => {
+                registry.set_orders(id, orders, now.mono);
+                if orders.shutdown == Some(meta::Shutdown::Stopped) {
+                    self.persists.worker_lost(id);
+                }
+            }
+            Err(error) => tracing::error!(worker = %id, %error, "cannot read the worker's orders"),
         }
-        let session = self.shared.registry.lock().remove(id);
-        self.worker_lost(id, session);
     }
 
     /// Tells each worker that holds blocks of the file whether it may evict them.

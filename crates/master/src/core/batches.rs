@@ -44,7 +44,7 @@ impl Core {
             self.shared.check_freshness()
         } else if matches!(op, Op::Session(..)) {
             self.shared.check_sessions()
-        } else if matches!(op, Op::ForgetWorker(_)) {
+        } else if matches!(op, Op::ForgetWorker(_) | Op::Worker(_)) {
             self.shared.check_workers()
         } else if matches!(op, Op::Pin(_)) {
             self.shared.check_pins()

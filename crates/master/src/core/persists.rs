@@ -243,7 +243,8 @@ impl Core {
         if let Some(index) = missing {
             return Err(format!("no live worker holds block {index} of {}", status.spot.path));
         }
-        let live = registry.list().filter(|worker| worker.state == crate::workers::registry::State::Live);
+        let is_holder = |id: WorkerId| locations.iter().any(|(_, holder, _)| *holder == id);
+        let live = registry.list().filter(|worker| worker.is_active() || is_holder(worker.id));
         let mut candidates: Vec<PersistPlace> = live
             .map(|worker| PersistPlace {
                 blocks: locations.iter().filter(|(_, other, _)| *other == worker.id).count(),
@@ -251,6 +252,11 @@ impl Core {
             })
             .collect();
         candidates.sort_unstable_by(|one, other| other.cmp(one));
+        if candidates.is_empty() {
+            // An empty file has no holder, and every worker may be draining.
+            let live = registry.list().filter(|worker| registry.is_live(worker.id));
+            candidates.extend(live.map(|worker| PersistPlace { blocks: 0, worker: worker.id }));
+        }
         let choice =
             usize::try_from(record.failures).unwrap_or(0).checked_rem(candidates.len()).ok_or("no worker is live")?;
         let chosen = candidates[choice].worker;

@@ -103,6 +103,7 @@ fn id_count(op: &Op) -> u32 {
         | Op::DeleteMount(_)
         | Op::RegisterWorker(_)
         | Op::ForgetWorker(_)
+        | Op::Worker(_)
         | Op::ForgetOperations(_)
         | Op::RaiseRules(_)
         | Op::SetXattr(_)

@@ -4,10 +4,9 @@
 //! its tasks.
 
 use super::failure::{Cause, Failure};
-use super::pool::{Addresses, Pool};
+use super::pool::{Members, Pool, PoolMember};
 use crate::error::Error;
 use crate::shared::Shared;
-use crate::workers::registry::State as WorkerState;
 use meta::{JobId, JobSpec};
 use parking_lot::Mutex;
 use proto::admin::JobWorker;
@@ -117,17 +116,13 @@ impl Dispatcher {
     /// Drops silent workers, which fails their tasks, and returns the others.
     pub fn refresh_pool(&self, shared: &Shared) -> Arc<Pool> {
         let silence = (shared.config.heartbeat_interval * MISSED_HEARTBEATS).max(SILENCE_MIN);
-        let mut members: Addresses = {
-            let registry = shared.registry.lock();
-            let present = registry.list().filter(|worker| worker.state != WorkerState::Lost);
-            present.map(|worker| (worker.id, (worker.host.clone(), worker.rpc_port))).collect()
-        };
+        let mut members = serving_workers(shared);
         let (mut state, now) = (self.state.lock(), shared.clock.monotonic());
         state.retain_workers(|id, queue| members.contains_key(&id) && now - queue.last_heartbeat < silence);
         members.retain(|id, _| state.workers.contains_key(id));
         drop(state);
         if self.pool().members != members {
-            *self.pool.lock() = Arc::new(Pool::new(members, shared.config.virtual_nodes));
+            *self.pool.lock() = Arc::new(Pool::new(members));
         }
         self.pool()
     }
@@ -136,9 +131,9 @@ impl Dispatcher {
         self.pool.lock().clone()
     }
 
-    /// Returns the workers' total capacity for evictable blocks.
-    pub fn capacity_bytes(&self) -> u64 {
-        self.state.lock().workers.values().map(|queue| queue.capacity_bytes).sum()
+    /// Returns a worker's capacity for evictable blocks.
+    pub fn capacity_bytes(&self, worker: WorkerId) -> u64 {
+        self.state.lock().workers.get(&worker).map_or(0, |queue| queue.capacity_bytes)
     }
 
     pub fn processed_bytes(&self, job: JobId) -> u64 {
@@ -183,6 +178,19 @@ impl Dispatcher {
             }
         }
     }
+}
+
+fn serving_workers(shared: &Shared) -> Members {
+    let registry = shared.registry.lock();
+    let listed = registry.listed(shared.config.virtual_nodes).into_iter();
+    let weights: BTreeMap<WorkerId, u32> = listed.map(|entry| (entry.worker.id, entry.virtual_nodes)).collect();
+    let serving = registry.list().filter(|worker| worker.is_serving()).map(|worker| {
+        let virtual_nodes = weights.get(&worker.id).copied().unwrap_or(0);
+        // A departing worker has a weight only if no other is left, and then its copies must count.
+        let is_departing = worker.is_departing() && virtual_nodes == 0;
+        (worker.id, PoolMember { host: worker.host.clone(), port: worker.rpc_port, virtual_nodes, is_departing })
+    });
+    serving.collect()
 }
 
 impl State {
@@ -262,15 +270,18 @@ impl TaskSubmitter<'_> {
                 "the file has too many blocks for one task; use `goosefs fs cp`",
             ));
         }
-        let unresponsive = || Failure::new(Cause::Cluster, format!("{worker} does not respond"));
+        let name = || self.dispatcher.pool().address(worker).map_or(worker.to_string(), |it| format!("worker {it}"));
+        let unresponsive = || Failure::new(Cause::Cluster, format!("{} does not respond", name()));
         let (result, finished) = oneshot::channel();
         let _guard = self
             .enqueue(worker, Task { job: self.job, priority: self.priority, message, bytes, result })
             .ok_or_else(unresponsive)?;
         match finished.await.map_err(|_| unresponsive())? {
             TaskResult { error, crc32c, .. } if error.is_empty() => Ok(crc32c),
-            TaskResult { error, transient: true, .. } => Err(Failure::new(Cause::Transient, error)),
-            TaskResult { error, .. } => Err(Failure::new(Cause::Permanent, error)),
+            TaskResult { error, transient, .. } => {
+                let cause = if transient { Cause::Transient } else { Cause::Permanent };
+                Err(Failure::new(cause, format!("{}: {error}", name())))
+            }
         }
     }
 

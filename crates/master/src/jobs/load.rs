@@ -8,10 +8,10 @@ use crate::error::Error;
 use crate::shared::Shared;
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, TryStreamExt};
-use meta::{CommitLocation, JobProgress, JobWork, Op, Status};
+use meta::{CommitLocation, JobWork, Op, Status};
 use proto::internal::{BlockSource, job_task::Action};
 use std::time::Duration;
-use types::{BlockId, Principal, ReadPolicy, Right, WorkerId, size};
+use types::{BlockId, Principal, ReadPolicy, Right, WorkerId};
 
 /// How long after its start a master waits for the workers that are recorded in the log.
 const REGISTRATION_WAIT: Duration = Duration::from_secs(10);
@@ -54,19 +54,30 @@ async fn add_replicas(
     holders: Holders,
     target_count: usize,
 ) -> Result<(), Failure> {
-    // Readers try a worker that has part of a block before they follow the ring.
-    let chosen = pool.place(block.id, &[&holders.complete[..], &holders.partial].concat(), target_count);
-    if chosen.is_empty() {
-        return Err(no_worker());
-    }
-    let source = source(pool, status, block.id, &holders)?;
-    for &worker in &chosen[holders.complete.len()..] {
-        context.on_worker(worker, Action::Cache(source.clone()), block.length).await?;
-        if !is_persisted(status) {
-            Box::pin(journal_location(context, status, block.id, worker)).await?;
-        }
+    let (source, mut taken) = (source(pool, status, block.id, &holders)?, holders.complete);
+    while taken.len() < target_count {
+        // Readers try a worker that has part of a block before they follow the ring.
+        let demand = (block.id, status.spot.mount, block.length);
+        let worker = context.budget.lock().place(&pool.ring, demand, &holders.partial, &taken).ok_or_else(no_worker)?;
+        copy_block(context, status, &block, source.clone(), worker).await?;
+        taken.push(worker);
     }
     context.tasks.add_processed(block.length);
+    Ok(())
+}
+
+/// Makes `worker` cache a block.
+pub async fn copy_block(
+    context: &Context<'_>,
+    status: &Status,
+    block: &meta::Block<'_>,
+    source: BlockSource,
+    worker: WorkerId,
+) -> Result<(), Failure> {
+    context.on_worker(worker, Action::Cache(source), block.length).await?;
+    if !is_persisted(status) {
+        Box::pin(journal_location(context, status, block.id, worker)).await?;
+    }
     Ok(())
 }
 
@@ -81,9 +92,11 @@ async fn journal_location(
     context.fs.submit(&Principal::system(), None, Op::CommitLocation(op)).await.map(drop)
 }
 
-/// Returns where a worker should read a block: from the store, or from its holders if the file is not persisted.
+/// Returns where a worker should read a block: from its holders if the file is not persisted, and otherwise from a
+/// departing worker or the store.
 pub fn source(pool: &Pool, status: &Status, block: BlockId, holders: &Holders) -> Result<BlockSource, Failure> {
     let mut source = BlockSource { block: block.to_wire().cast_unsigned(), peers: Vec::new() };
+    source.peers.extend(holders.departing.iter().filter_map(|worker| pool.address(*worker)));
     if !is_persisted(status) {
         source.peers.extend(holders.complete.iter().filter_map(|worker| pool.address(*worker)));
         if source.peers.is_empty() {
@@ -119,39 +132,6 @@ pub async fn free(context: &Context<'_>, status: &Status, forced: bool) -> Resul
     Ok(Outcome::Done)
 }
 
-/// Adds the cache space of one file to the totals of a load.
-pub fn estimate(context: &Context<'_>, status: &Status, progress: &mut JobProgress) {
-    let (JobWork::Load { replicas }, true) = (&context.spec.work, is_cacheable(status)) else { return };
-    let shared = context.fs.shared();
-    let pool = context.dispatcher.pool();
-    let (replica_table, target_count) =
-        (pool.replicas(shared, status.spot.inode.container), pool.attainable(*replicas));
-    for block in status.blocks() {
-        let missing = target_count.saturating_sub(replica_table.of(block.id, block.length).complete.len());
-        progress.missing_bytes += block.length * missing as u64;
-        // Unpersisted blocks have been subtracted from the capacity already.
-        progress.required_bytes += block.length * if is_persisted(status) { target_count } else { missing } as u64;
-    }
-}
-
-/// Records the cache space that a load may use, and returns the reason if it must not start.
-pub async fn check_capacity(context: &Context<'_>, progress: &mut JobProgress) -> Result<Option<String>, Error> {
-    if !matches!(context.spec.work, JobWork::Load { .. }) {
-        return Ok(None);
-    }
-    let mounts = context.fs.handle.read(meta::mounts).await?;
-    let holds_all = |mount: &&meta::Mount| context.roots.iter().all(|root| root.is_within(&mount.path));
-    let percent = mounts.iter().filter(holds_all).find_map(|mount| mount.share).map_or(100, |share| share.most_percent);
-    wait_for_workers(context).await;
-    let capacity = context.dispatcher.capacity_bytes() / 100 * u64::from(percent);
-    progress.capacity_bytes = Some(capacity);
-    let is_refused = progress.missing_bytes > 0 && progress.required_bytes > capacity && !context.spec.ignore_capacity;
-    Ok(is_refused.then(|| {
-        let (required, capacity) = (size(progress.required_bytes), size(capacity));
-        format!("the load needs {required}, but the cache holds {capacity}; load less, add workers, or pass -ignoreCap")
-    }))
-}
-
 /// Returns whether this master has just started and still lacks the block reports of some workers.
 pub fn awaits_registrations(shared: &Shared, dispatcher: &Dispatcher) -> bool {
     let is_starting = shared.clock.monotonic() - shared.started < REGISTRATION_WAIT;
@@ -170,7 +150,7 @@ pub async fn wait_for_workers(context: &Context<'_>) {
     }
     let needs_worker = matches!(spec.work, JobWork::Load { .. }) && !spec.dry_run;
     while awaits_registrations(shared, context.dispatcher)
-        || (needs_worker && context.dispatcher.refresh_pool(shared).members.is_empty())
+        || (needs_worker && !context.dispatcher.refresh_pool(shared).has_owners())
     {
         shared.sleep(CHECK_INTERVAL).await;
     }
@@ -186,9 +166,15 @@ pub async fn wait_for_reports(context: &Context<'_>) {
     }
     if matches!(context.spec.work, JobWork::Load { .. } | JobWork::Free { .. } | JobWork::Replicate) {
         let workers: Vec<WorkerId> = context.dispatcher.pool().members.keys().copied().collect();
-        let reports = workers.into_iter().map(|worker| context.on_worker(worker, Action::ReportBlocks(true), 0));
-        shared.timeout(REPORT_WAIT, join_all(reports)).await;
+        request_reports(context, &workers).await;
     }
+}
+
+/// Waits briefly until the location table has the current blocks of `workers`. Returns whether all have reported.
+pub async fn request_reports(context: &Context<'_>, workers: &[WorkerId]) -> bool {
+    let reports = workers.iter().map(|worker| context.on_worker(*worker, Action::ReportBlocks(true), 0));
+    let results = context.fs.shared().timeout(REPORT_WAIT, join_all(reports)).await;
+    results.is_some_and(|results| results.iter().all(Result::is_ok))
 }
 
 async fn frees_delivered(context: &Context<'_>) {

@@ -1,53 +1,93 @@
 //! The workers that can run tasks, and the choice of workers for a block.
 
 use crate::shared::Shared;
+use crate::workers::registry::Worker;
 use placement::{Member, Ring};
 use std::collections::BTreeMap;
 use types::{BlockId, ContainerId, WorkerId};
 
-/// The host and RPC port of each worker.
-pub type Addresses = BTreeMap<WorkerId, (String, u16)>;
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PoolMember {
+    pub host: String,
+    pub port: u16,
+    /// The weight that clients are told. With 0, the worker receives no new blocks.
+    pub virtual_nodes: u32,
+    /// The worker is draining or stopping, so its copies can be read but do not count.
+    pub is_departing: bool,
+}
+
+pub type Members = BTreeMap<WorkerId, PoolMember>;
 
 #[derive(Default)]
 pub struct Pool {
-    pub members: Addresses,
+    pub members: Members,
     /// The ring that clients compute for the same workers.
-    ring: Ring,
+    pub ring: Ring,
+    /// The number of members that receive new blocks.
+    owners: usize,
 }
 
-/// The location table's rows for one file: block index, worker and cached bytes.
-pub struct Replicas(Vec<(u64, WorkerId, u64)>);
+/// The intact copies of one file: block index, worker and cached bytes, and the worker's availability.
+pub struct Replicas(Vec<(u64, WorkerId, u64, Availability)>);
+
+#[derive(Clone, Copy)]
+struct Availability {
+    is_member: bool,
+    is_departing: bool,
+    is_restarting: bool,
+}
 
 /// The workers that hold one block.
+#[derive(Default)]
 pub struct Holders {
     pub complete: Vec<WorkerId>,
     pub partial: Vec<WorkerId>,
+    /// Draining and stopping workers that can still send the whole block.
+    pub departing: Vec<WorkerId>,
+    /// The number of whole copies on workers that are expected back after a clean shutdown.
+    pub restarting: usize,
 }
 
 impl Pool {
-    pub fn new(members: Addresses, virtual_nodes: u32) -> Pool {
-        let on_ring = members.iter().map(|(id, (host, _))| Member { id: *id, host: host.clone(), virtual_nodes });
-        Pool { ring: Ring::new(&on_ring.collect::<Vec<_>>()), members }
+    pub fn new(members: Members) -> Pool {
+        let on_ring = |(id, member): (&WorkerId, &PoolMember)| Member {
+            id: *id,
+            host: member.host.clone(),
+            virtual_nodes: member.virtual_nodes,
+        };
+        let owners = members.values().filter(|member| member.virtual_nodes > 0).count();
+        Pool { ring: Ring::new(&members.iter().map(on_ring).collect::<Vec<_>>()), members, owners }
     }
 
     pub fn address(&self, worker: WorkerId) -> Option<String> {
-        self.members.get(&worker).map(|(host, port)| format!("{host}:{port}"))
+        self.members.get(&worker).map(|member| format!("{}:{}", member.host, member.port))
     }
 
-    /// Limits a number of replicas to the number of workers. An empty pool counts as one worker.
+    pub fn has_owners(&self) -> bool {
+        self.owners > 0
+    }
+
+    /// Limits a number of replicas to the number of workers that receive blocks. An empty pool counts as one worker.
     pub fn attainable(&self, replicas: u32) -> usize {
-        usize::try_from(replicas).unwrap_or(usize::MAX).min(self.members.len().max(1))
+        usize::try_from(replicas).unwrap_or(usize::MAX).min(self.owners.max(1))
     }
 
-    /// Returns the intact replicas of a file on this pool's workers.
     pub fn replicas(&self, shared: &Shared, container: ContainerId) -> Replicas {
-        let mut rows = shared.locations.of(container);
+        let rows = shared.locations.of(container);
         let registry = shared.registry.lock();
-        rows.retain(|(index, id, _)| {
-            let copy = registry.get(*id).zip(container.block(*index));
-            self.members.contains_key(id) && copy.is_some_and(|(worker, block)| !worker.damaged().contains_key(&block))
+        let availability = |worker: &Worker| {
+            let member = self.members.get(&worker.id);
+            Availability {
+                is_member: member.is_some(),
+                is_departing: member.is_some_and(|member| member.is_departing),
+                is_restarting: worker.is_restarting(),
+            }
+        };
+        let intact = rows.into_iter().filter_map(|(index, id, bytes)| {
+            let (worker, block) = registry.get(id).zip(container.block(index))?;
+            (!worker.damaged().contains_key(&block)).then(|| (index, id, bytes, availability(worker)))
         });
-        Replicas(rows)
+        Replicas(intact.collect())
     }
 
     /// Chooses `count` workers for a block, starting with `first`.
@@ -55,14 +95,9 @@ impl Pool {
     /// The rest follow the ring, as readers do. Two replicas share a host only when no other host is left.
     pub fn place(&self, block: BlockId, first: &[WorkerId], count: usize) -> Vec<WorkerId> {
         let mut chosen: Vec<WorkerId> = first.iter().copied().take(count).collect();
-        let host = |id: &WorkerId| self.members.get(id).map(|(host, _)| host);
-        while chosen.len() < count {
-            let on_other_host =
-                self.ring.candidates(block, 1, |id| chosen.iter().any(|it| host(it) == host(&id))).pop();
-            let next = on_other_host
-                .or_else(|| self.ring.candidates(block, 1, |id| chosen.contains(&id)).pop())
-                .or_else(|| self.members.keys().copied().find(|id| !chosen.contains(id)));
-            let Some(next) = next else { break };
+        while chosen.len() < count
+            && let Some(next) = self.ring.next_owner(block, &chosen, |_| true)
+        {
             chosen.push(next);
         }
         chosen
@@ -72,9 +107,19 @@ impl Pool {
 impl Replicas {
     pub fn of(&self, block: BlockId, length: u64) -> Holders {
         let start = self.0.partition_point(|(index, ..)| *index < block.index());
-        let mut holders = Holders { complete: Vec::new(), partial: Vec::new() };
-        for (_, worker, bytes) in self.0[start..].iter().take_while(|(index, ..)| *index == block.index()) {
-            if *bytes >= length { &mut holders.complete } else { &mut holders.partial }.push(*worker);
+        let mut holders = Holders::default();
+        for &(_, worker, bytes, state) in self.0[start..].iter().take_while(|(index, ..)| *index == block.index()) {
+            let is_whole = bytes >= length;
+            match (state.is_member, state.is_departing) {
+                (true, false) if is_whole => {
+                    holders.complete.push(worker);
+                    continue;
+                }
+                (true, false) => holders.partial.push(worker),
+                (true, true) if is_whole => holders.departing.push(worker),
+                _ => {}
+            }
+            holders.restarting += usize::from(is_whole && state.is_restarting);
         }
         holders
     }
@@ -85,9 +130,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_follow_the_ring_and_share_a_host_last() {
-        let hosts = [(1, "a"), (2, "a"), (3, "b")];
-        let pool = Pool::new(hosts.map(|(id, host)| (WorkerId(id), (host.to_owned(), 1))).into(), 50);
+    fn replicas_follow_the_ring_share_a_host_last_and_avoid_departing_workers() {
+        let member = |(id, host, virtual_nodes): (u64, &str, u32)| {
+            let is_departing = virtual_nodes == 0;
+            (WorkerId(id), PoolMember { host: host.to_owned(), port: 1, virtual_nodes, is_departing })
+        };
+        let pool = Pool::new([(1, "a", 50), (2, "a", 50), (3, "b", 50), (4, "c", 0)].map(member).into());
         for block in (0..50).filter_map(|index| ContainerId(7).block(index)) {
             assert_eq!(pool.place(block, &[], 2), pool.ring.candidates(block, 2, |_| false));
             assert_eq!(pool.place(block, &[WorkerId(2)], 9), [2, 3, 1].map(WorkerId));

@@ -55,7 +55,7 @@ pub async fn check_forever(jobs: &Jobs) {
         }
         let workers = {
             let registry = shared.registry.lock();
-            (registry.live_count(), registry.lost_count())
+            (registry.list().filter(|worker| worker.is_active()).count(), registry.lost_count())
         };
         let is_recent =
             |at| shared.config.replication_check.is_none_or(|interval| shared.clock.monotonic() - at < interval);
@@ -125,12 +125,15 @@ fn bounds(shared: &Shared, rules: &ReplicationRules, path: &GfsPath) -> Result<R
 
 fn needs_repair(shared: &Shared, pool: &Pool, status: &Status, bounds: Replication) -> bool {
     let replicas = pool.replicas(shared, status.spot.inode.container);
-    let mut copies = status.blocks().map(|block| replicas.of(block.id, block.length).complete.len());
-    let min = pool.attainable(bounds.min).min(pool.members.len());
-    match is_persisted(status) {
-        true => copies.any(|count| count < min || bounds.max.is_some_and(|max| count > max as usize)),
-        false => copies.any(|count| (1..min).contains(&count)),
-    }
+    let min = if pool.has_owners() { pool.attainable(bounds.min) } else { 0 };
+    status.blocks().map(|block| replicas.of(block.id, block.length)).any(|holders| {
+        // A restart moves no blocks.
+        let (count, is_short) = (holders.complete.len(), holders.complete.len() + holders.restarting < min);
+        match is_persisted(status) {
+            true => is_short || bounds.max.is_some_and(|max| count > max as usize),
+            false => is_short && count + holders.departing.len() > 0,
+        }
+    })
 }
 
 /// Adds and removes copies of one file. Copies of unpersisted data are never removed.

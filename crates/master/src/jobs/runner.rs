@@ -5,7 +5,7 @@
 use super::dispatcher::{Dispatcher, TaskSubmitter};
 use super::failure::{Cause, Failure, retrying};
 use super::walk::{Visit, Walker};
-use super::{Jobs, attributes, copy, load, persist, principal, replication};
+use super::{Jobs, attributes, capacity, copy, load, persist, principal, replication};
 use crate::error::Error;
 use crate::fs::{FileSystem, Freshness};
 use crate::shared::timers::yield_now;
@@ -13,6 +13,8 @@ use crate::shared::yielding::ENTRIES_PER_STEP;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use meta::{JOB_FAILURES_MAX, Job, JobEnd, JobFailure, JobId, JobOp, JobPhase, JobSpec, JobState, JobWork, Op, Status};
+use parking_lot::Mutex;
+use placement::Budget;
 use proto::internal::{JobTask, job_task::Action};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -34,6 +36,8 @@ pub struct Context<'a> {
     pub principal: Principal,
     pub roots: Vec<GfsPath>,
     pub tasks: TaskSubmitter<'a>,
+    /// The cache space that a load has used on each worker. Other jobs have no limits.
+    pub budget: Mutex<Budget>,
 }
 
 /// How an entry is counted.
@@ -59,22 +63,23 @@ struct Runner<'a> {
     /// The job record. Its `failures` are only those that have not been journaled yet.
     job: Job,
     is_dirty: bool,
+    /// The placement that the scan of a load tries out.
+    plan: Budget,
 }
 
 /// Runs a job to its end. Fails if a checkpoint cannot be committed.
 pub async fn run(jobs: &Jobs, id: JobId) -> Result<(), Error> {
-    let Jobs { fs, dispatcher } = jobs;
+    let fs = &jobs.fs;
     let (job, roots) = fs.handle.read(|read| Ok((meta::job(read, id)?, meta::job_paths(read, id)?))).await?;
     let job = job.ok_or_else(|| Error::NotFound(format!("{id} does not exist")))?;
     let shared = fs.shared();
     let age_ms = u64::try_from(shared.clock.unix().0 - job.queued.0).unwrap_or(0);
     let lifetime = Duration::from_millis(job.spec.lifetime_ms.unwrap_or(u64::MAX));
     let time_left = lifetime.saturating_sub(Duration::from_millis(age_ms));
-    let tasks = dispatcher.open(id, &job.spec);
-    tasks.add_processed(job.progress.done.bytes + job.progress.skipped.bytes + job.progress.failed.bytes);
-    let context =
-        Context { fs, dispatcher, spec: job.spec.clone(), principal: principal(&job.submitter), roots, tasks };
-    let mut runner = Runner { context: &context, job: Job { failures: Vec::new(), ..job }, is_dirty: false };
+    let context = Context::new(jobs, id, job.spec.clone(), principal(&job.submitter), roots);
+    context.tasks.add_processed(job.progress.done.bytes + job.progress.skipped.bytes + job.progress.failed.bytes);
+    let job = Job { failures: Vec::new(), ..job };
+    let mut runner = Runner { context: &context, job, is_dirty: false, plan: Budget::default() };
     let end = if time_left.is_zero() { None } else { shared.timeout(time_left, runner.run_phases()).await };
     let expired = || JobEnd::Aborted(format!("it did not finish within its --expire-time of {lifetime:?}"));
     let end = end.transpose()?.unwrap_or_else(expired);
@@ -100,9 +105,14 @@ impl Runner<'_> {
             self.checkpoint(None).await?;
         }
         load::wait_for_workers(context).await;
+        if matches!(context.spec.work, JobWork::Load { .. }) {
+            self.plan = capacity::budget(context)?;
+            *context.budget.lock() = self.plan.clone();
+        }
         if self.job.progress.phase == JobPhase::Scan {
             self.run_phase().await?;
-            let refusal = load::check_capacity(context, &mut self.job.progress).await?;
+            let refusal = capacity::check(context, &mut self.job.progress, &self.plan).await?;
+            load::wait_for_workers(context).await;
             if context.spec.dry_run {
                 return Ok(JobEnd::Finished);
             }
@@ -110,6 +120,7 @@ impl Runner<'_> {
                 return Ok(JobEnd::Aborted(reason));
             }
         }
+        let newer = context.fs.shared().counters().map(|counters| counters.next_container).unwrap_or_default();
         for &phase in phases_after_scan(&context.spec.work) {
             if phase > self.job.progress.phase {
                 (self.job.progress.phase, self.job.progress.cursor) = (phase, None);
@@ -120,7 +131,9 @@ impl Runner<'_> {
             }
         }
         load::wait_for_reports(context).await;
-        Ok(JobEnd::Finished)
+        let has_failed = self.job.progress.failed.files > 0;
+        let eviction = if has_failed { None } else { capacity::verify(context, newer).await };
+        Ok(eviction.map_or(JobEnd::Finished, JobEnd::Aborted))
     }
 
     async fn run_phase(&mut self) -> Result<(), Error> {
@@ -162,7 +175,7 @@ impl Runner<'_> {
         let bytes = file.map_or(0, length);
         if let Some(file) = file.filter(|_| progress.phase == JobPhase::Scan) {
             progress.total.add_file(bytes);
-            load::estimate(self.context, file, progress);
+            capacity::estimate(self.context, file, progress, &mut self.plan);
         }
         match result {
             Ok(Outcome::Done) => progress.done.add_file(bytes),
@@ -188,6 +201,13 @@ impl Runner<'_> {
         job.failures.clear();
         self.is_dirty = false;
         Ok(())
+    }
+}
+
+impl<'a> Context<'a> {
+    pub fn new(jobs: &'a Jobs, id: JobId, spec: JobSpec, principal: Principal, roots: Vec<GfsPath>) -> Context<'a> {
+        let (Jobs { fs, dispatcher }, tasks) = (jobs, jobs.dispatcher.open(id, &spec));
+        Context { fs, dispatcher, spec, principal, roots, tasks, budget: Mutex::default() }
     }
 }
 

@@ -10,8 +10,11 @@ use crate::service::access_keys::AccessKeyService;
 use crate::service::admin::AdminService;
 use crate::service::batches::Batches;
 use crate::service::files::Files;
+use crate::service::health::HealthService;
 use crate::service::jobs::JobService;
+use crate::service::members::MembersService;
 use crate::service::metrics::ClientMetrics;
+use crate::service::quarantine::QuarantineService;
 use crate::service::savings::SavingsService;
 use crate::service::sessions::SessionService;
 use crate::service::trees::Trees;
@@ -25,7 +28,10 @@ use proto::admin::batches_server::BatchesServer;
 use proto::admin::data_freshness_server::DataFreshnessServer;
 use proto::admin::file_system_server::FileSystemServer;
 use proto::admin::generations_server::GenerationsServer;
+use proto::admin::health_server::HealthServer;
 use proto::admin::jobs_server::JobsServer;
+use proto::admin::members_server::MembersServer;
+use proto::admin::quarantine_server::QuarantineServer;
 use proto::admin::savings_server::SavingsServer;
 use proto::admin::sessions_server::SessionsServer;
 use proto::admin::tree_operations_server::TreeOperationsServer;
@@ -142,7 +148,7 @@ pub(super) fn serve_clients(
         response: MAX_RESPONSE_BYTES
     );
     register!(
-        Arc::new(WorkerManager(shared.clone())),
+        Arc::new(WorkerManager::new(&services)),
         grpc::block::worker_manager_master_client_service_calls,
         WorkerManagerMasterClientServiceServer
     );
@@ -169,7 +175,10 @@ pub(super) fn serve_clients(
     register!(auditor.wrap(Arc::new(Files::new(&services))), admin::file_system_calls, FileSystemServer);
     register!(auditor.wrap(Arc::new(fs.clone())), admin::generations_calls, GenerationsServer);
     register!(auditor.wrap(Arc::new(SessionService::new(&services))), admin::sessions_calls, SessionsServer);
-    register!(auditor.wrap(Arc::new(WorkersService(fs.clone()))), admin::workers_calls, WorkersServer);
+    register!(auditor.wrap(Arc::new(WorkersService(services.clone()))), admin::workers_calls, WorkersServer);
+    register!(auditor.wrap(Arc::new(QuarantineService(services.clone()))), admin::quarantine_calls, QuarantineServer);
+    register!(Arc::new(HealthService(services.clone())), admin::health_calls, HealthServer);
+    register!(Arc::new(MembersService(services.clone())), admin::members_calls, MembersServer);
     register!(auditor.wrap(Arc::new(services.clone())), admin::data_freshness_calls, DataFreshnessServer);
     register!(auditor.wrap(admin), admin::admin_calls, AdminServer);
 

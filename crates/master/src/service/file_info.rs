@@ -91,6 +91,8 @@ fn add_blocks(shared: &Shared, status: &Status, info: &mut FileInfo) {
         replicas.extend(block_replicas);
     }
     let addresses = addresses(shared, &replicas);
+    // Clients try the locations in order.
+    replicas.sort_by_key(|(index, worker, _)| (*index, addresses.get(worker).is_some_and(|(_, departs)| *departs)));
     let (mut cached_bytes, mut length) = (0, 0);
     for block in status.blocks() {
         let block_replicas = replicas.iter().filter(|(block_index, _, _)| *block_index == block.id.index());
@@ -98,7 +100,7 @@ fn add_blocks(shared: &Shared, status: &Status, info: &mut FileInfo) {
         cached_bytes += block_replicas.clone().map(|(_, _, bytes)| *bytes).max().unwrap_or(0).min(block.length);
         let locations = block_replicas
             .filter_map(|(_, worker, _)| {
-                let address = addresses.get(worker)?.clone();
+                let address = addresses.get(worker)?.0.clone();
                 Some(BlockLocation { worker_id: Some(worker.0.cast_signed()), worker_address: Some(address) })
             })
             .collect();
@@ -119,12 +121,14 @@ fn add_blocks(shared: &Shared, status: &Status, info: &mut FileInfo) {
     info.in_goose_fs_percentage = i32::try_from(percent).ok();
 }
 
-fn addresses(shared: &Shared, replicas: &[(u64, WorkerId, u64)]) -> HashMap<WorkerId, WorkerNetAddress> {
+/// Returns the address of each holder that can be read from, and whether it is draining or stopping.
+fn addresses(shared: &Shared, replicas: &[(u64, WorkerId, u64)]) -> HashMap<WorkerId, (WorkerNetAddress, bool)> {
     if replicas.is_empty() {
         return HashMap::new();
     }
     let registry = shared.registry.lock();
-    replicas.iter().filter_map(|(_, id, _)| registry.get(*id)).map(|worker| (worker.id, net_address(worker))).collect()
+    let serving = replicas.iter().filter_map(|(_, id, _)| registry.get(*id)).filter(|worker| worker.is_serving());
+    serving.map(|worker| (worker.id, (net_address(worker), worker.is_departing()))).collect()
 }
 
 pub fn net_address(worker: &crate::workers::registry::Worker) -> WorkerNetAddress {

@@ -4,13 +4,17 @@
 
 use super::file_info::net_address;
 use super::require_principal;
+use super::workers::WorkersService;
+use crate::audit_log::{Audited, Auditor, Call, Interface};
+use crate::background::Services;
 use crate::error::Error;
 use crate::shared::Shared;
-use crate::workers::registry::{State, Worker};
+use crate::workers::registry::{Listed, State, Worker};
 use proto::grpc::WorkerStatus;
 use proto::grpc::block::worker_manager_master_client_service_server::WorkerManagerMasterClientService;
 use proto::grpc::block::*;
-use std::collections::BTreeSet;
+use proto::{Observed, Observer};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status};
@@ -24,20 +28,32 @@ const FIRST_WORKER_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 type RpcResult<T> = Result<Response<T>, Status>;
 
-pub struct WorkerManager(pub Arc<Shared>);
+pub struct WorkerManager {
+    shared: Arc<Shared>,
+    /// Serves `ManageWorker`, the only call here that is audited.
+    admin: Arc<Observed<WorkersService, Auditor>>,
+}
 
 impl WorkerManager {
+    pub fn new(services: &Services) -> WorkerManager {
+        let auditor = Auditor { log: services.audit_log.clone(), interface: Interface::Rpc };
+        WorkerManager {
+            shared: services.handle.shared.clone(),
+            admin: auditor.wrap(Arc::new(WorkersService(services.clone()))),
+        }
+    }
+
     /// Waits for workers to register. Clients cache an empty worker list for their whole lifetime, so the master never
     /// sends one.
     async fn wait_for_workers(&self) -> Result<(), Error> {
-        let started = self.0.clock.monotonic();
+        let started = self.shared.clock.monotonic();
         loop {
-            let now = self.0.clock.monotonic();
+            let now = self.shared.clock.monotonic();
             let (live, expected) = {
-                let registry = self.0.registry.lock();
+                let registry = self.shared.registry.lock();
                 (registry.live_count(), registry.expected_count())
             };
-            let has_waited_for_expected = now - self.0.started >= EXPECTED_WORKERS_TIMEOUT;
+            let has_waited_for_expected = now - self.shared.started >= EXPECTED_WORKERS_TIMEOUT;
             if live > 0 && (expected == 0 || has_waited_for_expected) {
                 return Ok(());
             }
@@ -48,36 +64,42 @@ impl WorkerManager {
         }
     }
 
-    fn info(&self, worker: &Worker) -> WorkerInfo {
-        let silence = self.0.clock.monotonic() - worker.last_contact;
+    fn info(&self, worker: &Worker, virtual_nodes: u32) -> WorkerInfo {
+        let silence = self.shared.clock.monotonic() - worker.last_contact;
         let live = worker.state == State::Live;
+        let is_isolated = worker.is_departing() && virtual_nodes == 0;
         WorkerInfo {
             id: Some(worker.id.0.cast_signed()),
             address: Some(net_address(worker)),
             last_contact_sec: i32::try_from(silence.as_secs()).ok(),
-            state: Some(if live { WorkerStatus::Active } else { WorkerStatus::Inactive } as i32),
+            state: Some(if live && !is_isolated { WorkerStatus::Active } else { WorkerStatus::Inactive } as i32),
             capacity_bytes: Some(worker.capacity_bytes().cast_signed()),
             used_bytes: Some(worker.used_bytes().cast_signed()),
             cache_used_bytes: Some(worker.used_bytes().saturating_sub(worker.persist_used_bytes).cast_signed()),
             persist_used_bytes: Some(worker.persist_used_bytes.cast_signed()),
             start_time_ms: Some(worker.started_unix_ms),
-            virtual_node_num: i32::try_from(self.0.config.virtual_nodes).ok(),
+            virtual_node_num: i32::try_from(virtual_nodes).ok(),
             alive: Some(live),
-            forbid_write: Some(false),
+            forbid_write: Some(worker.orders.forbid_write || is_isolated),
             ..WorkerInfo::default()
         }
     }
 
-    fn infos(&self, filter: impl Fn(&Worker) -> bool) -> GetWorkerInfoListPResponse {
-        let registry = self.0.registry.lock();
+    /// Describes the workers that `filter` selects. Its second argument says whether a worker is in the worker list.
+    fn infos(&self, filter: impl Fn(&Worker, bool) -> bool) -> GetWorkerInfoListPResponse {
+        let registry = self.shared.registry.lock();
+        let listed = registry.listed(self.shared.config.virtual_nodes).into_iter();
+        let weights: BTreeMap<_, _> =
+            listed.map(|Listed { worker, virtual_nodes }| (worker.id, virtual_nodes)).collect();
+        let selected = registry.list().filter(|worker| filter(worker, weights.contains_key(&worker.id)));
         GetWorkerInfoListPResponse {
-            worker_infos: registry.list().filter(|worker| filter(worker)).map(|worker| self.info(worker)).collect(),
-            last_updated_timestamp: Some(self.0.clock.unix().0),
+            worker_infos: selected.map(|it| self.info(it, weights.get(&it.id).copied().unwrap_or(0))).collect(),
+            last_updated_timestamp: Some(self.shared.clock.unix().0),
         }
     }
 
     fn sum(&self, value: impl Fn(&Worker) -> u64) -> i64 {
-        let registry = self.0.registry.lock();
+        let registry = self.shared.registry.lock();
         registry.list().filter(|worker| worker.state == State::Live).map(value).sum::<u64>().cast_signed()
     }
 }
@@ -86,10 +108,21 @@ impl WorkerManager {
 impl WorkerManagerMasterClientService for WorkerManager {
     async fn get_worker_info_list(
         &self,
-        _: Request<GetWorkerInfoListPOptions>,
+        request: Request<GetWorkerInfoListPOptions>,
     ) -> RpcResult<GetWorkerInfoListPResponse> {
         self.wait_for_workers().await?;
-        Ok(Response::new(self.infos(|worker| worker.state == State::Live)))
+        let mut list = self.infos(|_, is_listed| is_listed);
+        // Our clients up to 0.2 take a weight of 0 for the default of 5,000. Later ones ignore an inactive worker's weight.
+        let is_native = !request.metadata().contains_key("content-type");
+        for info in list.worker_infos.iter_mut().filter(|_| is_native) {
+            info.virtual_node_num = info.virtual_node_num.max(Some(1));
+        }
+        Ok(Response::new(list))
+    }
+
+    async fn manage_worker(&self, request: Request<ManageWorkerPRequest>) -> RpcResult<ManageWorkerPResponse> {
+        let Observed { service, observer } = &*self.admin;
+        observer.observe("ManageWorker", request, |request| Box::pin(service.manage(request))).await
     }
 
     async fn get_worker_report(
@@ -97,18 +130,16 @@ impl WorkerManagerMasterClientService for WorkerManager {
         request: Request<GetWorkerReportPOptions>,
     ) -> RpcResult<GetWorkerInfoListPResponse> {
         require_principal(&request)?;
-        self.0.must_lead()?;
+        self.shared.must_lead()?;
         let options = request.into_inner();
         let named: BTreeSet<String> = options.addresses.iter().cloned().collect();
         let range = options.worker_range();
-        Ok(Response::new(self.infos(|worker| match range {
+        Ok(Response::new(self.infos(|worker, _| match range {
             WorkerRange::All => true,
             WorkerRange::Live => worker.state == State::Live,
             WorkerRange::Lost => worker.state == State::Lost,
-            WorkerRange::Specified => {
-                named.contains(&worker.host) || named.contains(&format!("{}:{}", worker.host, worker.rpc_port))
-            }
-            WorkerRange::ForbidWrite => false,
+            WorkerRange::Specified => named.contains(&worker.host) || named.contains(&worker.address()),
+            WorkerRange::ForbidWrite => worker.orders.forbid_write || worker.is_departing(),
         })))
     }
 
@@ -117,10 +148,10 @@ impl WorkerManagerMasterClientService for WorkerManager {
         request: Request<GetWorkerManagerMasterInfoPOptions>,
     ) -> RpcResult<GetWorkerManagerMasterInfoPResponse> {
         require_principal(&request)?;
-        self.0.must_lead()?;
+        self.shared.must_lead()?;
         let (capacity, used) = (self.sum(Worker::capacity_bytes), self.sum(Worker::used_bytes));
         let (live, lost) = {
-            let registry = self.0.registry.lock();
+            let registry = self.shared.registry.lock();
             (registry.live_count(), registry.lost_count())
         };
         let info = WorkerManagerMasterInfo {
@@ -138,13 +169,13 @@ impl WorkerManagerMasterClientService for WorkerManager {
         request: Request<GetCapacityBytesPOptions>,
     ) -> RpcResult<GetCapacityBytesPResponse> {
         require_principal(&request)?;
-        self.0.must_lead()?;
+        self.shared.must_lead()?;
         Ok(Response::new(GetCapacityBytesPResponse { bytes: Some(self.sum(Worker::capacity_bytes)) }))
     }
 
     async fn get_used_bytes(&self, request: Request<GetUsedBytesPOptions>) -> RpcResult<GetUsedBytesPResponse> {
         require_principal(&request)?;
-        self.0.must_lead()?;
+        self.shared.must_lead()?;
         Ok(Response::new(GetUsedBytesPResponse { bytes: Some(self.sum(Worker::used_bytes)) }))
     }
 
@@ -153,8 +184,8 @@ impl WorkerManagerMasterClientService for WorkerManager {
         request: Request<GetWorkerLostStoragePOptions>,
     ) -> RpcResult<GetWorkerLostStoragePResponse> {
         require_principal(&request)?;
-        self.0.must_lead()?;
-        let registry = self.0.registry.lock();
+        self.shared.must_lead()?;
+        let registry = self.shared.registry.lock();
         let lost = |worker: &Worker| {
             let storage: Vec<String> = worker
                 .directories
@@ -169,5 +200,13 @@ impl WorkerManagerMasterClientService for WorkerManager {
         };
         let worker_lost_storage_info = registry.list().filter_map(lost).collect();
         Ok(Response::new(GetWorkerLostStoragePResponse { worker_lost_storage_info }))
+    }
+}
+
+impl Audited<ManageWorkerPResponse> for ManageWorkerPRequest {
+    fn describe(&self, call: &mut Call) {
+        let address = self.address.clone().unwrap_or_default();
+        let worker = format!("{}:{}", address.host(), address.rpc_port());
+        call.paths([""; 0]).text("worker", &worker).text("action", self.action().as_str_name());
     }
 }

@@ -79,7 +79,7 @@ impl Shared {
     }
 
     pub fn check_workers(&self) -> Result<(), Error> {
-        self.check_level("removals of workers", meta::LEVEL_WORKERS, "upgrade the other masters first")
+        self.check_level("drains and removals of workers", meta::LEVEL_WORKERS, "upgrade the other masters first")
     }
 
     pub fn check_pins(&self) -> Result<(), Error> {

@@ -252,6 +252,17 @@ impl Locations {
         out
     }
 
+    /// Returns whether any worker holds a block of a container.
+    pub fn has(&self, container: ContainerId) -> bool {
+        self.shard(chunk(container)).read().rows_of(container).next().is_some()
+    }
+
+    /// Returns the containers of which the worker of `session` holds blocks, in ascending order.
+    pub fn containers_of(&self, session: Session) -> Vec<ContainerId> {
+        let sessions = self.sessions.read();
+        sessions.open_session(session).map(|open| open.containers.lock().iter().collect()).unwrap_or_default()
+    }
+
     /// Returns the workers that hold any block of a container.
     pub fn holders(&self, container: ContainerId) -> Vec<WorkerId> {
         let sessions = self.sessions.read();
@@ -430,6 +441,10 @@ impl ContainerSet {
         if lowers.is_empty() {
             self.0.remove(&upper);
         }
+    }
+    fn iter(&self) -> impl Iterator<Item = ContainerId> {
+        let id = |upper: u64, low: u16| ContainerId(upper << SET_CHUNK_BITS | u64::from(low));
+        self.0.iter().flat_map(move |(upper, lowers)| lowers.iter().map(move |low| id(*upper, *low)))
     }
     fn contains(&self, container: ContainerId) -> bool {
         let (upper, low) = ContainerSet::split(container);

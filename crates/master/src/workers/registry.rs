@@ -2,6 +2,12 @@
 //!
 //! Registrations rebuild this soft state; ids, epochs and addresses are in the log. Callers pass in the time.
 
+mod lifecycle;
+mod traffic;
+
+pub use lifecycle::{Departure, DepartureKind, Listed, departure_kind};
+pub use traffic::Traffic;
+
 use crate::workers::locations::Session;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +43,8 @@ pub enum State {
     /// The worker's block report is still arriving, or the worker is known only from the log.
     Expected,
     Live,
+    /// The worker has shut down cleanly. Its locations are kept until it returns or is lost.
+    Stopped,
     Lost,
 }
 
@@ -65,6 +73,20 @@ pub struct Worker {
     pub directories: Vec<Directory>,
     pub persist_used_bytes: u64,
     pub setting_warnings: Vec<String>,
+    /// Empty until the worker has registered with this master, and if its release does not report it.
+    pub release: String,
+    /// The settings that are not at their defaults, with secrets hidden.
+    pub settings: BTreeMap<String, String>,
+    pub traffic: Traffic,
+    /// The conditions that the last heartbeat reported.
+    pub problems: Vec<proto::admin::ServerProblem>,
+    /// The number of write streams that were open at the last heartbeat.
+    pub write_streams: u32,
+    pub orders: meta::Orders,
+    /// The result of the leader's last check of a draining or stopping worker.
+    pub departure: Option<Departure>,
+    /// The last time at which this master's worker list may have included the worker.
+    last_listed: Monotonic,
     /// The last mount table version that the worker acknowledged. None if its release does not acknowledge versions.
     mounts_version: Option<u64>,
     /// The session under which the worker's blocks are recorded, from its registration until it is lost.
@@ -90,6 +112,13 @@ pub struct Worker {
 }
 
 impl Worker {
+    pub fn address(&self) -> String {
+        format!("{}:{}", self.host, self.rpc_port)
+    }
+    /// Returns the session under which the worker's blocks are recorded.
+    pub fn location_session(&self) -> Option<Session> {
+        self.location_session
+    }
     /// Returns the quarantined blocks from container `from` on, with their sizes in bytes.
     pub fn quarantine(&self, from: ContainerId) -> impl Iterator<Item = (BlockId, u64)> {
         let first = from.block(0).map_or(Bound::Unbounded, Bound::Included);
@@ -156,6 +185,8 @@ impl Registry {
             worker.free = old.free;
             worker.evictable = old.evictable;
             worker.damaged = old.damaged;
+            worker.orders = old.orders;
+            worker.last_listed = old.last_listed;
             previous_session = old.location_session;
         }
         self.workers.insert(record.id, worker);
@@ -171,7 +202,8 @@ impl Registry {
     /// meanwhile.
     pub fn finish_registration(&mut self, id: WorkerId, epoch: SessionEpoch, now: Monotonic) -> bool {
         let Some(worker) = self.worker_in_epoch(id, epoch) else { return false };
-        worker.state = State::Live;
+        let has_stopped = worker.orders.shutdown == Some(meta::Shutdown::Stopped);
+        worker.state = if has_stopped { State::Stopped } else { State::Live };
         worker.last_contact = now;
         true
     }
@@ -211,6 +243,32 @@ impl Registry {
         }
     }
 
+    pub fn set_release(
+        &mut self,
+        id: WorkerId,
+        epoch: SessionEpoch,
+        release: String,
+        settings: BTreeMap<String, String>,
+    ) {
+        if let Some(worker) = self.worker_in_epoch(id, epoch) {
+            (worker.release, worker.settings) = (release, settings);
+        }
+    }
+
+    pub fn set_problems(&mut self, id: WorkerId, epoch: SessionEpoch, problems: Vec<proto::admin::ServerProblem>) {
+        if let Some(worker) = self.worker_in_epoch(id, epoch) {
+            worker.problems = problems;
+        }
+    }
+
+    /// Records the byte counters and the number of open write streams in a heartbeat.
+    pub fn set_traffic(&mut self, id: WorkerId, epoch: SessionEpoch, read: u64, written: u64, write_streams: u32) {
+        if let Some(worker) = self.worker_in_epoch(id, epoch) {
+            worker.traffic.record(read, written, worker.last_contact);
+            worker.write_streams = write_streams;
+        }
+    }
+
     pub fn mounts_version(&self) -> u64 {
         self.mounts_version
     }
@@ -230,7 +288,7 @@ impl Registry {
     pub fn with_stale_mounts(&self, index: LogIndex) -> Vec<String> {
         let live = self.list().filter(|worker| worker.state == State::Live);
         let stale = live.filter(|worker| worker.mounts_version.is_some_and(|version| version < index.0));
-        stale.map(|worker| format!("{}:{}", worker.host, worker.rpc_port)).collect()
+        stale.map(Worker::address).collect()
     }
 
     /// Replaces the worker's list of corrupt, unpersisted blocks. Returns the blocks that it had not reported before.
@@ -251,7 +309,8 @@ impl Registry {
         let Some(worker) = self.worker_in_epoch(id, epoch) else { return HeartbeatAction::Register };
         match worker.state {
             State::Expected | State::Lost => return HeartbeatAction::Register,
-            State::Live => {}
+            // A stopped worker still reports the blocks of its last streams.
+            State::Live | State::Stopped => {}
         }
         if sequence == worker.sequence && sequence > 0 {
             worker.last_contact = now;
@@ -384,10 +443,11 @@ impl Registry {
 
     /// Marks the workers that have been silent for `timeout` as lost, and returns them with their location sessions.
     pub fn expire(&mut self, now: Monotonic, timeout: Duration) -> Vec<(WorkerId, Option<Session>)> {
+        self.record_listing(now);
         let mut lost = Vec::new();
         for worker in self.workers.values_mut() {
             let is_awaited = match worker.state {
-                State::Live => true,
+                State::Live | State::Stopped => true,
                 // A block report that is arriving may take longer than the timeout.
                 State::Expected => worker.location_session.is_none(),
                 State::Lost => false,
@@ -459,6 +519,14 @@ impl Worker {
             directories: Vec::new(),
             persist_used_bytes: 0,
             setting_warnings: Vec::new(),
+            release: String::new(),
+            settings: BTreeMap::new(),
+            traffic: Traffic::default(),
+            problems: Vec::new(),
+            write_streams: 0,
+            orders: meta::Orders::default(),
+            departure: None,
+            last_listed: now,
             mounts_version: Some(0),
             location_session: None,
             sequence: 0,
@@ -478,100 +546,4 @@ impl Worker {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::workers::locations::Locations;
-
-    fn record(epoch: u64) -> meta::WorkerRecord {
-        meta::WorkerRecord {
-            id: WorkerId(7),
-            host: "w".into(),
-            rpc_port: 9203,
-            web_port: 9204,
-            epoch: SessionEpoch(epoch),
-            identity: 1,
-        }
-    }
-
-    fn at(ms: u64) -> Monotonic {
-        Monotonic(Duration::from_millis(ms))
-    }
-
-    #[test]
-    fn repeated_heartbeat_gets_the_same_commands_and_a_gap_forces_registration() {
-        let (mut registry, location_session) = (Registry::default(), Locations::default().open(WorkerId(7)));
-        registry.begin_registration(&record(1), location_session, 0, at(0));
-        assert!(
-            matches!(registry.check_heartbeat(WorkerId(7), SessionEpoch(1), 1, at(1)), HeartbeatAction::Register),
-            "the registration is not finished"
-        );
-        assert!(registry.finish_registration(WorkerId(7), SessionEpoch(1), at(1)));
-        registry.queue_free(WorkerId(7), ContainerId(3), 1);
-        assert!(matches!(registry.check_heartbeat(WorkerId(7), SessionEpoch(1), 1, at(2)), HeartbeatAction::Apply));
-        assert_eq!(registry.take_commands(WorkerId(7), SessionEpoch(1)).free, [ContainerId(3)]);
-        let HeartbeatAction::Repeat(repeated) = registry.check_heartbeat(WorkerId(7), SessionEpoch(1), 1, at(3)) else {
-            panic!("expected a repeated heartbeat")
-        };
-        assert_eq!(repeated.free, [ContainerId(3)]);
-        assert!(matches!(registry.check_heartbeat(WorkerId(7), SessionEpoch(1), 3, at(4)), HeartbeatAction::Register));
-        assert!(matches!(registry.check_heartbeat(WorkerId(7), SessionEpoch(0), 2, at(4)), HeartbeatAction::Register));
-    }
-
-    #[test]
-    fn silent_worker_is_lost_once_and_keeps_its_pending_frees() {
-        let (mut registry, table) = (Registry::default(), Locations::default());
-        let sessions = [table.open(WorkerId(7)), table.open(WorkerId(7))];
-        assert_eq!(registry.begin_registration(&record(1), sessions[0], 0, at(0)), None);
-        registry.finish_registration(WorkerId(7), SessionEpoch(1), at(0));
-        assert!(registry.expire(at(500), Duration::from_secs(1)).is_empty());
-        assert_eq!(registry.expire(at(5000), Duration::from_secs(1)), [(WorkerId(7), Some(sessions[0]))]);
-        assert!(registry.expire(at(6000), Duration::from_secs(1)).is_empty());
-        registry.queue_free(WorkerId(7), ContainerId(9), 1);
-        assert_eq!(
-            registry.begin_registration(&record(2), sessions[1], 0, at(7000)),
-            None,
-            "the session ended when the worker was lost"
-        );
-        registry.finish_registration(WorkerId(7), SessionEpoch(2), at(7000));
-        assert_eq!(registry.take_commands(WorkerId(7), SessionEpoch(2)).free, [ContainerId(9)]);
-    }
-
-    #[test]
-    fn worker_known_only_from_the_log_is_lost_unless_it_starts_to_register() {
-        let (mut registry, timeout) = (Registry::default(), Duration::from_secs(1));
-        registry.add_expected(&record(1), at(9000));
-        assert!(registry.expire(at(9500), timeout).is_empty());
-        assert_eq!(registry.expire(at(10_500), timeout), [(WorkerId(7), None)]);
-        registry.begin_registration(&record(2), Locations::default().open(WorkerId(7)), 0, at(11_000));
-        assert!(registry.expire(at(20_000), timeout).is_empty());
-    }
-
-    #[test]
-    fn standby_keeps_commands_until_the_worker_drops_the_last_block() {
-        let (worker, epoch) = (WorkerId(7), SessionEpoch(1));
-        let (deleted, pinned) = (ContainerId(3), ContainerId(4));
-        // Returns the commands that this master would send as the leader, after the worker has dropped the given blocks
-        // of each container's three.
-        let commands_after = |dropped: &[u64]| {
-            let (mut registry, table) = (Registry::default(), Locations::default());
-            let location_session = table.open(worker);
-            registry.begin_registration(&record(1), location_session, 0, at(0));
-            registry.finish_registration(worker, epoch, at(0));
-            for (container, block) in [deleted, pinned].into_iter().flat_map(|c| (0..3).map(move |block| (c, block))) {
-                table.add(location_session, container.block(block).expect("a valid block index"), 1);
-            }
-            for (worker, blocks) in table.remove_container(deleted) {
-                registry.queue_free(worker, deleted, blocks);
-            }
-            registry.queue_evictable(worker, pinned);
-            for (container, block) in [deleted, pinned].into_iter().flat_map(|c| dropped.iter().map(move |b| (c, *b))) {
-                let is_last = table.remove(location_session, container.block(block).expect("a valid block index"));
-                registry.block_dropped(worker, container, is_last);
-            }
-            let commands = registry.take_commands(worker, epoch);
-            (commands.free, commands.evictable)
-        };
-        assert_eq!(commands_after(&[0, 2]), (vec![deleted], vec![pinned]));
-        assert_eq!(commands_after(&[0, 2, 1]), (vec![], vec![]));
-    }
-}
+mod tests;

@@ -7,6 +7,7 @@ use crate::key::worker_key;
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
 use crate::store::Family;
+use crate::worker_orders::Orders;
 
 pub(crate) fn apply(step: &mut Step<'_, '_>, op: &ForgetWorker) -> Outcome {
     let Some(record) = step.index.workers.get(&op.worker) else { return NOTHING };
@@ -14,6 +15,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &ForgetWorker) -> Outcome {
         return Err(Reject::Stale(format!("{}:{} has registered again", record.host, record.rpc_port)).into());
     }
     step.txn.delete(Family::Workers, worker_key(op.worker));
+    super::order_worker::edit(step, op.worker, |orders| *orders = Orders::default())?;
     step.effects.push(Effect::WorkerChanged(op.worker));
     NOTHING
 }

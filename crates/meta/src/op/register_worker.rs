@@ -22,6 +22,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &RegisterWorker) -> Outcome {
         identity: op.identity,
     };
     step.txn.put(Family::Workers, worker_key(id), &record);
+    super::order_worker::edit(step, id, |orders| orders.shutdown = None)?;
     step.effects.push(Effect::WorkerChanged(id));
     Ok(Done::Worker { id, epoch })
 }

@@ -40,6 +40,7 @@ fn fuzz_record() {
         check::<Load>(bytes);
         check::<Persist>(bytes);
         check::<WorkerRecord>(bytes);
+        check::<crate::WorkerOrders>(bytes);
         check::<Counters>(bytes);
         check::<SkippedContainers>(bytes);
         check::<Pins>(bytes);

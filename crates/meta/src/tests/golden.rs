@@ -212,6 +212,7 @@ fn ops() -> Vec<(&'static str, Op)> {
         Op::Freshness(crate::FreshnessOp::ResumeRules),
         Op::Session(SessionId(1), SessionOp::Close),
         Op::ForgetWorker(ForgetWorker { worker: WorkerId(7), epoch: SessionEpoch(12) }),
+        Op::Worker(crate::WorkerOp::Change(WorkerId(7), crate::OrderChange::Drain { hand_over: true })),
     ];
     ops.into_iter().map(|op| (op_name(&op), op)).collect()
 }
@@ -309,6 +310,7 @@ fn op_name(op: &Op) -> &'static str {
         Op::Freshness(_) => "Freshness",
         Op::Session(..) => "Session",
         Op::ForgetWorker(_) => "ForgetWorker",
+        Op::Worker(_) => "Worker",
         Op::Job(_) => "Job",
         Op::AdvanceTree(_) => "AdvanceTree",
         Op::RemoveListed(_) => "RemoveListed",

@@ -50,6 +50,7 @@ pub struct ResolvedFile {
     pub mount: MountId,
     /// The key under which the mount's store has or will have the content. `None` if the file exists only in the cache.
     pub key: Option<String>,
+    pub is_persisted: bool,
     /// The generation was replaced or removed, and only its cached blocks remain.
     pub is_cached_remnant: bool,
     pub fingerprint: Option<Fingerprint>,
@@ -62,6 +63,8 @@ pub struct ResolvedFile {
     pub promotes: bool,
     /// This is the only live worker, so clients read every block from it.
     pub sole_worker: bool,
+    /// Some worker held blocks of the file when it was resolved.
+    pub has_cached_blocks: bool,
     pub owner: String,
     pub group: String,
     pub mode: Mode,
@@ -114,6 +117,7 @@ impl ResolvedFile {
         Ok(ResolvedFile {
             container: ContainerId(response.container),
             mount: MountId(response.mount),
+            is_persisted: response.persisted,
             is_cached_remnant: response.persisted && response.key.is_empty(),
             key: (!response.key.is_empty()).then_some(response.key),
             fingerprint,
@@ -124,6 +128,7 @@ impl ResolvedFile {
             cacheable: response.cacheable,
             promotes: response.promotes,
             sole_worker: response.sole_worker,
+            has_cached_blocks: response.has_cached_blocks,
             draft: draft.transpose()?,
             successor: response.successor.map(|next| ResolvedFile::from_wire(*next).map(Arc::new)).transpose()?,
             owner: response.owner,

@@ -3,6 +3,7 @@
 use crate::error::WorkerError;
 use crate::read::{BlockRead, ReadSpec, Reads};
 use crate::service::grpc::{Service, block_of, read_status, status_of};
+use crate::service::relay::Relay;
 use crate::write::{Target, Write};
 use bytes::Bytes;
 use futures::future::FutureExt;
@@ -23,14 +24,23 @@ pub fn read(reads: Arc<Reads>, request: &ReadBlock, caller: Arc<Principal>, prio
         reads.metrics.mistrusted_reads.inc();
     }
     let metrics = Arc::clone(&reads.metrics);
-    let next = |state| async move {
+    let may_relay = !request.from_worker;
+    let next = move |state| async move {
         let mut read = match state {
             ReadState::Requested(reads, caller, spec) => BlockRead::open(reads, caller, spec?).await?,
             ReadState::Prefetching(read) => read.await.unwrap_or(Err(WorkerError::Stopping))?,
             ReadState::Open(read) => read,
+            ReadState::Relayed(relay) => return Box::pin(next_relayed(relay)).await,
         };
-        let part: Option<Part> = read.next_part().await?;
-        Ok::<_, WorkerError>(part.map(|part| (part, ReadState::Open(read))))
+        match read.next_part().await {
+            // Our clients go to a block's holder by themselves, unless it has moved since they opened the file.
+            Err(error @ WorkerError::NotHere { .. }) if may_relay => {
+                let (reads, caller, spec) = read.remainder();
+                let relay = Box::pin(Relay::open(&reads, &caller, &spec)).await?.ok_or(error)?;
+                Box::pin(next_relayed(Box::new(relay))).await
+            }
+            part => Ok(part?.map(|part| (part, ReadState::Open(read)))),
+        }
     };
     let to_status = move |error: WorkerError| {
         metrics.read_failures.inc();
@@ -51,10 +61,21 @@ enum ReadState {
     Requested(Arc<Reads>, Arc<Principal>, Result<ReadSpec, WorkerError>),
     Prefetching(AbortOnDropHandle<Result<BlockRead, WorkerError>>),
     Open(BlockRead),
+    Relayed(Box<Relay>),
+}
+
+async fn next_relayed(mut relay: Box<Relay>) -> Result<Option<(Part, ReadState)>, WorkerError> {
+    match (relay.next().await, relay.remaining.is_empty()) {
+        (Some(data), is_last) => {
+            Ok(Some((Part { data: data.into(), crcs: Vec::new(), is_last }, ReadState::Relayed(relay))))
+        }
+        (None, true) => Ok(None),
+        (None, false) => Err(WorkerError::NotHere { block: relay.block }),
+    }
 }
 
 fn spec_of(request: &ReadBlock) -> Result<ReadSpec, WorkerError> {
-    let ReadBlock { block, offset, length, positioned, passes, checked } = *request;
+    let ReadBlock { block, offset, length, positioned, passes, checked, from_worker: _ } = *request;
     let block = block_of(Some(i64::try_from(block).unwrap_or(-1)))?;
     let (length, no_cache, unchecked) = (Some(length), passes, !checked);
     Ok(ReadSpec { offset, length, positioned, no_cache, unchecked, ..ReadSpec::whole(block) })

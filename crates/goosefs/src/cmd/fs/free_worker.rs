@@ -16,7 +16,8 @@ pub struct Args {
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let fs = context.connect().await?;
-    let workers = fs.workers().await?;
+    let mut workers = fs.worker_report().await?;
+    workers.retain(|worker| worker.alive);
     let worker = find_by_name(&workers, &args.worker)?;
     fs.free_worker(worker).await?;
     println!("Worker {} was successfully freed.", address(worker));

@@ -22,7 +22,10 @@ pub struct Args {
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let fs = context.connect().await?;
-    let mut workers = fs.workers().await?;
+    // Drained workers are missing from the list that reads use.
+    let mut workers = fs.worker_report().await?;
+    workers.retain(|worker| worker.alive);
+    anyhow::ensure!(!workers.is_empty(), "no worker is live; see goosefs fsadmin worker ls");
     if let Some(name) = &args.worker {
         workers = vec![find_by_name(&workers, name)?.clone()];
     }

@@ -1,63 +1,31 @@
-//! `goosefs fsadmin worker`: removes lost workers from the cluster.
+//! `goosefs fsadmin worker`: one file per command.
+
+mod activate;
+mod drain;
+mod forget;
+mod ls;
 
 use crate::cmd::{CommandResult, Context};
-use client::ForgottenWorkers;
-use serde_json::json;
-use std::process::ExitCode;
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
-    /// Remove a lost worker from the reports and alerts
-    Forget(ForgetArgs),
-}
-
-#[derive(clap::Args, Debug)]
-#[command(
-    after_help = "Lists the files that exist only on the worker. If there are any, it exits with 1 and changes nothing, unless --force is given. A forgotten worker that starts again rejoins with its cache.\n\nExample:\n  goosefs fsadmin worker forget worker3:9203"
-)]
-pub struct ForgetArgs {
-    /// HOST:PORT, or HOST for all its lost workers
-    worker: String,
-    /// Forget it even if files have no other copy
-    #[arg(long)]
-    force: bool,
-    /// Print one JSON document
-    #[arg(long)]
-    json: bool,
+    /// List the workers with their state, version and capacity
+    Ls(ls::Args),
+    /// Move work off a worker, so that it can stop without a failed call or a lost file
+    Drain(drain::Args),
+    /// Return a draining or drained worker to service
+    Activate(activate::Args),
+    /// Remove a stopped or lost worker from the reports and alerts
+    Forget(forget::Args),
 }
 
 impl Command {
     pub async fn run(self, context: &Context) -> CommandResult {
-        let Command::Forget(args) = self;
-        let result = context.connect().await?.forget_worker(&args.worker, args.force).await?;
-        let ForgottenWorkers { forgotten, lost_files, lost_file_count } = &result;
-        if args.json {
-            println!(
-                "{}",
-                json!({ "forgotten": forgotten, "lostFiles": lost_files, "lostFileCount": lost_file_count })
-            );
-        } else {
-            print!("{}", format_text(&result));
-        }
-        Ok(if forgotten.is_empty() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
-    }
-}
-
-fn format_text(ForgottenWorkers { forgotten, lost_files, lost_file_count }: &ForgottenWorkers) -> String {
-    let mut out = String::new();
-    if *lost_file_count > 0 {
-        out.push_str(&format!("Files that no live worker has: {lost_file_count}\n"));
-        for path in lost_files {
-            out.push_str(&format!("    {}\n", path.replace(char::is_control, "?")));
-        }
-        if u64::try_from(lost_files.len()).is_ok_and(|listed| listed < *lost_file_count) {
-            out.push_str("    ...\n");
+        match self {
+            Command::Ls(args) => ls::run(&args, context).await,
+            Command::Drain(args) => drain::run(&args, context).await,
+            Command::Activate(args) => activate::run(&args, context).await,
+            Command::Forget(args) => forget::run(&args, context).await,
         }
     }
-    if forgotten.is_empty() {
-        out.push_str("Nothing was changed. Start the worker and persist these files, remove them, or add --force.\n");
-    } else {
-        out.push_str(&format!("Forgot {}.\n", forgotten.join(", ")));
-    }
-    out
 }

@@ -123,7 +123,7 @@ fn unimplemented(table: &mut Table) {
     );
     absent(
         WORKER_MANAGER,
-        "ManageWorker UpdateClusterRateLimit GetClusterRateLimit BlockApplyRate StartMigration PauseMigration
+        "UpdateClusterRateLimit GetClusterRateLimit BlockApplyRate StartMigration PauseMigration
          CancelMigration GetMigrationProgress ActivateWarmingUpWorkers",
     );
     absent(BLOCK_WORKER, "OpenLocalBlock CreateLocalBlock ClearMetrics AvoidBlockDeadLock MigrateBlock");
@@ -174,7 +174,10 @@ fn superuser_only(table: &mut Table, ports: &Ports) {
     table.denied(admin::CheckStoresRequest {});
     table.denied(admin::DamagedFilesRequest {});
     table.denied(admin::FailedPersistsRequest::default());
+    table.denied(admin::ActivateWorkerRequest::default());
+    table.denied(admin::DrainWorkerRequest::default());
     table.denied(admin::ForgetWorkerRequest::default());
+    table.denied(proto::grpc::block::ManageWorkerPRequest::default());
     table.denied(admin::ListLeftoversRequest {});
     table.denied(admin::ListLocksRequest::default());
     table.denied(admin::ListPinsRequest {});

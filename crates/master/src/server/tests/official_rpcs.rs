@@ -1,4 +1,4 @@
-//! The official RPCs for active sync and failed persists, which no official client library exposes.
+//! The official RPCs for active sync, failed persists and the management of workers, which no official client library exposes.
 
 use super::*;
 use proto::grpc::file::file_system_master_client_service_server::FileSystemMasterClientService;
@@ -102,4 +102,49 @@ async fn failed_persists_are_counted_listed_in_pages_and_retried() {
     let pending = fs.handle.read(|read| meta::persists(read, None, 10)).await.unwrap();
     assert!(pending.len() == 3 && pending.iter().all(|(_, persist)| !persist.is_parked()));
     master.stop(Duration::from_secs(10)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn manage_worker_changes_the_list_that_clients_get() {
+    use proto::grpc::block::worker_manager_master_client_service_server::WorkerManagerMasterClientService;
+    use proto::grpc::block::{GetWorkerInfoListPOptions, ManageWorkerPRequest, UpdateAttributeParams};
+    use proto::grpc::{ManageWorkerAction, WorkerNetAddress};
+
+    let dir = tempfile::tempdir().unwrap();
+    let config = config(dir.path());
+    let master = start(&config).await;
+    let services = master.services.clone();
+    wait_until(&services, async || services.shared().check_workers().is_ok()).await;
+    let worker = Reporter::join(&master, &config.key_file, Vec::new()).await;
+    let manager = crate::service::worker_manager::WorkerManager::new(&services);
+    let manage = async |action: ManageWorkerAction, forbid_write, virtual_node_num| {
+        let address = Some(WorkerNetAddress { host: Some("worker".into()), rpc_port: Some(1), ..Default::default() });
+        let update_attribute_params = Some(UpdateAttributeParams { forbid_write, virtual_node_num });
+        let message = ManageWorkerPRequest { address, action: Some(action.into()), update_attribute_params };
+        manager.manage_worker(request(message)).await.map(drop).map_err(|status| status.message().to_owned())
+    };
+    let listed = async || {
+        let list = manager.get_worker_info_list(request(GetWorkerInfoListPOptions {})).await.unwrap().into_inner();
+        (list.worker_infos[0].forbid_write(), list.worker_infos[0].virtual_node_num())
+    };
+    let drain = || services.shared().read_any(meta::worker_orders).unwrap().of(worker.id).drain;
+
+    manage(ManageWorkerAction::UpdateAttribute, Some(true), Some(7)).await.unwrap();
+    assert_eq!(listed().await, (true, 7));
+    assert!(manage(ManageWorkerAction::UpdateAttribute, None, Some(10_001)).await.unwrap_err().contains("at most"));
+    manage(ManageWorkerAction::UpdateAttribute, Some(false), Some(-1)).await.unwrap();
+    assert_eq!(listed().await, (false, 100));
+
+    manage(ManageWorkerAction::Isolate, None, None).await.unwrap();
+    assert!(drain().is_some());
+    assert_eq!(listed().await, (false, 100), "the last worker stays in use");
+    assert!(manage(ManageWorkerAction::Delete, None, None).await.unwrap_err().contains("neither stopped nor lost"));
+    manage(ManageWorkerAction::Activate, None, None).await.unwrap();
+    assert_eq!(drain(), None);
+
+    let stopped = meta::OrderChange::Shutdown(worker.epoch, meta::Shutdown::Stopped);
+    let op = meta::Op::Worker(meta::WorkerOp::Change(worker.id, stopped));
+    services.handle.submit(&Principal::system(), None, op).await.unwrap();
+    manage(ManageWorkerAction::Delete, None, None).await.unwrap();
+    assert!(services.shared().read_any(meta::workers).unwrap().is_empty());
 }

@@ -5,6 +5,7 @@ use super::{block_of, read_status};
 use crate::budget::BUFFER_BYTES;
 use crate::error::WorkerError;
 use crate::read::{BlockRead, ReadSpec};
+use crate::service::relay::Relay;
 use bytes::Bytes;
 use http::Request;
 use http_body::Body;
@@ -72,7 +73,19 @@ async fn send(
     request: &ReadRequest,
     mut feed: BlockFeed,
 ) -> Result<(), WorkerError> {
-    let spec = spec_of(request)?;
+    let mut spec = spec_of(request)?;
+    // Official clients read only from the workers in their list.
+    if let Some(mut relay) = Box::pin(Relay::open(&service.reads, &caller, &spec)).await? {
+        feed.wait_for_demand().await;
+        while let Some(bytes) = Box::pin(relay.next()).await {
+            feed.send(bytes).await;
+            feed.wait_for_demand().await;
+        }
+        if relay.remaining.is_empty() {
+            return Ok(());
+        }
+        (spec.offset, spec.length) = (relay.remaining.start, Some(relay.remaining.end - relay.remaining.start));
+    }
     let mut read = BlockRead::open(Arc::clone(&service.reads), caller, spec).await?;
     while !read.is_finished() {
         feed.wait_for_demand().await;

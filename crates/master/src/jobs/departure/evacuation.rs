@@ -1,0 +1,195 @@
+//! One check of a departing worker's files: starts their uploads, and copies the blocks that must not leave with it.
+
+use crate::error::Error;
+use crate::jobs::failure::{Cause, Failure};
+use crate::jobs::load::{copy_block, is_cacheable};
+use crate::jobs::runner::{Context, is_persisted};
+use crate::shared::timers::yield_now;
+use crate::shared::yielding::ENTRIES_PER_STEP;
+use crate::workers::registry::Departure;
+use futures::stream::{self, StreamExt};
+use meta::{Op, Orders, Status, WorkerOp};
+use proto::admin::DrainProgress;
+use proto::internal::BlockSource;
+use std::time::Duration;
+use types::{Attempt, BlockId, ContainerId, Principal, WorkerId};
+
+/// Blocks that are copied from one worker at a time.
+const PARALLEL_COPIES: usize = 16;
+/// Workers that are offered a block before its copy counts as failed.
+const TARGETS_MAX: usize = 3;
+
+pub struct Evacuation {
+    pub worker: WorkerId,
+    /// How long the last check took, without its copies.
+    pub scan_time: Duration,
+    /// The cache is handed over once at the start, and once more after the last client has left. Further rounds could
+    /// go on for ever, if the copies evict each other.
+    has_handed_over: bool,
+    has_handed_over_finally: bool,
+    progress: DrainProgress,
+}
+
+/// A block to copy.
+struct Move {
+    block: BlockId,
+    bytes: u64,
+}
+
+/// The work that a scan has found.
+#[derive(Default)]
+struct Work {
+    moves: Vec<Move>,
+    /// Uploads that have not been attempted yet.
+    waiting_uploads: Vec<ContainerId>,
+}
+
+impl Evacuation {
+    pub fn new(worker: WorkerId) -> Evacuation {
+        let (scan_time, progress) = (Duration::ZERO, DrainProgress::default());
+        Evacuation { worker, scan_time, has_handed_over: false, has_handed_over_finally: false, progress }
+    }
+
+    /// Returns the work that remains afterwards. `is_final` says that the worker receives no more blocks.
+    pub async fn run(&mut self, context: &Context<'_>, orders: Orders, is_final: bool) -> Result<DrainProgress, Error> {
+        let shared = context.fs.shared();
+        let DrainProgress { copied_blocks, copied_bytes, .. } = self.progress;
+        self.progress = DrainProgress { copied_blocks, copied_bytes, ..DrainProgress::default() };
+        let is_due = !self.has_handed_over || (is_final && !self.has_handed_over_finally);
+        let has_successor = shared.registry.lock().list().any(|worker| worker.is_active());
+        let hands_over = orders.drain.is_some() && is_due && has_successor;
+
+        let started = shared.clock.monotonic();
+        let work = self.scan(context, orders, hands_over).await?;
+        self.scan_time = shared.clock.monotonic() - started;
+        for containers in work.waiting_uploads.chunks(ENTRIES_PER_STEP) {
+            let op = Op::Worker(WorkerOp::ExpediteUploads(containers.to_vec()));
+            context.fs.submit(&Principal::system(), None, op).await?;
+        }
+        if has_successor {
+            self.copy_all(context, orders, work.moves).await;
+        }
+        self.has_handed_over |= hands_over;
+        self.has_handed_over_finally |= hands_over && is_final;
+        Ok(self.progress.clone())
+    }
+
+    async fn scan(&mut self, context: &Context<'_>, orders: Orders, hands_over: bool) -> Result<Work, Error> {
+        let shared = context.fs.shared();
+        let session = {
+            let registry = shared.registry.lock();
+            // A restart waits only for uploads, and their blocks are not evictable.
+            let worker = registry.get(self.worker).filter(|it| orders.drain.is_some() || it.persist_used_bytes > 0);
+            worker.and_then(|worker| worker.location_session())
+        };
+        let containers = session.map(|session| shared.locations.containers_of(session)).unwrap_or_default();
+        let (mut work, pins) = (Work::default(), shared.read_any(meta::pins)?);
+        // Pinned files stay cached even without the option.
+        let is_handed_over = |status: &Status| match orders.drain {
+            Some(drain) if hands_over && is_cacheable(status) => {
+                Ok(drain.hand_over || shared.read_any(|read| pins.covers(read, status.spot.inode.id))?)
+            }
+            _ => Ok::<_, Error>(false),
+        };
+        for page in containers.chunks(ENTRIES_PER_STEP) {
+            for &container in page {
+                let (status, upload) = shared
+                    .read_any(|read| Ok((meta::by_container(read, container)?, meta::persist(read, container)?)))?;
+                let Some(status) = status.filter(|status| status.spot.inode.extension().retired.is_none()) else {
+                    continue;
+                };
+                match (upload.filter(|upload| is_under_way(upload, orders)), status.spot.inode.file()) {
+                    (Some(upload), _) => {
+                        self.progress.uploads += 1;
+                        work.waiting_uploads.extend((upload.attempt == Attempt(0)).then_some(container));
+                    }
+                    (None, _) if orders.drain.is_none() => {}
+                    (None, Some(file)) if !file.complete && !file.write_type.is_through() => {
+                        self.progress.open_files += 1;
+                        self.progress.obstacle = format!("{} is still being written", status.spot.path);
+                    }
+                    (None, _) if !is_persisted(&status) || is_handed_over(&status)? => {
+                        self.add_moves(context, &status, &mut work.moves);
+                    }
+                    (None, _) => {}
+                }
+            }
+            yield_now().await;
+        }
+        Ok(work)
+    }
+
+    /// Adds the blocks of a file that this worker holds whole and no active worker does.
+    fn add_moves(&mut self, context: &Context<'_>, status: &Status, moves: &mut Vec<Move>) {
+        let (shared, container) = (context.fs.shared(), status.spot.inode.container);
+        let (copies, registry) = (shared.locations.of(container), shared.registry.lock());
+        let pool = context.dispatcher.pool();
+        for block in status.blocks() {
+            let first = copies.partition_point(|(index, ..)| *index < block.id.index());
+            let of_block = copies[first..].iter().take_while(|(index, ..)| *index == block.id.index());
+            let holders: Vec<WorkerId> = of_block.filter(|copy| copy.2 >= block.length).map(|copy| copy.1).collect();
+            // The pool drops a silent worker long before it counts as lost.
+            let is_safe = |id: &WorkerId| {
+                let holder = registry.get(*id).filter(|_| pool.members.contains_key(id));
+                holder.is_some_and(|holder| holder.is_active() && !holder.damaged().contains_key(&block.id))
+            };
+            if holders.contains(&self.worker) && !holders.iter().any(is_safe) {
+                moves.push(Move { block: block.id, bytes: block.length });
+                self.progress.blocks += 1;
+                self.progress.bytes += block.length;
+            }
+        }
+    }
+
+    async fn copy_all(&mut self, context: &Context<'_>, orders: Orders, moves: Vec<Move>) {
+        let (worker, shared) = (self.worker, context.fs.shared());
+        let copy = |it: Move| async move { (it.bytes, copy(context, worker, it.block).await) };
+        let mut results = stream::iter(moves).map(copy).buffer_unordered(PARALLEL_COPIES).boxed();
+        while let Some((bytes, result)) = results.next().await {
+            match result {
+                Ok(is_copied) => {
+                    self.progress.blocks -= 1;
+                    self.progress.bytes -= bytes;
+                    self.progress.copied_blocks += u64::from(is_copied);
+                    self.progress.copied_bytes += if is_copied { bytes } else { 0 };
+                }
+                Err(failure) => self.progress.obstacle = failure.reason,
+            }
+            let departure = Departure { progress: self.progress.clone(), is_complete: false };
+            shared.registry.lock().set_departure(worker, orders, departure);
+        }
+    }
+}
+
+/// Returns whether a departure waits for this upload. After a failure, a drain copies the blocks instead.
+fn is_under_way(upload: &meta::Persist, orders: Orders) -> bool {
+    !upload.is_parked() && (upload.failures == 0 || orders.drain.is_none())
+}
+
+/// Copies a block to the next worker that accepts it. Returns false if the block can be given up: its file has been
+/// deleted, or no worker accepts it and the store has it.
+async fn copy(context: &Context<'_>, from: WorkerId, block: BlockId) -> Result<bool, Failure> {
+    let status = context.fs.shared().read_any(|read| meta::by_container(read, block.container()))?;
+    let Some(status) = status else { return Ok(false) };
+    let Some(block) = status.blocks().find(|other| other.id == block) else { return Ok(false) };
+    let pool = context.dispatcher.pool();
+    let source =
+        BlockSource { block: block.id.to_wire().cast_unsigned(), peers: pool.address(from).into_iter().collect() };
+    let (mut tried, mut failure) = (Vec::new(), Failure::new(Cause::Cluster, "no other worker is available"));
+    let is_active = |id: WorkerId| context.fs.shared().registry.lock().get(id).is_some_and(|it| it.is_active());
+    while tried.len() < TARGETS_MAX
+        && !source.peers.is_empty()
+        && let Some(target) = pool.ring.next_owner(block.id, &[], |id| !tried.contains(&id) && is_active(id))
+    {
+        match copy_block(context, &status, &block, source.clone(), target).await {
+            Ok(()) => return Ok(true),
+            Err(error) => failure = error,
+        }
+        tried.push(target);
+    }
+    if is_persisted(&status) {
+        tracing::info!(path = %status.spot.path, reason = failure.reason, "cannot hand a cached block over");
+        return Ok(false);
+    }
+    Err(Failure::new(failure.cause, format!("cannot copy {}: {}", status.spot.path, failure.reason)))
+}

@@ -1,0 +1,29 @@
+//! Records that a worker is shutting down, and tells it when it may stop.
+
+use super::WorkerService;
+use crate::error::Error;
+use crate::workers::registry::{State, Worker};
+use meta::{Op, OrderChange, Shutdown, WorkerOp};
+use proto::internal::{StopWorkerRequest, StopWorkerResponse};
+use types::WorkerId;
+
+impl WorkerService {
+    pub(super) async fn record_shutdown(&self, request: &StopWorkerRequest) -> Result<StopWorkerResponse, Error> {
+        let (shared, id) = (&self.handle.shared, WorkerId(request.worker));
+        shared.must_lead()?;
+        let is_caller = |worker: &&Worker| worker.started_unix_ms == request.started_unix_ms;
+        let known = shared.registry.lock().get(id).filter(is_caller).map(|worker| (worker.epoch, worker.orders));
+        let (epoch, orders) =
+            known.ok_or_else(|| Error::NotFound(format!("this process of {id} is not registered")))?;
+        let shutdown = if request.stopped { Shutdown::Stopped } else { Shutdown::Stopping };
+        if orders.shutdown != Some(shutdown) && orders.shutdown != Some(Shutdown::Stopped) {
+            self.submit(Op::Worker(WorkerOp::Change(id, OrderChange::Shutdown(epoch, shutdown)))).await?;
+        }
+        let registry = shared.registry.lock();
+        // Waiting helps nobody if clients have no other worker to turn to.
+        let can_take_over = |other: &Worker| other.state == State::Live && other.orders.shutdown.is_none();
+        let is_last = !registry.list().any(|other| other.id != id && can_take_over(other));
+        let departure = registry.get(id).and_then(|worker| worker.departure.clone()).unwrap_or_default();
+        Ok(StopWorkerResponse { may_stop: is_last || departure.is_complete, progress: Some(departure.progress) })
+    }
+}

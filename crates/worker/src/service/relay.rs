@@ -1,0 +1,83 @@
+//! Relays a block from the worker that holds it to a client that asked this worker instead.
+//!
+//! That happens when the client's worker list or block locations are out of date: the holder has just joined, or is
+//! about to leave. The data is not cached here.
+
+use crate::error::WorkerError;
+use crate::peers::{ChunkStream, read_with_budget};
+use crate::read::{ReadSpec, Reads};
+use bytes::Bytes;
+use futures::TryStreamExt;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+use tracing::debug;
+use types::{BlockId, Principal};
+
+/// How long a read of a persisted block waits for the master or the holder, before it turns to the store.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub struct Relay {
+    reads: Arc<Reads>,
+    user: String,
+    pub block: BlockId,
+    /// The bytes that have not been returned yet.
+    pub remaining: Range<u64>,
+    holders: Vec<String>,
+    stream: Option<ChunkStream>,
+    patience: Duration,
+}
+
+impl Relay {
+    /// Checks the caller's permission. Returns `None` if this worker has the block, or no other is known to.
+    pub async fn open(reads: &Arc<Reads>, caller: &Principal, spec: &ReadSpec) -> Result<Option<Relay>, WorkerError> {
+        let block = spec.block;
+        if reads.store.resident_bytes(block).is_some() {
+            return Ok(None);
+        }
+        let file = reads.resolver.for_read(caller, block.container()).await?;
+        let is_stored = file.is_persisted && file.key.is_some();
+        let range = file.range_of(block);
+        let length = range.end - range.start;
+        let remaining =
+            spec.offset..spec.length.map_or(length, |wanted| spec.offset.saturating_add(wanted).min(length));
+        if !file.complete || remaining.is_empty() || (is_stored && (file.sole_worker || !file.has_cached_blocks)) {
+            return Ok(None);
+        }
+        let patience = if is_stored { OPTIONAL_TIMEOUT } else { Duration::MAX };
+        let Ok(Ok(copies)) = timeout(patience, reads.resolver.link().find_copies(block)).await else { return Ok(None) };
+        let (reads, user, holders) = (Arc::clone(reads), caller.user.clone(), copies.addresses);
+        Ok((!holders.is_empty()).then_some(Relay { reads, user, block, remaining, holders, stream: None, patience }))
+    }
+
+    /// Returns the next chunk. Returns `None` at the end, and when all holders have failed.
+    pub async fn next(&mut self) -> Option<Bytes> {
+        while !self.remaining.is_empty() {
+            let holder = self.holders.last()?.clone();
+            match timeout(self.patience, self.next_from(&holder)).await {
+                Ok(Ok(Some(data))) => {
+                    self.remaining.start += data.len() as u64;
+                    return Some(data);
+                }
+                Ok(Err(error)) => debug!(block = %self.block, error = %error.sentence(), "cannot relay the block"),
+                Ok(Ok(None)) | Err(_) => debug!(block = %self.block, holder, "the holder did not send the block"),
+            }
+            self.stream = None;
+            self.holders.pop();
+        }
+        None
+    }
+
+    async fn next_from(&mut self, holder: &str) -> Result<Option<Bytes>, WorkerError> {
+        let stream = match &mut self.stream {
+            Some(stream) => stream,
+            None => {
+                let (budget, peers) = (self.reads.store.budget(), &*self.reads.peers);
+                let opened = read_with_budget(budget, peers, holder, &self.user, self.block, self.remaining.clone());
+                self.stream.insert(opened.await?)
+            }
+        };
+        stream.try_next().await
+    }
+}

@@ -1,0 +1,123 @@
+"""Every server is restarted in turn, and workers are added and drained, under verified load. All settings are defaults."""
+
+import concurrent.futures
+import contextlib
+import getpass
+import itertools
+import random
+import threading
+
+import pytest
+from goosefs import WriteType
+
+from conftest import eventually
+from fleet.conftest import KIB, SECONDS, content
+from fuse.mount import Mount, why_unavailable
+from s3.gateway import Endpoint, proxy_process, read
+
+WORKERS = 12
+SIZE = 200 * KIB
+STORED_FILES = 100
+PAUSE_SECONDS = 0.05
+
+
+class Load:
+    """Reads stored files, and writes, reads and renames new ones, through one interface. Records every failure."""
+
+    def __init__(self, name, read, write, rename):
+        self.name, self.read, self.write, self.rename = name, read, write, rename
+        self.keys = {f"stored/{n}": f"stored/{n}" for n in range(STORED_FILES)}
+        self.failures, self.steps, self.stop = [], 0, threading.Event()
+
+    def run(self):
+        chance = random.Random(self.name)
+        for n in itertools.takewhile(lambda _: not self.stop.wait(PAUSE_SECONDS), itertools.count()):
+            try:
+                key = chance.choice(list(self.keys))
+                assert self.read(key) == content(self.keys[key], SIZE), f"wrong content of {key}"
+                if n % 4 == 0:
+                    self.add(f"{self.name}-{n}")
+            except Exception as error:
+                self.failures.append(f"{self.name}, step {n}: {error!r}")
+            self.steps += 1
+
+    def add(self, seed):
+        self.write(seed, content(seed, SIZE))
+        key = f"{seed}.done" if self.rename else seed
+        if self.rename:
+            self.rename(seed, key)
+        self.keys[key] = seed
+
+
+def official_load(client):
+    return Load(
+        "official",
+        lambda key: client.read_file(f"/data/{key}"),
+        lambda key, data: client.write_file(f"/data/{key}", data, write_type=WriteType.CacheThrough),
+        lambda old, new: client.rename(f"/data/{old}", f"/data/{new}"),
+    )
+
+
+def mount_load(mount):
+    return Load(
+        "mount",
+        lambda key: (mount / key).read_bytes(),
+        lambda key, data: (mount / key).write_bytes(data),
+        lambda old, new: (mount / old).rename(mount / new),
+    )
+
+
+def gateway_load(s3):
+    return Load(
+        "gateway", lambda key: read(s3, key), lambda key, data: s3.put_object(Bucket="data", Key=key, Body=data), None
+    )
+
+
+def restart_masters(fleet):
+    for n in fleet.MASTERS:
+        fleet.stop_master(n)
+        fleet.start_master(n)
+        fleet.caught_up(n)
+
+
+def restart_workers(fleet):
+    for n in range(WORKERS):
+        fleet.stop_worker(n)
+        fleet.start_workers(n)
+
+
+def replace_workers(fleet):
+    """Adds workers, and removes them again once clients have used them."""
+    for n, flags in [(WORKERS, []), (WORKERS + 1, ["--hand-over"])]:
+        fleet.start_workers(n)
+        eventually(lambda n=n: fleet.admin("ls", n)["usedBytes"] > 10 * SIZE, 2 * SECONDS, "blocks on the new worker")
+        fleet.admin("drain", n, "--wait", *flags)
+        fleet.stop_worker(n)
+        fleet.run("fsadmin", "worker", "forget", fleet.host(n))
+        restart_masters(fleet)
+
+
+@pytest.mark.full
+def test_no_call_on_persisted_data_fails_during_churn(start_fleet, bucket, s3_server):
+    if reason := why_unavailable():
+        pytest.skip(reason)
+    bucket.put_many({f"stored/{n}": content(f"stored/{n}", SIZE) for n in range(STORED_FILES)})
+    # The mount's requests must not pass through `proxy`, which runs in this process.
+    fleet = start_fleet(WORKERS, {}, s3_server.endpoint, ["--wPolicy", "CACHE_THROUGH"])
+    with contextlib.ExitStack() as stack:
+        mount = stack.enter_context(Mount(fleet, lifetime=1800))
+        _, port = stack.enter_context(proxy_process(fleet, fleet.address))
+        s3 = Endpoint.create_key(fleet.run, port, getpass.getuser()).client()
+        loads = [official_load(fleet.client()), mount_load(mount), gateway_load(s3)]
+        pool = stack.enter_context(concurrent.futures.ThreadPoolExecutor(5))
+        for load in loads:
+            stack.callback(load.stop.set)
+            pool.submit(load.run)
+        for churn in [pool.submit(restart_workers, fleet), pool.submit(replace_workers, fleet)]:
+            churn.result()
+    print({load.name: load.steps for load in loads})
+    assert [failure for load in loads for failure in load.failures] == []
+    for load in loads:
+        assert len(load.keys) > STORED_FILES + WORKERS
+        assert all(bucket.get(key) == content(seed, SIZE) for key, seed in load.keys.items())
+    assert fleet.attempt("fsadmin", "doctor").returncode == 0
