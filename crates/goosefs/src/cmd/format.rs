@@ -1,10 +1,11 @@
 //! `goosefs format`, `formatMaster` and `formatWorker`
 
+mod restored;
 mod shared;
 
 use super::CommandResult;
+use crate::progress;
 use crate::settings::{Settings, roles, value};
-use crate::{output, progress};
 use ::master::MasterConfig;
 use ::worker::DirectoryConfig;
 use anyhow::{Context as _, bail};
@@ -199,43 +200,8 @@ fn restore(config: &MasterConfig, force: bool, file: &str) -> anyhow::Result<Clu
     let restored = runtime.block_on(::master::format_from_backup(config, clock, entropy, force, file, show_progress));
     bar.finish_and_clear();
     let restored = restored?;
-    print_restored(&restored);
+    restored::print(&restored, file);
     Ok(restored.cluster)
-}
-
-fn print_restored(restored: &::master::Restored) {
-    println!(
-        "Restored {} records as of {}",
-        restored.records,
-        output::time(restored.written, &jiff::tz::TimeZone::system())
-    );
-    if restored.intents > 0 {
-        println!(
-            "{} under-store operations were in progress and will not be resumed; check their results in the under store",
-            restored.intents
-        );
-    }
-    if restored.canceled_jobs > 0 {
-        println!(
-            "{} unfinished jobs were canceled; see `goosefs job ls`, and retry them if needed",
-            restored.canceled_jobs
-        );
-    }
-    if restored.suspended > 0 {
-        println!(
-            "{} access keys and deleting TTL rules are suspended: they may have been withdrawn since.",
-            restored.suspended
-        );
-        println!("Review them with `goosefs fsadmin restored ls`, then run `goosefs fsadmin restored confirm`");
-    }
-    if restored.held > 0 {
-        println!(
-            "{} files were awaiting upload and remain in the cache. Check that the under store has no",
-            restored.held
-        );
-        println!("newer version, then run `goosefs fs persist PATH`. They include:");
-        restored.held_paths.iter().for_each(|path| println!("  {path}"));
-    }
 }
 
 fn format_worker(options: &FormatOptions, settings: &Settings) -> anyhow::Result<()> {

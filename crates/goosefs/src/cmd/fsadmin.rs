@@ -6,6 +6,7 @@ mod journal;
 mod locks;
 mod metastore;
 mod persist;
+mod quarantine;
 mod reload_worker;
 mod report;
 mod restored;
@@ -32,6 +33,9 @@ pub enum Command {
     /// List, retry and resolve failed uploads
     #[command(subcommand)]
     Persist(persist::Command),
+    /// List, export and drop the cached blocks of files that a restore or quorum recovery has lost
+    #[command(subcommand)]
+    Quarantine(quarantine::Command),
     /// Reload workers' site files to add, remove or resize cache directories without a restart
     #[command(name = "reloadWorker")]
     ReloadWorker(reload_worker::Args),
@@ -56,6 +60,7 @@ impl Command {
             Command::Locks(args) => locks::run(&args, context).await,
             Command::Metastore(command) => command.run(context).await,
             Command::Persist(command) => command.run(context).await,
+            Command::Quarantine(command) => command.run(context).await,
             Command::ReloadWorker(args) => reload_worker::run(&args, context).await,
             Command::Report(args) => report::run(&args, context).await,
             Command::Restored(command) => command.run(context).await,

@@ -1,6 +1,8 @@
 //! Online metadata backups, and restoring them into a new cluster (docs/design/0010-backup.md).
 
 mod archive;
+mod inventory;
+mod open_files;
 mod restore;
 mod write;
 

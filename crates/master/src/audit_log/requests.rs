@@ -168,6 +168,19 @@ requests! { |it, call|
     native::RevokeAccessKeyRequest => call.paths(NO_PATHS).text("accessKeyId", &it.id);
     native::BackupRequest => call.paths(NO_PATHS).text("target", &it.directory);
     native::ForgetWorkerRequest => call.paths(NO_PATHS).text("worker", &it.worker).flag("force", it.force);
+    native::DrainWorkerRequest => call.paths(NO_PATHS).text("worker", &it.worker).flag("handOver", it.hand_over);
+    native::ActivateWorkerRequest => call.paths(NO_PATHS).text("worker", &it.worker);
+    native::ListWorkersRequest => call.paths(NO_PATHS);
+    native::LocateQuarantinedRequest => {
+        call.paths(NO_PATHS);
+        if let Some(file) = it.file {
+            call.number("fileId", file);
+        }
+    };
+    native::DropQuarantinedRequest => {
+        let files: Vec<String> = it.files.iter().take(BATCH_OPERATIONS_MAX).map(i64::to_string).collect();
+        call.paths(NO_PATHS).text("fileIds", &files.join(",")).flag("all", it.all)
+    };
     native::ElectRequest => call.paths(NO_PATHS).text("master", &it.address);
     native::ChangeMembersRequest => match &it.step {
         Some(Step::Add(address)) => call.operation("AddMaster", NO_PATHS).text("master", address),

@@ -1,6 +1,6 @@
 //! `formatMaster` in ZooKeeper mode. It creates the shared journal once, and never deletes one.
 
-use super::{FormatOptions, InitialState, create_root_store, is_empty, print_restored};
+use super::{FormatOptions, InitialState, create_root_store, is_empty};
 use crate::progress;
 use crate::settings::Settings;
 use ::master::{JournalStore, MasterConfig, SharedFormat};
@@ -50,7 +50,7 @@ pub(super) fn format(
         let bar = progress::byte_counter("restore");
         let restored = runtime.block_on(Box::pin(journal.restore(file, |bytes| bar.set_position(bytes))));
         bar.finish_and_clear();
-        print_restored(&restored?);
+        super::restored::print(&restored?, file);
     } else {
         runtime.block_on(journal.create())?;
     }

@@ -8,6 +8,8 @@
 //! persists or jobs that change a store, and suspends the rules that delete objects or grant access.
 
 use super::archive::{Decoder, Header, Part, Record};
+use super::inventory::{self, Section, TreeSize};
+use super::open_files;
 use crate::admin::format::{format_log, make_work_dir};
 use crate::config::MasterConfig;
 use crate::error::Error;
@@ -19,7 +21,7 @@ use crate::ufs::opener::Opener;
 use bytes::Bytes;
 use journal::SegmentOptions;
 use meta::{BeginIncarnation, Caller, Change, Changes, CloseIntent, Entry, Family, HoldPersist, Ids, IntentEnd, Mount};
-use meta::{FreshnessOp, JobOp, JobWork, Namespace, Op, RaiseRules, Record as _, Store, StoreError};
+use meta::{FreshnessOp, JobOp, Namespace, Op, RaiseRules, Record as _, Store, StoreError};
 use rpc::ClusterKey;
 use std::fs;
 use std::io;
@@ -41,8 +43,6 @@ const CHUNK_BYTES: usize = 1 << 20;
 const COMMITS_PER_FLUSH: u32 = 64;
 /// Intents or persists handled in one batch of entries.
 const BATCH_LEN: usize = 1_000;
-/// Maximum length of [`Restored::held_paths`].
-const HELD_PATHS_MAX: usize = 20;
 
 /// The outcome of a restore.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -54,14 +54,15 @@ pub struct Restored {
     pub written: types::UnixMs,
     /// Under-store operations that were in progress and are not resumed.
     pub intents: u64,
-    /// Unfinished jobs that could have changed a store.
-    pub canceled_jobs: u64,
     /// TTL rules that delete objects, and access keys. They wait for the operator's confirmation.
     pub suspended: usize,
     /// Files whose persist was pending. They stay in the cache and are not uploaded.
     pub held: u64,
-    /// The paths of the first few `held` files.
-    pub held_paths: Vec<GfsPath>,
+    /// Names the cluster and the release that wrote the backup.
+    pub origin: String,
+    pub tree: TreeSize,
+    /// The restored items that an operator should review.
+    pub sections: Vec<Section>,
 }
 
 /// Writes a log and a metastore that continue from the backup `from`, which is a local path or a URI in the root under
@@ -130,18 +131,13 @@ pub async fn format_from_backup(
             format!("{count} of its stores ({mount} …) have secrets that were sealed with another key than {file}");
         return Err(refuse(&format!("{reason}; copy the original cluster's key file to that path and try again")));
     }
-    let mut restored = Restored {
-        cluster,
-        records,
-        written: header.written,
-        intents: 0,
-        canceled_jobs: 0,
-        suspended: 0,
-        held: 0,
-        held_paths: Vec::new(),
-    };
-    let index =
-        close_pending_operations(&*staging.store, clock.unix(), &mut restored).map_err(|reason| refuse(&reason))?;
+    let Header { incarnation, release, written, .. } = &header;
+    let origin = format!(
+        "{}, incarnation {}, journal index {}, release {release}",
+        header.cluster, incarnation.0, header.index.0
+    );
+    let mut restored = Restored { cluster, records, written: *written, origin, ..Restored::default() };
+    let index = make_safe(&*staging.store, clock.unix(), &mut restored).map_err(|reason| refuse(&reason))?;
     let incoming = config.metastore_dir.join(INCOMING);
     remove(&incoming)?;
     staging.store.flush()?;
@@ -215,6 +211,28 @@ impl StagingStore {
     }
 }
 
+/// Ends all unfinished work, and lists the backup's contents in `restored`. Returns the index of the last entry.
+fn make_safe(store: &dyn Store, now: types::UnixMs, restored: &mut Restored) -> Result<LogIndex, StoreError> {
+    let mut sections = vec![
+        inventory::namespaces(store),
+        inventory::cache_only_files(store, &mut restored.tree),
+        inventory::pending_uploads(store),
+        inventory::store_operations(store),
+        inventory::jobs(store),
+    ];
+    close_pending_operations(store, now, restored)?;
+    let (index, open_files) = open_files::quarantine(store, now)?;
+    sections.extend([
+        open_files,
+        inventory::sync_points(store),
+        inventory::ttl_rules(store),
+        inventory::access_keys(store),
+        inventory::workers(store),
+    ]);
+    restored.sections = sections;
+    Ok(index)
+}
+
 /// Applies entries after the backup that end the operations in progress and start a new incarnation. Returns the index
 /// of the last entry.
 pub fn close_pending_operations(
@@ -222,27 +240,7 @@ pub fn close_pending_operations(
     now: types::UnixMs,
     restored: &mut Restored,
 ) -> Result<LogIndex, StoreError> {
-    let mut namespace = Namespace::open(store)?;
-    let mut last = LogIndex(namespace.applied().0 + INDEX_GAP);
-    // Applies `ops` and returns how many were accepted.
-    let mut apply = |namespace: &mut Namespace, ops: Vec<Op>| -> Result<u64, StoreError> {
-        // The backup's last entries may be Raft's own, so a commit without entries would move the applied index back.
-        if ops.is_empty() {
-            return Ok(0);
-        }
-        let (wall, age) = (now, namespace.counters().age);
-        let mut batch = Vec::with_capacity(ops.len());
-        for op in ops {
-            last = LogIndex(last.0 + 1);
-            let caller = Caller::system();
-            batch.push((last, Entry { wall, age, who: caller, operation: None, ids: Ids::default(), op }));
-        }
-        let (changes, outcomes) = namespace.apply(store, &batch)?;
-        store.commit(&changes)?;
-        let accepted = outcomes.iter().filter(|applied| applied.outcome.is_ok()).count();
-        Ok(u64::try_from(accepted).expect("usize is at most 64 bits"))
-    };
-
+    let mut log = Replay::after(store, INDEX_GAP, now)?;
     let close = |intent: &meta::Intent| {
         let reason = "the outcome is unknown because the cluster was restored from a backup".to_owned();
         Op::CloseIntent(CloseIntent {
@@ -252,41 +250,72 @@ pub fn close_pending_operations(
         })
     };
     loop {
-        let ops: Vec<Op> = namespace.intents().take(BATCH_LEN).map(close).collect();
+        let ops: Vec<Op> = log.namespace.intents().take(BATCH_LEN).map(close).collect();
         if ops.is_empty() {
             break;
         }
-        restored.intents += apply(&mut namespace, ops)?;
+        restored.intents += log.apply(ops)?;
     }
     let mut after = None;
     loop {
         let page = meta::persists(store, after, BATCH_LEN)?;
         let Some((last, _)) = page.last() else { break };
         after = Some(*last);
-        for (container, _) in page.iter().take(HELD_PATHS_MAX.saturating_sub(restored.held_paths.len())) {
-            let file = meta::by_container(store, *container)?;
-            restored.held_paths.extend(file.map(|file| file.spot.path));
-        }
         // The entry is rejected for a file whose removed directory is awaiting garbage collection. That file is
         // collected with its directory.
         let hold = |(container, _)| Op::HoldPersist(HoldPersist { container });
-        restored.held += apply(&mut namespace, page.into_iter().map(hold).collect())?;
+        restored.held += log.apply(page.into_iter().map(hold).collect())?;
     }
     let mut cancellations = Vec::new();
     for row in meta::job_table(store)?.active {
-        let only_caches = |job: meta::Job| matches!(job.spec.work, JobWork::Load { .. } | JobWork::Replicate);
-        if !meta::job(store, row.id)?.is_none_or(only_caches) {
+        if !meta::job(store, row.id)?.is_none_or(|job| inventory::only_caches(&job.spec.work)) {
             cancellations.push(Op::Job(Box::new(JobOp::Cancel(row.id))));
         }
     }
-    restored.canceled_jobs = apply(&mut namespace, cancellations)?;
+    log.apply(cancellations)?;
     // The restored master is the only member, so it can raise the feature level immediately.
     let raise = Op::RaiseRules(RaiseRules { version: meta::MAX_FEATURE_LEVEL });
-    let begin = Op::BeginIncarnation(BeginIncarnation { after: namespace.counters().incarnation });
-    apply(&mut namespace, vec![raise, begin, Op::Freshness(FreshnessOp::SuspendRules)])?;
+    let begin = Op::BeginIncarnation(BeginIncarnation { after: log.namespace.counters().incarnation });
+    log.apply(vec![raise, begin, Op::Freshness(FreshnessOp::SuspendRules)])?;
     restored.suspended = meta::count_suspended(store, usize::MAX)?;
     store.flush()?;
-    Ok(last)
+    Ok(log.last)
+}
+
+/// Applies entries directly to a restored metastore.
+pub(super) struct Replay<'a> {
+    store: &'a dyn Store,
+    namespace: Namespace,
+    /// The index of the last entry.
+    pub last: LogIndex,
+    now: types::UnixMs,
+}
+
+impl Replay<'_> {
+    /// Continues the store's log after skipping `gap` indexes.
+    pub fn after(store: &dyn Store, gap: u64, now: types::UnixMs) -> Result<Replay<'_>, StoreError> {
+        let namespace = Namespace::open(store)?;
+        Ok(Replay { store, last: LogIndex(namespace.applied().0 + gap), namespace, now })
+    }
+
+    /// Applies `ops` and returns how many were accepted.
+    pub fn apply(&mut self, ops: Vec<Op>) -> Result<u64, StoreError> {
+        // The backup's last entries may be Raft's own, so a commit without entries would move the applied index back.
+        if ops.is_empty() {
+            return Ok(0);
+        }
+        let (wall, age) = (self.now, self.namespace.counters().age);
+        let mut batch = Vec::with_capacity(ops.len());
+        for op in ops {
+            self.last = LogIndex(self.last.0 + 1);
+            let caller = Caller::system();
+            batch.push((self.last, Entry { wall, age, who: caller, operation: None, ids: Ids::default(), op }));
+        }
+        let (changes, outcomes) = self.namespace.apply(self.store, &batch)?;
+        self.store.commit(&changes)?;
+        let accepted = outcomes.iter().filter(|applied| applied.outcome.is_ok()).count();
+        Ok(u64::try_from(accepted).expect("usize is at most 64 bits"))
+    }
 }
 
 /// A reader for a backup file or object.

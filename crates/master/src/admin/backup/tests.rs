@@ -127,7 +127,10 @@ async fn restore_closes_pending_operations_and_master_starts() {
         let (store, index) = state(dir.path(), BTreeMap::new());
         let restored = restore(&config, &archive(&store, index, ClusterId(1)), false).await.expect("restored");
         assert_eq!((restored.cluster, restored.intents, restored.held), (CLUSTER, 1, 1));
-        assert_eq!(restored.held_paths, [path("/async")]);
+        let first_cell = |title| &restored.sections.iter().find(|it| it.title == title).expect("listed").rows[0][0];
+        assert_eq!(first_cell("Pending uploads"), "/async");
+        assert_eq!(first_cell("Unfinished store operations"), "delete");
+        assert_eq!(first_cell("Files being written"), "/open");
         {
             let state = open_state(&config, &config.metastore_dir, CLUSTER).expect("the restored metastore opens");
             let namespace = Namespace::open(&*state).expect("the restored namespace opens");

@@ -1,16 +1,19 @@
 //! The worker's `goosefs.v1` service: administrative calls that the official protocol lacks.
 
+mod export;
+
 use super::service::{Service, check_block_count};
-use super::status_of;
+use super::{block_of, status_of};
 use crate::block_store::DirectoryReport;
 use crate::error::WorkerError;
 use crate::worker::reload::{SettingsLoader, reload};
 use crate::write::append;
 use proto::admin::worker_admin_server::WorkerAdmin;
 use proto::admin::{
-    CacheEstimate, CacheReportRequest, CacheReportResponse, DirectoryUse, HeldBlock, HeldBlocksRequest,
-    HeldBlocksResponse, LinkBlocksRequest, LinkBlocksResponse, ReloadSettingsRequest, ReloadSettingsResponse,
-    StorageDirectory, TransferRequest, TransferResponse,
+    CacheEstimate, CacheReportRequest, CacheReportResponse, DescribeBlocksRequest, DescribeBlocksResponse,
+    DirectoryUse, ExportBlockRequest, ExportBlockResponse, HeldBlock, HeldBlocksRequest, HeldBlocksResponse,
+    LinkBlocksRequest, LinkBlocksResponse, ReloadSettingsRequest, ReloadSettingsResponse, StorageDirectory,
+    TransferRequest, TransferResponse,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +66,30 @@ impl WorkerAdmin for Admin {
     ) -> Result<Response<BoxStream<TransferResponse>>, Status> {
         let caller = Principal::clone(rpc::caller(request.extensions())?);
         Ok(Response::new(Box::pin(super::transfer::serve(&self.service, caller, request.into_inner()))))
+    }
+
+    async fn describe_blocks(
+        &self,
+        request: Request<DescribeBlocksRequest>,
+    ) -> Result<Response<DescribeBlocksResponse>, Status> {
+        self.service.operators.check(rpc::caller(request.extensions())?, "list quarantined blocks")?;
+        let files = request.into_inner().files;
+        check_block_count(files.len())?;
+        let mut blocks = Vec::new();
+        for file in files.into_iter().filter_map(FileId::from_wire) {
+            blocks.extend(export::describe(&self.service.reads.store, file.container()).await);
+        }
+        Ok(Response::new(DescribeBlocksResponse { blocks }))
+    }
+
+    async fn export_block(
+        &self,
+        request: Request<ExportBlockRequest>,
+    ) -> Result<Response<ExportBlockResponse>, Status> {
+        self.service.operators.check(rpc::caller(request.extensions())?, "export quarantined blocks")?;
+        let ExportBlockRequest { block, offset } = request.into_inner();
+        let block = block_of(Some(block.cast_signed())).map_err(|error| status_of(&error))?;
+        export::read(&self.service.reads, block, offset).await.map(Response::new).map_err(|error| status_of(&error))
     }
 
     async fn cache_report(&self, _: Request<CacheReportRequest>) -> Result<Response<CacheReportResponse>, Status> {

@@ -40,9 +40,9 @@ fn format_text(files: &[QuarantinedFile], not_listed: u64) -> String {
         out.push_str(&format!("    and {not_listed} blocks that the master does not list\n"));
     }
     out.push_str(
-        "Their metadata was lost in a forced quorum recovery or a restore from backup. To discard them, stop the \
-         worker, run goosefs formatWorker --force and start it again. That erases its whole cache, so first upload \
-         unpersisted files with goosefs fs persist.\n",
+        "Their metadata was lost in a forced quorum recovery or a restore from backup. Review them with goosefs \
+         fsadmin quarantine ls, save those that you need with goosefs fsadmin quarantine export, then run goosefs \
+         fsadmin quarantine drop --all. The rest of the cache is kept.\n",
     );
     out
 }
