@@ -38,7 +38,7 @@ use types::ErrorKind;
 
 /// The keepalive settings for connections that check the server only while calls are pending.
 const DEFAULT_KEEPALIVE: Keepalive =
-    Keepalive { ask_after: Duration::from_millis(500), silence: Duration::from_secs(1), always: false };
+    Keepalive { ask_after: Duration::from_millis(250), silence: Duration::from_secs(1), always: false };
 /// The buffer capacity reserved for one read.
 const READ_BYTES: usize = 64 << 10;
 /// Maximum size of a one-way message that the caller writes directly. The connection task writes larger ones.
