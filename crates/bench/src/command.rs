@@ -1,8 +1,8 @@
 //! `./x bench`: runs the benchmarks, prints the figures, and saves them in the target directory.
 
 use crate::parts::{
-    Figure, Setup, advisor, audit_log, cold, fallback, group, load, metadata, native_reads, native_writes, overload,
-    random_reads, rebuild, remote, scale, script, slow_readers, start, warm, wire,
+    Figure, Setup, advisor, audit_log, cold, failover, fallback, group, load, metadata, native_reads, native_writes,
+    overload, random_reads, rebuild, remote, scale, script, slow_readers, start, warm, wire,
 };
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
@@ -41,6 +41,10 @@ pub enum Part {
     Metadata,
     /// Three masters: replication cost and failover time
     Group,
+    /// Pause of write-through files and renames when the leader is killed or goes silent; about 15 minutes
+    Failover,
+    /// Time until a new leader serves 1,000 simulated workers of 10,000 blocks each; about 3 minutes
+    Takeover,
     /// ZooKeeper mode: journal flush latency against Raft, and failover time; about 2 minutes
     Zookeeper,
     /// A warm sequential read against a bare server
@@ -116,7 +120,7 @@ pub struct Bench {
     /// Measure only this part (may be repeated)
     #[arg(long, value_enum)]
     only: Vec<Part>,
-    /// Files of the largest tree (default: 1000000, and 10000000 for `scale`)
+    /// Files of the largest tree (default: 1000000, and 10000000 for `scale`), or blocks for `takeover`
     #[arg(long)]
     files: Option<u64>,
     /// Number of times to kill the leader; 0 skips the failover measurements
@@ -159,6 +163,8 @@ impl Bench {
                 match part {
                     Part::Metadata => Box::pin(metadata::measure(&setup)).await,
                     Part::Group => Box::pin(group::measure(&setup)).await,
+                    Part::Failover => Box::pin(failover::measure_writes(&setup)).await,
+                    Part::Takeover => Box::pin(failover::fleet::measure(&setup)).await.map(|figure| vec![figure]),
                     Part::Warm => Box::pin(warm::measure(&setup)).await,
                     Part::NativeReads => Box::pin(native_reads::measure(&setup)).await,
                     Part::NativeWrites => Box::pin(native_writes::measure(&setup)).await,

@@ -1,5 +1,8 @@
 //! The interruption that a leader change causes for a writer and for a reader of cached data.
 
+pub mod fleet;
+mod write_through;
+
 use super::group::{MASTERS, client_config, settle, start_masters};
 use super::servers::TIMEOUT;
 use super::{Figure, Setup, median, ms, quantile};
@@ -165,6 +168,16 @@ pub async fn measure(mut masters: Cluster, failovers: usize) -> Result<Vec<Figur
         summarize("leadership transfer: longest write pause", &mut transferred, Duration::from_millis(100), 50)
             .into_figure(|_| true, "≤ 100 ms"),
     ])
+}
+
+/// Measures the pauses of write-through files and renames, for a killed and for a silent leader.
+pub async fn measure_writes(setup: &Setup) -> Result<Vec<Figure>> {
+    if setup.failovers == 0 {
+        return Ok(Vec::new());
+    }
+    let mut figures = write_through::measure_kills(setup).await?;
+    figures.push(write_through::measure_silences(setup).await?);
+    Ok(figures)
 }
 
 /// Makes the leader unreachable for [`OUTAGE_DURATION`], and returns the client's longest write pause.

@@ -1,0 +1,147 @@
+//! The pause that a leader's death causes for a client that writes files through to a directory store and renames them.
+
+use super::{Prober, SECOND};
+use crate::parts::group::{MASTERS, client_config, settle, start_masters};
+use crate::parts::{Figure, Setup, median, ms};
+use anyhow::{Context, Result, ensure};
+use client::{FileSystem, WriteOptions};
+use goosefs_sdk::config::GoosefsConfig;
+use goosefs_sdk::fs::options::CreateFileOptions;
+use goosefs_sdk::fs::{BaseFileSystem, FileSystem as _};
+use std::path::Path;
+use std::time::{Duration, Instant};
+use testkit::cluster::{Cluster, lan_node};
+use testkit::netns::{self, Lan};
+use types::{GfsPath, WriteType};
+
+const SILENT_LIMIT: Duration = Duration::from_millis(2_500);
+/// The files that a client writes before and after each fault.
+const SETTLE_FILES: usize = 20;
+/// How long a returning master gets to reconnect to the others and to the worker, whose retries are up to 5 s apart.
+const REJOIN_TIME: Duration = Duration::from_secs(6);
+/// The files that an official client may give up in a row, because it does not retry a call whose connection broke.
+const GIVEN_UP_MAX: usize = 100;
+const CONTENT: &[u8] = &[7; 50_000];
+
+pub async fn measure_kills(setup: &Setup) -> Result<Vec<Figure>> {
+    let mut cluster = start_masters(&setup.binary, &setup.directory("killed")?, MASTERS, None)?;
+    cluster.start_worker(0)?;
+    let fs = FileSystem::connect(client_config(&cluster)).await?;
+    let addresses = cluster.masters.iter().map(|master| master.rpc_addr().to_string()).collect();
+    let config = GoosefsConfig::new_ha(addresses).with_auth_username("root").with_metrics_enabled(false);
+    let official = BaseFileSystem::connect(config).await?;
+    let (mut native_pauses, mut official_pauses) = (Vec::new(), Vec::new());
+    for run in 0..setup.failovers {
+        let official = official.clone();
+        let mut files = 0_u64;
+        let write_official = async move || {
+            for attempt in 1.. {
+                files += 1;
+                match write_and_rename(&official, &format!("/official-{run}-{files}")).await {
+                    Ok(()) => break,
+                    Err(error) => ensure!(attempt < GIVEN_UP_MAX, error),
+                }
+            }
+            Ok(())
+        };
+        let probers = [start_native(&fs, run), Prober::start(write_official)];
+        let leader = cluster.leader()?;
+        let pauses = measure_pauses(probers, || Ok(cluster.masters[leader].kill9()?)).await?;
+        native_pauses.push(pauses[0]);
+        official_pauses.push(pauses[1]);
+        cluster.spawn_master(leader, &[])?;
+        rejoin(&cluster).await?;
+    }
+    Ok(vec![
+        figure("killed leader, native client", &mut native_pauses, SECOND),
+        figure("killed leader, official client", &mut official_pauses, SECOND),
+    ])
+}
+
+/// Takes the leader's link down. Each master has its own network namespace.
+pub async fn measure_silences(setup: &Setup) -> Result<Figure> {
+    let fault = "silent leader, native client";
+    if !netns::available() || !Lan::available() {
+        return Ok(Figure::new("failover", fault, "not measured: requires root and iproute2's `ip`"));
+    }
+    let (binary, dir, runs) = (setup.binary.clone(), setup.directory("silent")?, setup.failovers);
+    let measured = move || {
+        netns::isolated(|| {
+            let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+            runtime.block_on(silence_pauses(&binary, &dir, runs))
+        })
+    };
+    Ok(figure(fault, &mut tokio::task::spawn_blocking(measured).await???, SILENT_LIMIT))
+}
+
+async fn silence_pauses(binary: &Path, dir: &Path, runs: usize) -> Result<Vec<Duration>> {
+    let mut cluster = start_masters(binary, dir, MASTERS, Some(Lan::new(u8::try_from(MASTERS)?)?))?;
+    cluster.start_worker(0)?;
+    let fs = FileSystem::connect(client_config(&cluster)).await?;
+    let (lan, mut pauses) = (cluster.lan().context("the masters are on a LAN")?, Vec::new());
+    for run in 0..runs {
+        let leader = lan_node(cluster.leader()?);
+        pauses.extend(measure_pauses([start_native(&fs, run)], || Ok(lan.cut(leader)?)).await?);
+        lan.repair(leader)?;
+        rejoin(&cluster).await?;
+    }
+    Ok(pauses)
+}
+
+async fn rejoin(cluster: &Cluster) -> Result<()> {
+    tokio::time::sleep(REJOIN_TIME).await;
+    settle(cluster)
+}
+
+fn start_native(fs: &FileSystem, run: usize) -> Prober {
+    let (fs, mut files) = (fs.clone(), 0_u64);
+    let options = WriteOptions { write_type: Some(WriteType::CacheThrough), ..WriteOptions::default() };
+    Prober::start(async move || {
+        files += 1;
+        let path = GfsPath::parse(&format!("/native-{run}-{files}"))?;
+        let mut writer = fs.create(&path, options).await?;
+        writer.write(CONTENT).await?;
+        writer.close().await?;
+        Ok(fs.rename(&path, &GfsPath::parse(&format!("{path}-renamed"))?).await?)
+    })
+}
+
+async fn write_and_rename(fs: &BaseFileSystem, path: &str) -> Result<()> {
+    let options = CreateFileOptions::with_write_type(goosefs_sdk::config::WriteType::CacheThrough);
+    fs.write_file(path, CONTENT, options).await?;
+    Ok(fs.rename(path, &format!("{path}-renamed")).await?)
+}
+
+/// Injects a fault while the clients work, and returns each client's longest gap between two renamed files.
+async fn measure_pauses<const N: usize>(
+    probers: [Prober; N],
+    inject: impl FnOnce() -> Result<()>,
+) -> Result<Vec<Duration>> {
+    for prober in &probers {
+        prober.wait_for_more(SETTLE_FILES).await?;
+    }
+    // The fault must not always hit the same step of a file.
+    let jitter = Duration::from_micros(types::Entropy::next_u64(&rpc::SystemEntropy) % 100_000);
+    tokio::time::sleep(jitter).await;
+    let began = Instant::now();
+    inject()?;
+    let mut pauses = Vec::new();
+    for prober in probers {
+        let progress = prober.wait_for_more(SETTLE_FILES).await;
+        pauses.push(prober.done.longest_gap(began));
+        prober.finish().await?;
+        progress?;
+    }
+    Ok(pauses)
+}
+
+fn figure(fault: &str, pauses: &mut [Duration], limit: Duration) -> Figure {
+    let p50 = median(pauses);
+    let (runs, in_time) = (pauses.len(), pauses.iter().filter(|pause| **pause < limit).count());
+    let [p50, second, longest] = [p50, pauses[runs.saturating_sub(2)], pauses[runs - 1]].map(ms);
+    let measured = format!(
+        "{in_time} of {runs} in time: median {p50:.0} ms, second longest {second:.0} ms, longest {longest:.0} ms"
+    );
+    Figure::new("failover", format!("{fault}: pause of write-through files and renames"), measured)
+        .with_target(format!("49 of 50 < {} s", limit.as_secs_f64()), in_time * 50 >= 49 * runs)
+}
