@@ -31,8 +31,9 @@ struct Entry<'a> {
 }
 
 pub async fn run(args: &Args, fs: &FileSystem) -> CommandResult {
-    let (files, _) = fs.quarantined().await?;
+    // This comes first, so that a worker that registers in between is not omitted without a warning.
     let holders = fs.locate_quarantined(None).await?;
+    let (files, _) = fs.quarantined().await?;
     let namespaces = fs.namespaces().await?;
     let mut warnings: Vec<String> = holders.iter().filter_map(warning).collect();
     let mut entries: BTreeMap<(u64, FileId), Entry<'_>> = BTreeMap::new();
