@@ -8,7 +8,7 @@ from stores.s3 import ACCESS_KEY, SECRET_KEY
 from web.support import AUDITED, PRIVATE_PAGES, PUBLIC_PAGES, Visitor, address, audit_record, login_link
 
 ACTIONS = [address(f"/actions/{name}", path="/data/f") for name in ["load", "free", "pin", "unpin"]]
-ACTIONS.append(address("/actions/cancel", job=1))
+ACTIONS += [address(f"/actions/{name}", job=1) for name in ["cancel", "retry"]]
 
 
 def test_file_names_and_settings_need_a_session(cluster, bucket, proxy):
@@ -45,6 +45,7 @@ def test_actions_need_the_form_token_of_their_session(start_cluster, bucket):
     assert (cluster.cli("fs", "pin"), cluster.run("job", "stat", 1).returncode) == ("", 1)
     for result in ["UNAUTHENTICATED", "PERMISSION_DENIED"]:
         audit_record(cluster, web=True, operation="Pin", paths=["/data/f"], result=result)
+        audit_record(cluster, web=True, operation="RetryJob", result=result)
 
     assert admin.post("/actions/pin?path=/data/f", token=admin.form_token()).status == 303
     assert cluster.cli("fs", "pin") == "/data/f\n"

@@ -44,9 +44,9 @@ def test_every_page_has_an_empty_state_and_shows_live_data(admin, cluster, bucke
     cluster.cli("fs", "startSync", "/data")
 
     admin.follow("Overview")
-    admin.reload_until("3.0 MB of 4.0 MB read")
+    admin.reload_until("3.00MB of 4.00MB read")
     admin.reload_until("Healthy")
-    assert "75.0%" in admin.text() and "1 file, 5 B" in admin.text() and "Capacity by tier" in admin.text()
+    assert "75.0%" in admin.text() and "1 file, 5B" in admin.text() and "Capacity by tier" in admin.text()
     for period in ["15 min", "24 h", "7 d", "30 d"]:
         admin.follow(period)
         assert "75.0%" in admin.text() and admin.main.get_by_role("img").locator("svg").count() == 3
@@ -77,13 +77,13 @@ def test_every_page_has_an_empty_state_and_shows_live_data(admin, cluster, bucke
 def test_load_pin_free_and_cancel(admin, cluster, bucket, proxy):
     bucket.put_many({"hot/f": b"x" * 1000, "slow/f": b"x" * 1000})
     admin.open("/files", path="/data/hot")
-    assert " 0%" in " ".join(admin.row("1000 B").split())
+    assert " 0%" in " ".join(admin.row("1000B").split())
     admin.press("Load")
     admin.reload_until("Completed")
     eventually(lambda: is_cached(cluster, "/data/hot/f"))
 
     admin.follow("/data/hot")
-    assert "100%" in admin.row("1000 B")
+    assert "100%" in admin.row("1000B")
     admin.press("Pin")
     assert cluster.cli("fs", "pin") == "/data/hot\n"
     admin.follow("f")
@@ -185,7 +185,7 @@ def test_a_lost_worker_a_standby_and_a_failover(page, fleet):
     page.reload_until(f"Lost workers: {lost}")
     assert "Degraded" in page.text() and "1 lost" in page.text()
     page.follow("Workers")
-    assert "Lost" in page.row(lost) and all("Live" in page.row(worker) for worker in fleet.workers)
+    assert "Lost" in page.row(lost) and all("Active" in page.row(worker) for worker in fleet.workers)
 
     origins = [f"http://127.0.0.1:{ports['web']}" for ports in fleet.ports]
     leader = fleet.leader()

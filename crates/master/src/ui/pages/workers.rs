@@ -18,7 +18,7 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
         (worker.state != State::Lost, Reverse(urgency(worker)), &worker.host, worker.rpc_port)
     });
     let rows = html! { @for worker in &workers { (row(&visit, worker)) } };
-    let headers = ["Worker", "State", "Storage", "#Read", "#Written", "#Unpersisted or pinned", "#Last heartbeat"];
+    let headers = ["Worker", "State", "Storage", "#Read", "#Written", "#Unpersisted or pinned"];
     Ok(html! {
         h1 { "Workers" }
         @if workers.is_empty() {
@@ -32,7 +32,8 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
 /// Returns the tone of the worker's worst condition.
 fn urgency(worker: &Worker) -> Tone {
     let has_failed_directory = worker.directories.iter().any(|directory| !directory.failure.is_empty());
-    if has_failed_directory || !worker.problems.is_empty() { Tone::Bad } else { phase(worker).0 }
+    let problem = if worker.problems.is_empty() { Tone::Good } else { Tone::Warning };
+    if has_failed_directory { Tone::Bad } else { phase(worker).0.max(problem) }
 }
 
 fn phase(worker: &Worker) -> (Tone, &'static str) {
@@ -70,7 +71,11 @@ fn row(visit: &Visit, worker: &Worker) -> Markup {
                 div.note { "Version " (widgets::name(version)) }
                 @if worker.started_unix_ms != 0 { div.note { "Started " (text::time(worker.started_unix_ms)) } }
             }
-            td.text.whole data-label="State" { (badge(tone, phase)) (departure(visit, worker)) }
+            td.text.whole data-label="State" {
+                (badge(tone, phase))
+                (departure(visit, worker))
+                @if worker.state != State::Expected { div.note { "Heartbeat " (text::duration(silence)) " ago" } }
+            }
             td.text.whole data-label="Storage" {
                 @for directory in &worker.directories { (storage(visit, directory)) }
                 @for problem in &worker.problems { (cache_problem(visit, problem)) }
@@ -78,10 +83,7 @@ fn row(visit: &Visit, worker: &Worker) -> Markup {
             }
             td.number data-label="Read" { (rate(traffic.read_bytes_per_second, traffic.read_bytes)) }
             td.number data-label="Written" { (rate(traffic.written_bytes_per_second, traffic.written_bytes)) }
-            td.number data-label="Unpersisted or pinned" { (text::bytes(worker.persist_used_bytes)) }
-            td.number data-label="Last heartbeat" {
-                @if worker.state == State::Expected { (text::NONE) } @else { (text::duration(silence)) " ago" }
-            }
+            td.number.whole data-label="Unpersisted or pinned" { (text::bytes(worker.persist_used_bytes)) }
         }
     }
 }
@@ -113,6 +115,8 @@ fn remaining_work(visit: &Visit, progress: &DrainProgress) -> Markup {
         @if progress.list_expiry_ms > 0 {
             @let wait = Duration::from_secs(progress.list_expiry_ms.div_ceil(1000));
             div.note { "Clients may list it for " (text::duration(wait)) }
+        } @else if counts.iter().all(|(count, ..)| *count == 0) {
+            div.note { "Waiting for the final check" }
         }
         @if !progress.obstacle.is_empty() {
             div.note {
@@ -126,12 +130,12 @@ fn remaining_work(visit: &Visit, progress: &DrainProgress) -> Markup {
 /// Renders a problem of the worker's cache. Its text may name a directory, so it needs a session.
 fn cache_problem(visit: &Visit, problem: &ServerProblem) -> Markup {
     let label = match problem.kind() {
-        ProblemKind::ShrunkenDirectory => "Disk full",
+        ProblemKind::ShrunkenDirectory => "Low disk space",
         ProblemKind::Unevictable => "Full of unevictable data",
         _ => "Problem",
     };
     html! {
-        div.share { (badge(Tone::Bad, label)) }
+        div.share { (badge(Tone::Warning, label)) }
         @if visit.session.is_some() { div.note { (widgets::message(&problem.text)) } }
     }
 }
