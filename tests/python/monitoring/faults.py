@@ -3,6 +3,7 @@
 import contextlib
 import dataclasses
 import itertools
+import subprocess
 from collections.abc import Callable
 
 from conftest import eventually, get
@@ -148,3 +149,20 @@ def blocked_drain(fleet):
 def full_audit_disk(fleet):
     with fleet.filled("audit"):
         yield "audit log cannot be written"
+
+
+@fault("quarantine")
+def restore_from_an_older_backup(fleet):
+    fleet.run("fsadmin", "backup", "--local", fleet.directory / "backups")
+    assert fleet.write("/after-the-backup", 1000, "MUST_CACHE")
+    for n in fleet.MASTERS:
+        fleet.kill(n)
+    for n in fleet.MASTERS:
+        source = ["--join"] if n else ["--from-backup", max((fleet.directory / "backups").iterdir())]
+        subprocess.run(fleet.command(["formatMaster", "--force", *source], f"master{n}", fleet.master(n)), check=True)
+        fleet.start_master(n)
+        fleet.leader()
+        if n:
+            fleet.run("fsadmin", "journal", "quorum", "add", "-address", f"127.0.0.1:{fleet.ports[n]['journal']}")
+    yield "Quarantined blocks"
+    fleet.run("fsadmin", "quarantine", "drop", "--all")

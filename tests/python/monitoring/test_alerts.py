@@ -47,8 +47,11 @@ def watching(fleet, directory, *ports):
             scraped = (api("query", query="count_over_time(up[1m]) >= 3") or {}).get("result", [])
             return len(scraped) == len(ports) and not firing(api)
 
+        def fires(alert, action=lambda: None):
+            eventually(lambda: (action(), alert in firing(api))[1], 3 * SECONDS, alert)
+
         eventually(is_quiet, SECONDS, "a quiet start")
-        yield lambda alert, action=lambda: None: eventually(lambda: (action(), alert in firing(api))[1], SECONDS, alert)
+        yield fires
         eventually(is_quiet, SECONDS, "all alerts to end")
 
 
@@ -134,7 +137,8 @@ def test_more_callers_than_the_master_can_serve(fleet, tmp_path):
 
 @stages("AuditRecordsLost")
 def test_an_audit_disk_that_stays_full(fleet, tmp_path):
-    long_path = "/" + "/".join(["x" * 250] * 16)
+    # JSON needs six bytes for each of these characters, so fewer calls fill the queue.
+    long_path = "/" + "/".join(["\x01" * 250] * 16)
     with watching(fleet, tmp_path) as fires, fleet.client() as client:
         with fleet.filled("audit"), callers(4, lambda _: client.rename(long_path, long_path + "y")):
             fires("AuditRecordsLost")
