@@ -139,7 +139,7 @@ def test_workers_show_their_version_traffic_and_drain(page, fleet, tmp_path):
     assert all(f"Version {version}" in page.row(worker) and "Active" in page.row(worker) for worker in fleet.workers)
 
     fleet.cli("fsadmin", "worker", "drain", holder)
-    wait_for_row(page, holder, "Draining 1.00MB of 1.00MB copied")
+    wait_for_row(page, holder, "Draining 1.00MB of 1.00MB copied Clients may use it for")
     assert holder in page.main.get_by_role("rowheader").first.inner_text()
     wait_for_row(page, holder, "Drained Safe to stop")
 

@@ -90,15 +90,19 @@ fn row(visit: &Visit, worker: &Worker) -> Markup {
 
 /// Renders the progress of a drain or shutdown.
 fn departure(visit: &Visit, worker: &Worker) -> Markup {
+    let shared = visit.shared();
     match (worker.phase(), &worker.departure) {
         (WorkerPhase::Drained, _) => html! { div.note { "Safe to stop" } },
-        (WorkerPhase::Draining | WorkerPhase::Stopping, Some(departure)) => remaining_work(visit, &departure.progress),
+        (WorkerPhase::Draining | WorkerPhase::Stopping, Some(departure)) => {
+            let list_expiry = worker.list_expiry(shared.clock.monotonic(), shared.config.worker_list_lifetime);
+            remaining_work(visit, &departure.progress, list_expiry)
+        }
         _ => html! {},
     }
 }
 
 /// Renders the work that remains before a worker can stop. The obstacle names a file, so it needs a session.
-fn remaining_work(visit: &Visit, progress: &DrainProgress) -> Markup {
+fn remaining_work(visit: &Visit, progress: &DrainProgress, list_expiry: Duration) -> Markup {
     let total_bytes = progress.copied_bytes.saturating_add(progress.bytes);
     let counts = [
         (progress.blocks, "block", " to copy"),
@@ -112,9 +116,8 @@ fn remaining_work(visit: &Visit, progress: &DrainProgress) -> Markup {
             div.note { (text::bytes(progress.copied_bytes)) " of " (text::bytes(total_bytes)) " copied" }
         }
         @for (count, noun, task) in counts { @if count > 0 { div.note { (text::counted(count, noun)) (task) } } }
-        @if progress.list_expiry_ms > 0 {
-            @let wait = Duration::from_secs(progress.list_expiry_ms.div_ceil(1000));
-            div.note { "Clients may list it for " (text::duration(wait)) }
+        @if !list_expiry.is_zero() {
+            div.note { "Clients may use it for " (text::duration(list_expiry)) " more" }
         } @else if counts.iter().all(|(count, ..)| *count == 0) {
             div.note { "Waiting for the final check" }
         }
