@@ -114,15 +114,18 @@ pub fn damaged_file(shared: &Shared, worker: WorkerId, block: BlockId) -> Result
     }))
 }
 
-/// Returns the `host:port` of the other workers that hold the block and have not reported it as corrupt.
+/// Returns the `host:port` of the other workers that hold the block and have not reported it as corrupt, in
+/// ascending order of their cached bytes.
 pub fn intact_copies(
     shared: &Shared,
     worker: WorkerId,
     block: BlockId,
     filter: impl Fn(&Worker) -> bool,
 ) -> Vec<String> {
-    let replicas = shared.locations.of(block.container());
-    let others = replicas.iter().filter(|(index, holder, _)| *index == block.index() && *holder != worker);
+    let mut replicas = shared.locations.of(block.container());
+    replicas.retain(|(index, ..)| *index == block.index());
+    replicas.sort_by_key(|(.., resident_bytes)| *resident_bytes);
+    let others = replicas.iter().filter(|(_, holder, _)| *holder != worker);
     let registry = shared.registry.lock();
     let others = others.filter_map(|(_, other, _)| registry.get(*other));
     let intact = others.filter(|other| other.is_serving() && !other.damaged().contains_key(&block));

@@ -110,7 +110,7 @@ impl Check<'_> {
         }
         let owner = crate::jobs::principal(&self.rule.owner);
         let result = match only_frees {
-            true => self.fs.free_below(&owner, &path, false, false).await,
+            true => self.fs.free_below(&owner, &path, false, false).await.map(drop),
             false => self.fs.submit(&owner, None, Op::Ttl(TtlOp::Remove { container })).await.map(drop),
         };
         let counter = if result.is_ok() { &shared.metrics.ttl_expired } else { &shared.metrics.ttl_kept };

@@ -499,6 +499,14 @@ pub struct SkippedContainers {
 }
 
 impl SkippedContainers {
+    /// Returns whether another history allocated `container`, given the `next` one that this history will allocate.
+    /// Each restore of one backup skips a different range, so the ids of an earlier restore may lie far ahead.
+    pub fn is_foreign(&self, container: ContainerId, next: ContainerId) -> bool {
+        // No master lags its leader by this many new files.
+        const LAG_MAX: u64 = 1 << 24;
+        self.contains(container) || (!self.ranges.is_empty() && container.0 > next.0.saturating_add(LAG_MAX))
+    }
+
     pub fn contains(&self, container: ContainerId) -> bool {
         self.ranges.iter().any(|(from, to)| (*from..*to).contains(&container))
     }

@@ -65,6 +65,13 @@ impl Budget {
         }
     }
 
+    /// Returns the space of a block that could not be loaded.
+    pub fn refund(&mut self, worker: WorkerId, mount: MountId, bytes: u64) {
+        if let Some(used) = self.workers.get_mut(&worker).and_then(|account| account.bytes.get_mut(&mount)) {
+            *used = used.saturating_sub(bytes);
+        }
+    }
+
     /// Returns whether another block fits on a worker. It does on one that has joined since the load began.
     pub fn has_room(&self, worker: WorkerId, mount: MountId, bytes: u64) -> bool {
         let Some(account) = self.workers.get(&worker) else { return true };

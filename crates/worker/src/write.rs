@@ -220,7 +220,7 @@ impl BlockWrite {
     /// Opens a block stream. Fails if there is no such incomplete file, the caller lacks permission or there is no
     /// space.
     async fn open(writes: Arc<Writes>, caller: Principal, block: BlockId) -> Result<BlockWrite, WorkerError> {
-        let file = writes.resolver.for_write(&caller, block.container()).await?;
+        let file = writes.resolver.for_new_block(&caller, block).await?;
         if file.complete {
             return Err(WorkerError::Refused(format!("{block} belongs to a file that is complete; write a new file")));
         }

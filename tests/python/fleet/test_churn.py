@@ -1,4 +1,4 @@
-"""Every server is restarted in turn, and workers are added and drained, under verified load. All settings are defaults."""
+"""Restarts every server in turn, and adds and drains workers, under verified load and with default settings."""
 
 import concurrent.futures
 import contextlib

@@ -61,6 +61,16 @@ def test_a_drain_lasts_across_restarts_and_keeps_new_blocks_away_until_activatio
     assert any(fleet.host(0) in fleet.run("fs", "location", path) for path in files)
 
 
+def test_a_drained_worker_refuses_the_only_copy_from_a_writer_with_an_old_list(start_fleet):
+    fleet = start_fleet(2)
+    old = fleet.client()
+    fleet.admin("drain", 0, "--wait")
+    with pytest.raises(Exception, match="has been drained; write the file again"):
+        write_files(old, "/only", WriteType.MustCache)
+    assert fleet.admin("ls", 0)["unevictableBytes"] == 0
+    check_files(old, write_files(old, "/data/both", WriteType.CacheThrough))
+
+
 def test_copies_on_other_draining_workers_do_not_count(start_fleet):
     fleet = start_fleet(2)
     files = write_files(fleet.client(), "/only", WriteType.MustCache)

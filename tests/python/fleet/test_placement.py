@@ -51,6 +51,16 @@ def test_a_load_job_fetches_again_what_left_the_cache_while_it_ran(start_fleet, 
     assert cached_bytes(fleet, "/data/set") == 2 * len(content(0))
 
 
+def test_a_load_right_after_a_free_fetches_the_files_again(start_fleet, bucket, proxy):
+    fleet = start_fleet(2)
+    bucket.put_many({f"set/{n}": content(n) for n in range(8)})
+    for _ in range(3):
+        fleet.run("fs", "load", "/data/set")
+        eventually(lambda: cached_bytes(fleet, "/data/set") == 8 * len(content(0)), SECONDS, "the block reports")
+        fleet.run("fs", "free", "/data/set")
+    assert len(proxy.requests("GetObject")) == 3 * 8
+
+
 def test_a_client_with_an_old_worker_list_reads_from_a_new_worker(start_fleet, proxy):
     fleet = start_fleet(1)
     old = fleet.client()

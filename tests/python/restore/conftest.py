@@ -57,7 +57,8 @@ class Site(Group):
     def restore(self, backup):
         """Replaces all masters with one that starts from the backup, and returns what the restore printed."""
         for n in self.MASTERS:
-            self.kill(n)
+            if f"master{n}" in self.processes:
+                self.kill(n)
         output = self.format_master(0, "--from-backup", backup)
         self.leader()
         return output

@@ -162,6 +162,9 @@ TRANSCRIPTS = {
     "fsadmin persist ls": [("fsadmin persist ls", "^No upload")],
     "fsadmin persist retry": [("fsadmin persist retry", "no failed upload")],
     "fsadmin persist resolve": [("fsadmin persist resolve --keep store {d}/f", 1), ("fs cat {d}/f", "^hello$")],
+    "fsadmin quarantine ls": [("fsadmin quarantine ls", "No block is quarantined")],
+    "fsadmin quarantine export": [("fsadmin quarantine export --to {state}/exported --all", "No block is quarantined")],
+    "fsadmin quarantine drop": [("fsadmin quarantine drop --all", "Dropped 0 quarantined block")],
     "fsadmin reloadWorker": [("fsadmin reloadWorker --json", r'"changes":\[\].*{state}/cache')],
     "fsadmin worker ls": [("fsadmin worker ls", r"ACTIVE .* 1000$")],
     "fsadmin worker drain": [

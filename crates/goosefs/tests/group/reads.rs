@@ -175,7 +175,7 @@ async fn a_read_fails_over_to_another_replica_when_a_worker_hangs() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_only_copy_is_readable_as_soon_as_its_worker_is_back() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut group = Group::format(dir.path(), &[]);
+    let mut group = Group::format(dir.path(), &["goosefs.master.worker.list.lifetime=1s"]);
     group.worker_count = 2;
     group.start_all();
     let fs = FileSystem::connect(group.client_config()).await.expect("a leader is elected");

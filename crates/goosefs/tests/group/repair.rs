@@ -20,7 +20,7 @@ const FILES: usize = 6;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_replica_of_an_unpersisted_file_is_repaired_from_the_other() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut group = Group::format(dir.path(), &[]);
+    let mut group = Group::format(dir.path(), &["goosefs.master.worker.list.lifetime=1s"]);
     group.worker_count = 2;
     group.start_all();
     // Disable automatic persisting.

@@ -404,10 +404,7 @@ fn recover_from_quorum_loss(page: &mut Page, site: &mut Site, user: &mut User) {
         site.wait_for_exit_code(1, command);
     }
     site.run_block_expecting(1, WORKER_HOST, &quarantine);
-    site.stop("w1");
-    let empty = page.next(section);
-    site.run_block("w1", &empty);
-    site.wait_for("w1", "worker ready");
+    site.run_block(WORKER_HOST, &page.next(section));
     for (command, _) in quarantine.commands() {
         site.wait_for_exit_code(0, command);
     }

@@ -4,17 +4,24 @@ use super::FileSystem;
 use super::walk::Walk;
 use crate::error::Error;
 use meta::Reject;
-use types::{ContainerId, GfsPath, PersistenceState, Principal, Right};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use types::{ContainerId, GfsPath, PersistenceState, Principal, Right, WorkerId};
+
+const FREE_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl FileSystem {
     /// Drops the cached blocks of persisted files. Like loading them, this needs read permission.
+    ///
+    /// Returns the last file that each worker was told to free, for [`FileSystem::wait_until_freed`].
     pub async fn free_below(
         &self,
         principal: &Principal,
         path: &GfsPath,
         recursive: bool,
         forced: bool,
-    ) -> Result<(), Error> {
+    ) -> Result<Vec<(WorkerId, ContainerId)>, Error> {
         let caller = self.caller(principal);
         let status = self.handle.read(|read| meta::status(read, &caller, path)).await??;
         if status.spot.inode.is_directory() && !recursive {
@@ -30,6 +37,7 @@ impl FileSystem {
             let message = format!("{path} is pinned; unpin it (goosefs fs unpin), or free it with --force");
             return Err(Error::Refused(message));
         }
+        let mut last_freed = BTreeMap::new();
         let mut walk = Walk::new(&self.handle, status.spot);
         while let Some((path, inode)) = walk.next().await? {
             if !forced && pins.inodes.contains(&inode.id) {
@@ -39,8 +47,24 @@ impl FileSystem {
             caller.check(needed, &inode, &path)?;
             walk.enter(&path, &inode);
             if inode.file().is_some_and(|file| file.persistence == PersistenceState::Persisted) {
+                for worker in self.shared().locations.holders(inode.container) {
+                    // Workers get the commands in the order of the containers.
+                    let last = last_freed.entry(worker).or_insert(inode.container);
+                    *last = inode.container.max(*last);
+                }
                 self.drop_blocks(inode.container);
             }
+        }
+        Ok(last_freed.into_iter().collect())
+    }
+
+    /// Waits briefly until the workers have dropped the blocks. A load that followed at once would find them cached,
+    /// and then lose them.
+    pub async fn wait_until_freed(&self, containers: &[(WorkerId, ContainerId)]) -> Result<(), Error> {
+        let shared = self.shared();
+        let deadline = shared.clock.monotonic() + FREE_TIMEOUT;
+        while shared.registry.lock().is_freeing(containers) && shared.clock.monotonic() < deadline {
+            self.handle.pause(POLL_INTERVAL).await?;
         }
         Ok(())
     }

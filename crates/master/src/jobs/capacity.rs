@@ -2,10 +2,11 @@
 
 use super::load::{self, is_cacheable};
 use super::runner::{Context, is_persisted};
+use super::walk::{Visit, Walker};
 use crate::error::Error;
 use crate::fs::Freshness;
 use crate::workers::registry::Worker;
-use futures::StreamExt;
+use futures::stream::{BoxStream, StreamExt};
 use meta::{JobPhase, JobProgress, JobWork, Status};
 use placement::{Budget, Room, Shortfall};
 use types::{ContainerId, GfsPath, size};
@@ -58,6 +59,19 @@ pub fn estimate(context: &Context<'_>, status: &Status, progress: &mut JobProgre
             taken.extend(plan.place(&pool.ring, (block.id, mount, block.length), &holders, &taken));
         }
     }
+}
+
+/// Counts the blocks that a resumed load has cached already against its budget.
+pub async fn recount(context: &Context<'_>) {
+    let (mut visits, mut progress) = (loaded_files(context), JobProgress::default());
+    while let Some(visit) = visits.next().await {
+        visit.status.iter().for_each(|status| estimate(context, status, &mut progress, &mut Budget::default()));
+    }
+}
+
+/// Walks the job's paths without a request to a store.
+fn loaded_files<'a>(context: &'a Context<'_>) -> BoxStream<'a, Visit> {
+    Walker { demand: context.fs.demand(Freshness::Never), ..context.walker(JobPhase::Main) }.walk(&context.roots, None)
 }
 
 /// Records the cache space that a load may use, and returns the reason if it must not start.
@@ -119,9 +133,7 @@ async fn find_uncached(
         }
         Some(status.spot.path)
     };
-    let walker = super::walk::Walker { demand: context.fs.demand(Freshness::Never), ..context.walker(JobPhase::Main) };
-    let visits = walker.walk(&context.roots, None);
-    let mut results = visits.map(|visit| check(visit.status.ok())).buffered(PARALLEL_RELOADS).boxed();
+    let mut results = loaded_files(context).map(|visit| check(visit.status.ok())).buffered(PARALLEL_RELOADS).boxed();
     let mut uncached: Option<(u64, GfsPath)> = None;
     while let Some(result) = results.next().await {
         if let Some(path) = result {

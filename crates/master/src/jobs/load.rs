@@ -11,7 +11,7 @@ use futures::stream::{FuturesUnordered, TryStreamExt};
 use meta::{CommitLocation, JobWork, Op, Status};
 use proto::internal::{BlockSource, job_task::Action};
 use std::time::Duration;
-use types::{BlockId, Principal, ReadPolicy, Right, WorkerId};
+use types::{BlockId, MountId, Principal, ReadPolicy, Right, WorkerId};
 
 /// How long after its start a master waits for the workers that are recorded in the log.
 const REGISTRATION_WAIT: Duration = Duration::from_secs(10);
@@ -59,11 +59,33 @@ async fn add_replicas(
         // Readers try a worker that has part of a block before they follow the ring.
         let demand = (block.id, status.spot.mount, block.length);
         let worker = context.budget.lock().place(&pool.ring, demand, &holders.partial, &taken).ok_or_else(no_worker)?;
+        let reservation = Reservation { context, worker, mount: status.spot.mount, bytes: block.length };
         copy_block(context, status, &block, source.clone(), worker).await?;
+        reservation.keep();
         taken.push(worker);
     }
     context.tasks.add_processed(block.length);
     Ok(())
+}
+
+/// Returns space to the load's budget if a copy fails or is cancelled.
+struct Reservation<'a, 'b> {
+    context: &'a Context<'b>,
+    worker: WorkerId,
+    mount: MountId,
+    bytes: u64,
+}
+
+impl Reservation<'_, '_> {
+    fn keep(mut self) {
+        self.bytes = 0;
+    }
+}
+
+impl Drop for Reservation<'_, '_> {
+    fn drop(&mut self) {
+        self.context.budget.lock().refund(self.worker, self.mount, self.bytes);
+    }
 }
 
 /// Makes `worker` cache a block.

@@ -108,6 +108,9 @@ impl Runner<'_> {
         if matches!(context.spec.work, JobWork::Load { .. }) {
             self.plan = capacity::budget(context)?;
             *context.budget.lock() = self.plan.clone();
+            if self.job.progress.phase > JobPhase::Scan {
+                capacity::recount(context).await;
+            }
         }
         if self.job.progress.phase == JobPhase::Scan {
             self.run_phase().await?;

@@ -384,7 +384,8 @@ impl FileSystemMasterClientService for Services {
         let request = request.into_inner();
         let options = request.options.unwrap_or_default();
         let path = path(request.path.as_deref())?;
-        self.free_below(&principal, &path, options.recursive(), options.forced()).await?;
+        let freed = self.free_below(&principal, &path, options.recursive(), options.forced()).await?;
+        self.wait_until_freed(&freed).await?;
         Ok(Response::new(FreePResponse {}))
     }
 

@@ -20,7 +20,7 @@ type RpcResult<T> = Result<Response<T>, Status>;
 
 pub struct QuarantineService(pub Services);
 
-/// The files that a request applies to. Their ids were skipped, so no live file has one, now or later.
+/// The files that a request applies to. Another history allocated their ids, so no live file has one.
 enum Selection {
     All,
     Files(BTreeSet<ContainerId>),
@@ -88,11 +88,12 @@ impl QuarantineService {
         if files.is_empty() {
             return Ok((!skipped_ids.ranges.is_empty()).then_some(Selection::All));
         }
+        let next = handle.shared.counters().map(|counters| counters.next_container).unwrap_or_default();
         let check = |raw: &i64| {
             let container = FileId::from_wire(*raw).filter(|file| file.to_wire() == *raw).map(FileId::container);
-            container.filter(|it| skipped_ids.contains(*it) && !handle.shared.state.is_live(*it)).ok_or_else(|| {
-                Error::Refused(format!("file-{raw} is not quarantined; see goosefs fsadmin quarantine ls"))
-            })
+            container.filter(|it| skipped_ids.is_foreign(*it, next) && !handle.shared.state.is_live(*it)).ok_or_else(
+                || Error::Refused(format!("file-{raw} is not quarantined; see goosefs fsadmin quarantine ls")),
+            )
         };
         Ok(Some(Selection::Files(files.iter().map(check).collect::<Result<_, _>>()?)))
     }

@@ -5,7 +5,7 @@
 mod lifecycle;
 mod traffic;
 
-pub use lifecycle::{Departure, DepartureKind, Listed, departure_kind};
+pub use lifecycle::{CheckStart, Departure, DepartureKind, Listed, departure_kind};
 pub use traffic::Traffic;
 
 use crate::workers::locations::Session;
@@ -114,10 +114,6 @@ pub struct Worker {
 impl Worker {
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.rpc_port)
-    }
-    /// Returns the session under which the worker's blocks are recorded.
-    pub fn location_session(&self) -> Option<Session> {
-        self.location_session
     }
     /// Returns the quarantined blocks from container `from` on, with their sizes in bytes.
     pub fn quarantine(&self, from: ContainerId) -> impl Iterator<Item = (BlockId, u64)> {
@@ -384,6 +380,14 @@ impl Registry {
 
     pub fn has_queued_frees(&self, id: WorkerId) -> bool {
         self.workers.get(&id).is_some_and(|worker| !worker.free.is_empty())
+    }
+
+    /// Returns whether a live worker has yet to confirm that it has freed one of `containers`.
+    pub fn is_freeing(&self, containers: &[(WorkerId, ContainerId)]) -> bool {
+        containers.iter().any(|(id, container)| {
+            let worker = self.workers.get(id).filter(|worker| worker.state == State::Live);
+            worker.is_some_and(|it| it.free.contains_key(container) || it.last_commands.free.contains(container))
+        })
     }
 
     /// Records a block whose container id this cluster skipped. Such a block must be neither freed nor read.

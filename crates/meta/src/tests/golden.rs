@@ -541,6 +541,10 @@ fn records_are_pinned() {
     text += &line("load-on", &load_with_cursor);
     text += &line("persist", &persist);
     text += &line("worker", &worker);
+    let drain = Some(crate::Drain { hand_over: true, is_unlisted: false });
+    let shutdown = Some(crate::Shutdown::Stopped);
+    let orders = crate::Orders { drain, shutdown, forbid_write: true, virtual_nodes: Some(300) };
+    text += &line("worker-orders", &crate::WorkerOrders([(WorkerId(4), orders)].into()));
     text += &line("counters", &counters);
     let skipped = SkippedContainers { ranges: vec![(ContainerId(11), ContainerId(11 + (1 << 32)))] };
     text += &line("left-out", &skipped);

@@ -53,6 +53,8 @@ impl Task<'_> {
             return Ok(());
         }
         if !source.peers.is_empty() {
+            // The whole copy replaces a partial one.
+            self.evict(block).await?;
             let stream = Box::pin(self.open(source)).await?;
             return Box::pin(receive_block(store, &file, block, length, stream)).await;
         }

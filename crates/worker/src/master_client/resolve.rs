@@ -31,6 +31,9 @@ const CACHED_FILES: usize = 50_000;
 const CACHED_PERMISSIONS: usize = 100_000;
 /// Number of appends to remember. The master knows the older ones.
 const CACHED_SUCCESSORS: usize = 4_000;
+/// Number of blocks whose holders are remembered, and for how long.
+const CACHED_HOLDERS: usize = 4_000;
+const HOLDERS_LIFETIME: Duration = Duration::from_secs(2);
 
 /// How long a write waits for a master. It cannot start without one, and a master restarts quickly.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -164,6 +167,8 @@ pub struct Resolver {
     permissions: Mutex<Recent<ReadPermission, Monotonic>>,
     /// The appends that have taken over blocks on this worker, by their base.
     successors: Mutex<Recent<ContainerId, Arc<ResolvedFile>>>,
+    /// The other holders of blocks, and when that knowledge expires.
+    holders: Mutex<Recent<BlockId, (Monotonic, Vec<String>)>>,
     group_hasher: RandomState,
 }
 
@@ -173,7 +178,8 @@ impl Resolver {
         let permissions = Mutex::new(Recent::new(CACHED_PERMISSIONS));
         let (batcher, successors) =
             (ResolveBatcher::new(Arc::clone(&link)), Mutex::new(Recent::new(CACHED_SUCCESSORS)));
-        Resolver { batcher, link, clock, metrics, files, permissions, successors, group_hasher: RandomState::new() }
+        let (holders, group_hasher) = (Mutex::new(Recent::new(CACHED_HOLDERS)), RandomState::new());
+        Resolver { batcher, link, clock, metrics, files, permissions, successors, holders, group_hasher }
     }
 
     /// Resolves a file and checks that `caller` may read it. Uses the cache while the permission is valid.
@@ -222,6 +228,16 @@ impl Resolver {
         container: ContainerId,
     ) -> Result<Arc<ResolvedFile>, WorkerError> {
         wait_for_master(WRITE_TIMEOUT, || self.resolve(container, caller, Access::Write)).await
+    }
+
+    /// Like [`Resolver::for_write`], for a new block. The master refuses an only copy on a worker that has been drained.
+    pub async fn for_new_block(&self, caller: &Principal, block: BlockId) -> Result<Arc<ResolvedFile>, WorkerError> {
+        let request = ResolveRequest {
+            container: block.container().0,
+            block_writer: self.link.identity().worker.map_or(0, |worker| worker.0),
+            ..store_write_request(caller, MountId(0), "")?
+        };
+        self.resolve_for_writer(&request).await
     }
 
     /// Tells the master that a write stream is still alive. Does not wait for a master to come up.
@@ -278,6 +294,19 @@ impl Resolver {
         let successors = self.successors.lock();
         let first = file.successor.as_ref().or_else(|| successors.peek(&file.container));
         std::iter::successors(first, |next| successors.peek(&next.container)).last().cloned()
+    }
+
+    /// Returns the other workers that cache a persisted block, or none if the master does not respond within `limit`.
+    /// Either result is reused for [`HOLDERS_LIFETIME`].
+    pub async fn cached_holders(&self, block: BlockId, limit: Duration) -> Vec<String> {
+        let known = self.holders.lock().get(&block);
+        if let Some((_, holders)) = known.filter(|(expiry, _)| self.clock.monotonic() < *expiry) {
+            return holders;
+        }
+        let copies = timeout(limit, self.link.find_copies(block)).await;
+        let holders = copies.ok().and_then(Result::ok).map(|copies| copies.addresses).unwrap_or_default();
+        self.holders.lock().insert(block, (self.clock.monotonic() + HOLDERS_LIFETIME, holders.clone()));
+        holders
     }
 
     /// Removes a container's metadata from the cache.

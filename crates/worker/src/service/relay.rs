@@ -24,6 +24,7 @@ pub struct Relay {
     pub block: BlockId,
     /// The bytes that have not been returned yet.
     pub remaining: Range<u64>,
+    /// The holder with the most bytes is last, and is tried first.
     holders: Vec<String>,
     stream: Option<ChunkStream>,
     patience: Duration,
@@ -45,9 +46,14 @@ impl Relay {
         if !file.complete || remaining.is_empty() || (is_stored && (file.sole_worker || !file.has_cached_blocks)) {
             return Ok(None);
         }
-        let patience = if is_stored { OPTIONAL_TIMEOUT } else { Duration::MAX };
-        let Ok(Ok(copies)) = timeout(patience, reads.resolver.link().find_copies(block)).await else { return Ok(None) };
-        let (reads, user, holders) = (Arc::clone(reads), caller.user.clone(), copies.addresses);
+        let (holders, patience) = match is_stored {
+            true => (reads.resolver.cached_holders(block, OPTIONAL_TIMEOUT).await, OPTIONAL_TIMEOUT),
+            false => {
+                let copies = reads.resolver.link().find_copies(block).await;
+                (copies.map(|copies| copies.addresses).unwrap_or_default(), Duration::MAX)
+            }
+        };
+        let (reads, user) = (Arc::clone(reads), caller.user.clone());
         Ok((!holders.is_empty()).then_some(Relay { reads, user, block, remaining, holders, stream: None, patience }))
     }
 

@@ -99,6 +99,9 @@ fn open_to_all(table: &mut Table) {
     open(WORKER_MANAGER, "GetWorkerInfoList GetWorkerReport GetWorkerLostStorage");
     open(ADMIN, "MasterInfo ListNamespaces");
     open("/goosefs.v1.DataFreshness", "ListFreshness");
+    open("/goosefs.v1.Health", "ListServers DescribeMaster");
+    open("/goosefs.v1.Members", "ListMasters");
+    open("/goosefs.v1.Workers", "ListWorkers");
     open("/goosefs.v1.Savings", "GetSavings ReportFallback");
     // `ListTreeOperations` lists only the caller's own operations.
     open("/goosefs.v1.TreeOperations", "ListTreeOperations");
@@ -160,6 +163,8 @@ fn cluster_key_only(table: &mut Table) {
     table.empty(Unauthenticated, WORKER_MASTER, "Prove Register Heartbeat FindCopies Resolve ResolveMany Mount");
     table.empty(Unauthenticated, WORKER_MASTER, "CloseStream AbortStream GrantPersist EndPersist ReportChanged");
     table.empty(Unauthenticated, WORKER_MASTER, "PollTasks ReportTasks SealCopy ResolveUpload");
+    table.empty(Unauthenticated, WORKER_MASTER, "StopWorker ReportUploads");
+    table.denied(admin::GatewayHeartbeatRequest::default());
     table.empty(Unauthenticated, PEERS, "Deliver Fetch");
     table.unary(Unauthenticated, internal::PeerProveRequest::default(), |_| Ok(()));
     table.unary(Unauthenticated, internal::PeerNote::default(), |_| Ok(()));
@@ -183,13 +188,15 @@ fn superuser_only(table: &mut Table, ports: &Ports) {
     table.denied(admin::ListPinsRequest {});
     table.denied(admin::MetadataReportRequest {});
     table.denied(admin::QuarantinedRequest::default());
+    table.denied(admin::LocateQuarantinedRequest::default());
+    table.denied(admin::DropQuarantinedRequest::default());
     table.denied(admin::SettingWarningsRequest {});
     table.denied(admin::SkippedKeysRequest {});
     table.denied(admin::WebLoginRequest {});
     table.denied(metric::ClearMetricsPRequest {});
     table.empty(PermissionDenied, ADMIN, "Backup AuditMetadata CompactMetastore");
     table.empty(PermissionDenied, BLOCK_WORKER, "FreeWorker");
-    table.empty(PermissionDenied, WORKER_ADMIN, "ReloadSettings");
+    table.empty(PermissionDenied, WORKER_ADMIN, "ReloadSettings DescribeBlocks ExportBlock");
 }
 
 /// The requests name the test's own store, so that a check that comes too late shows up as a store request.

@@ -32,6 +32,8 @@ use tokio_stream::StreamExt as _;
 use types::{Clock, ClusterId, Entropy, GfsPath, LogIndex};
 use ufs::Key;
 
+/// Maximum length of [`Restored::held_paths`].
+const HELD_PATHS_MAX: usize = 20;
 /// The staging directory for the restored records, below the metastore directory.
 const RESTORING: &str = "restoring";
 /// Log indexes that a restore skips: more than the old cluster could write in years. Worker sessions are numbered by
@@ -58,6 +60,8 @@ pub struct Restored {
     pub suspended: usize,
     /// Files whose persist was pending. They stay in the cache and are not uploaded.
     pub held: u64,
+    /// The first of these.
+    pub held_paths: Vec<GfsPath>,
     /// Names the cluster and the release that wrote the backup.
     pub origin: String,
     pub tree: TreeSize,
@@ -67,7 +71,7 @@ pub struct Restored {
 
 /// Writes a log and a metastore that continue from the backup `from`, which is a local path or a URI in the root under
 /// store. A master that is configured for a group becomes its only member, and the other masters are added later. The
-/// backup is read once.
+/// backup is read twice if `force` would erase a journal: that happens only after it has been verified.
 ///
 /// `progress` is called with the number of bytes read so far.
 ///
@@ -82,7 +86,8 @@ pub async fn format_from_backup(
     mut progress: impl FnMut(u64),
 ) -> Result<Restored, Error> {
     let refuse = |reason: &dyn std::fmt::Display| Error::Start(format!("cannot restore from {from}: {reason}"));
-    let mut source = Source::open(config, Opener { clock: clock.clone(), entropy: entropy.clone() }, from).await?;
+    let opener = || Opener { clock: clock.clone(), entropy: entropy.clone() };
+    let mut source = Source::open(config, opener(), from).await?;
     let mut decoder = Decoder::default();
     let header = loop {
         match decoder.next_part().map_err(|reason| refuse(&reason))? {
@@ -108,6 +113,16 @@ pub async fn format_from_backup(
     };
     let key = key.map_err(start_error("read the cluster key"))?.group_id();
     let cluster = if config.has_peers() { key } else { header.cluster };
+    let check_key = |sealed: &[GfsPath]| {
+        let Some(mount) = sealed.first().filter(|_| header.key != key) else { return Ok(()) };
+        let (count, file) = (sealed.len(), config.key_file.display());
+        let reason =
+            format!("{count} of its stores ({mount} …) have secrets that were sealed with another key than {file}");
+        Err(refuse(&format!("{reason}; copy the original cluster's key file to that path and try again")))
+    };
+    if force && fs::read_dir(&config.journal_dir).is_ok_and(|mut entries| entries.next().is_some()) {
+        check_key(&verify(Source::open(config, opener(), from).await?, refuse).await?)?;
+    }
     format_log(config, cluster, force)?;
 
     let restoring = config.metastore_dir.join(RESTORING);
@@ -125,12 +140,7 @@ pub async fn format_from_backup(
             None => break decoder.finish().map_err(|reason| refuse(&reason))?,
         }
     };
-    if let Some(mount) = staging.mounts_with_secrets.first().filter(|_| header.key != key) {
-        let (count, file) = (staging.mounts_with_secrets.len(), config.key_file.display());
-        let reason =
-            format!("{count} of its stores ({mount} …) have secrets that were sealed with another key than {file}");
-        return Err(refuse(&format!("{reason}; copy the original cluster's key file to that path and try again")));
-    }
+    check_key(&staging.mounts_with_secrets)?;
     let Header { incarnation, release, written, .. } = &header;
     let origin = format!(
         "{}, incarnation {}, journal index {}, release {release}",
@@ -196,10 +206,7 @@ impl StagingStore {
     }
 
     fn append(&mut self, records: Vec<Record>) -> Result<(), Error> {
-        for (_, _, value) in records.iter().filter(|(family, _, _)| *family == Family::Mounts) {
-            let mount = Mount::decode(value)?;
-            self.mounts_with_secrets.extend((!mount.secrets.is_empty()).then_some(mount.path));
-        }
+        self.mounts_with_secrets.extend(mounts_with_secrets(&records)?);
         let change = |(family, key, value): Record| Change { family, key: key.into(), value: Some(value) };
         let changes = records.into_iter().map(change).collect();
         self.store.commit(&Changes { changes, applied: self.index })?;
@@ -209,6 +216,27 @@ impl StagingStore {
         }
         Ok(())
     }
+}
+
+/// Reads a whole backup without storing it, and returns the paths of the mounts that have secrets.
+async fn verify(mut source: Source, refuse: impl Fn(&dyn std::fmt::Display) -> Error) -> Result<Vec<GfsPath>, Error> {
+    let (mut decoder, mut sealed) = (Decoder::default(), Vec::new());
+    while let Some(chunk) = source.read().await? {
+        decoder.feed(&chunk);
+        while let Some(part) = decoder.next_part().map_err(|reason| refuse(&reason))? {
+            if let Part::Records(records) = part {
+                sealed.extend(mounts_with_secrets(&records)?);
+            }
+        }
+    }
+    decoder.finish().map(|_| sealed).map_err(|reason| refuse(&reason))
+}
+
+fn mounts_with_secrets(records: &[Record]) -> Result<Vec<GfsPath>, StoreError> {
+    let mounts =
+        records.iter().filter(|(family, ..)| *family == Family::Mounts).map(|(.., value)| Mount::decode(value));
+    let mounts = mounts.collect::<Result<Vec<Mount>, _>>()?;
+    Ok(mounts.into_iter().filter(|mount| !mount.secrets.is_empty()).map(|mount| mount.path).collect())
 }
 
 /// Ends all unfinished work, and lists the backup's contents in `restored`. Returns the index of the last entry.
@@ -261,6 +289,9 @@ pub fn close_pending_operations(
         let page = meta::persists(store, after, BATCH_LEN)?;
         let Some((last, _)) = page.last() else { break };
         after = Some(*last);
+        for (container, _) in page.iter().take(HELD_PATHS_MAX.saturating_sub(restored.held_paths.len())) {
+            restored.held_paths.extend(meta::by_container(store, *container)?.map(|status| status.spot.path));
+        }
         // The entry is rejected for a file whose removed directory is awaiting garbage collection. That file is
         // collected with its directory.
         let hold = |(container, _)| Op::HoldPersist(HoldPersist { container });

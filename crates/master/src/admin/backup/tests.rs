@@ -178,6 +178,7 @@ async fn master_does_not_start_after_a_damaged_backup_is_rejected() {
         start(&config).await.map(drop).expect_err("a master must not start after a failed restore");
     }
     restore(&config, &complete, true).await.expect("restored");
+    restore(&config, &damaged, true).await.expect_err("refused before anything is erased");
     start(&config).await.expect("a master").stop(Duration::ZERO).await.expect("stopped");
 }
 

@@ -6,11 +6,12 @@ use crate::jobs::load::{copy_block, is_cacheable};
 use crate::jobs::runner::{Context, is_persisted};
 use crate::shared::timers::yield_now;
 use crate::shared::yielding::ENTRIES_PER_STEP;
-use crate::workers::registry::Departure;
+use crate::workers::registry::{CheckStart, Departure, Worker};
 use futures::stream::{self, StreamExt};
 use meta::{Op, Orders, Status, WorkerOp};
 use proto::admin::DrainProgress;
 use proto::internal::BlockSource;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use types::{Attempt, BlockId, ContainerId, Principal, WorkerId};
 
@@ -19,14 +20,16 @@ const PARALLEL_COPIES: usize = 16;
 /// Workers that are offered a block before its copy counts as failed.
 const TARGETS_MAX: usize = 3;
 
+#[derive(Default)]
 pub struct Evacuation {
-    pub worker: WorkerId,
     /// How long the last check took, without its copies.
     pub scan_time: Duration,
     /// The cache is handed over once at the start, and once more after the last client has left. Further rounds could
     /// go on for ever, if the copies evict each other.
     has_handed_over: bool,
     has_handed_over_finally: bool,
+    /// The uploads that have been made due, and may still be waiting for their turn.
+    expedited: BTreeSet<ContainerId>,
     progress: DrainProgress,
 }
 
@@ -40,49 +43,50 @@ struct Move {
 #[derive(Default)]
 struct Work {
     moves: Vec<Move>,
+    has_only_copies: bool,
     /// Uploads that have not been attempted yet.
     waiting_uploads: Vec<ContainerId>,
 }
 
 impl Evacuation {
-    pub fn new(worker: WorkerId) -> Evacuation {
-        let (scan_time, progress) = (Duration::ZERO, DrainProgress::default());
-        Evacuation { worker, scan_time, has_handed_over: false, has_handed_over_finally: false, progress }
-    }
-
-    /// Returns the work that remains afterwards. `is_final` says that the worker receives no more blocks.
-    pub async fn run(&mut self, context: &Context<'_>, orders: Orders, is_final: bool) -> Result<DrainProgress, Error> {
+    /// Returns the work that remains afterwards, and whether the scan found any block that only departing workers hold
+    /// and no store does. `is_final` says that the worker receives no more blocks.
+    pub async fn run(
+        &mut self,
+        context: &Context<'_>,
+        start: &CheckStart,
+        is_final: bool,
+    ) -> Result<(DrainProgress, bool), Error> {
         let shared = context.fs.shared();
         let DrainProgress { copied_blocks, copied_bytes, .. } = self.progress;
         self.progress = DrainProgress { copied_blocks, copied_bytes, ..DrainProgress::default() };
         let is_due = !self.has_handed_over || (is_final && !self.has_handed_over_finally);
         let has_successor = shared.registry.lock().list().any(|worker| worker.is_active());
-        let hands_over = orders.drain.is_some() && is_due && has_successor;
+        let hands_over = start.orders.drain.is_some() && is_due && has_successor;
 
         let started = shared.clock.monotonic();
-        let work = self.scan(context, orders, hands_over).await?;
+        let work = self.scan(context, start, hands_over).await?;
         self.scan_time = shared.clock.monotonic() - started;
-        for containers in work.waiting_uploads.chunks(ENTRIES_PER_STEP) {
+        let waiting: BTreeSet<ContainerId> = work.waiting_uploads.into_iter().collect();
+        for containers in waiting.difference(&self.expedited).copied().collect::<Vec<_>>().chunks(ENTRIES_PER_STEP) {
             let op = Op::Worker(WorkerOp::ExpediteUploads(containers.to_vec()));
             context.fs.submit(&Principal::system(), None, op).await?;
         }
+        self.expedited = waiting;
         if has_successor {
-            self.copy_all(context, orders, work.moves).await;
+            self.copy_all(context, start, work.moves).await;
         }
         self.has_handed_over |= hands_over;
         self.has_handed_over_finally |= hands_over && is_final;
-        Ok(self.progress.clone())
+        Ok((self.progress.clone(), work.has_only_copies))
     }
 
-    async fn scan(&mut self, context: &Context<'_>, orders: Orders, hands_over: bool) -> Result<Work, Error> {
-        let shared = context.fs.shared();
-        let session = {
-            let registry = shared.registry.lock();
-            // A restart waits only for uploads, and their blocks are not evictable.
-            let worker = registry.get(self.worker).filter(|it| orders.drain.is_some() || it.persist_used_bytes > 0);
-            worker.and_then(|worker| worker.location_session())
-        };
-        let containers = session.map(|session| shared.locations.containers_of(session)).unwrap_or_default();
+    async fn scan(&mut self, context: &Context<'_>, start: &CheckStart, hands_over: bool) -> Result<Work, Error> {
+        let (shared, orders) = (context.fs.shared(), start.orders);
+        // A restart waits only for uploads, and their blocks are not evictable.
+        let has_unevictable = shared.registry.lock().get(start.worker).is_some_and(|it| it.persist_used_bytes > 0);
+        let needs_scan = orders.drain.is_some() || has_unevictable;
+        let containers = if needs_scan { shared.locations.containers_of(start.session) } else { Vec::new() };
         let (mut work, pins) = (Work::default(), shared.read_any(meta::pins)?);
         // Pinned files stay cached even without the option.
         let is_handed_over = |status: &Status| match orders.drain {
@@ -109,7 +113,7 @@ impl Evacuation {
                         self.progress.obstacle = format!("{} is still being written", status.spot.path);
                     }
                     (None, _) if !is_persisted(&status) || is_handed_over(&status)? => {
-                        self.add_moves(context, &status, &mut work.moves);
+                        self.add_moves(context, start.worker, &status, &mut work);
                     }
                     (None, _) => {}
                 }
@@ -120,10 +124,10 @@ impl Evacuation {
     }
 
     /// Adds the blocks of a file that this worker holds whole and no active worker does.
-    fn add_moves(&mut self, context: &Context<'_>, status: &Status, moves: &mut Vec<Move>) {
+    fn add_moves(&mut self, context: &Context<'_>, worker: WorkerId, status: &Status, work: &mut Work) {
         let (shared, container) = (context.fs.shared(), status.spot.inode.container);
-        let (copies, registry) = (shared.locations.of(container), shared.registry.lock());
-        let pool = context.dispatcher.pool();
+        let (pool, copies) = (context.dispatcher.pool(), shared.locations.of(container));
+        let registry = shared.registry.lock();
         for block in status.blocks() {
             let first = copies.partition_point(|(index, ..)| *index < block.id.index());
             let of_block = copies[first..].iter().take_while(|(index, ..)| *index == block.id.index());
@@ -133,16 +137,17 @@ impl Evacuation {
                 let holder = registry.get(*id).filter(|_| pool.members.contains_key(id));
                 holder.is_some_and(|holder| holder.is_active() && !holder.damaged().contains_key(&block.id))
             };
-            if holders.contains(&self.worker) && !holders.iter().any(is_safe) {
-                moves.push(Move { block: block.id, bytes: block.length });
+            if holders.contains(&worker) && !holders.iter().any(is_safe) {
+                work.has_only_copies |= !is_persisted(status);
+                work.moves.push(Move { block: block.id, bytes: block.length });
                 self.progress.blocks += 1;
                 self.progress.bytes += block.length;
             }
         }
     }
 
-    async fn copy_all(&mut self, context: &Context<'_>, orders: Orders, moves: Vec<Move>) {
-        let (worker, shared) = (self.worker, context.fs.shared());
+    async fn copy_all(&mut self, context: &Context<'_>, start: &CheckStart, moves: Vec<Move>) {
+        let (worker, shared) = (start.worker, context.fs.shared());
         let copy = |it: Move| async move { (it.bytes, copy(context, worker, it.block).await) };
         let mut results = stream::iter(moves).map(copy).buffer_unordered(PARALLEL_COPIES).boxed();
         while let Some((bytes, result)) = results.next().await {
@@ -156,7 +161,7 @@ impl Evacuation {
                 Err(failure) => self.progress.obstacle = failure.reason,
             }
             let departure = Departure { progress: self.progress.clone(), is_complete: false };
-            shared.registry.lock().set_departure(worker, orders, departure);
+            shared.registry.lock().set_departure(start, departure);
         }
     }
 }
@@ -176,10 +181,17 @@ async fn copy(context: &Context<'_>, from: WorkerId, block: BlockId) -> Result<b
     let source =
         BlockSource { block: block.id.to_wire().cast_unsigned(), peers: pool.address(from).into_iter().collect() };
     let (mut tried, mut failure) = (Vec::new(), Failure::new(Cause::Cluster, "no other worker is available"));
-    let is_active = |id: WorkerId| context.fs.shared().registry.lock().get(id).is_some_and(|it| it.is_active());
+    let can_hold = |worker: &Worker| worker.is_active() && !worker.damaged().contains_key(&block.id);
+    let next_target = |tried: &[WorkerId]| {
+        let is_candidate =
+            |id| !tried.contains(&id) && context.fs.shared().registry.lock().get(id).is_some_and(can_hold);
+        // A worker without room is still tried last, because its refusal explains the obstacle.
+        let has_room = |id| is_candidate(id) && context.dispatcher.capacity_bytes(id) >= block.length;
+        pool.ring.next_owner(block.id, &[], has_room).or_else(|| pool.ring.next_owner(block.id, &[], is_candidate))
+    };
     while tried.len() < TARGETS_MAX
         && !source.peers.is_empty()
-        && let Some(target) = pool.ring.next_owner(block.id, &[], |id| !tried.contains(&id) && is_active(id))
+        && let Some(target) = next_target(&tried)
     {
         match copy_block(context, &status, &block, source.clone(), target).await {
             Ok(()) => return Ok(true),

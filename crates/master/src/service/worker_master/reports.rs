@@ -179,7 +179,9 @@ impl WorkerService {
                 Some(_) | None => shared.state.is_live(container),
             };
             last = Some((container, is_live));
-            if is_live || container >= next_container {
+            if !is_live && skipped_ids.is_foreign(container, next_container) {
+                shared.registry.lock().quarantine(worker, block, report.resident_bytes);
+            } else if is_live || container >= next_container {
                 shared.locations.add(location_session, block, report.resident_bytes);
                 if report.unpersisted {
                     shared.streams.lock().record_report(container, shared.clock.monotonic());
@@ -191,8 +193,6 @@ impl WorkerService {
                         _ => {}
                     }
                 }
-            } else if skipped_ids.contains(container) {
-                shared.registry.lock().quarantine(worker, block, report.resident_bytes);
             } else {
                 shared.registry.lock().queue_free(worker, container, 1);
             }

@@ -186,6 +186,9 @@ impl WorkerService {
             if (request.container == 0 || request.completing) && !may_stream {
                 meta::check_reaches_store(&resolved.path, file.write_type).map_err(Error::from)?;
             }
+            if !file.write_type.is_through() {
+                self.check_accepts_only_copies(types::WorkerId(request.block_writer))?;
+            }
             if status.mount.read_only && file.write_type.is_through() {
                 return Err(meta::Reject::ReadOnly(status.mount.path.clone()).into());
             }

@@ -1,4 +1,4 @@
-//! Records that a worker is shutting down, and tells it when it may stop.
+//! Tells a departing worker when it must refuse new blocks, and when it may stop.
 
 use super::WorkerService;
 use crate::error::Error;
@@ -8,6 +8,19 @@ use proto::internal::{StopWorkerRequest, StopWorkerResponse};
 use types::WorkerId;
 
 impl WorkerService {
+    /// Fails for a draining worker whose last worker lists have expired. An official client keeps one list for a whole
+    /// file, so a long write can still send it a block, which the drain would never see.
+    pub(super) fn check_accepts_only_copies(&self, id: WorkerId) -> Result<(), Error> {
+        let (shared, registry) = (&self.handle.shared, self.handle.shared.registry.lock());
+        let draining = registry.get(id).filter(|worker| worker.orders.drain.is_some_and(|drain| drain.is_unlisted));
+        match draining
+            .filter(|it| it.list_expiry(shared.clock.monotonic(), shared.config.worker_list_lifetime).is_zero())
+        {
+            Some(worker) => Err(Error::Refused(format!("{} has been drained; write the file again", worker.address()))),
+            None => Ok(()),
+        }
+    }
+
     pub(super) async fn record_shutdown(&self, request: &StopWorkerRequest) -> Result<StopWorkerResponse, Error> {
         let (shared, id) = (&self.handle.shared, WorkerId(request.worker));
         shared.must_lead()?;

@@ -1,10 +1,14 @@
 //! Derives a worker's phase, the worker list and the weights on the ring from liveness and the journaled orders.
 
 use super::{Registry, State, Worker};
+use crate::workers::locations::Session;
 use meta::{Orders, Shutdown};
 use proto::admin::{DrainProgress, WorkerPhase};
 use std::time::Duration;
 use types::{Monotonic, WorkerId};
+
+/// The registry notes who is listed once per tick, so with a shorter lifetime a listed worker would seem to have expired.
+const LIST_LIFETIME_MIN: Duration = Duration::from_millis(500);
 
 /// The state of a drain or shutdown.
 #[derive(Clone, Default, Debug)]
@@ -12,6 +16,14 @@ pub struct Departure {
     pub progress: DrainProgress,
     /// No work remained in a check that began after the last worker list with this worker had expired.
     pub is_complete: bool,
+}
+
+/// A live worker's orders and registration at the start of a check.
+#[derive(Clone, Copy)]
+pub struct CheckStart {
+    pub worker: WorkerId,
+    pub session: Session,
+    pub orders: Orders,
 }
 
 /// Whether the worker drains, with or without a hand-over, and whether it shuts down.
@@ -44,6 +56,12 @@ impl Worker {
         matches!(self.state, State::Live | State::Expected)
     }
 
+    /// Returns `None` unless all the worker's blocks are known.
+    pub fn check_start(&self) -> Option<CheckStart> {
+        let session = self.location_session.filter(|_| self.state == State::Live)?;
+        Some(CheckStart { worker: self.id, session, orders: self.orders })
+    }
+
     pub fn phase(&self) -> WorkerPhase {
         let is_complete = self.departure.as_ref().is_some_and(|departure| departure.is_complete);
         match self.state {
@@ -59,7 +77,7 @@ impl Worker {
 
     /// Returns the time until every worker list that includes this worker is older than `lifetime`.
     pub fn list_expiry(&self, now: Monotonic, lifetime: Duration) -> Duration {
-        lifetime.saturating_sub(now.max(self.last_listed) - self.last_listed)
+        lifetime.max(LIST_LIFETIME_MIN).saturating_sub(now.max(self.last_listed) - self.last_listed)
     }
 
     /// Returns whether the list needs the worker although active workers exist.
@@ -109,10 +127,13 @@ impl Registry {
         }
     }
 
-    /// Records the result of a check, unless the worker's orders have changed since it began.
-    pub fn set_departure(&mut self, id: WorkerId, orders: Orders, departure: Departure) {
-        let is_current = |worker: &&mut Worker| departure_kind(worker.orders) == departure_kind(orders);
-        if let Some(worker) = self.workers.get_mut(&id).filter(is_current) {
+    /// Records the result of a check, unless the worker's orders or its registration have changed since it began.
+    pub fn set_departure(&mut self, began: &CheckStart, departure: Departure) {
+        let Some(worker) = self.workers.get_mut(&began.worker) else { return };
+        if worker.state == State::Live
+            && worker.location_session == Some(began.session)
+            && departure_kind(worker.orders) == departure_kind(began.orders)
+        {
             worker.departure = Some(departure);
         }
     }
