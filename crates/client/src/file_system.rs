@@ -98,7 +98,8 @@ impl FileSystem {
         self.shared.workers.native_pool.set_short_circuit(is_allowed);
     }
 
-    /// Returns the host and port of each master: those registered in ZooKeeper, or else the configured ones.
+    /// Returns the host and port of each master: those registered in ZooKeeper, or else the configured ones,
+    /// followed by those that this client has learned from them.
     ///
     /// Errors: [`crate::Error::NoMaster`] if ZooKeeper has never responded.
     pub async fn masters(&self) -> Result<Vec<(String, u16)>> {

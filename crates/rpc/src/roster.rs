@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use proto::admin::{MasterAddress, MasterList};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The port of the masters that a [`Roster`] follows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,14 +27,18 @@ pub struct Roster {
     version: (u64, u64),
     /// The members in the newest list, each with its published address if any list had one.
     members: BTreeMap<u64, Option<String>>,
-    /// For each member that has responded, the first slot at which it did.
+    /// For each member that has responded, the slot at which it is reached.
     slots: BTreeMap<u64, usize>,
+    /// The slots whose last connection attempt failed. Their members may move to another slot.
+    unreachable: BTreeSet<usize>,
+    /// The slots from which a member has moved, until one responds there again.
+    vacated: BTreeSet<usize>,
 }
 
 impl Roster {
     pub fn new(port: MasterPort, addresses: Vec<String>) -> Roster {
-        let (members, slots) = (BTreeMap::new(), BTreeMap::new());
-        Roster { port, configured: addresses.len(), addresses, cluster: None, version: (0, 0), members, slots }
+        let (configured, (members, slots, unreachable, vacated)) = (addresses.len(), Default::default());
+        Roster { port, configured, addresses, cluster: None, version: (0, 0), members, slots, unreachable, vacated }
     }
 
     /// Returns the number of slots, including those that are no longer in use.
@@ -45,9 +49,8 @@ impl Roster {
     /// Returns the address of a slot. A learned address is in use only while a member needs it.
     pub fn address(&self, slot: usize) -> Option<&str> {
         let address = self.addresses.get(slot)?;
-        let is_needed = self.members.iter().any(|(member, published)| match self.slots.get(member) {
-            Some(reached_at) => *reached_at == slot,
-            None => published.as_ref() == Some(address),
+        let is_needed = self.members.iter().any(|(member, published)| {
+            self.slots.get(member) == Some(&slot) || (!self.is_reached(*member) && published.as_ref() == Some(address))
         });
         (slot < self.configured || is_needed).then_some(address)
     }
@@ -62,9 +65,10 @@ impl Roster {
         self.addresses.len() > self.configured
     }
 
-    /// Returns whether the master that last responded at this slot has left the group.
+    /// Returns whether the master that last responded at this slot has left the group, or has moved to another slot.
     pub fn has_left(&self, slot: usize) -> bool {
-        self.slots.iter().any(|(member, at)| *at == slot && !self.members.contains_key(member))
+        self.vacated.contains(&slot)
+            || self.slots.iter().any(|(member, at)| *at == slot && !self.members.contains_key(member))
     }
 
     pub fn is_foreign(&self, list: &MasterList) -> bool {
@@ -101,17 +105,37 @@ impl Roster {
     /// Applies the list of the master that responded at `slot`. Returns false if that master is already reached at
     /// another slot.
     pub fn identify(&mut self, slot: usize, list: &MasterList) -> bool {
-        self.update(list);
         if !self.accepts(list) {
             return true;
         }
+        self.unreachable.remove(&slot);
+        if let Some(&former) = self.slots.get(&list.sender).filter(|former| self.unreachable.contains(former)) {
+            self.slots.remove(&list.sender);
+            self.vacated.insert(former);
+            // It may be another restore of the same backup, which has the same incarnation and a shorter log.
+            self.version.1 = 0;
+        }
+        self.update(list);
         self.slots.retain(|member, at| *at != slot || *member == list.sender);
-        *self.slots.entry(list.sender).or_insert(slot) == slot
+        let is_own = *self.slots.entry(list.sender).or_insert(slot) == slot;
+        if is_own {
+            self.vacated.remove(&slot);
+        }
+        is_own
     }
 
-    /// Returns the published addresses that are not in the roster, of the members that have responded at no slot.
+    /// Records that no master could be reached at `slot`.
+    pub fn mark_unreachable(&mut self, slot: usize) {
+        self.unreachable.insert(slot);
+    }
+
+    fn is_reached(&self, member: u64) -> bool {
+        self.slots.get(&member).is_some_and(|slot| !self.unreachable.contains(slot))
+    }
+
+    /// Returns the published addresses that are not in the roster, of the members that no slot reaches.
     pub fn missing(&self) -> Vec<String> {
-        let unreached = self.members.iter().filter(|(member, _)| !self.slots.contains_key(*member));
+        let unreached = self.members.iter().filter(|(member, _)| !self.is_reached(**member));
         unreached
             .filter_map(|(_, address)| address.clone())
             .filter(|address| !self.addresses.contains(address))
@@ -177,6 +201,18 @@ mod tests {
         assert!(roster.identify(1, &list(6, 2, &[2, 4])));
         assert_eq!(learn(&mut roster), ["m1:1", "proxy:1", "m4:1"]);
         assert!(roster.has_left(0) && !roster.has_left(1));
+    }
+
+    #[test]
+    fn a_member_moves_to_another_slot_only_when_its_own_is_unreachable() {
+        let mut roster = roster(&["proxy:1"]);
+        assert!(roster.identify(0, &list(9, 1, &[1])));
+        assert_eq!(learn(&mut roster), ["proxy:1"]);
+        roster.mark_unreachable(0);
+        assert_eq!(learn(&mut roster), ["proxy:1", "m1:1"]);
+        assert!(roster.identify(1, &list(3, 1, &[1, 2])), "a restore may have shortened its log");
+        assert_eq!(learn(&mut roster), ["proxy:1", "m1:1", "m2:1"]);
+        assert!(!roster.identify(0, &list(4, 1, &[1, 2])) && roster.has_left(0));
     }
 
     #[test]

@@ -64,12 +64,12 @@ impl Members {
             return Ok(true);
         }
         match list_masters(link, until).await {
-            Ok(list) => Ok(list.is_some_and(|list| !self.roster.lock().is_foreign(&list))),
-            // An earlier release, whose address is never published.
-            Err(status) if status.code() == Code::Unimplemented => {
+            Ok(Some(list)) => Ok(!self.roster.lock().is_foreign(&list)),
+            Err(status) if status.code() != Code::Unimplemented => Err(status),
+            // A single master or an earlier release, whose address is never published.
+            Ok(None) | Err(_) => {
                 Ok(self.config.masters.iter().any(|(host, port)| link::address(host, *port) == link.address()))
             }
-            Err(status) => Err(status),
         }
     }
 
@@ -101,15 +101,20 @@ impl Members {
     /// Asks every known address which master it reaches, and adds the members that none of them does.
     async fn survey(&self) {
         let until = Instant::now() + LIST_TIMEOUT;
-        let ask = |(slot, address): (usize, String)| async move {
+        let ask = |address: String| async move {
             let (host, port) = split(&address)?;
             let link = Link::open(&host, port, link::login(&self.config), &self.config, None, until).await.ok()?;
-            let list = list_masters(&link, until).await.ok()??;
-            Some(self.roster.lock().identify(slot, &list))
+            list_masters(&link, until).await.ok()?
         };
-        let known = self.roster.lock().in_use();
-        join_all(known.into_iter().map(ask)).await;
+        let (slots, addresses): (Vec<usize>, Vec<String>) = self.roster.lock().in_use().into_iter().unzip();
+        let lists = join_all(addresses.into_iter().map(ask)).await;
         let mut roster = self.roster.lock();
+        for (slot, list) in slots.into_iter().zip(lists) {
+            match list {
+                Some(list) => _ = roster.identify(slot, &list),
+                None => roster.mark_unreachable(slot),
+            }
+        }
         for address in roster.missing() {
             roster.add(address);
         }

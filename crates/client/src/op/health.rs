@@ -5,7 +5,10 @@ use crate::{FileSystem, Result};
 use futures::future::join_all;
 use prost::Message;
 use proto::Unary;
-use proto::admin::{DescribeMasterRequest, GatewayHeartbeatRequest, ListServersRequest, ListServersResponse, Server};
+use proto::admin::{
+    DescribeMasterRequest, GatewayHeartbeatRequest, ListMastersRequest, ListServersRequest, ListServersResponse,
+    MasterAddress, Server,
+};
 use rpc::{Transcript, WorkerToken};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -19,13 +22,26 @@ impl FileSystem {
     /// Errors: Unimplemented by a leader of an earlier release. Cost: one call to each master.
     pub async fn list_servers(&self, with_settings: bool) -> Result<ListServersResponse> {
         let mut response = self.shared.master.call("list", "the servers", ListServersRequest { with_settings }).await?;
-        let masters = self.masters().await?;
+        let masters = self.all_masters().await?;
         let described = masters.iter().map(|(host, port)| self.describe_master(host, *port, with_settings));
         response.servers.extend(join_all(described).await.into_iter().filter(|master| master.state != "leader"));
         response.servers.sort_by_cached_key(|server| {
             (["master", "worker"].map(|role| server.role != role), server.address.clone())
         });
         Ok(response)
+    }
+
+    /// Returns the known addresses, or the published ones if those cover more masters.
+    async fn all_masters(&self) -> Result<Vec<(String, u16)>> {
+        let known = self.masters().await?;
+        let list =
+            self.shared.master.call("list", "the masters", ListMastersRequest {}).await?.list.unwrap_or_default();
+        let address = |master: MasterAddress| {
+            let port = u16::try_from(master.rpc_port).ok().filter(|port| *port != 0)?;
+            Some((master.host.trim_matches(['[', ']']).to_owned(), port))
+        };
+        let published: Vec<(String, u16)> = list.masters.into_iter().filter_map(address).collect();
+        Ok(if published.len() > known.len() { published } else { known })
     }
 
     async fn describe_master(&self, host: &str, port: u16, with_settings: bool) -> Server {

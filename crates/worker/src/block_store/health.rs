@@ -22,6 +22,7 @@ const REOPEN_DIVISOR: u64 = 100;
 /// capacity, and to less than `FULL_BYTES_MAX`.
 const FULL_DIVISOR: u64 = 20;
 const FULL_BYTES_MAX: u64 = 128 << 20;
+const FILE_SYSTEM_FULL: &str = "its file system is full";
 
 impl BlockStore {
     /// Sets the time of subsequent block accesses, and decays the counts of failed reads. Call it at least every few
@@ -57,9 +58,10 @@ impl Inner {
         self.close_to_writes(&mut self.state.lock(), dir, ReadOnlyReason { why: error.sentence(), may_pass: is_full });
     }
 
-    /// Closes a directory to writes, unless it is closed already.
+    /// Closes a directory to writes, unless it is closed already. A lasting reason replaces a temporary one.
     pub(super) fn close_to_writes(&self, state: &mut State, dir: DirIndex, reason: ReadOnlyReason) {
-        if state.tiers.directory(dir).is_some_and(Directory::is_writable) {
+        let is_temporary = |it: &Directory| !it.is_lost() && it.shut.as_ref().is_some_and(|current| current.may_pass);
+        if state.tiers.directory(dir).is_some_and(|it| it.is_writable() || (is_temporary(it) && !reason.may_pass)) {
             error!(dir = %self.dir(dir).root.display(), why = reason.why, "storage directory closed to writes");
             state.tiers.set_read_only(dir, Some(reason));
             self.metrics.failed_directories.inc();
@@ -138,7 +140,10 @@ impl Inner {
         let allocated_bytes = directory.used_bytes + directory.reserved_bytes;
         let is_temporarily_closed = directory.shut.as_ref().is_some_and(|reason| reason.may_pass);
         let is_short_of_inodes = space.is_short_of_files();
-        let has_space = space.free_bytes > directory.capacity_bytes() / REOPEN_DIVISOR && !is_short_of_inodes;
+        // A directory that was closed here needs no free space to reopen, because it can evict.
+        let can_evict = directory.shut.as_ref().is_some_and(|reason| reason.why == FILE_SYSTEM_FULL);
+        let has_space =
+            (can_evict || space.free_bytes > directory.capacity_bytes() / REOPEN_DIVISOR) && !is_short_of_inodes;
         // When inodes run short, report slightly less than the current usage, so that evictions free some.
         let usable_bytes = if is_short_of_inodes {
             allocated_bytes - allocated_bytes / 50
@@ -149,7 +154,7 @@ impl Inner {
         let spare_bytes_min = (directory.capacity_bytes() / FULL_DIVISOR).min(FULL_BYTES_MAX);
         state.tiers.set_disk_capacity(dir.index, usable_bytes);
         if spare_bytes < spare_bytes_min {
-            let why = if is_short_of_inodes { "its file system is out of inodes" } else { "its file system is full" };
+            let why = if is_short_of_inodes { "its file system is out of inodes" } else { FILE_SYSTEM_FULL };
             self.close_to_writes(&mut state, dir.index, ReadOnlyReason { why: why.to_owned(), may_pass: true });
         } else if is_temporarily_closed && has_space && spare_bytes >= spare_bytes_min + spare_bytes_min / 2 {
             info!(dir = %dir.root.display(), "storage directory accepts writes again");

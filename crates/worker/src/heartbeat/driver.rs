@@ -212,7 +212,14 @@ impl Driver {
             return;
         }
         self.members_checked_at = now;
-        self.missing_members = leader.add_members(&self.missing_members);
+        // The delay of one check lets a configured address that leads to such a member respond first.
+        let (due, new): (Vec<String>, _) =
+            leader.missing_members().into_iter().partition(|it| self.missing_members.contains(it));
+        self.missing_members = new;
+        for address in due {
+            let leader = Arc::clone(leader);
+            self.tasks.spawn(async move { leader.add_member(address, 2 * MEMBERS_INTERVAL).await });
+        }
         // The only master's link is the leader link, which will move once there are others.
         let kept = if self.links.len() > 1 { self.links.len() } else { 0 };
         self.links.splice(kept.., leader.links_from(kept));

@@ -63,6 +63,9 @@ impl MasterLink {
         loop {
             handshakes.extend(candidates.pop_front().map(|(slot, address)| async move {
                 let outcome = timeout_at(deadline, self.handshake(slot, &address)).await;
+                if !matches!(outcome, Ok(Ok(_))) {
+                    self.record_unreachable(slot);
+                }
                 (address, outcome)
             }));
             let finished = tokio::select! {
@@ -82,6 +85,12 @@ impl MasterLink {
         Err(rejection.unwrap_or(WorkerError::NoMaster { verb: "connect to a master", words }))
     }
 
+    /// Returns whether a master of this worker's cluster responds at `address`.
+    pub(super) async fn responds(&self, address: &str) -> bool {
+        let Ok(channel) = self.dial.dial(address).await else { return false };
+        WorkerMasterClient::new(channel).hello(hello(&self.identity(), &Transcript::challenge())).await.is_ok()
+    }
+
     async fn handshake(&self, slot: usize, address: &str) -> Result<Session, WorkerError> {
         let verb = "connect to the master";
         let to_error = |status: Status| {
@@ -91,16 +100,7 @@ impl MasterLink {
         let mut client = WorkerMasterClient::new(self.dial.dial(address).await?);
         let identity = self.identity();
         let challenge = Transcript::challenge();
-        let hello = wire::HelloRequest {
-            version: VERSION,
-            release: env!("CARGO_PKG_VERSION").to_owned(),
-            cluster: identity
-                .cluster
-                .map(|cluster| Bytes::copy_from_slice(&cluster.0.to_be_bytes()))
-                .unwrap_or_default(),
-            challenge: Bytes::copy_from_slice(&challenge),
-        };
-        let response = client.hello(hello).await.map_err(to_error)?.into_inner();
+        let response = client.hello(hello(&identity, &challenge)).await.map_err(to_error)?.into_inner();
         if response.version != VERSION {
             return Err(WorkerError::Refused(format!(
                 "master {address} (release {}) speaks version {} of the internal protocol, this worker version {VERSION}; \
@@ -134,6 +134,15 @@ impl MasterLink {
         let key = self.token.session(&transcript);
         let header = MetadataValue::from_bytes(&response.session);
         Ok(Session { client, header, key, slot, deposed: CancellationToken::new() })
+    }
+}
+
+fn hello(identity: &Identity, challenge: &[u8]) -> wire::HelloRequest {
+    wire::HelloRequest {
+        version: VERSION,
+        release: env!("CARGO_PKG_VERSION").to_owned(),
+        cluster: identity.cluster.map(|cluster| Bytes::copy_from_slice(&cluster.0.to_be_bytes())).unwrap_or_default(),
+        challenge: Bytes::copy_from_slice(challenge),
     }
 }
 

@@ -3,6 +3,8 @@
 use super::MasterLink;
 use proto::admin::MasterList;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
 use types::Term;
 
 impl MasterLink {
@@ -38,16 +40,26 @@ impl MasterLink {
         self.roster.lock().update(list);
     }
 
-    /// Adds the members that no link reaches, if they are in `missing_before`, and returns all that were missing. The
-    /// delay between two calls lets a configured address that leads to such a member respond first.
-    pub fn add_members(&self, missing_before: &[String]) -> Vec<String> {
-        let mut roster = self.roster.lock();
-        let missing = roster.missing();
-        for address in missing.iter().filter(|address| missing_before.contains(address)) {
+    /// Returns the published addresses of the members that no link reaches.
+    pub fn missing_members(&self) -> Vec<String> {
+        self.roster.lock().missing()
+    }
+
+    /// Adds a member's address if it responds within `limit`. A worker that reaches the group only through a load
+    /// balancer must keep its single link, which finds the leader.
+    pub async fn add_member(&self, address: String, limit: Duration) {
+        if timeout(limit, self.responds(&address)).await.unwrap_or(false) {
             self.dial.enable_pings();
-            roster.add(address.clone());
+            self.roster.lock().add(address);
         }
-        missing
+    }
+
+    /// Lets the master of `slot` be used at another address. Only the link that registers there can tell.
+    pub(super) fn record_unreachable(&self, slot: usize) {
+        let mut roster = self.roster.lock();
+        if self.slot.is_some() || roster.slot_count() == 1 {
+            roster.mark_unreachable(slot);
+        }
     }
 
     /// Moves this link to the master of `link`, which leads in `term`. Calls that wait for a former leader start again.
