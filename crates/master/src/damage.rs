@@ -8,7 +8,7 @@ use crate::workers::registry::Worker;
 use bytes::Bytes;
 use meta::{Family, Inode, Record as _};
 use proto::admin::DamagedFile;
-use types::{BlockId, ContainerId, PersistenceState, WorkerId};
+use types::{BlockId, ContainerId, PersistenceState, WorkerId, WriteType};
 
 /// Maximum number of files in one response.
 const MAX_LISTED_FILES: usize = 10_000;
@@ -30,6 +30,8 @@ pub fn damaged_files(shared: &Shared) -> Result<Vec<DamagedFile>, Error> {
 /// Returns some paths and the number of the files that lack a block which `workers` may hold. Cost: reads every inode.
 pub async fn files_only_on(handle: &Handle, workers: &[WorkerId]) -> Result<(Vec<String>, u64), Error> {
     let (shared, mut paths, mut count, mut from) = (&handle.shared, Vec::new(), 0, Bytes::new());
+    let is_lost = |id: &WorkerId| shared.registry.lock().get(*id).is_none_or(Worker::has_unknown_blocks);
+    let lost: Vec<WorkerId> = workers.iter().copied().filter(is_lost).collect();
     loop {
         let page = handle.read(|read| read.scan(Family::Edges, &from, meta::KEYS_END, ENTRIES_PER_STEP)).await?;
         let Some((last, _)) = page.last() else { return Ok((paths, count)) };
@@ -37,7 +39,7 @@ pub async fn files_only_on(handle: &Handle, workers: &[WorkerId]) -> Result<(Vec
         for (_, record) in &page {
             let inode = Inode::decode(record)?;
             let is_only_there = match missing_block(shared, &inode) {
-                Some(_) if may_hold(workers, &inode) => true,
+                Some(_) if may_hold(&lost, &inode) => true,
                 // The locations of a stopped worker are still known.
                 missing => missing_block_without(shared, &inode, workers) != missing,
             };
@@ -55,11 +57,12 @@ pub async fn files_only_on(handle: &Handle, workers: &[WorkerId]) -> Result<(Vec
     }
 }
 
-/// Returns whether the log records a block of the file on one of `workers`, or records no locations for it, as for
-/// a MUST_CACHE file.
-fn may_hold(workers: &[WorkerId], inode: &Inode) -> bool {
-    let locations = inode.file().map_or(&[][..], |file| &file.locations);
-    locations.is_empty() || locations.iter().flat_map(|(_, holders)| holders).any(|holder| workers.contains(holder))
+/// Returns whether one of the `lost` workers may have blocks of the file. The log records all holders only for an
+/// ASYNC_THROUGH file. For others it has just the copies that jobs and drains made.
+fn may_hold(lost: &[WorkerId], inode: &Inode) -> bool {
+    let file = inode.file().filter(|file| file.write_type == WriteType::AsyncThrough && !file.locations.is_empty());
+    let mut holders = file.iter().flat_map(|file| &file.locations).flat_map(|(_, holders)| holders);
+    (file.is_none() && !lost.is_empty()) || holders.any(|holder| lost.contains(holder))
 }
 
 /// Returns the first block of a complete, unpersisted file that no live worker holds, if there is one.

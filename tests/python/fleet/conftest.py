@@ -50,7 +50,7 @@ class Fleet(Group):
     def host(self, n):
         return f"127.0.1.{n + 1}"
 
-    def start_workers(self, *numbers, quota="1GB"):
+    def spawn_workers(self, *numbers, quota="1GB"):
         for n in numbers:
             rpc, web = self.workers.setdefault(n, free_ports(2))
             settings = {
@@ -62,9 +62,16 @@ class Fleet(Group):
                 "goosefs.worker.tieredstore.level0.dirs.quota": quota,
             }
             self.spawn(f"worker{n}", self.command(["worker"], f"worker{n}", settings))
+
+    def start_workers(self, *numbers, **options):
+        self.spawn_workers(*numbers, **options)
         for n in numbers:
             self.worker(n).wait_for_http(self.workers[n][1])
             eventually(lambda: self.state(n) not in ("REGISTERING", "STOPPED", "LOST"), SECONDS, "registration")  # noqa: B023
+
+    def blocks(self, n):
+        """Returns the data files in the cache of worker `n`."""
+        return sorted((self.directory / f"worker{n}").glob("**/*.data"))
 
     def worker(self, n):
         return self.processes[f"worker{n}"]

@@ -102,7 +102,7 @@ def test_a_drain_names_the_file_that_fits_nowhere_and_fails_if_its_worker_is_los
         try:
             assert any(f"cannot copy /large: worker {fleet.host(1)}" in line for line in waiting.stderr)
             fleet.worker(0).close()
-            assert "is lost, so it cannot be drained" in waiting.communicate(timeout=SECONDS)[1]
+            assert "is lost, so its drain cannot finish" in waiting.communicate(timeout=SECONDS)[1]
         finally:
             waiting.kill()
     assert waiting.returncode == 1

@@ -23,6 +23,8 @@ pub struct Scan {
     last_tick: Monotonic,
     /// The numbers of live and of lost workers when the last scan began.
     workers: (usize, usize),
+    /// The registry's count of the same name when the last scan began.
+    shrunken_returns: u64,
 }
 
 impl Core {
@@ -30,14 +32,15 @@ impl Core {
         let Some(config) = self.config.walk else { return };
         let elapsed = now.mono - std::mem::replace(&mut self.scan.last_tick, now.mono);
         if self.scan.progress.is_none() {
-            let workers = {
+            let (workers, shrunken_returns) = {
                 let registry = self.shared.registry.lock();
-                (registry.live_count(), registry.lost_count())
+                ((registry.live_count(), registry.lost_count()), registry.shrunken_returns)
             };
             let (lost_now, lost_before) = (workers.1, self.scan.workers.1);
-            let is_outdated = workers != self.scan.workers && lost_now + lost_before > 0;
+            let is_outdated = (workers != self.scan.workers && lost_now + lost_before > 0)
+                || shrunken_returns != self.scan.shrunken_returns;
             if is_outdated || self.scan.ended_at.is_none_or(|ended_at| now.mono - ended_at >= config.every) {
-                self.scan.workers = workers;
+                (self.scan.workers, self.scan.shrunken_returns) = (workers, shrunken_returns);
                 self.scan.progress = Some((Bytes::new(), NamespaceStatistics::begin(now.unix)));
             }
         }

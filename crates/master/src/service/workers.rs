@@ -155,7 +155,7 @@ impl WorkersService {
         let ids: Vec<WorkerId> = down.into_iter().flatten().collect();
         if ids.is_empty() {
             return Err(Error::Refused(format!(
-                "{name} is neither stopped nor lost; drain it, stop it, and try again"
+                "{name} is neither stopped nor lost; drain it and stop it with SIGTERM, or wait until it is lost"
             )));
         }
         let (lost_files, lost_file_count) = files_only_on(&self.0.handle, &ids).await?;

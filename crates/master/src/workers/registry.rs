@@ -87,6 +87,8 @@ pub struct Worker {
     pub departure: Option<Departure>,
     /// The last time at which this master's worker list may have included the worker.
     last_listed: Monotonic,
+    /// The worker's unevictable bytes before its current registration.
+    earlier_persist_used_bytes: u64,
     /// The last mount table version that the worker acknowledged. None if its release does not acknowledge versions.
     mounts_version: Option<u64>,
     /// The session under which the worker's blocks are recorded, from its registration until it is lost.
@@ -114,6 +116,10 @@ pub struct Worker {
 impl Worker {
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.rpc_port)
+    }
+    /// Returns whether this master lacks the worker's block list, because the worker is lost or has never registered.
+    pub fn has_unknown_blocks(&self) -> bool {
+        self.location_session.is_none()
     }
     /// Returns the quarantined blocks from container `from` on, with their sizes in bytes.
     pub fn quarantine(&self, from: ContainerId) -> impl Iterator<Item = (BlockId, u64)> {
@@ -152,6 +158,8 @@ pub struct Registry {
     workers: BTreeMap<WorkerId, Worker>,
     /// A log index at or after this master's last change of store settings. Heartbeat responses carry it.
     mounts_version: u64,
+    /// Counts the workers that registered again with less unevictable data, as after the replacement of a disk.
+    pub shrunken_returns: u64,
 }
 
 impl Registry {
@@ -183,6 +191,7 @@ impl Registry {
             worker.damaged = old.damaged;
             worker.orders = old.orders;
             worker.last_listed = old.last_listed;
+            worker.earlier_persist_used_bytes = old.persist_used_bytes;
             previous_session = old.location_session;
         }
         self.workers.insert(record.id, worker);
@@ -201,6 +210,8 @@ impl Registry {
         let has_stopped = worker.orders.shutdown == Some(meta::Shutdown::Stopped);
         worker.state = if has_stopped { State::Stopped } else { State::Live };
         worker.last_contact = now;
+        let has_shrunk = worker.persist_used_bytes < worker.earlier_persist_used_bytes;
+        self.shrunken_returns += u64::from(has_shrunk);
         true
     }
 
@@ -531,6 +542,7 @@ impl Worker {
             orders: meta::Orders::default(),
             departure: None,
             last_listed: now,
+            earlier_persist_used_bytes: 0,
             mounts_version: Some(0),
             location_session: None,
             sequence: 0,

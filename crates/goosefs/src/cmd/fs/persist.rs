@@ -15,6 +15,8 @@ use types::{ErrorKind, GfsPath, PersistenceState};
 
 /// The interval between checks of a file's persistence state.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The master retries about once a second while no worker has a block. This outlasts a failover.
+const MISSING_BLOCK_FAILURES: u32 = 10;
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -128,7 +130,8 @@ async fn await_persisted_since(
 ) -> anyhow::Result<Option<String>> {
     let deadline = start + timeout;
     loop {
-        match fs.status(path).await?.persistence {
+        let status = fs.status(path).await?;
+        match status.persistence {
             PersistenceState::Persisted => return Ok(None),
             PersistenceState::Lost => anyhow::bail!("cannot persist {path}: its cached blocks are lost"),
             PersistenceState::NotPersisted | PersistenceState::ToBePersisted => {}
@@ -138,6 +141,11 @@ async fn await_persisted_since(
             Err(error) if error.kind() == ErrorKind::Unimplemented => None,
             result => result?,
         };
+        let has_missing_block = status.blocks.iter().any(|block| block.locations.is_empty());
+        if let Some(failure) = failure.as_ref().filter(|it| has_missing_block && it.failures >= MISSING_BLOCK_FAILURES)
+        {
+            anyhow::bail!("cannot persist {path}: {}; it stays scheduled in case its worker returns", failure.error);
+        }
         if Instant::now() >= deadline {
             let seconds = timeout.as_secs();
             let cause = failure.map(|failure| format!(" (last error: {})", failure.error)).unwrap_or_default();

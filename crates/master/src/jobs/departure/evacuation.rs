@@ -10,7 +10,7 @@ use crate::workers::registry::{CheckStart, Departure, Worker};
 use futures::stream::{self, StreamExt};
 use meta::{Op, Orders, Status, WorkerOp};
 use proto::admin::DrainProgress;
-use proto::internal::BlockSource;
+use proto::internal::{BlockSource, ReadFileTask, job_task::Action};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use types::{Attempt, BlockId, ContainerId, Principal, WorkerId};
@@ -30,6 +30,8 @@ pub struct Evacuation {
     has_handed_over_finally: bool,
     /// The uploads that have been made due, and may still be waiting for their turn.
     expedited: BTreeSet<ContainerId>,
+    /// The unpersisted blocks of which an active worker has read its whole copy, and that worker.
+    verified: BTreeSet<(BlockId, WorkerId)>,
     progress: DrainProgress,
 }
 
@@ -37,6 +39,8 @@ pub struct Evacuation {
 struct Move {
     block: BlockId,
     bytes: u64,
+    /// An active worker that has the block already, and need only verify it.
+    holder: Option<WorkerId>,
 }
 
 /// The work that a scan has found.
@@ -137,9 +141,12 @@ impl Evacuation {
                 let holder = registry.get(*id).filter(|_| pool.members.contains_key(id));
                 holder.is_some_and(|holder| holder.is_active() && !holder.damaged().contains_key(&block.id))
             };
-            if holders.contains(&worker) && !holders.iter().any(is_safe) {
+            let safe: Vec<WorkerId> = holders.iter().copied().filter(is_safe).collect();
+            // A replica may have been corrupted without anyone noticing.
+            let is_trusted = |holder: &WorkerId| is_persisted(status) || self.verified.contains(&(block.id, *holder));
+            if holders.contains(&worker) && !safe.iter().any(is_trusted) {
                 work.has_only_copies |= !is_persisted(status);
-                work.moves.push(Move { block: block.id, bytes: block.length });
+                work.moves.push(Move { block: block.id, bytes: block.length, holder: safe.first().copied() });
                 self.progress.blocks += 1;
                 self.progress.bytes += block.length;
             }
@@ -148,15 +155,24 @@ impl Evacuation {
 
     async fn copy_all(&mut self, context: &Context<'_>, start: &CheckStart, moves: Vec<Move>) {
         let (worker, shared) = (start.worker, context.fs.shared());
-        let copy = |it: Move| async move { (it.bytes, copy(context, worker, it.block).await) };
-        let mut results = stream::iter(moves).map(copy).buffer_unordered(PARALLEL_COPIES).boxed();
-        while let Some((bytes, result)) = results.next().await {
+        let secure = |it: Move| async move {
+            let result = match it.holder {
+                Some(holder) => verify(context, holder, &it).await.map(|()| Some(holder)),
+                None => copy(context, worker, it.block).await,
+            };
+            (it, result)
+        };
+        let mut results = stream::iter(moves).map(secure).buffer_unordered(PARALLEL_COPIES).boxed();
+        while let Some((it, result)) = results.next().await {
             match result {
-                Ok(is_copied) => {
+                Ok(holder) => {
+                    self.verified.extend(holder.map(|holder| (it.block, holder)));
                     self.progress.blocks -= 1;
-                    self.progress.bytes -= bytes;
-                    self.progress.copied_blocks += u64::from(is_copied);
-                    self.progress.copied_bytes += if is_copied { bytes } else { 0 };
+                    self.progress.bytes -= it.bytes;
+                    if holder.is_some() && it.holder.is_none() {
+                        self.progress.copied_blocks += 1;
+                        self.progress.copied_bytes += it.bytes;
+                    }
                 }
                 Err(failure) => self.progress.obstacle = failure.reason,
             }
@@ -171,16 +187,24 @@ fn is_under_way(upload: &meta::Persist, orders: Orders) -> bool {
     !upload.is_parked() && (upload.failures == 0 || orders.drain.is_none())
 }
 
-/// Copies a block to the next worker that accepts it. Returns false if the block can be given up: its file has been
-/// deleted, or no worker accepts it and the store has it.
-async fn copy(context: &Context<'_>, from: WorkerId, block: BlockId) -> Result<bool, Failure> {
+/// Makes `holder` read its copy of a block. If that fails, the worker reports the copy as corrupt and repairs it.
+async fn verify(context: &Context<'_>, holder: WorkerId, it: &Move) -> Result<(), Failure> {
+    let blocks = vec![BlockSource { block: it.block.to_wire().cast_unsigned(), peers: Vec::new() }];
+    let read = Action::ReadFile(ReadFileTask { blocks, length: it.bytes, target: None });
+    context.on_worker(holder, read, it.bytes).await.map(drop)
+}
+
+/// Copies a block to the next worker that accepts it, and returns that worker. Returns `None` if the block can be given
+/// up: its file has been deleted, or no worker accepts it and the store has it.
+async fn copy(context: &Context<'_>, from: WorkerId, block: BlockId) -> Result<Option<WorkerId>, Failure> {
     let status = context.fs.shared().read_any(|read| meta::by_container(read, block.container()))?;
-    let Some(status) = status else { return Ok(false) };
-    let Some(block) = status.blocks().find(|other| other.id == block) else { return Ok(false) };
+    let Some(status) = status else { return Ok(None) };
+    let Some(block) = status.blocks().find(|other| other.id == block) else { return Ok(None) };
     let pool = context.dispatcher.pool();
     let source =
         BlockSource { block: block.id.to_wire().cast_unsigned(), peers: pool.address(from).into_iter().collect() };
-    let (mut tried, mut failure) = (Vec::new(), Failure::new(Cause::Cluster, "no other worker is available"));
+    let reason = if source.peers.is_empty() { "this worker does not respond" } else { "no other worker is available" };
+    let (mut tried, mut failure) = (Vec::new(), Failure::new(Cause::Cluster, reason));
     let can_hold = |worker: &Worker| worker.is_active() && !worker.damaged().contains_key(&block.id);
     let next_target = |tried: &[WorkerId]| {
         let is_candidate =
@@ -194,14 +218,14 @@ async fn copy(context: &Context<'_>, from: WorkerId, block: BlockId) -> Result<b
         && let Some(target) = next_target(&tried)
     {
         match copy_block(context, &status, &block, source.clone(), target).await {
-            Ok(()) => return Ok(true),
+            Ok(()) => return Ok(Some(target)),
             Err(error) => failure = error,
         }
         tried.push(target);
     }
     if is_persisted(&status) {
         tracing::info!(path = %status.spot.path, reason = failure.reason, "cannot hand a cached block over");
-        return Ok(false);
+        return Ok(None);
     }
     Err(Failure::new(failure.cause, format!("cannot copy {}: {}", status.spot.path, failure.reason)))
 }

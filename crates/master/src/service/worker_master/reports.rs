@@ -260,6 +260,7 @@ impl WorkerService {
         let live_elsewhere = existing_id.is_some_and(|id| shared.registry.lock().is_live(id));
         let identity = <[u8; 16]>::try_from(header.identity.as_ref())
             .map_err(|_| Error::Invalid("a worker identity must have 16 bytes".to_owned()))?;
+        self.check_not_a_copy(header, u128::from_be_bytes(identity)).await?;
         let op = RegisterWorker {
             worker: existing_id,
             new_id: WorkerId((shared.entropy.next_u64() >> 2).max(1)),
@@ -279,6 +280,30 @@ impl WorkerService {
         record.ok_or_else(|| {
             Error::NotFound(format!("{id} has a newer registration, so {epoch} has ended; register again"))
         })
+    }
+
+    /// Fails if the worker with these disks is still sending heartbeats from another address. The two would keep
+    /// replacing each other's registration.
+    async fn check_not_a_copy(&self, header: &RegisterHead, identity: u128) -> Result<(), Error> {
+        let shared = &self.handle.shared;
+        let is_moved = |it: &&WorkerRecord| (&it.host, u32::from(it.rpc_port)) != (&header.host, header.rpc_port);
+        let records = shared.read_any(meta::workers)?;
+        let Some(original) = records.iter().find(|it| it.identity == identity).filter(is_moved) else { return Ok(()) };
+        let last_contact = || {
+            let registry = shared.registry.lock();
+            registry.get(original.id).filter(|_| registry.is_live(original.id)).map(|worker| worker.last_contact)
+        };
+        let Some(before) = last_contact() else { return Ok(()) };
+        // A heartbeat that a killed process has already sent arrives within the first interval.
+        let interval = shared.config.heartbeat_interval;
+        self.handle.pause((interval * 3).saturating_sub(shared.clock.monotonic() - before)).await?;
+        if last_contact().is_some_and(|latest| latest - before > interval * 3 / 2) {
+            return Err(Error::Refused(format!(
+                "this worker's directories are a copy of those of {}:{}, which is running; run goosefs formatWorker --force",
+                original.host, original.rpc_port
+            )));
+        }
+        Ok(())
     }
 
     /// Finds the existing session with which a worker registers at this master too.

@@ -50,7 +50,9 @@ async fn wait(fs: &FileSystem, name: &str) -> anyhow::Result<Vec<WorkerDetails>>
                 bail!("{address} was activated before its drain had finished");
             }
             if worker.phase() == WorkerPhase::Lost {
-                bail!("{address} is lost, so it cannot be drained; start it, or run goosefs fsadmin worker forget");
+                bail!(
+                    "{address} is lost, so its drain cannot finish; start it to continue, or run goosefs fsadmin worker forget"
+                );
             }
             report.push_str(&format!("{address}: {}\n", ls::describe(worker)));
         }
