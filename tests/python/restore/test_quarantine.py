@@ -202,7 +202,7 @@ def test_files_that_were_written_between_restores_of_one_backup_are_all_quaranti
     site.restore(backup)
     # Each restore skips a random range of ids, so the next one has an even chance of ending below this one.
     for count in range(1, 6):
-        eventually(lambda: site.attempt("fs", "cp", f"file://{__file__}", "/between").returncode == 0, 60, "a worker")
+        site.write("/between", b"lost")
         site.restore(backup)
         eventually(lambda count=count: len(file_ids(site.quarantined())) == count, 60, "the lost files")
     assert quarantine(site, "drop", "--all").returncode == 0
