@@ -8,6 +8,7 @@ use crate::workers::registry::Worker;
 use bytes::Bytes;
 use meta::{Family, Inode, Record as _};
 use proto::admin::DamagedFile;
+use std::collections::BTreeSet;
 use types::{BlockId, ContainerId, PersistenceState, WorkerId, WriteType};
 
 /// Maximum number of files in one response.
@@ -20,9 +21,11 @@ pub fn damaged_files(shared: &Shared) -> Result<Vec<DamagedFile>, Error> {
         let registry = shared.registry.lock();
         registry.list().flat_map(|worker| worker.damaged().keys().map(|block| (worker.id, *block))).collect()
     };
+    // A block that cannot be opened is both corrupt and missing from the location table.
+    let corrupt: BTreeSet<ContainerId> = damaged.iter().map(|(_, block)| block.container()).collect();
     let files = damaged.into_iter().filter_map(|(worker, block)| damaged_file(shared, worker, block).transpose());
     let last_scan = shared.statistics.lock().last.clone();
-    let without_copy = last_scan.iter().flat_map(|stats| &stats.without_copy);
+    let without_copy = last_scan.iter().flat_map(|stats| &stats.without_copy).filter(|it| !corrupt.contains(it));
     let without_copy = without_copy.filter_map(|container| file_without_copy(shared, *container).transpose());
     files.chain(without_copy).take(MAX_LISTED_FILES).collect()
 }
