@@ -208,14 +208,14 @@ async fn a_follower_serves_the_worker_list_but_no_metadata() {
         let config = GoosefsConfig::new(group.rpc_addrs()[n].to_string()).with_auth_username("root");
         let workers = WorkerManagerClient::connect(&config).await.expect("connected");
         assert_eq!(workers.get_worker_info_list().await.expect("every master serves the worker list").len(), 1);
-        let (address, timeout) = (group.rpc_addrs()[n], std::time::Duration::from_secs(2));
+        // Our client learns the leader from the follower, which refuses its calls.
+        let address = group.rpc_addrs()[n];
         let masters = vec![(address.ip().to_string(), address.port())];
-        let config = client::ClientConfig { masters, rpc_timeout: timeout, ..group.client_config() };
-        let failure = match FileSystem::connect(config).await {
-            Ok(fs) => fs.status(&path("/")).await.expect_err("only the leader serves metadata"),
-            Err(error) => error,
-        };
-        assert!(matches!(failure.kind(), ErrorKind::Unavailable | ErrorKind::Timeout), "{failure}");
+        let fs = FileSystem::connect(client::ClientConfig { masters, ..group.client_config() }).await;
+        let fs = fs.expect("connected");
+        fs.status(&path("/")).await.expect("the leader serves metadata");
+        let served_by = fs.master_info().await.expect("the leader responds").rpc_port;
+        assert_eq!(served_by, u32::from(group.rpc_addrs()[leader].port()));
     }
 }
 
