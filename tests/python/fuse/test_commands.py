@@ -21,6 +21,13 @@ refuses() { if "${@:2}" 2>$HOME/error; then return 1; fi; cat $HOME/error >&2; g
 field() { goosefs fuse stat --json | grep 'my mnt' | grep -Po "\\"$1\\":\\K[0-9]+"; }
 private_device() { mknod -m "$1" /run/fuse c 10 229; mount --bind /run/fuse /dev/fuse; }
 as_nobody() { setpriv --reuid 65534 --regid 65534 --clear-groups "$@"; }
+# A development build loads RocksDB from the build cache, which may be in a home directory that others cannot enter.
+library=$(ldd /run/bin/goosefs | grep -o '/.*/librocksdb.so' | head -n 1) || :
+if [ -n "$library" ] && ! as_nobody test -r "$library"; then
+  mkdir /run/lib && mount --bind "${library%/*}" /run/lib
+  mount -t tmpfs -o mode=755 tmpfs "/$(echo "$library" | cut -d/ -f2)"
+  mkdir -p "${library%/*}" && mount --bind /run/lib "${library%/*}"
+fi
 set -x
 """
 pytestmark = needs_root
