@@ -218,11 +218,12 @@ async fn corrupt_replica_is_repaired_from_an_intact_one() {
         if !restarts {
             flip(&meta, 20);
         }
-        eventually_async(TIMEOUT, || async { read(&one).await.is_ok_and(|read| read == data) }).await;
-        assert_eq!((one.worker().block_count(), one.files("").len()), (1, 2));
-        let quarantined =
-            std::fs::read_dir(one.home.path().join("blocks/damaged")).expect("the directory exists").count();
-        assert_eq!(quarantined, 0, "the quarantined files are deleted");
+        // Reads are relayed from the intact replica until the repair has finished.
+        let is_repaired = || {
+            let quarantined = std::fs::read_dir(one.home.path().join("blocks/damaged")).map(Iterator::count);
+            (one.worker().block_count(), one.files("").len(), quarantined.ok()) == (1, 2, Some(0))
+        };
+        eventually_async(TIMEOUT, || async { read(&one).await.is_ok_and(|read| read == data) && is_repaired() }).await;
     }
 }
 
