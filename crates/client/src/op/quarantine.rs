@@ -1,12 +1,12 @@
 //! Exports and drops quarantined blocks.
 
-use crate::{Error, FileSystem, Result, WorkerState, WorkerStatus};
+use crate::{Error, FileSystem, Location, Result, WorkerStatus};
 use proto::admin::worker_admin_client::WorkerAdminClient;
 use proto::admin::{
     BlockDescription, DescribeBlocksRequest, DropQuarantinedRequest, ExportBlockRequest, ExportBlockResponse,
     LocateQuarantinedRequest, QuarantineHolder,
 };
-use types::{BlockId, FileId, UnixMs, WorkerId};
+use types::{BlockId, FileId, WorkerId};
 
 /// Files in one request to a worker, which opens each of their blocks.
 const FILES_PER_REQUEST: usize = 100;
@@ -82,18 +82,6 @@ impl FileSystem {
 
 /// Returns a status that serves only to connect. A draining holder may be missing from the worker list.
 fn address_of(holder: &QuarantineHolder) -> WorkerStatus {
-    WorkerStatus {
-        worker: WorkerId(holder.worker),
-        host: holder.host.clone(),
-        port: u16::try_from(holder.rpc_port).unwrap_or(0),
-        state: WorkerState::Active,
-        alive: holder.is_live,
-        last_contact_s: 0,
-        capacity_bytes: 0,
-        used_bytes: 0,
-        persist_used_bytes: 0,
-        started: UnixMs(0),
-        virtual_nodes: 0,
-        forbid_write: false,
-    }
+    let port = u16::try_from(holder.rpc_port).unwrap_or(0);
+    WorkerStatus::unlisted(&Location { worker: WorkerId(holder.worker), host: holder.host.clone(), port })
 }
