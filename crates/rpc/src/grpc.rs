@@ -2,7 +2,7 @@
 
 pub mod block;
 pub mod connect;
-mod encoded;
+pub mod encoded;
 pub mod pool;
 pub mod routes;
 pub mod unimplemented;

@@ -1,7 +1,8 @@
 //! Network transport and authentication for all servers and clients.
 //!
 //! `server` accepts connections and serves two protocols on one port: `grpc` for official clients and `native` for
-//! ours. `auth` identifies callers and manages the cluster key. Masters and workers supply the services, and receive a
+//! ours. `security` adds TLS and credentials below both.
+//! `auth` identifies callers and manages the cluster key. Masters and workers supply the services, and receive a
 //! principal with each request. See `docs/design/0005-rpc.md`.
 
 mod auth;
@@ -13,8 +14,10 @@ pub mod liveness;
 mod native;
 mod retry;
 mod roster;
+pub mod security;
 mod server;
 mod status;
+mod stream;
 
 #[cfg(test)]
 #[global_allocator]
@@ -31,6 +34,7 @@ pub use clock::{SystemClock, SystemEntropy};
 pub use error::{Cause, Error};
 pub use grpc::block;
 pub use grpc::connect::{CHANNEL_ID, Connection, Identity, Service, connect_dedicated};
+pub use grpc::encoded::Encoded;
 pub use grpc::pool::{MAX_ADDRESSES, Pool};
 pub use grpc::routes::{Body, GrpcResponse, Routes};
 pub use native::{

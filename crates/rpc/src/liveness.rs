@@ -33,21 +33,26 @@ pub(crate) async fn peer_vanished(socket: RawFd) {
     }
 }
 
-#[cfg(target_os = "linux")]
-fn is_unanswered(socket: RawFd) -> bool {
+fn tcp_info(socket: RawFd) -> Option<libc::tcp_info> {
     // SAFETY: `tcp_info` consists of integers, for which zero is valid.
     let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
     let mut length = libc::socklen_t::try_from(size_of_val(&info)).expect("the structure is small");
     // SAFETY: the kernel writes at most `length` bytes to `info`.
     let result =
         unsafe { libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, (&raw mut info).cast(), &raw mut length) };
+    (result == 0).then_some(info)
+}
+
+/// Returns how long a TCP connection has carried no data, or zero for another kind of socket.
+pub(crate) fn idle_time(socket: RawFd) -> Duration {
+    let idle_ms = tcp_info(socket).map_or(0, |info| info.tcpi_last_data_recv.min(info.tcpi_last_data_sent));
+    Duration::from_millis(idle_ms.into())
+}
+
+fn is_unanswered(socket: RawFd) -> bool {
+    let Some(info) = tcp_info(socket) else { return false };
     // A peer with a full receive window is probed ever more rarely, so its silence alone means nothing.
     let is_retransmitting = info.tcpi_retransmits > 1 && info.tcpi_last_data_sent < info.tcpi_last_ack_recv;
     let silence = Duration::from_millis(info.tcpi_last_ack_recv.into());
-    result == 0 && silence >= SILENCE_TIMEOUT && (is_retransmitting || info.tcpi_probes > 1)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn is_unanswered(_socket: RawFd) -> bool {
-    false
+    silence >= SILENCE_TIMEOUT && (is_retransmitting || info.tcpi_probes > 1)
 }

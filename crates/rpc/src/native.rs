@@ -18,7 +18,9 @@ mod write_client;
 mod write_server;
 
 pub use bulk::reserve_for_read;
+pub(crate) use bulk::{as_tcp, write};
 pub use checksums::{Checksums, ExpectedChecksums};
+pub(crate) use client::decode_fault;
 pub use client::{Keepalive, NativeConnection};
 pub use crc::{crc32c, crc32c_append};
 pub use lease_client::{LeaseClient, LeasedFile};
@@ -27,7 +29,7 @@ pub use lease_server::{FdLease, LeaseHolder, LeaseSocket, LeaseUse, MAX_LEASES_P
 pub use read_client::{BlockConnection, LocalSocket};
 pub use read_server::{Content, Part, Parts, ReadPriority};
 pub use server::NativeService;
-pub(crate) use server::serve;
+pub(crate) use server::{refusal_frame, serve};
 pub(crate) use wire::PREFACE;
 pub use write_client::SEND_BYTES;
 pub use write_server::{WriteSink, WriteSinkFuture};

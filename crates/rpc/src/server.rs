@@ -9,6 +9,7 @@ mod core;
 mod dedicated;
 pub mod latencies;
 pub mod load_shedder;
+mod opening;
 mod overload;
 mod preface;
 mod socket;
@@ -17,8 +18,10 @@ pub(crate) use self::core::{ACCEPT_RETRY_DELAY, Dispatcher};
 use crate::clock::SystemClock;
 use crate::error::Error;
 use crate::native::NativeService;
+use crate::security::Gate;
 use http::{Request, Response};
 use hyper::body::Incoming;
+pub(crate) use opening::{Accepted, Opened, open_local};
 pub use overload::{LoadShedService, Overload};
 pub(crate) use overload::{OverloadMonitor, is_never_shed};
 pub(crate) use preface::{DEDICATED_PREFACE, send_and_close};
@@ -108,6 +111,7 @@ pub struct Server {
     config: Arc<ServerConfig>,
     native: Option<Arc<NativeService>>,
     overload: Overload,
+    gate: Arc<Gate>,
     stop: watch::Sender<Option<Instant>>,
 }
 
@@ -124,6 +128,7 @@ pub struct Core {
     pub(crate) native: Option<Arc<NativeService>>,
     /// Detects whether this thread is overloaded.
     pub(crate) overload_monitor: OverloadMonitor,
+    pub(crate) gate: Arc<Gate>,
 }
 
 /// Signals to long-running calls, such as handshakes and long polls, that the server is draining.
@@ -179,12 +184,19 @@ impl Server {
         })?;
         let address = listener.local_addr().map_err(|source| Error::Listen { address: requested, source })?;
         let (stop, _) = watch::channel(None);
-        Ok(Server { listener, address, config: Arc::new(config), native: None, overload: Overload::default(), stop })
+        let (overload, gate) = Default::default();
+        Ok(Server { listener, address, config: Arc::new(config), native: None, overload, gate, stop })
     }
 
     /// Also serves `native` over the native protocol.
     pub fn with_native(mut self, native: NativeService) -> Server {
         self.native = Some(Arc::new(native));
+        self
+    }
+
+    /// Admits connections by the rules of `gate`.
+    pub fn with_gate(mut self, gate: Gate) -> Server {
+        self.gate = Arc::new(gate);
         self
     }
 
@@ -231,7 +243,8 @@ impl Server {
             let (config, native) = (self.config.clone(), self.native.clone());
             let overload_monitor = OverloadMonitor::new(&self.overload, Arc::new(SystemClock));
             let idle_monitor = overload_monitor.clone();
-            let core = Core { index, config, stopping: Stopping(self.stop.subscribe()), native, overload_monitor };
+            let (stopping, gate) = (Stopping(self.stop.subscribe()), self.gate.clone());
+            let core = Core { index, config, stopping, native, overload_monitor, gate };
             let (factory, counts, alive, accepting) = (factory.clone(), counts.clone(), alive.clone(), listener.take());
             let dedicated_threads = dedicated_threads.clone();
             let name = format!("rpc-{index}");

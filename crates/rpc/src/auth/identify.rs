@@ -5,6 +5,7 @@ use crate::auth::channels::Channels;
 use crate::auth::groups::Groups;
 use crate::grpc::connect::CHANNEL_ID;
 use crate::grpc::routes::GrpcResponse;
+use crate::security::{Authenticated, Superusers, authenticated};
 use crate::status::status;
 use futures::future::BoxFuture;
 use http::Request;
@@ -80,6 +81,7 @@ pub struct Identify {
     groups: Arc<Groups>,
     /// `None` if asserted groups are ignored.
     assertions: Option<Arc<AssertionRules>>,
+    superusers: Option<Arc<Superusers>>,
 }
 
 /// The service created by [`Identify`].
@@ -93,12 +95,52 @@ impl Identify {
     /// Creates the layer from the rules, the channel registry and the group cache. It is cheap to clone and can be
     /// shared between threads.
     pub fn new(rules: IdentityRules, channels: Arc<Channels>, groups: Arc<Groups>) -> Identify {
-        Identify { rules: Arc::new(rules), channels, groups, assertions: None }
+        Identify { rules: Arc::new(rules), channels, groups, assertions: None, superusers: None }
     }
 
     /// Gives principals the groups that proxy users assert, except `supergroup`. By default they are ignored.
     pub fn with_asserted_groups(self, supergroup: &str, check: GroupCheck) -> Identify {
         Identify { assertions: Some(Arc::new(AssertionRules { supergroup: supergroup.to_owned(), check })), ..self }
+    }
+
+    /// Refuses superusers and anonymous callers on plaintext connections while TLS is required. Such connections come
+    /// from the exempt networks.
+    pub fn with_superusers(self, superusers: Superusers) -> Identify {
+        Identify { superusers: Some(Arc::new(superusers)), ..self }
+    }
+
+    /// Fails unless `principal` may make a request on a connection with this identity.
+    pub(crate) fn check(&self, principal: &Principal, identity: Option<&Authenticated>) -> Result<(), Status> {
+        if let Some(identity) = identity {
+            return identity.check_live();
+        }
+        match self.superusers.as_ref().filter(|superusers| superusers.security.is_required()) {
+            Some(_) if principal.proof == Proof::Assumed => {
+                Err(status(ErrorKind::Unauthenticated, "this cluster serves no anonymous callers; authenticate again"))
+            }
+            Some(superusers) if superusers.contains(&principal.user, &principal.groups) => {
+                Err(status(ErrorKind::Denied, "a superuser must connect with TLS and a credential"))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Attaches the principal to `request`, and passes it to `inner`.
+    fn forward<S, B>(
+        &self,
+        principal: Arc<Principal>,
+        mut request: Request<B>,
+        inner: &mut S,
+    ) -> BoxFuture<'static, Result<GrpcResponse, Infallible>>
+    where
+        S: Service<Request<B>, Response = GrpcResponse, Error = Infallible>,
+        S::Future: Send + 'static,
+    {
+        if let Err(refusal) = self.check(&principal, authenticated(request.extensions()).map(Arc::as_ref)) {
+            return Box::pin(std::future::ready(Ok(refusal.into_http())));
+        }
+        request.extensions_mut().insert(principal);
+        Box::pin(inner.call(request))
     }
 
     /// Wraps `inner`, so that its requests carry a principal.
@@ -181,22 +223,24 @@ where
         self.inner.poll_ready(cx)
     }
 
-    fn call(&mut self, mut request: Request<B>) -> Self::Future {
+    fn call(&mut self, request: Request<B>) -> Self::Future {
         let channel_id = request.headers().get(CHANNEL_ID).map(http::HeaderValue::as_bytes);
-        match self.identify.authenticate(request.uri().path(), channel_id) {
+        let outcome = match authenticated(request.extensions()) {
+            Some(identity) => AuthOutcome::User(identity.subject.clone(), Proof::Claimed),
+            None => self.identify.authenticate(request.uri().path(), channel_id),
+        };
+        match outcome {
             AuthOutcome::Unauthenticated => Box::pin(self.inner.call(request)),
             AuthOutcome::Rejected(had_id) => Box::pin(async move { Ok(unauthenticated_error(had_id).into_http()) }),
             AuthOutcome::User(subject, proof) => match self.identify.groups.cached(&subject.user) {
                 Some(groups) => {
-                    request.extensions_mut().insert(self.identify.principal(subject, &groups, proof));
-                    Box::pin(self.inner.call(request))
+                    self.identify.forward(self.identify.principal(subject, &groups, proof), request, &mut self.inner)
                 }
                 None => {
                     let (identify, mut inner) = (self.identify.clone(), self.inner.clone());
                     Box::pin(async move {
                         let groups = identify.groups.lookup(&subject.user).await;
-                        request.extensions_mut().insert(identify.principal(subject, &groups, proof));
-                        inner.call(request).await
+                        identify.forward(identify.principal(subject, &groups, proof), request, &mut inner).await
                     })
                 }
             },

@@ -17,6 +17,7 @@ mod file;
 mod proof;
 
 use crate::error::Error;
+use crate::security::{Security, TlsMode};
 use aead::Sealer;
 pub use proof::{Challenge, Proof, SessionKey, Side, Transcript};
 use ring::hkdf::{HKDF_SHA256, KeyType, Salt};
@@ -132,6 +133,23 @@ impl ClusterKey {
 }
 
 impl WorkerToken {
+    /// Returns the token that both ends use after TLS has authenticated their roles. It is no secret, so a server must
+    /// accept it only on such a connection.
+    pub fn certified() -> WorkerToken {
+        WorkerToken(Key([0; KEY_BYTES]))
+    }
+
+    /// Reads the token that a worker or gateway needs on plaintext connections. If it opens none, it gets a token that
+    /// no master accepts.
+    pub fn for_plaintext(path: &Path, security: &Security) -> Result<WorkerToken, Error> {
+        let unusable = WorkerToken(Key(Transcript::challenge()));
+        match security.mode() {
+            TlsMode::Off | TlsMode::Accept => WorkerToken::load(path),
+            TlsMode::Connect => Ok(WorkerToken::load(path).unwrap_or(unusable)),
+            TlsMode::Require => Ok(unusable),
+        }
+    }
+
     /// Reads a worker's credential file, which may hold a token or the cluster key itself.
     ///
     /// Errors: as for [`ClusterKey::load`].

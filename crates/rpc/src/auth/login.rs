@@ -4,6 +4,7 @@ use super::assertion::{OMITTED_PASSWORD, encode_password};
 use super::sasl::check_user;
 use crate::error::Error;
 use crate::grpc::connect::Identity;
+use crate::security::{Dialer, Security};
 use crate::status::status;
 use std::sync::Arc;
 use types::ErrorKind;
@@ -12,11 +13,12 @@ use types::ErrorKind;
 const EARLIER_GROUP_BYTES_MAX: usize = 15 << 10;
 
 /// An identity, and the groups that the client asserts for the user that it acts as.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Debug)]
 pub struct Login {
     /// The user that connects, and the user that it acts as.
     pub identity: Identity,
     groups: GroupClaim,
+    dialer: Dialer,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -31,7 +33,21 @@ enum GroupClaim {
 impl Login {
     /// Creates a login that asserts `groups`, with the primary group first. Servers accept it only from a proxy user.
     pub fn in_groups(identity: Identity, groups: &[String]) -> Login {
-        Login { identity, groups: GroupClaim::Asserted(groups.into()) }
+        Login { groups: GroupClaim::Asserted(groups.into()), ..identity.into() }
+    }
+
+    /// Makes connections use `dialer`. With TLS, the holder of its credential replaces [`Identity::user`].
+    pub fn through(self, dialer: Dialer) -> Login {
+        Login { dialer, ..self }
+    }
+
+    pub fn security(&self) -> &Security {
+        self.dialer.security()
+    }
+
+    /// Returns a dialer that logs in with this identity. Errors: as for [`Login::encode_plain`].
+    pub(crate) fn dialer(&self, address: &str) -> Result<Dialer, Error> {
+        Ok(self.dialer.clone().with_plain(self.encode_plain(address)?))
     }
 
     /// Returns the asserted groups, if any are asserted.
@@ -73,13 +89,13 @@ impl Login {
                 if group_bytes > EARLIER_GROUP_BYTES_MAX && error.kind() != ErrorKind::Unauthenticated => {}
             opened => return opened,
         }
-        open(Login { identity: self.identity.clone(), groups: GroupClaim::Omitted }).await
+        open(Login { groups: GroupClaim::Omitted, ..self.clone() }).await
     }
 }
 
 impl From<Identity> for Login {
     fn from(identity: Identity) -> Login {
-        Login { identity, groups: GroupClaim::Mapped }
+        Login { identity, groups: GroupClaim::Mapped, dialer: Dialer::default() }
     }
 }
 

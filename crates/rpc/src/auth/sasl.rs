@@ -13,8 +13,8 @@ use crate::server::Stopping;
 use crate::status::status;
 use futures::stream::{self, StreamExt};
 pub use impersonation::Impersonation;
-pub(crate) use plain::check_user;
-use plain::{Plain, PlainError};
+use plain::PlainError;
+pub(crate) use plain::{Plain, check_user};
 use proto::grpc::sasl::sasl_authentication_service_server::{
     SaslAuthenticationService, SaslAuthenticationServiceServer,
 };
@@ -94,7 +94,7 @@ fn unauthenticated(why: impl Into<String>) -> Status {
     status(ErrorKind::Unauthenticated, why)
 }
 
-fn parse_plain(bytes: &[u8]) -> Result<Plain, Status> {
+pub(crate) fn parse_plain(bytes: &[u8]) -> Result<Plain, Status> {
     Plain::parse(bytes).map_err(|why| {
         // The client omitted its groups because its first attempt failed, so a new attempt may succeed.
         let kind = if why == PlainError::GroupsOmitted { ErrorKind::Unavailable } else { ErrorKind::Unauthenticated };
@@ -186,6 +186,10 @@ impl SaslAuthenticationService for Sasl {
             let why = format!("the limit of {MAX_PENDING_HANDSHAKES} pending handshakes is reached; retry shortly");
             return Err(status(ErrorKind::Busy, why));
         };
+        // The identity of a TLS connection is fixed already, and must not become reachable through a channel id.
+        if crate::security::authenticated(request.extensions()).is_some() {
+            return Ok(Response::new(Box::pin(stream::once(async { Ok(success()) }))));
+        }
         let mut incoming = request.into_inner();
         let handshake = async {
             match incoming.message().await? {

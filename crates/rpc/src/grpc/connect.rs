@@ -4,22 +4,16 @@ use super::encoded::Encoded;
 use crate::auth::identify::AuthType;
 use crate::auth::login::Login;
 use crate::error::Error;
-use crate::liveness::{KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_PROBES, enable_keepalive};
-use crate::server::DEDICATED_PREFACE;
+use crate::security::Dialer;
 use crate::status::decode_response;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
-use http::Uri;
 use http::uri::PathAndQuery;
-use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use proto::Unary;
 use proto::grpc::sasl::sasl_authentication_service_client::SaslAuthenticationServiceClient;
 use proto::grpc::sasl::{ChannelAuthenticationScheme, SaslMessage, SaslMessageType};
-use std::io;
-use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 use tonic::client::Grpc;
@@ -99,22 +93,17 @@ impl Connection {
             let endpoint = Endpoint::from_shared(format!("http://{address}"))
                 .map_err(|source| Error::BadAddress { address: address.to_owned(), source: source.into() })?
                 .connect_timeout(deadline.saturating_duration_since(Instant::now()))
-                .tcp_nodelay(true)
-                .tcp_keepalive(Some(KEEPALIVE_IDLE))
-                .tcp_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-                .tcp_keepalive_retries(Some(KEEPALIVE_PROBES))
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
                 .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
                 .max_frame_size(MAX_FRAME_BYTES)
                 // Frames that arrive for a dropped stream count as peer errors, and by default about a thousand of them
                 // close the connection. Readers are routinely dropped mid-stream, so remove the limit.
                 .http2_max_local_error_reset_streams(None);
-            let connected = endpoint.connect().await;
-            let channel =
-                connected.map_err(|source| Error::Connect { address: address.to_owned(), source: source.into() })?;
+            let channel = login.dialer(address)?.channel(&endpoint).await?;
             let id = uuid::Uuid::new_v4().to_string();
             let handshake = match login.identity.auth {
                 AuthType::NoSasl => None,
+                AuthType::Simple if login.security().dials_tls() => None,
                 AuthType::Simple => Some(Mutex::new(handshake(address, &login, channel.clone(), &id).await?)),
             };
             let id = ChannelIdHeader(id.parse().expect("a UUID is a header value"));
@@ -159,26 +148,13 @@ impl Connection {
     }
 }
 
-/// Enables TCP_NODELAY, and TCP keepalive so that the connection detects a dead server.
-pub(crate) fn configure_socket(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    enable_keepalive(stream)
-}
-
 /// Connects and requests a dedicated server thread ([`crate::ServerConfig::apart`]), for traffic that would delay the
 /// server's other connections. A server without this feature treats the request as an unknown protocol, and the first
 /// call fails.
 ///
 /// Errors: the server cannot be reached within the endpoint's timeout.
 pub async fn connect_dedicated(endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
-    let dial = |uri: Uri| async move {
-        let address = uri.authority().map_or("", |authority| authority.as_str()).to_owned();
-        let mut stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        stream.write_all(DEDICATED_PREFACE).await?;
-        io::Result::Ok(TokioIo::new(stream))
-    };
-    endpoint.connect_with_connector(tower::service_fn(dial)).await
+    Dialer::default().dedicated().tonic_channel(endpoint).await
 }
 
 async fn handshake(address: &str, login: &Login, channel: Channel, id: &str) -> Result<Handshake, Error> {

@@ -29,6 +29,8 @@ struct ServerSlots {
     slots: Vec<tokio::sync::Mutex<Option<Arc<Connection>>>>,
     next_slot: AtomicUsize,
     last_use: AtomicUsize,
+    /// The generation of the security settings with which the connections are opened.
+    generation: u64,
 }
 
 impl Pool {
@@ -80,7 +82,8 @@ impl Pool {
     fn server(&self, address: &str) -> Result<Arc<ServerSlots>, Error> {
         let use_number = self.use_counter.fetch_add(1, Ordering::Relaxed);
         let mut servers = self.servers.lock();
-        if let Some(server) = servers.get(address) {
+        let generation = self.login.security().generation();
+        if let Some(server) = servers.get(address).filter(|server| server.generation == generation) {
             server.last_use.store(use_number, Ordering::Relaxed);
             return Ok(server.clone());
         }
@@ -95,6 +98,7 @@ impl Pool {
             slots: (0..self.per_address).map(|_| tokio::sync::Mutex::new(None)).collect(),
             next_slot: AtomicUsize::new(0),
             last_use: AtomicUsize::new(use_number),
+            generation,
         });
         servers.insert(address.to_owned(), server.clone());
         Ok(server)

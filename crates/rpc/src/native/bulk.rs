@@ -2,12 +2,14 @@
 
 use super::checksums::Checksums;
 use super::wire::{FrameError, HEADER_BYTES, Header};
+use crate::stream::Stream;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use rustix::net::{RecvFlags, SendFlags};
 use std::fs::File;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpStream, UnixStream};
@@ -19,6 +21,8 @@ pub(super) const MAX_PART_BYTES: usize = (1 << 20) + (1 << 10);
 /// Maximum buffer capacity that an idle connection keeps.
 const MAX_IDLE_BUFFER_BYTES: usize = 64 << 10;
 
+/// File data is encrypted in steps of this size, which fit the CPU cache.
+const COPY_BYTES: usize = 128 << 10;
 const PAGE_BYTES: usize = 4 << 10;
 /// Page offsets at which a buffer may start. File data begins up to [`MAX_PREFIX_BYTES`] later, and is then neither at
 /// a page boundary nor just after one.
@@ -44,8 +48,8 @@ pub fn reserve_for_read(buffer: &mut BytesMut, bytes: usize) {
 
 /// Wraps a UNIX socket as a TCP stream. Reading, writing and polling use the same system calls, but TCP addresses and
 /// options return errors.
-pub(super) fn as_tcp(stream: UnixStream) -> io::Result<std::net::TcpStream> {
-    Ok(OwnedFd::from(stream.into_std()?).into())
+pub(crate) fn as_tcp(stream: UnixStream) -> io::Result<TcpStream> {
+    TcpStream::from_std(OwnedFd::from(stream.into_std()?).into())
 }
 
 /// The reason why a connection can no longer be read.
@@ -103,11 +107,12 @@ impl BusyPoll {
     }
 
     /// Waits for data and reads it into `buffer`. Returns 0 if the peer closed the connection. Cancel-safe.
-    pub(super) async fn read(&mut self, stream: &mut TcpStream, buffer: &mut impl BufMut) -> io::Result<usize> {
+    pub(super) async fn read(&mut self, stream: &mut Stream, buffer: &mut impl BufMut) -> io::Result<usize> {
         let start = Instant::now();
         if self.is_single_threaded
             && self.short_waits >= MIN_SHORT_WAITS
-            && let Some(read) = spin_read(stream, buffer, start, &mut self.spin_time).await
+            && let Stream::Plain(socket) = stream
+            && let Some(read) = spin_read(socket, buffer, start, &mut self.spin_time).await
         {
             return read;
         }
@@ -185,7 +190,7 @@ impl FrameReader {
 
     /// Returns the next frame, whose body may have up to `limit` bytes. Only the data covered by [`Header::verified`]
     /// has been verified. Cancel-safe.
-    pub(super) async fn next(&mut self, stream: &mut TcpStream, limit: usize) -> Result<(Header, Bytes), ReadError> {
+    pub(super) async fn next(&mut self, stream: &mut Stream, limit: usize) -> Result<(Header, Bytes), ReadError> {
         loop {
             let max_read = match self.bytes.split_first_chunk::<HEADER_BYTES>() {
                 None => {
@@ -222,7 +227,7 @@ impl FrameReader {
 }
 
 /// Writes `header` and `data` without copying them.
-pub(super) async fn write(stream: &mut TcpStream, mut header: &[u8], mut data: &[u8]) -> io::Result<()> {
+pub(crate) async fn write(stream: &mut Stream, mut header: &[u8], mut data: &[u8]) -> io::Result<()> {
     while !(header.is_empty() && data.is_empty()) {
         let sent = stream.write_vectored(&[IoSlice::new(header), IoSlice::new(data)]).await?;
         if sent == 0 {
@@ -231,18 +236,19 @@ pub(super) async fn write(stream: &mut TcpStream, mut header: &[u8], mut data: &
         let header_sent = sent.min(header.len());
         (header, data) = (&header[header_sent..], &data[sent - header_sent..]);
     }
-    Ok(())
+    stream.flush().await
 }
 
 /// Writes `header`, and then `bytes` bytes of `file` from `offset` with `sendfile`. Any part that cannot be read is
 /// sent as zeros. The checksum then fails, and the client asks the server to verify the block.
 pub(super) async fn write_from_file(
-    stream: &mut TcpStream,
+    stream: &mut Stream,
     mut header: &[u8],
     file: &File,
     mut offset: u64,
     bytes: usize,
 ) -> io::Result<()> {
+    let Stream::Plain(stream) = stream else { return copy_from_file(stream, header, file, offset, bytes).await };
     while !header.is_empty() {
         let send = || rustix::net::send(&*stream, header, SendFlags::MORE).map_err(io::Error::from);
         let sent = stream.async_io(Interest::WRITABLE, send).await?;
@@ -259,13 +265,33 @@ pub(super) async fn write_from_file(
     stream.write_all(&vec![0; remaining]).await
 }
 
+/// Like [`write_from_file`], for a stream that encrypts its data.
+async fn copy_from_file(
+    stream: &mut Stream,
+    mut header: &[u8],
+    file: &File,
+    offset: u64,
+    bytes: usize,
+) -> io::Result<()> {
+    let mut buffer = BytesMut::new();
+    reserve_for_read(&mut buffer, bytes.min(COPY_BYTES));
+    for (start, offset) in (0..bytes).step_by(COPY_BYTES).zip((offset..).step_by(COPY_BYTES)) {
+        buffer.resize((bytes - start).min(COPY_BYTES), 0);
+        if file.read_exact_at(&mut buffer, offset).is_err() {
+            buffer.fill(0);
+        }
+        write(stream, std::mem::take(&mut header), &buffer).await?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use tokio::net::TcpListener;
 
     /// Echoes all input until the peer closes the connection. Returns the number of bytes.
-    async fn echo(mut stream: TcpStream) -> usize {
+    async fn echo(mut stream: Stream) -> usize {
         let (mut poll, mut received, mut total) = (BusyPoll::new(), BytesMut::new(), 0);
         while poll.read(&mut stream, &mut received).await.expect("the read succeeds") > 0 {
             total += received.len();
@@ -278,10 +304,10 @@ mod tests {
     async fn busy_poll_reads_all_bytes_and_yields_to_other_tasks() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind a free port");
         let client = TcpStream::connect(listener.local_addr().expect("the listener has an address")).await;
-        let (mut client, (server, _)) = (client.expect("connected"), listener.accept().await.expect("accepted"));
+        let (client, (server, _)) = (client.expect("connected"), listener.accept().await.expect("accepted"));
         client.set_nodelay(true).and(server.set_nodelay(true)).expect("set the socket option");
         // The echo task shares this thread, so it can respond only if the poller yields.
-        let echoed = tokio::spawn(echo(server));
+        let (mut client, echoed) = (Stream::Plain(client), tokio::spawn(echo(Stream::Plain(server))));
         let mut poll = BusyPoll::new();
         for length in 1..=500 {
             let sent: Vec<u8> =

@@ -9,9 +9,10 @@ use super::{MAX_CALLS, NEWEST_VERSION, OLDEST_VERSION};
 use crate::auth::identify::AuthType;
 use crate::auth::login::Login;
 use crate::error::Error;
-use crate::grpc::connect::configure_socket;
+use crate::security::Dialer;
 use crate::server::MAX_MESSAGE_BYTES;
 use crate::status::{decode_response, status};
+use crate::stream::{ReadHalf, Stream, WriteHalf};
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use hashbrown::HashMap;
@@ -19,17 +20,13 @@ use parking_lot::Mutex;
 use prost::Message;
 use proto::Unary;
 use proto::internal::{FramesHello, FramesWelcome};
-use socket2::SockRef;
 use std::future::{Future, poll_fn};
 use std::io;
-use std::net::Shutdown;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, Sleep, sleep, timeout_at};
@@ -68,7 +65,8 @@ pub struct NativeConnection {
 
 struct Shared {
     state: Mutex<State>,
-    write: OwnedWriteHalf,
+    /// Locked only while `state` is.
+    write: Mutex<WriteHalf>,
     /// One permit for each concurrent call that the server accepts.
     call_permits: Semaphore,
     keepalive: Keepalive,
@@ -113,9 +111,9 @@ impl NativeConnection {
     ) -> Result<Option<NativeConnection>, Error> {
         let login = login.into();
         let timed_out = |_| Error::Timeout { what: format!("connect to {address} as {:?}", login.identity.user) };
-        timeout_at(deadline, login.connect(|login| dial(address, Some(login), DEFAULT_KEEPALIVE)))
-            .await
-            .map_err(timed_out)?
+        let handshaken = login.connect(|login| connect_and_handshake(address, login, false));
+        let handshaken = timeout_at(deadline, handshaken).await.map_err(timed_out)??;
+        Ok(handshaken.map(|handshaken| start(address, handshaken, DEFAULT_KEEPALIVE)))
     }
 
     /// Like [`NativeConnection::open`], but sends no identity. Use it for a port whose methods authenticate callers
@@ -125,8 +123,19 @@ impl NativeConnection {
         keepalive: Keepalive,
         deadline: Instant,
     ) -> Result<Option<NativeConnection>, Error> {
+        NativeConnection::open_as_server(address, &Dialer::default(), keepalive, deadline).await
+    }
+
+    /// Like [`NativeConnection::open_anonymous`], but presents this server's certificate if `dialer` uses TLS.
+    pub async fn open_as_server(
+        address: &str,
+        dialer: &Dialer,
+        keepalive: Keepalive,
+        deadline: Instant,
+    ) -> Result<Option<NativeConnection>, Error> {
         let timed_out = |_| Error::Timeout { what: format!("connect to {address}") };
-        timeout_at(deadline, dial(address, None, keepalive)).await.map_err(timed_out)?
+        let handshaken = timeout_at(deadline, dial(address, dialer, None, false)).await.map_err(timed_out)??;
+        Ok(handshaken.map(|handshaken| start(address, handshaken, keepalive)))
     }
 
     /// Returns the `host:port` for which the connection was opened.
@@ -216,24 +225,24 @@ impl Drop for NativeConnection {
     }
 }
 
-async fn dial(address: &str, login: Option<Login>, keepalive: Keepalive) -> Result<Option<NativeConnection>, Error> {
-    let Some(Handshaken { stream, input, welcome }) = connect_and_handshake(address, login, false).await? else {
-        return Ok(None);
-    };
+/// Starts the task of a connection.
+fn start(address: &str, handshaken: Handshaken, keepalive: Keepalive) -> NativeConnection {
+    let Handshaken { stream, input, welcome } = handshaken;
+    let peer = stream.socket().peer_addr().map_or_else(|_| address.to_owned(), |peer| peer.to_string());
     let methods = welcome.methods.into_iter().zip(0..).collect();
     let (read, write) = stream.into_split();
     let state = Mutex::new(State { is_timer_active: keepalive.always, ..State::default() });
     let (call_permits, ended) = (Semaphore::new(MAX_CALLS), Notify::new());
-    let shared = Arc::new(Shared { state, write, call_permits, keepalive, ended });
+    let shared = Arc::new(Shared { state, write: Mutex::new(write), call_permits, keepalive, ended });
     let mut connection_task =
-        ConnectionTask { shared: shared.clone(), read, input, is_quiet: true, ping_sent: false, timer: None };
+        ConnectionTask { shared: shared.clone(), peer, read, input, is_quiet: true, ping_sent: false, timer: None };
     let task = tokio::spawn(async move { poll_fn(|cx| connection_task.poll(cx)).await }).abort_handle();
-    Ok(Some(NativeConnection { address: address.to_owned(), methods, shared, task }))
+    NativeConnection { address: address.to_owned(), methods, shared, task }
 }
 
 /// A socket that has completed the handshake.
 pub(super) struct Handshaken {
-    pub stream: TcpStream,
+    pub stream: Stream,
     /// Bytes received after the welcome frame.
     pub input: BytesMut,
     pub welcome: FramesWelcome,
@@ -245,19 +254,16 @@ pub(super) struct Handshaken {
 /// - `reads`: whether to request a block connection. A server that does not serve reads returns a connection for calls.
 pub(super) fn connect_and_handshake(
     address: &str,
-    login: Option<Login>,
+    login: Login,
     reads: bool,
 ) -> BoxFuture<'_, Result<Option<Handshaken>, Error>> {
-    Box::pin(async move {
-        let connected = TcpStream::connect(address).await.map_err(|source| match source.kind() {
-            io::ErrorKind::InvalidInput => Error::BadAddress { address: address.to_owned(), source: source.into() },
-            _ => Error::Connect { address: address.to_owned(), source: source.into() },
-        });
-        let mut stream = connected?;
-        configure_socket(&stream).map_err(|_| Error::HandshakeEnded { address: address.to_owned() })?;
-        let handshaken = handshake(&mut stream, address, login.as_ref(), reads).await?;
-        Ok(handshaken.map(|(input, welcome)| Handshaken { stream, input, welcome }))
-    })
+    Box::pin(async move { dial(address, &login.dialer(address)?, Some(&login), reads).await })
+}
+
+async fn dial(address: &str, dialer: &Dialer, login: Option<&Login>, reads: bool) -> Result<Option<Handshaken>, Error> {
+    let mut stream = dialer.connect(address).await?;
+    let handshaken = handshake(&mut stream, address, login, reads).await?;
+    Ok(handshaken.map(|(input, welcome)| Handshaken { stream, input, welcome }))
 }
 
 /// Performs the handshake on an open stream. Returns the bytes received after the welcome frame, and the welcome.
@@ -281,6 +287,7 @@ pub(super) async fn handshake(
     let mut first = BytesMut::from(PREFACE);
     put(&mut first, Kind::Hello, 0, 0, &hello.encode_to_vec());
     stream.write_all(&first).await.map_err(handshake_ended)?;
+    stream.flush().await.map_err(handshake_ended)?;
     let mut input = BytesMut::with_capacity(READ_BYTES);
     let frame = loop {
         match take(&mut input, MAX_MESSAGE_BYTES) {
@@ -312,7 +319,7 @@ pub(super) async fn handshake(
     Ok(supported.map(|welcome| (input, welcome)))
 }
 
-pub(super) fn decode_fault(frame: &Frame) -> Status {
+pub(crate) fn decode_fault(frame: &Frame) -> Status {
     Status::new(Code::from_i32(i32::from(frame.number)), String::from_utf8_lossy(&frame.body))
 }
 
@@ -358,27 +365,24 @@ impl Shared {
     /// Sends the queued frames on the calling thread if `write_directly` is set, and wakes the connection task for any
     /// remainder.
     fn flush_or_wake(&self, state: &mut State, write_directly: bool) {
-        if write_directly {
-            // The connection task will encounter the same error, and report it to all callers.
-            let _ = self.write_some(&mut state.out);
-        }
-        if !state.out.is_empty() {
+        // The connection task waits for a full socket, and reports an error to all callers.
+        let cx = &mut Context::from_waker(Waker::noop());
+        if !(write_directly && matches!(self.poll_send(cx, &mut state.out), Poll::Ready(Ok(())))) {
             state.wake_task();
         }
     }
 
-    /// Writes as much of `out` as the socket accepts without blocking. Returns whether all of it was written.
-    fn write_some(&self, out: &mut BytesMut) -> io::Result<bool> {
+    /// Writes as much of `out` as the socket accepts. Returns `Ready` once all of it has been sent.
+    fn poll_send(&self, cx: &mut Context<'_>, out: &mut BytesMut) -> Poll<io::Result<()>> {
+        let mut write = self.write.lock();
         while !out.is_empty() {
-            match self.write.try_write(out) {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(count) => out.advance(count),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
-                Err(error) => return Err(error),
+            match ready!(Pin::new(&mut *write).poll_write(cx, out))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                count => out.advance(count),
             }
         }
         out.clear();
-        Ok(true)
+        Pin::new(&mut *write).poll_flush(cx)
     }
 }
 
@@ -470,7 +474,8 @@ impl Drop for ResponseFuture<'_> {
 /// The task that sends and receives frames for all callers.
 struct ConnectionTask {
     shared: Arc<Shared>,
-    read: OwnedReadHalf,
+    peer: String,
+    read: ReadHalf,
     input: BytesMut,
     /// Whether nothing was received since the timer last fired.
     is_quiet: bool,
@@ -520,7 +525,7 @@ impl ConnectionTask {
         match &state.close_reason {
             Some(close_reason) if state.calls.is_empty() => {
                 // The connection is finished whether or not the shutdown succeeds.
-                let _ = SockRef::from(self.shared.write.as_ref()).shutdown(Shutdown::Write);
+                let _ = Pin::new(&mut *self.shared.write.lock()).poll_shutdown(&mut Context::from_waker(Waker::noop()));
                 Err(close_reason.clone())
             }
             Some(_) | None => Ok(()),
@@ -528,11 +533,7 @@ impl ConnectionTask {
     }
 
     fn connection_error(&self, error: &io::Error) -> Status {
-        status(ErrorKind::Unavailable, format!("the connection to {} failed: {error}", self.peer()))
-    }
-
-    fn peer(&self) -> String {
-        self.read.peer_addr().map_or_else(|_| "the server".to_owned(), |address| address.to_string())
+        status(ErrorKind::Unavailable, format!("the connection to {} failed: {error}", self.peer))
     }
 
     fn send(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
@@ -540,12 +541,8 @@ impl ConnectionTask {
         if !state.task.as_ref().is_some_and(|task| task.will_wake(cx.waker())) {
             state.task = Some(cx.waker().clone());
         }
-        while !self.shared.write_some(&mut state.out)? {
-            // The socket is full. Register for a wake-up when it becomes writable.
-            if self.shared.write.as_ref().poll_write_ready(cx)?.is_pending() {
-                break;
-            }
-        }
+        // If the socket is full, the task is woken when it becomes writable.
+        let _ = self.shared.poll_send(cx, &mut state.out)?;
         Ok(())
     }
 
@@ -572,7 +569,7 @@ impl ConnectionTask {
             }
         }
         wakers.into_iter().for_each(Waker::wake);
-        outcome.map_err(|error| status(ErrorKind::Unavailable, format!("invalid frame from {}: {error}", self.peer())))
+        outcome.map_err(|error| status(ErrorKind::Unavailable, format!("invalid frame from {}: {error}", self.peer)))
     }
 
     /// Runs the keepalive timer, which sends pings and expires calls. Errors: the server is unresponsive.
@@ -592,7 +589,7 @@ impl ConnectionTask {
             let is_quiet = std::mem::replace(&mut self.is_quiet, true);
             if is_quiet && self.ping_sent && needs_keepalive {
                 drop(state);
-                return Err(status(ErrorKind::Unavailable, format!("{} is not responding", self.peer())));
+                return Err(status(ErrorKind::Unavailable, format!("{} is not responding", self.peer)));
             }
             self.ping_sent = is_quiet && needs_keepalive;
             if !needs_keepalive {

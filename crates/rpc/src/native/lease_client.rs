@@ -18,7 +18,7 @@ use std::io::{self, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use tokio::io::{AsyncWriteExt, Interest};
-use tokio::net::UnixStream;
+use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 use types::ErrorKind;
@@ -30,7 +30,8 @@ const READ_BYTES: usize = 64 << 10;
 #[derive(Debug)]
 pub struct LeaseClient {
     address: String,
-    stream: UnixStream,
+    /// A UNIX socket; see [`super::as_tcp`].
+    stream: TcpStream,
     input: BytesMut,
     /// The buffer for one read.
     read_buffer: Vec<u8>,
@@ -53,14 +54,6 @@ pub struct LeasedFile {
     pub sums: Checksums,
 }
 
-/// Connects to a UNIX socket. `address` is a path or "@name", as advertised by the server.
-pub(super) async fn connect_local(address: &str) -> Result<UnixStream, Error> {
-    // The kernel denotes an abstract name with a leading NUL.
-    let name = address.strip_prefix('@').map(|name| format!("\0{name}"));
-    let connected = UnixStream::connect(name.as_deref().unwrap_or(address)).await;
-    connected.map_err(|source| Error::Connect { address: address.to_owned(), source: source.into() })
-}
-
 impl LeaseClient {
     /// Connects to `address`, a path or "@name" advertised by a server, and authenticates, all before `deadline`.
     ///
@@ -68,8 +61,8 @@ impl LeaseClient {
     /// passes.
     pub async fn open(address: &str, login: impl Into<Login>, deadline: Instant) -> Result<LeaseClient, Error> {
         let login = login.into();
-        let open = |login| async move {
-            let mut stream = connect_local(address).await?;
+        let open = |login: Login| async move {
+            let mut stream = login.dialer(address)?.connect_local(address).await?;
             let ended = || Error::HandshakeEnded { address: address.to_owned() };
             let (input, _) = handshake(&mut stream, address, Some(&login), false).await?.ok_or_else(ended)?;
             let (read_buffer, files) = (vec![0; READ_BYTES], VecDeque::new());

@@ -3,14 +3,14 @@
 //! A lease ends on release, on disconnect, or after [`LEASE_DURATION`]. The block can then be evicted, but the
 //! descriptor stays readable. The socket also accepts ordinary read and write connections.
 
-use super::bulk::as_tcp;
 use super::checksums::Checksums;
 use super::server::{Caller, MAX_HELLO_BYTES, NativeService, accept_handshake, put_fault};
 use super::wire::{FrameError, Kind, PREFACE, put, take};
 use crate::clock::SystemEntropy;
-use crate::server::{ACCEPT_RETRY_DELAY, Core, Dispatcher};
+use crate::server::{ACCEPT_RETRY_DELAY, Accepted, Core, Dispatcher, Opened, open_local};
 use crate::status::status;
-use bytes::{Buf, BytesMut};
+use crate::stream::Stream;
+use bytes::BytesMut;
 use futures::future::BoxFuture;
 use prost::Message;
 use proto::internal::{BorrowBlocks, FramesHello, LentBlock, LentBlocks};
@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::{TcpStream, UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::Status;
@@ -154,13 +154,7 @@ pub(crate) async fn serve(service: Arc<NativeService>, core: Core, dispatcher: D
         match accepted {
             Ok((stream, _)) => {
                 let (service, allows_leases) = (service.clone(), connections.len() < MAX_CONNECTIONS);
-                connections.spawn(serve_connection(
-                    stream,
-                    service,
-                    allows_leases,
-                    core.config.opening_timeout,
-                    dispatcher.clone(),
-                ));
+                connections.spawn(serve_connection(stream, service, allows_leases, core.clone(), dispatcher.clone()));
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept local connections; retrying");
@@ -171,72 +165,55 @@ pub(crate) async fn serve(service: Arc<NativeService>, core: Core, dispatcher: D
 }
 
 async fn serve_connection(
-    mut stream: UnixStream,
+    stream: UnixStream,
     service: Arc<NativeService>,
     allows_leases: bool,
-    opening_timeout: Duration,
+    core: Core,
     dispatcher: Dispatcher,
-) {
-    let mut input = BytesMut::new();
-    let Ok(Ok(is_block)) = timeout(opening_timeout, is_block_connection(&mut stream, &mut input)).await else { return };
-    if is_block {
+) -> Option<()> {
+    let mut opened = open_local(OwnedFd::from(stream.into_std().ok()?).into(), &core).await?;
+    let mut input = BytesMut::from(&opened.buffered[..]);
+    if timeout(core.config.opening_timeout, is_block_connection(&mut opened.stream, &mut input)).await.ok()?.ok()? {
         // At the connection limit, just close. The client then falls back to TCP, where it gets an explanation.
-        if let Ok(stream) = as_tcp(stream)
-            && !dispatcher.is_full()
-        {
-            dispatcher.dispatch(stream, input.to_vec()).await;
+        if !dispatcher.is_full() {
+            let (socket, buffered) = (opened.stream.into_socket().into_std().ok()?, [PREFACE, &input].concat());
+            dispatcher.dispatch(Accepted { socket, buffered, identity: opened.identity }).await;
         }
-        return;
+    } else if allows_leases {
+        core.supervised(opened, |opened, core| serve_leases(opened, input, service, core)).await;
     }
-    if !allows_leases {
-        return;
-    }
-    let Ok(Ok(Some(caller))) = timeout(opening_timeout, handshake(&mut stream, &mut input, &service)).await else {
-        return;
-    };
+    Some(())
+}
+
+async fn serve_leases(opened: Opened, mut input: BytesMut, service: Arc<NativeService>, core: Core) {
+    let mut stream = opened.stream.into_socket();
+    let handshake = accept_handshake(&mut stream, &mut input, &service, opened.identity);
+    let Ok(Ok(Some(caller))) = timeout(core.config.opening_timeout, handshake).await else { return };
     let mut session = LeaseSession { stream, input, service, caller, last_lease_id: 0, leases: BTreeMap::new() };
-    if let Err(error) = session.serve().await {
-        tracing::debug!(%error, "short-circuit connection closed");
+    tokio::select! {
+        biased;
+        served = session.serve() => if let Err(error) = served {
+            tracing::debug!(%error, "short-circuit connection closed");
+        },
+        _ = core.stopping.begun() => {}
     }
 }
 
 /// Returns whether the client's hello requests a block connection. The bytes that were read stay in `input`.
-async fn is_block_connection(stream: &mut UnixStream, input: &mut BytesMut) -> io::Result<bool> {
+async fn is_block_connection(stream: &mut Stream, input: &mut BytesMut) -> io::Result<bool> {
     loop {
-        if let Some(after_preface) = input.strip_prefix(PREFACE) {
-            match take(&mut BytesMut::from(after_preface), MAX_HELLO_BYTES) {
-                Ok(Some(frame)) => return Ok(FramesHello::decode(frame.body).is_ok_and(|hello| hello.reads)),
-                Ok(None) => {}
-                Err(_) => return Ok(false),
-            }
-        }
-        if !PREFACE.starts_with(&input[..input.len().min(PREFACE.len())]) || stream.read_buf(input).await? == 0 {
-            return Ok(false);
+        match take(&mut input.clone(), MAX_HELLO_BYTES) {
+            Ok(Some(frame)) => return Ok(FramesHello::decode(frame.body).is_ok_and(|hello| hello.reads)),
+            Ok(None) if stream.read_buf(input).await? > 0 => {}
+            Ok(None) | Err(_) => return Ok(false),
         }
     }
-}
-
-/// Performs the handshake. Returns `None` if the client disconnected, was rejected, or speaks another protocol.
-async fn handshake(
-    stream: &mut UnixStream,
-    input: &mut BytesMut,
-    service: &NativeService,
-) -> io::Result<Option<Caller>> {
-    while input.len() < PREFACE.len() {
-        if stream.read_buf(input).await? == 0 {
-            return Ok(None);
-        }
-    }
-    if !input.starts_with(PREFACE) {
-        return Ok(None);
-    }
-    input.advance(PREFACE.len());
-    accept_handshake(stream, input, service).await
 }
 
 /// The state of one lease connection.
 struct LeaseSession {
-    stream: UnixStream,
+    /// A UNIX socket; see [`super::as_tcp`].
+    stream: TcpStream,
     input: BytesMut,
     service: Arc<NativeService>,
     caller: Caller,
@@ -342,7 +319,7 @@ impl LeaseSession {
 }
 
 /// Sends the first part of `bytes` together with all descriptors. Returns the number of bytes sent.
-async fn send_with_descriptors(stream: &UnixStream, bytes: &[u8], files: &[OwnedFd]) -> io::Result<usize> {
+async fn send_with_descriptors(stream: &TcpStream, bytes: &[u8], files: &[OwnedFd]) -> io::Result<usize> {
     let files: Vec<BorrowedFd<'_>> = files.iter().map(AsFd::as_fd).collect();
     let mut space = vec![MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_LEASES_PER_REQUEST))];
     let try_send = || {

@@ -1,19 +1,17 @@
 //! The client side of a block connection, and its reads. `write_client.rs` adds writes.
 
-use super::bulk::{FrameReader, MAX_PART_BYTES, ReadError, as_tcp};
+use super::bulk::{FrameReader, MAX_PART_BYTES, ReadError, write};
 use super::client::{Handshaken, connect_and_handshake, decode_fault, handshake};
-use super::lease_client::connect_local;
 use super::wire::{FrameError, HEADER_BYTES, Header, Kind, LAST, NO_CALL, put};
 use crate::auth::login::Login;
 use crate::error::Error;
 use crate::status::{status, transport_error};
+use crate::stream::Stream;
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 use proto::internal::ReadBlock;
 use std::io;
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Status;
 use types::ErrorKind;
@@ -42,7 +40,7 @@ pub struct LocalSocket {
 #[derive(Debug)]
 pub struct BlockConnection {
     pub(super) address: String,
-    pub(super) stream: TcpStream,
+    pub(super) stream: Stream,
     pub(super) reader: FrameReader,
     /// The address at which the server leases blocks to clients on its host. Empty if it does not.
     lease_address: String,
@@ -73,7 +71,7 @@ impl BlockConnection {
     ) -> Result<Option<BlockConnection>, Error> {
         let login = login.into();
         let timed_out = |_| Error::Timeout { what: format!("connect to {address} as {:?}", login.identity.user) };
-        let handshaken = login.connect(|login| connect_and_handshake(address, Some(login), true));
+        let handshaken = login.connect(|login| connect_and_handshake(address, login, true));
         let handshaken = timeout_at(deadline, handshaken).await.map_err(timed_out)??;
         Ok(handshaken.and_then(|handshaken| BlockConnection::new(address, handshaken)))
     }
@@ -89,10 +87,8 @@ impl BlockConnection {
         deadline: Instant,
     ) -> Result<Option<BlockConnection>, Error> {
         let login = login.into();
-        let open = |login| async move {
-            let ended = |_| Error::HandshakeEnded { address: socket.address.clone() };
-            let mut stream =
-                TcpStream::from_std(as_tcp(connect_local(&socket.address).await?).map_err(ended)?).map_err(ended)?;
+        let open = |login: Login| async move {
+            let mut stream = Stream::Plain(login.dialer(address)?.connect_local(&socket.address).await?);
             let handshaken = handshake(&mut stream, &socket.address, Some(&login), true).await?;
             let handshaken = handshaken.filter(|(_, welcome)| welcome.near == socket.socket_id);
             Ok::<_, Error>(handshaken.map(|(input, welcome)| Handshaken { stream, input, welcome }))
@@ -170,7 +166,7 @@ impl BlockConnection {
             self.last_call_id += 1;
             put(&mut out, Kind::Read, 0, self.last_call_id, &request.encode_to_vec());
         }
-        self.stream.write_all(&out).await.map_err(|error| self.connection_error(&error))
+        write(&mut self.stream, &out, &[]).await.map_err(|error| self.connection_error(&error))
     }
 
     /// Marks the start of `count` reads or writes.

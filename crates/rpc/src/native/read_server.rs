@@ -7,6 +7,7 @@ use super::server::{Caller, NativeService, put_fault};
 use super::wire::{Frame, FrameError, Kind, NO_CALL, next_is, put, put_data_header, put_pieces_header, take};
 use crate::server::{Core, send_and_close};
 use crate::status::status;
+use crate::stream::Stream;
 use bytes::{Bytes, BytesMut};
 use futures::stream::{BoxStream, StreamExt};
 use prost::Message;
@@ -18,7 +19,7 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
+use tokio::io::AsyncReadExt;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 use tonic::Status;
@@ -97,13 +98,7 @@ pub enum ReadPriority {
 }
 
 /// Serves a block connection until the client disconnects or the server stops.
-pub(super) async fn serve(
-    stream: TcpStream,
-    input: BytesMut,
-    service: Arc<NativeService>,
-    caller: Caller,
-    core: &Core,
-) {
+pub(super) async fn serve(stream: Stream, input: BytesMut, service: Arc<NativeService>, caller: Caller, core: &Core) {
     let reader = FrameReader::new(input, MAX_REQUEST_BYTES);
     let (out, queued_reads) = (BytesMut::new(), VecDeque::new());
     let mut session = BlockSession { stream, reader, queued_reads, out, service, caller };
@@ -128,7 +123,7 @@ pub(super) async fn serve(
 }
 
 pub(super) struct BlockSession {
-    pub(super) stream: TcpStream,
+    pub(super) stream: Stream,
     pub(super) reader: FrameReader,
     /// Started reads with their call ids, which are served after the current one.
     queued_reads: VecDeque<(u32, Result<Parts, Status>)>,
@@ -199,7 +194,7 @@ impl BlockSession {
                 tokio::select! {
                     biased;
                     part = parts.next() => break part,
-                    is_connected = receive_more(&self.stream, &mut self.reader.bytes) => if !is_connected? { return Ok(false) },
+                    is_connected = receive_more(&mut self.stream, &mut self.reader.bytes) => if !is_connected? { return Ok(false) },
                 }
             };
             let part = match part {
@@ -262,15 +257,11 @@ impl BlockSession {
 
 /// Waits for more data from the client and appends it to `input`. Returns false if the client disconnected.
 /// Cancel-safe.
-async fn receive_more(stream: &TcpStream, input: &mut BytesMut) -> io::Result<bool> {
-    while input.len() < MAX_QUEUED_REQUEST_BYTES {
+async fn receive_more(stream: &mut Stream, input: &mut BytesMut) -> io::Result<bool> {
+    if input.len() < MAX_QUEUED_REQUEST_BYTES {
         stream.readable().await?;
         input.reserve(MAX_REQUEST_BYTES);
-        match stream.try_read_buf(input) {
-            Ok(read) => return Ok(read > 0),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) => return Err(error),
-        }
+        return Ok(stream.read_buf(input).await? > 0);
     }
     pending().await
 }

@@ -9,10 +9,12 @@ use crate::auth::assertion::Subject;
 use crate::auth::groups::GroupList;
 use crate::auth::identify::{Access, Identify};
 use crate::auth::sasl::{Impersonation, MAX_HANDSHAKE_BYTES, subject_of};
+use crate::security::Authenticated;
 use crate::server::calls::ActiveCall;
 use crate::server::latencies::CallLatencies;
-use crate::server::{Core, MAX_RESPONSE_BYTES, OverloadMonitor, is_never_shed, send_and_close};
+use crate::server::{Core, MAX_RESPONSE_BYTES, Opened, OverloadMonitor, is_never_shed, send_and_close};
 use crate::status::status;
+use crate::stream::Stream;
 use bytes::{Bytes, BytesMut};
 use futures::future::{AbortHandle, Abortable, BoxFuture, FutureExt, ready};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -28,7 +30,6 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tonic::transport::server::TcpConnectInfo;
 use tonic::{Request, Response, Status};
 use types::{ErrorKind, Monotonic, Principal, Proof};
@@ -43,7 +44,14 @@ const READ_BYTES: std::ops::RangeInclusive<usize> = 4 << 10..=256 << 10;
 const MAX_FRAMES_PER_POLL: usize = 128;
 
 type HandlerFuture = BoxFuture<'static, Result<Vec<u8>, Status>>;
-type Handler = Box<dyn Fn(Bytes, Option<Arc<Principal>>, Option<SocketAddr>) -> HandlerFuture + Send + Sync>;
+type Handler = Box<dyn Fn(Bytes, Option<Arc<Principal>>, Origin) -> HandlerFuture + Send + Sync>;
+
+/// The connection on which a request arrived.
+#[derive(Default)]
+struct Origin {
+    address: Option<SocketAddr>,
+    identity: Option<Arc<Authenticated>>,
+}
 
 /// The methods and block handlers that a port serves over the native protocol. A server has one, shared by its threads.
 /// Methods are added through [`Calls`].
@@ -127,7 +135,7 @@ impl NativeService {
         caller: Option<Arc<Principal>>,
     ) -> BoxFuture<'static, Result<Vec<u8>, Status>> {
         match self.paths.iter().position(|path| path == method) {
-            Some(number) => (self.methods[number].1)(request, caller, None),
+            Some(number) => (self.methods[number].1)(request, caller, Origin::default()),
             None => ready(Err(status(ErrorKind::Unimplemented, format!("there is no method {method}")))).boxed(),
         }
     }
@@ -148,7 +156,7 @@ impl Calls for NativeService {
     {
         assert!(!self.paths.iter().any(|path| path == M::PATH), "method {} is served twice", M::PATH);
         let timings = self.latencies.as_ref().map(|latencies| latencies.for_method(M::PATH));
-        let handler = move |body: Bytes, caller: Option<Arc<Principal>>, peer: Option<SocketAddr>| -> HandlerFuture {
+        let handler = move |body: Bytes, caller: Option<Arc<Principal>>, origin: Origin| -> HandlerFuture {
             let message = match M::decode(body) {
                 Ok(message) => message,
                 Err(error) => return ready(Err(decode_error(M::PATH, &error))).boxed(),
@@ -156,7 +164,10 @@ impl Calls for NativeService {
             let mut request = Request::new(message);
             if let Some(caller) = caller {
                 request.extensions_mut().insert(caller);
-                request.extensions_mut().insert(TcpConnectInfo { local_addr: None, remote_addr: peer });
+                request.extensions_mut().insert(TcpConnectInfo { local_addr: None, remote_addr: origin.address });
+                if let Some(identity) = origin.identity {
+                    request.extensions_mut().insert(identity);
+                }
             }
             let timing = timings.clone().map(|timings| (timings, std::time::Instant::now()));
             let response = method(request);
@@ -188,19 +199,19 @@ fn encode(response: &impl Message) -> Result<Vec<u8>, Status> {
 }
 
 /// Serves a connection until the client disconnects or the server has drained it.
-///
-/// - `buffered`: the bytes that were already read after the preface.
-pub(crate) async fn serve(mut stream: TcpStream, buffered: &[u8], service: Arc<NativeService>, core: &Core) {
+pub(crate) async fn serve(opened: Opened, core: Core) {
+    let service = core.native.clone().expect("the native preface is recognised only with a native service");
+    let Opened { mut stream, buffered, identity } = opened;
     let mut input = BytesMut::from(buffered);
     let handshake = tokio::select! {
-        handshake = tokio::time::timeout(core.config.opening_timeout, accept_handshake(&mut stream, &mut input, &service)) => handshake,
+        handshake = tokio::time::timeout(core.config.opening_timeout, accept_handshake(&mut stream, &mut input, &service, identity)) => handshake,
         _ = core.stopping.begun() => return,
     };
     let Ok(Ok(Some(caller))) = handshake else { return };
     if caller.reads {
-        return read_server::serve(stream, input, service, caller, core).await;
+        return read_server::serve(stream, input, service, caller, &core).await;
     }
-    let peer = stream.peer_addr().ok();
+    let peer = stream.socket().peer_addr().ok();
     let mut session = CallSession {
         stream,
         peer,
@@ -227,6 +238,8 @@ pub(crate) async fn serve(mut stream: TcpStream, buffered: &[u8], service: Arc<N
 pub(super) struct Caller {
     /// `None` if the client did not identify itself.
     subject: Option<Subject>,
+    /// `None` on a plaintext connection.
+    identity: Option<Arc<Authenticated>>,
     /// The principal of the last request, and the mapped groups from which it was built.
     cached: Option<(GroupList, Arc<Principal>)>,
     /// Whether this is a block connection, which carries reads and writes instead of calls.
@@ -255,12 +268,15 @@ impl Caller {
 
     /// Returns the principal of a caller whose user has the `mapped` groups. It is reused while they are unchanged.
     fn principal(&mut self, identify: &Identify, access: Access, mapped: GroupList) -> Result<Arc<Principal>, Status> {
-        if let Some((_, principal)) = self.cached.as_ref().filter(|(groups, _)| *groups == mapped) {
-            return Ok(principal.clone());
-        }
-        let (user, proof) = self.user(identify, access)?;
-        let principal = identify.principal(self.subject_named(user), &mapped, proof);
-        self.cached = Some((mapped, principal.clone()));
+        let principal = match self.cached.as_ref().filter(|(groups, _)| *groups == mapped) {
+            Some((_, principal)) => principal.clone(),
+            None => {
+                let (user, proof) = self.user(identify, access)?;
+                let principal = identify.principal(self.subject_named(user), &mapped, proof);
+                self.cached.insert((mapped, principal)).1.clone()
+            }
+        };
+        identify.check(&principal, self.identity.as_deref())?;
         Ok(principal)
     }
 
@@ -275,6 +291,7 @@ pub(super) async fn accept_handshake(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     input: &mut BytesMut,
     service: &NativeService,
+    identity: Option<Arc<Authenticated>>,
 ) -> io::Result<Option<Caller>> {
     let first = loop {
         match take(input, MAX_HELLO_BYTES) {
@@ -288,7 +305,7 @@ pub(super) async fn accept_handshake(
     };
     let mut out = BytesMut::new();
     let admitted = match first {
-        Ok(frame) => admit(frame, service).await,
+        Ok(frame) => admit(frame, service, identity).await,
         Err(error) => Err(status(ErrorKind::Invalid, error.to_string())),
     };
     match &admitted {
@@ -311,6 +328,7 @@ pub(super) async fn accept_handshake(
         Err(error) => put_fault(&mut out, NO_CALL, error),
     }
     stream.write_all(&out).await?;
+    stream.flush().await?;
     Ok(admitted.ok())
 }
 
@@ -318,7 +336,7 @@ pub(super) fn release() -> String {
     env!("CARGO_PKG_VERSION").to_owned()
 }
 
-async fn admit(frame: Frame, service: &NativeService) -> Result<Caller, Status> {
+async fn admit(frame: Frame, service: &NativeService, identity: Option<Arc<Authenticated>>) -> Result<Caller, Status> {
     if frame.kind != Kind::Hello {
         return Err(status(ErrorKind::Invalid, FrameError::Place(frame.kind).to_string()));
     }
@@ -336,14 +354,22 @@ async fn admit(frame: Frame, service: &NativeService) -> Result<Caller, Status> 
         return Err(status(ErrorKind::Unimplemented, why));
     }
     let reads = hello.reads && service.reads.is_some();
-    let (Some(auth), Some(plain)) = (&service.auth, hello.plain) else {
-        return Ok(Caller { subject: None, cached: None, reads });
+    let (None, Some(auth), Some(plain)) = (&identity, &service.auth, hello.plain) else {
+        let subject = identity.as_ref().map(|identity| identity.subject.clone());
+        return Ok(Caller { subject, identity, cached: None, reads });
     };
     let groups = auth.identify.groups();
     let subject = subject_of(&plain, &auth.impersonation, groups).await?;
     // Warm the group cache, so that the first call does not wait for the lookup.
     groups.lookup(&subject.user).await;
-    Ok(Caller { subject: Some(subject), cached: None, reads })
+    Ok(Caller { subject: Some(subject), identity, cached: None, reads })
+}
+
+/// Returns the frame that refuses a hello or a login.
+pub(crate) fn refusal_frame(why: &Status) -> BytesMut {
+    let mut out = BytesMut::new();
+    put_fault(&mut out, NO_CALL, why);
+    out
 }
 
 pub(super) fn put_fault(out: &mut BytesMut, call: u32, error: &Status) {
@@ -370,7 +396,7 @@ impl Future for InFlightCall {
 ///
 /// Invariant: `handles` has exactly the calls in `in_flight` that are neither cancelled nor one-way messages.
 struct CallSession {
-    stream: TcpStream,
+    stream: Stream,
     peer: Option<SocketAddr>,
     service: Arc<NativeService>,
     caller: Caller,
@@ -460,7 +486,7 @@ impl CallSession {
                 Err(error) => Err(error),
             };
             if let Err(error) = result {
-                tracing::debug!(peer = ?self.stream.peer_addr().ok(), broken = %error, "received an invalid frame");
+                tracing::debug!(peer = ?self.peer, broken = %error, "received an invalid frame");
                 put(&mut self.out, Kind::Leave, 0, 0, error.to_string().as_bytes());
                 return Err(error);
             }
@@ -528,7 +554,7 @@ impl CallSession {
     }
 
     fn invoke_handler(&mut self, method: u16, body: Bytes) -> Result<HandlerFuture, Status> {
-        let (service, peer) = (&self.service, self.peer);
+        let (service, peer) = (&self.service, Origin { address: self.peer, identity: self.caller.identity.clone() });
         if self.is_draining {
             return Err(status(
                 ErrorKind::Unavailable,
@@ -549,7 +575,9 @@ impl CallSession {
             return Ok(Box::pin(async move {
                 let groups = identify.groups().lookup(&subject.user).await;
                 let (_, handler) = &service.methods[method];
-                handler(body, Some(identify.principal(subject, &groups, proof)), peer).await
+                let principal = identify.principal(subject, &groups, proof);
+                identify.check(&principal, peer.identity.as_deref())?;
+                handler(body, Some(principal), peer).await
             }));
         };
         let principal = self.caller.principal(identify, *access, groups)?;
@@ -564,7 +592,7 @@ impl CallSession {
                 Poll::Pending => return Ok(false),
             };
         }
-        Ok(true)
+        Ok(Pin::new(&mut self.stream).poll_flush(cx)?.is_ready())
     }
 
     /// Reads the available data and returns its length. An idle connection releases its buffers.

@@ -8,9 +8,6 @@ use bytes::Bytes;
 use futures::FutureExt;
 use prost::Message;
 use proto::internal::{WriteBytes, Written};
-use socket2::SockRef;
-use std::io;
-use std::mem::MaybeUninit;
 use tonic::Status;
 use types::ErrorKind;
 
@@ -28,8 +25,7 @@ impl BlockConnection {
     /// Returns whether the server has sent nothing since the last response, not even a shutdown notice. Checks only the
     /// local socket.
     pub fn is_quiet(&self) -> bool {
-        let peeked = SockRef::from(&self.stream).peek(&mut [MaybeUninit::uninit()]);
-        self.reader.bytes.is_empty() && peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+        self.reader.bytes.is_empty() && self.stream.is_quiet()
     }
 
     /// Starts a write. The request is sent with the first data. Panics unless the connection is idle. It is idle again

@@ -1,8 +1,8 @@
-//! Detects a connection's protocol and serves it until it closes.
+//! Serves a connection until it closes.
 
-use super::preface::{self, Preface};
+use super::opening::{self, Accepted, Opened, Outcome};
 use super::socket::Socket;
-use super::{Core, dedicated};
+use super::{Core, Stopping, dedicated};
 use crate::native;
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -10,9 +10,12 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use std::convert::Infallible;
+use std::os::fd::AsRawFd;
 use std::pin::pin;
-use tokio::net::TcpStream;
-use tonic::transport::server::{Connected, TcpConnectInfo};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+use tonic::transport::server::Connected;
 use tower::Service;
 
 /// Maximum frames for closed streams over a connection's lifetime. Each costs some memory if the client does not read.
@@ -20,14 +23,11 @@ use tower::Service;
 const MAX_LATE_FRAMES: usize = 100_000;
 
 /// Serves a connection until the client disconnects or the server has drained it.
-///
-/// - `buffered`: the bytes that were already read from the connection.
 pub(super) async fn serve<S, B>(
-    stream: std::net::TcpStream,
-    mut buffered: Vec<u8>,
+    accepted: Accepted,
     service: S,
     core: &Core,
-    mut threads: Option<&dedicated::DedicatedThreads>,
+    threads: Option<&dedicated::DedicatedThreads>,
 ) where
     S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible> + Clone + Send + Sync + 'static,
     S::Future: Send + 'static,
@@ -35,43 +35,50 @@ pub(super) async fn serve<S, B>(
     B::Data: Send,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let Ok(mut stream) = TcpStream::from_std(stream) else { return };
-    let peer = stream.connect_info();
-    loop {
-        let protocol = tokio::select! {
-            protocol = tokio::time::timeout(core.config.opening_timeout,
-                preface::read(&mut stream, buffered, threads.is_some(), core.native.is_some())) => protocol,
-            _ = core.stopping.begun() => return,
-        };
-        match protocol {
-            Ok(Ok(Preface::Dedicated(rest))) => {
-                let Some(thread) = threads.and_then(dedicated::DedicatedThreads::try_reserve) else {
-                    // No dedicated thread is available, so serve the connection on this one.
-                    (buffered, threads) = (rest, None);
-                    continue;
-                };
-                let Ok(stream) = stream.into_std() else { return };
-                let core = core.clone();
-                return thread
-                    .run(move || Box::pin(async move { serve(stream, rest, service, &core, None).await }))
-                    .await;
+    match opening::open(accepted, core, threads).await {
+        Some(Outcome::Dedicated(thread, accepted)) => {
+            let core = core.clone();
+            thread.run(move || Box::pin(async move { serve(accepted, service, &core, None).await })).await;
+        }
+        Some(Outcome::Native(opened)) => core.supervised(opened, native::serve).await,
+        Some(Outcome::Http2(opened)) => core.supervised(opened, |opened, core| http2(opened, service, core)).await,
+        None => {}
+    }
+}
+
+impl Core {
+    /// Runs `serve` with a context whose shutdown signal also fires when the gate ends this connection.
+    pub(crate) async fn supervised<F>(&self, opened: Opened, serve: impl FnOnce(Opened, Core) -> F)
+    where
+        F: Future<Output = ()>,
+    {
+        let (identity, socket) = (opened.identity.clone(), opened.stream.socket());
+        let (peer, socket) = (socket.peer_addr().ok(), socket.as_raw_fd());
+        let (stop, stopping) = watch::channel(None);
+        let (gate, server_stopping) = (self.gate.clone(), self.stopping.clone());
+        // A separate task keeps these futures out of the polls that serve requests.
+        let supervisor = AbortOnDropHandle::new(tokio::spawn(async move {
+            tokio::select! {
+                deadline = server_stopping.begun() => {
+                    stop.send_replace(Some(deadline));
+                    // The thread aborts and counts the connections that miss this deadline.
+                    std::future::pending().await
+                }
+                grace = gate.supervise(identity.as_deref(), peer, socket) => {
+                    stop.send_replace(Some(Instant::now() + grace));
+                    sleep(grace).await;
+                }
             }
-            Ok(Ok(Preface::Native(rest))) => {
-                let native_service =
-                    core.native.clone().expect("the native preface is recognised only with a native service");
-                return native::serve(stream, &rest, native_service, core).await;
-            }
-            Ok(Ok(Preface::Http2(head))) => return http2(Socket::new(head, stream), peer, service, core).await,
-            Ok(Ok(Preface::Foreign(foreign))) => {
-                tracing::debug!(peer = ?peer.remote_addr, stranger = ?foreign, "rejected a client with an unsupported protocol");
-                return preface::reject_foreign(stream, foreign, &core.config).await;
-            }
-            Ok(Ok(Preface::Closed)) | Ok(Err(_)) | Err(_) => return,
+        }));
+        tokio::select! {
+            biased;
+            () = serve(opened, Core { stopping: Stopping(stopping), ..self.clone() }) => {}
+            _ = supervisor => {}
         }
     }
 }
 
-async fn http2<S, B>(socket: Socket, peer: TcpConnectInfo, service: S, core: &Core)
+async fn http2<S, B>(opened: Opened, service: S, core: Core)
 where
     S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible> + Clone + Send + Sync + 'static,
     S::Future: Send + 'static,
@@ -79,6 +86,8 @@ where
     B::Data: Send,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
+    let Opened { stream, buffered, identity } = opened;
+    let (peer, socket) = (stream.socket().connect_info(), Socket::new(buffered, stream));
     let config = &core.config;
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
@@ -94,6 +103,9 @@ where
     let call = service_fn(move |mut request: Request<Incoming>| {
         // Handlers use this to log the caller's address.
         request.extensions_mut().insert(peer.clone());
+        if let Some(identity) = &identity {
+            request.extensions_mut().insert(identity.clone());
+        }
         service.clone().call(request)
     });
     let mut connection = pin!(builder.serve_connection(TokioIo::new(socket.clone()), call));

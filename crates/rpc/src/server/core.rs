@@ -3,13 +3,12 @@
 use super::connection;
 use super::dedicated;
 use super::preface;
-use super::{ConnectionCounts, Core};
+use super::{Accepted, ConnectionCounts, Core};
 use crate::{liveness, native};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use std::convert::Infallible;
 use std::io;
-use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,14 +23,12 @@ const MAX_PENDING_REJECTIONS: usize = 64;
 /// The delay after `accept` fails, for example for lack of file descriptors. Retrying immediately would spin.
 pub(crate) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// A connection, and the bytes that were already read from it.
-pub(super) type AcceptedConnection = (TcpStream, Vec<u8>);
-type Acceptor = (std::net::TcpListener, Vec<mpsc::Sender<AcceptedConnection>>);
+type Acceptor = (std::net::TcpListener, Vec<mpsc::Sender<Accepted>>);
 
 /// Distributes connections to the server threads.
 #[derive(Clone)]
 pub(crate) struct Dispatcher {
-    senders: Vec<mpsc::Sender<AcceptedConnection>>,
+    senders: Vec<mpsc::Sender<Accepted>>,
     counts: Arc<ConnectionCounts>,
     limit: usize,
 }
@@ -43,13 +40,13 @@ impl Dispatcher {
     }
 
     /// Sends a connection to the thread with the fewest connections.
-    pub(crate) async fn dispatch(&self, stream: TcpStream, buffered: Vec<u8>) {
+    pub(crate) async fn dispatch(&self, accepted: Accepted) {
         let by_core = &self.counts.by_core;
         let least_loaded = (0..self.senders.len())
             .min_by_key(|index| by_core[*index].load(Ordering::Relaxed))
             .expect("a server has at least one thread");
         by_core[least_loaded].fetch_add(1, Ordering::Relaxed);
-        if self.senders[least_loaded].send((stream, buffered)).await.is_err() {
+        if self.senders[least_loaded].send(accepted).await.is_err() {
             by_core[least_loaded].fetch_sub(1, Ordering::Relaxed);
         }
     }
@@ -58,7 +55,7 @@ impl Dispatcher {
 /// Runs a server thread until the drain is complete.
 pub(super) async fn run<S, B>(
     core: Core,
-    mut receiver: mpsc::Receiver<AcceptedConnection>,
+    mut receiver: mpsc::Receiver<Accepted>,
     accepting: Option<Acceptor>,
     factory: &(impl Fn(&Core) -> S + Send + Sync),
     counts: Arc<ConnectionCounts>,
@@ -84,13 +81,13 @@ pub(super) async fn run<S, B>(
             biased;
             deadline = core.stopping.begun() => break deadline,
             Some(result) = tasks.join_next() => log_panic(result),
-            Some((stream, buffered)) = receiver.recv() => {
+            Some(accepted) = receiver.recv() => {
                 let guard = ConnectionGuard { counts: counts.clone(), index: core.index };
                 let (core, service, threads) = (core.clone(), service.clone(), threads.clone());
                 tasks.spawn(async move {
                     let _guard = guard;
-                    let vanished = liveness::peer_vanished(stream.as_raw_fd());
-                    let served = pin!(connection::serve(stream, buffered, service, &core, threads.as_ref()));
+                    let vanished = liveness::peer_vanished(accepted.socket.as_raw_fd());
+                    let served = pin!(connection::serve(accepted, service, &core, threads.as_ref()));
                     tokio::select! {
                         biased;
                         () = core.overload_monitor.track(served) => {}
@@ -165,7 +162,7 @@ async fn accept(listener: std::net::TcpListener, dispatcher: Dispatcher, core: C
             continue;
         }
         let Ok(stream) = stream.into_std() else { continue };
-        dispatcher.dispatch(stream, Vec::new()).await;
+        dispatcher.dispatch(Accepted { socket: stream, buffered: Vec::new(), identity: None }).await;
     }
 }
 

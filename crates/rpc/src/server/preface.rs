@@ -1,7 +1,9 @@
 //! Identifies the protocol from a connection's first bytes, and responds to unsupported ones.
 
-use super::ServerConfig;
+use super::Core;
 use crate::native;
+use crate::security::LOGIN_PREFACE;
+use crate::stream::Stream;
 use bytes::Bytes;
 use std::io;
 use std::time::Duration;
@@ -12,6 +14,8 @@ use tokio::net::TcpStream;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The bytes that a client sends before its preface to request a dedicated thread.
 pub const DEDICATED_PREFACE: &[u8] = b"GOOSEFS APART\r\n";
+/// The start of a TLS handshake record.
+const TLS_PREFACE: &[u8] = &[0x16, 0x03];
 /// Maximum bytes of a foreign protocol's first line that are examined.
 const FIRST_LINE_BYTES: usize = 8 << 10;
 /// Time allowed for the rest of a foreign protocol's first line.
@@ -30,6 +34,10 @@ pub(super) enum Preface {
     Dedicated(Vec<u8>),
     /// [`native::PREFACE`], with the bytes that followed it.
     Native(Vec<u8>),
+    /// The first bytes of a TLS handshake.
+    Tls(Vec<u8>),
+    /// [`LOGIN_PREFACE`] inside TLS, with the bytes that followed it.
+    Login(Vec<u8>),
     Foreign(ForeignProtocol),
     /// The client closed the connection without sending anything, as a port health check does.
     Closed,
@@ -48,7 +56,7 @@ pub(super) enum ForeignProtocol {
 /// - `bytes`: the bytes that were already read.
 /// - `allows_dedicated`, `allows_native`: whether the port recognises [`DEDICATED_PREFACE`] and [`native::PREFACE`].
 pub(super) async fn read(
-    stream: &mut TcpStream,
+    stream: &mut Stream,
     mut bytes: Vec<u8>,
     allows_dedicated: bool,
     allows_native: bool,
@@ -64,7 +72,12 @@ pub(super) async fn read(
         if allows_native && bytes.starts_with(native::PREFACE) {
             return Ok(Preface::Native(bytes.split_off(native::PREFACE.len())));
         }
+        let security_preface = if stream.is_tls() { LOGIN_PREFACE } else { TLS_PREFACE };
+        if let Some(rest) = bytes.strip_prefix(security_preface) {
+            return Ok(if stream.is_tls() { Preface::Login(rest.to_vec()) } else { Preface::Tls(bytes) });
+        }
         let needs_more_bytes = could_match(&bytes, PREFACE)
+            || could_match(&bytes, security_preface)
             || (allows_dedicated && could_match(&bytes, DEDICATED_PREFACE))
             || (allows_native && could_match(&bytes, native::PREFACE));
         if !needs_more_bytes {
@@ -93,7 +106,7 @@ pub(super) async fn read(
 
 fn classify_foreign(bytes: &[u8]) -> ForeignProtocol {
     let first_line = bytes.split(|byte| *byte == b'\n').next().unwrap_or(&[]);
-    if bytes.starts_with(&[0x16, 0x03]) {
+    if bytes.starts_with(TLS_PREFACE) {
         ForeignProtocol::Tls
     } else if first_line.windows(7).any(|window| window == b"HTTP/1.") {
         ForeignProtocol::Http1
@@ -103,9 +116,10 @@ fn classify_foreign(bytes: &[u8]) -> ForeignProtocol {
 }
 
 /// Describes this port to a client of a foreign protocol, in that protocol where possible, and closes the connection.
-pub(super) async fn reject_foreign(stream: TcpStream, protocol: ForeignProtocol, config: &ServerConfig) {
+pub(super) async fn reject_foreign(stream: Stream, protocol: ForeignProtocol, core: &Core) {
+    let (config, with) = (&core.config, if core.gate.accepts_tls() { "with" } else { "without" });
     let description =
-        format!("This is the port of {}: it speaks gRPC over HTTP/2 without TLS. {}", config.name, config.hint);
+        format!("This is the port of {}: it speaks gRPC over HTTP/2 {with} TLS. {}", config.name, config.hint);
     let description = description.trim_end();
     let bytes = match protocol {
         ForeignProtocol::Http1 => format!(
@@ -130,11 +144,11 @@ pub(super) async fn reject_over_limit(stream: TcpStream, limit: usize) {
     bytes.extend_from_slice(&length[1..]);
     bytes.extend_from_slice(&[7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 11]);
     bytes.extend_from_slice(why.as_bytes());
-    send_and_close(stream, &bytes).await;
+    send_and_close(Stream::Plain(stream), &bytes).await;
 }
 
 /// Sends the final `bytes` of a connection, and closes it without discarding them.
-pub async fn send_and_close(mut stream: TcpStream, bytes: &[u8]) {
+pub(crate) async fn send_and_close(mut stream: Stream, bytes: &[u8]) {
     let send_and_linger = async {
         stream.write_all(bytes).await?;
         stream.shutdown().await?;

@@ -3,6 +3,7 @@
 //! Clients default to 16 KiB frames, which are expensive to send one by one. Pending bytes are flushed whenever the
 //! connection yields.
 
+use crate::stream::Stream;
 use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
@@ -12,7 +13,6 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
-use tokio::net::TcpStream;
 
 /// The size of a full frame, including its header, at the default HTTP/2 frame size. More data probably follows such a
 /// frame.
@@ -27,13 +27,13 @@ pub(super) struct Socket(Arc<Mutex<Inner>>);
 struct Inner {
     /// Bytes that were read during protocol detection and have not been replayed yet.
     buffered: Bytes,
-    stream: TcpStream,
+    stream: Stream,
     /// Whether the kernel may be holding back data because of MSG_MORE.
     is_corked: bool,
 }
 
 impl Socket {
-    pub fn new(buffered: Bytes, stream: TcpStream) -> Socket {
+    pub fn new(buffered: Bytes, stream: Stream) -> Socket {
         Socket(Arc::new(Mutex::new(Inner { buffered, stream, is_corked: false })))
     }
 
@@ -53,17 +53,17 @@ impl Socket {
 impl Inner {
     fn write(&mut self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let bytes: usize = slices.iter().map(|slice| slice.len()).sum();
-        if !(FULL_FRAME_BYTES..PACKET_BYTES).contains(&bytes) {
+        if self.stream.is_tls() || !(FULL_FRAME_BYTES..PACKET_BYTES).contains(&bytes) {
             let sent = ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, slices));
             // A write without MSG_MORE also sends the held-back data.
             self.is_corked = false;
             return Poll::Ready(sent);
         }
-        let flags = SendFlags::MORE | SendFlags::NOSIGNAL;
-        let send = || Ok(sendmsg(&self.stream, slices, &mut SendAncillaryBuffer::default(), flags)?);
+        let (socket, flags) = (self.stream.socket(), SendFlags::MORE | SendFlags::NOSIGNAL);
+        let send = || Ok(sendmsg(socket, slices, &mut SendAncillaryBuffer::default(), flags)?);
         loop {
-            ready!(self.stream.poll_write_ready(cx))?;
-            match self.stream.try_io(Interest::WRITABLE, send) {
+            ready!(socket.poll_write_ready(cx))?;
+            match socket.try_io(Interest::WRITABLE, send) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 sent => {
                     self.is_corked = true;
@@ -77,7 +77,7 @@ impl Inner {
         if std::mem::take(&mut self.is_corked) {
             // Linux sends pending data whenever TCP_NODELAY is set, even if it was already set. A failure means that
             // the connection is broken, which the next IO detects.
-            let _ = self.stream.set_nodelay(true);
+            let _ = self.stream.socket().set_nodelay(true);
         }
     }
 }
@@ -142,7 +142,7 @@ mod tests {
             .await
             .expect("the server is listening");
         let (stream, _) = listener.accept().await.expect("accept the client");
-        let socket = Socket::new(Bytes::from_static(b"said"), stream);
+        let socket = Socket::new(Bytes::from_static(b"said"), Stream::Plain(stream));
         let (mut writer, frame) = (socket.clone(), [7; FULL_FRAME_BYTES]);
         socket
             .serve(async {

@@ -9,4 +9,5 @@ mod official_client;
 mod pool;
 mod reads;
 mod server;
+mod tls;
 mod writes;

@@ -8,17 +8,17 @@ use toml::{Table, Value};
 /// The layers and their crates, lowest first.
 pub(super) const LAYERS: [(&str, &[&str]); 7] = [
     ("words", &["types", "proto", "durable"]),
-    ("cores", &["meta", "tier", "placement"]),
-    ("plumbing", &["rpc", "journal", "store", "ufs", "sharedlog", "election"]),
+    ("cores", &["meta", "tier", "placement", "pki"]),
+    ("plumbing", &["rpc", "journal", "store", "ufs", "sharedlog", "election", "kerberos"]),
     ("access", &["client", "settings"]),
-    ("roles", &["master", "worker", "fuse", "s3"]),
+    ("roles", &["master", "worker", "fuse", "s3", "relay", "csi"]),
     ("binary", &["goosefs", "hadoop"]),
     ("beside", &["sim", "testkit", "demo", "bench", "xtask"]),
 ];
 
 /// The allowed dependencies within one layer.
-const SAME_LAYER_EXCEPTIONS: [(&str, &str); 4] =
-    [("proto", "types"), ("sharedlog", "ufs"), ("sharedlog", "journal"), ("settings", "client")];
+const SAME_LAYER_EXCEPTIONS: [(&str, &str); 5] =
+    [("proto", "types"), ("sharedlog", "ufs"), ("sharedlog", "journal"), ("settings", "client"), ("kerberos", "rpc")];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum DependencyKind {

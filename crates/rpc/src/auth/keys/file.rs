@@ -12,6 +12,8 @@ use std::path::Path;
 /// Maximum bytes read. It exceeds the size of any valid key file, so a longer file fails to parse.
 const MAX_FILE_BYTES: u64 = 1024;
 const OWNER_ONLY: u32 = 0o600;
+/// Kubernetes mounts a Secret read-only and owned by root, so a non-root server can read it only through its group.
+const SECRET_VOLUME_MODE: u32 = 0o440;
 
 /// A type of key file.
 pub(super) struct KeyFileKind {
@@ -71,7 +73,7 @@ impl KeyFileKind {
         // Check the open file rather than the path, so that it cannot be swapped after the check.
         let metadata: fs::Metadata = file.metadata().map_err(io_error("inspect"))?;
         let mode = metadata.permissions().mode() & 0o7777;
-        if mode & 0o077 != 0 {
+        if mode & 0o077 != 0 && !(mode == SECRET_VOLUME_MODE && is_on_read_only_mount(&file)) {
             return Err(Error::KeyNotPrivate { what: self.description, path: path.to_owned(), mode });
         }
         let mut text = String::new();
@@ -118,10 +120,23 @@ impl KeyFileKind {
     }
 }
 
+fn is_on_read_only_mount(file: &File) -> bool {
+    rustix::fs::fstatvfs(file).is_ok_and(|stats| stats.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::auth::keys::CLUSTER_KEY;
+
+    #[test]
+    fn group_readable_key_is_refused_on_a_writable_mount() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path().join("key");
+        CLUSTER_KEY.write(&path, &Key([7; KEY_BYTES])).expect("written");
+        fs::set_permissions(&path, fs::Permissions::from_mode(SECRET_VOLUME_MODE)).expect("changed");
+        assert!(matches!(CLUSTER_KEY.read(&path), Err(Error::KeyNotPrivate { .. })));
+    }
 
     #[test]
     fn fuzz_key_file() {

@@ -69,6 +69,10 @@ impl Impersonation {
         connected == user || self.is_proxy_for(connected, user, groups)
     }
 
+    pub(crate) fn has_rule(&self, connected: &str) -> bool {
+        self.rules.contains_key(connected)
+    }
+
     /// Returns whether a rule names `connected` as a proxy for `user`, whose groups are `groups`. A user needs such a
     /// rule even to assert its own groups.
     pub(crate) fn is_proxy_for(&self, connected: &str, user: &str, groups: &[String]) -> bool {

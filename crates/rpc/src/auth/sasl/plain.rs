@@ -7,12 +7,12 @@ use crate::auth::channels::MAX_USER_BYTES;
 
 /// A parsed PLAIN message. SIMPLE has no password, so that field holds either a fixed word or asserted groups.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) struct Plain {
+pub(crate) struct Plain {
     /// The user to impersonate, or `None` if the field is empty.
-    pub(super) authzid: Option<String>,
-    pub(super) user: String,
+    pub(crate) authzid: Option<String>,
+    pub(crate) user: String,
     /// The groups that are asserted for the effective user.
-    pub(super) groups: Option<Vec<String>>,
+    pub(crate) groups: Option<Vec<String>>,
 }
 
 #[derive(thiserror::Error, PartialEq, Eq, Debug)]
