@@ -4,4 +4,5 @@ pub(crate) mod link;
 pub(crate) mod master;
 pub(crate) mod master_transport;
 mod members;
+pub(crate) mod tickets;
 pub(crate) mod workers;

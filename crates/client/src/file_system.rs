@@ -1,13 +1,14 @@
 //! The client handle and the state that its clones share.
 
 use crate::cluster::master::Master;
+use crate::cluster::tickets::worker_login;
 use crate::cluster::workers::Workers;
 use crate::proxy::ProxiedUsers;
 use crate::read::Hedges;
 use crate::read::fallback::Fallbacks;
 use crate::read::fallback_usage::FallbackUsage;
 use crate::read::next_files::NextFilePrefetcher;
-use crate::{ClientConfig, MasterTransport, Result};
+use crate::{ClientConfig, MasterTransport, Result, Security};
 use election::ZooKeeper;
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ pub struct FileSystem {
 
 pub(crate) struct Shared {
     pub config: Arc<ClientConfig>,
-    pub master: Master,
+    pub master: Arc<Master>,
     pub workers: Workers,
     pub fallbacks: Fallbacks,
     pub hedges: Hedges,
@@ -31,7 +32,8 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub fn new(config: Arc<ClientConfig>, master: Master) -> Arc<Shared> {
-        let workers = Workers::new(config.clone(), master.login());
+        let master = Arc::new(master);
+        let workers = Workers::new(config.clone(), &worker_login(&master));
         Arc::new_cyclic(|client| {
             let usage = FallbackUsage::new(client.clone());
             let fallbacks = Fallbacks::new(config.stores.clone(), config.store_patience, usage);
@@ -58,7 +60,18 @@ impl FileSystem {
 
     /// Like [`FileSystem::connect`], but `zookeeper` replaces [`ClientConfig::masters`] as the list of masters.
     pub async fn connect_with(config: ClientConfig, zookeeper: Option<ZooKeeper>) -> Result<FileSystem> {
-        let fs = FileSystem::lazy_with(config, zookeeper);
+        FileSystem::connect_secured(config, zookeeper, &Security::default()).await
+    }
+
+    /// Like [`FileSystem::connect_with`], with TLS and a credential. The credential replaces [`ClientConfig::user`].
+    ///
+    /// Errors: also Unauthenticated, if the masters refuse the credential.
+    pub async fn connect_secured(
+        config: ClientConfig,
+        zookeeper: Option<ZooKeeper>,
+        security: &Security,
+    ) -> Result<FileSystem> {
+        let fs = FileSystem::lazy_secured(config, zookeeper, security);
         fs.shared.master.connect().await?;
         Ok(fs)
     }
@@ -70,8 +83,13 @@ impl FileSystem {
 
     /// Like [`FileSystem::lazy`], but `zookeeper` replaces [`ClientConfig::masters`] as the list of masters.
     pub fn lazy_with(config: ClientConfig, zookeeper: Option<ZooKeeper>) -> FileSystem {
+        FileSystem::lazy_secured(config, zookeeper, &Security::default())
+    }
+
+    /// Like [`FileSystem::connect_secured`], but connects at the first call.
+    pub fn lazy_secured(config: ClientConfig, zookeeper: Option<ZooKeeper>, security: &Security) -> FileSystem {
         let config = Arc::new(config);
-        let master = Master::new(config.clone()).with_zookeeper(zookeeper);
+        let master = Master::secured(config.clone(), security).with_zookeeper(zookeeper);
         FileSystem { shared: Shared::new(config, master) }
     }
 
@@ -109,6 +127,17 @@ impl FileSystem {
     /// Returns the ZooKeeper ensemble in which this client looks up masters, if any.
     pub fn zookeeper(&self) -> Option<&ZooKeeper> {
         self.shared.master.zookeeper()
+    }
+
+    /// Returns the client's TLS settings.
+    pub fn security(&self) -> &Security {
+        self.shared.master.login().security()
+    }
+
+    /// Returns logins for masters and for workers, for a program that opens its own connections.
+    #[doc(hidden)]
+    pub fn logins(&self) -> (rpc::Login, rpc::Login) {
+        (self.shared.master.login().clone(), worker_login(&self.shared.master))
     }
 
     /// Returns the client's configuration.

@@ -26,7 +26,8 @@ impl FileSystem {
     /// `goosefs.master.security.impersonation.<own user>.users` or `.groups`. It never reads an under store directly,
     /// because that would bypass the permissions of `user`.
     pub fn as_user(&self, user: &str) -> FileSystem {
-        if self.acts_as(user, None) && self.config().auth == Auth::Simple {
+        // With TLS, this client's own user is the holder of its credential, whatever the configuration says.
+        if self.acts_as(user, None) && self.config().auth == Auth::Simple && !self.security().dials_tls() {
             return self.clone();
         }
         self.proxied(user, None)

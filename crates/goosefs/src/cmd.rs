@@ -1,7 +1,9 @@
 //! Command-line definition and dispatch.
 
 mod cache_disks;
+mod cert;
 mod completions;
+mod csi;
 mod docs;
 mod format;
 mod fs;
@@ -10,14 +12,17 @@ mod fsck;
 mod fuse;
 mod get_conf;
 mod job;
+mod kubernetes;
 mod local;
 mod master;
 mod migrate_journal;
 mod ns;
 mod proxy;
 mod read_journal;
+mod relay;
 mod role;
 mod s3key;
+mod token;
 mod ufs_tests;
 mod version;
 mod which_worker;
@@ -65,6 +70,13 @@ enum Command {
     Worker(worker::Args),
     /// Run an S3 gateway in the foreground
     Proxy(proxy::Args),
+    /// Connect official clients on this host to a secured cluster
+    Relay(relay::Args),
+    /// Run the Kubernetes CSI driver
+    Csi(csi::Args),
+    /// Run a step of the Helm chart
+    #[command(hide = true)]
+    Kubernetes(kubernetes::Args),
     /// Run a master, a worker and an S3 gateway in one process
     Local(local::Args),
     /// Format the master and worker directories for a new cluster
@@ -96,6 +108,10 @@ enum Command {
     /// Manage the access keys of the S3 gateway
     #[command(subcommand)]
     S3key(s3key::Command),
+    /// Manage the certificate authority and its certificates
+    Cert(cert::Args),
+    /// Manage the tokens with which users authenticate
+    Token(token::Args),
     /// Check and repair the journal and metastore of a stopped master
     Fsck(fsck::Args),
     /// Print a master's journal, one entry per line
@@ -126,18 +142,22 @@ impl Cli {
             Command::Docs(args) => return docs::run(&args),
             _ => {}
         }
-        let inputs = Inputs::of_process(self.define);
-        let settings = Settings::load(&inputs)?;
+        let settings = Settings::load(&Inputs::of_process(self.define))?;
         match self.command {
             Command::GetConf(args) => get_conf::run(&args, &settings),
             Command::ReadJournal(args) => read_journal::run(&args, &settings),
             Command::Fsck(args) => fsck::run(&args, &settings),
             Command::RunUfsTests(args) => with_client(settings, async |_| Box::pin(ufs_tests::run(args)).await),
             Command::Master(args) => master::run(args, settings),
-            Command::Worker(args) => worker::run(args, inputs, settings),
+            Command::Worker(args) => worker::run(args, settings),
             Command::Proxy(args) => proxy::run(&args, &settings),
             Command::S3key(command) => with_client(settings, async |context| command.run(&context).await),
-            Command::Local(args) => local::run(args, inputs, settings),
+            Command::Relay(args) => relay::run(args, settings),
+            Command::Csi(args) => csi::run(args, settings),
+            Command::Kubernetes(args) => kubernetes::run(args, settings),
+            Command::Cert(args) => cert::run(args, settings),
+            Command::Token(args) => token::run(args, settings),
+            Command::Local(args) => local::run(args, settings),
             Command::Format(args) => format::run(&args, &settings),
             Command::FormatMaster(args) => format::run_master(&args, &settings),
             Command::FormatWorker(args) => format::run_worker(&args, &settings),
@@ -198,7 +218,11 @@ impl Context {
         {
             (config.masters, zookeeper) = (path.masters.clone(), None);
         }
-        let fs = self.connection.get_or_try_init(|| Box::pin(FileSystem::connect_with(config, zookeeper))).await?;
+        let connect = async || {
+            let security = crate::settings::tls::start(&self.settings, rpc::security::Role::User)?;
+            anyhow::Ok(Box::pin(FileSystem::connect_secured(config, zookeeper, &security)).await?)
+        };
+        let fs = self.connection.get_or_try_init(connect).await?;
         fs.set_short_circuit(self.settings.switch(crate::settings::client::SHORT_CIRCUIT));
         Ok(fs.clone())
     }

@@ -10,6 +10,7 @@
 mod active_sync;
 mod admin;
 mod audit_log;
+mod authentication;
 mod background;
 mod compat;
 mod config;

@@ -7,11 +7,13 @@
 
 pub mod access_tracking;
 pub mod admission;
+mod authority;
 pub mod expiry_guards;
 mod features;
 pub mod gateways;
 mod group;
 pub mod lock_waiters;
+mod master_certificates;
 pub mod open_generations;
 pub mod persist_backoff;
 pub mod sessions;
@@ -33,11 +35,13 @@ use crate::workers::locations::Locations;
 use crate::workers::registry::Registry;
 use access_tracking::AccessTracker;
 use admission::Admission;
+use authority::Authority;
 use expiry_guards::ExpiryGuards;
 use gateways::Gateways;
 use group::GroupStatus;
 use lock_waiters::LockWaiters;
-use meta::{Authority, Read, StoreError};
+use master_certificates::MasterCertificates;
+use meta::{Read, StoreError};
 use parking_lot::{Mutex, RwLock};
 use persist_backoff::PersistBackoff;
 use sessions::SessionTable;
@@ -63,6 +67,7 @@ pub struct Shared {
     counters: RwLock<Option<Arc<meta::Counters>>>,
     applied: AtomicU64,
     group: GroupStatus,
+    pub master_certificates: Mutex<MasterCertificates>,
 
     // Time and scheduling.
     pub clock: Arc<dyn Clock>,
@@ -99,11 +104,7 @@ impl Shared {
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
     ) -> Shared {
-        let authority = Authority {
-            superuser: config.superuser.clone(),
-            supergroup: config.supergroup.clone(),
-            enabled: config.permission_enabled,
-        };
+        let authority = Authority { superusers: config.superusers(), enabled: config.permission_enabled };
         let applied = state.store().applied();
         Shared {
             authority,
@@ -112,6 +113,7 @@ impl Shared {
             counters: RwLock::default(),
             applied: AtomicU64::new(applied.0),
             group: GroupStatus::default(),
+            master_certificates: Mutex::default(),
             started: clock.monotonic(),
             clock,
             entropy,

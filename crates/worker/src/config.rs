@@ -1,6 +1,7 @@
 //! The worker's configuration, already parsed and validated.
 
 use crate::block_store::RateLimit;
+use rpc::security::{Security, Superusers};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -83,6 +84,7 @@ pub struct WorkerConfig {
     pub impersonation: rpc::Impersonation,
     /// The user that runs this worker. This user and the supergroup may administer it.
     pub superuser: String,
+    pub security: Security,
     /// `goosefs.security.authorization.permission.supergroup`
     pub supergroup: String,
 
@@ -107,6 +109,14 @@ pub struct WorkerConfig {
 }
 
 impl WorkerConfig {
+    pub(crate) fn superusers(&self) -> Superusers {
+        Superusers {
+            security: self.security.clone(),
+            account: self.superuser.clone(),
+            supergroup: self.supergroup.clone(),
+        }
+    }
+
     /// Returns a default configuration for `directories` that listens on free loopback ports.
     pub fn local(directories: Vec<DirectoryConfig>, work_dir: PathBuf, key_file: PathBuf) -> WorkerConfig {
         let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -136,6 +146,7 @@ impl WorkerConfig {
             strict_channel: false,
             impersonation: rpc::Impersonation::none(),
             superuser: "root".into(),
+            security: Security::default(),
             supergroup: "supergroup".into(),
             rpc_threads: 2,
             memory_budget_bytes: 512 * 1024 * 1024,

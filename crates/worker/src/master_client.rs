@@ -15,6 +15,7 @@ pub(crate) mod report_waiters;
 pub(crate) mod resolve;
 mod resolve_batch;
 mod tasks;
+pub(crate) mod verifier;
 mod writes;
 
 use crate::block_store::Identity;

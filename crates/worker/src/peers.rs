@@ -7,7 +7,8 @@ use crate::error::WorkerError;
 use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt, TryStreamExt, try_unfold};
 use proto::internal::ReadBlock;
-use rpc::{AuthType, BlockConnection, Identity};
+use rpc::security::{CLUSTER_USER, Dialer, Security};
+use rpc::{AuthType, BlockConnection, Identity, Login};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,12 +62,13 @@ pub async fn read_with_budget(
 /// Reads from other workers over TCP.
 pub struct TcpPeers {
     auth: AuthType,
+    dialer: Dialer,
     superuser: Option<String>,
 }
 
 struct PeerRead {
     address: String,
-    identity: Identity,
+    login: Login,
     /// The user to continue as after a denial.
     superuser: Option<String>,
     block: BlockId,
@@ -78,7 +80,15 @@ struct PeerRead {
 impl TcpPeers {
     /// Creates a client. With `nosasl`, it does not authenticate to other workers.
     pub fn new(nosasl: bool) -> TcpPeers {
-        TcpPeers { auth: if nosasl { AuthType::NoSasl } else { AuthType::Simple }, superuser: None }
+        TcpPeers {
+            auth: if nosasl { AuthType::NoSasl } else { AuthType::Simple },
+            dialer: Dialer::default(),
+            superuser: None,
+        }
+    }
+
+    pub fn with_security(self, security: &Security) -> TcpPeers {
+        TcpPeers { dialer: Dialer::to_workers(security, None), ..self }
     }
 
     /// Repeats a denied read as `superuser`. A file's owner may reach it only through groups that a mount asserted,
@@ -98,6 +108,7 @@ impl Peers for TcpPeers {
         range: Range<u64>,
     ) -> Result<ChunkStream, WorkerError> {
         let identity = Identity { user: user.to_owned(), auth: self.auth, acting_as: None };
+        let login = Login::from(identity).through(self.dialer.clone());
         let remaining = ReadBlock {
             block: block.to_wire().cast_unsigned(),
             offset: range.start,
@@ -105,20 +116,22 @@ impl Peers for TcpPeers {
             from_worker: true,
             ..ReadBlock::default()
         };
-        let connection = send_request(address, &identity, block, &remaining).await?;
-        let (address, superuser) = (address.to_owned(), self.superuser.clone());
-        Ok(try_unfold(PeerRead { address, identity, superuser, block, remaining, connection }, next_chunk).boxed())
+        let connection = send_request(address, &login, block, &remaining).await?;
+        let superuser =
+            if login.security().dials_tls() { Some(CLUSTER_USER.to_owned()) } else { self.superuser.clone() };
+        let address = address.to_owned();
+        Ok(try_unfold(PeerRead { address, login, superuser, block, remaining, connection }, next_chunk).boxed())
     }
 }
 
 /// Sends a request on a new connection. Reads from other workers are few and long, so connections are not pooled.
 async fn send_request(
     address: &str,
-    identity: &Identity,
+    login: &Login,
     block: BlockId,
     request: &ReadBlock,
 ) -> Result<BlockConnection, WorkerError> {
-    let opened = BlockConnection::open(address, identity, Instant::now() + TIMEOUT).await.map_err(|error| {
+    let opened = BlockConnection::open(address, login, Instant::now() + TIMEOUT).await.map_err(|error| {
         let words = format!("worker {address}: {}", types::sentence(&error));
         WorkerError::Master { verb: VERB, kind: error.kind(), words }
     })?;
@@ -133,7 +146,7 @@ async fn send_request(
 
 async fn next_chunk(mut read: PeerRead) -> Result<Option<(Bytes, PeerRead)>, WorkerError> {
     loop {
-        let PeerRead { address, identity, superuser, block, remaining, connection } = &mut read;
+        let PeerRead { address, login, superuser, block, remaining, connection } = &mut read;
         match timeout(TIMEOUT, connection.next()).await.map_err(|_| timeout_error(address))? {
             Ok(Some(mut data)) => {
                 data.truncate(usize::try_from(remaining.length).unwrap_or(usize::MAX));
@@ -147,12 +160,12 @@ async fn next_chunk(mut read: PeerRead) -> Result<Option<(Bytes, PeerRead)>, Wor
             // finds none, the data was corrupted in transit.
             Err(status) if rpc::kind_of(&status) == ErrorKind::Corrupt && !remaining.checked => {
                 remaining.checked = true;
-                *connection = send_request(address, identity, *block, remaining).await?;
+                *connection = send_request(address, login, *block, remaining).await?;
             }
             Err(status) => {
                 let next_user = superuser.take().filter(|_| rpc::kind_of(&status) == ErrorKind::Denied);
-                identity.user = next_user.ok_or_else(|| peer_error(address, *block, &status))?;
-                *connection = send_request(address, identity, *block, remaining).await?;
+                login.identity.user = next_user.ok_or_else(|| peer_error(address, *block, &status))?;
+                *connection = send_request(address, login, *block, remaining).await?;
             }
         }
     }

@@ -24,6 +24,8 @@ pub(crate) const RETRIES: rpc::RetryPolicy =
 pub(crate) struct Link {
     address: String,
     login: Login,
+    /// The generation of the security settings with which the link was opened.
+    generation: u64,
     connect_timeout: Duration,
     /// A custom transport, which replaces both connections.
     transport: Option<Arc<dyn MasterTransport>>,
@@ -47,9 +49,11 @@ impl Link {
         }
         let deadline = deadline.min(Instant::now() + config.connect_timeout);
         let (address, transport, grpc) = (address(host, port), transport.cloned(), OnceCell::new());
+        let generation = login.security().generation();
         let native =
             if transport.is_some() { None } else { NativeConnection::open(&address, &login, deadline).await? };
-        let link = Link { address, login, connect_timeout: config.connect_timeout, transport, native, grpc };
+        let link =
+            Link { address, login, generation, connect_timeout: config.connect_timeout, transport, native, grpc };
         if link.transport.is_none() && link.native.is_none() {
             link.connect_grpc(deadline).await?;
         }
@@ -60,9 +64,11 @@ impl Link {
         &self.address
     }
 
-    /// Returns whether the native connection has ended, so that the link must be replaced.
+    /// Returns whether the native connection has ended or the credentials have changed, so that the link must be
+    /// replaced.
     pub(crate) fn is_closed(&self) -> bool {
         self.native.as_ref().is_some_and(NativeConnection::is_closed)
+            || self.generation != self.login.security().generation()
     }
 
     /// Returns the native connection if it serves `method`. It detects a silent master by itself.

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use proto::Unary;
 use proto::grpc::version::{GetServiceVersionPRequest, ServiceType};
+use rpc::security::{Dialer, Security};
 use rpc::{AuthType, Identity, Login, SystemEntropy};
 use std::future::Future;
 use std::sync::Arc;
@@ -54,9 +55,14 @@ pub(crate) struct Master {
 
 impl Master {
     pub(crate) fn new(config: Arc<ClientConfig>) -> Master {
+        Master::secured(config, &Security::default())
+    }
+
+    pub(crate) fn secured(config: Arc<ClientConfig>, security: &Security) -> Master {
+        let login = link::login(&config).through(Dialer::to_masters(security));
         Master {
-            login: link::login(&config),
-            members: Members::new(config.clone()),
+            members: Members::new(config.clone(), login.clone()),
+            login,
             config,
             transport: None,
             directory: None,
@@ -101,11 +107,12 @@ impl Master {
         let acting_as = Some(config.user.clone());
         let identity = Identity { user: proxy.login.identity.user.clone(), auth: AuthType::Simple, acting_as };
         let was_connected = AtomicBool::new(proxy.was_connected.load(Ordering::Relaxed));
+        let login = match groups {
+            Some(groups) => Login::in_groups(identity, groups),
+            None => identity.into(),
+        };
         Master {
-            login: match groups {
-                Some(groups) => Login::in_groups(identity, groups),
-                None => identity.into(),
-            },
+            login: login.through(Dialer::to_masters(proxy.login.security())),
             transport: proxy.transport.clone(),
             directory: proxy.directory.clone(),
             members: proxy.members.clone(),
@@ -294,6 +301,14 @@ impl Master {
                     let subject = format!("{:?}", self.config.user);
                     return Err(Error::Refused { verb: "act as", subject, kind: ErrorKind::Denied, message });
                 }
+                Err((message, kind @ ErrorKind::Unauthenticated)) => {
+                    return Err(Error::Refused {
+                        verb: "connect to",
+                        subject: "the cluster".to_owned(),
+                        kind,
+                        message,
+                    });
+                }
                 Err(failure) => failure,
             };
             if let Some(members) = self.followed_members() {
@@ -348,6 +363,8 @@ impl Master {
         let probe_deadline = until.min(Instant::now() + probe_timeout);
         let probe = async |host, port| (host, port, self.is_leader(host, port, probe_deadline).await);
         let mut probes: FuturesUnordered<_> = masters.iter().map(|(host, port)| probe(host, *port)).collect();
+        // A refusal counts only without a leader, because a standby may not have loaded a new CA yet.
+        let mut refusal = None;
         while let Some((host, port, outcome)) = probes.next().await {
             match outcome {
                 Ok(true) => match open(host, port).await {
@@ -356,6 +373,7 @@ impl Master {
                     Err(error) => failure = error,
                 },
                 Ok(false) => failure = (format!("{host}:{port} is a standby; {hint}"), ErrorKind::Unavailable),
+                Err(error @ (_, ErrorKind::Unauthenticated)) => refusal = Some(error),
                 Err((why, kind)) if kind.is_transient() => failure = (why, kind),
                 // Another program may have taken over the address of a former member.
                 Err((why, _)) if masters.len() > self.config.masters.len() && self.directory.is_none() => {
@@ -364,13 +382,14 @@ impl Master {
                 Err(fatal) => return Err(fatal),
             }
         }
-        Err(failure)
+        Err(refusal.unwrap_or(failure))
     }
 
-    /// Returns whether the master at this address is the leader. The probe needs no authentication handshake.
+    /// Returns whether the master at this address is the leader. The probe names no user.
     async fn is_leader(&self, host: &str, port: u16, until: Instant) -> std::result::Result<bool, SearchError> {
         let unauthenticated = Identity { user: self.config.user.clone(), auth: AuthType::NoSasl, acting_as: None };
-        let opened = Link::open(host, port, unauthenticated.into(), &self.config, self.transport.as_ref(), until).await;
+        let login = Login::from(unauthenticated).through(Dialer::to_masters(self.login.security()));
+        let opened = Link::open(host, port, login, &self.config, self.transport.as_ref(), until).await;
         let link = opened.map_err(|error| (types::sentence(&error), error.kind()))?;
         match timeout_at(until, query_leadership(&link, until)).await {
             Ok(Ok(is_leader)) => Ok(is_leader),

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use proto::Unary;
 use proto::admin::{ListMastersRequest, MasterList};
-use rpc::{MasterPort, Roster};
+use rpc::{Login, MasterPort, Roster};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -25,6 +25,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The known masters. A client shares them with the clients that it derives for other users.
 pub(crate) struct Members {
     config: Arc<ClientConfig>,
+    login: Login,
     roster: Mutex<Roster>,
     /// A connection that calls already use. While the membership stays the same, no other is opened.
     current: Mutex<Weak<Link>>,
@@ -33,10 +34,10 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    pub(crate) fn new(config: Arc<ClientConfig>) -> Arc<Members> {
+    pub(crate) fn new(config: Arc<ClientConfig>, login: Login) -> Arc<Members> {
         let roster = Mutex::new(configured(&config));
         let (current, leader_lost, task) = Default::default();
-        Arc::new(Members { config, roster, current, leader_lost, task })
+        Arc::new(Members { config, login, roster, current, leader_lost, task })
     }
 
     /// Returns the configured addresses, followed by the learned ones.
@@ -83,7 +84,7 @@ impl Members {
 
     /// Asks the current master for its list. Returns false if the others must be asked too.
     async fn refresh(&self) -> bool {
-        let Some(link) = self.current.lock().upgrade() else { return false };
+        let Some(link) = self.current.lock().upgrade().filter(|link| !link.is_closed()) else { return false };
         let list = match list_masters(&link, Instant::now() + LIST_TIMEOUT).await {
             Ok(Some(list)) => list,
             Ok(None) => return true,
@@ -103,7 +104,7 @@ impl Members {
         let until = Instant::now() + LIST_TIMEOUT;
         let ask = |address: String| async move {
             let (host, port) = split(&address)?;
-            let link = Link::open(&host, port, link::login(&self.config), &self.config, None, until).await.ok()?;
+            let link = Link::open(&host, port, self.login.clone(), &self.config, None, until).await.ok()?;
             list_masters(&link, until).await.ok()?
         };
         let (slots, addresses): (Vec<usize>, Vec<String>) = self.roster.lock().in_use().into_iter().unzip();

@@ -33,6 +33,8 @@ pub(crate) struct ConnectionPool {
 /// All maps are keyed by the worker's `host:port`.
 #[derive(Default)]
 struct PoolState {
+    /// The generation of the security settings with which the connections were opened.
+    generation: u64,
     /// Idle connections with the time of their release, least recently used first.
     idle: Vec<(BlockConnection, Instant)>,
     /// When each worker was found to lack the native protocol.
@@ -76,17 +78,22 @@ impl ConnectionPool {
         address: &str,
         connect_timeout: Duration,
     ) -> Result<Option<PooledConnection>, rpc::Error> {
+        let generation = self.login.security().generation();
         let pooled = |connection, was_idle| {
             Some(PooledConnection {
                 pool: self.clone(),
                 address: address.to_owned(),
                 connection,
                 was_idle,
+                generation,
                 connect_timeout,
             })
         };
         {
             let mut state = self.state.lock();
+            if state.generation != generation {
+                *state = PoolState { generation, ..PoolState::default() };
+            }
             if state.grpc_only.get(address).is_some_and(|since| since.elapsed() < GRPC_ONLY_LIFETIME) {
                 return Ok(None);
             }
@@ -175,6 +182,7 @@ pub(crate) struct PooledConnection {
     connection: Option<BlockConnection>,
     /// Whether the connection came from the idle list, where the worker may have closed it.
     pub(super) was_idle: bool,
+    generation: u64,
     connect_timeout: Duration,
 }
 
@@ -235,6 +243,9 @@ impl Drop for PooledConnection {
     fn drop(&mut self) {
         let Some(connection) = self.connection.take().filter(BlockConnection::is_idle) else { return };
         let mut state = self.pool.state.lock();
+        if state.generation != self.generation {
+            return;
+        }
         // Only the most recently used connection keeps its buffers, because it is the next to be used.
         if let Some((previous, _)) = state.idle.last_mut() {
             previous.shrink_buffer();

@@ -2,8 +2,9 @@
 
 use super::role::{self, DRAIN_TIMEOUT, StopSignals};
 use super::{CommandResult, ServerArgs, cache_disks};
-use crate::settings::{Inputs, Settings, roles};
+use crate::settings::{Settings, roles, tls};
 use ::worker::{Env, Worker};
+use rpc::security::Role;
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -14,14 +15,16 @@ pub struct Args {
     server: ServerArgs,
 }
 
-pub fn run(args: Args, inputs: Inputs, settings: Settings) -> CommandResult {
+pub fn run(args: Args, settings: Settings) -> CommandResult {
     role::run("worker", args.server.log_dir.as_deref(), &settings, || {
-        let config = roles::worker(&settings)?;
+        let mut config = roles::worker(&settings)?;
+        config.security = tls::start(&settings, Role::Worker)?;
         config.setting_warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         cache_disks::check(&config)?;
         let shutdown_timeout = settings.duration_or_off("goosefs.worker.shutdown.timeout");
+        let started = settings.clone();
         let reload = move || {
-            let reloaded = Settings::load(&inputs)?;
+            let reloaded = started.reload()?;
             cache_disks::check(&roles::worker(&reloaded)?)?;
             Ok(reloaded)
         };

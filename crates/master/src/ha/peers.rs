@@ -29,6 +29,7 @@ use journal::{MemberId, Membership, Outgoing, SnapshotOffer};
 use parking_lot::Mutex;
 use proto::internal::peers_calls;
 use proto::internal::peers_server::PeersServer;
+use rpc::security::Dialer;
 use rpc::{ClusterKey, NativeService, Routes, Running, Server, WorkerToken};
 use sender::{PeerSender, Route};
 use service::PeerService;
@@ -64,6 +65,7 @@ struct Identity {
     internal_port: u16,
     cluster: ClusterId,
     token: WorkerToken,
+    dialer: Dialer,
     /// The membership as of this member's applied index.
     members: Mutex<Arc<Membership>>,
     /// The disk space of this master and its peers.
@@ -95,6 +97,7 @@ impl Identity {
             internal_port: 0,
             cluster: key.group_id(),
             token: key.peer_token(),
+            dialer: Dialer::default(),
             members: Mutex::new(members),
             group: Mutex::new(group),
         }
@@ -237,6 +240,7 @@ impl Peers {
             web_port: config.web_port,
             rpc_port: handle.shared.config.rpc_addr.port(),
             internal_port: handle.shared.config.internal_addr.port(),
+            dialer: Dialer::to_masters(&handle.shared.config.security),
             ..identity
         });
         let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -1,10 +1,12 @@
 //! goosefs.internal.v1.WorkerMaster: serves workers on the internal port.
 
+mod clients;
 mod copies;
 mod reports;
 mod resolve;
 mod shutdown;
 
+use crate::authentication::Authenticator;
 use crate::background::Services;
 use crate::core::{LoadRequest, RETRY_MS};
 use crate::driver::Handle;
@@ -19,6 +21,7 @@ use parking_lot::Mutex;
 use proto::convert;
 use proto::internal::worker_master_server::WorkerMaster;
 use proto::internal::*;
+use rpc::security::{Refusal, authenticated};
 use rpc::{SessionKey, Side, Transcript, WorkerToken};
 use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
@@ -44,6 +47,7 @@ pub struct WorkerService {
     jobs: Arc<Jobs>,
     ledger: Arc<Ledger>,
     token: WorkerToken,
+    authenticator: Authenticator,
     groups: Arc<rpc::Groups>,
     sessions: Mutex<Sessions<Transcript, SessionKey>>,
 }
@@ -57,6 +61,7 @@ impl WorkerService {
             jobs: services.jobs.clone(),
             ledger: services.savings.ledger.clone(),
             token: services.key.token(),
+            authenticator: Authenticator::new(services),
             groups,
             sessions: Mutex::new(Sessions::new(SESSIONS_MAX)),
         }
@@ -128,9 +133,15 @@ impl WorkerService {
     }
 }
 
+/// Returns the token of a worker that has presented its certificate. The port admits no other role.
+fn certified_token<T>(request: &Request<T>) -> Option<WorkerToken> {
+    authenticated(request.extensions()).map(|_| WorkerToken::certified())
+}
+
 #[tonic::async_trait]
 impl WorkerMaster for WorkerService {
     async fn hello(&self, request: Request<HelloRequest>) -> RpcResult<HelloResponse> {
+        let certified = certified_token(&request).filter(|_| request.get_ref().by_certificate);
         let request = request.into_inner();
         if request.version != VERSION {
             let message = format!(
@@ -154,7 +165,7 @@ impl WorkerMaster for WorkerService {
             worker: Transcript::read_challenge(&request.challenge).map_err(|err| Error::Invalid(err.to_string()))?,
             master: Transcript::challenge(),
         };
-        let proof = self.token.prove(Side::Master, &transcript);
+        let proof = certified.as_ref().unwrap_or(&self.token).prove(Side::Master, &transcript);
         let challenge = transcript.master.to_vec();
         self.sessions.lock().begin(&session, transcript);
         Ok(Response::new(HelloResponse {
@@ -169,19 +180,36 @@ impl WorkerMaster for WorkerService {
     }
 
     async fn prove(&self, request: Request<ProveRequest>) -> RpcResult<ProveResponse> {
+        let certified = certified_token(&request);
         let request = request.into_inner();
         let mut sessions = self.sessions.lock();
         let Some(transcript) = sessions.pending(&request.session) else {
             return Err(Error::Unauthenticated("this session is unknown; repeat the handshake".to_owned()).into());
         };
-        if let Err(err) = self.token.verify(Side::Worker, transcript, &request.proof) {
+        let certified = certified.filter(|token| token.verify(Side::Worker, transcript, &request.proof).is_ok());
+        let token = certified.as_ref().unwrap_or(&self.token);
+        if let Err(err) = token.verify(Side::Worker, transcript, &request.proof) {
             let message = format!("{err}; goosefs.security.secret.key.file must be the same on all servers");
             return Err(Error::Unauthenticated(message).into());
         }
-        let key = self.token.session(transcript);
+        let key = token.session(transcript);
         sessions.authenticate(&request.session, key);
         drop(sessions);
         Ok(Response::new(ProveResponse { masters: self.handle.shared.master_list() }))
+    }
+
+    async fn verify_client(&self, request: Request<VerifyClientRequest>) -> RpcResult<VerifyClientResponse> {
+        let session = self.require_session(&request)?;
+        let subject =
+            request.into_inner().subject.ok_or_else(|| Status::invalid_argument("the request names no client"))?;
+        Ok(Response::new(self.verify_subject(&session, subject).await?))
+    }
+
+    async fn report_refusal(&self, request: Request<ReportRefusalRequest>) -> RpcResult<ReportRefusalResponse> {
+        self.require_session(&request)?;
+        let (worker, ReportRefusalRequest { address, name, reason }) = (request.remote_addr(), request.into_inner());
+        self.authenticator.audit_refusal(&Refusal { address: address.parse().ok(), name, reason }, worker);
+        Ok(Response::new(ReportRefusalResponse {}))
     }
 
     async fn register(&self, request: Request<Streaming<RegisterRequest>>) -> RpcResult<RegisterResponse> {

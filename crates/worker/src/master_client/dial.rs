@@ -1,7 +1,7 @@
 //! Opens connections to a master's internal port. [`crate::master_client`] implements the protocol.
 
 use crate::error::WorkerError;
-use rpc::liveness::{KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_PROBES};
+use rpc::security::{Dialer, Security};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -10,6 +10,7 @@ use tonic::body::Body;
 use tonic::transport::Endpoint;
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
+use types::ErrorKind;
 
 /// While a call waits, a master that has been quiet for this long is sent a ping.
 const PING_AFTER: Duration = Duration::from_millis(500);
@@ -33,11 +34,17 @@ pub trait Dial: Send + Sync + 'static {
 
     /// Makes calls on later connections fail quickly if their master is silent, so that they can go to another one.
     fn enable_pings(&self) {}
+
+    /// Returns whether new connections authenticate both ends by their certificates.
+    fn uses_certificates(&self) -> bool {
+        false
+    }
 }
 
 /// Connects to masters over TCP.
 pub struct TcpDialer {
     connect_timeout: Duration,
+    dialer: Dialer,
     sends_pings: AtomicBool,
     /// Connections run here, so that they outlive the runtime of the caller that opens them.
     runtime: Handle,
@@ -46,7 +53,12 @@ pub struct TcpDialer {
 impl TcpDialer {
     /// Creates a dialer whose connections run on the current runtime.
     pub fn new(connect_timeout: Duration) -> TcpDialer {
-        TcpDialer { connect_timeout, sends_pings: AtomicBool::new(false), runtime: Handle::current() }
+        let (dialer, sends_pings) = Default::default();
+        TcpDialer { connect_timeout, dialer, sends_pings, runtime: Handle::current() }
+    }
+
+    pub fn with_security(self, security: &Security) -> TcpDialer {
+        TcpDialer { dialer: Dialer::to_masters(security), ..self }
     }
 }
 
@@ -56,24 +68,25 @@ impl Dial for TcpDialer {
         let verb = "connect to the master";
         let mut endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| WorkerError::Invalid(format!("{address:?} is not a valid master address: {error}")))?
-            .connect_timeout(self.connect_timeout)
-            .tcp_nodelay(true)
-            .tcp_keepalive(Some(KEEPALIVE_IDLE))
-            .tcp_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-            .tcp_keepalive_retries(Some(KEEPALIVE_PROBES));
+            .connect_timeout(self.connect_timeout);
         if self.sends_pings.load(Ordering::Relaxed) {
             endpoint = endpoint.http2_keep_alive_interval(PING_AFTER).keep_alive_timeout(PING_TIMEOUT);
         }
-        match self.runtime.spawn(async move { endpoint.connect().await }).await {
+        let dialer = self.dialer.clone();
+        match self.runtime.spawn(async move { dialer.channel(&endpoint).await }).await {
             Ok(Ok(channel)) => {
                 Ok(BoxCloneSyncService::new(channel.map_err(|error| Status::from_error(Box::new(error)))))
             }
-            Ok(Err(error)) => {
-                let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
-                Err(WorkerError::NoMaster { verb, words: format!("{address}: {error}{cause}") })
+            Ok(Err(error)) if error.kind() == ErrorKind::Unauthenticated => {
+                Err(WorkerError::Refused(error.to_string()))
             }
+            Ok(Err(error)) => Err(WorkerError::NoMaster { verb, words: types::sentence(&error) }),
             Err(_) => Err(WorkerError::Stopping),
         }
+    }
+
+    fn uses_certificates(&self) -> bool {
+        self.dialer.security().dials_tls()
     }
 
     fn enable_pings(&self) {

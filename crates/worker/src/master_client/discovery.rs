@@ -35,6 +35,10 @@ impl Dial for Discovery {
         self.tcp.dial(address).await
     }
 
+    fn uses_certificates(&self) -> bool {
+        self.tcp.uses_certificates()
+    }
+
     fn enable_pings(&self) {
         self.tcp.enable_pings();
     }

@@ -1,6 +1,7 @@
 //! Opens an authenticated session with a master.
 //!
 //! Each side proves that it holds the cluster key by responding to the other's challenge. The key is never sent.
+//! With TLS, the certificates have authenticated both sides already, and the worker needs no key.
 
 use super::MasterLink;
 use super::dial::MasterChannel;
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
 use proto::internal as wire;
 use proto::internal::worker_master_client::WorkerMasterClient;
-use rpc::{SessionKey, Side, Transcript};
+use rpc::{SessionKey, Side, Transcript, WorkerToken};
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -97,10 +98,13 @@ impl MasterLink {
             let kind = rpc::kind_of(&status);
             WorkerError::Master { verb, kind, words: format!("{address} responded: {}", status.message()) }
         };
+        let (by_certificate, certified) = (self.dial.uses_certificates(), WorkerToken::certified());
+        let token = if by_certificate { &certified } else { &self.token };
         let mut client = WorkerMasterClient::new(self.dial.dial(address).await?);
         let identity = self.identity();
         let challenge = Transcript::challenge();
-        let response = client.hello(hello(&identity, &challenge)).await.map_err(to_error)?.into_inner();
+        let request = wire::HelloRequest { by_certificate, ..hello(&identity, &challenge) };
+        let response = client.hello(request).await.map_err(to_error)?.into_inner();
         if response.version != VERSION {
             return Err(WorkerError::Refused(format!(
                 "master {address} (release {}) speaks version {} of the internal protocol, this worker version {VERSION}; \
@@ -118,10 +122,10 @@ impl MasterLink {
             worker: challenge,
             master: Transcript::read_challenge(&response.challenge).map_err(refused)?,
         };
-        self.token.verify(Side::Master, &transcript, &response.proof).map_err(refused)?;
+        token.verify(Side::Master, &transcript, &response.proof).map_err(refused)?;
         let cluster = parse_cluster_id(&response.cluster)?;
         check_same_cluster(address, &identity, cluster, Incarnation(response.incarnation))?;
-        let proof = Bytes::copy_from_slice(&self.token.prove(Side::Worker, &transcript));
+        let proof = Bytes::copy_from_slice(&token.prove(Side::Worker, &transcript));
         let prove = wire::ProveRequest { session: response.session.clone(), proof };
         let proven = client.prove(prove).await.map_err(|status| match rpc::kind_of(&status) {
             // The master's proof showed that the keys match, so it must have restarted and lost the challenge.
@@ -131,7 +135,7 @@ impl MasterLink {
         if proven.into_inner().masters.is_some_and(|list| !self.may_use(slot, &list)) {
             return Err(to_error(Status::unavailable("this worker already reaches that master at another address")));
         }
-        let key = self.token.session(&transcript);
+        let key = token.session(&transcript);
         let header = MetadataValue::from_bytes(&response.session);
         Ok(Session { client, header, key, slot, deposed: CancellationToken::new() })
     }
@@ -143,6 +147,7 @@ fn hello(identity: &Identity, challenge: &[u8]) -> wire::HelloRequest {
         release: env!("CARGO_PKG_VERSION").to_owned(),
         cluster: identity.cluster.map(|cluster| Bytes::copy_from_slice(&cluster.0.to_be_bytes())).unwrap_or_default(),
         challenge: Bytes::copy_from_slice(challenge),
+        by_certificate: false,
     }
 }
 

@@ -136,7 +136,7 @@ impl Assembly {
             clock: Arc::clone(&transports.clock),
         });
         let loads = Arc::new(Semaphore::new(ASYNC_CACHES_MAX));
-        let operators = Operators { user: config.superuser.clone(), group: config.supergroup.clone() };
+        let operators = Operators(config.superusers());
         let report_waiters = Arc::default();
         let service = Arc::new(Service { reads, writes, tasks: tasks.clone(), loads, operators, report_waiters });
         let (readiness, started) = (Arc::default(), transports.clock.unix());
@@ -162,6 +162,8 @@ impl Assembly {
         };
         let components = driver::Components {
             store: self.store.clone(),
+            security: self.config.security.clone(),
+            listen_addresses: [self.config.rpc_addr, self.config.web_addr],
             leader: Arc::clone(&self.leader),
             resolver: Arc::clone(&self.service.reads.resolver),
             mounts: Arc::clone(&self.mounts),

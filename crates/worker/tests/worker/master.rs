@@ -177,6 +177,17 @@ impl Listening {
 
 #[tonic::async_trait]
 impl WorkerMaster for Master {
+    async fn verify_client(&self, _: Request<VerifyClientRequest>) -> Result<Response<VerifyClientResponse>, Status> {
+        Err(Status::unimplemented("this master has no TLS"))
+    }
+
+    async fn report_refusal(
+        &self,
+        _: Request<ReportRefusalRequest>,
+    ) -> Result<Response<ReportRefusalResponse>, Status> {
+        Err(Status::unimplemented("this master has no TLS"))
+    }
+
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloResponse>, Status> {
         let request = request.into_inner();
         let state = self.state.lock();

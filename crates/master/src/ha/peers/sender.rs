@@ -224,7 +224,13 @@ impl AnyConnection {
 
 /// Connects over the native protocol if the peer supports it, and over gRPC otherwise.
 async fn connect_any(route: &Route) -> Result<AnyConnection, String> {
-    let opened = NativeConnection::open_anonymous(&route.address, KEEPALIVE, Instant::now() + CONNECT_TIMEOUT).await;
+    let opened = NativeConnection::open_as_server(
+        &route.address,
+        &route.identity.dialer,
+        KEEPALIVE,
+        Instant::now() + CONNECT_TIMEOUT,
+    )
+    .await;
     match opened.map_err(|err| types::sentence(&err))?.filter(NativeConnection::has::<PeerNote>) {
         Some(connection) => Ok(AnyConnection::Native(handshake(route, connection).await?)),
         None => Ok(AnyConnection::Grpc(connect_grpc(route).await?)),
@@ -233,21 +239,22 @@ async fn connect_any(route: &Route) -> Result<AnyConnection, String> {
 
 pub async fn connect_grpc(route: &Route) -> Result<PeerConnection, String> {
     let endpoint = endpoint(route)?;
-    handshake(route, client(endpoint.connect().await)?).await
+    handshake(route, client(route.identity.dialer.channel(&endpoint).await)?).await
 }
 
 /// Opens a connection that the peer serves on a dedicated thread. Falls back to an ordinary connection for an older
 /// release.
 pub async fn connect_dedicated(route: &Route) -> Result<PeerConnection, String> {
     let endpoint = endpoint(route)?;
-    let dedicated = async { handshake(route, client(rpc::connect_dedicated(&endpoint).await)?).await };
+    let dedicated =
+        async { handshake(route, client(route.identity.dialer.clone().dedicated().channel(&endpoint).await)?).await };
     match dedicated.await {
         Ok(peer) => Ok(peer),
         Err(_) => connect_grpc(route).await,
     }
 }
 
-fn client(connected: Result<Channel, tonic::transport::Error>) -> Result<PeersClient<Channel>, String> {
+fn client(connected: Result<Channel, rpc::Error>) -> Result<PeersClient<Channel>, String> {
     let channel = connected.map_err(|err| types::sentence(&err))?;
     Ok(PeersClient::new(channel).max_encoding_message_size(MAX_PEER_MESSAGE_BYTES))
 }
@@ -256,7 +263,6 @@ fn endpoint(route: &Route) -> Result<Endpoint, String> {
     let endpoint = Endpoint::from_shared(format!("http://{}", route.address))
         .map_err(|err| format!("{} is not a valid address: {err}", route.address))?
         .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEPALIVE.ask_after)
         .keep_alive_timeout(KEEPALIVE.silence)
         .keep_alive_while_idle(true);

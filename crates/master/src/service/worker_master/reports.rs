@@ -129,7 +129,7 @@ impl WorkerService {
                 let directories = heartbeat.directories.into_iter().map(directory).collect();
                 registry.set_usage(id, epoch, directories, heartbeat.persist_used_bytes, None);
                 registry.acknowledge_mounts(id, epoch, heartbeat.mounts_version);
-                registry.set_problems(id, epoch, heartbeat.problems);
+                registry.set_health(id, epoch, heartbeat.problems, heartbeat.security);
                 registry.set_traffic(id, epoch, heartbeat.read_bytes, heartbeat.written_bytes, heartbeat.active_writes);
                 // Only the leader sends commands. A standby queues them and sends them once it leads.
                 if leads {

@@ -1,0 +1,76 @@
+//! Fetches and caches the short-lived ticket with which a client connects to workers.
+
+use crate::cluster::master::Master;
+use bytes::Bytes;
+use proto::admin::GetTicketRequest;
+use rpc::Login;
+use rpc::security::{ChannelBinding, Dialer, LoginProof, Prover};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+use tonic::Status;
+
+/// How long a connection waits for a new ticket while the old one is still valid.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
+
+struct Tickets {
+    master: Arc<Master>,
+    /// Locked during a fetch, so that concurrent connections share it.
+    current: Mutex<Option<Ticket>>,
+}
+
+struct Ticket {
+    sealed: Bytes,
+    /// The generation of the security settings, which changes with the credential.
+    generation: u64,
+    refresh_at: Instant,
+    expires_at: Instant,
+}
+
+/// Returns the login for workers that corresponds to the login of `master`.
+pub(crate) fn worker_login(master: &Arc<Master>) -> Login {
+    let tickets = Arc::new(Tickets { master: master.clone(), current: Mutex::default() });
+    master.login().clone().through(Dialer::to_workers(master.login().security(), Some(tickets)))
+}
+
+impl Tickets {
+    async fn fetch(&self, generation: u64) -> Result<Ticket, Status> {
+        let requested = Instant::now();
+        let response = self.master.call("obtain", "a ticket for workers", GetTicketRequest {}).await;
+        let response = response.map_err(|error| rpc::status(error.kind(), error.to_string()))?;
+        let valid = Duration::from_millis(response.valid_ms);
+        Ok(Ticket {
+            sealed: response.ticket,
+            generation,
+            refresh_at: requested + valid / 2,
+            expires_at: requested + valid,
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl Prover for Tickets {
+    async fn prove(&self, _: &str, _: ChannelBinding) -> Result<LoginProof, Status> {
+        let mut current = self.current.lock().await;
+        let (now, generation) = (Instant::now(), self.master.login().security().generation());
+        let ticket = match &mut *current {
+            Some(ticket) if ticket.generation == generation && now + REFRESH_TIMEOUT < ticket.expires_at => ticket,
+            outdated => outdated.insert(self.fetch(generation).await?),
+        };
+        if ticket.refresh_at < now {
+            match timeout(REFRESH_TIMEOUT, self.fetch(generation)).await {
+                Ok(Ok(fresh)) => *ticket = fresh,
+                Ok(Err(_)) | Err(_) => ticket.refresh_at = now + (ticket.expires_at - now) / 2,
+            }
+        }
+        Ok(LoginProof::Ticket(ticket.sealed.clone()))
+    }
+
+    fn refused(&self) {
+        // A locked ticket is being replaced, or its user will be refused too.
+        if let Ok(mut current) = self.current.try_lock() {
+            *current = None;
+        }
+    }
+}
