@@ -3,6 +3,7 @@
 use super::client::{LOGIN, is_nosasl, size, small};
 pub use super::client::{client, process_user};
 use super::compatibility::JOURNAL_TYPE;
+use super::memory::MemoryLimit;
 use super::network::{GROUP, distinct, join, listen, master_hostname, masters, worker_hostname};
 use super::stores::{self, root_properties};
 use super::{Error, Role, Settings, Source, security, table, zookeeper};
@@ -88,6 +89,11 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         root_secrets,
         root_mode: 0o755,
         superuser: process_user(),
+        // Offline commands share this configuration and need no certificate. A server calls `tls::start`.
+        security: Default::default(),
+        kerberos: None,
+        delegation_lifetime: settings.duration("goosefs.security.delegation.token.lifetime.ms")?,
+        delegation_renew_interval: settings.duration("goosefs.security.delegation.token.renew.interval.ms")?,
         supergroup: settings.word("goosefs.security.authorization.permission.supergroup"),
         permission_enabled: settings.switch("goosefs.security.authorization.permission.enabled"),
         nosasl: is_nosasl(settings)?,
@@ -99,7 +105,8 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         segment_bytes: settings.bytes("goosefs.master.journal.log.size.bytes.max"),
         checkpoint_entries: settings.count("goosefs.master.journal.checkpoint.period.entries"),
         cache: metadata_cache(settings, metastore),
-        memory_budget_bytes: settings.bytes("goosefs.master.process.memory.budget"),
+        // The block cache takes only a quarter of this budget.
+        memory_budget_bytes: MemoryLimit::of_process().budget(settings, "goosefs.master.process.memory.budget", 1),
         late: settings.duration_or_off("goosefs.master.overload.wait").unwrap_or(Duration::ZERO),
         request_timeout: settings.duration("goosefs.master.request.timeout")?,
         intent_wait: settings.duration("goosefs.master.store.operation.wait")?,
@@ -238,7 +245,7 @@ fn expiry(settings: &Settings, is_walk_enabled: bool) -> Result<Option<ExpiryCon
 /// cache.
 fn metadata_cache(settings: &Settings, metastore: Metastore) -> CacheConfig {
     let bytes = match metastore {
-        Metastore::Rocks => settings.bytes("goosefs.master.metastore.cache.bytes"),
+        Metastore::Rocks => MemoryLimit::of_process().budget(settings, "goosefs.master.metastore.cache.bytes", 8),
         Metastore::Heap => 0,
     };
     let name = settings.word("goosefs.master.metastore.cache.type");
@@ -327,7 +334,9 @@ pub fn worker(settings: &Settings) -> Result<WorkerConfig, Error> {
     let (eviction, others) = evictions(settings);
     let limit = |key| Some(settings.bytes(key)).filter(|bytes| *bytes > 0);
     let directories = directories(settings)?;
-    let setting_warnings = worker_warnings(settings, &directories);
+    let (memory_budget_bytes, memory_warning) = worker_memory(settings, &directories, MemoryLimit::of_process());
+    let mut setting_warnings = worker_warnings(settings, &directories);
+    setting_warnings.extend(memory_warning);
     Ok(WorkerConfig {
         setting_warnings,
         shown_settings: super::ui::explicit_settings(settings),
@@ -361,9 +370,11 @@ pub fn worker(settings: &Settings) -> Result<WorkerConfig, Error> {
         strict_channel: settings.switch("goosefs.security.authentication.strict.channel"),
         impersonation: impersonation(settings),
         superuser: process_user(),
+        // Offline commands share this configuration and need no certificate. A server calls `tls::start`.
+        security: Default::default(),
         supergroup: settings.word("goosefs.security.authorization.permission.supergroup"),
         rpc_threads: threads(settings, "goosefs.worker.rpc.threads"),
-        memory_budget_bytes: settings.bytes("goosefs.worker.process.memory.budget"),
+        memory_budget_bytes,
         read_parallelism: size(settings, "goosefs.worker.ufs.read.parallelism"),
         write_parallelism: size(settings, "goosefs.worker.ufs.write.parallelism"),
         fetches_per_store: size(settings, "goosefs.worker.ufs.read.concurrency"),
@@ -372,6 +383,24 @@ pub fn worker(settings: &Settings) -> Result<WorkerConfig, Error> {
         job_slots: size(settings, "goosefs.job.worker.threadpool.size"),
         master_timeout: settings.duration("goosefs.worker.master.timeout")?,
     })
+}
+
+/// Returns a worker's memory budget in bytes, and a warning if it does not fit the limit together with the MEM tiers.
+/// The kernel charges a tmpfs's pages to the cgroup that wrote them.
+fn worker_memory(settings: &Settings, directories: &[DirectoryConfig], limit: MemoryLimit) -> (u64, Option<String>) {
+    const BUDGET: &str = "goosefs.worker.process.memory.budget";
+    let in_memory = directories.iter().filter(|dir| dir.medium == Medium::Mem && is_in_memory(&dir.path));
+    let tier_bytes = in_memory.map(|dir| dir.quota_bytes).fold(0, u64::saturating_add);
+    let available = limit.without(tier_bytes);
+    let budget_bytes = available.budget(settings, BUDGET, 2);
+    let warning = (budget_bytes > available.bytes).then(|| {
+        let [tiers, budget, limit] = [tier_bytes, budget_bytes, limit.bytes].map(|bytes| bytes >> 20);
+        format!(
+            "the MEM tiers ({tiers}MB) and {BUDGET} ({budget}MB) exceed the cgroup's memory limit ({limit}MB), so the \
+             kernel may kill the worker; lower them, or raise the limit"
+        )
+    });
+    (budget_bytes, warning)
 }
 
 /// Returns the path of the short-circuit socket. Site files with `….as.uuid=true` name a directory to create it in.
@@ -429,7 +458,7 @@ fn applies_to_worker(key: &str) -> bool {
 /// Returns whether a running worker applies changes to this setting. See `worker::block_store::reconfigure`.
 fn is_reloadable(key: &str) -> bool {
     const OTHER_KEYS: [&str; 3] = [RAMDISK, "goosefs.worker.read.cache.min.ratio", "goosefs.worker.allocator.class"];
-    key.starts_with("goosefs.worker.tieredstore.") || OTHER_KEYS.contains(&key)
+    key.starts_with("goosefs.worker.tieredstore.") || OTHER_KEYS.contains(&key) || super::tls::is_reloaded(key)
 }
 
 /// Returns the configured eviction policy, and all the other policies.
@@ -618,6 +647,18 @@ mod tests {
     }
 
     #[test]
+    fn mem_tiers_count_against_the_memory_limit() {
+        let settings = settings(&[
+            ("goosefs.worker.tieredstore.level0.alias", "MEM"),
+            ("goosefs.worker.tieredstore.level0.dirs.path", "/dev/shm/cache"),
+            ("goosefs.worker.tieredstore.level0.dirs.quota", "1GB"),
+        ]);
+        let memory = |bytes| worker_memory(&settings, &directories(&settings).expect("one"), MemoryLimit { bytes });
+        assert_eq!(memory(2 << 30), (512 << 20, None));
+        assert!(memory(1 << 30).1.expect("a warning").starts_with("the MEM tiers (1024MB) and"));
+    }
+
+    #[test]
     fn reload_reports_the_settings_that_need_a_restart() {
         const TIER: &str = "goosefs.worker.tieredstore.level0.dirs.path";
         let started = settings(&[(TIER, "/a"), ("goosefs.worker.rpc.port", "1"), ("goosefs.work.dir", "/w")]);
@@ -686,7 +727,7 @@ mod tests {
             master(&settings).expect_err("refused").to_string()
         };
         assert!(error_for("goosefs.master.journal.folder", "hdfs://n/journal").contains("use a local directory"));
-        assert!(error_for("goosefs.security.authentication.type", "KERBEROS").contains("only SIMPLE and NOSASL"));
+        assert!(error_for("goosefs.security.authentication.type", "CUSTOM").contains("use SIMPLE, NOSASL or KERBEROS"));
         assert!(error_for("goosefs.master.bind.host", "no such host").contains("resolvable host name"));
     }
 
