@@ -7,6 +7,7 @@ mod delete;
 mod freshness;
 mod ls;
 mod policy;
+mod secret_file;
 mod stat;
 mod ttl;
 mod update;
@@ -78,9 +79,11 @@ impl Command {
 /// The properties and credentials of an under store.
 #[derive(clap::Args, Debug)]
 pub struct StoreOptions {
-    /// A credential; may be repeated
+    /// A credential, which other users of this host can see; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_secret)]
     secret: Vec<(String, Secret)>,
+    #[arg(long, value_name = "PATH", value_parser = secret_file::read, help = secret_file::HELP)]
+    secret_file: Option<secret_file::SecretFile>,
     /// A property of the store; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = super::parse_key_value)]
     attribute: Vec<(String, String)>,
@@ -89,9 +92,10 @@ pub struct StoreOptions {
 impl StoreOptions {
     /// Returns the plain properties and the credentials, even those given as attributes. Warns about unused options.
     pub fn into_maps(self, uri: &str) -> (BTreeMap<String, String>, BTreeMap<String, Secret>) {
-        warn_about_unused(uri, &self.attribute, &self.secret);
+        let given = [self.secret_file.unwrap_or_default().0, self.secret].concat();
+        warn_about_unused(uri, &self.attribute, &given);
         let (secret, plain): (Vec<_>, Vec<_>) = self.attribute.into_iter().partition(|(key, _)| ufs::is_secret(key));
-        let secrets = secret.into_iter().map(|(key, value)| (key, Secret::new(value))).chain(self.secret);
+        let secrets = secret.into_iter().map(|(key, value)| (key, Secret::new(value))).chain(given);
         (plain.into_iter().collect(), secrets.collect())
     }
 }

@@ -9,7 +9,7 @@ use types::{FreshnessPolicy, ReadPolicy, WriteType};
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  goosefs ns create data /mnt/nas --wPolicy 3 --rPolicy 2\n  goosefs ns create warehouse hdfs://namenode:8020/warehouse\n  goosefs ns create lake s3://bucket/ --attribute goosefs.underfs.s3.endpoint=http://s3:9000 \\\n      --attribute goosefs.underfs.s3.region=us-east-1 --secret s3a.accessKeyId=... --secret s3a.secretKey=...\n  goosefs ns create cos cosn://bucket-1250000000/ --attribute fs.cosn.bucket.region=ap-guangzhou \\\n      --secret fs.cosn.userinfo.secretId=... --secret fs.cosn.userinfo.secretKey=..."
+    after_help = "Examples:\n  goosefs ns create data /mnt/nas --wPolicy 3 --rPolicy 2\n  goosefs ns create warehouse hdfs://namenode:8020/warehouse\n  goosefs ns create lake s3://bucket/ --attribute goosefs.underfs.s3.endpoint=http://s3:9000 \\\n      --attribute goosefs.underfs.s3.region=us-east-1 --secret-file lake.keys\n  goosefs ns create cos cosn://bucket-1250000000/ --attribute fs.cosn.bucket.region=ap-guangzhou \\\n      --secret fs.cosn.userinfo.secretId=... --secret fs.cosn.userinfo.secretKey=..."
 )]
 pub struct Args {
     /// Name of the namespace, which is mounted at /NAMESPACE

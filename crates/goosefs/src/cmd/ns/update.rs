@@ -1,6 +1,6 @@
 //! `goosefs ns update`
 
-use super::{find, parse_secret, warn_about_unused};
+use super::{find, parse_secret, secret_file, warn_about_unused};
 use crate::cmd::{CommandResult, Context, parse_key_value};
 use client::NamespaceChange;
 use std::process::ExitCode;
@@ -8,7 +8,7 @@ use types::Secret;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Example:\n  goosefs ns update cos --attribute fs.cosn.bucket.region=ap-guangzhou \\\n      --secret fs.cosn.userinfo.secretId=... --secret fs.cosn.userinfo.secretKey=... \\\n      --secret fs.cosn.userinfo.sessionToken=...\n\nProperties that are left out go back to their defaults. The command returns when all live workers use the new settings."
+    after_help = "Examples:\n  goosefs ns update lake --attribute goosefs.underfs.s3.region=eu-west-1 --secret-file lake.keys\n  goosefs ns update cos --attribute fs.cosn.bucket.region=ap-guangzhou \\\n      --secret fs.cosn.userinfo.secretId=... --secret fs.cosn.userinfo.secretKey=... \\\n      --secret fs.cosn.userinfo.sessionToken=...\n\nProperties that are left out go back to their defaults. The command returns when all live workers use the new settings."
 )]
 pub struct Args {
     /// The namespace, or / for the root store
@@ -22,9 +22,11 @@ pub struct Args {
 #[derive(clap::Args, Debug)]
 #[group(required = true, multiple = true)]
 struct Changes {
-    /// A credential; may be repeated
+    /// A credential, which other users of this host can see; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_secret)]
     secret: Vec<(String, Secret)>,
+    #[arg(long, value_name = "PATH", value_parser = secret_file::read, help = secret_file::HELP)]
+    secret_file: Option<secret_file::SecretFile>,
     /// A property of the store; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     attribute: Vec<(String, String)>,
@@ -34,10 +36,10 @@ pub async fn run(args: Args, context: &Context) -> CommandResult {
     let is_root = args.name == "/";
     let name = if is_root { "/" } else { args.name.trim_matches('/') };
     let fs = context.connect().await?;
-    warn_about_unused(&find(&fs, name).await?.ufs_uri, &args.changes.attribute, &args.changes.secret);
+    let secrets = [args.changes.secret_file.unwrap_or_default().0, args.changes.secret].concat();
+    warn_about_unused(&find(&fs, name).await?.ufs_uri, &args.changes.attribute, &secrets);
     let plain = args.changes.attribute.into_iter().map(|(key, value)| (key, Secret::new(value)));
-    let change =
-        NamespaceChange { read_only: None, shared: None, properties: plain.chain(args.changes.secret).collect() };
+    let change = NamespaceChange { read_only: None, shared: None, properties: plain.chain(secrets).collect() };
     fs.update_namespace(name, change).await?;
     println!("Namespace {name} updated");
     if is_root {
