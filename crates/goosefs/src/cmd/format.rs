@@ -59,8 +59,8 @@ pub struct MasterArgs {
 }
 
 /// The initial state of a formatted master.
-#[derive(Clone, Copy)]
-enum InitialState<'a> {
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum InitialState<'a> {
     Empty,
     Joining,
     FromBackup(&'a str),
@@ -119,6 +119,11 @@ pub fn run_master(args: &MasterArgs, settings: &Settings) -> CommandResult {
 pub fn run_worker(args: &RoleArgs, settings: &Settings) -> CommandResult {
     format_worker(&args.options, settings)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Formats the master's directories, and deletes their contents without confirmation.
+pub fn overwrite_master(initial_state: InitialState<'_>, settings: &Settings) -> anyhow::Result<()> {
+    format_master(&FormatOptions { skip: false, force: true }, initial_state, settings)
 }
 
 fn format_master(options: &FormatOptions, initial_state: InitialState<'_>, settings: &Settings) -> anyhow::Result<()> {

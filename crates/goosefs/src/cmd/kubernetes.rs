@@ -1,0 +1,66 @@
+//! `goosefs kubernetes`: the steps of the Helm chart that use the Kubernetes API. See docs/design/0042-kubernetes.md.
+
+mod api;
+mod certificates;
+mod key;
+mod record;
+mod volume;
+
+use super::{CommandResult, with_client};
+use crate::settings::Settings;
+use serde_json::{Value, json};
+use std::process::ExitCode;
+
+#[derive(clap::Args, Debug)]
+pub struct Args {
+    #[command(flatten)]
+    cluster: Cluster,
+    #[command(subcommand)]
+    step: Step,
+}
+
+#[derive(clap::Args, Debug)]
+struct Cluster {
+    /// Prefix of the names of the release's objects
+    #[arg(long)]
+    name: String,
+    /// Number of masters
+    #[arg(long)]
+    masters: u8,
+    /// A backup to restore once, onto empty volumes
+    #[arg(long, value_name = "FILE")]
+    restore_from: Option<String>,
+}
+
+#[derive(clap::Subcommand, Debug)]
+enum Step {
+    /// Create the cluster key, unless it exists
+    CreateKey,
+    /// Create the CA, and issue or renew the certificates
+    IssueCertificates(certificates::Args),
+    /// Format an empty volume to found, rejoin or restore the cluster
+    PrepareMaster(volume::Args),
+}
+
+pub fn run(Args { cluster, step }: Args, settings: Settings) -> CommandResult {
+    with_client(settings, async |context| {
+        let api = api::Api::in_pod()?;
+        match &step {
+            Step::CreateKey => key::create(&cluster, &api).await?,
+            Step::IssueCertificates(args) => certificates::issue(args, &cluster, &api, &context.settings).await?,
+            Step::PrepareMaster(args) => volume::prepare(args, &cluster, &api, &context).await?,
+        }
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+impl Cluster {
+    fn key_secret(&self) -> String {
+        format!("{}-cluster-key", self.name)
+    }
+
+    /// Returns the metadata of generated objects. It lacks the release's labels, by which GitOps tools would prune them.
+    fn metadata(&self) -> Value {
+        json!({ "labels": { "goosefs.io/cluster": self.name } })
+    }
+}

@@ -1,0 +1,95 @@
+//! Reads and patches named objects in the pod's namespace, as the pod's service account.
+
+use crate::settings::network;
+use anyhow::{Context as _, bail};
+use reqwest::header::CONTENT_TYPE;
+use reqwest::{Certificate, Client, RequestBuilder, StatusCode};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, Debug)]
+pub enum Kind {
+    ConfigMap,
+    Secret,
+    StatefulSet,
+}
+
+pub struct Api {
+    client: Client,
+    server: String,
+    namespace: String,
+    token: String,
+}
+
+impl Api {
+    pub fn in_pod() -> anyhow::Result<Api> {
+        let variable = |name| std::env::var(name).with_context(|| format!("{name} is not set; run this in a pod"));
+        let read = |name| {
+            let path = format!("{SERVICE_ACCOUNT}/{name}");
+            std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))
+        };
+        let host = variable("KUBERNETES_SERVICE_HOST")?;
+        let port = variable("KUBERNETES_SERVICE_PORT")?.parse().context("KUBERNETES_SERVICE_PORT is not a port")?;
+        // This fails only if a provider is installed already.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let roots = Certificate::from_pem_bundle(read("ca.crt")?.as_bytes())?;
+        Ok(Api {
+            client: Client::builder().no_proxy().tls_certs_only(roots).timeout(REQUEST_TIMEOUT).build()?,
+            server: network::join(&host, port),
+            namespace: read("namespace")?,
+            token: read("token")?,
+        })
+    }
+
+    /// Returns the object, or `None` if it does not exist.
+    pub async fn get(&self, kind: Kind, name: &str) -> anyhow::Result<Option<Value>> {
+        let request = self.client.get(self.url(kind, name));
+        self.send(request).await.with_context(|| format!("cannot read the {kind:?} {name}"))
+    }
+
+    /// Creates or updates a Secret or ConfigMap by server-side apply. Unlike a POST, RBAC can limit that to given names.
+    pub async fn apply(&self, kind: Kind, name: &str, mut object: Value) -> anyhow::Result<Value> {
+        object["apiVersion"] = json!("v1");
+        object["kind"] = json!(format!("{kind:?}"));
+        object["metadata"]["name"] = json!(name);
+        let url = format!("{}?fieldManager=goosefs&force=true", self.url(kind, name));
+        let applied = self.patch(url, "application/apply-patch+yaml", &object).await;
+        applied.with_context(|| format!("cannot write the {kind:?} {name}"))
+    }
+
+    /// Adds annotations to an object, and keeps its other ones.
+    pub async fn annotate(&self, kind: Kind, name: &str, annotations: Value) -> anyhow::Result<()> {
+        let patch = json!({ "metadata": { "annotations": annotations } });
+        let patched = self.patch(self.url(kind, name), "application/merge-patch+json", &patch).await;
+        patched.map(drop).with_context(|| format!("cannot annotate the {kind:?} {name}"))
+    }
+
+    async fn patch(&self, url: String, content_type: &str, patch: &Value) -> anyhow::Result<Value> {
+        let request = self.client.patch(url).header(CONTENT_TYPE, content_type).body(patch.to_string());
+        self.send(request).await?.context("it does not exist")
+    }
+
+    async fn send(&self, request: RequestBuilder) -> anyhow::Result<Option<Value>> {
+        let response = request.bearer_auth(&self.token).send().await?;
+        let status = response.status();
+        let body: Value = serde_json::from_slice(&response.bytes().await?)
+            .with_context(|| format!("the API server responded with {status}, but not in JSON"))?;
+        match status {
+            StatusCode::NOT_FOUND => Ok(None),
+            _ if status.is_success() => Ok(Some(body)),
+            _ => bail!("{status}: {}", body["message"].as_str().unwrap_or_default()),
+        }
+    }
+
+    fn url(&self, kind: Kind, name: &str) -> String {
+        let (group, resource) = match kind {
+            Kind::ConfigMap => ("api/v1", "configmaps"),
+            Kind::Secret => ("api/v1", "secrets"),
+            Kind::StatefulSet => ("apis/apps/v1", "statefulsets"),
+        };
+        format!("https://{}/{group}/namespaces/{}/{resource}/{name}", self.server, self.namespace)
+    }
+}

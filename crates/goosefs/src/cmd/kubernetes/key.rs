@@ -1,0 +1,38 @@
+//! `goosefs kubernetes create-key`: creates the cluster key's Secret once, and checks later releases against it.
+
+use super::Cluster;
+use super::api::{Api, Kind};
+use super::record::Record;
+use anyhow::ensure;
+use rpc::ClusterKey;
+use serde_json::json;
+
+pub async fn create(cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
+    let name = cluster.key_secret();
+    let masters = api.get(Kind::StatefulSet, &format!("{}-master", cluster.name)).await?.unwrap_or_default();
+    let is_running = masters["status"]["readyReplicas"].as_u64().is_some_and(|count| count > 0);
+    if let Some(secret) = api.get(Kind::Secret, &name).await? {
+        let record = Record::new(cluster, &secret);
+        if record.pending_restore().is_none() {
+            return record.check_master_count();
+        }
+        ensure!(
+            !is_running,
+            "cannot restore a backup while masters run; uninstall the release and delete their claims"
+        );
+        return Ok(());
+    }
+    ensure!(
+        !is_running && cluster.restore_from.is_none(),
+        "the Secret {name} is missing, and a new key could not open the existing metadata; restore the Secret"
+    );
+    let file = std::env::temp_dir().join("secret.key");
+    ClusterKey::create(&file)?;
+    let key = std::fs::read_to_string(&file)?;
+    std::fs::remove_file(&file)?;
+    // Because the Secret is immutable, a concurrent run cannot replace the key.
+    let secret = json!({ "metadata": cluster.metadata(), "immutable": true, "stringData": { "secret.key": key } });
+    api.apply(Kind::Secret, &name, secret).await?;
+    println!("Created the Secret {name}");
+    Ok(())
+}
