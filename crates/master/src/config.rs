@@ -4,11 +4,13 @@ pub mod prices;
 pub mod ui;
 
 use prices::Prices;
+use rpc::security::{Security, Superusers};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 #[cfg(any(test, feature = "test-support"))]
 use std::path::Path;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use store::CacheConfig;
 use types::Secret;
@@ -125,6 +127,13 @@ pub struct MasterConfig {
 
     /// The operating-system user that runs the master.
     pub superuser: String,
+    pub security: Security,
+    /// `None` unless `goosefs.security.authentication.type` is KERBEROS.
+    pub kerberos: Option<Arc<kerberos::Acceptor>>,
+    /// The maximum age of a delegation token.
+    pub delegation_lifetime: Duration,
+    /// The time for which a delegation token is valid after its creation or renewal.
+    pub delegation_renew_interval: Duration,
     pub supergroup: String,
     pub permission_enabled: bool,
     /// `goosefs.security.authentication.type` = NOSASL
@@ -220,6 +229,14 @@ pub struct ExpiryConfig {
 }
 
 impl MasterConfig {
+    pub(crate) fn superusers(&self) -> Superusers {
+        Superusers {
+            security: self.security.clone(),
+            account: self.superuser.clone(),
+            supergroup: self.supergroup.clone(),
+        }
+    }
+
     /// Returns whether other masters hold the same state. The metastore is then bound to the cluster key.
     pub(crate) fn has_peers(&self) -> bool {
         self.group.is_some() || self.zookeeper.is_some()
@@ -252,6 +269,10 @@ impl MasterConfig {
             root_secrets: BTreeMap::new(),
             root_mode: 0o755,
             superuser: "root".into(),
+            security: Security::default(),
+            kerberos: None,
+            delegation_lifetime: Duration::from_secs(7 * 86_400),
+            delegation_renew_interval: Duration::from_secs(86_400),
             supergroup: "supergroup".into(),
             permission_enabled: true,
             nosasl: false,

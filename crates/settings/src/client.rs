@@ -86,8 +86,8 @@ fn chunk_bytes(settings: &Settings, key: &str) -> Result<usize, Error> {
 pub fn is_nosasl(settings: &Settings) -> Result<bool, Error> {
     match settings.word(AUTH).as_str() {
         "NOSASL" => Ok(true),
-        "SIMPLE" => Ok(false),
-        _ => Err(settings.unusable(AUTH, "only SIMPLE and NOSASL are supported")),
+        "SIMPLE" | "KERBEROS" => Ok(false),
+        _ => Err(settings.unusable(AUTH, "it is not supported; use SIMPLE, NOSASL or KERBEROS")),
     }
 }
 

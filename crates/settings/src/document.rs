@@ -73,7 +73,7 @@ Blanks around a value are ignored; quotes and trailing comments are part of it.
 | unknown `goosefs.master.*`, `goosefs.worker.*` or `goosefs.security.*` key | servers refuse to start and suggest the closest match |
 | other unknown key, unknown `GOOSEFS_*` variable, or setting in `GOOSEFS_*JAVA_OPTS` | warning |
 | known, but without effect or adjusted | warning |
-| asks for an unsupported protection, such as Kerberos, Ranger or TLS | the process that would enforce it refuses to start |
+| asks for an unsupported protection, such as Ranger | the process that would enforce it refuses to start |
 | variable that Kubernetes sets for a Service | ignored |
 
 `goosefs getConf --source` prints the warnings, the effective values and their sources. It never shows secrets.

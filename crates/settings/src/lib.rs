@@ -8,6 +8,7 @@ pub mod client;
 pub mod compatibility;
 mod document;
 pub mod freshness;
+pub mod kerberos;
 mod nearest;
 pub mod network;
 mod properties;
@@ -16,6 +17,7 @@ mod source;
 pub mod stores;
 pub mod table;
 pub mod text_file;
+pub mod tls;
 pub mod value;
 pub mod zookeeper;
 
@@ -55,6 +57,10 @@ pub enum Error {
     Missing { key: String, hint: &'static str },
     #[error("setting {key} = \"{value}\" ({source}) cannot be used: {why}", source = .from)]
     Unusable { key: String, value: String, from: Source, why: String },
+    #[error(transparent)]
+    Security(#[from] rpc::security::ConfigError),
+    #[error(transparent)]
+    Kerberos(#[from] ::kerberos::Error),
 }
 
 fn suggestion(key: &Option<&'static str>) -> String {
@@ -75,6 +81,11 @@ pub struct Settings {
     warnings: Vec<String>,
     /// Values from the site file or the environment that a command's option replaced.
     replaced: BTreeMap<String, Entry>,
+    inputs: Inputs,
+    /// The working directory at the first load. A mount leaves it, but keeps reading the same files.
+    directory: PathBuf,
+    /// The values that the command has set, in order.
+    inserted: Vec<(String, Entry)>,
 }
 
 impl Settings {
@@ -86,7 +97,9 @@ impl Settings {
         // aliases. Flags are the exception: they keep their order, and the last one wins.
         raw_settings
             .sort_by_key(|raw| (raw.source.rank(), raw.source != Source::Flag && canonical(&raw.key) != raw.key));
-        let mut settings = Settings { entries: BTreeMap::new(), warnings, replaced: BTreeMap::new() };
+        let (entries, replaced, inserted) = Default::default();
+        let directory = std::env::current_dir().unwrap_or_default();
+        let mut settings = Settings { entries, warnings, replaced, inputs: inputs.clone(), directory, inserted };
         for raw in raw_settings {
             let key = canonical(&raw.key);
             match settings.entries.get(&key) {
@@ -109,6 +122,17 @@ impl Settings {
         }
         settings.check_values()?;
         Ok(settings)
+    }
+
+    /// Reads the site file again, and applies the same flags, variables and values of the command.
+    pub fn reload(&self) -> Result<Settings, Error> {
+        let mut inputs = self.inputs.clone();
+        inputs.file.iter_mut().chain(&mut inputs.directories).for_each(|path| *path = self.directory.join(&*path));
+        let mut settings = Settings { directory: self.directory.clone(), ..Settings::load(&inputs)? };
+        for (key, Entry { text, source }) in &self.inserted {
+            settings.place(key, text.clone(), source.clone());
+        }
+        settings.check_values().map(|()| settings)
     }
 
     fn check_values(&self) -> Result<(), Error> {
@@ -185,6 +209,12 @@ impl Settings {
 
     /// Sets `key` unless its current value has a higher precedence than `source`, and validates all values again.
     fn insert(&mut self, key: &str, text: String, source: Source) -> Result<(), Error> {
+        self.place(key, text, source);
+        self.check_values()
+    }
+
+    fn place(&mut self, key: &str, text: String, source: Source) {
+        self.inserted.push((key.to_owned(), Entry { text: text.clone(), source: source.clone() }));
         let is_replaceable = |old: &Entry| old.source >= source || (source == Source::Default && old.text.is_empty());
         if self.entries.get(key).is_none_or(is_replaceable) {
             let old = Entry { text: self.shown_text(key), source: self.source(key) };
@@ -193,7 +223,6 @@ impl Settings {
             }
             self.entries.insert(key.to_owned(), Entry { text, source });
         }
-        self.check_values()
     }
 
     /// Returns the source of the value of `key`.
@@ -384,6 +413,11 @@ impl Settings {
 
     pub fn path(&self, key: &str) -> PathBuf {
         self.word(key).into()
+    }
+
+    /// Returns a path that stays valid if the working directory changes, or `None` if the key is unset.
+    pub fn absolute_path_if_set(&self, key: &str) -> Option<PathBuf> {
+        self.word_if_set(key).map(|path| self.directory.join(path))
     }
 
     /// Returns the items of a comma-separated list, which is empty if the key is unset.

@@ -34,12 +34,6 @@ const UNSUPPORTED: &[Protection] = &[
         feature: "a read-only root store (unlike `ns create --readonly`)",
     },
     Protection {
-        key: "goosefs.network.tls.enabled",
-        roles: &[Role::Master, Role::Worker, Role::Client],
-        accepted: &["false"],
-        feature: "TLS between GooseFS processes",
-    },
-    Protection {
         key: "goosefs.security.login.impersonation.username",
         roles: &[Role::Client],
         accepted: &["_NONE_", "_HDFS_USER_"],

@@ -136,7 +136,6 @@ const JOBS: &str = "the job service runs inside the masters and workers.";
 const HADOOP: &str = "set it in the Hadoop configuration instead.";
 const PAGE_CACHE: &str = "this client has no local page cache.";
 const NO_TTL: &str = "Set a TTL on the directory with `goosefs fs setTtl`; it applies to each new file.";
-const KERBEROS: &str = "it applies only to authentication type KERBEROS, which is rejected.";
 const METADATA_CACHE: &str = "this client has no metadata cache.";
 const PUSHGATEWAY: &str = "Prometheus scrapes /metrics on every server.";
 
@@ -178,14 +177,14 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.master.metastore", Choice(&["ROCKS", "HEAP"]), "ROCKS", Master, "Metadata storage: ROCKS (RocksDB, on disk) or HEAP (in memory, for small namespaces and tests)."),
     row("goosefs.master.metastore.dir", List, "${goosefs.work.dir}/metastore", Master, "Metastore directory. If several are listed, only the first is used."),
     row("goosefs.master.metastore.cache.type", Choice(&["LRU", "RANDOM", "S3FIFO"]), "LRU", Master, "Eviction policy of the metadata cache. S3FIFO resists scans. RANDOM is slow, because it scans the cache."),
-    row("goosefs.master.metastore.cache.bytes", Bytes, "256MB", Master, "Memory limit of the metadata cache in front of RocksDB. 0 disables the cache."),
+    row("goosefs.master.metastore.cache.bytes", Bytes, "256MB", Master, "Memory limit of the metadata cache in front of RocksDB. 0 disables the cache. A cgroup memory limit lowers the default; see sizing.md."),
     row("goosefs.master.metastore.inode.cache.max.size", COUNT, "10000000", Master, "Maximum number of inodes, edges and listing entries in the metadata cache; goosefs.master.metastore.cache.bytes also applies. 0 disables the cache. Not used with HEAP."),
     unneeded("goosefs.master.metastore.inode", ONE_DATABASE),
     unneeded("goosefs.master.metastore.block", ONE_DATABASE),
     unneeded("goosefs.master.metastore.block.location", ONE_DATABASE),
     unneeded("goosefs.master.metastore.block.location{rest}", ONE_DATABASE),
     row("goosefs.master.backup.directory", Text, "/goosefs_backups", Master, "Default directory for `fsadmin backup`, in the root under store."),
-    row("goosefs.master.process.memory.budget", Bytes, "2GB", Master, "Sizes RocksDB's block cache, which gets a quarter of this value. It does not limit the master's memory."),
+    row("goosefs.master.process.memory.budget", Bytes, "2GB", Master, "Sizes RocksDB's block cache, which gets a quarter of this value. It does not limit the master's memory. A cgroup memory limit lowers the default; see sizing.md."),
     row("goosefs.master.operation.id.retention", Duration, "15min", Master, "How long the master remembers an operation's result, so that a retry does not run it twice."),
     row("goosefs.master.overload.wait", Duration, "1s", Master, "Queueing delay limit. If the average delay exceeds it for twice this duration, the master rejects excess requests with Busy. -1 disables load shedding."),
     row("goosefs.master.request.timeout", Duration, "60s", Master, "Time that a metadata change may take before the client is told to retry."),
@@ -244,7 +243,7 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.proxy.s3.anonymous.user", Text, "", Proxy, "User whose permissions unsigned requests have. If unset, they are refused."),
     row("goosefs.proxy.s3.anonymous.origins", Kind::List, "", Proxy, "Origins of web pages that may send unsigned requests, such as `https://app.example.com`, or `*` for all. If unset, no other origin may."),
     row("goosefs.proxy.s3.cors.origins", Kind::List, "*", Proxy, "Origins of web pages that may use presigned URLs and other signed requests, such as `https://app.example.com`, or `*` for all. `none` allows no other origin."),
-    row("goosefs.proxy.s3.memory.size", Kind::Bytes, "1GB", Proxy, "Memory budget for request and response bodies, at least 32MB. Requests beyond it get SlowDown."),
+    row("goosefs.proxy.s3.memory.size", Kind::Bytes, "1GB", Proxy, "Memory budget for request and response bodies, at least 32MB. Requests beyond it get SlowDown. A cgroup memory limit lowers the default; see sizing.md."),
     row("goosefs.proxy.s3.connections.max", Kind::Int { min: 1, max: 1_000_000 }, "4096", Proxy, "Client connections served at once. Further ones get SlowDown."),
     row("goosefs.proxy.s3.idle.timeout", Kind::Duration, "60s", Proxy, "Time after which the gateway disconnects a client that neither sends nor receives."),
     // worker: addresses
@@ -276,7 +275,7 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.worker.block.store.type", Choice(&["FILE", "PAGE"]), "FILE", Worker, "Block store type. Both values select the same store, which caches whole and partial blocks."),
     unneeded("goosefs.worker.page.store.{rest}", "pieces of 64 KiB are cached in the tiers; set goosefs.worker.tieredstore.level0.dirs.*."),
     unneeded("goosefs.worker.file.store.dirs.path", "set goosefs.worker.tieredstore.level0.dirs.path."),
-    row("goosefs.worker.process.memory.budget", Bytes, "1GB", Worker, "Memory that the worker may use in addition to its tiers, including transfer buffers."),
+    row("goosefs.worker.process.memory.budget", Bytes, "1GB", Worker, "Memory that the worker may use in addition to its tiers, including transfer buffers. A cgroup memory limit lowers the default; see sizing.md."),
     // worker: connections to masters and under stores
     row("goosefs.worker.block.heartbeat.interval.ms", Duration, "", Nobody, "set goosefs.master.worker.heartbeat.interval on the master instead.").alias(&["goosefs.worker.block.heartbeat.interval"]),
     unneeded("goosefs.worker.registry.get.timeout.ms", "registration streams in chunks and has no single deadline."),
@@ -301,7 +300,23 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.worker.data.server.domain.socket.as.uuid", "clients get the socket's address from the worker."),
     unneeded("goosefs.worker.fuse.{rest}", "workers do not mount; run `goosefs fuse mount` beside the worker."),
     // security
-    row("goosefs.security.authentication.type", Choice(&["SIMPLE", "NOSASL", "CUSTOM", "KERBEROS"]), "SIMPLE", All, "Authentication method. Only SIMPLE and NOSASL are supported; neither verifies the user's identity."),
+    row("goosefs.security.tls.mode", Choice(&["off", "accept", "connect", "require"]), "", All, "`accept` admits TLS and plaintext, `connect` also dials with TLS, and `require` also refuses plaintext and unauthenticated callers. Default: `require` if a CA or a credential is set, otherwise `off`. This and the other TLS settings apply without a restart."),
+    row("goosefs.network.tls.enabled", Bool, "false", All, "True makes `require` the default of goosefs.security.tls.mode."),
+    row("goosefs.security.tls.ca.file", Path, "", All, "PEM bundle of the CAs that issue the cluster's certificates."),
+    row("goosefs.security.tls.cluster.name", Text, "default", All, "The cluster's name in certificates, as in worker.NAME.goosefs.internal. Clusters that share a CA need different names."),
+    row("goosefs.security.tls.master.certificate.file", Path, "", Master, "PEM certificate chain of a master."),
+    row("goosefs.security.tls.master.key.file", Path, "", Master, "PEM private key of that certificate, unless it is in the same file."),
+    row("goosefs.security.tls.worker.certificate.file", Path, "", Worker, "PEM certificate chain of a worker."),
+    row("goosefs.security.tls.worker.key.file", Path, "", Worker, "PEM private key of that certificate, unless it is in the same file."),
+    row("goosefs.security.tls.gateway.certificate.file", Path, "", Proxy, "PEM certificate chain of an S3 gateway."),
+    row("goosefs.security.tls.gateway.key.file", Path, "", Proxy, "PEM private key of that certificate, unless it is in the same file."),
+    row("goosefs.security.tls.client.certificate.file", Path, "", Client, "PEM certificate chain of a user or a shared mount."),
+    row("goosefs.security.tls.client.key.file", Path, "", Client, "PEM private key of that certificate, unless it is in the same file."),
+    row("goosefs.security.token.file", Path, "", Client, "File with a token from `goosefs token create`. It takes precedence over a client certificate."),
+    row("goosefs.security.token", Text, "", Client, "The token itself, for the variable GOOSEFS_SECURITY_TOKEN. It takes precedence over the file.").secret(),
+    row("goosefs.security.superusers", List, "", Servers, "Users with all permissions. When TLS is required, the account that runs the server is a superuser only if it is listed."),
+    row("goosefs.security.plaintext.networks", List, "", Servers, "Networks, such as 10.1.0.0/16, whose clients may still claim any ordinary user's name in plaintext when TLS is required."),
+    row("goosefs.security.authentication.type", Choice(&["SIMPLE", "NOSASL", "CUSTOM", "KERBEROS"]), "SIMPLE", All, "KERBEROS adds Kerberos logins, and needs TLS. Without TLS, SIMPLE and NOSASL do not verify the user's identity. CUSTOM is rejected."),
     row("goosefs.security.authentication.strict.channel", Bool, "false", Servers, "Reject requests on channels that a restarted server does not recognise, instead of running them as the login user."),
     row("goosefs.security.login.username", Text, "", All, "On clients, the user to act as (default: the process's user). On servers, the user for unauthenticated requests (default: nobody)."),
     unneeded("goosefs.security.login.impersonation.username", "commands do not impersonate; a user name is rejected."),
@@ -314,8 +329,16 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.security.authorization.capability.enabled", "workers always check permissions with the master."),
     unneeded("goosefs.security.group.mapping.class", "groups come from the operating system; any class but ShellBasedUnixGroupsMapping is rejected."),
     unneeded("goosefs.security.stale.channel.purge.interval", "a server remembers its most recent 100,000 channels."),
-    unneeded("goosefs.security.auth_to_local", KERBEROS),
-    unneeded("goosefs.security.kerberos.{rest}", KERBEROS),
+    row("goosefs.security.kerberos.server.principal", Text, "goosefs/_HOST", All, "The masters' Kerberos principal. _HOST stands for each master's host name, as the client has it. The realm is optional."),
+    row("goosefs.security.kerberos.unified.instance.name", Text, "", All, "Replaces _HOST in the masters' principal, so that they can share one principal."),
+    row("goosefs.security.kerberos.server.keytab.file", Path, "", Master, "Keytab with the keys of the master's principal. It is read at each login."),
+    row("goosefs.security.kerberos.client.principal", Text, "", Client, "The principal to log in as. _HOST stands for this host's name. Default: that of the ticket cache, or the first one in the keytab."),
+    row("goosefs.security.kerberos.client.keytab.file", Path, "", Client, "Keytab from which the client obtains its tickets. Without it, the client uses the ticket cache."),
+    row("goosefs.security.auth_to_local", Text, "DEFAULT", Master, "Rules that map Kerberos principals to user names, in the syntax of hadoop.security.auth_to_local."),
+    row("goosefs.security.delegation.token.lifetime.ms", Duration, "7d", Master, "Maximum age of a delegation token."),
+    row("goosefs.security.delegation.token.renew.interval.ms", Duration, "1d", Master, "Time after which a delegation token expires unless it is renewed."),
+    unneeded("goosefs.security.authentication.block.access.token.enabled", "with TLS, workers always require a ticket from the master."),
+    unneeded("goosefs.security.kerberos.{rest}", "it is not one of the Kerberos settings in docs/kerberos.md."),
     // client
     row("goosefs.user.master.polling.timeout", Duration, "30s", Client, "Timeout for asking a master whether it is the leader. Reads on gfs:// also wait this long for a worker."),
     row("goosefs.user.network.rpc.connect.timeout", Duration, "30s", Client, "Connection timeout."),
@@ -381,7 +404,6 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.user.metrics.heartbeat.interval", Duration, "10s", Client, "How often the Hadoop client reports its byte counts."),
     // other
     row("goosefs.network.ip.address.used", Bool, "false", Worker, "Advertise the worker's IP address instead of its host name."),
-    unneeded("goosefs.network.tls.enabled", "TLS between GooseFS processes is not supported; true is rejected."),
     unneeded("goosefs.metrics.conf.file", PUSHGATEWAY),
     unneeded("goosefs.metrics.pushgateway.{rest}", PUSHGATEWAY),
     row("goosefs.zookeeper.enabled", Bool, "false", All, "Use ZooKeeper mode instead of Raft: ZooKeeper elects the leader, and the masters share one journal. Workers and native clients then find the masters in ZooKeeper."),

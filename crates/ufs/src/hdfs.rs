@@ -9,7 +9,7 @@ mod file;
 mod list;
 mod namenode;
 mod options;
-mod principal;
+pub mod principal;
 mod read;
 mod site;
 mod tail;

@@ -33,6 +33,7 @@ static ALLOCATOR: testkit::fuzz::CountingAllocator = testkit::fuzz::CountingAllo
 
 pub use capability::{Capabilities, Precision};
 pub use error::{Failure, UfsError, Verb};
+pub use hdfs::principal;
 pub use headers::check_headers;
 pub use key::{Key, KeyError, RESERVED_PREFIX};
 pub use layered::{BUCKET_COUNT, LATENCY_BOUNDS_US, LayerOptions, Layered, Metrics, RequestPolicy, VerbCounts};

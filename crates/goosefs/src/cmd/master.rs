@@ -2,8 +2,9 @@
 
 use super::role::{self, DRAIN_TIMEOUT, StopSignals};
 use super::{CommandResult, ServerArgs};
-use crate::settings::{Settings, roles};
+use crate::settings::{Settings, roles, tls};
 use ::master::{Ended, Master};
+use rpc::security::Role;
 use rpc::{ClusterKey, SystemClock, SystemEntropy};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -26,7 +27,9 @@ pub struct Args {
 pub fn run(args: Args, settings: Settings) -> CommandResult {
     role::run("master", args.server.log_dir.as_deref(), &settings, || {
         let mut config = roles::master(&settings)?;
-        config.ui.doctor = Some(super::fsadmin::doctor::for_web_ui(config.superuser.clone()));
+        config.security = tls::start(&settings, Role::Master)?;
+        config.kerberos = ::settings::kerberos::acceptor(&settings)?;
+        config.ui.doctor = Some(super::fsadmin::doctor::for_web_ui(&config));
         match &mut config.group {
             Some(group) => group.recover = args.recover_from_quorum_loss,
             None if args.recover_from_quorum_loss => {

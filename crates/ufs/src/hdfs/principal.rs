@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 /// Replaces the instance in `service/_HOST@REALM` with the host name in lower case, as Hadoop does.
-pub(super) fn expand(principal: &str, host_name: impl FnOnce() -> String) -> String {
+pub fn expand(principal: &str, host_name: impl FnOnce() -> String) -> String {
     match principal.split_once("/_HOST") {
         Some((service, realm)) if !service.contains('/') && (realm.is_empty() || realm.starts_with('@')) => {
             format!("{service}/{}{realm}", host_name().to_lowercase())
@@ -13,7 +13,7 @@ pub(super) fn expand(principal: &str, host_name: impl FnOnce() -> String) -> Str
 }
 
 /// Returns the name that this host's address resolves to, or else its configured name. Blocks on the resolver.
-pub(super) fn canonical_host_name() -> String {
+pub fn canonical_host_name() -> String {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     // Java prefers IPv4.
     let address = dns_lookup::lookup_host(&name).ok().and_then(|addresses| addresses.min_by_key(IpAddr::is_ipv6));
