@@ -13,14 +13,15 @@ usage: ./x COMMAND [ARGUMENT...]
   bench    run the benchmarks; `./x bench --help` lists them
   jar      build the Hadoop client, and print the path of its JAR
   package  build a tarball and a .deb, and print their paths
+  image    build the container image as an OCI archive, and print its path
   lint     run rustfmt, clippy, Checkstyle, ruff, mypy and tidy, and check that no test code is shipped
   cargo    run cargo with the same RocksDB and target directory as `./x test`
   clean    delete all build output and cached tools
   help     show this help
 
 Build output goes to ${XDG_CACHE_HOME:-~/.cache}/goosefs-build. Set CARGO_TARGET_DIR to move cargo's part of it.
-Set GOOSEFS_BIN to make demo, bench and package use an existing goosefs binary.
-Set BUILD_PROFILE to choose their cargo profile. The default is demo for demo, and dist for bench, package and jar.
+Set GOOSEFS_BIN to make demo, bench, package and image use an existing goosefs binary.
+Set BUILD_PROFILE to choose their cargo profile. The default is demo for demo, and dist for bench, package, image and jar.
 Set GOOSEFS_JNI_LIB to make them and jar use an existing libgoosefs_hadoop.so.
 END
 }
@@ -43,7 +44,7 @@ has_libclang() {
   return 1
 }
 
-# Prints the missing Debian packages for the task $1: build, java, package or test.
+# Prints the missing Debian packages for the task $1: build, image, java, package or test.
 missing_packages() {
   command -v g++ >/dev/null || echo g++
   command -v make >/dev/null || echo make
@@ -55,12 +56,19 @@ missing_packages() {
   if [ "$1" = package ] && command -v apt-get >/dev/null; then
     command -v dpkg-shlibdeps >/dev/null || echo dpkg-dev
   fi
+  if [ "$1" = image ]; then
+    command -v busybox >/dev/null || echo busybox
+    [ -s /etc/ssl/certs/ca-certificates.crt ] || [ -s /etc/pki/tls/certs/ca-bundle.crt ] || echo ca-certificates
+  fi
   if [ "$1" = java ]; then
     command -v javac >/dev/null || echo default-jdk-headless
     command -v mvn >/dev/null || echo maven
   fi
   if [ "$1" = test ]; then
     python3 -c 'import ensurepip, venv' 2>/dev/null || echo python3-venv
+    command -v curl >/dev/null || echo curl
+    command -v openssl >/dev/null || echo openssl
+    command -v pgrep >/dev/null || echo procps
     # For the network partition tests, which run only as root.
     [ "$(id -u)" != 0 ] || command -v ip >/dev/null || echo iproute2
   fi
@@ -297,6 +305,23 @@ prepare_browser() {
   case "$* " in nightly* | test*" --full "*) (install_packages browser) || : ;; esac
 }
 
+# Optional: without Helm, the tests of the chart are reported as skipped.
+prepare_helm() {
+  GOOSEFS_TEST_HELM=${GOOSEFS_TEST_HELM:-$(conda_program helm kubernetes-helm 4.2.0 || :)}
+  export GOOSEFS_TEST_HELM
+}
+
+# Optional too. Downloads the programs of a single-node Kubernetes cluster, which the tests start themselves.
+prepare_kubernetes() {
+  rig=${GOOSEFS_TEST_RIG:-$cache/kubernetes}
+  if (install_packages image) && [ "$(id -u)" = 0 ] &&
+    RIG_DIR=$rig flock "$cache/conda.lock" tests/python/kubernetes/rig.sh install </dev/null >&2; then
+    export GOOSEFS_TEST_RIG="$rig"
+  else
+    say "Kubernetes is not available; it needs root, Debian and micromamba"
+  fi
+}
+
 prepare_rclone() {
   GOOSEFS_TEST_RCLONE=${GOOSEFS_TEST_RCLONE:-$(conda_program rclone rclone 1.73.3 || :)}
   export GOOSEFS_TEST_RCLONE
@@ -443,6 +468,7 @@ case $command in
         prepare_rclone
         # Some benchmarks build examples of the master, even if GOOSEFS_BIN is set.
         prepare_rocksdb static
+        if selects kubernetes "$@"; then prepare_kubernetes; fi
         if selects peers "$@"; then prepare_peers; fi
         if selects "peers spark hdfs soak" "$@"; then build_programs goosefs hadoop bench; else build_programs goosefs bench; fi
         ;;
@@ -458,6 +484,18 @@ case $command in
     esac
     exec "$output/xtask" package "$@"
     ;;
+  image)
+    profile=${BUILD_PROFILE:-dist}
+    case " $* " in
+      *" --help "* | *" -h "*) ;;
+      *)
+        [ -n "${GOOSEFS_BIN:-}" ] || prepare_machine build
+        install_packages image
+        build_programs goosefs
+        ;;
+    esac
+    exec packaging/image/build "$@"
+    ;;
   jar)
     [ $# -eq 0 ] || die "jar takes no arguments; see ./x help"
     profile=${BUILD_PROFILE:-dist}
@@ -472,6 +510,7 @@ case $command in
     install_packages java
     prepare_python
     [ "$command" = lint ] || prepare_nextest
+    [ "$command" = lint ] || prepare_helm
     case "$command $* " in
       nightly* | *" --full "*)
         # The full suite packages and installs the binary.
@@ -479,6 +518,7 @@ case $command in
         prepare_minio
         prepare_rclone
         prepare_prometheus
+        prepare_kubernetes
         ;;
       *) prepare_rocksdb any ;;
     esac
