@@ -1,0 +1,62 @@
+{{/* A value as text. Helm would print a large number in scientific notation. */}}
+{{- define "goosefs.text" -}}
+{{ ternary . (toJson .) (kindIs "string" .) }}
+{{- end }}
+
+{{/* The domain of the masters' pods. */}}
+{{- define "goosefs.masterDomain" -}}
+{{ include "goosefs.fullname" . }}-master.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* Takes (list $ PORT). */}}
+{{- define "goosefs.masterAddresses" -}}
+{{- $root := first . }}
+{{- range $ordinal := until (int $root.Values.master.replicas) }}
+{{- if $ordinal }},{{ end }}
+{{- include "goosefs.fullname" $root }}-master-{{ $ordinal }}.{{ include "goosefs.masterDomain" $root }}:{{ last $ }}
+{{- end }}
+{{- end }}
+
+{{- define "goosefs.clientSettings" -}}
+goosefs.master.rpc.addresses: {{ include "goosefs.masterAddresses" (list . 9200) }}
+{{- if .Values.security.enabled }}
+goosefs.security.tls.mode: require
+goosefs.security.tls.ca.file: /etc/goosefs/ca.crt
+goosefs.security.tls.cluster.name: {{ quote .Values.security.clusterName }}
+{{- end }}
+{{- end }}
+
+{{- define "goosefs.adminSettings" -}}
+{{- if .Values.security.enabled }}
+goosefs.security.tls.client.certificate.file: /etc/goosefs/admin.crt
+goosefs.security.tls.client.key.file: /etc/goosefs/admin.key
+{{- end }}
+{{- end }}
+
+{{/* Takes (list $ ROLE). */}}
+{{- define "goosefs.serverSettings" -}}
+{{- $role := last . -}}
+goosefs.work.dir: /var/lib/goosefs
+goosefs.security.secret.key.file: /etc/goosefs/secret.key
+{{- with (first .).Values.security }}
+{{- if .enabled }}
+goosefs.security.superusers: {{ prepend .superusers "admin" | join "," | quote }}
+goosefs.security.tls.{{ $role }}.certificate.file: /etc/goosefs/{{ $role }}.crt
+goosefs.security.tls.{{ $role }}.key.file: /etc/goosefs/{{ $role }}.key
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* A ConfigMap's data with a site file. Takes (list $ SETTINGS...); later maps override earlier ones. */}}
+{{- define "goosefs.siteFile" -}}
+{{- $settings := include "goosefs.clientSettings" (first .) | fromYaml }}
+{{- range rest . }}
+{{- range $key, $value := . }}
+{{- $_ := set $settings $key $value }}
+{{- end }}
+{{- end -}}
+goosefs-site.properties: |
+  {{- range $key, $value := $settings }}
+  {{ $key }}={{ include "goosefs.text" $value | replace "\\" "\\\\" }}
+  {{- end }}
+{{- end }}
