@@ -1,0 +1,35 @@
+"""The archive of `./x image`, as umoci reads it."""
+
+import json
+import re
+import ssl
+import subprocess
+import tarfile
+
+import pytest
+
+from kubernetes.rig import REPOSITORY, build_image
+
+pytestmark = pytest.mark.full
+
+
+def test_the_image_is_self_contained_and_matches_the_containerfile(rig, tmp_path):
+    build_image("--tag", "example.test/team/goosefs:1", "--out", tmp_path / "an image.tar")
+    with tarfile.open(tmp_path / "an image.tar") as archive:
+        archive.extractall(tmp_path / "layout")
+    rig.run("umoci", "unpack", "--image", f"{tmp_path}/layout:1", tmp_path / "bundle")
+    process, rootfs = json.loads((tmp_path / "bundle/config.json").read_text())["process"], tmp_path / "bundle/rootfs"
+
+    user = "{uid}:{gid}".format(**process["user"])
+    assert user == "10001:10001"
+    assert re.match(r"\d+\.\d+", rig.run("chroot", f"--userspec={user}", rootfs, *process["args"], "version"))
+    assert len(ssl.create_default_context(cafile=rootfs / "etc/ssl/certs/ca-certificates.crt").get_ca_certs()) > 50
+    lines = (REPOSITORY / "packaging/image/Containerfile").read_text().splitlines()
+    (path,) = [variable for variable in process["env"] if variable.startswith("PATH=")]
+    assert lines[-3:] == [f"ENV {path}", f"USER {user}", f"ENTRYPOINT {json.dumps(process['args'])}"]
+
+
+@pytest.mark.parametrize("arguments", [["--tag", 'a"b:1'], ["--tag", "untagged"], ["--out"], ["--out", "."], ["-x"]])
+def test_a_bad_argument_is_named(arguments):
+    done = subprocess.run([REPOSITORY / "x", "image", *arguments], capture_output=True, text=True)
+    assert done.returncode == 1 and arguments[0] in done.stderr
