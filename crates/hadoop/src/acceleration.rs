@@ -26,7 +26,9 @@ const SLOW_CALL: Duration = Duration::from_millis(50);
 
 /// Writes the under-store URI and the GooseFS path of each namespace.
 pub async fn namespaces(fs: &FileSystem, response: &mut Response) -> Result<()> {
-    for namespace in fail_if_masters_down(fs, fs.namespaces()).await?? {
+    let namespaces = fail_if_masters_down(fs, fs.namespaces()).await??;
+    // A secured cluster hides the store of a namespace that this user may not enter.
+    for namespace in namespaces.into_iter().filter(|namespace| !namespace.ufs_uri.is_empty()) {
         response.bytes(namespace.ufs_uri).bytes(namespace.path);
     }
     Ok(())

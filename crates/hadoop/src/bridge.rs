@@ -7,9 +7,9 @@ use crate::reader::Reader;
 use crate::recheck::{Needs, recheck, recheck_tree};
 use crate::refresh::Refresh;
 use crate::writer::Writer;
-use crate::{acceleration, files, known, runtime, session, writer};
+use crate::{acceleration, files, known, login, runtime, session, writer};
 use jni::errors::ThrowRuntimeExAndDefault;
-use jni::objects::{JByteArray, JByteBuffer, JClass};
+use jni::objects::{JByteArray, JByteBuffer, JClass, JObject};
 use jni::strings::JNIString;
 use jni::{Env, EnvUnowned, jni_sig, jni_str};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -30,6 +30,19 @@ extern "system" fn Java_com_qcloud_cos_goosefs_hadoop_Native_allocate(env: EnvUn
 extern "system" fn Java_com_qcloud_cos_goosefs_hadoop_Native_close(env: EnvUnowned, _: JClass, handle: i64) {
     guarded(env, |_| {
         handles::close(handle);
+        Ok(())
+    });
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_com_qcloud_cos_goosefs_hadoop_Native_storeLogin<'local>(
+    env: EnvUnowned<'local>,
+    _: JClass<'local>,
+    handle: i64,
+    login: JObject<'local>,
+) {
+    guarded(env, |env| {
+        handles::get(handle)?.fill(login::JavaLogin::new(env, &login)?);
         Ok(())
     });
 }
@@ -89,12 +102,20 @@ extern "system" fn Java_com_qcloud_cos_goosefs_hadoop_Native_read<'local>(
 async fn dispatch(handle: Arc<Handle>, operation: String, mut request: Request) -> Result<Response> {
     let mut response = Response::default();
     let (input, output) = (&mut request, &mut response);
-    let fs = || &handle.expect::<session::Session>().fs;
+    let fs = || handle.expect::<session::Session>().fs();
+    if let Some(session) = handle.object::<session::Session>()
+        && !matches!(operation.as_str(), "settings" | "lookUp")
+    {
+        session.prepare().await?;
+    }
     match operation.as_str() {
         "connect" => handle.fill(session::Session::new(input)?),
         "settings" => session::settings(handle.expect(), output)?,
         "reportCounters" => fs().report_counters(input.rest(|item| (item.text(), item.number()))).await?,
         "pingWorkers" => fs().ping_workers().await?,
+        "getToken" => login::get_token(fs(), input, output).await?,
+        "renewToken" => login::renew_token(fs(), input, output).await?,
+        "cancelToken" => login::cancel_token(fs(), input).await?,
 
         "namespaces" => acceleration::namespaces(fs(), output).await?,
         "trustedNamespaces" => acceleration::trusted_namespaces(fs(), output).await?,

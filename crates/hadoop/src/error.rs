@@ -10,6 +10,8 @@ const IO: &str = "java/io/IOException";
 const ALREADY_EXISTS: &str = "org/apache/hadoop/fs/FileAlreadyExistsException";
 const NOT_EMPTY: &str = "org/apache/hadoop/fs/PathIsNotEmptyDirectoryException";
 const UNAVAILABLE: &str = "com/qcloud/cos/goosefs/hadoop/UnavailableException";
+const LOGIN_REFUSED: &str = "com/qcloud/cos/goosefs/hadoop/LoginRefusedException";
+const INVALID_TOKEN: &str = "org/apache/hadoop/security/token/SecretManager$InvalidToken";
 const STALE: &str = "com/qcloud/cos/goosefs/hadoop/VersionMismatchException";
 
 /// An exception to throw when the call returns to Java.
@@ -38,6 +40,14 @@ impl Exception {
         Exception { class: NOT_EMPTY, message: directory.to_string() }
     }
 
+    /// Converts the failure of a request about a delegation token.
+    pub fn token(error: client::Error) -> Exception {
+        match error.kind() {
+            ErrorKind::Precondition => Exception { class: INVALID_TOKEN, message: error.to_string() },
+            _ => error.into(),
+        }
+    }
+
     pub fn closed() -> Exception {
         Exception::io("the GooseFS stream or file system is closed")
     }
@@ -55,6 +65,9 @@ impl Exception {
 impl From<FileError> for Exception {
     fn from(error: FileError) -> Exception {
         let class = match error.reason() {
+            _ if error.kind() == ErrorKind::Unauthenticated => LOGIN_REFUSED,
+            // The client reports any refused login on behalf of another user as Denied.
+            Reason::Denied if error.to_string().starts_with("cannot act as ") => LOGIN_REFUSED,
             Reason::NotFound => "java/io/FileNotFoundException",
             Reason::AlreadyExists | Reason::IsDirectory | Reason::IsSymlink => ALREADY_EXISTS,
             Reason::NotDirectory => "org/apache/hadoop/fs/ParentNotDirectoryException",

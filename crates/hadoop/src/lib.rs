@@ -9,6 +9,7 @@ mod error;
 mod files;
 mod handles;
 mod known;
+mod login;
 mod message;
 mod reader;
 mod recheck;

@@ -1,18 +1,28 @@
 //! One user's client of one cluster, configured by the Hadoop configuration, the environment and the site file.
 
-use crate::error::Result;
+use crate::error::{Exception, Result};
 use crate::message::{Request, Response};
-use client::FileSystem;
+use crate::{handles, login};
+use client::{ClientConfig, FileSystem};
+use kerberos::BlockingProver;
+use rpc::security::Role;
 use settings::client::{SHORT_CIRCUIT, client};
-use settings::{Inputs, SITE_FILE, Settings, value, zookeeper};
+use settings::{Inputs, SITE_FILE, Settings, tls, value, zookeeper};
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::sync::OnceCell;
 
 const ADDRESSES: &str = "goosefs.master.rpc.addresses";
 
 pub struct Session {
-    pub fs: FileSystem,
+    fs: FileSystem,
+    /// Replaces `fs` while TLS is on, if the credential may belong to another user than the session.
+    impersonating: Option<FileSystem>,
+    /// `None` unless the session logs in with Kerberos or a delegation token.
+    prover: Option<BlockingProver>,
+    prepared: OnceCell<()>,
     inputs: Inputs,
 }
 
@@ -21,6 +31,7 @@ impl Session {
     pub fn new(request: &mut Request) -> Result<Session> {
         let (user, authority, class_path_directory) =
             (request.text(), request.optional_text(), request.optional_text());
+        let (login, is_other_user, has_own_ticket) = (handles::get(request.signed())?, request.flag(), request.flag());
         let mut inputs = Inputs::of_process(request.rest(|pair| (pair.text(), pair.text())));
         inputs.directories.extend(class_path_directory.map(PathBuf::from));
         inputs.directories.retain(|directory| !is_private(&directory.join(SITE_FILE)));
@@ -33,11 +44,56 @@ impl Session {
             }
         }
         let mut settings = Settings::load(&inputs)?;
-        settings.set_default("goosefs.security.login.username", user)?;
-        let fs = FileSystem::lazy_with(client(&settings)?, zookeeper::ensemble(&settings)?);
-        fs.set_short_circuit(settings.switch(SHORT_CIRCUIT));
-        Ok(Session { fs, inputs })
+        settings.set_default("goosefs.security.login.username", user.clone())?;
+        let (config, ensemble) = (client(&settings)?, zookeeper::ensemble(&settings)?);
+        let plaintext = FileSystem::lazy_with(config.clone(), ensemble.clone());
+
+        let mut security = tls::start_without_kerberos(&settings, Role::User)?;
+        let uses_kerberos = settings::kerberos::is_used(&settings, &security.config());
+        let prover = uses_kerberos.then(|| login::prover(&settings, token_service(&plaintext), login));
+        if let Some(prover) = &prover {
+            security = security.with_prover(Arc::new(prover.clone()));
+        }
+        let (fs, impersonating) = if is_other_user && !(uses_kerberos && has_own_ticket) {
+            // A single client would gain the rights of the credential's holder when a reload turns TLS on.
+            let holder = ClientConfig { user: format!("proxy of {user}"), ..config };
+            (plaintext, Some(FileSystem::lazy_secured(holder, ensemble, &security).as_user(&user)))
+        } else {
+            (FileSystem::lazy_secured(config, ensemble, &security), None)
+        };
+        impersonating.iter().chain([&fs]).for_each(|fs| fs.set_short_circuit(settings.switch(SHORT_CIRCUIT)));
+        Ok(Session { fs, impersonating, prover, prepared: OnceCell::new(), inputs })
     }
+
+    pub fn fs(&self) -> &FileSystem {
+        self.impersonating.as_ref().filter(|fs| fs.security().dials_tls()).unwrap_or(&self.fs)
+    }
+
+    /// Obtains the Kerberos tickets before the first connection. Cancel-safe.
+    pub async fn prepare(&self) -> Result<()> {
+        let Some(prover) = &self.prover else { return Ok(()) };
+        let obtain = || async {
+            let (prover, masters) = (prover.clone(), self.fs().masters().await?);
+            let prepared = tokio::task::spawn_blocking(move || prover.prepare(masters)).await.map_err(Exception::io)?;
+            prepared.map_err(|error| Exception::unavailable(error.to_string()))
+        };
+        self.prepared.get_or_try_init(obtain).await.copied()
+    }
+}
+
+/// Returns the configured masters, or their location in ZooKeeper.
+fn cluster_addresses(fs: &FileSystem) -> Vec<String> {
+    match fs.zookeeper() {
+        Some(ensemble) => vec![format!("{}{}", ensemble.address, ensemble.path)],
+        None => fs.config().masters.iter().map(|(host, port)| settings::network::join(host, *port)).collect(),
+    }
+}
+
+/// Returns the name of the cluster's delegation tokens. It depends on neither DNS, the leader nor the masters' order.
+fn token_service(fs: &FileSystem) -> String {
+    let mut addresses = cluster_addresses(fs);
+    addresses.sort();
+    format!("gfs://{}", addresses.join(","))
 }
 
 /// Returns whether this user may not read a site file. Jobs often run beside a worker, whose file is private.
@@ -65,15 +121,12 @@ pub fn settings(session: &Session, response: &mut Response) -> Result<()> {
     let (settings, config) = (Settings::load(&session.inputs)?, session.fs.config());
     let key = |name: &str| format!("goosefs.user.client.transparent_acceleration.{name}");
     let millis = |key: &str| settings.duration(key).map(|duration| duration.as_millis().max(1));
-    let masters: Vec<_> = match session.fs.zookeeper() {
-        Some(ensemble) => vec![format!("{}{}", ensemble.address, ensemble.path)],
-        None => config.masters.iter().map(|(host, port)| format!("{host}:{port}")).collect(),
-    };
     let misspelled = settings.not_applied().into_iter().filter(|(name, _)| name.starts_with(&key("")));
     let warnings: Vec<_> = misspelled.map(|(_, warning)| warning).chain(settings.warnings()).map(name_source).collect();
     response
         .texts(&warnings)
-        .bytes(masters.join(","))
+        .bytes(cluster_addresses(&session.fs).join(","))
+        .bytes(session.prover.as_ref().map(|_| token_service(&session.fs)).unwrap_or_default())
         .number(config.block_bytes)
         .number(settings.switch(&key("enabled")))
         .number(settings.word(&key("scope")) == "GFS")

@@ -44,6 +44,14 @@ def run(classes, properties, actions=None, **runtime):
     assert f"{PACKAGE}.Native." not in "".join(re.findall(r"WARNING in native method.*\n.*", output))
 
 
+def secured_properties(cluster, directory):
+    """Creates a directory that every user may write to, and returns the properties of `SecuredFixture`."""
+    cluster.cli("fs", "mkdir", f"/{directory}")
+    cluster.cli("fs", "chmod", "777", f"/{directory}")
+    files = {"store": cluster.store, "ca": cluster.authority / "ca.pem"}
+    return {"uri": f"gfs://{cluster.address}/", "directory": f"/{directory}", **files}
+
+
 def java_of(version):
     """Returns the `java` of this OpenJDK release from conda-forge, which it installs at the first use."""
     prefix = Path(sys.prefix, "extras", f"openjdk-{version}")

@@ -22,6 +22,7 @@ import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.RemoteIterator;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.AccessControlException;
+import org.apache.hadoop.security.token.DelegationTokenIssuer;
 
 /**
  * Transparent acceleration for one connector instance. Each method takes the connector's own implementation as
@@ -90,6 +91,10 @@ final class Accelerator {
 
   boolean isStarted() {
     return started.get();
+  }
+
+  DelegationTokenIssuer[] tokenIssuers(DelegationTokenIssuer[] store) {
+    return isEnabled() ? DelegationTokens.withCache(store, session) : store;
   }
 
   void close() {

@@ -14,6 +14,7 @@ import org.apache.hadoop.fs.FileStatus;
 import org.apache.hadoop.fs.Options.Rename;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.permission.FsPermission;
+import org.apache.hadoop.security.token.DelegationTokenIssuer;
 import org.apache.hadoop.util.Progressable;
 
 /** Tencent's CHDFS connector with reads from the cache, for {@code fs.ofs.impl}. */
@@ -117,6 +118,11 @@ public class CHDFSHadoopFileSystem extends CHDFSHadoopFileSystemAdapter {
   @Override
   public Collection<FileStatus> getTrashRoots(boolean allUsers) {
     return accelerator.trashRoots(allUsers, super.getTrashRoots(allUsers));
+  }
+
+  @Override
+  public DelegationTokenIssuer[] getAdditionalTokenIssuers() throws IOException {
+    return accelerator.tokenIssuers(super.getAdditionalTokenIssuers());
   }
 
   @Override

@@ -20,6 +20,7 @@ import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.impl.OpenFileParameters;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.UserGroupInformation;
+import org.apache.hadoop.security.token.DelegationTokenIssuer;
 import org.apache.hadoop.util.LambdaUtils;
 import org.apache.hadoop.util.Progressable;
 
@@ -143,6 +144,11 @@ public class CosNFileSystem extends CosFileSystem {
   @Override
   public Collection<FileStatus> getTrashRoots(boolean allUsers) {
     return accelerator.trashRoots(allUsers, super.getTrashRoots(allUsers));
+  }
+
+  @Override
+  public DelegationTokenIssuer[] getAdditionalTokenIssuers() throws IOException {
+    return accelerator.tokenIssuers(super.getAdditionalTokenIssuers());
   }
 
   @Override

@@ -33,6 +33,7 @@ import org.apache.hadoop.fs.XAttrSetFlag;
 import org.apache.hadoop.fs.permission.FsAction;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.UserGroupInformation;
+import org.apache.hadoop.security.token.Token;
 import org.apache.hadoop.util.DataChecksum;
 import org.apache.hadoop.util.Progressable;
 
@@ -76,10 +77,15 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
     return uri;
   }
 
-  /** Returns null: there are no delegation tokens. */
+  /** Returns the service name of delegation tokens, or null without Kerberos. */
   @Override
   public String getCanonicalServiceName() {
-    return null;
+    return session.settings().tokenService;
+  }
+
+  @Override
+  public Token<?> getDelegationToken(String renewer) throws IOException {
+    return DelegationTokens.obtain(session, renewer, 0);
   }
 
   @Override

@@ -25,6 +25,9 @@ final class Native {
 
   static native void close(long handle);
 
+  /** Fills a handle with a reference to {@code login}. */
+  static native void storeLogin(long handle, Login login) throws IOException;
+
   static native byte[] call(long handle, long timeoutMs, byte[] request) throws IOException;
 
   /** Reads exactly {@code length} bytes into the array, or else the direct buffer. Returns how many were cached. */

@@ -5,7 +5,7 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 
-/** Encodes a native call. The crate's {@code bridge.rs} lists the operations. */
+/** Encodes a native call, or the result of a callback. The crate's {@code bridge.rs} lists the operations. */
 final class Request {
   private final Handle target;
   private final ByteArrayOutputStream encoded = new ByteArrayOutputStream();
@@ -26,7 +26,10 @@ final class Request {
 
   /** Adds a string. Null is sent as the empty string. */
   Request add(String text) {
-    byte[] bytes = text == null ? new byte[0] : text.getBytes(StandardCharsets.UTF_8);
+    return add(text == null ? new byte[0] : text.getBytes(StandardCharsets.UTF_8));
+  }
+
+  Request add(byte[] bytes) {
     return add(bytes, bytes.length);
   }
 
@@ -35,13 +38,17 @@ final class Request {
     return this;
   }
 
+  byte[] toBytes() {
+    return encoded.toByteArray();
+  }
+
   /** Makes the call with only the native client's own timeouts. */
   Response call() throws IOException {
     return call(0);
   }
 
   Response call(long timeoutMs) throws IOException {
-    byte[] response = Native.call(target.id, timeoutMs, encoded.toByteArray());
+    byte[] response = Native.call(target.id, timeoutMs, toBytes());
     target.keepAlive();
     return new Response(response);
   }

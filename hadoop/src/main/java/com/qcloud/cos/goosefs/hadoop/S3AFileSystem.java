@@ -24,6 +24,7 @@ import org.apache.hadoop.fs.impl.OpenFileParameters;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.fs.s3a.S3AFileStatus;
 import org.apache.hadoop.fs.s3a.api.RequestFactory;
+import org.apache.hadoop.security.token.DelegationTokenIssuer;
 import org.apache.hadoop.util.LambdaUtils;
 import org.apache.hadoop.util.Progressable;
 
@@ -199,6 +200,11 @@ public class S3AFileSystem extends org.apache.hadoop.fs.s3a.S3AFileSystem {
   @Override
   public Collection<FileStatus> getTrashRoots(boolean allUsers) {
     return accelerator.trashRoots(allUsers, super.getTrashRoots(allUsers));
+  }
+
+  @Override
+  public DelegationTokenIssuer[] getAdditionalTokenIssuers() throws IOException {
+    return accelerator.tokenIssuers(super.getAdditionalTokenIssuers());
   }
 
   @Override

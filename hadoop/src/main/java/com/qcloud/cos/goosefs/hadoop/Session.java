@@ -19,9 +19,8 @@ import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLongArray;
 import org.apache.hadoop.conf.Configuration;
-import org.apache.hadoop.security.UserGroupInformation;
 
-/** A native client and its periodic work, shared by all file systems with the same user and settings. */
+/** A native client and its periodic work, shared by all file systems with the same credentials and settings. */
 final class Session {
   static final ThreadFactory DAEMONS = task -> {
     Thread thread = new Thread(task, "goosefs-client");
@@ -37,7 +36,8 @@ final class Session {
 
   final String user;
   final OpenFiles openFiles = new OpenFiles();
-  private final List<Object> key;
+  /** The {@code nanoTime} before which accelerated paths request no delegation token, after a failure. */
+  volatile long nextTokenAttempt = System.nanoTime();
   private final Handle handle;
   private final AtomicLongArray unreported = new AtomicLongArray(Counter.values().length);
   private volatile Settings settings;
@@ -48,9 +48,8 @@ final class Session {
   private long lastOwnedAt = System.nanoTime();
   private volatile boolean hasEnded;
 
-  private Session(List<Object> key, String user, Handle handle, Request connect) throws IOException {
+  private Session(String user, Handle handle, Request connect) throws IOException {
     this.user = user;
-    this.key = key;
     this.handle = handle;
     connect.call();
     settings = new Settings(handle);
@@ -61,23 +60,30 @@ final class Session {
   static Session acquire(Object owner, Configuration conf, String authority) throws IOException {
     HadoopRelease.checkSupported();
     Counter.register();
-    String user = UserGroupInformation.getCurrentUser().getShortUserName();
+    Login login = new Login();
+    String user = login.user.getShortUserName();
     Map<String, String> overrides = new TreeMap<>(conf.getPropsWithPrefix("goosefs."));
-    if (!user.equals(UserGroupInformation.getLoginUser().getShortUserName())) {
+    if (login.isOtherUser) {
       // The setting replaces only the process's own user, or it would defeat Hive's impersonation.
       overrides.put("security.login.username", user);
     }
     String siteDirectory = siteDirectory(conf);
-    List<Object> key = Arrays.asList(user, authority, siteDirectory, overrides);
+    List<Object> byName = Arrays.asList(user, login.isOtherUser, authority, siteDirectory, overrides);
+    // Tickets and tokens belong to a Subject, and two users are equal only if they share it.
+    List<Object> bySubject = Arrays.asList(byName, login.user);
     synchronized (SESSIONS) {
-      Session session = SESSIONS.get(key);
+      Session session = SESSIONS.getOrDefault(bySubject, SESSIONS.get(byName));
       if (session == null) {
-        Handle handle = new Handle();
-        Request connect = handle.request("connect").add(user).add(authority).add(siteDirectory);
-        overrides.forEach((name, value) -> connect.add("goosefs." + name).add(value.trim()));
-        String actingUser = overrides.getOrDefault("security.login.username", user);
-        session = handle.fill(() -> new Session(key, actingUser, handle, connect));
-        SESSIONS.put(key, session);
+        try (Handle callback = new Handle()) {
+          Native.storeLogin(callback.id, login);
+          Handle handle = new Handle();
+          Request connect = handle.request("connect").add(user).add(authority).add(siteDirectory);
+          connect.add(callback.id).add(login.isOtherUser).add(login.hasOwnTicket());
+          overrides.forEach((name, value) -> connect.add("goosefs." + name).add(value.trim()));
+          String actingUser = overrides.getOrDefault("security.login.username", user);
+          session = handle.fill(() -> new Session(actingUser, handle, connect));
+        }
+        SESSIONS.put(session.settings.tokenService == null ? byName : bySubject, session);
       }
       session.owners.add(owner);
       return session;
@@ -170,7 +176,7 @@ final class Session {
     for (int index = 0; index < unused.size(); index++) {
       Session session = unused.get(index);
       if (index >= UNUSED_MAX || now - session.lastOwnedAt > LINGER_NANOS) {
-        SESSIONS.remove(session.key);
+        SESSIONS.values().remove(session);
         session.hasEnded = true;
         session.tasks.forEach(task -> task.cancel(false));
         session.handle.close();

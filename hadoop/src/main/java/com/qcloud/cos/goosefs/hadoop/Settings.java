@@ -9,6 +9,8 @@ final class Settings {
   static final String EXCLUSIVE_NAMESPACES = PREFIX + "exclusive.namespaces";
 
   final String masters;
+  /** The service name of delegation tokens, or null unless the session uses Kerberos. */
+  final String tokenService;
   final long blockBytes;
   final boolean enabled;
   final boolean rejectsUnmapped;
@@ -26,6 +28,8 @@ final class Settings {
     Response response = session.request("settings").call();
     response.texts().forEach(Log::warnOnce);
     masters = response.text();
+    String service = response.text();
+    tokenService = service.isEmpty() ? null : service;
     blockBytes = response.number();
     enabled = response.flag();
     rejectsUnmapped = response.flag();
