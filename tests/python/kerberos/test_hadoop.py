@@ -1,0 +1,32 @@
+"""Runs KerberosTest.java: logins in a Subject, proxy users and delegation tokens."""
+
+from pathlib import Path
+
+import pytest
+
+from conftest import eventually
+from hadoop import junit
+
+pytestmark = pytest.mark.full
+
+RULE_CASES = Path(__file__).parents[3] / "crates/kerberos/src/rules/cases.txt"
+
+
+@pytest.mark.parametrize(("java", "hadoop"), [(None, "hadoop"), ("8.0.412", "hadoop-oldest"), ("21.0.6", "hadoop")])
+def test_the_jar(kerberized, kdc, java, hadoop, tmp_path):
+    for principal in ["ann", "bob", "hive", "rm/first", "rm/second"]:
+        kdc.keytab(principal)
+    kdc.keytab("brief", "10s")
+    cache = kdc.directory / "cache"
+    actions = {
+        "kinit": lambda principal, lifetime: kdc.kinit(principal, cache, lifetime),
+        "await_expiry": lambda: eventually(lambda: kdc.has_expired(cache)),
+        "pause_kdc": kdc.pause,
+        "stop_kdc": kdc.close,
+        "start_kdc": kdc.start,
+        "kill": kerberized.kill,
+        "start": kerberized.start,
+        "restart": kerberized.restart,
+    }
+    properties = {"realm": kdc.directory, "rules": RULE_CASES, **junit.secured_properties(kerberized, tmp_path.name)}
+    junit.run(["KerberosTest"], properties, actions, java=junit.java_of(java) if java else "java", hadoop=hadoop)
