@@ -61,6 +61,15 @@ pub struct LostStorage {
 }
 
 impl FileSystem {
+    /// Runs `call` on a gRPC connection to the leader, with retries and failover. It must be safe to repeat.
+    #[doc(hidden)]
+    pub async fn call_leader<T, F>(&self, method: &str, call: impl Fn(rpc::Service) -> F) -> Result<T>
+    where
+        F: Future<Output = std::result::Result<T, tonic::Status>>,
+    {
+        self.shared.master.call_streaming("call", method, call).await
+    }
+
     /// Returns the leader's status and the usage of each tier.
     pub async fn master_info(&self) -> Result<MasterInfo> {
         self.shared.master.call("read", "the master's status", MasterInfoRequest {}).await
