@@ -98,6 +98,10 @@ class Local:
     def address(self):
         return f"127.0.0.1:{self.ports['rpc']}"
 
+    @property
+    def worker_address(self):
+        return f"127.0.0.1:{self.ports['worker']}"
+
     def settings(self):
         return {
             "goosefs.master.rpc.port": self.ports["rpc"],
@@ -178,6 +182,7 @@ class Group:
             "goosefs.master.rpc.addresses": self.addresses("rpc"),
             "goosefs.master.internal.rpc.addresses": self.addresses("internal"),
             "goosefs.master.embedded.journal.addresses": self.addresses("journal"),
+            **{f"goosefs.{port}.bind.host": "127.0.0.1" for port in ["master", "master.web", "worker", "worker.web"]},
         }
 
     def command(self, words, home, settings=()):
