@@ -1,14 +1,13 @@
 //! Tests every operation of the unmodified official Rust clients against real processes: the crate `goosefs-sdk` and
 //! OpenDAL's GooseFS service.
 
+mod local;
 mod opendal_service;
+mod relayed;
 mod sdk;
-#[allow(dead_code)] // This binary uses only part of the shared module.
-#[path = "../cluster/support.rs"]
-mod support;
 
+use local::Local;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use support::Local;
 use testkit::data::Data;
 
 /// The block size of most test files. It is small, so that files of several blocks are cheap.

@@ -7,7 +7,7 @@ mod reading;
 mod writing;
 
 use crate::BLOCK;
-use crate::support::Local;
+use crate::local::Local;
 use goosefs_sdk::config::GoosefsConfig;
 use goosefs_sdk::fs::BaseFileSystem;
 use goosefs_sdk::io::{GoosefsFileReader, GoosefsFileWriter};

@@ -1,6 +1,7 @@
 //! Uses a worker's block streams directly, without the file readers and writers.
 
 use super::{config, connect, write};
+use crate::local::Local;
 use crate::{BLOCK, content, shared};
 use goosefs_sdk::client::{MasterClient, WorkerClient, WorkerClientPool, WriteBlockOptions};
 use goosefs_sdk::error::Error;
@@ -15,7 +16,7 @@ async fn a_block_is_written_checked_and_read_directly() {
     let shared = shared();
     let config = config(&shared.local);
     let master = MasterClient::connect(&config).await.expect("connects");
-    let worker = WorkerClient::connect(&shared.local.worker_addr().to_string(), &config).await.expect("connects");
+    let worker = connect_to_worker(&shared.local).await;
     master.create_directory("/by-hand", true).await.expect("created");
     let options = CreateFilePOptions {
         block_size_bytes: Some(BLOCK as i64),
@@ -92,6 +93,12 @@ async fn pooled_connections_can_be_replaced() {
     }
 }
 
+async fn connect_to_worker(local: &Local) -> WorkerClient {
+    // This lists the workers, as every client does first.
+    connect(local).await;
+    WorkerClient::connect(&local.worker_addr().to_string(), &config(local)).await.expect("connects")
+}
+
 async fn pooled_file_id(fs: &goosefs_sdk::fs::BaseFileSystem) -> i64 {
     use goosefs_sdk::fs::FileSystem as _;
     fs.get_status("/pooled").await.expect("the status is returned").file_id
@@ -100,8 +107,7 @@ async fn pooled_file_id(fs: &goosefs_sdk::fs::BaseFileSystem) -> i64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_block_is_an_rpc_error() {
     let shared = shared();
-    let config = config(&shared.local);
-    let worker = WorkerClient::connect(&shared.local.worker_addr().to_string(), &config).await.expect("connects");
+    let worker = connect_to_worker(&shared.local).await;
     let error =
         GrpcBlockReader::positioned_read(&worker, 9_999_999_999, 0, 10, CHUNK, None).await.expect_err("unknown");
     assert!(matches!(error, Error::GrpcError { .. }), "{error}");

@@ -1,7 +1,7 @@
 //! Many concurrent clients, and a client that stays connected while the cluster is killed and restarted.
 
 use super::{config, connect, read, write};
-use crate::support::Local;
+use crate::local::Local;
 use crate::{BLOCK, content, shared};
 use goosefs_sdk::config::WriteType;
 use goosefs_sdk::fs::{BaseFileSystem, CreateFileOptions, FileSystem};

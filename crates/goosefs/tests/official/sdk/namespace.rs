@@ -2,6 +2,7 @@
 //! distinguish.
 
 use super::{TIMEOUT, config, config_for, connect, read, write};
+use crate::local::is_relayed;
 use crate::{BLOCK, content, shared};
 use goosefs_sdk::FileSystemContext;
 use goosefs_sdk::auth::AuthType;
@@ -300,9 +301,18 @@ async fn connecting_finds_the_leader_and_authenticates_the_user() {
         .expect("the client finds the leader");
     let options = CreateFileOptions { recursive: true, ..CreateFileOptions::default() };
     assert_eq!(fs.write_file("/connected/file", b"seven b", options).await.expect("written"), 7);
-    assert_eq!(fs.get_status("/connected/file").await.expect("the status is returned").owner, "root");
+    let owner = fs.get_status("/connected/file").await.expect("the status is returned").owner;
+    assert_eq!(owner, if is_relayed() { "admin" } else { "root" });
     fs.context().close().await.expect("the master accepts the final metrics");
     assert!(fs.context().is_closed());
+
+    // A relay has only one user, and the cluster behind it admits no official client.
+    if is_relayed() {
+        let direct = BaseFileSystem::connect(config_for(&[shared.local.cluster.masters[0].rpc_addr()])).await;
+        let error = direct.map(drop).expect_err("the cluster requires TLS");
+        assert!(error.to_string().contains("goosefs relay"), "{error}");
+        return;
+    }
 
     let user = config(&shared.local).with_auth_username("somebody");
     let fs = BaseFileSystem::connect(user).await.expect("connects");
