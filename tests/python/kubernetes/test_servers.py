@@ -17,6 +17,15 @@ pytestmark = pytest.mark.full
 GATEWAY = {"enabled": True, "replicas": 1, "resources": {"limits": {"memory": "512Mi"}}}
 
 
+class SuppliedAuthority(Release):
+    def prepare(self):
+        super().prepare()
+        key, certificate = self.directory / "ca.key", self.directory / "ca.crt"
+        request = ["-newkey", "rsa:2048", "-nodes", "-days", "900", "-subj", "/O=Example/CN=Example CA"]
+        self.rig.run("openssl", "req", "-x509", *request, "-keyout", key, "-out", certificate)
+        self.kubectl("create", "secret", "tls", f"{self.name}-ca", "--cert", certificate, "--key", key)
+
+
 @pytest.fixture(scope="module")
 def release(rig):
     values = {
@@ -27,7 +36,7 @@ def release(rig):
         },
         "gateway": GATEWAY,
     }
-    with Release(rig, values) as release:
+    with SuppliedAuthority(rig, values) as release:
         yield release
 
 
@@ -43,7 +52,6 @@ def address(release, component):
 def curl(release, url, ip, *flags):
     """Requests `url` from the address `ip`, and verifies the server's certificate."""
     ca = release.directory / "ca.crt"
-    ca.write_text(release.get("configmap", f"{release.name}-ca")["data"]["ca.crt"])
     return release.rig.run("curl", "-sS", "--fail-with-body", "--cacert", ca, "--connect-to", f"::{ip}:", *flags, url)
 
 
@@ -95,7 +103,7 @@ def test_an_upgrade_keeps_the_keys_and_applies_the_namespaces(release):
     before, pods = secrets(release), release.pods("worker")
     settings = {"group": "a-$(NAME);`id`", "mode": "0751", "writePolicy": "THROUGH", "freshness": "strict"}
     release.upgrade({"namespaces": {"data": settings}})
-    assert len(before) == 7 and (secrets(release), release.pods("worker")) == (before, pods)
+    assert len(before) == 6 and (secrets(release), release.pods("worker")) == (before, pods)
     assert release.goosefs("fs", "ls", "-d", "/data").split()[:3] == ["drwxr-x--x", "alice", settings["group"]]
     status = release.goosefs("ns", "stat", "data")
     assert "wPolicy=THROUGH" in status and "freshness=strict" in status
