@@ -5,12 +5,14 @@ use crate::channel::{Channel, DEVICE, Message, Protocol};
 use crate::kernel::{self, Connection, Kernel, Requests};
 use crate::mount_table::resolve;
 use crate::recovery::Records;
+use crate::recovery::record::Identity;
 use crate::spool::Spool;
 use crate::vfs::Vfs;
 use crate::{Config, Error, evict, metrics};
-use client::FileSystem;
-use client::files::Entry;
+use client::files::{Entry, FileError};
+use client::{FileSystem, Security, TokenSource};
 use fuser::SessionACL;
+use rpc::security::web::{WebPort, require_certificate};
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -40,9 +42,14 @@ pub fn is_supervised() -> bool {
     env::var_os(MOUNT_POINT_VARIABLE).is_some()
 }
 
+/// Tells the supervisor why this daemon exits.
+pub fn report_failure(cause: String) {
+    Channel::inherited().and_then(|channel| channel.send(Message::Failed(cause))).ok();
+}
+
 /// Serves the mount until it is unmounted. On SIGTERM, it ends the process at a moment when the next daemon can
 /// continue without an error. It needs a multi-threaded Tokio runtime.
-pub async fn serve(mut config: Config) -> Result<(), Error> {
+pub async fn serve(mut config: Config, security: Security) -> Result<(), Error> {
     config.mount_point = env::var_os(MOUNT_POINT_VARIABLE).unwrap_or_default().into();
     let path = config.mount_point.clone();
     let system = |source| Error::System { verb: "serve", path: path.clone(), source };
@@ -53,13 +60,13 @@ pub async fn serve(mut config: Config) -> Result<(), Error> {
     let _hangup = signal(SignalKind::hangup()).map_err(system)?;
     let channel = Arc::new(Channel::inherited().map_err(system)?);
 
-    let fs = client(&config);
-    let (root, web) = match env::var_os(FIRST_START_VARIABLE) {
+    let fs = client(&config, &security);
+    let (checked, web) = match env::var_os(FIRST_START_VARIABLE) {
         Some(_) => (Some(Box::pin(check(&config, &fs)).await?), bind_web(&config).await?),
         None => (None, None),
     };
     env::set_current_dir("/").map_err(system)?;
-    let (vfs, requests, mut ended) = block_in_place(|| take_over(config, fs, root, &channel)).map_err(system)?;
+    let (vfs, requests, mut ended) = block_in_place(|| take_over(config, fs, checked, &channel)).map_err(system)?;
     let mut tasks = JoinSet::new();
     tasks.spawn(vfs.clone().maintain());
     tasks.spawn(evict::run(vfs.clone()));
@@ -101,15 +108,19 @@ type Ended = oneshot::Receiver<io::Result<()>>;
 fn take_over(
     config: Config,
     fs: FileSystem,
-    root: Option<Entry>,
+    checked: Option<(Entry, Identity)>,
     channel: &Arc<Channel>,
 ) -> io::Result<(Arc<Vfs>, Arc<Requests>, Ended)> {
     let (protocol, mut kept) = receive_descriptors(channel)?;
     let device = kept.remove(DEVICE).ok_or_else(|| io::Error::other("the supervisor has sent no device"))?;
+    let (root, identity) = checked.unzip();
     let (records, root) = Records::open(channel.clone(), &mut kept, root)?;
     let spool = Spool::new(config.spool_dir.clone(), config.spool_bytes, channel.clone());
     let vfs = Arc::new(Vfs::new(config, fs, root, Connection::new(device, protocol), records, spool));
     vfs.restore(&mut kept)?;
+    if let Some(identity) = identity {
+        vfs.set_identity(identity);
+    }
     kept.into_keys().try_for_each(|unused| channel.send(Message::Close(unused)))?;
     let kernel = Kernel::new(vfs.clone());
     let (requests, session) = (kernel.requests(), kernel::resume(kernel, &vfs)?);
@@ -124,7 +135,7 @@ fn receive_descriptors(channel: &Channel) -> io::Result<(Protocol, HashMap<Strin
         match channel.receive()? {
             Message::Keep(name, descriptor) => drop(kept.insert(name, descriptor)),
             Message::Start(protocol) => return Ok((protocol, kept)),
-            Message::Close(_) | Message::Ready | Message::Serving => {}
+            Message::Close(_) | Message::Ready | Message::Serving | Message::Failed(_) | Message::Leave => {}
         }
     }
 }
@@ -161,7 +172,7 @@ async fn unmount_when_idle(vfs: &Vfs) {
 }
 
 /// Returns a client that connects at its first call, so that a daemon can restart while no master responds.
-fn client(config: &Config) -> FileSystem {
+fn client(config: &Config, security: &Security) -> FileSystem {
     let mut client = config.client.clone();
     for timeout in [&mut client.connect_timeout, &mut client.rpc_timeout, &mut client.data_timeout] {
         *timeout = config.timeout.min(*timeout);
@@ -169,7 +180,7 @@ fn client(config: &Config) -> FileSystem {
     client.polling_timeout = config.timeout;
     // The budget assumes this chunk size.
     (client.read_chunk_bytes, client.write_chunk_bytes) = (to_usize(CHUNK_BYTES), to_usize(CHUNK_BYTES));
-    let fs = FileSystem::lazy_with(client, config.zookeeper.clone());
+    let fs = FileSystem::lazy_secured(client, config.zookeeper.clone(), security);
     fs.set_short_circuit(config.short_circuit);
     if env::var_os(FIRST_START_VARIABLE).is_none() {
         fs.trust_addresses();
@@ -177,19 +188,22 @@ fn client(config: &Config) -> FileSystem {
     fs
 }
 
-/// Checks the cluster and the spool, and returns the entry of the mounted directory.
-async fn check(config: &Config, fs: &FileSystem) -> Result<Entry, Error> {
+/// Checks the cluster and the spool, and returns the entry of the mounted directory and the mount's user.
+async fn check(config: &Config, fs: &FileSystem) -> Result<(Entry, Identity), Error> {
+    check_credential_files(config, fs.security())?;
     let root = fs.files().entry(&config.root).await?;
     if !root.status.folder {
         return Err(Error::NotDirectory(config.root.clone()));
     }
+    let identity = Identity::of(fs).await.map_err(FileError::from)?;
     // A failure is only a warning, because a proxy user may be limited to certain users.
     if config.options.acl != SessionACL::Owner
         && !config.options.has_one_user()
         && let Err(error) = fs.as_user("nobody").files().entry(&GfsPath::root()).await
     {
-        let setting = format!("goosefs.master.security.impersonation.{}.users", fs.config().user);
-        tracing::warn!(%error, "other users get EACCES unless {setting} lists them on the masters and workers");
+        let setting = format!("goosefs.master.security.impersonation.{}.users", identity.user);
+        let other = if identity.role.is_some() { ", or the mount has a `mount` certificate" } else { " and workers" };
+        tracing::warn!(%error, "other users get EACCES unless {setting} lists them on the masters{other}");
     }
     if !config.options.read_only {
         if resolve(&config.spool_dir).starts_with(&config.mount_point) {
@@ -197,7 +211,18 @@ async fn check(config: &Config, fs: &FileSystem) -> Result<Entry, Error> {
         }
         Spool::open_in(&config.spool_dir).map_err(|source| Error::Spool { path: config.spool_dir.clone(), source })?;
     }
-    Ok(root)
+    Ok((root, identity))
+}
+
+fn check_credential_files(config: &Config, security: &Security) -> Result<(), Error> {
+    let tls = security.config();
+    let mut files = vec![tls.ca_file];
+    files.extend(tls.certificate.into_iter().flat_map(|files| [files.certificate, files.key]));
+    if let Some(TokenSource::File(path)) = tls.token {
+        files.push(path);
+    }
+    let hidden = files.into_iter().find(|file| security.dials_tls() && resolve(file).starts_with(&config.mount_point));
+    hidden.map_or(Ok(()), |file| Err(Error::CredentialInMount(file)))
 }
 
 async fn bind_web(config: &Config) -> Result<Option<TcpListener>, Error> {
@@ -215,6 +240,6 @@ async fn serve_web(vfs: Arc<Vfs>, mut listener: Option<TcpListener>) {
         }
     }
     if let Some(listener) = listener {
-        drop(axum::serve(listener, metrics::router(vfs)).await);
+        WebPort::new(vfs.fs.security(), None).serve(listener, require_certificate(metrics::router(vfs.clone()))).await;
     }
 }

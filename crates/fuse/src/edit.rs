@@ -21,6 +21,7 @@ use client::FileSystem;
 use client::files::Entry;
 use commit::Attempt;
 use fuser::Errno;
+use std::borrow::Cow;
 use std::ops::Range;
 use std::time::Instant;
 use types::{ContainerId, FileId, UnixMs};
@@ -186,14 +187,14 @@ impl Edit {
 /// Exclusive access to a file's content on behalf of one user. The node keeps its generation meanwhile.
 pub(crate) struct Editor<'a> {
     vfs: &'a Vfs,
-    fs: &'a FileSystem,
+    fs: Cow<'a, FileSystem>,
     actor: Actor,
     node: &'a Node,
     edit: &'a mut Edit,
     /// The commit was not asked for by a writer.
     is_early: bool,
-    /// `fs` acts as the mount's own user instead of the writer.
-    is_mount_user: bool,
+    /// `fs` is [`Vfs::substitute_writer`].
+    is_substitute: bool,
 }
 
 impl<'a> Editor<'a> {
@@ -206,7 +207,7 @@ impl<'a> Editor<'a> {
         // A node without changes follows appends by other clients.
         content.edit.take_if(|edit| !edit.is_based_on(&entry));
         let edit = content.edit.get_or_insert_with(|| Box::new(Edit::new(&entry)));
-        Editor { vfs, fs, actor, node, edit, is_early: false, is_mount_user: false }
+        Editor { vfs, fs: Cow::Borrowed(fs), actor, node, edit, is_early: false, is_substitute: false }
     }
 
     pub fn of(vfs: &'a Vfs, handle: &'a Handle, content: &'a mut Content) -> Editor<'a> {
@@ -224,14 +225,14 @@ impl<'a> Editor<'a> {
         }
     }
 
-    /// Continues as the mount's own user, if the writer's access is denied. An open file keeps the access that `open`
+    /// Continues as a substitute user, if the writer's access is denied. An open file keeps the access that `open`
     /// has checked, and its writer need not be able to read it. Returns whether to try again.
     fn overcomes(&mut self, errno: Errno) -> bool {
         let is_other_user = self.fs.config().user != self.vfs.fs.config().user;
-        if errno != Errno::EACCES || !is_other_user || self.actor.handle.is_none() {
+        if errno != Errno::EACCES || self.is_substitute || !is_other_user || self.actor.handle.is_none() {
             return false;
         }
-        (self.fs, self.is_mount_user) = (&self.vfs.fs, true);
+        (self.fs, self.is_substitute) = (Cow::Owned(self.vfs.substitute_writer(&self.node.entry())), true);
         true
     }
 

@@ -29,6 +29,8 @@ pub enum Error {
     Spool { path: PathBuf, source: io::Error },
     #[error("the spool {0} is inside the mount point; set goosefs.fuse.spool.dir to another directory")]
     SpoolInMount(PathBuf),
+    #[error("{0} is inside the mount point, where the daemon could not reload it; move it elsewhere")]
+    CredentialInMount(PathBuf),
     #[error("cannot serve metrics on port {port}: {source}; give each mount its own goosefs.fuse.web.port")]
     Web { port: u16, source: io::Error },
     #[error("cannot {verb} {path}: fusermount3 is not installed; install the fuse3 package")]
@@ -37,6 +39,9 @@ pub enum Error {
     System { verb: &'static str, path: PathBuf, source: io::Error },
     #[error("the daemon could not start")]
     DaemonFailed,
+    /// The supervisor of a kept mount has given up, usually with the daemon's own message.
+    #[error("{0}")]
+    Abandoned(String),
     #[error("the daemon keeps ending ({0}); see the mount's log")]
     DaemonUnstable(String),
     #[error(
@@ -63,6 +68,8 @@ impl Error {
             | Error::Web { .. }
             | Error::NoFusermount { .. }
             | Error::DaemonFailed
+            | Error::Abandoned(_)
+            | Error::CredentialInMount(_)
             | Error::DaemonUnstable(_)
             | Error::NoSupervisor(_)
             | Error::System { .. } => ErrorKind::Precondition,

@@ -3,6 +3,7 @@
 //! A mount has two processes. The `supervisor` holds the kernel's connection and restarts the `daemon`, which continues
 //! from the records in `recovery`. In the daemon, `kernel` decodes requests and `vfs` serves them through
 //! [`client::files`]. `nodes` mirrors the kernel's inode cache, and `edit` turns writes into new generations.
+//! In Kubernetes a third process, the `keeper`, mounts and outlives the supervisor.
 //! `docs/design/0029-fuse.md` explains the design.
 
 mod budget;
@@ -13,6 +14,7 @@ mod edit;
 mod error;
 mod evict;
 mod handle;
+mod keeper;
 mod kernel;
 mod locks;
 mod metrics;
@@ -32,8 +34,9 @@ mod vfs;
 static ALLOCATOR: testkit::fuzz::CountingAllocator = testkit::fuzz::CountingAllocator;
 
 pub use config::Config;
-pub use daemon::{is_supervised, serve};
+pub use daemon::{is_supervised, report_failure, serve};
 pub use error::Error;
+pub use keeper::Keeper;
 pub use mount_table::{Daemon, Mounted, mounts};
 pub use options::Options;
 pub use supervisor::{Launch, Mount};

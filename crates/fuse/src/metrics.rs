@@ -62,6 +62,9 @@ async fn prometheus(State(vfs): State<Arc<Vfs>>) -> impl IntoResponse {
     registry.register("open_handles", "Open files and directories", gauge(vfs.handles.count()));
     registry.register("inode_bytes", "Estimated memory of cached inodes", gauge(vfs.nodes.bytes()));
     registry.register("spool_bytes", "Spool space in use", gauge(vfs.spool.used_bytes()));
+    for sample in vfs.fs.security().status().samples().into_iter().filter(|sample| sample.name.starts_with("tls_")) {
+        registry.register(sample.name, sample.help, ConstGauge::new(sample.value));
+    }
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, &registry).expect("writing to a string cannot fail");
     ([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text)

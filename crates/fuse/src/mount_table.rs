@@ -60,7 +60,7 @@ impl Mounted {
     }
 
     /// Like [`Mounted::at`], but sends the mount no request.
-    pub(crate) fn at_resolved(path: PathBuf) -> Result<Mounted, Error> {
+    pub fn at_resolved(path: PathBuf) -> Result<Mounted, Error> {
         mounts()?.into_iter().rfind(|mounted| mounted.mount_point == path).ok_or(Error::NotMounted(path))
     }
 

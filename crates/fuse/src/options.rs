@@ -21,8 +21,11 @@ pub struct Options {
     pub settings: Vec<(String, String)>,
     pub(crate) read_only: bool,
     pub(crate) acl: SessionACL,
-    /// The kernel checks permissions. Always set if other users have access, because cached data bypasses the daemon.
+    /// The kernel checks permissions. Always set if callers act as different users, because cached data bypasses the
+    /// daemon.
     pub(crate) default_permissions: bool,
+    /// All local users have the permissions of the mount's own user.
+    any_user: bool,
     pub(crate) direct_io: bool,
     pub(crate) passthrough: bool,
     pub(crate) nocto: bool,
@@ -55,7 +58,7 @@ impl FromStr for Options {
         if options.passthrough && !options.read_only {
             return Err(Error::Option { option: "passthrough".into(), problem: "needs a read-only mount; add ro" });
         }
-        options.default_permissions |= options.acl != SessionACL::Owner;
+        options.default_permissions |= options.acl != SessionACL::Owner && !options.any_user;
         Ok(options)
     }
 }
@@ -68,6 +71,7 @@ impl Options {
             "ro" | "rw" => self.read_only = name == "ro",
             "exec" | "noexec" => self.noexec = name == "noexec",
             "allow_other" => self.acl = SessionACL::All,
+            "any_user" => (self.acl, self.any_user) = (SessionACL::All, true),
             "allow_root" => self.acl = SessionACL::RootAndOwner,
             "default_permissions" => self.default_permissions = true,
             "direct_io" => self.direct_io = true,
@@ -115,7 +119,7 @@ impl Options {
 
     /// Returns whether all callers act as the mount's own user.
     pub(crate) fn has_one_user(&self) -> bool {
-        self.uid.or(self.gid).is_some()
+        self.any_user || self.uid.or(self.gid).is_some()
     }
 
     /// Returns the options that the kernel or `fusermount3` applies.
@@ -160,7 +164,7 @@ mod tests {
         testkit::fuzz::fuzz("mount_options", &samples, |bytes| {
             let Ok(options) = String::from_utf8_lossy(bytes).parse::<Options>() else { return };
             assert!(options.read_only || !options.passthrough);
-            assert!(options.default_permissions || options.acl == SessionACL::Owner);
+            assert!(options.default_permissions || options.acl == SessionACL::Owner || options.any_user);
         });
     }
 }

@@ -5,18 +5,19 @@
 
 mod child;
 pub(crate) mod control;
-mod device;
+pub(crate) mod device;
+mod kept;
 
 pub use child::Launch;
 
-use crate::channel::{DEVICE, Message};
+use crate::channel::{DEVICE, Descriptors, Message};
 use crate::{Config, Error};
 use child::{Child, Event};
 use control::{Listener, Restart};
-use device::Device;
-use std::collections::BTreeMap;
+use device::{Device, is_connected};
+use kept::{DAEMON_CHANNEL, Link, next_link_event, tell};
 use std::future::pending;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -37,7 +38,8 @@ pub struct Mount {
     /// The program of the last daemon that served requests.
     program: PathBuf,
     /// The descriptors that daemons have deposited, by name.
-    kept: BTreeMap<String, OwnedFd>,
+    kept: Descriptors,
+    keeper: Option<Link>,
     daemon: Child,
     /// A daemon that takes over when the current one has exited.
     successor: Option<Child>,
@@ -56,17 +58,25 @@ impl Mount {
     pub async fn start(config: &Config, mut launch: Launch) -> Result<Mount, Error> {
         let path = device::check_host(&config.mount_point)?;
         let system = |source| Error::System { verb: "start the daemon of", path: path.clone(), source };
-        let (control, program) = (Listener::bind().map_err(system)?, launch.program.clone());
+        let control = Listener::bind().map_err(system)?;
         launch.prepare(&path, control.name());
         let mut daemon = launch.spawn_first().map_err(system)?;
         if !matches!(daemon.next().await, Event::Message(Message::Ready)) {
             return Err(daemon.failure());
         }
-        let mut mount = Mount {
-            device: Device::mount(config, path)?,
+        let mut mount = Mount::new(Device::mount(config, path)?, launch, daemon, control);
+        mount.hand_over();
+        mount.wait_until_serving().await?;
+        Ok(mount)
+    }
+
+    fn new(device: Device, launch: Launch, daemon: Child, control: Listener) -> Mount {
+        Mount {
+            device,
+            program: launch.program.clone(),
             launch,
-            program,
-            kept: BTreeMap::new(),
+            kept: Descriptors::new(),
+            keeper: None,
             daemon,
             successor: None,
             restart: None,
@@ -74,15 +84,17 @@ impl Mount {
             early_exits: 0,
             start_at: None,
             unmounting: None,
-        };
-        mount.hand_over();
-        while !mount.daemon.is_serving {
-            match mount.daemon.next().await {
-                Event::Message(message) => mount.handle(message),
-                Event::Exited => return Err(mount.daemon.failure()),
+        }
+    }
+
+    async fn wait_until_serving(&mut self) -> Result<(), Error> {
+        while !self.daemon.is_serving {
+            match self.daemon.next().await {
+                Event::Message(message) => self.handle(message),
+                Event::Exited => return Err(self.daemon.failure()),
             }
         }
-        Ok(mount)
+        Ok(())
     }
 
     /// Supervises daemons until the file system is unmounted and its last request has finished. Cancel-safe.
@@ -92,11 +104,14 @@ impl Mount {
             tokio::select! {
                 event = self.daemon.next(), if start_at.is_none() => match event {
                     Event::Message(message) => self.handle(message),
-                    Event::Exited if !self.device.is_connected() => return Ok(()),
+                    Event::Exited if !is_connected(self.device.as_fd()) => return Ok(()),
+                    // An unreaped daemon waits for another one, and would keep its container from ending.
+                    Event::Exited if self.may_leave() && self.daemon.is_reaped() => return Ok(()),
                     Event::Exited => self.schedule_start()?,
                 },
                 () = sleep_until(start_at.unwrap_or_else(Instant::now)), if start_at.is_some() => self.start_daemon(),
                 event = next_event(successor) => self.follow_successor(&event),
+                event = next_link_event(self.keeper.as_mut()) => self.follow_keeper(&event),
                 restart = self.control.accept() => self.begin_restart(restart),
             }
         }
@@ -114,25 +129,30 @@ impl Mount {
 
     fn handle(&mut self, message: Message) {
         match message {
-            Message::Keep(name, descriptor) => drop(self.kept.insert(name, descriptor)),
-            Message::Close(name) => drop(self.kept.remove(&name)),
+            Message::Keep(name, descriptor) => {
+                tell(&mut self.keeper, Message::Keep(name.clone(), descriptor.as_fd()));
+                self.kept.insert(name, descriptor);
+            }
+            Message::Close(name) => {
+                self.kept.remove(&name);
+                tell(&mut self.keeper, Message::Close(name));
+            }
             Message::Ready => self.hand_over(),
             Message::Serving => {
                 self.daemon.is_serving = true;
                 self.program.clone_from(&self.daemon.program);
                 self.answer_restart(Ok(()));
+                self.stop_daemon_if_leaving();
             }
-            Message::Start(_) => {}
+            Message::Start(_) | Message::Failed(_) | Message::Leave => {}
         }
     }
 
     /// Gives the daemon the mount. If that fails, the daemon is gone or about to be, and its exit is handled.
-    fn hand_over(&self) {
-        let kept = self.kept.iter().map(|(name, descriptor)| (name.as_str(), descriptor.as_fd()));
-        let descriptors = kept.chain([(DEVICE, self.device.as_fd())]);
-        let messages = descriptors.map(|(name, descriptor)| Message::Keep(name.to_owned(), descriptor));
-        let mut messages = messages.chain([Message::Start(self.device.protocol)]);
-        if let Err(error) = messages.try_for_each(|message| self.daemon.send(message)) {
+    fn hand_over(&mut self) {
+        let channel = self.daemon.channel();
+        tell(&mut self.keeper, Message::Keep(DAEMON_CHANNEL.to_owned(), channel.as_fd()));
+        if let Err(error) = channel.send_mount(&self.kept, &[(DEVICE, self.device.as_fd())], self.device.protocol) {
             tracing::warn!(%error, "cannot pass the mount to the daemon");
             self.daemon.kill();
         }

@@ -2,8 +2,9 @@
 //!
 //! An id without a name is stored as a decimal number. A name without an id appears as `nobody`.
 
-use nix::unistd::{Group, User, geteuid};
-use parking_lot::Mutex;
+use crate::recovery::record::Identity;
+use nix::unistd::{Group, User, getegid, geteuid};
+use parking_lot::{Mutex, RwLock};
 use std::borrow::Borrow;
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -17,7 +18,8 @@ const CACHED_FOR: Duration = Duration::from_secs(60);
 pub(crate) struct Users {
     /// The daemon's uid, which stands for its GooseFS user even if their names differ.
     pub own_uid: u32,
-    own_name: String,
+    pub own_gid: u32,
+    pub own: RwLock<Identity>,
     uids: Cache<String, u32>,
     gids: Cache<String, u32>,
     user_names: Cache<u32, String>,
@@ -25,12 +27,12 @@ pub(crate) struct Users {
 }
 
 impl Users {
-    pub fn new(own_name: &str) -> Users {
-        Users { own_uid: geteuid().as_raw(), own_name: own_name.to_owned(), ..Users::default() }
+    pub fn new(own: Identity) -> Users {
+        Users { own_uid: geteuid().as_raw(), own_gid: getegid().as_raw(), own: own.into(), ..Users::default() }
     }
 
     pub fn uid(&self, name: &str) -> u32 {
-        if name == self.own_name {
+        if name == self.own.read().user {
             return self.own_uid;
         }
         let known = self.uids.get(name, || Some(User::from_name(name).ok()??.uid.as_raw()));
@@ -44,7 +46,7 @@ impl Users {
 
     pub fn user_name(&self, uid: u32) -> String {
         if uid == self.own_uid {
-            return self.own_name.clone();
+            return self.own.read().user.clone();
         }
         self.user_names.get(&uid, || Some(User::from_uid(uid.into()).ok()??.name)).unwrap_or_else(|| uid.to_string())
     }

@@ -2,6 +2,7 @@
 
 mod attributes;
 mod cache;
+mod identity;
 mod list;
 mod locks;
 mod maintenance;
@@ -36,6 +37,7 @@ use crate::metrics::Metrics;
 use crate::nodes::Nodes;
 use crate::process::{Caller, Processes};
 use crate::recovery::Records;
+use crate::recovery::record::Identity;
 use crate::spool::Spool;
 use crate::users::{NOBODY, Users};
 use client::FileSystem;
@@ -92,7 +94,7 @@ impl Vfs {
             may_pass_through: AtomicBool::new(config.options.passthrough),
             session: session::Session::new(records.session()),
             supervisor_pid: std::os::unix::process::parent_id(),
-            users: Users::new(&fs.config().user),
+            users: Users::new(Identity::claimed(&fs)),
             processes: Processes::default(),
             recent_names: cache::RecentNames::default(),
             open_predictor: cache::OpenPredictor::default(),
@@ -144,12 +146,14 @@ impl Vfs {
         std::iter::once(caller.gid).chain(supplementary).filter(|_| status.process != 0).collect()
     }
 
-    /// Returns whether the kernel's permission check is enough. It takes `nobody` for any owner that this host lacks.
+    /// Returns whether the kernel's permission check is enough. It takes `nobody` for any owner that this host lacks,
+    /// and grants root everything, which a credential need not.
     fn kernel_checks_access(&self, caller: Caller, entry: &Entry) -> bool {
         let (status, users) = (&entry.status, &self.users);
         let passes_for_owner = || caller.uid == NOBODY && users.uid(&status.owner) == NOBODY;
         let passes_for_member = || users.gid(&status.group) == NOBODY && self.gids(caller).contains(&NOBODY);
         self.config.options.default_permissions
+            && (caller.uid != 0 || users.own.read().role.is_none())
             && (self.is_own_user(caller.uid) || !(passes_for_owner() || passes_for_member()))
     }
 

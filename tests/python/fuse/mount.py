@@ -27,10 +27,10 @@ def why_unavailable():
 class Mount:
     """Mounts `root` of a cluster at `path` inside a `with` block. `mount / name` is a path in it.
 
-    `process` is the supervisor.
+    `process` is the supervisor, and `site` its site file.
     """
 
-    def __init__(self, cluster, root="/data", options="", lifetime=LIFETIME_SECONDS):
+    def __init__(self, cluster, root="/data", options="", lifetime=LIFETIME_SECONDS, site=os.devnull):
         # Not in pytest's directory, which other users cannot enter.
         self.home = Path(tempfile.mkdtemp(prefix="goosefs-fuse-"))
         self.home.chmod(0o755)
@@ -39,7 +39,7 @@ class Mount:
         [self.port] = free_ports(1)
         web = f"goosefs.fuse.web.enabled=true,goosefs.fuse.web.bind.host=127.0.0.1,goosefs.fuse.web.port={self.port}"
         self.binary = cluster.binary
-        self._environment = clean_environment() | {"GOOSEFS_HOME": str(self.home), "GOOSEFS_CONFIG_FILE": os.devnull}
+        self._environment = clean_environment() | {"GOOSEFS_HOME": str(self.home), "GOOSEFS_CONFIG_FILE": str(site)}
         self._command = ["bash", "-c", WITH_WATCHDOG, "bash", str(lifetime), self.binary, "fuse", "mount"]
         self._command += ["--foreground", "-o", web, "-o", options, self.path, f"gfs://{cluster.address}{root}"]
 

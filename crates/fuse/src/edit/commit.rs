@@ -93,7 +93,7 @@ impl Editor<'_> {
         self.replace(Edit::new(&entry));
         self.vfs.discard_pages(self.node);
         if is_placeholder {
-            self.vfs.remove_placeholder(self.fs, self.node).await;
+            self.vfs.remove_placeholder(&self.fs, self.node).await;
         }
         errno
     }
@@ -120,14 +120,14 @@ impl Editor<'_> {
         if self.edit.attempt.is_some() {
             return Ok(None);
         }
-        self.begin(self.vfs.locate_entry(self.fs, self.node).await?, memory).await.map(Some)
+        self.begin(self.vfs.locate_entry(&self.fs, self.node).await?, memory).await.map(Some)
     }
 
     /// Makes one step towards a commit. `replaced` gets the generation that a draft was to replace.
     async fn attempt(&mut self, replaced: &mut Option<FileId>) -> Uploaded<()> {
         let stream = self.edit.stream.take();
         let fence = self.vfs.check_locks(self.actor).await.map_err(Failure::Final)?;
-        let current = match self.vfs.locate_entry(self.fs, self.node).await {
+        let current = match self.vfs.locate_entry(&self.fs, self.node).await {
             // Nothing is lost if another client has removed an empty file, such as a lock file.
             Err(_) if self.node.link() == Link::Removed && self.length() == 0 => {
                 self.finish(self.node.entry());
@@ -204,7 +204,7 @@ impl Editor<'_> {
         let (files, path) = (self.fs.files(), &known.status.path);
         let Some(Attempt { draft, origin, from, end, at }) = self.edit.attempt else { return Ok(()) };
         let was_committed = files.was_committed(path, draft).await?;
-        let current = self.vfs.locate_entry(self.fs, self.node).await?;
+        let current = self.vfs.locate_entry(&self.fs, self.node).await?;
         // If a worker died before it reported a finished upload, the master has loaded it as another program's object.
         let is_loaded = current.status.file != draft
             && current.origin != origin

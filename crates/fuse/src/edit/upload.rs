@@ -45,8 +45,8 @@ impl Editor<'_> {
             return Err(Errno::ESTALE.into());
         }
         // The master lets an owner replace a read-only file only if the commit is conditional on the file's generation.
-        // The mount's own user must not replace a file that has taken the name.
-        let is_unconditional = overwrites && !self.is_mount_user && status.mode.bits() & 0o200 != 0;
+        // A substitute user must not replace a file that has taken the name.
+        let is_unconditional = overwrites && !self.is_substitute && status.mode.bits() & 0o200 != 0;
         let condition = if is_unconditional { Condition::Any } else { Condition::Generation(status.file) };
         let write = WriteOptions { mode: status.mode, recursive: false, ..WriteOptions::default() };
         // The old object's headers are dropped, because they describe the old content: tools such as rclone keep a

@@ -4,7 +4,7 @@
 //! last frame, which is ignored.
 
 use crate::budget::length_of;
-use crate::channel::{self, Channel};
+use crate::channel::{self, Channel, RECORDS};
 use parking_lot::Mutex;
 use prost::Message;
 use rustix::fs::{MemfdFlags, memfd_create};
@@ -15,8 +15,6 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-/// The name under which the supervisor keeps the file.
-const NAME: &str = "records";
 /// The log is rewritten when it has grown by its live size and this much more.
 const GROWTH_BYTES: u64 = 1 << 20;
 
@@ -36,6 +34,7 @@ pub(crate) enum Kind {
     Listing = 7,
     /// By inode number.
     Locks = 8,
+    Identity = 9,
 }
 
 #[derive(Message)]
@@ -89,7 +88,7 @@ impl Log {
     /// Takes the previous daemon's log from `kept`, if there is one.
     pub fn open(channel: Arc<Channel>, kept: &mut HashMap<String, OwnedFd>) -> io::Result<Log> {
         let mut bytes = Vec::new();
-        if let Some(file) = kept.remove(NAME).map(File::from) {
+        if let Some(file) = kept.remove(RECORDS).map(File::from) {
             bytes.resize(crate::budget::to_usize(file.metadata()?.len()), 0);
             file.read_exact_at(&mut bytes, 0)?;
         }
@@ -134,7 +133,7 @@ impl Segment {
         let changes = live.iter().map(|(&(kind, id), value)| Change { kind, id, value: Some(value.clone()) });
         segment.append(&Frame { changes: changes.collect() })?;
         segment.length_max = 2 * segment.length + GROWTH_BYTES;
-        match channel.send(channel::Message::Keep(NAME.to_owned(), segment.file.as_fd())) {
+        match channel.send(channel::Message::Keep(RECORDS.to_owned(), segment.file.as_fd())) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
             _ => Ok(segment),
         }

@@ -23,6 +23,18 @@ pub(crate) struct NumberRecord {
     high: u64,
 }
 
+/// The mount's own GooseFS user.
+#[derive(Message)]
+pub(crate) struct Identity {
+    #[prost(string, tag = "1")]
+    pub user: String,
+    #[prost(string, repeated, tag = "2")]
+    pub groups: Vec<String>,
+    /// The role of the credential, if there is one.
+    #[prost(string, optional, tag = "3")]
+    pub role: Option<String>,
+}
+
 /// A node that has handles.
 #[derive(Message)]
 pub(crate) struct NodeRecord {

@@ -1,19 +1,16 @@
 //! Starts daemon processes, and watches them.
 
 use crate::Error;
-use crate::channel::{Channel, Message};
+use crate::channel::{AsyncChannel, Channel, Message};
 use crate::daemon::{CONTROL_VARIABLE, FIRST_START_VARIABLE, MOUNT_POINT_VARIABLE};
 use crate::process::Status;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
-use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
 use tokio::process::Command;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
@@ -27,12 +24,21 @@ pub struct Launch {
     environment: Vec<(&'static str, OsString)>,
     /// The directory to which relative paths in the arguments refer.
     directory: Option<PathBuf>,
+    /// Set if another supervisor may take over, whose daemon must be the only one.
+    pub(super) ends_with_supervisor: bool,
 }
 
 impl Launch {
     /// Daemons write to `log`, or else to the supervisor's standard error. The first one does so once it serves.
     pub fn new(program: PathBuf, arguments: Vec<OsString>, log: Option<File>) -> Launch {
-        Launch { program, arguments, log, environment: Vec::new(), directory: std::env::current_dir().ok() }
+        Launch {
+            program,
+            arguments,
+            log,
+            environment: Vec::new(),
+            directory: std::env::current_dir().ok(),
+            ends_with_supervisor: false,
+        }
     }
 
     pub(super) fn prepare(&mut self, mount_point: &Path, control: &str) {
@@ -56,6 +62,10 @@ impl Launch {
             || self.log.as_ref().map_or_else(|| Ok(Stdio::from(io::stderr())), |log| log.try_clone().map(Stdio::from));
         let mut command = Command::new(program);
         command.args(&self.arguments).envs(self.environment.clone()).stdout(log()?).stderr(log()?);
+        if self.ends_with_supervisor {
+            // SAFETY: the closure makes one system call, and does not allocate.
+            unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
+        }
         Ok(command)
     }
 }
@@ -71,8 +81,12 @@ pub(super) struct Child {
     pub started: Instant,
     pub is_ready: bool,
     pub is_serving: bool,
+    /// The error that the daemon has reported.
+    pub cause: Option<String>,
     process: tokio::process::Child,
-    channel: AsyncFd<Channel>,
+    channel: AsyncChannel,
+    /// The last message is still queued, so that it is not lost if the supervisor is killed while handling it.
+    has_peeked: bool,
     zombie_checks: Interval,
     has_exited: bool,
     status: Option<ExitStatus>,
@@ -88,8 +102,9 @@ impl Child {
             started: Instant::now(),
             is_ready: false,
             is_serving: false,
-            // SAFETY: the channel owns its descriptor, and never replaces it.
-            channel: unsafe { AsyncFd::register_with_interest(ours, Interest::READABLE) }?,
+            cause: None,
+            channel: AsyncChannel::new(ours)?,
+            has_peeked: false,
             process: command.stdin(theirs).spawn()?,
             zombie_checks,
             has_exited: false,
@@ -99,24 +114,40 @@ impl Child {
 
     /// Waits for the next event. Cancel-safe.
     pub async fn next(&mut self) -> Event {
+        loop {
+            if std::mem::take(&mut self.has_peeked) {
+                self.channel().discard();
+            }
+            let Some(message) = self.peek().await else { return Event::Exited };
+            self.has_peeked = true;
+            self.is_ready |= matches!(message, Message::Ready);
+            match message {
+                Message::Failed(cause) => self.cause = Some(cause),
+                message => return Event::Message(message),
+            }
+        }
+    }
+
+    async fn peek(&mut self) -> Option<Message> {
         while !self.has_exited {
             let pid = self.process.id().unwrap_or(0);
             tokio::select! {
-                Ok(message) = self.channel.async_io(Interest::READABLE, Channel::try_receive) => {
-                    self.is_ready |= matches!(message, Message::Ready);
-                    return Event::Message(message);
-                }
+                Ok(message) = self.channel.peek() => return Some(message),
                 status = self.process.wait() => (self.has_exited, self.status) = (true, status.ok()),
                 // A killed daemon cannot be reaped while one of its threads is inside a notification to the kernel,
                 // which may wait for a request that only the next daemon can answer.
                 _ = self.zombie_checks.tick() => self.has_exited = Status::of(pid).is_some_and(|it| it.is_zombie),
             }
         }
-        self.channel.get_ref().try_receive().map_or(Event::Exited, Event::Message)
+        self.channel().try_peek().ok()
     }
 
-    pub fn send(&self, message: Message<BorrowedFd<'_>>) -> io::Result<()> {
-        self.channel.get_ref().send(message)
+    pub fn channel(&self) -> &Channel {
+        self.channel.blocking()
+    }
+
+    pub fn is_reaped(&self) -> bool {
+        self.status.is_some()
     }
 
     /// Asks the daemon to hand over.

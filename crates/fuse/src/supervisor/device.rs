@@ -5,22 +5,23 @@ use crate::kernel::negotiate;
 use crate::mount_table::{SUBTYPE, resolve};
 use crate::{Config, Daemon, Error, Mounted, Options};
 use fuser::{Filesystem, KernelConfig, MountOption, Request, Session};
+use nix::mount::MsFlags;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A mount's connection to the kernel. Dropping it unmounts.
+/// A mount's connection to the kernel. Dropping it unmounts, unless a keeper has mounted.
 pub(super) struct Device {
     pub protocol: Protocol,
     descriptor: OwnedFd,
     session: Option<Session<Handshake>>,
-    mounted: Mounted,
+    mounted: Option<Mounted>,
 }
 
 /// Answers the kernel's first request. Daemons answer all others.
@@ -55,22 +56,20 @@ impl Device {
             protocol: *protocol.get().expect("the handshake has succeeded"),
             descriptor,
             session: Some(session),
-            mounted,
+            mounted: Some(mounted),
         })
     }
 
-    /// Returns false once the file system has been unmounted everywhere, or its connection was aborted.
-    pub fn is_connected(&self) -> bool {
-        let mut device = [PollFd::new(self.as_fd(), PollFlags::empty())];
-        !matches!(poll(&mut device, PollTimeout::ZERO), Ok(1))
+    /// Wraps the descriptor of a mount that a keeper has made.
+    pub fn received(descriptor: OwnedFd, protocol: Protocol) -> Device {
+        Device { protocol, descriptor, session: None, mounted: None }
     }
 
     pub fn unmount_when_idle(&self) -> impl Future<Output = ()> + use<> {
-        let mounted = Arc::new(self.mounted.clone());
+        let mounted = self.mounted.clone();
         async move {
-            loop {
+            while let Some(mounted) = mounted.clone() {
                 // This may wait for the daemon, so the supervisor must stay free to restart it.
-                let mounted = mounted.clone();
                 match tokio::task::spawn_blocking(move || mounted.unmount_if_idle()).await {
                     Ok(Err(Error::Busy(_))) => tokio::time::sleep(BUSY_INTERVAL).await,
                     Ok(Err(error)) => return tracing::error!("{error}"),
@@ -86,10 +85,8 @@ impl Device {
     }
 
     pub fn detach(&mut self) -> Result<(), Error> {
-        self.session
-            .as_mut()
-            .map_or(Ok(()), Session::unmount)
-            .map_err(|error| Error::of_fusermount("unmount", self.mounted.mount_point.clone(), error))
+        let (Some(session), Some(mounted)) = (&mut self.session, &self.mounted) else { return Ok(()) };
+        session.unmount().map_err(|error| Error::of_fusermount("unmount", mounted.mount_point.clone(), error))
     }
 }
 
@@ -99,9 +96,44 @@ impl AsFd for Device {
     }
 }
 
+/// Mounts as root for all users. Unlike a `fuser` session, the returned descriptor does not unmount when it is closed.
+pub(crate) fn mount_directly(path: &Path, options: &Options) -> Result<(OwnedFd, Protocol), Error> {
+    let system = |source| Error::System { verb: "mount", path: path.into(), source };
+    let device = OwnedFd::from(open_device()?);
+    let mut flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOATIME;
+    let mut data = format!("fd={},rootmode=40000,user_id=0,group_id=0,allow_other", device.as_raw_fd());
+    for option in options.for_kernel() {
+        match option {
+            MountOption::RO => flags |= MsFlags::MS_RDONLY,
+            MountOption::NoExec => flags |= MsFlags::MS_NOEXEC,
+            MountOption::Sync => flags |= MsFlags::MS_SYNCHRONOUS,
+            MountOption::DefaultPermissions => data += ",default_permissions",
+            MountOption::CUSTOM(option) => data += &format!(",{option}"),
+            _ => {}
+        }
+    }
+    nix::mount::mount(Some(SUBTYPE), path, Some(format!("fuse.{SUBTYPE}").as_str()), flags, Some(data.as_str()))
+        .map_err(|errno| system(errno.into()))?;
+    let protocol = Arc::new(OnceLock::new());
+    let handshake = Handshake { options: options.clone(), protocol: protocol.clone() };
+    let copy = device.try_clone().map_err(system)?;
+    Session::from_fd(handshake, copy, options.acl, fuser::Config::default()).map_err(system)?;
+    Mounted::at_resolved(path.into())?.set_readahead(options.max_readahead);
+    Ok((device, *protocol.get().expect("the handshake has succeeded")))
+}
+
+/// Returns false once the file system has been unmounted everywhere, or its connection was aborted.
+pub(crate) fn is_connected(device: BorrowedFd<'_>) -> bool {
+    !matches!(poll(&mut [PollFd::new(device, PollFlags::empty())], PollTimeout::ZERO), Ok(1))
+}
+
+fn open_device() -> Result<File, Error> {
+    File::options().read(true).write(true).open("/dev/fuse").map_err(Error::Device)
+}
+
 /// Returns the absolute mount point, if it and the FUSE device are usable.
 pub(super) fn check_host(mount_point: &Path) -> Result<PathBuf, Error> {
-    File::options().read(true).write(true).open("/dev/fuse").map_err(Error::Device)?;
+    open_device()?;
     let path = resolve(mount_point);
     if let Ok(mounted) = Mounted::at(&path) {
         return Err(if mounted.daemon() == Daemon::Exited { Error::Stale(path) } else { Error::AlreadyMounted(path) });

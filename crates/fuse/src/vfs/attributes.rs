@@ -70,6 +70,7 @@ impl Vfs {
         let mtime = set.mtime.filter(|_| set.size.is_none());
         let options = &self.config.options;
         let (uid, gid) = (set.uid.filter(|_| set.uid != options.uid), set.gid.filter(|_| set.gid != options.gid));
+        let gid = gid.filter(|gid| !self.is_personal() || *gid != self.shown_gid(&node.entry()));
         if set.mode.is_some() || uid.or(gid).is_some() || set.atime.or(mtime).is_some() {
             let change = Change {
                 mode: set.mode,
@@ -196,7 +197,7 @@ impl Vfs {
             // For a directory, 1 tells programs such as find that subdirectories are not counted.
             nlink: u32::from(matches!(link, Link::Current | Link::Superseded)),
             uid: options.uid.unwrap_or_else(|| self.users.uid(&status.owner)),
-            gid: options.gid.unwrap_or_else(|| self.users.gid(&status.group)),
+            gid: options.gid.unwrap_or_else(|| self.shown_gid(&entry)),
             rdev: 0,
             blksize: PREFERRED_IO_BYTES,
             flags: 0,

@@ -21,7 +21,13 @@ const BYTES_PER_INTERVAL: u64 = 256 << 20;
 impl Vfs {
     /// Runs until it is dropped.
     pub async fn maintain(self: Arc<Vfs>) {
-        tokio::join!(self.trim_idle_handles(), self.authorize_open_files(), self.keep_session(), self.commit_logs());
+        tokio::join!(
+            self.trim_idle_handles(),
+            self.authorize_open_files(),
+            self.keep_session(),
+            self.commit_logs(),
+            self.follow_identity()
+        );
     }
 
     /// Commits new files and appends that stay open, so that other hosts see them.

@@ -169,7 +169,7 @@ impl Vfs {
         let directory = parent.entry();
         let inherits = directory.status.mode.bits() & SETGID != 0;
         let group = if inherits { directory.status.group.clone() } else { self.users.group_name(caller.gid) };
-        if entry.status.group != group && (inherits || !self.config.options.has_one_user()) {
+        if entry.status.group != group && (inherits || !(self.config.options.has_one_user() || self.is_personal())) {
             let change = Change { group: Some(group), ..Change::default() };
             match self.client(caller).files().change(&entry.status.path, change).await {
                 Ok(changed) => entry = changed,

@@ -221,7 +221,7 @@ impl Vfs {
         }
         let trusted_for = if is_same_call { SAME_CALL_WITHIN } else { state.entry.stable_for.min(cached_for) };
         let status = &state.entry.status;
-        let read_bits = if status.owner == self.fs.config().user { 0o400 } else { 0o444 };
+        let read_bits = if status.owner == self.users.own.read().user { 0o400 } else { 0o444 };
         let is_permitted = options.default_permissions || status.mode.bits() & read_bits == read_bits;
         is_permitted && !state.valid_for(trusted_for).is_zero()
     }

@@ -19,6 +19,9 @@ use types::InodeId;
 impl Vfs {
     /// Restores the recorded handles, changes and locks. Takes the spool files that they need from `kept`.
     pub fn restore(self: &Arc<Vfs>, kept: &mut HashMap<String, OwnedFd>) -> io::Result<()> {
+        if let Some((_, identity)) = self.records.values(Kind::Identity)?.pop() {
+            self.set_identity(identity);
+        }
         for (id, record) in self.records.values::<NodeRecord>(Kind::Node)? {
             let entry = Arc::new(Entry::from_bytes(&record.entry).map_err(io::Error::other)?);
             let node = self.nodes.restore(INodeNo(id), INodeNo(record.parent), entry, record.link());

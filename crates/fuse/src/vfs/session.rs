@@ -9,7 +9,7 @@ use rustix::time::{ClockId, clock_gettime};
 use std::collections::HashSet;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-use types::FileId;
+use types::{ErrorKind, FileId};
 
 /// The session is renewed this many times within its timeout.
 const RENEWALS: u32 = 6;
@@ -17,6 +17,8 @@ const RENEWALS: u32 = 6;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a mount asks masters that have no sessions whether they have been upgraded.
 const UNSUPPORTED_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause after the masters have refused the credential. A call that needs the session does not wait for it.
+const REFUSED_INTERVAL: Duration = Duration::from_secs(5);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -97,6 +99,10 @@ impl Vfs {
             let is_reported = open.is_subset(&*self.session.reported.lock().await);
             let pause = match self.renew(if is_reported { self.renewal_interval() } else { Duration::ZERO }).await {
                 Err(error) if error.reason() == Reason::Unsupported => UNSUPPORTED_INTERVAL,
+                Err(error) if error.kind() == ErrorKind::Unauthenticated => {
+                    tracing::error!(%error, "calls fail with EACCES until the mount has a valid credential");
+                    REFUSED_INTERVAL
+                }
                 Err(error) => {
                     tracing::debug!(%error, "cannot renew the session");
                     CHECK_INTERVAL

@@ -1,7 +1,7 @@
 //! `goosefs fuse`
 
-mod background;
-mod config;
+pub(super) mod background;
+pub(super) mod config;
 mod mount;
 
 use super::CommandResult;

@@ -1,5 +1,6 @@
 //! Builds the configuration of a FUSE mount.
 
+use crate::settings::memory::MemoryLimit;
 use crate::settings::{Error, Settings, roles};
 use ::fuse::{Config, Options};
 use std::path::PathBuf;
@@ -16,8 +17,8 @@ pub fn build(settings: &Settings, mount_point: PathBuf, root: GfsPath, options: 
         from: settings.source(key),
         expected,
     };
-    let (memory_bytes, timeout) = (settings.bytes(MEMORY), settings.duration(TIMEOUT)?);
-    if memory_bytes < Config::MEMORY_BYTES_MIN {
+    let timeout = settings.duration(TIMEOUT)?;
+    if settings.bytes(MEMORY) < Config::MEMORY_BYTES_MIN {
         return Err(bad_value(MEMORY, format!("at least {}", types::size(Config::MEMORY_BYTES_MIN))));
     }
     if timeout.as_secs() == 0 {
@@ -43,7 +44,7 @@ pub fn build(settings: &Settings, mount_point: PathBuf, root: GfsPath, options: 
         root,
         mount_point,
         options,
-        memory_bytes,
+        memory_bytes: MemoryLimit::of_process().budget(settings, MEMORY, 2).max(Config::MEMORY_BYTES_MIN),
         timeout,
     })
 }

@@ -4,9 +4,10 @@ use super::{background, config};
 use crate::cmd::role::{self, StopSignals};
 use crate::cmd::{CommandResult, PathArg};
 use crate::logging;
-use crate::settings::Settings;
+use crate::settings::{Settings, Source, tls};
 use ::fuse::{Config, Launch, Mount, Options};
 use anyhow::Context;
+use rpc::security::Role;
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -14,6 +15,7 @@ use std::process::ExitCode;
 const HELP: &str = "Mount options:
   ro                        read-only
   allow_other, allow_root   admit other users, each with their own permissions
+  any_user                  admit all users, with the permissions of the mount's user
   attr_timeout=SECONDS      how long attributes are cached (default 1)
   entry_timeout=SECONDS     how long names are cached (default 1)
   nocto                     let read-only opens use cached attributes
@@ -46,11 +48,26 @@ pub struct Args {
     path: PathArg,
 }
 
-pub fn run(args: Args, mut settings: Settings) -> CommandResult {
+pub fn run(args: Args, settings: Settings) -> CommandResult {
+    mount(args, settings).inspect_err(|error| {
+        if ::fuse::is_supervised() {
+            ::fuse::report_failure(types::sentence(error.as_ref()));
+        }
+    })
+}
+
+fn mount(args: Args, mut settings: Settings) -> CommandResult {
     let options: Options = args.options.join(",").parse()?;
     for (key, value) in &options.settings {
         settings.set_by_option("-o", key, value)?;
     }
+    anyhow::ensure!(
+        settings.word_if_set(tls::TOKEN).is_none()
+            || !matches!(settings.source(tls::TOKEN), Source::Flag | Source::Option(_)),
+        "every user could read {} on the mount's command line; set {} instead",
+        tls::TOKEN,
+        tls::TOKEN_FILE
+    );
     let mut config = config::build(&settings, args.mount_point, args.path.path, options)?;
     config.spool_dir = std::path::absolute(&config.spool_dir)?;
     if !args.path.masters.is_empty() {
@@ -64,7 +81,8 @@ pub fn run(args: Args, mut settings: Settings) -> CommandResult {
         tracing::debug!(%error, "cannot disable transparent huge pages");
     }
     if ::fuse::is_supervised() {
-        return role::run_logged(&settings, || Ok(async { Ok(Box::pin(::fuse::serve(config)).await?) }));
+        let security = tls::start(&settings, Role::Mount)?;
+        return role::run_logged(&settings, || Ok(async { Ok(Box::pin(::fuse::serve(config, security)).await?) }));
     }
     if !args.foreground && !background::is_this_process() {
         return background::spawn();
