@@ -609,6 +609,10 @@ fn check_state_record(read: &dyn Read, key: &[u8], value: &Bytes) -> Result<(), 
         decode_record::<ManifestPage>(value).map(drop)
     } else if key.starts_with(crate::access_keys::ACCESS_KEY_PREFIX) {
         decode_record::<crate::AccessKey>(value).map(drop)
+    } else if key.starts_with(crate::credentials::TOKEN_PREFIX) {
+        decode_record::<crate::Token>(value).map(drop)
+    } else if key.starts_with(crate::credentials::REVOKED_PREFIX) {
+        decode_record::<crate::RevokedCertificate>(value).map(drop)
     } else if key == crate::SYNC_POINTS_KEY {
         decode_record::<crate::SyncPoints>(value).map(drop)
     } else if key.starts_with(crate::TTL_PREFIX) {

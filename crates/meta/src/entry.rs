@@ -15,7 +15,7 @@ use types::{
 };
 
 /// The highest feature level that this release supports. A feature level is a version of the apply logic.
-pub const MAX_FEATURE_LEVEL: u32 = 14;
+pub const MAX_FEATURE_LEVEL: u32 = 15;
 /// The feature level of a new journal, regardless of the release that created it. [`RaiseRules`] raises it.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;
 /// From this level, requesting a persist that is waiting for a retry cancels the retry delay.
@@ -133,6 +133,9 @@ pub enum Op {
     Session(crate::SessionId, crate::SessionOp),
     ForgetWorker(ForgetWorker),
     Worker(crate::WorkerOp),
+    Credential(crate::CredentialOp),
+    /// A [`CreateMount`] whose directory only its owner and group may enter. From [`crate::LEVEL_CREDENTIALS`].
+    CreatePrivateMount(CreateMount),
 }
 
 /// Reports the result of one step of a rename or delete. Returns `Done::Pending` while the operation continues. Ids: 1

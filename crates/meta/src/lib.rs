@@ -13,6 +13,7 @@ mod appends;
 mod audit;
 mod commits;
 mod compat;
+mod credentials;
 mod decode_cache;
 mod effect;
 mod entry;
@@ -61,6 +62,10 @@ pub use appends::{base_of, successor};
 pub use audit::inject;
 pub use audit::{Audit, Fault, Place};
 pub use commits::commit_operation;
+pub use credentials::{
+    CredentialOp, Delegation, LEVEL_CREDENTIALS, Revocable, RevokedCertificate, Token, TokenId, revoked_certificate,
+    revoked_certificates, token, tokens,
+};
 pub use effect::{Applied, Done, Effect};
 pub use entry::*;
 pub use extension::{Extension, Headers, Retired};
@@ -86,7 +91,10 @@ pub use savings::{RecordUsage, Resolution, USAGE_NAMESPACES_MAX, UsageBucket, us
 pub use seek::entries_from;
 pub use session::{Session, SessionId, SessionOp, session};
 pub use store::{Change, Changes, Family, FamilyUsage, MemoryStore, Read, Store, StoreError, Usage};
-pub use suspended::{count_suspended, is_access_key_suspended, is_ttl_suspended, suspended_access_keys};
+pub use suspended::{
+    count_suspended, is_access_key_suspended, is_token_suspended, is_ttl_suspended, suspended_access_keys,
+    suspended_tokens,
+};
 pub use system::{SystemDirectory, is_reserved_name};
 pub use tree::*;
 pub use ttl::*;

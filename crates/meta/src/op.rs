@@ -15,6 +15,7 @@ pub(crate) mod complete_file;
 pub(crate) mod create_directory;
 pub(crate) mod create_file;
 pub(crate) mod create_mount;
+mod credential;
 pub(crate) mod delete_mount;
 pub(crate) mod expire;
 pub(crate) mod expire_incomplete;
@@ -86,7 +87,8 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Op) -> Outcome {
         Op::AbortLoad(op) => abort_load::apply(step, op),
         Op::LoadPath(op) => load_path::apply(step, op),
         Op::Sync(op) => sync::apply(step, op),
-        Op::CreateMount(op) => create_mount::apply(step, op),
+        Op::CreateMount(op) => create_mount::apply(step, op, create_mount::PUBLIC),
+        Op::CreatePrivateMount(op) => create_mount::apply(step, op, create_mount::PRIVATE),
         Op::UpdateMount(op) => update_mount::apply(step, op),
         Op::UpdateRootMount(op) => update_root_mount::apply(step, op),
         Op::DeleteMount(op) => delete_mount::apply(step, op),
@@ -106,6 +108,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Op) -> Outcome {
         Op::Expire(op) => expire::apply(step, op),
         Op::Pin(op) => pin::apply(step, op),
         Op::AccessKey(op) => crate::access_keys::apply(step, op),
+        Op::Credential(op) => credential::apply(step, op),
         Op::ActiveSync(op) => active_sync::apply(step, op),
         Op::Ttl(op) => ttl::apply(step, op),
         Op::RecordUsage(op) => crate::savings::apply(step, op),

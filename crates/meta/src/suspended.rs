@@ -1,9 +1,10 @@
 //! Rules that a restore has suspended.
 //!
-//! A backup may hold TTL rules and access keys that were withdrawn after it was taken. They would delete objects or
+//! A backup may hold TTL rules, access keys and tokens that were withdrawn afterwards. They would delete objects or
 //! grant access again, so they have no effect until an operator confirms them. Each has a marker beside its record.
 
 use crate::access_keys::{AccessKey, access_keys, record_key};
+use crate::credentials::{Token, TokenId, all_tokens, token_key};
 use crate::op::NOTHING;
 use crate::step::{Outcome, Step};
 use crate::store::{Family, Read, StoreError};
@@ -35,6 +36,16 @@ pub fn suspended_access_keys(read: &dyn Read) -> Result<Vec<AccessKey>, StoreErr
     Ok(suspended)
 }
 
+pub fn is_token_suspended(read: &dyn Read, id: TokenId) -> Result<bool, StoreError> {
+    is_suspended(read, &token_key(id))
+}
+
+/// Returns the suspended tokens, ordered by id.
+pub fn suspended_tokens(read: &dyn Read) -> Result<Vec<Token>, StoreError> {
+    let if_suspended = |token: Token| is_token_suspended(read, token.id).map(|is| is.then_some(token)).transpose();
+    all_tokens(read)?.into_iter().filter_map(if_suspended).collect()
+}
+
 /// Returns the number of suspended rules, up to `limit`.
 pub fn count_suspended(read: &dyn Read, limit: usize) -> Result<usize, StoreError> {
     Ok(read.scan(Family::State, MARKER_PREFIX, MARKERS_END, limit)?.len())
@@ -42,6 +53,7 @@ pub fn count_suspended(read: &dyn Read, limit: usize) -> Result<usize, StoreErro
 
 pub(crate) fn suspend_all(step: &mut Step<'_, '_>) -> Outcome {
     let mut records: Vec<Vec<u8>> = access_keys(step.read())?.iter().map(|key| record_key(&key.id)).collect();
+    records.extend(all_tokens(step.read())?.iter().filter(|it| it.revoked.is_none()).map(|it| token_key(it.id)));
     let mut last = Some(InodeId(0));
     while let Some(after) = last {
         let rules = ttl_rules(step.read(), after, PAGE_RECORDS)?;

@@ -2,6 +2,7 @@
 
 mod audit;
 mod batches;
+pub(crate) mod credentials;
 mod expiry;
 mod fake_store;
 mod files;

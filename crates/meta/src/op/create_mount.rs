@@ -9,9 +9,10 @@ use crate::step::{Outcome, Step};
 use crate::store::Family;
 use types::{GfsPath, Mode, MountId};
 
-const MODE: Mode = Mode::new(0o755);
+pub(crate) const PUBLIC: Mode = Mode::new(0o755);
+pub(crate) const PRIVATE: Mode = Mode::new(0o750);
 
-pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CreateMount) -> Outcome {
+pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CreateMount, mode: Mode) -> Outcome {
     step.caller.check_superuser("create a namespace")?;
     let path = GfsPath::root().join(&op.name)?;
     let resolved = step.walk(&path)?;
@@ -31,7 +32,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CreateMount) -> Outcome {
 
     let id = MountId(step.log_index.0);
     let directory = Directory { persisted: true, mount: Some(id), ..Directory::default() };
-    step.create_path(&resolved, MODE, MODE, Node::Directory(directory))?;
+    step.create_path(&resolved, mode, mode, Node::Directory(directory))?;
     step.txn.put(Family::Mounts, mount_key(id), &Mount::new(id, path, &op.spec, step.wall));
     step.effects.push(Effect::MountsChanged);
     Ok(Done::Mount(id))

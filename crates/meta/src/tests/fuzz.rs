@@ -28,6 +28,15 @@ fn fuzz_log_entry() {
 }
 
 #[test]
+fn fuzz_credential_record() {
+    fuzz("credential_record", &samples(include_str!("../../golden/credentials.txt")), |bytes| {
+        check::<Entry>(bytes);
+        check::<Token>(bytes);
+        check::<RevokedCertificate>(bytes);
+    });
+}
+
+#[test]
 fn fuzz_record() {
     let records = samples(include_str!("../../golden/records.txt"));
     fuzz("record", &records, |bytes| {

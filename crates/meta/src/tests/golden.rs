@@ -1,5 +1,6 @@
 //! Golden bytes of every record and journal entry. Changing them requires a new format version.
 
+mod credentials;
 mod jobs;
 mod native;
 mod sessions;
@@ -213,6 +214,8 @@ fn ops() -> Vec<(&'static str, Op)> {
         Op::Session(SessionId(1), SessionOp::Close),
         Op::ForgetWorker(ForgetWorker { worker: WorkerId(7), epoch: SessionEpoch(12) }),
         Op::Worker(crate::WorkerOp::Change(WorkerId(7), crate::OrderChange::Drain { hand_over: true })),
+        Op::Credential(CredentialOp::RevokeToken(TokenId(7))),
+        Op::CreatePrivateMount(CreateMount { name: name(), spec: MountSpec::plain("s3://b") }),
     ];
     ops.into_iter().map(|op| (op_name(&op), op)).collect()
 }
@@ -311,6 +314,8 @@ fn op_name(op: &Op) -> &'static str {
         Op::Session(..) => "Session",
         Op::ForgetWorker(_) => "ForgetWorker",
         Op::Worker(_) => "Worker",
+        Op::Credential(_) => "Credential",
+        Op::CreatePrivateMount(_) => "CreatePrivateMount",
         Op::Job(_) => "Job",
         Op::AdvanceTree(_) => "AdvanceTree",
         Op::RemoveListed(_) => "RemoveListed",
