@@ -42,8 +42,11 @@ pub use file_system::FileSystem;
 pub use op::access_keys::AccessKeySecret;
 pub use op::batch::PathResult;
 pub use op::cluster::{LostStorage, MetricValue, Mount};
+pub use op::credentials::{Revocation, RevokedCertificate, TokenInfo};
+pub use op::delegation::DelegationToken;
 pub use op::free::Free;
 pub use op::freshness::{CheckConsistency, SuspendedRules};
+pub use op::identity::CallerIdentity;
 pub use op::load::{CachedBlock, Loaded};
 pub use op::make_directory::MakeDirectory;
 pub use op::namespace::{NamespaceChange, NewNamespace};
@@ -65,6 +68,9 @@ pub use proto::admin::{Leftover, TreeOperation};
 pub use proto::admin::{SavingsResponse as Savings, SavingsRow};
 pub use read::Reader;
 pub use read::fallback::StoreAccess;
+pub use rpc::security::{
+    CertificateFiles, ConfigError as SecurityError, Security, SecurityConfig, TlsMode, TokenSource,
+};
 pub use status::{BlockStatus, FileStatus, Location, WorkerState, WorkerStatus};
 pub use transport::{LocalCopy, VerifiedCopy};
 pub use write::{WriteOptions, Writer};

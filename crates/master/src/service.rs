@@ -3,6 +3,7 @@
 pub mod access_keys;
 pub mod admin;
 pub mod batches;
+pub mod credentials;
 mod doctor;
 pub mod file_info;
 pub mod file_system;
@@ -10,6 +11,7 @@ pub mod files;
 mod freshness;
 mod generations;
 pub mod health;
+pub mod identity;
 pub mod jobs;
 pub mod members;
 mod metadata;

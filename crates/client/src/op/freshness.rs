@@ -1,5 +1,6 @@
 //! Freshness policies, active sync, consistency checks, TTLs and suspended rules.
 
+use super::credentials::{TokenInfo, token_info};
 use crate::{Error, FileSystem, Result};
 use proto::admin::data_freshness_client::DataFreshnessClient;
 use proto::admin::{
@@ -30,6 +31,9 @@ pub struct SuspendedRules {
     pub ttls: Vec<TtlRule>,
     /// Access keys of the S3 gateway, ordered by id.
     pub access_keys: Vec<AccessKey>,
+    /// The first 1,000 tokens, ordered by id. [`FileSystem::tokens`] lists all.
+    pub tokens: Vec<TokenInfo>,
+    pub token_count: u64,
 }
 
 impl FileSystem {
@@ -56,6 +60,8 @@ impl FileSystem {
             let page = self.shared.master.call("list", "suspended rules", ListSuspendedRulesRequest { cursor }).await?;
             rules.ttls.extend(page.ttls);
             rules.access_keys.extend(page.access_keys);
+            rules.tokens.extend(page.tokens.into_iter().map(token_info));
+            rules.token_count += page.token_count;
             next = page.next;
         }
         rules.ttls.sort_by(|a, b| a.path.cmp(&b.path));

@@ -152,11 +152,15 @@ fn decode_content(entry: &LogEntry, location: &str) -> Result<Content, Error> {
     let mut entry = Entry::decode(payload).map_err(|err| unreadable(&err))?;
     let secrets = match &mut entry.op {
         Op::Format(op) => Some(&mut op.root.secrets),
-        Op::CreateMount(op) => Some(&mut op.spec.secrets),
+        Op::CreateMount(op) | Op::CreatePrivateMount(op) => Some(&mut op.spec.secrets),
         Op::UpdateMount(op) => op.secrets.as_mut(),
         Op::UpdateRootMount(op) => Some(&mut op.secrets),
         Op::AccessKey(meta::AccessKeyOp::Create { secret, .. }) => {
             secret.clear();
+            None
+        }
+        Op::Credential(meta::CredentialOp::CreateToken(token)) => {
+            token.hash.clear();
             None
         }
         Op::Session(id, _) => {
@@ -206,6 +210,7 @@ fn decode_content(entry: &LogEntry, location: &str) -> Result<Content, Error> {
         | Op::Batch(_)
         | Op::RestrictCache(_)
         | Op::AccessKey(meta::AccessKeyOp::Revoke { .. })
+        | Op::Credential(_)
         | Op::Job(_)
         | Op::ShareCache(_)
         | Op::AdvanceTree(_)

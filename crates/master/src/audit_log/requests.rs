@@ -4,6 +4,8 @@
 //! Rows name their fields one by one, so credentials, store properties and attribute values never reach the log.
 
 use super::{Call, Failure};
+use crate::authentication::token_text::TokenText;
+use meta::TokenId;
 use proto::admin::batch_item::Change;
 use proto::admin::change_members_request::Step;
 use proto::admin::{self as native, DoneResponse, EntryResponse};
@@ -88,9 +90,9 @@ requests! { |it, call|
     GetFilePathPRequest => call.paths(NO_PATHS).number("fileId", it.file_id());
     CreateNamespacePRequest, DeleteNamespacePRequest, SetNamespaceAttributePRequest, StatNamespacePRequest,
     UpdateNamespacePRequest => call.namespace(it.namespace());
-    CancelDelegationTokenPRequest, CheckPersistenceDonePRequest, CountFailedPersistencePRequest,
-    GetDelegationTokenPRequest, GetMountTablePRequest, GetStateLockHoldersPRequest, GetSyncPathListPRequest,
-    ListFailedPersistencePRequest, ListNamespacePRequest, RemoveBlocksPRequest, RenewDelegationTokenPRequest,
+    CheckPersistenceDonePRequest, CountFailedPersistencePRequest,
+    GetMountTablePRequest, GetStateLockHoldersPRequest, GetSyncPathListPRequest,
+    ListFailedPersistencePRequest, ListNamespacePRequest, RemoveBlocksPRequest,
     RetryFailedPersistencePRequest, ReverseResolvePRequest, UpdateUfsModePRequest => call.paths(NO_PATHS);
 }
 
@@ -141,6 +143,18 @@ requests! { |it, call|
     native::ListLocksRequest => call.paths(NO_PATHS);
     // Idle clients repeat these continuously, and they change nothing in the namespace.
     native::RenewSessionRequest, native::WaitForLockRequest => _ = call;
+}
+
+// Credentials. Only a well-formed id is recorded, because a user may pass the token itself by mistake.
+requests! { |it, call|
+    native::CreateTokenRequest =>
+        token_id(call, Some(TokenId(it.id))).text("owner", it.user()).number("lifetimeMs", it.lifetime_ms);
+    native::RevokeTokenRequest => token_id(call, TokenId::parse(&it.id));
+    native::RevokeCertificateRequest => call.paths(NO_PATHS).text("serial", &it.serial).flag("force", it.force);
+    native::ListTokensRequest, native::ListRevokedCertificatesRequest => call.paths(NO_PATHS);
+    GetDelegationTokenPRequest => call.paths(NO_PATHS).text("renewer", &it.renewer);
+    RenewDelegationTokenPRequest, CancelDelegationTokenPRequest =>
+        token_id(call, TokenText::parse(&it.token.password).map(|text| text.id));
 }
 
 // Jobs, freshness, access keys and administration.
@@ -261,6 +275,10 @@ impl Audited<native::BatchResponse> for native::BatchRequest {
 fn attributes(call: &mut Call, owner: &str, group: &str, mode: Option<u32>) {
     let mode = mode.map(|bits| format!("{bits:o}")).unwrap_or_default();
     call.text("owner", owner).text("group", group).text("mode", &mode);
+}
+
+fn token_id(call: &mut Call, id: Option<TokenId>) -> &mut Call {
+    call.paths(NO_PATHS).text("tokenId", &id.map(|id| id.to_string()).unwrap_or_default())
 }
 
 fn completion(call: &mut Call, completion: Option<&native::Completion>) {

@@ -46,6 +46,8 @@ impl Core {
             self.shared.check_sessions()
         } else if matches!(op, Op::ForgetWorker(_) | Op::Worker(_)) {
             self.shared.check_workers()
+        } else if matches!(op, Op::Credential(_) | Op::CreatePrivateMount(_)) {
+            self.shared.check_credentials()
         } else if matches!(op, Op::Pin(_)) {
             self.shared.check_pins()
         } else if matches!(op, Op::Native(meta::NativeOp::RemovePlaceholder(..))) {

@@ -70,7 +70,7 @@ impl Stamper {
 /// Returns the maximum number of inodes that an entry can create.
 fn id_count(op: &Op) -> u32 {
     let count = match op {
-        Op::Format(_) | Op::Sync(_) | Op::CreateMount(_) | Op::Repair(_) => 1,
+        Op::Format(_) | Op::Sync(_) | Op::CreateMount(_) | Op::CreatePrivateMount(_) | Op::Repair(_) => 1,
         Op::CreateFile(op) => op.path.depth(),
         Op::CreateDirectory(op) => op.path.depth(),
         Op::LoadPage(op) => op.items.len(),
@@ -118,6 +118,7 @@ fn id_count(op: &Op) -> u32 {
         | Op::RecordUsage(_)
         | Op::RestrictCache(_)
         | Op::AccessKey(_)
+        | Op::Credential(_)
         | Op::Job(_)
         | Op::ShareCache(_)
         | Op::Pin(_) => 0,

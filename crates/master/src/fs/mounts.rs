@@ -49,7 +49,9 @@ impl FileSystem {
             write_policy: request.write_policy,
             read_policy: request.read_policy,
         };
-        self.submit_after(probed, principal, operation, Op::CreateMount(CreateMount { name, spec })).await.map(drop)
+        // On a secured cluster, a new namespace must not expose its store to every user.
+        let create = if self.shared().config.security.is_required() { Op::CreatePrivateMount } else { Op::CreateMount };
+        self.submit_after(probed, principal, operation, create(CreateMount { name, spec })).await.map(drop)
     }
 
     /// Fails unless the caller is a superuser. `action` is named in the error.

@@ -80,6 +80,7 @@ pub(super) fn reduce_to(own: MemberId, members: &mut Membership, state: &dyn met
         members.iter().filter(|(id, _)| *id != own).map(|(id, member)| format!("{id} ({})", member.address)).collect();
     tracing::warn!(%own, lost = lost.join(", "), applied = %state.applied(), "RECOVERING FROM A LOST QUORUM: the listed members are removed permanently; changes that they acknowledged \
          without this master are lost, and they must never be started on their old disks");
+    tracing::warn!("recent revocations of certificates, tokens and access keys may be lost too; repeat them");
     members.reduce_to(own);
     state.commit(&meta::Changes { changes: vec![core::record(members)], applied: state.applied() })?;
     state.flush()?;

@@ -2,6 +2,7 @@
 
 use super::start_error;
 use crate::audit_log::{Auditor, Interface};
+use crate::authentication::gate;
 use crate::background::Services;
 use crate::config::{GroupConfig, MasterConfig};
 use crate::error::Error;
@@ -9,8 +10,10 @@ use crate::ha::peers::{MAX_FETCHES, MAX_PEER_MESSAGE_BYTES};
 use crate::service::access_keys::AccessKeyService;
 use crate::service::admin::AdminService;
 use crate::service::batches::Batches;
+use crate::service::credentials::CredentialService;
 use crate::service::files::Files;
 use crate::service::health::HealthService;
+use crate::service::identity::IdentityService;
 use crate::service::jobs::JobService;
 use crate::service::members::MembersService;
 use crate::service::metrics::ClientMetrics;
@@ -25,10 +28,12 @@ use crate::service::workers::WorkersService;
 use proto::admin::access_keys_server::AccessKeysServer;
 use proto::admin::admin_server::AdminServer;
 use proto::admin::batches_server::BatchesServer;
+use proto::admin::credentials_server::CredentialsServer;
 use proto::admin::data_freshness_server::DataFreshnessServer;
 use proto::admin::file_system_server::FileSystemServer;
 use proto::admin::generations_server::GenerationsServer;
 use proto::admin::health_server::HealthServer;
+use proto::admin::identity_server::IdentityServer;
 use proto::admin::jobs_server::JobsServer;
 use proto::admin::members_server::MembersServer;
 use proto::admin::quarantine_server::QuarantineServer;
@@ -42,6 +47,7 @@ use proto::grpc::metric::metrics_master_client_service_server::MetricsMasterClie
 use proto::grpc::version::service_version_client_service_server::ServiceVersionClientServiceServer;
 use proto::internal::worker_master_server::WorkerMasterServer;
 use proto::{admin, grpc};
+use rpc::security::{Admits, ClientRules, Gate, Role};
 use rpc::{
     AuthType, Channels, GroupCheck, Groups, Identify, IdentityRules, MAX_MESSAGE_BYTES, MAX_RESPONSE_BYTES,
     NativeService, Overload, Routes, Running, Sasl, Server, ServerConfig,
@@ -88,7 +94,9 @@ pub(super) fn bind_journal(group: &GroupConfig, config: &MasterConfig) -> Result
     // One thread both receives and sends Raft messages. Snapshots use separate threads, so they delay no message.
     let server = server_config(config, "GooseFS journal, for other masters");
     let server = ServerConfig { threads: 1, apart: MAX_FETCHES, max_message_bytes: MAX_PEER_MESSAGE_BYTES, ..server };
-    bind(group.listen, server, "goosefs.master.embedded.journal.port")
+    // Until its state is open, a master knows no revocations.
+    let gate = Gate::new(&config.security, Admits::Servers(Role::Master), None);
+    Ok(bind(group.listen, server, "goosefs.master.embedded.journal.port")?.with_gate(gate))
 }
 
 fn server_config(config: &MasterConfig, name: &str) -> ServerConfig {
@@ -118,7 +126,13 @@ pub(super) fn serve_clients(
         strict_channel: config.strict_channel,
     };
     let identify = Identify::new(rules.clone(), channels.clone(), groups.clone())
-        .with_asserted_groups(&config.supergroup, GroupCheck::Local);
+        .with_asserted_groups(&config.supergroup, GroupCheck::Local)
+        .with_superusers(config.superusers());
+    let clients = ClientRules {
+        superusers: config.superusers(),
+        impersonation: config.impersonation.clone(),
+        groups: groups.clone(),
+    };
     let impersonation = config.impersonation.clone().for_users(&config.superuser, "*");
     let auditor = Auditor { log: services.audit_log.clone(), interface: Interface::Rpc };
 
@@ -169,6 +183,7 @@ pub(super) fn serve_clients(
     register!(auditor.wrap(Arc::new(jobs)), admin::jobs_calls, JobsServer, request: MAX_MESSAGE_BYTES);
     let keys = AccessKeyService { handle: fs.handle.clone(), key: fs.key.clone() };
     register!(auditor.wrap(Arc::new(keys)), admin::access_keys_calls, AccessKeysServer);
+    register!(auditor.wrap(Arc::new(CredentialService(services.clone()))), admin::credentials_calls, CredentialsServer);
     let trees = Trees { handle: fs.handle.clone(), stores: fs.stores.clone() };
     register!(auditor.wrap(Arc::new(trees)), admin::tree_operations_calls, TreeOperationsServer);
     register!(Arc::new(SavingsService(services.clone())), admin::savings_calls, SavingsServer);
@@ -178,11 +193,13 @@ pub(super) fn serve_clients(
     register!(auditor.wrap(Arc::new(WorkersService(services.clone()))), admin::workers_calls, WorkersServer);
     register!(auditor.wrap(Arc::new(QuarantineService(services.clone()))), admin::quarantine_calls, QuarantineServer);
     register!(Arc::new(HealthService(services.clone())), admin::health_calls, HealthServer);
+    register!(Arc::new(IdentityService(services.clone())), admin::identity_calls, IdentityServer);
     register!(Arc::new(MembersService(services.clone())), admin::members_calls, MembersServer);
     register!(auditor.wrap(Arc::new(services.clone())), admin::data_freshness_calls, DataFreshnessServer);
     register!(auditor.wrap(admin), admin::admin_calls, AdminServer);
 
     server
+        .with_gate(gate(&services, Admits::Clients(clients)))
         .with_native(native)
         .with_overload(Overload { late: config.late, refused: shared.metrics.refused.clone() })
         .serve(move |thread| {
@@ -197,7 +214,7 @@ pub(super) fn serve_workers(server: Server, services: &Services, groups: Arc<Gro
     let handler = Arc::new(WorkerService::new(services, groups));
     let routes =
         Routes::new().service(WorkerMasterServer::from_arc(handler).max_decoding_message_size(MAX_MESSAGE_BYTES));
-    server.serve(move |_| routes.clone()).map_err(start_error)
+    server.with_gate(gate(services, Admits::Servers(Role::Worker))).serve(move |_| routes.clone()).map_err(start_error)
 }
 
 pub(super) fn open_channels(work_dir: &Path) -> Result<Arc<Channels>, Error> {

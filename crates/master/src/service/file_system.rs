@@ -1,5 +1,6 @@
 //! FileSystemMasterClientService: translates the official protocol to and from file-system operations.
 
+use super::credentials::delegation;
 use super::file_info::{file_info, mount_point_info};
 use super::freshness::{inconsistent_paths, sync_point_info};
 use super::{path, persistence, require_principal};
@@ -413,21 +414,21 @@ impl FileSystemMasterClientService for Services {
     }
 
     async fn get_mount_table(&self, request: Request<GetMountTablePRequest>) -> RpcResult<GetMountTablePResponse> {
-        require_principal(&request)?;
-        let mounts = self.handle.read(meta::mounts).await?;
+        let mounts = self.shown_mounts(&*require_principal(&request)?).await?;
         let mount_points = mounts.into_iter().map(|mount| (mount.path.to_string(), mount_point_info(mount))).collect();
         Ok(Response::new(GetMountTablePResponse { mount_points }))
     }
 
     async fn get_mount_point(&self, request: Request<GetMountPointPRequest>) -> RpcResult<GetMountPointPResponse> {
-        require_principal(&request)?;
+        let principal = require_principal(&request)?;
         let mount = self.mount_at(&path(Some(&request.get_ref().path))?).await?;
+        let mount = self.shown_mount(&principal, mount).await?;
         Ok(Response::new(GetMountPointPResponse { mount_point_info: mount_point_info(mount) }))
     }
 
     async fn reverse_resolve(&self, request: Request<ReverseResolvePRequest>) -> RpcResult<ReverseResolvePResponse> {
-        require_principal(&request)?;
-        let path = self.path_of_uri(request.get_ref().ufs_uri()).await?;
+        let principal = require_principal(&request)?;
+        let path = self.path_of_uri(&principal, request.get_ref().ufs_uri()).await?;
         Ok(Response::new(ReverseResolvePResponse { goosefs_path: Some(path.to_string()) }))
     }
 
@@ -454,6 +455,28 @@ impl FileSystemMasterClientService for Services {
         request: Request<SetNamespaceAttributePRequest>,
     ) -> RpcResult<SetNamespaceAttributePResponse> {
         super::namespace::set_attribute(self, request).await
+    }
+
+    async fn get_delegation_token(
+        &self,
+        request: Request<GetDelegationTokenPRequest>,
+    ) -> RpcResult<GetDelegationTokenPResponse> {
+        Ok(Response::new(GetDelegationTokenPResponse { token: delegation::get(self, request).await? }))
+    }
+
+    async fn renew_delegation_token(
+        &self,
+        request: Request<RenewDelegationTokenPRequest>,
+    ) -> RpcResult<RenewDelegationTokenPResponse> {
+        Ok(Response::new(RenewDelegationTokenPResponse { token: delegation::renew(self, request).await? }))
+    }
+
+    async fn cancel_delegation_token(
+        &self,
+        request: Request<CancelDelegationTokenPRequest>,
+    ) -> RpcResult<CancelDelegationTokenPResponse> {
+        delegation::cancel(self, request).await?;
+        Ok(Response::new(CancelDelegationTokenPResponse {}))
     }
 }
 

@@ -1,6 +1,8 @@
 //! goosefs.v1.DataFreshness, and the official RPCs for active sync and consistency checks.
 
 use super::access_keys::describe_key;
+use super::credentials::requester::Requester;
+use super::credentials::{PAGE_TOKENS, describe_token};
 use super::{path, require_principal};
 use crate::active_sync::{ConsistencyCheck, Inconsistency, SyncStatus};
 use crate::background::Services;
@@ -16,7 +18,7 @@ use proto::convert::operation_id::from_admin;
 use proto::grpc::file::{CheckConsistencyPResponse, SyncPointInfo, SyncPointStatus};
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};
-use types::{GfsPath, InodeId, Principal};
+use types::{GfsPath, InodeId, Principal, UnixMs};
 
 /// Maximum rules in one response. With the longest paths, the response stays below the message limit.
 const TTL_PAGE: usize = 500;
@@ -62,10 +64,14 @@ impl DataFreshness for Services {
     ) -> RpcResult<wire::ListSuspendedRulesResponse> {
         self.require_superuser(&*require_principal(&request)?, "list the suspended rules")?;
         let last = InodeId(request.get_ref().cursor);
-        Ok(Response::new(self.handle.read(|read| suspended_page(read, last)).await?))
+        Ok(Response::new(self.handle.read(|read| suspended_page(read, last, self.shared().clock.unix())).await?))
     }
 
     async fn resume_rules(&self, request: Request<wire::ResumeRulesRequest>) -> RpcResult<wire::ResumeRulesResponse> {
+        let has_tls = self.shared().config.security.mode() != rpc::security::TlsMode::Off;
+        if has_tls && !self.handle.read(meta::suspended_tokens).await?.is_empty() {
+            Requester::direct(self, &request).await?.check_superuser("confirm restored tokens")?;
+        }
         self.submit(&*require_principal(&request)?, None, Op::Freshness(FreshnessOp::ResumeRules)).await?;
         Ok(Response::new(wire::ResumeRulesResponse {}))
     }
@@ -158,14 +164,21 @@ async fn next_findings(
     Ok(found.map(|found| (wire::CompareWithStoreResponse { found: found.into_iter().map(to_wire).collect() }, check)))
 }
 
-fn suspended_page(read: &dyn Read, last: InodeId) -> Result<wire::ListSuspendedRulesResponse, StoreError> {
+fn suspended_page(read: &dyn Read, last: InodeId, now: UnixMs) -> Result<wire::ListSuspendedRulesResponse, StoreError> {
     if meta::count_suspended(read, 1)? == 0 {
         return Ok(wire::ListSuspendedRulesResponse::default());
     }
     let wire::ListTtlsResponse { rules: ttls, next } =
         ttl_page(read, last, |inode| meta::is_ttl_suspended(read, inode))?;
-    let keys = if last == InodeId(0) { meta::suspended_access_keys(read)? } else { Vec::new() };
-    Ok(wire::ListSuspendedRulesResponse { ttls, access_keys: keys.into_iter().map(describe_key).collect(), next })
+    let mut page = wire::ListSuspendedRulesResponse { ttls, next, ..Default::default() };
+    if last == InodeId(0) {
+        let tokens = meta::suspended_tokens(read)?;
+        page.access_keys = meta::suspended_access_keys(read)?.into_iter().map(describe_key).collect();
+        page.token_count = u64::try_from(tokens.len()).unwrap_or(u64::MAX);
+        page.tokens =
+            tokens.iter().take(PAGE_TOKENS).map(|it| describe_token(read, it, now)).collect::<Result<_, _>>()?;
+    }
+    Ok(page)
 }
 
 fn ttl_page(

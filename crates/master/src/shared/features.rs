@@ -82,6 +82,11 @@ impl Shared {
         self.check_level("drains and removals of workers", meta::LEVEL_WORKERS, "upgrade the other masters first")
     }
 
+    pub fn check_credentials(&self) -> Result<(), Error> {
+        let feature = "tokens, revocations and private namespaces";
+        self.check_level(feature, meta::LEVEL_CREDENTIALS, "upgrade the other masters first")
+    }
+
     pub fn check_pins(&self) -> Result<(), Error> {
         self.check_level("pins", meta::LEVEL_PINS, "upgrade the other masters first")
     }

@@ -221,6 +221,23 @@ pub fn access_keys(read: &dyn Read) -> Section {
     })
 }
 
+pub fn tokens(read: &dyn Read) -> Section {
+    Section::collect("Tokens", |section| {
+        for token in meta::suspended_tokens(read)? {
+            section.add(vec![token.id.to_string(), token.user, force(true)]);
+        }
+        section.explain("Log in with a certificate or with Kerberos to confirm them.");
+        Ok(())
+    })
+}
+
+pub fn revoked_certificates(read: &dyn Read) -> Section {
+    Section::collect("Revoked certificates", |section| {
+        meta::revoked_certificates(read)?.into_iter().for_each(|it| section.add(vec![it.serial, it.name]));
+        Ok(())
+    })
+}
+
 fn force(is_suspended: bool) -> String {
     if is_suspended { "suspended" } else { "in force" }.to_owned()
 }

@@ -255,6 +255,8 @@ fn make_safe(store: &dyn Store, now: types::UnixMs, restored: &mut Restored) -> 
         inventory::sync_points(store),
         inventory::ttl_rules(store),
         inventory::access_keys(store),
+        inventory::tokens(store),
+        inventory::revoked_certificates(store),
         inventory::workers(store),
     ]);
     restored.sections = sections;
