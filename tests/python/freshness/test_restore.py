@@ -76,7 +76,7 @@ def test_restored_rules_wait_for_the_operator(start_cluster, bucket, connect, tm
     cluster.cli("fs", "unsetTtl", "/data/withdrawn")
     cluster.cli("s3key", "revoke", revoked.key_id)
 
-    assert "4 access keys and deleting TTL rules are suspended" in restore(cluster, backup)
+    assert "4 tokens, access keys and deleting TTL rules are suspended" in restore(cluster, backup)
     bucket.put_many({"withdrawn/a": b"x", "kept/a": b"x"})
     cluster.cli("fs", "ls", "-R", "-f", "/data")
     await_round(lambda: metric(cluster, "TtlChecks"))

@@ -1,19 +1,24 @@
 """Runs every CLI command against live servers. A command without a row fails `test_every_command_has_a_row`."""
 
+import contextlib
 import hashlib
 import json
 import os
 import re
 import shlex
 import shutil
+import signal
 import subprocess
 import uuid
 
 import pytest
 
 from conftest import Group, eventually, free_ports
+from fuse.csi_node import Node
 from fuse.mount import Mount, why_unavailable
 from s3.gateway import Endpoint, proxy_process
+from security.clusters import SecuredCluster
+from security.relay import Relay
 from stores.cluster import Cluster, store_flags
 from zookeeper.servers import SharedGroup
 
@@ -34,6 +39,11 @@ TTL = [
     ("fs getTtl {d}", "^No"),
 ]
 JOB = ("fs distributedLoad {d}", r"COMPLETED: 1 file \(5B\) done")
+CERTIFICATES = [
+    ("cert init --dir {tmp}/tls", "^Created a CA"),
+    ("cert issue --dir {tmp}/tls ann", "^Wrote {tmp}/tls/ann.pem$"),
+    ("cert show {tmp}/tls/ann.pem", "^name +ann\nrole +user "),
+]
 TRANSCRIPTS = {
     "version": [("version", r"^\d+\.\d+\.\d+(\+commit\.[0-9a-f]+)?$")],
     "getConf": [("getConf --source goosefs.master.web.port -Dgoosefs.master.web.port=7", r"^7 \(-D\)$")],
@@ -45,6 +55,9 @@ TRANSCRIPTS = {
         f"completions {shell}": [(f"completions {shell}", "copyFromLocal")]
         for shell in ["bash", "elvish", "fish", "powershell", "zsh"]
     },
+    "kubernetes": [("kubernetes --help", "^Usage")],
+    **dict.fromkeys(["cert init", "cert issue", "cert show"], CERTIFICATES),
+    "token whoami": [("token whoami", "^credential +none")],
     "fs cat": [("fs cat {d}/f {d}/f", "^hellohello$")],
     "fs checkConsistency": [
         UNCACHED,
@@ -140,6 +153,7 @@ TRANSCRIPTS = {
         f"fsadmin doctor {category}": [(f"fsadmin doctor {category} --json", f'(?=.*"healthy":true).*"{category}":')]
         for category in [
             "restored",
+            "security",
             "servers",
             "storage",
             "keys",
@@ -209,8 +223,8 @@ def shared(tmp_path_factory):
 
 
 def test_every_command_has_a_row(shared):
-    # The reference is generated from the argument parser, and lists every command but the hidden one that prints it.
-    commands = {"docs"}
+    # The reference is generated from the argument parser, and lists every command but the hidden ones.
+    commands = {"docs", "kubernetes"}
     for section in shared.cli("docs", "cli").split("\n## goosefs ")[1:]:
         name, _, text = section.partition("\n")
         commands.add(name)
@@ -303,6 +317,32 @@ def test_s3_commands(shared):
     assert re.search(f"{endpoint.key_id} +ann", shared.cli("s3key", "ls"))
     shared.cli("s3key", "revoke", endpoint.key_id)
     assert "there is no access key" in shared.run("s3key", "revoke", endpoint.key_id).stderr
+
+
+@covers("token create", "token ls", "token revoke", "cert revoke", "cert ls", "relay")
+def test_security_commands(tmp_path):
+    with contextlib.closing(SecuredCluster(tmp_path)) as cluster:
+        with Relay(cluster.start().token_user("ann")) as relay:
+            assert relay.client().exists("/")
+        [token_id] = re.findall(r"(\w+) +ann +ordinary +valid +admin", cluster.cli("token", "ls"))
+        cluster.cli("token", "revoke", token_id)
+        assert token_id not in cluster.cli("token", "ls")
+        cluster.cli("cert", "revoke", cluster.authority.issue("bob"))
+        assert " bob " in cluster.cli("cert", "ls")
+
+
+@covers("csi plugin", "csi mounts")
+def test_csi_commands(shared, tmp_path):
+    if reason := why_unavailable() or (os.geteuid() != 0 and "the CSI driver needs root"):
+        pytest.skip(reason)
+    (tmp_path / "site").write_text(f"goosefs.master.rpc.addresses={shared.address}\n")
+    with contextlib.closing(Node(shared.binary, tmp_path / "site")) as node:
+        node.start("mounts", "plugin")
+        volume = node.publish("volume", {"user": "ann"}, path="/")
+        assert node.mount_points() == [str(volume.path)]
+        node.unpublish("volume")
+        node.stop("plugin", signal.SIGTERM)
+        assert node.mount_points() == []
 
 
 @covers("formatMaster", "master", "worker")

@@ -1,13 +1,17 @@
 //! `goosefs local`: a master, a worker and an S3 gateway in one process.
 
+mod secure;
+
 use super::role::{self, DRAIN_TIMEOUT, StopSignals};
 use super::{CommandResult, ServerArgs, format};
-use crate::settings::{Inputs, Settings, proxy, roles, value, zookeeper};
+use crate::settings::{Settings, proxy, roles, tls, value, zookeeper};
 use ::master::{Master, MasterConfig};
 use ::worker::{Env, Worker, WorkerConfig};
 use anyhow::{Context as _, bail};
+use rpc::security::Role;
 use rpc::{SystemClock, SystemEntropy};
 use s3::{Gateway, GatewayConfig};
+use secure::Secured;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,7 +34,7 @@ const STATE_PATHS: [(&str, &str); 5] = [
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  goosefs local --dir /tmp/goose\n  goosefs local --dir /tmp/goose --root-ufs s3://bucket/ -Ds3a.accessKeyId=... -Ds3a.secretKey=...\n\nListens on 127.0.0.1 unless goosefs.master.bind.host, goosefs.worker.bind.host and goosefs.proxy.web.bind.host are set. If the S3 port (9211) is taken, the gateway uses a free one and prints it.\n\n--dir overrides the site file and the environment for the work directory, journal, metastore, level 0 cache, key file and logs. Use -D to place one of them elsewhere."
+    after_help = "Examples:\n  goosefs local --dir /tmp/goose\n  goosefs local --dir /tmp/goose --secure\n  goosefs local --dir /tmp/goose --root-ufs s3://bucket/ -Ds3a.accessKeyId=... -Ds3a.secretKey=...\n\nListens on 127.0.0.1 unless goosefs.master.bind.host, goosefs.worker.bind.host and goosefs.proxy.web.bind.host are set. If the S3 port (9211) is taken, the gateway uses a free one and prints it.\n\n--dir overrides the site file and the environment for the work directory, journal, metastore, level 0 cache, key file and logs. Use -D to place one of them elsewhere."
 )]
 pub struct Args {
     /// Directory for all state; created and formatted on first start
@@ -39,32 +43,39 @@ pub struct Args {
     /// Under store to mount at / (default: DIR/ufs)
     #[arg(long = "root-ufs", value_name = "URI")]
     root_ufs: Option<String>,
+    /// Require TLS and authentication, now and at later starts; writes DIR/tls and DIR/admin-site.properties
+    #[arg(long)]
+    secure: bool,
     #[command(flatten)]
     server: ServerArgs,
 }
 
-pub fn run(args: Args, inputs: Inputs, mut settings: Settings) -> CommandResult {
+pub fn run(args: Args, mut settings: Settings) -> CommandResult {
     let directory = apply_local_settings(&args, &mut settings)?;
     if settings.switch(zookeeper::ENABLED) {
         let reason = "`goosefs local` runs a single master; set it to false, or run `goosefs master`";
         return Err(settings.unusable(zookeeper::ENABLED, reason).into());
     }
+    let secured = Secured::configure(&directory, args.secure, &mut settings)?;
     let log_dir = args.server.log_dir.clone();
     role::run("local", log_dir.as_deref(), &settings, || {
         let mut master =
             MasterConfig { root_mode: ROOT_MODE, ready_with_worker: true, group: None, ..roles::master(&settings)? };
-        master.ui.doctor = Some(super::fsadmin::doctor::for_web_ui(master.superuser.clone()));
-        let worker = roles::worker(&settings)?;
+        if let Some(secured) = &secured {
+            secured.prepare(&settings)?;
+        }
+        master.security = tls::start(&settings, Role::Master)?;
+        master.kerberos = ::settings::kerberos::acceptor(&settings)?;
+        master.ui.doctor = Some(super::fsadmin::doctor::for_web_ui(&master));
+        let mut worker = roles::worker(&settings)?;
+        worker.security = tls::start(&settings, Role::Worker)?;
         worker.setting_warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         prepare(&master, &settings, &directory)?;
         let gateway = proxy::config(&settings).map_err(Into::into);
-        let reload = move || {
-            let mut reload = Settings::load(&inputs)?;
-            apply_local_settings(&args, &mut reload)?;
-            Ok(reload)
-        };
+        let started = settings.clone();
+        let reload = move || Ok(started.reload()?);
         let env = Env { settings: roles::settings_reloader(&settings, reload), ..Env::system() };
-        Ok(serve(master, worker, gateway, env, directory))
+        Ok(serve(master, worker, gateway, env, directory, secured))
     })
 }
 
@@ -124,10 +135,18 @@ async fn serve(
     gateway: anyhow::Result<GatewayConfig>,
     env: Env,
     directory: PathBuf,
+    secured: Option<Secured>,
 ) -> anyhow::Result<()> {
     let mut stop = StopSignals::listen()?;
     let (root_ufs, superuser) = (config.root_ufs.clone(), config.superuser.clone());
+    let scheme = if config.security.dials_tls() { "https" } else { "http" };
     let master = Master::start(config, Arc::new(SystemClock), Arc::new(SystemEntropy)).await?;
+    let rpc = connectable_address(master.rpc_addr());
+    // The site file is written before the worker starts, so it exists once /readyz succeeds.
+    let first_steps = match secured {
+        Some(secured) => secured.write_admin_site(rpc),
+        None => Ok(format!("Try: goosefs -Dgoosefs.master.rpc.addresses={rpc} fs ls /")),
+    };
     let worker = WorkerConfig { masters: vec![connectable_address(master.internal_addr()).to_string()], ..worker };
     let worker = match Worker::start(worker, env).await {
         Ok(worker) => worker,
@@ -137,14 +156,15 @@ async fn serve(
         }
     };
     // A gateway failure is not fatal, because the master and the worker are useful without it.
-    let gateway = start_gateway(gateway, connectable_address(master.rpc_addr()), superuser).await;
+    let gateway = start_gateway(gateway, rpc, superuser).await;
     let s3 = match &gateway {
         Ok(gateway) => gateway.url().to_owned(),
         Err(error) => format!("not started: {}", types::sentence(error.as_ref())),
     };
-    let served = match wait_for_registration(&master, &worker).await {
-        Ok(()) => {
-            println!("{}", welcome_message(&master, &worker, &s3, &root_ufs, &directory));
+    let served = match wait_for_registration(&master, &worker).await.and(first_steps) {
+        Ok(first_steps) => {
+            let welcome = welcome_message(&master, &worker, scheme, &s3, &root_ufs, &directory);
+            println!("{welcome}\n{first_steps}\nStop with Ctrl-C.");
             stop.wait(master.failed()).await
         }
         Err(error) => Err(error),
@@ -205,19 +225,24 @@ pub(super) fn connectable_address(address: SocketAddr) -> SocketAddr {
     }
 }
 
-fn welcome_message(master: &Master, worker: &Worker, s3: &str, root_ufs: &str, directory: &std::path::Path) -> String {
+fn welcome_message(
+    master: &Master,
+    worker: &Worker,
+    scheme: &str,
+    s3: &str,
+    root_ufs: &str,
+    directory: &std::path::Path,
+) -> String {
     let (rpc, web) = (connectable_address(master.rpc_addr()), connectable_address(master.web_addr()));
     format!(
         "GooseFS is ready.
   clients     gfs://{rpc}/        GOOSEFS_MASTER_ADDR={rpc}
-  web UI      http://{web}/        log in with: goosefs fsadmin ui
+  web UI      {scheme}://{web}/        log in with: goosefs fsadmin ui
   worker      {}
   health      http://{web}/readyz  http://{}/readyz
   S3          {s3}
   root store  {root_ufs}
-  state       {}
-Try: goosefs -Dgoosefs.master.rpc.addresses={rpc} fs ls /
-Stop with Ctrl-C.",
+  state       {}",
         connectable_address(worker.rpc_addr()),
         connectable_address(worker.web_addr()),
         directory.display(),
@@ -233,7 +258,7 @@ mod tests {
         let flags = flags.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect();
         let mut settings = Settings::load(&Inputs { flags, ..Inputs::default() }).expect("valid settings");
         let server = ServerArgs { log_dir: None };
-        let args = Args { dir: "/d".into(), root_ufs: root_ufs.map(str::to_owned), server };
+        let args = Args { dir: "/d".into(), root_ufs: root_ufs.map(str::to_owned), secure: false, server };
         apply_local_settings(&args, &mut settings).expect("the local settings apply");
         (roles::master(&settings).expect("a master"), roles::worker(&settings).expect("a worker"))
     }

@@ -33,11 +33,12 @@ pub fn print(restored: &Restored, from: &str) {
     println!();
     if restored.suspended > 0 {
         println!(
-            "{} access keys and deleting TTL rules are suspended: they may have been withdrawn since.",
+            "{} tokens, access keys and deleting TTL rules are suspended: they may have been withdrawn since.",
             restored.suspended
         );
         println!("Review them with `goosefs fsadmin restored ls`, then run `goosefs fsadmin restored confirm`.");
     }
     println!("Every change to the metadata after {written} is lost. The under stores keep their objects.");
+    println!("Later revocations are lost too: repeat them with `goosefs cert revoke` and `goosefs token revoke`.");
     println!("Workers keep the blocks of later files: see `goosefs fsadmin quarantine ls`.");
 }
