@@ -15,6 +15,10 @@ use prometheus_client::registry::Registry;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The servers' security metrics that also apply to a client.
+const TLS_GAUGES: [&str; 4] =
+    ["tls_mode", "tls_certificate_expiry_timestamp_seconds", "tls_ca_expiry_timestamp_seconds", "tls_reload_failed"];
+
 pub(crate) struct Metrics {
     pub read_bytes: Counter,
     pub written_bytes: Counter,
@@ -62,7 +66,8 @@ async fn prometheus(State(vfs): State<Arc<Vfs>>) -> impl IntoResponse {
     registry.register("open_handles", "Open files and directories", gauge(vfs.handles.count()));
     registry.register("inode_bytes", "Estimated memory of cached inodes", gauge(vfs.nodes.bytes()));
     registry.register("spool_bytes", "Spool space in use", gauge(vfs.spool.used_bytes()));
-    for sample in vfs.fs.security().status().samples().into_iter().filter(|sample| sample.name.starts_with("tls_")) {
+    for sample in vfs.fs.security().status().samples().into_iter().filter(|sample| TLS_GAUGES.contains(&&*sample.name))
+    {
         registry.register(sample.name, sample.help, ConstGauge::new(sample.value));
     }
     let mut text = String::new();
