@@ -4,6 +4,7 @@
 
 mod exposition;
 pub mod problems;
+pub mod security;
 
 pub use exposition::{CONTENT_TYPE, doctor_statuses, prometheus};
 

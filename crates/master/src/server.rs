@@ -10,6 +10,7 @@ use crate::admin::audits::Audits;
 use crate::admin::backup::Backups;
 use crate::admin::compaction::Compactions;
 use crate::audit_log;
+use crate::authentication::{Authenticator, gate};
 use crate::background::Services;
 use crate::config::MasterConfig;
 use crate::core::{Core, CoreConfig};
@@ -30,6 +31,8 @@ use journal::{Boot, Node};
 use leadership::wait_for_leadership;
 use membership::{join_group, load_membership, node_config, reduce_to};
 use ports::{Ports, open_channels, serve_clients, serve_workers};
+use rpc::security::web::WebPort;
+use rpc::security::{Admits, Role};
 use rpc::{ClusterKey, Groups, Running};
 use state::{core_config, installer, root_mount};
 use std::net::SocketAddr;
@@ -113,7 +116,7 @@ impl Master {
             let peers = match (journal, group, &config.group) {
                 (Some(server), Some(group), Some(group_config)) => {
                     let config = PeersConfig {
-                        server,
+                        server: server.with_gate(gate(&services, Admits::Servers(Role::Master))),
                         group,
                         own_address: group_config.own.clone(),
                         priority: group_config.priority,
@@ -176,7 +179,7 @@ impl Master {
                 compactions: Compactions::default(),
                 web_addr,
             });
-            let ui = Arc::new(Ui::new(admin.clone()));
+            let ui = Arc::new(Ui::new(admin.clone(), groups.clone()));
             background.spawn(ui.health().run(rpc.local_addr()));
             let serve = || {
                 Ok((serve_clients(rpc, admin, channels, groups.clone())?, serve_workers(internal, &services, groups)?))
@@ -193,12 +196,9 @@ impl Master {
                 monitor_disks(services.disk_space.clone(), config.journal_dir.clone(), config.metastore_dir.clone());
             let disk_monitor = tokio::spawn(disk_monitor);
             let pages = crate::service::web::routes(services.clone(), ui.clone()).merge(crate::ui::routes(ui));
-            let pages = pages.into_make_service_with_connect_info::<SocketAddr>();
-            let web = tokio::spawn(async move {
-                if let Err(err) = axum::serve(web, pages).await {
-                    tracing::error!(%err, "the web server stopped");
-                }
-            });
+            let web_port = WebPort::new(&config.security, Some(Arc::new(Authenticator::new(&services))));
+            let web = tokio::spawn(web_port.serve(web, pages));
+            config.security.status().warn_if_exposed(&crate::monitoring::security::listen_addresses(&config));
             Ok(Master {
                 handle,
                 services,

@@ -32,6 +32,7 @@ use layout::Section;
 use maud::Markup;
 use problem::Problem;
 use proto::Observed;
+use rpc::Groups;
 use std::sync::Arc;
 use visit::Visit;
 
@@ -46,7 +47,8 @@ type Audited<T> = Arc<Observed<T, Auditor>>;
 
 /// The state that all requests share.
 pub struct Ui {
-    services: Services,
+    pub services: Services,
+    groups: Arc<Groups>,
     admin: Audited<AdminService>,
     files: Audited<Files>,
     freshness: Audited<Services>,
@@ -55,7 +57,7 @@ pub struct Ui {
 }
 
 impl Ui {
-    pub fn new(admin: Arc<AdminService>) -> Ui {
+    pub fn new(admin: Arc<AdminService>, groups: Arc<Groups>) -> Ui {
         let services = admin.services.clone();
         let auditor = Auditor { log: services.audit_log.clone(), interface: Interface::Web };
         Ui {
@@ -65,6 +67,7 @@ impl Ui {
             admin: auditor.wrap(admin),
             health: Arc::new(Health::new(services.shared())),
             services,
+            groups,
         }
     }
 
@@ -74,7 +77,7 @@ impl Ui {
     }
 }
 
-/// Returns the UI's routes. They need `ConnectInfo<SocketAddr>`.
+/// Returns the UI's routes. They must be served by a `WebPort`.
 pub fn routes(ui: Arc<Ui>) -> Router {
     Router::new()
         .merge(page(&layout::OVERVIEW, pages::overview::render))

@@ -40,7 +40,7 @@ impl Buckets {
         if let Some((_, table)) = self.cached.lock().as_ref().filter(|(expires, _)| now < *expires) {
             return Ok(table.clone());
         }
-        let table = Arc::new(MountTable::new(&Box::pin(self.fs.namespaces()).await.map_err(to_s3)?));
+        let table = MountTable::fetch(&self.fs).await?;
         *self.cached.lock() = Some((now + LIFETIME, table.clone()));
         Ok(table)
     }
@@ -60,6 +60,10 @@ pub(crate) struct MountedStore {
 }
 
 impl MountTable {
+    async fn fetch(fs: &FileSystem) -> S3Result<Arc<MountTable>> {
+        Ok(Arc::new(MountTable::new(&Box::pin(fs.namespaces()).await.map_err(to_s3)?)))
+    }
+
     fn new(namespaces: &[Namespace]) -> MountTable {
         let store = |namespace: &Namespace| {
             let (_, location) = namespace.ufs_uri.split_once("://").filter(|(scheme, _)| *scheme != "file")?;
@@ -182,6 +186,15 @@ impl Location {
 }
 
 impl Call {
+    /// Returns the stores that the user may know about. A secured cluster hides those that the user may not enter.
+    pub async fn visible_table(&self) -> S3Result<Arc<MountTable>> {
+        if self.shared.config.security.dials_tls() {
+            MountTable::fetch(&self.fs).await
+        } else {
+            self.shared.buckets.table().await
+        }
+    }
+
     pub async fn scope(&self, bucket: &str, prefix: &str) -> S3Result<Scope> {
         self.shared.buckets.table().await?.scope(bucket, prefix)
     }

@@ -2,6 +2,7 @@
 
 use crate::GatewayConfig;
 use crate::buckets::Buckets;
+use crate::credentials::Credentials;
 use crate::error::to_s3;
 use crate::exchange::{Budget, Exchange};
 use crate::keys::Keys;
@@ -20,6 +21,7 @@ use types::{GfsPath, Mode};
 /// The parts of a gateway that all requests use.
 pub(crate) struct Shared {
     pub config: GatewayConfig,
+    pub credentials: Arc<Credentials>,
     pub keys: Keys,
     pub buckets: Buckets,
     pub budget: Budget,
@@ -29,11 +31,12 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub fn new(config: GatewayConfig, token: Arc<rpc::WorkerToken>) -> Shared {
-        let fs = FileSystem::lazy_with(config.client.clone(), config.zookeeper.clone());
+    pub fn new(config: GatewayConfig, credentials: Arc<Credentials>) -> Shared {
+        let fs = FileSystem::lazy_secured(config.client.clone(), config.zookeeper.clone(), &config.security);
         fs.set_short_circuit(config.short_circuit);
         Shared {
-            keys: Keys::new(fs.clone(), token),
+            keys: Keys::new(fs.clone(), credentials.clone()),
+            credentials,
             buckets: Buckets::new(fs.clone()),
             budget: Budget::new(config.memory_bytes),
             metrics: Metrics::new(),

@@ -4,7 +4,6 @@ use client::files::{FileError, Reason};
 use http::StatusCode;
 use s3s::{S3Error, S3ErrorCode, S3Result};
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use types::ErrorKind;
 
 /// The reason that a gateway cannot start.
@@ -12,8 +11,8 @@ use types::ErrorKind;
 pub enum Error {
     #[error("cannot listen on {address} (see goosefs.proxy.web.bind.host and goosefs.proxy.web.port)")]
     Listen { address: SocketAddr, source: std::io::Error },
-    #[error("cannot use {} as the PEM {what} for HTTPS", path.display())]
-    Tls { what: &'static str, path: PathBuf, source: s3s::StdError },
+    #[error("cannot serve HTTPS")]
+    Tls(#[from] client::SecurityError),
     #[error("the S3 gateway needs a copy of the masters' key file at goosefs.security.secret.key.file")]
     ClusterKey(#[from] rpc::Error),
 }
@@ -23,7 +22,7 @@ impl Error {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Error::Listen { .. } => ErrorKind::Unavailable,
-            Error::Tls { .. } | Error::ClusterKey(_) => ErrorKind::Invalid,
+            Error::Tls(_) | Error::ClusterKey(_) => ErrorKind::Invalid,
         }
     }
 }
@@ -43,7 +42,7 @@ fn convert(reason: Reason, kind: ErrorKind, message: String) -> S3Error {
         (Reason::NotFound, _) => S3ErrorCode::NoSuchKey,
         (Reason::AlreadyExists | Reason::ConditionFailed, _) => S3ErrorCode::PreconditionFailed,
         (Reason::Denied | Reason::NotOwner | Reason::ReadOnly | Reason::StoreDenied | Reason::MountRoot, _)
-        | (_, ErrorKind::Denied) => S3ErrorCode::AccessDenied,
+        | (_, ErrorKind::Denied | ErrorKind::Unauthenticated) => S3ErrorCode::AccessDenied,
         (Reason::NameTooLong, _) => S3ErrorCode::KeyTooLongError,
         (Reason::TooLarge, _) => S3ErrorCode::EntityTooLarge,
         (Reason::Reserved, _) => S3ErrorCode::InvalidArgument,

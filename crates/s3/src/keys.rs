@@ -1,8 +1,9 @@
 //! Fetches access keys from the master and caches them briefly.
 
+use crate::credentials::Credentials;
 use client::{AccessKeySecret, FileSystem};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use rpc::WorkerToken;
 use s3s::{S3Result, s3_error};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,14 +14,14 @@ const LIFETIME: Duration = Duration::from_secs(5);
 
 pub(crate) struct Keys {
     fs: FileSystem,
-    token: Arc<WorkerToken>,
+    credentials: Arc<Credentials>,
     /// Holds only keys that exist, so the master's limit on keys bounds it.
     cached: Mutex<HashMap<String, (Instant, Arc<AccessKeySecret>)>>,
 }
 
 impl Keys {
-    pub fn new(fs: FileSystem, token: Arc<WorkerToken>) -> Keys {
-        Keys { fs, token, cached: Mutex::default() }
+    pub fn new(fs: FileSystem, credentials: Arc<Credentials>) -> Keys {
+        Keys { fs, credentials, cached: Mutex::default() }
     }
 
     /// Returns a key's user and secret. An expired entry is never used, even if no master answers.
@@ -29,7 +30,7 @@ impl Keys {
         if let Some((_, key)) = self.cached.lock().get(id).filter(|(expires, _)| now < *expires) {
             return Ok(key.clone());
         }
-        let key = Box::pin(self.fs.resolve_access_key(id, &self.token)).await.map_err(|error| {
+        let key = self.resolve(id).await.map_err(|error| {
             tracing::warn!(error = %types::sentence(&error), "cannot look up an access key");
             s3_error!(ServiceUnavailable, "the gateway cannot look up access keys; its log has the cause")
         })?;
@@ -42,8 +43,12 @@ impl Keys {
         Ok(key)
     }
 
-    /// Checks that a leading master answers and accepts this gateway's cluster key.
+    /// Checks that a leading master answers and accepts this gateway.
     pub async fn probe(&self) -> client::Result<()> {
-        self.fs.resolve_access_key("", &self.token).await.map(drop)
+        self.resolve("").await.map(drop)
+    }
+
+    fn resolve<'a>(&'a self, id: &'a str) -> BoxFuture<'a, client::Result<Option<AccessKeySecret>>> {
+        Box::pin(self.credentials.with_token(move |token| Box::pin(self.fs.resolve_access_key(id, token))))
     }
 }

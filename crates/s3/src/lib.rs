@@ -11,6 +11,7 @@ mod call;
 mod checksum;
 mod conditions;
 mod content;
+mod credentials;
 mod encryption;
 mod error;
 mod exchange;
@@ -27,6 +28,7 @@ mod unsupported;
 mod upload;
 
 pub use error::Error;
+pub use rpc::security::CertificateFiles as TlsFiles;
 pub use server::Gateway;
 
 use std::net::SocketAddr;
@@ -42,7 +44,7 @@ static ALLOCATOR: testkit::fuzz::CountingAllocator = testkit::fuzz::CountingAllo
 pub struct GatewayConfig {
     /// The address for S3 requests, health checks and metrics.
     pub listen: SocketAddr,
-    /// The connection to the cluster. Its user must be allowed to act as the owners of access keys.
+    /// The connection to the cluster. Without TLS, its user must be allowed to act as the owners of access keys.
     pub client: client::ClientConfig,
     /// Set in ZooKeeper mode.
     pub zookeeper: Option<client::ZooKeeper>,
@@ -52,9 +54,11 @@ pub struct GatewayConfig {
     pub hostname: String,
     /// The settings that are not at their defaults, with secrets hidden.
     pub shown_settings: Vec<(String, String)>,
-    /// The cluster key or a worker token.
+    /// The cluster's TLS mode, and the gateway's certificate.
+    pub security: client::Security,
+    /// The cluster key or a worker token. It is needed only for plaintext connections to masters.
     pub key_file: PathBuf,
-    /// Serve HTTPS instead of HTTP.
+    /// Serve only HTTPS, with this certificate instead of the one in `security`.
     pub tls: Option<TlsFiles>,
     /// Lower-case domains whose subdomains name buckets.
     pub domains: Vec<String>,
@@ -76,11 +80,9 @@ pub struct GatewayConfig {
     pub idle_timeout: Duration,
 }
 
-/// The PEM files of an HTTPS server.
-#[derive(Clone, Debug)]
-pub struct TlsFiles {
-    /// The certificate chain, leaf first.
-    pub certificate: PathBuf,
-    /// The private key.
-    pub key: PathBuf,
+impl GatewayConfig {
+    /// Returns the listening address, unless it serves only HTTPS in every mode.
+    fn http_address(&self) -> Option<SocketAddr> {
+        self.tls.is_none().then_some(self.listen)
+    }
 }

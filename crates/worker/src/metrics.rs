@@ -7,15 +7,15 @@ use crate::metrics::namespaces::Namespaces;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use proto::admin::NamespaceUse;
 use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
-use types::{Histogram, Timings};
+use types::{Histogram, Sample, SampleKind, Timings};
 
 macro_rules! metrics {
     (counters { $($counter:ident $counter_name:literal $counter_help:literal;)* }
@@ -244,13 +244,24 @@ fn register_directories(registry: &mut Registry, directories: &[DirectoryReport]
 }
 
 impl Metrics {
-    /// Returns all metrics in the Prometheus text format, with labelled series for each storage directory and
-    /// namespace.
-    pub fn prometheus(&self, directories: &[DirectoryReport], namespaces: &[NamespaceUse]) -> String {
+    /// Returns all metrics and `samples` in the Prometheus text format, with labelled series for each storage directory
+    /// and namespace.
+    pub fn prometheus(
+        &self,
+        directories: &[DirectoryReport],
+        namespaces: &[NamespaceUse],
+        samples: Vec<Sample>,
+    ) -> String {
         let mut text = String::new();
         let mut registry = self.registry();
         register_directories(&mut registry, directories);
         register_namespaces(&mut registry, namespaces);
+        for Sample { kind, name, help, value } in samples {
+            match kind {
+                SampleKind::Counter => registry.register(name, help, ConstCounter::new(value as u64)),
+                SampleKind::Gauge => registry.register(name, help, ConstGauge::new(value as i64)),
+            }
+        }
         // Writing to a `String` cannot fail. If the encoder rejects a name, the output includes the error.
         if let Err(error) = encode(&mut text, &registry) {
             let _ = writeln!(text, "# {error}");
@@ -297,7 +308,7 @@ mod tests {
             left: removals,
             ..Default::default()
         };
-        let text = metrics.prometheus(&[directory], &[namespace]);
+        let text = metrics.prometheus(&[directory], &[namespace], Vec::new());
         assert!(text.contains("goosefs_worker_read_bytes_total 7"), "{text}");
         let used = r#"goosefs_worker_directory_used_bytes{tier="1",medium="SSD",path="/a \"b\""} 9"#;
         assert!(text.contains(used), "{text}");

@@ -13,6 +13,7 @@ use crate::heartbeat::readiness::Readiness;
 use crate::master_client::MasterLink;
 use crate::master_client::dial::{Dial, TcpDialer};
 use crate::master_client::discovery::Discovery;
+use crate::master_client::verifier::ClientVerifier;
 use crate::metrics::Metrics;
 use crate::peers::TcpPeers;
 use crate::service::grpc::{Admin, READ_BLOCK, Service, WRITE_BLOCK};
@@ -25,6 +26,8 @@ use crate::worker::reload::SettingsLoader;
 use futures::future::BoxFuture;
 use proto::admin::worker_admin_server::WorkerAdminServer;
 use proto::grpc::block::block_worker_server::BlockWorkerServer;
+use rpc::security::web::WebPort;
+use rpc::security::{Admits, Gate};
 use rpc::{
     AuthType, Channels, GroupCheck, Groups, Identify, IdentityRules, LeaseSocket, NativeService, Routes, Running, Sasl,
     Server, ServerConfig, WorkerToken,
@@ -77,7 +80,7 @@ pub struct Worker {
     fetcher: Fetcher,
     stop: watch::Sender<bool>,
     driver: JoinHandle<()>,
-    web: JoinHandle<()>,
+    web: AbortOnDropHandle<()>,
     _cleanup: AbortOnDropHandle<()>,
 }
 
@@ -90,7 +93,7 @@ impl Worker {
     pub fn start(config: WorkerConfig, env: Env) -> BoxFuture<'static, Result<Worker, WorkerError>> {
         Box::pin(async move {
             let setup = |error: rpc::Error| WorkerError::Layout { why: types::sentence(&error) };
-            let token = WorkerToken::load(&config.key_file).map_err(setup)?;
+            let token = WorkerToken::for_plaintext(&config.key_file, &config.security).map_err(setup)?;
             let metrics = Arc::new(Metrics::default());
             let (store, identity) = {
                 let (config, io, metrics) = (config.clone(), Arc::clone(&env.io), Arc::clone(&metrics));
@@ -139,7 +142,7 @@ impl Worker {
                 ),
             })?;
 
-            let tcp = TcpDialer::new(config.master_timeout);
+            let tcp = TcpDialer::new(config.master_timeout).with_security(&config.security);
             let (dial, config): (Arc<dyn Dial>, _) = match config.zookeeper.clone() {
                 Some(zookeeper) => {
                     (Arc::new(Discovery::new(zookeeper, tcp)), WorkerConfig { masters: Discovery::slots(), ..config })
@@ -150,33 +153,36 @@ impl Worker {
                 token: Arc::new(token),
                 dial,
                 opens: Arc::new(open_described),
-                peers: Arc::new(TcpPeers::new(config.nosasl).with_superuser(&config.superuser)),
+                peers: Arc::new(
+                    TcpPeers::new(config.nosasl).with_superuser(&config.superuser).with_security(&config.security),
+                ),
                 clock: Arc::clone(&env.clock),
                 entropy: Arc::clone(&env.entropy),
             };
             let assembly = Assembly::new(config.clone(), transports, store.clone(), identity, Arc::clone(&metrics));
+            let verifier = Arc::new(ClientVerifier::new(Arc::clone(&assembly.leader)));
+            let web_port = WebPort::new(&config.security, Some(verifier.clone()));
+            let server = server.with_gate(Gate::new(&config.security, Admits::Tickets, Some(verifier)));
             let server =
                 serve(server, lease_listener, &config, Arc::clone(&assembly.service), channels, &env).map_err(setup)?;
             info!(rpc = %server.local_addr(), web = %web_addr, blocks = store.block_count(), "worker started");
+            config.security.status().warn_if_exposed(&[server.local_addr(), web_addr]);
 
             let (stop, stopped) = watch::channel(false);
             let driver = assembly.driver(server.local_addr().port(), web_addr.port());
-            let driver = tokio::spawn(driver.run(stopped.clone()));
+            let driver = tokio::spawn(driver.run(stopped));
             let writes = &assembly.service.writes;
             let cleanup = Arc::clone(&writes.uploads).run_cleanup(Arc::clone(&writes.mounts), Arc::clone(&env.clock));
             let _cleanup = AbortOnDropHandle::new(tokio::spawn(cleanup));
             let Assembly { leader: link, fetcher, tasks, readiness, started, .. } = assembly;
-            let pages =
-                router(Web { store: store.clone(), metrics: Arc::clone(&metrics), readiness: Arc::clone(&readiness) });
-            let web = tokio::spawn(async move {
-                let mut stopped = stopped;
-                let end = async move {
-                    let _ = stopped.wait_for(|stop| *stop).await;
-                };
-                if let Err(error) = axum::serve(web_listener, pages).with_graceful_shutdown(end).await {
-                    warn!(%error, "web server failed");
-                }
+            let pages = router(Web {
+                store: store.clone(),
+                metrics: Arc::clone(&metrics),
+                readiness: Arc::clone(&readiness),
+                superusers: config.superusers(),
+                groups: Groups::system(Arc::clone(&env.clock)),
             });
+            let web = AbortOnDropHandle::new(tokio::spawn(web_port.serve(web_listener, pages)));
             Ok(Worker {
                 server,
                 web_addr,
@@ -251,7 +257,8 @@ impl Worker {
             warn!(tasks = self.tasks.len(), "tasks did not stop in time");
         }
         let _ = self.driver.await;
-        let _ = timeout(drain, self.web).await;
+        self.web.abort();
+        let _ = self.web.await;
         self.store.release_locks();
         info!("worker stopped");
     }
@@ -286,8 +293,9 @@ fn serve(
     let impersonation = config.impersonation.clone().for_users(&config.superuser, "*");
     let sasl =
         Sasl::new(rules.clone(), impersonation.clone(), Arc::clone(&channels), Arc::clone(&groups), server.stopping());
-    let identify =
-        Identify::new(rules, channels, groups).with_asserted_groups(&config.supergroup, GroupCheck::Forwarded);
+    let identify = Identify::new(rules, channels, groups)
+        .with_asserted_groups(&config.supergroup, GroupCheck::Forwarded)
+        .with_superusers(config.superusers());
     let (reads, writes) = (Arc::clone(&service.reads), Arc::clone(&service));
     let short_circuit = Arc::new(ShortCircuit::new(Arc::clone(&reads)));
     let native = NativeService::new(identify.clone(), impersonation)

@@ -64,27 +64,15 @@ impl FileSystem {
         Server { address: link::address(host, port), ..server }
     }
 
-    /// Keeps the S3 gateway at `address` in the leader's list of servers, or removes it if `is_stopping` is set.
-    /// `settings` must contain no secret.
+    /// Keeps an S3 gateway in the leader's list of servers, or removes it if `is_stopping` is set.
+    /// Its settings must contain no secret.
     ///
     /// Errors: Denied if `token` is not of this cluster; Unimplemented by a master of an earlier release.
-    pub async fn gateway_heartbeat(
-        &self,
-        address: &str,
-        settings: &[(String, String)],
-        is_stopping: bool,
-        token: &WorkerToken,
-    ) -> Result<()> {
-        let server = Server {
-            address: address.to_owned(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            settings: settings.iter().cloned().collect(),
-            ..Server::default()
-        };
+    pub async fn gateway_heartbeat(&self, server: &Server, is_stopping: bool, token: &WorkerToken) -> Result<()> {
         let challenge = Transcript::challenge();
         let sealed_server =
             token.gateway_session(&challenge).seal(&server.encode_to_vec(), b"gateway heartbeat").into();
         let request = GatewayHeartbeatRequest { challenge: challenge.to_vec().into(), sealed_server, is_stopping };
-        self.shared.master.call("announce the gateway", address, request).await.map(drop)
+        self.shared.master.call("announce the gateway", server.address.as_str(), request).await.map(drop)
     }
 }

@@ -12,10 +12,12 @@ use types::UnixMs;
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
     /// Create an access key and print its secret, which cannot be shown again
-    #[command(after_help = "Example:\n  goosefs s3key create ann --json")]
+    #[command(
+        after_help = "Example:\n  goosefs s3key create ann --json\n\nOn a secured cluster, a key cannot belong to a superuser."
+    )]
     Create {
-        /// User whose permissions the key has; only a superuser can name another user
-        user: String,
+        /// User whose permissions the key has (default: you); only a superuser can name another user
+        user: Option<String>,
         /// Print a JSON document
         #[arg(long)]
         json: bool,
@@ -41,7 +43,13 @@ impl Command {
     pub async fn run(self, context: &Context) -> CommandResult {
         let fs = context.connect().await?;
         let text = match self {
-            Command::Create { user, json } => describe_new(&fs.create_access_key(&user).await?, json),
+            Command::Create { user, json } => {
+                let user = match user {
+                    Some(user) => user,
+                    None => fs.identity().await?.user,
+                };
+                describe_new(&fs.create_access_key(&user).await?, json)
+            }
             Command::Ls { user, json } => describe_all(fs.access_keys(user.as_deref()).await?, json),
             Command::Revoke { access_key_id } => {
                 fs.revoke_access_key(&access_key_id).await?;

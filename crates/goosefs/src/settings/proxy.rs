@@ -1,11 +1,10 @@
 //! Builds the configuration of the S3 gateway.
 
-use super::text_file::CONFIG_BYTES_MAX;
+use super::memory::MemoryLimit;
 use super::{Error, Settings, network, roles};
 use client::ClientConfig;
+use rpc::security::Role;
 use s3::{GatewayConfig, TlsFiles};
-use std::os::unix::fs::FileTypeExt as _;
-use std::path::PathBuf;
 
 const CERTIFICATE: &str = "goosefs.proxy.tls.certificate.file";
 const KEY: &str = "goosefs.proxy.tls.key.file";
@@ -28,6 +27,7 @@ pub fn config(settings: &Settings) -> Result<GatewayConfig, Error> {
         short_circuit: settings.switch(super::client::SHORT_CIRCUIT),
         hostname: network::worker_hostname(settings).unwrap_or(master),
         shown_settings: super::ui::explicit_settings(settings),
+        security: super::tls::start(settings, Role::Gateway)?,
         key_file: settings.path("goosefs.security.secret.key.file"),
         tls: tls(settings)?,
         domains: domains(settings)?,
@@ -36,7 +36,7 @@ pub fn config(settings: &Settings) -> Result<GatewayConfig, Error> {
         cors_origins: origins(settings, "goosefs.proxy.s3.cors.origins")?,
         anonymous_origins: origins(settings, "goosefs.proxy.s3.anonymous.origins")?,
         umask: roles::umask(settings)?,
-        memory_bytes: settings.bytes(MEMORY),
+        memory_bytes: MemoryLimit::of_process().budget(settings, MEMORY, 2),
         connections_max: settings
             .count("goosefs.proxy.s3.connections.max")
             .try_into()
@@ -45,22 +45,10 @@ pub fn config(settings: &Settings) -> Result<GatewayConfig, Error> {
     })
 }
 
-/// Returns the path of a PEM file, unless the gateway would read too much from it. The gateway reports other errors.
-fn pem_file(settings: &Settings, key: &str) -> Result<PathBuf, Error> {
-    let path = settings.path(key);
-    let is_device = |kind: std::fs::FileType| kind.is_char_device() || kind.is_block_device();
-    if path.metadata().is_ok_and(|file| is_device(file.file_type()) || file.len() > CONFIG_BYTES_MAX) {
-        return Err(settings.unusable(key, "it must name a PEM file of at most 1 MiB"));
-    }
-    Ok(path)
-}
-
 fn tls(settings: &Settings) -> Result<Option<TlsFiles>, Error> {
     match (settings.word_if_set(CERTIFICATE), settings.word_if_set(KEY)) {
         (None, None) => Ok(None),
-        (Some(_), Some(_)) => {
-            Ok(Some(TlsFiles { certificate: pem_file(settings, CERTIFICATE)?, key: pem_file(settings, KEY)? }))
-        }
+        (Some(_), Some(_)) => Ok(Some(TlsFiles { certificate: settings.path(CERTIFICATE), key: settings.path(KEY) })),
         (Some(_), None) => Err(settings.unusable(CERTIFICATE, format!("HTTPS also needs {KEY}"))),
         (None, Some(_)) => Err(settings.unusable(KEY, format!("HTTPS also needs {CERTIFICATE}"))),
     }

@@ -19,7 +19,11 @@ pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 pub fn prometheus(services: &Services) -> String {
     let (shared, mut page) = (services.shared(), Page::default());
-    for (name, sample) in super::samples(services) {
+    let security = shared.config.security.status().samples().into_iter().map(|sample| {
+        let suffix = if sample.kind == SampleKind::Counter { "_total" } else { "" };
+        (format!("goosefs_master_{}{suffix}", sample.name), sample)
+    });
+    for (name, sample) in super::samples(services).into_iter().chain(security) {
         let kind = match sample.kind {
             SampleKind::Counter => MetricType::Counter,
             SampleKind::Gauge => MetricType::Gauge,

@@ -50,6 +50,6 @@ pub fn drain_obstacle(worker: &Worker) -> Option<&str> {
     Some(departure.progress.obstacle.as_str()).filter(|obstacle| !obstacle.is_empty())
 }
 
-fn problem(kind: ProblemKind, text: String) -> ServerProblem {
+pub(super) fn problem(kind: ProblemKind, text: String) -> ServerProblem {
     ServerProblem { kind: kind.into(), text }
 }

@@ -233,8 +233,18 @@ impl Admin for AdminService {
     }
 
     async fn list_namespaces(&self, request: Request<ListNamespacesRequest>) -> RpcResult<ListNamespacesResponse> {
-        require_principal(&request)?;
-        let namespaces = self.services.mounts().await?.iter().map(namespace).collect();
+        let principal = require_principal(&request)?;
+        let namespaces = if super::access_keys::is_gateway(request.extensions()) {
+            // A gateway maps the names of store buckets for all its users, so it needs every URI.
+            let without_settings = |mount: &Mount| Namespace {
+                properties: Default::default(),
+                secret_names: Vec::new(),
+                ..namespace(mount)
+            };
+            self.services.mounts().await?.iter().map(without_settings).collect()
+        } else {
+            self.services.shown_mounts(&principal).await?.iter().map(namespace).collect()
+        };
         Ok(Response::new(ListNamespacesResponse { namespaces }))
     }
 
@@ -297,7 +307,8 @@ impl Admin for AdminService {
         let principal = require_principal(&request)?;
         self.services.require_superuser(&principal, "log in to the web UI")?;
         self.services.shared().must_lead()?;
-        let (url, valid) = super::ui_tokens::login_link(&self.services, self.web_addr, &principal.user);
+        let credential = rpc::security::authenticated(request.extensions()).map(|identity| identity.credential.clone());
+        let (url, valid) = super::ui_tokens::login_link(&self.services, self.web_addr, &principal.user, credential);
         Ok(Response::new(WebLoginResponse { url, valid_ms: u64::try_from(valid.as_millis()).unwrap_or(u64::MAX) }))
     }
 

@@ -1,27 +1,66 @@
 //! The web port's routes for programs: health probes, metrics and the event webhook. The pages are in `ui`.
 
+use crate::authentication::Authenticator;
 use crate::background::Services;
 use crate::monitoring;
+use crate::shared::Shared;
 use crate::ui::Ui;
-use axum::extract::State;
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Json};
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
+use rpc::security::web::Visitor;
+use rpc::security::{ChannelBinding, LoginProof, Verified, Verifier};
 use std::sync::Arc;
+use tonic::Status;
 
 /// Returns the routes of the web port.
 pub fn routes(services: Services, ui: Arc<Ui>) -> axum::Router {
+    let guard = from_fn_with_state(ui.clone(), require_credential);
     axum::Router::new()
-        .route("/healthz", get(|| async { "ok\n" }))
-        .route("/readyz", get(ready))
         .route("/metrics", get(prometheus))
         .route("/metrics/doctor", get(move |State(services): State<Services>| doctor(services, ui.clone())))
         .route("/metrics/json", get(json))
         .route("/metrics/json/", get(json))
         .route("/metrics/prometheus", get(prometheus))
         .route("/metrics/prometheus/", get(prometheus))
+        .route_layer(guard)
+        .route("/healthz", get(|| async { "ok\n" }))
+        .route("/readyz", get(ready))
         .route(super::webhook::PATH, super::webhook::route(services.clone()))
         .with_state(services)
+}
+
+async fn require_credential(State(ui): State<Arc<Ui>>, request: Request, next: Next) -> Response {
+    let (head, body) = request.into_parts();
+    let visitor = Visitor::of(&head.extensions);
+    if visitor.must_authenticate()
+        && let Err(why) = authenticate(&ui, &visitor, &head.headers).await
+    {
+        return visitor.refusal(&why);
+    }
+    next.run(Request::from_parts(head, body)).await
+}
+
+/// Accepts a UI session, a bearer token or a client certificate.
+async fn authenticate(ui: &Ui, visitor: &Visitor, headers: &HeaderMap) -> Result<(), Status> {
+    if ui.session(visitor, headers).await.is_some() {
+        return Ok(());
+    }
+    let Some(token) = authorization(headers, "Bearer") else { return visitor.authenticate().await.map(drop) };
+    let proof = LoginProof::Token(token.as_bytes().to_vec().into());
+    // Only Kerberos proofs are bound to a channel.
+    let verified = Authenticator::new(&ui.services).verify(proof, ChannelBinding::default()).await;
+    let (Verified::Credential(credential) | Verified::Ticket { credential, .. }) =
+        verified.map_err(|why| visitor.refuse("", why))?;
+    visitor.admit_holder(&credential).await
+}
+
+/// Returns the credential in the Authorization header, if it has this scheme.
+pub fn authorization<'a>(headers: &'a HeaderMap, scheme: &str) -> Option<&'a str> {
+    let (sent_scheme, credential) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    sent_scheme.eq_ignore_ascii_case(scheme).then_some(credential)
 }
 
 async fn ready(State(services): State<Services>) -> impl IntoResponse {
@@ -54,8 +93,12 @@ async fn prometheus(State(services): State<Services>) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, monitoring::CONTENT_TYPE)], monitoring::prometheus(&services))
 }
 
-/// Returns the URL of a web port.
-pub fn origin(host: &str, port: u16) -> String {
+/// Returns the URL of a master's web port. From `connect` mode on, every master accepts HTTPS.
+pub fn origin(shared: &Shared, host: &str, port: u16) -> String {
+    origin_with_scheme(if shared.config.security.dials_tls() { "https" } else { "http" }, host, port)
+}
+
+pub fn origin_with_scheme(scheme: &str, host: &str, port: u16) -> String {
     let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
-    if is_bare_ipv6 { format!("http://[{host}]:{port}") } else { format!("http://{host}:{port}") }
+    if is_bare_ipv6 { format!("{scheme}://[{host}]:{port}") } else { format!("{scheme}://{host}:{port}") }
 }

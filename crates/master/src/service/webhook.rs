@@ -2,6 +2,7 @@
 
 mod forward;
 
+use super::web::authorization;
 use crate::active_sync::parse_events;
 use crate::background::Services;
 use axum::Json;
@@ -13,9 +14,11 @@ use axum::routing::{MethodRouter, post};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use forward::Forwarder;
 use ring::hmac;
+use rpc::security::web::Visitor;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
+use tonic::Status;
 use types::Secret;
 
 pub const PATH: &str = "/sync/events";
@@ -31,7 +34,8 @@ struct Webhook {
 }
 
 pub fn route<S>(services: Services) -> MethodRouter<S> {
-    post(receive).with_state(Arc::new(Webhook { services, forwarder: Forwarder::new() }))
+    let forwarder = Forwarder::new(&services.shared().config.security);
+    post(receive).with_state(Arc::new(Webhook { services, forwarder }))
 }
 
 /// Handles a notification. Authenticates the sender before reading the body.
@@ -41,12 +45,17 @@ async fn receive(State(webhook): State<Arc<Webhook>>, request: Request) -> Resul
         let message = format!("the webhook is turned off; set {TOKEN_SETTING} on the masters\n");
         return Err((StatusCode::FORBIDDEN, message));
     };
+    let visitor = Visitor::of(request.extensions());
     if !has_token(request.headers(), token) {
+        if visitor.must_authenticate() {
+            visitor.refuse("", Status::unauthenticated("the webhook's token is missing or wrong"));
+        }
         // Amazon SNS sends its password only after this challenge.
         let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"GooseFS events\"")];
         let message = format!("send the value of {TOKEN_SETTING} as a Bearer token or as a Basic password\n");
         return Ok((StatusCode::UNAUTHORIZED, challenge, message).into_response());
     }
+    visitor.admit();
     if !shared.leads() {
         return webhook.forwarder.send(forward::leader_origin(services), request).await;
     }
@@ -80,10 +89,9 @@ fn has_token(headers: &HeaderMap, token: &Secret) -> bool {
 
 /// Returns the Bearer token, or the Basic password of any user.
 fn sent_token(headers: &HeaderMap) -> Option<Vec<u8>> {
-    let (scheme, credential) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    if scheme.eq_ignore_ascii_case("Basic") {
+    if let Some(credential) = authorization(headers, "Basic") {
         let user_and_password = BASE64_STANDARD.decode(credential).ok()?;
         return user_and_password.splitn(2, |byte| *byte == b':').nth(1).map(Vec::from);
     }
-    scheme.eq_ignore_ascii_case("Bearer").then(|| credential.into())
+    authorization(headers, "Bearer").map(Vec::from)
 }

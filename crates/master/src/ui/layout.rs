@@ -58,12 +58,14 @@ pub fn page(visit: &Visit, current: Option<&Section>, content: &Markup) -> Respo
                     div.session { (session(visit)) }
                 }
                 main #content tabindex="-1" { (content) }
-                footer {
-                    span {
-                        "GooseFS " (env!("CARGO_PKG_VERSION")) " · " (if is_leader { "Leader " } else { "Standby " })
-                        (config.hostname) ":" (config.rpc_addr.port()) " · Times are UTC"
+                @if !visit.is_locked_out() {
+                    footer {
+                        span {
+                            "GooseFS " (env!("CARGO_PKG_VERSION")) " · " (if is_leader { "Leader " } else { "Standby " })
+                            (config.hostname) ":" (config.rpc_addr.port()) " · Times are UTC"
+                        }
+                        @if can_refresh { (refresh_switch(visit)) }
                     }
-                    @if can_refresh { (refresh_switch(visit)) }
                 }
             }
         }

@@ -106,7 +106,7 @@ fn standby(visit: &Visit, section: Option<&Section>) -> Markup {
     let leader = group.leader.filter(|leader| Some(*leader) != group.own_id);
     let leader = leader.and_then(|leader| widgets::master_origin(visit.shared(), &group, leader));
     let elected = visit.ui.services.shared_journal.members().into_iter().next();
-    let leader = leader.or_else(|| elected.map(|member| origin(&member.host, member.web_port)));
+    let leader = leader.or_else(|| elected.map(|member| origin(visit.shared(), &member.host, member.web_port)));
     let is_page = section.is_some_and(|section| section.path == visit.uri.path());
     let target = visit.uri.path_and_query().filter(|_| is_page).map_or("/", |target| target.as_str());
     html! {

@@ -6,17 +6,18 @@ use super::login::Session;
 use super::problem::Problem;
 use crate::audit_log::{Call, Failure, Interface};
 use crate::error::Error;
-use crate::service::ui_tokens::{self as tokens, Purpose};
+use crate::service::ui_tokens::{self as tokens, Holder, Purpose};
 use crate::shared::Shared;
 use axum::Form;
 use axum::extract::rejection::FormRejection;
-use axum::extract::{ConnectInfo, FromRequestParts, Query};
+use axum::extract::{FromRequestParts, Query};
 use axum::http::Uri;
 use axum::http::request::Parts;
 use axum::response::Response;
+use rpc::security::web::Visitor;
 use serde::Deserialize;
-use std::net::SocketAddr;
 use std::sync::Arc;
+use tonic::Status;
 use tonic::transport::server::TcpConnectInfo;
 use types::{GfsPath, Principal, Proof};
 
@@ -51,19 +52,20 @@ pub struct Visit {
     pub uri: Uri,
     pub query: Parameters,
     pub session: Option<Session>,
-    address: Option<SocketAddr>,
+    pub visitor: Arc<Visitor>,
 }
 
 impl FromRequestParts<Arc<Ui>> for Visit {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, ui: &Arc<Ui>) -> Result<Visit, Response> {
+        let visitor = Visitor::of(&parts.extensions);
         let visit = Visit {
             ui: ui.clone(),
             uri: parts.uri.clone(),
             query: Parameters::default(),
-            session: Session::from_headers(&ui.services, &parts.headers),
-            address: parts.extensions.get::<ConnectInfo<SocketAddr>>().map(|info| info.0),
+            session: ui.session(&visitor, &parts.headers).await,
+            visitor,
         };
         match Query::<Parameters>::try_from_uri(&parts.uri) {
             Ok(Query(query)) => Ok(Visit { query, ..visit }),
@@ -85,8 +87,16 @@ impl Visit {
         }
     }
 
+    /// Returns whether the visitor may learn nothing about the cluster.
+    pub fn is_locked_out(&self) -> bool {
+        self.session.is_none() && self.visitor.must_authenticate()
+    }
+
     /// Checks that this master may show `section` to this visitor.
     pub fn admit(&self, section: &Section) -> Result<(), Problem> {
+        if self.is_locked_out() {
+            return Err(self.deny("View", "", Problem::LoginRequired));
+        }
         if section.needs_leader {
             self.shared().must_lead()?;
         }
@@ -103,7 +113,7 @@ impl Visit {
     pub fn request<M>(&self, message: M) -> Result<tonic::Request<M>, Problem> {
         let mut request = tonic::Request::new(message);
         request.extensions_mut().insert(Arc::new(self.principal()?));
-        request.extensions_mut().insert(TcpConnectInfo { local_addr: None, remote_addr: self.address });
+        request.extensions_mut().insert(TcpConnectInfo { local_addr: None, remote_addr: Some(self.visitor.address) });
         Ok(request)
     }
 
@@ -111,7 +121,8 @@ impl Visit {
     pub fn form_token(&self) -> Option<String> {
         let (session, shared) = (self.session.as_ref()?, self.shared());
         let lifetime = shared.config.ui.session_lifetime;
-        Some(tokens::issue(&self.ui.services.key, Purpose::Form(&session.token), "", shared.clock.unix(), lifetime))
+        let purpose = Purpose::Form(&session.token);
+        Some(tokens::issue(&self.ui.services.key, purpose, &Holder::default(), shared.clock.unix(), lifetime))
     }
 
     /// Checks that a POST request comes from a form of this session.
@@ -125,6 +136,11 @@ impl Visit {
 
     /// Records a request that was refused before it reached a service, and returns the refusal.
     pub fn deny(&self, operation: &'static str, path: &str, problem: Problem) -> Problem {
+        if self.is_locked_out() {
+            // The port limits the rate of these records, because anyone can cause them.
+            self.visitor.refuse("", Status::unauthenticated(problem.failure().message));
+            return problem;
+        }
         let user = self.session.as_ref().map_or("", |session| session.user.as_str());
         self.audit(user, operation, path, Some(problem.failure()));
         problem
@@ -132,7 +148,7 @@ impl Visit {
 
     /// Adds a record to the audit log. `path` may be empty.
     pub fn audit(&self, user: &str, operation: &'static str, path: &str, failure: Option<Failure<'_>>) {
-        let mut call = Call::new(user, self.address, Interface::Web, operation);
+        let mut call = Call::new(user, Some(self.visitor.address), Interface::Web, operation);
         call.paths(Some(path).filter(|path| !path.is_empty()));
         self.ui.services.audit_log.record(&call, |_| failure);
     }

@@ -103,7 +103,7 @@ pub fn master_origin(shared: &Shared, group: &GroupView, member: MemberId) -> Op
     let (_, peer_member) = group.members.as_ref()?.iter().find(|(id, _)| *id == member)?;
     let (host, _) = peer_member.address.rsplit_once(':')?;
     let port = group.peers.get(&member).map(|peer| peer.web_port).filter(|port| *port != 0);
-    Some(origin(host, port.unwrap_or(shared.config.web_addr.port())))
+    Some(origin(shared, host, port.unwrap_or(shared.config.web_addr.port())))
 }
 
 /// A period that statistics cover.

@@ -80,6 +80,7 @@ pub struct Worker {
     pub traffic: Traffic,
     /// The conditions that the last heartbeat reported.
     pub problems: Vec<proto::admin::ServerProblem>,
+    pub security: Option<proto::admin::ServerSecurity>,
     /// The number of write streams that were open at the last heartbeat.
     pub write_streams: u32,
     pub orders: meta::Orders,
@@ -262,9 +263,16 @@ impl Registry {
         }
     }
 
-    pub fn set_problems(&mut self, id: WorkerId, epoch: SessionEpoch, problems: Vec<proto::admin::ServerProblem>) {
+    pub fn set_health(
+        &mut self,
+        id: WorkerId,
+        epoch: SessionEpoch,
+        problems: Vec<proto::admin::ServerProblem>,
+        security: Option<proto::admin::ServerSecurity>,
+    ) {
         if let Some(worker) = self.worker_in_epoch(id, epoch) {
             worker.problems = problems;
+            worker.security = security;
         }
     }
 
@@ -538,6 +546,7 @@ impl Worker {
             settings: BTreeMap::new(),
             traffic: Traffic::default(),
             problems: Vec::new(),
+            security: None,
             write_streams: 0,
             orders: meta::Orders::default(),
             departure: None,

@@ -29,7 +29,7 @@ pub(super) async fn list_buckets(call: &Call, input: dto::ListBucketsInput) -> S
             found.insert(entry.status.path.file_name().to_owned(), entry.status.created);
         }
     }
-    for store in &call.shared.buckets.table().await?.stores {
+    for store in &call.visible_table().await?.stores {
         if store.bucket.starts_with(&prefix) && Some(&store.bucket) > after.as_ref() {
             found.entry(store.bucket.clone()).or_insert(store.created);
         }

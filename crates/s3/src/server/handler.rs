@@ -15,6 +15,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, StatusCode, Uri};
 use http_body_util::StreamBody;
 use hyper::body::{Frame, Incoming};
+use rpc::security::web::Visitor;
 use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{Body, HttpResponse, S3Error, S3Result, s3_error};
@@ -143,6 +144,9 @@ impl Handler {
         if admission == Admission::Excess {
             return Err(s3_error!(SlowDown, "too many connections; retry, or raise goosefs.proxy.s3.connections.max"));
         }
+        let visitor = Visitor::of(&head.extensions);
+        visitor.check_https().map_err(|why| s3_error!(AccessDenied, "{}", why.message()))?;
+        visitor.count_if_plaintext();
         check_head(&head)?;
         if cors::is_preflight(&head) {
             exchange.set_operation("Preflight");

@@ -4,6 +4,7 @@ use crate::access::bucket_of_host;
 use crate::call::{Shared, header};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
+use rpc::security::web::Visitor;
 use s3s::HttpResponse;
 use std::time::Duration;
 
@@ -20,16 +21,25 @@ pub(super) async fn respond(shared: &Shared, request: &Parts) -> Option<HttpResp
     {
         return None;
     }
+    let visitor = Visitor::of(&request.extensions);
     let (status, content_type, text) = match request.uri.path() {
         "/healthz" => (StatusCode::OK, TEXT, "ok\n".to_owned()),
         "/readyz" => match tokio::time::timeout(PROBE_TIMEOUT, Box::pin(shared.keys.probe())).await {
             Ok(Ok(())) => (StatusCode::OK, TEXT, "ready\n".to_owned()),
+            _ if !visitor.may_see_causes().await => (StatusCode::SERVICE_UNAVAILABLE, TEXT, "not ready\n".to_owned()),
             Ok(Err(error)) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, types::sentence(&error) + "\n"),
             Err(_) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, "no leading master answers\n".to_owned()),
         },
         "/metrics" | "/metrics/prometheus" | "/metrics/prometheus/" => {
+            let checked = match visitor.check_https() {
+                Ok(()) if visitor.must_authenticate() => visitor.authenticate().await.map(drop),
+                checked => checked,
+            };
+            if let Err(why) = checked {
+                return Some(visitor.refusal(&why));
+            }
             shared.metrics.reserved_bytes.set(shared.budget.reserved_bytes().try_into().unwrap_or(i64::MAX));
-            (StatusCode::OK, OPEN_METRICS, shared.metrics.encode())
+            (StatusCode::OK, OPEN_METRICS, shared.metrics.encode(shared.credentials.status().samples()))
         }
         _ => return None,
     };

@@ -9,6 +9,7 @@ use super::{cors, options};
 use crate::access::check_signature_scope;
 use crate::call::{Admitted, Shared, Trailers, header};
 use http::{Extensions, HeaderMap, Method, Request, Uri};
+use rpc::security::web::Visitor;
 use s3s::route::S3Route;
 use s3s::service::S3Service;
 use s3s::{Body, S3Request, S3Response, S3Result, s3_error};
@@ -33,6 +34,7 @@ impl S3Route for Verified {
 
     async fn call(&self, mut request: S3Request<Body>) -> S3Result<S3Response<Body>> {
         let user = self.user(&request).await?;
+        Visitor::of(&request.extensions).admit();
         let trailers = decode_chunks(&mut request)?;
         let S3Request { input, method, uri, mut headers, extensions, credentials, .. } = request;
         options::copy_from_query(&method, &uri, &mut headers)?;

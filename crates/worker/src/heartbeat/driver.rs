@@ -57,6 +57,8 @@ pub struct Components {
     pub host: String,
     pub rpc_port: u16,
     pub web_port: u16,
+    pub security: rpc::security::Security,
+    pub listen_addresses: [std::net::SocketAddr; 2],
     pub started: UnixMs,
     pub setting_warnings: Vec<String>,
     pub shown_settings: Vec<(String, String)>,
@@ -427,6 +429,7 @@ impl Driver {
             read_bytes: components.metrics.read_bytes.get().wrapping_add(components.metrics.lent_bytes.get()),
             written_bytes: components.metrics.write_bytes.get(),
             problems: components.store.problems(),
+            security: Some(components.security.status().to_wire(&components.listen_addresses)),
         };
         state.pending_request = Some(request.clone());
         request

@@ -9,6 +9,7 @@ pub(super) mod persists;
 mod problems;
 mod quarantine;
 pub(super) mod restored;
+mod security;
 mod servers;
 mod settings;
 mod storage;
@@ -24,6 +25,7 @@ use proto::admin::Server;
 use serde_json::json;
 use std::process::ExitCode;
 use tokio::sync::OnceCell;
+use types::Clock;
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -61,10 +63,12 @@ enum Category {
     Stores,
     /// Objects that a rename or delete left in an under store
     Leftovers,
-    /// Access keys and deleting TTL rules that a restore has suspended
+    /// Access keys, tokens and deleting TTL rules that a restore has suspended
     Restored,
     /// Sync points that fail or lag
     Sync,
+    /// Expiring certificates, failed reloads, an unfinished move to TLS, and servers that accept anyone
+    Security,
     /// Start-up warnings about settings; they do not affect the exit code
     Settings,
     /// Inconsistent metadata records; runs only on request
@@ -107,11 +111,13 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
 }
 
 /// Returns the checks for the web UI's overview, which runs them as a client of its own master.
-pub fn for_web_ui(superuser: String) -> Doctor {
+pub fn for_web_ui(config: &::master::MasterConfig) -> Doctor {
+    let (superuser, security) = (config.superuser.clone(), config.security.clone());
     Doctor::new(move |master| {
         let master = connectable_address(master);
         let masters = vec![(master.ip().to_string(), master.port())];
-        let fs = FileSystem::lazy(ClientConfig { masters, user: superuser.clone(), ..ClientConfig::default() });
+        let config = ClientConfig { masters, user: superuser.clone(), ..ClientConfig::default() };
+        let fs = FileSystem::lazy_secured(config, None, &security);
         Box::pin(async move {
             let findings = routine_checks(&fs).await.map_err(|error| types::sentence(error.as_ref()))?;
             let convert = |(category, Finding { healthy_summary, is_healthy, text, .. })| DoctorFinding {
@@ -163,6 +169,7 @@ async fn check(
         Category::Leftovers => ("leftovers", if_supported(fs.leftovers().await, leftovers::finding)?),
         Category::Restored => ("restored", if_supported(fs.suspended_rules().await, restored::finding)?),
         Category::Sync => ("sync", if_supported(fs.sync_points().await, sync::finding)?),
+        Category::Security => ("security", security::finding(servers().await?, rpc::SystemClock.unix())),
         Category::Settings => ("settings", if_supported(fs.setting_warnings().await, settings::finding)?),
         Category::Metadata => ("metadata", metadata::check(fs, repair).await?),
     })

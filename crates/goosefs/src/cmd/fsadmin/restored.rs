@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
-    /// List the access keys and deleting TTL rules that a restore has suspended
+    /// List the access keys, tokens and deleting TTL rules that a restore has suspended
     #[command(after_help = "Example:\n  goosefs fsadmin restored ls")]
     Ls {
         /// Print one JSON document
@@ -14,8 +14,8 @@ pub enum Command {
         json: bool,
     },
     /// Put all of them back in force
-    #[command(after_help = "First remove the unwanted ones with `goosefs s3key revoke` and `goosefs fs unsetTtl`.\n\n\
-                            Example:\n  goosefs fsadmin restored confirm")]
+    #[command(after_help = "First remove the unwanted ones with `goosefs s3key revoke`, `goosefs token revoke` and \
+                            `goosefs fs unsetTtl`.\n\nExample:\n  goosefs fsadmin restored confirm")]
     Confirm,
 }
 
@@ -23,14 +23,19 @@ impl Command {
     pub async fn run(self, context: &Context) -> CommandResult {
         let fs = context.connect().await?;
         let suspended = fs.suspended_rules().await?;
-        let (ttls, keys) = (suspended.ttls.len(), suspended.access_keys.len());
+        let (ttls, keys, tokens) = (suspended.ttls.len(), suspended.access_keys.len(), suspended.token_count);
         match self {
             Command::Ls { json: true } => println!("{}", finding(suspended).document),
-            Command::Ls { json: false } | Command::Confirm if ttls + keys == 0 => println!("No rule is suspended"),
+            Command::Ls { json: false } | Command::Confirm if ttls + keys == 0 && tokens == 0 => {
+                println!("No rule is suspended")
+            }
             Command::Ls { json: false } => print!("{}", finding(suspended).text),
             Command::Confirm => {
                 fs.resume_rules().await?;
                 println!("{ttls} TTL rule(s) and {keys} access key(s) are in force again");
+                if tokens > 0 {
+                    println!("{tokens} token(s) are in force again");
+                }
             }
         }
         Ok(ExitCode::SUCCESS)

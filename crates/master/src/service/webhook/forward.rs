@@ -7,8 +7,8 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
-use hyper_util::client::legacy::{Client, connect::HttpConnector};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use rpc::security::Security;
+use rpc::security::web::MasterClient;
 use std::error::Error;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -19,34 +19,28 @@ const FORWARDED: &str = "goosefs-forwarded";
 const CONCURRENT_MAX: usize = 64;
 /// Amazon EventBridge waits five seconds for a response.
 const TIMEOUT: Duration = Duration::from_secs(4);
-const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 pub struct Forwarder {
-    /// Uses no proxy and follows no redirects, so the token goes only to the leader.
-    client: Client<HttpConnector, Body>,
+    client: MasterClient,
     slots: Semaphore,
 }
 
 /// Returns the URL of the leader's web port, if the leader is known and has announced that port.
 pub fn leader_origin(services: &Services) -> Option<String> {
     if let Some(elected) = services.shared_journal.members().first() {
-        return Some(origin(&elected.host, elected.web_port));
+        return Some(origin(services.shared(), &elected.host, elected.web_port));
     }
     let group = services.shared().group();
     let leader = group.leader?;
     let (_, member) = group.members.as_ref()?.iter().find(|(id, _)| *id == leader)?;
     let port = Some(group.peers.get(&leader)?.web_port).filter(|port| *port != 0)?;
-    Some(origin(member.address.rsplit_once(':')?.0, port))
+    Some(origin(services.shared(), member.address.rsplit_once(':')?.0, port))
 }
 
 impl Forwarder {
-    pub fn new() -> Forwarder {
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
-        let mut builder = Client::builder(TokioExecutor::new());
-        let client = builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT).build(connector);
-        Forwarder { client, slots: Semaphore::new(CONCURRENT_MAX) }
+    pub fn new(security: &Security) -> Forwarder {
+        Forwarder { client: MasterClient::new(security), slots: Semaphore::new(CONCURRENT_MAX) }
     }
 
     /// Sends an authenticated request to the master at `leader`, and returns its response.
@@ -105,7 +99,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_event_is_forwarded_only_once() {
-        let ((listener, standby), forwarder) = (listen().await, Arc::new(Forwarder::new()));
+        let ((listener, standby), forwarder) = (listen().await, Arc::new(Forwarder::new(&Security::default())));
         let (its_leader, its_forwarder) = (standby.clone(), forwarder.clone());
         let to_itself = move |request: Request| async move { its_forwarder.send(its_leader, request).await };
         tokio::spawn(axum::serve(listener, axum::Router::new().route(PATH, post(to_itself))).into_future());
@@ -114,7 +108,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_leader_holds_a_bounded_number_of_events_until_they_time_out() {
-        let ((_silent, leader), forwarder) = (listen().await, Forwarder::new());
+        let ((_silent, leader), forwarder) = (listen().await, Forwarder::new(&Security::default()));
         let statuses = (0..CONCURRENT_MAX + 3).map(|_| status(&forwarder, leader.clone()));
         let statuses = futures::future::join_all(statuses).await;
         let count = |expected| statuses.iter().filter(|status| **status == expected).count();

@@ -47,7 +47,9 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
     let candidate_rows = html! {
         @for (position, member) in candidates.iter().enumerate() {
             tr {
-                th scope="row" { a href=(origin(&member.host, member.web_port)) { (member.rpc_address()) } }
+                th scope="row" {
+                    a href=(origin(shared, &member.host, member.web_port)) { (member.rpc_address()) }
+                }
                 td { (if position == 0 { "Elected" } else { "Standby" }) }
             }
         }

@@ -1,6 +1,6 @@
 //! The status page of a worker.
 
-use super::Web;
+use super::{Viewer, Web};
 use crate::block_store::DirectoryReport;
 use crate::metrics::Metrics;
 use axum::extract::State;
@@ -16,11 +16,12 @@ th,td{text-align:left;padding:.35rem .8rem .35rem 0;border-bottom:1px solid #dde
 th{font-weight:600}progress{width:8rem}.bad{color:#b3261e}\
 @media(prefers-color-scheme:dark){body{background:#11161c;color:#dfe6ee}th,td{border-color:#2b3643}.bad{color:#ff8a80}}";
 
-pub async fn show(State(web): State<Web>) -> Html<String> {
+pub async fn show(State(web): State<Web>, viewer: Viewer) -> Html<String> {
     web.refresh();
     // The estimates are optional. The rest of the page is shown without them.
     let estimates = web.store.hit_ratio_estimates().await.ok();
-    Html(page(&web.metrics, &web.store.directories(), &web.store.namespaces(), estimates.as_ref()))
+    let (directories, namespaces) = web.usage(viewer).await;
+    Html(page(&web.metrics, &directories, &namespaces, estimates.as_ref()))
 }
 
 fn page(

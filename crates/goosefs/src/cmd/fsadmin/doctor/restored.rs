@@ -17,12 +17,24 @@ pub fn finding(suspended: SuspendedRules) -> Finding {
         text.push_str(&format!("    access key {} of {}\n", key.id, key.user.escape_debug()));
         keys.push(json!({ "id": key.id, "user": key.user }));
     }
+    let mut tokens = Vec::new();
+    for token in suspended.tokens {
+        text.push_str(&format!("    token {} of {}\n", token.id, token.user.escape_debug()));
+        tokens.push(json!({ "id": token.id, "user": token.user }));
+    }
+    if let unlisted @ 1.. = suspended.token_count.saturating_sub(tokens.len() as u64) {
+        text.push_str(&format!("    and {unlisted} more tokens; see goosefs token ls\n"));
+    }
     if !text.is_empty() {
         text.insert_str(0, "Suspended by a restore, because they may have been withdrawn after the backup:\n");
         text.push_str(
-            "Remove the unwanted ones with goosefs fs unsetTtl and goosefs s3key revoke, then run goosefs fsadmin \
-             restored confirm.\n",
+            "Remove the unwanted ones with goosefs fs unsetTtl, goosefs s3key revoke and goosefs token revoke, then \
+             run goosefs fsadmin restored confirm.\n",
         );
     }
-    Finding::new("no restored rule awaits confirmation", text, json!({ "ttls": ttls, "accessKeys": keys }))
+    Finding::new(
+        "no restored rule awaits confirmation",
+        text,
+        json!({ "ttls": ttls, "accessKeys": keys, "tokens": tokens }),
+    )
 }

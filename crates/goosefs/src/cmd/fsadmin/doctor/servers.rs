@@ -4,7 +4,7 @@
 use super::problems::Problems;
 use super::{Finding, capacity};
 use client::MasterInfo;
-use proto::admin::Server;
+use proto::admin::{ProblemKind, Server};
 use serde_json::json;
 
 pub fn finding(info: &MasterInfo, servers: &[Server]) -> Finding {
@@ -26,7 +26,7 @@ pub fn finding(info: &MasterInfo, servers: &[Server]) -> Finding {
     if has_no_worker {
         text.push_str("No worker is live, so the cache can neither read nor write files.\n");
     }
-    let problems = Problems::of(servers, |kind| !capacity::KINDS.contains(&kind));
+    let problems = Problems::of(servers, |kind| !capacity::KINDS.contains(&kind) && kind != ProblemKind::Superusers);
     text.push_str(&problems.to_text("Servers that need attention:"));
     let is_healthy = !has_no_worker && problems.are_only_warnings();
     let document = json!({ "unavailableMasters": masters, "lostWorkers": workers, "problems": problems.to_json() });

@@ -1,6 +1,7 @@
 //! The health summary, and the findings of `fsadmin doctor`.
 
 use crate::config::ui::DoctorFinding;
+use crate::monitoring::security::listen_addresses;
 use crate::ui::health::Checkup;
 use crate::ui::text;
 use crate::ui::visit::Visit;
@@ -35,6 +36,10 @@ pub fn render(visit: &Visit, checkup: Option<&Checkup>, live_workers: usize) -> 
                 @if let Some(age) = age { span.muted { (age) " ago" } }
             }
             @for outage in outages { div.finding { h2 { (outage) } } }
+            // With a session, the doctor's finding says this for every server.
+            @if visit.session.is_none() && is_exposed(visit) {
+                div.finding { p { "This master listens beyond loopback without required TLS and authentication." } }
+            }
             @for finding in &failed { (render_finding(visit, finding)) }
             @if let Some(Err(error)) = result { div.finding { (details(visit, error)) } }
             @if !passed.is_empty() {
@@ -64,6 +69,11 @@ fn outages(visit: &Visit, live_workers: usize) -> Vec<&'static str> {
         (low_disks.metastore, "The leader's metastore disk is nearly full."),
     ];
     conditions.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
+}
+
+fn is_exposed(visit: &Visit) -> bool {
+    let config = &visit.shared().config;
+    config.security.status().to_wire(&listen_addresses(config)).is_exposed
 }
 
 fn render_finding(visit: &Visit, finding: &DoctorFinding) -> Markup {
