@@ -128,3 +128,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The mount on {{ $labels.instance }} keeps returning I/O errors."
+      - alert: GooseFSCertificateExpiring
+        expr: min by (cluster, instance) ({__name__=~"goosefs_.+_tls_(certificate|ca)_expiry_timestamp_seconds"} > 0) < time() + 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} or its CA expires at {{ $value | humanizeTimestamp }}. See security.md."
+      - alert: GooseFSSecurityReloadFailed
+        expr: '{__name__=~"goosefs_.+_tls_reload_failed"} > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot apply its changed security settings or key files. Run goosefs fsadmin doctor security."
+      - alert: GooseFSAuthenticationFailures
+        expr: rate({__name__=~"goosefs_.+_authentication_failures_total"}[5m]) > 0.1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing clients. Its log has their addresses and the causes."

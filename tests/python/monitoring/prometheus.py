@@ -23,8 +23,11 @@ def shortened(rules):
 
 
 @contextlib.contextmanager
-def prometheus(directory, ports, masters=(), rules=RULES):
-    """Scrapes the ports and the doctor of the `masters`, and yields a function that calls Prometheus's HTTP API."""
+def prometheus(directory, ports, masters=(), rules=RULES, **scraping):
+    """Scrapes the ports and the doctor of the `masters`, and yields a function that calls Prometheus's HTTP API.
+
+    `scraping` holds options for every job.
+    """
     program = shutil.which("prometheus") or pytest.skip("Prometheus is not installed")
 
     def job(name, ports, **options):
@@ -33,7 +36,7 @@ def prometheus(directory, ports, masters=(), rules=RULES):
     jobs = [job("goosefs", ports), job("doctor", masters, metrics_path="/metrics/doctor", scrape_interval="3s")]
     intervals = {"scrape_interval": "1s", "evaluation_interval": "1s"}
     (directory / "rules.yml").write_text(rules)
-    config = {"global": intervals, "rule_files": ["rules.yml"], "scrape_configs": jobs}
+    config = {"global": intervals, "rule_files": ["rules.yml"], "scrape_configs": [it | scraping for it in jobs]}
     (directory / "prometheus.yml").write_text(json.dumps(config))
     (port,) = free_ports(1)
 

@@ -21,7 +21,8 @@ from s3.gateway import Endpoint, proxy_process, read
 
 # Only a bug in the master causes drift, so alerts_test.yml tests its rule with synthetic samples.
 NOT_STAGED = {"BlockLocationDrift"}
-STAGED = set()
+# security/test_expiry.py causes these alerts.
+STAGED = {"CertificateExpiring", "SecurityReloadFailed", "AuthenticationFailures"}
 # The long election timeout lets a commit take seconds, and the short queueing limit lets one client overload a master.
 SETTINGS = {"goosefs.master.embedded.journal.election.timeout": "4s", "goosefs.master.overload.wait": "20ms"}
 
