@@ -32,11 +32,14 @@ use parking_lot::Mutex;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use tls::Tls;
 use tokio::sync::watch;
 use tonic::Status;
 use types::{ErrorKind, UnixMs};
 
+/// The longest time for which a ticket is valid.
+pub const TICKET_LIFETIME: Duration = Duration::from_secs(600);
 /// The context with which a ticket is sealed.
 pub const TICKET_CONTEXT: &[u8] = b"worker ticket 1";
 

@@ -24,7 +24,7 @@ pub(crate) const RETRIES: rpc::RetryPolicy =
 pub(crate) struct Link {
     address: String,
     login: Login,
-    /// The generation of the security settings with which the link was opened.
+    /// The generation of the login with which the link was opened.
     generation: u64,
     connect_timeout: Duration,
     /// A custom transport, which replaces both connections.
@@ -49,7 +49,7 @@ impl Link {
         }
         let deadline = deadline.min(Instant::now() + config.connect_timeout);
         let (address, transport, grpc) = (address(host, port), transport.cloned(), OnceCell::new());
-        let generation = login.security().generation();
+        let generation = login.generation();
         let native =
             if transport.is_some() { None } else { NativeConnection::open(&address, &login, deadline).await? };
         let link =
@@ -67,8 +67,7 @@ impl Link {
     /// Returns whether the native connection has ended or the credentials have changed, so that the link must be
     /// replaced.
     pub(crate) fn is_closed(&self) -> bool {
-        self.native.as_ref().is_some_and(NativeConnection::is_closed)
-            || self.generation != self.login.security().generation()
+        self.native.as_ref().is_some_and(NativeConnection::is_closed) || self.generation != self.login.generation()
     }
 
     /// Returns the native connection if it serves `method`. It detects a silent master by itself.

@@ -363,8 +363,8 @@ impl Master {
         let probe_deadline = until.min(Instant::now() + probe_timeout);
         let probe = async |host, port| (host, port, self.is_leader(host, port, probe_deadline).await);
         let mut probes: FuturesUnordered<_> = masters.iter().map(|(host, port)| probe(host, *port)).collect();
-        // A refusal counts only without a leader, because a standby may not have loaded a new CA yet.
-        let mut refusal = None;
+        // A refusal is final only if no master admits this client, because one may not have loaded a new CA yet.
+        let (mut refusal, mut refusal_kind) = (None, ErrorKind::Unauthenticated);
         while let Some((host, port, outcome)) = probes.next().await {
             match outcome {
                 Ok(true) => match open(host, port).await {
@@ -372,8 +372,11 @@ impl Master {
                     Err((why, kind)) if self.is_proxy_refused(kind) => return Err((why, kind)),
                     Err(error) => failure = error,
                 },
-                Ok(false) => failure = (format!("{host}:{port} is a standby; {hint}"), ErrorKind::Unavailable),
-                Err(error @ (_, ErrorKind::Unauthenticated)) => refusal = Some(error),
+                Ok(false) => {
+                    failure = (format!("{host}:{port} is a standby; {hint}"), ErrorKind::Unavailable);
+                    refusal_kind = ErrorKind::Unavailable;
+                }
+                Err((why, ErrorKind::Unauthenticated)) => refusal = Some(why),
                 Err((why, kind)) if kind.is_transient() => failure = (why, kind),
                 // Another program may have taken over the address of a former member.
                 Err((why, _)) if masters.len() > self.config.masters.len() && self.directory.is_none() => {
@@ -382,7 +385,7 @@ impl Master {
                 Err(fatal) => return Err(fatal),
             }
         }
-        Err(refusal.unwrap_or(failure))
+        Err(refusal.map_or(failure, |why| (why, refusal_kind)))
     }
 
     /// Returns whether the master at this address is the leader. The probe names no user.

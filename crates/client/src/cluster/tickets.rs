@@ -18,6 +18,15 @@ struct Tickets {
     master: Arc<Master>,
     /// Locked during a fetch, so that concurrent connections share it.
     current: Mutex<Option<Ticket>>,
+    presented: parking_lot::Mutex<Presented>,
+}
+
+/// The tickets with which the current generation of connections was opened. It ends when one of them is due for a
+/// refresh, so that a busy client always has a ticket that outlasts a failover.
+#[derive(Default)]
+struct Presented {
+    generation: u64,
+    first_refresh: Option<Instant>,
 }
 
 struct Ticket {
@@ -30,8 +39,23 @@ struct Ticket {
 
 /// Returns the login for workers that corresponds to the login of `master`.
 pub(crate) fn worker_login(master: &Arc<Master>) -> Login {
-    let tickets = Arc::new(Tickets { master: master.clone(), current: Mutex::default() });
+    let tickets =
+        Arc::new(Tickets { master: master.clone(), current: Mutex::default(), presented: Default::default() });
     master.login().clone().through(Dialer::to_workers(master.login().security(), Some(tickets)))
+}
+
+/// Returns a login that gives up after the TLS handshake. It shows whether a worker responds, and needs no master.
+pub(crate) fn probe_login(login: &Login) -> Login {
+    login.clone().through(Dialer::to_workers(login.security(), Some(Arc::new(NoTicket))))
+}
+
+struct NoTicket;
+
+#[tonic::async_trait]
+impl Prover for NoTicket {
+    async fn prove(&self, _: &str, _: ChannelBinding) -> Result<LoginProof, Status> {
+        Err(Status::cancelled("a probe does not log in"))
+    }
 }
 
 impl Tickets {
@@ -64,7 +88,17 @@ impl Prover for Tickets {
                 Ok(Err(_)) | Err(_) => ticket.refresh_at = now + (ticket.expires_at - now) / 2,
             }
         }
+        let mut presented = self.presented.lock();
+        presented.first_refresh = presented.first_refresh.into_iter().chain([ticket.refresh_at]).min();
         Ok(LoginProof::Ticket(ticket.sealed.clone()))
+    }
+
+    fn generation(&self) -> u64 {
+        let mut presented = self.presented.lock();
+        if presented.first_refresh.take_if(|due| *due <= Instant::now()).is_some() {
+            presented.generation += 1;
+        }
+        presented.generation
     }
 
     fn refused(&self) {

@@ -5,6 +5,7 @@
 
 use super::short_circuit::{FdLease, FdLeases};
 use crate::cluster::link;
+use crate::cluster::tickets::probe_login;
 use parking_lot::Mutex;
 use rpc::{BlockConnection, LocalSocket, Login};
 use std::collections::HashMap;
@@ -33,7 +34,7 @@ pub(crate) struct ConnectionPool {
 /// All maps are keyed by the worker's `host:port`.
 #[derive(Default)]
 struct PoolState {
-    /// The generation of the security settings with which the connections were opened.
+    /// The generation of the login with which the connections were opened.
     generation: u64,
     /// Idle connections with the time of their release, least recently used first.
     idle: Vec<(BlockConnection, Instant)>,
@@ -78,7 +79,7 @@ impl ConnectionPool {
         address: &str,
         connect_timeout: Duration,
     ) -> Result<Option<PooledConnection>, rpc::Error> {
-        let generation = self.login.security().generation();
+        let generation = self.login.generation();
         let pooled = |connection, was_idle| {
             Some(PooledConnection {
                 pool: self.clone(),
@@ -114,7 +115,7 @@ impl ConnectionPool {
 
     /// Returns whether the worker responds to the handshake of a new connection. A rejection counts as a response.
     pub(crate) async fn probe(&self, address: &str, timeout: Duration) -> bool {
-        let opened = BlockConnection::open(address, &self.login, Instant::now() + timeout).await;
+        let opened = BlockConnection::open(address, probe_login(&self.login), Instant::now() + timeout).await;
         !matches!(opened, Err(rpc::Error::Connect { .. } | rpc::Error::Timeout { .. }))
     }
 

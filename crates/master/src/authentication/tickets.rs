@@ -5,10 +5,10 @@ use super::Authenticator;
 use prost::Message;
 use proto::admin::GetTicketResponse;
 use proto::internal::{Ticket, VerifyClientResponse};
-use rpc::security::{Authenticated, Credential, TICKET_CONTEXT, Verifier};
+use rpc::security::{Authenticated, Credential, TICKET_CONTEXT, TICKET_LIFETIME, Verifier};
 use tonic::Status;
 
-const LIFETIME_MS: i64 = 600_000;
+const LIFETIME_MS: i64 = TICKET_LIFETIME.as_secs().cast_signed() * 1000;
 
 impl Authenticator {
     /// Issues a ticket for the user that a connection acts as. It expires no later than the connection's credential.

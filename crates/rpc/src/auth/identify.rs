@@ -25,11 +25,10 @@ pub const TOLERANT_METHODS: [&str; 4] = [
     "/com.qcloud.cos.goosefs.grpc.block.BlockWorker/ReadBlock",
     "/com.qcloud.cos.goosefs.grpc.block.BlockWorker/WriteBlock",
 ];
+pub(crate) const SASL_METHOD: &str = "/com.qcloud.cos.goosefs.grpc.sasl.SaslAuthenticationService/authenticate";
 /// Methods that clients call before they can have completed a handshake.
-const OPEN_METHODS: [&str; 2] = [
-    "/com.qcloud.cos.goosefs.grpc.sasl.SaslAuthenticationService/authenticate",
-    "/com.qcloud.cos.goosefs.grpc.version.ServiceVersionClientService/getServiceVersion",
-];
+const OPEN_METHODS: [&str; 2] =
+    [SASL_METHOD, "/com.qcloud.cos.goosefs.grpc.version.ServiceVersionClientService/getServiceVersion"];
 
 /// The authentication that a method requires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -45,6 +45,12 @@ impl Login {
         self.dialer.security()
     }
 
+    /// Returns a number that changes when pooled connections must be replaced: the mode or a credential has changed, or
+    /// a ticket is about to expire.
+    pub fn generation(&self) -> u64 {
+        self.dialer.generation()
+    }
+
     /// Returns a dialer that logs in with this identity. Errors: as for [`Login::encode_plain`].
     pub(crate) fn dialer(&self, address: &str) -> Result<Dialer, Error> {
         Ok(self.dialer.clone().with_plain(self.encode_plain(address)?))

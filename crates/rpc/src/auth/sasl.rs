@@ -190,6 +190,7 @@ impl SaslAuthenticationService for Sasl {
         if crate::security::authenticated(request.extensions()).is_some() {
             return Ok(Response::new(Box::pin(stream::once(async { Ok(success()) }))));
         }
+        let stopping = request.extensions().get().unwrap_or(&self.stopping).clone();
         let mut incoming = request.into_inner();
         let handshake = async {
             match incoming.message().await? {
@@ -202,9 +203,9 @@ impl SaslAuthenticationService for Sasl {
                 let why = format!("no handshake message within {} s; connect again", HANDSHAKE_TIMEOUT.as_secs());
                 status(ErrorKind::Timeout, why)
             })??,
-            _ = self.stopping.begun() => return Err(stopping_error()),
+            _ = stopping.begun() => return Err(stopping_error()),
         };
-        let final_message = hold_registration(incoming, registration, self.stopping.clone());
+        let final_message = hold_registration(incoming, registration, stopping);
         let responses =
             stream::once(async { Ok(success()) }).chain(stream::once(final_message).filter_map(std::future::ready));
         Ok(Response::new(Box::pin(responses)))

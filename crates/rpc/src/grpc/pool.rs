@@ -29,7 +29,7 @@ struct ServerSlots {
     slots: Vec<tokio::sync::Mutex<Option<Arc<Connection>>>>,
     next_slot: AtomicUsize,
     last_use: AtomicUsize,
-    /// The generation of the security settings with which the connections are opened.
+    /// The generation of the login with which the connections are opened.
     generation: u64,
 }
 
@@ -82,7 +82,7 @@ impl Pool {
     fn server(&self, address: &str) -> Result<Arc<ServerSlots>, Error> {
         let use_number = self.use_counter.fetch_add(1, Ordering::Relaxed);
         let mut servers = self.servers.lock();
-        let generation = self.login.security().generation();
+        let generation = self.login.generation();
         if let Some(server) = servers.get(address).filter(|server| server.generation == generation) {
             server.last_use.store(use_number, Ordering::Relaxed);
             return Ok(server.clone());

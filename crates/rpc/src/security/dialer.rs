@@ -34,6 +34,11 @@ pub trait Prover: Send + Sync + 'static {
 
     /// Reports that a server has refused a proof, which should therefore not be reused.
     fn refused(&self) {}
+
+    /// Returns a number that increases when the connections opened so far should be replaced.
+    fn generation(&self) -> u64 {
+        0
+    }
 }
 
 /// Connects to the servers of one role. Cheap to clone. The default uses plaintext.
@@ -75,6 +80,13 @@ impl Dialer {
 
     pub fn security(&self) -> &Security {
         &self.security
+    }
+
+    pub(crate) fn generation(&self) -> u64 {
+        match (self.security.generation(), &self.prover) {
+            (generation @ 1.., Some(prover)) => generation + prover.generation(),
+            (generation, _) => generation,
+        }
     }
 
     /// Opens a gRPC channel. When it reconnects, it uses the mode and the credentials of that time.
@@ -184,7 +196,10 @@ fn authority(uri: &Uri) -> String {
 fn handshake_error(address: &str, error: &io::Error) -> Error {
     let why = match error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()) {
         None => return Error::HandshakeEnded { address: address.to_owned() },
-        Some(rustls::Error::AlertReceived(AlertDescription::ProtocolVersion) | rustls::Error::InvalidMessage(_)) => {
+        Some(rustls::Error::InvalidMessage(_)) => {
+            format!("{address} does not accept TLS, or is at its connection limit")
+        }
+        Some(rustls::Error::AlertReceived(AlertDescription::ProtocolVersion)) => {
             format!("{address} does not accept TLS; check the port, and goosefs.security.tls.mode on that server")
         }
         Some(error @ rustls::Error::InvalidCertificate(_)) => format!("cannot trust {address}: {}", explain(error)),

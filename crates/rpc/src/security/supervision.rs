@@ -2,14 +2,14 @@
 //!
 //! The connection is drained as in a shutdown, so calls in progress finish and the client reconnects.
 
-use super::{Admits, Authenticated, Gate, Shared, TlsMode};
+use super::{Admits, Authenticated, Gate, Shared, TICKET_LIFETIME, TlsMode};
 use crate::clock::SystemClock;
 use crate::liveness::idle_time;
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 use types::Clock;
 
@@ -18,28 +18,31 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const GRACE: Duration = Duration::from_secs(10);
 /// The same after a client's credential has expired. That is routine, and must not fail a long upload.
 const EXPIRY_GRACE: Duration = Duration::from_secs(24 * 3600);
-/// In `connect` mode, a client's plaintext connection is closed after this idle time. Clients discard a pooled
+/// A client stops reusing a connection before its ticket expires. The worker waits this much longer, because a write that
+/// races with the close could not be repeated.
+const TICKET_MARGIN: Duration = Duration::from_secs(5);
+/// In `connect` mode, a client's plaintext connection is drained after this idle time. Clients discard a pooled
 /// connection sooner, so no request can race with the close.
 const PLAINTEXT_IDLE_TIME: Duration = Duration::from_secs(65);
 
 impl Gate {
-    /// Waits until a connection must end, and returns how long its calls in progress may continue.
+    /// Calls `drain` when a connection may start no more calls, and returns when it must be closed.
     pub(crate) async fn supervise(
         &self,
         identity: Option<&Authenticated>,
         peer: Option<SocketAddr>,
         socket: RawFd,
-    ) -> Duration {
-        let Some(identity) = identity else {
-            self.supervise_plaintext(peer, socket).await;
-            return GRACE;
-        };
-        let (why, grace) = Box::pin(self.supervise_identity(identity, peer)).await;
-        identity.ended.get_or_init(|| why.message().to_owned());
-        grace
+        drain: impl Fn(),
+    ) {
+        match identity {
+            Some(identity) => Box::pin(self.supervise_identity(identity, peer, &drain)).await,
+            None => self.supervise_plaintext(peer, socket, &drain).await,
+        }
+        drain();
+        sleep(GRACE).await;
     }
 
-    async fn supervise_plaintext(&self, peer: Option<SocketAddr>, socket: RawFd) {
+    async fn supervise_plaintext(&self, peer: Option<SocketAddr>, socket: RawFd, drain: &impl Fn()) {
         let _counted = peer.map(|_| PlaintextConnection::new(&self.security.shared));
         let mut changes = self.security.shared.changed.subscribe();
         while self.check_plaintext(peer).is_ok() {
@@ -50,39 +53,51 @@ impl Gate {
             }
             sleep(CHECK_INTERVAL).await;
             // A server reconnects at once, with TLS if its own mode has advanced too.
-            if !self.admits.has_clients() || idle_time(socket) >= PLAINTEXT_IDLE_TIME {
+            if !self.admits.has_clients() {
                 return;
+            }
+            // There is no deadline, because an upload may only have paused.
+            if idle_time(socket) >= PLAINTEXT_IDLE_TIME {
+                drain();
             }
         }
     }
 
-    async fn supervise_identity(&self, identity: &Authenticated, peer: Option<SocketAddr>) -> (Status, Duration) {
-        let (at_login, mut verified_version) = (self.security.tls(), None);
+    async fn supervise_identity(&self, identity: &Authenticated, peer: Option<SocketAddr>, drain: &impl Fn()) {
+        let end = |why: &Status| _ = identity.ended.set(why.message().to_owned());
+        let expiry = async {
+            end(&expired(identity).await);
+            drain();
+            if self.admits.has_clients() {
+                sleep(EXPIRY_GRACE).await;
+            }
+        };
+        tokio::select! {
+            () = expiry => {}
+            why = self.revoked(identity) => {
+                self.record(peer, &identity.credential.name, &why);
+                end(&why);
+            }
+        }
+    }
+
+    /// Waits until a credential, its CA or its right to act as another user has been withdrawn.
+    async fn revoked(&self, identity: &Authenticated) -> Status {
+        let mut verified_version = None;
         loop {
             sleep(CHECK_INTERVAL).await;
-            if let Err(why) = identity.credential.check_expiry(SystemClock.unix()) {
-                return (why, if self.admits.has_clients() { EXPIRY_GRACE } else { GRACE });
-            }
             let version = self.security.shared.state.load().version;
             let has_new_settings = verified_version.replace(version) != Some(version);
-            // A worker cannot tell which CA is behind a ticket, so the client must log in again.
-            if has_new_settings
-                && identity.has_ticket
-                && at_login.as_ref().zip(self.security.tls()).is_some_and(|(old, new)| !new.trusts_all_of(old))
-            {
-                return (Status::unavailable("a CA has been removed; connect again"), EXPIRY_GRACE);
-            }
             if let Err(why) = self.recheck(identity, has_new_settings).await
                 && why.code() == Code::Unauthenticated
             {
-                self.record(peer, &identity.credential.name, &why);
-                return (why, GRACE);
+                return why;
             }
         }
     }
 
     async fn recheck(&self, identity: &Authenticated, has_new_settings: bool) -> Result<(), Status> {
-        if has_new_settings && !identity.chain.is_empty() {
+        if has_new_settings && !identity.chain.is_empty() && identity.check_live().is_ok() {
             self.verify_chain(&identity.chain)?;
         }
         if let Admits::Clients(rules) = &self.admits {
@@ -90,6 +105,24 @@ impl Gate {
         }
         self.check_revocation(&identity.credential).await
     }
+}
+
+/// Waits until a connection's credential or ticket has expired.
+async fn expired(identity: &Authenticated) -> Status {
+    let logged_in = Instant::now();
+    let why = loop {
+        sleep(CHECK_INTERVAL).await;
+        if let Err(why) = identity.credential.check_expiry(SystemClock.unix()) {
+            break why;
+        }
+        if identity.has_ticket && logged_in.elapsed() >= TICKET_LIFETIME {
+            break Status::unauthenticated("the ticket has expired; connect again");
+        }
+    };
+    if identity.has_ticket {
+        sleep(TICKET_MARGIN).await;
+    }
+    why
 }
 
 /// Counts a plaintext connection until it is dropped.

@@ -102,11 +102,6 @@ impl Tls {
         Some(Arc::new(config))
     }
 
-    /// Returns whether every CA of `earlier` is still trusted.
-    pub(super) fn trusts_all_of(&self, earlier: &Tls) -> bool {
-        earlier.trust.roots.roots.iter().all(|root| self.trust.roots.roots.contains(root))
-    }
-
     /// Verifies a client's certificate chain, except for revocation.
     pub(super) fn verify_client(&self, chain: &[CertificateDer<'_>]) -> Result<Credential, String> {
         self.trust.verify_client(chain)

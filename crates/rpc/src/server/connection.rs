@@ -3,6 +3,7 @@
 use super::opening::{self, Accepted, Opened, Outcome};
 use super::socket::Socket;
 use super::{Core, Stopping, dedicated};
+use crate::auth::identify::SASL_METHOD;
 use crate::native;
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -13,7 +14,7 @@ use std::convert::Infallible;
 use std::os::fd::AsRawFd;
 use std::pin::pin;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::server::Connected;
 use tower::Service;
@@ -58,16 +59,14 @@ impl Core {
         let (gate, server_stopping) = (self.gate.clone(), self.stopping.clone());
         // A separate task keeps these futures out of the polls that serve requests.
         let supervisor = AbortOnDropHandle::new(tokio::spawn(async move {
+            let drain = || _ = stop.send_replace(Some(Instant::now()));
             tokio::select! {
                 deadline = server_stopping.begun() => {
                     stop.send_replace(Some(deadline));
                     // The thread aborts and counts the connections that miss this deadline.
                     std::future::pending().await
                 }
-                grace = gate.supervise(identity.as_deref(), peer, socket) => {
-                    stop.send_replace(Some(Instant::now() + grace));
-                    sleep(grace).await;
-                }
+                () = gate.supervise(identity.as_deref(), peer, socket, drain) => {}
             }
         }));
         tokio::select! {
@@ -99,12 +98,16 @@ where
         .max_concurrent_streams(config.max_streams)
         .max_header_list_size(config.max_header_bytes)
         .max_local_error_reset_streams(MAX_LATE_FRAMES);
-    let remote = peer.remote_addr;
+    let (remote, stopping) = (peer.remote_addr, core.stopping.clone());
     let call = service_fn(move |mut request: Request<Incoming>| {
         // Handlers use this to log the caller's address.
         request.extensions_mut().insert(peer.clone());
         if let Some(identity) = &identity {
             request.extensions_mut().insert(identity.clone());
+        }
+        // The handshake stream must end when this connection is drained.
+        if request.uri().path() == SASL_METHOD {
+            request.extensions_mut().insert(stopping.clone());
         }
         service.clone().call(request)
     });

@@ -123,6 +123,7 @@ mod tests {
     use super::*;
     use std::os::fd::AsRawFd;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
 
     /// Returns the bytes that the kernel has accepted but not sent.
     fn unsent_bytes(socket: &Socket) -> i32 {
@@ -130,7 +131,7 @@ mod tests {
         const SIOCOUTQNSD: libc::Ioctl = 0x894B;
         let mut bytes = 0;
         // SAFETY: this ioctl writes one int, and `bytes` is a valid int.
-        let result = unsafe { libc::ioctl(socket.0.lock().stream.as_raw_fd(), SIOCOUTQNSD, &raw mut bytes) };
+        let result = unsafe { libc::ioctl(socket.0.lock().stream.socket().as_raw_fd(), SIOCOUTQNSD, &raw mut bytes) };
         assert_eq!(result, 0, "{}", io::Error::last_os_error());
         bytes
     }

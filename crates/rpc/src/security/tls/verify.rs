@@ -17,7 +17,7 @@ use types::UnixMs;
 /// The CAs and the name of one cluster.
 #[derive(Debug)]
 pub(super) struct Trust {
-    pub roots: Arc<RootCertStore>,
+    roots: Arc<RootCertStore>,
     clients: Arc<dyn ClientCertVerifier>,
     cluster: String,
 }
