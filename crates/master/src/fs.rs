@@ -16,6 +16,7 @@ mod pages;
 mod prepare;
 mod remove;
 mod rename;
+mod restricted;
 pub mod root_settings;
 mod sessions;
 mod status;

@@ -4,6 +4,7 @@
 
 mod call;
 mod native;
+mod secured;
 mod table;
 
 use crate::cluster::{BUCKET, Bucket, path, read_all};
@@ -36,18 +37,7 @@ async fn every_rpc_refuses_a_user_without_permission_before_any_side_effect() {
     // The calls go to one master, which must stay the leader on a loaded machine.
     let group = Group::start(dir.path(), &["goosefs.master.embedded.journal.election.timeout=5s"]);
     let root = FileSystem::connect(group.client_config()).await.expect("connected");
-    root.create_namespace(bucket.namespace("lake")).await.expect("mounted");
-    root.files().staging_directory().await.expect("created");
-    let private = populate(&root, &bucket, "private").await;
-    let public = populate(&root, &bucket, "public").await;
-    chmod(&root, "/lake/private", 0o700).await;
-    for file in [&public.cached, &public.cold, &public.incomplete] {
-        chmod(&root, file.path.as_str(), 0o600).await;
-    }
-
-    let job =
-        NewJob { kind: JobKind::Free.into(), paths: vec!["/lake".to_owned()], dry_run: true, ..NewJob::default() };
-    root.submit_job(job).await.expect("submitted");
+    let (private, public) = prepare(&root, &bucket).await;
 
     let ports = Ports::of(&group);
     let rows = table::rows(&private, &public, &bucket.namespace("other"), &ports);
@@ -56,15 +46,20 @@ async fn every_rpc_refuses_a_user_without_permission_before_any_side_effect() {
     let unmatched: Vec<_> = declared.symmetric_difference(&listed).collect();
     assert!(unmatched.is_empty(), "the proto files and permissions/table.rs differ in {unmatched:#?}");
 
+    run(rows, &ports, &root, &bucket).await;
+}
+
+/// Makes the calls, and checks their results and that they have no effect.
+async fn run(rows: Vec<Row>, ports: &Ports, root: &FileSystem, bucket: &Bucket) {
     let mut failures = Vec::new();
-    let mut before = snapshot(&root).await;
+    let mut before = snapshot(root).await;
     for Row { label, expected, call, .. } in rows {
         bucket.proxy.reset_stats();
         let result = tokio::time::timeout(TIMEOUT, call(ports.clone())).await.expect(&label);
         if result.as_ref().map_or_else(tonic::Status::code, |()| Code::Ok) != expected {
             failures.push(format!("{label}: expected {expected:?}, got {result:?}"));
         }
-        let after = snapshot(&root).await;
+        let after = snapshot(root).await;
         if bucket.proxy.stats().total_requests() > 0 {
             failures.push(format!("{label}: sent {:?} to the store", bucket.proxy.stats().requests));
         }
@@ -74,6 +69,23 @@ async fn every_rpc_refuses_a_user_without_permission_before_any_side_effect() {
         before = after;
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+/// Creates the files of both [`DIRECTORIES`], and a job.
+async fn prepare(root: &FileSystem, bucket: &Bucket) -> (Files, Files) {
+    root.create_namespace(bucket.namespace("lake")).await.expect("mounted");
+    root.files().staging_directory().await.expect("created");
+    let private = populate(root, bucket, "private").await;
+    let public = populate(root, bucket, "public").await;
+    chmod(root, "/lake/private", 0o700).await;
+    for file in [&public.cached, &public.cold, &public.incomplete] {
+        chmod(root, file.path.as_str(), 0o600).await;
+    }
+
+    let job =
+        NewJob { kind: JobKind::Free.into(), paths: vec!["/lake".to_owned()], dry_run: true, ..NewJob::default() };
+    root.submit_job(job).await.expect("submitted");
+    (private, public)
 }
 
 async fn populate(root: &FileSystem, bucket: &Bucket, directory: &str) -> Files {

@@ -94,6 +94,12 @@ impl Group {
         self.cluster.program = program;
     }
 
+    /// Sets the site file of the servers that start from now on.
+    pub fn set_site_file(&mut self, file: &Path) {
+        let Cluster { masters, workers, .. } = &mut self.cluster;
+        masters.iter_mut().chain(workers).for_each(|node| node.set_env("GOOSEFS_CONFIG_FILE", file));
+    }
+
     /// Preloads `clock.c` or `disk.c` into the masters that start from now on.
     pub fn preload(&mut self, library: PathBuf) {
         let dir = &self.cluster.dir;

@@ -4,7 +4,7 @@ use super::{FileSystem, Freshness};
 use crate::error::Error;
 use crate::ufs::stores::Stores;
 use meta::{Caller, Headers, Mount, Reject, Status};
-use types::{GfsPath, InodeId, PersistenceState, Right};
+use types::{GfsPath, InodeId, PersistenceState, Principal, Right};
 use ufs::{Key, StoreUri};
 
 impl FileSystem {
@@ -75,9 +75,9 @@ impl FileSystem {
     }
 
     /// Returns the path of an under-store URI, which need not exist. The mount with the longest prefix wins.
-    pub async fn path_of_uri(&self, uri: &str) -> Result<GfsPath, Error> {
+    pub async fn path_of_uri(&self, principal: &Principal, uri: &str) -> Result<GfsPath, Error> {
         let uri = StoreUri::parse(uri).map_err(|error| Error::Invalid(error.to_string()))?;
-        let mounts = self.mounts().await?;
+        let mounts = self.shown_mounts(principal).await?;
         let candidates = mounts.iter().filter_map(|mount| {
             let key = key_in(&StoreUri::parse(&mount.uri).ok()?, &uri)?;
             let path = GfsPath::parse(&format!("{}/{key}", mount.path)).ok()?;

@@ -37,6 +37,20 @@ impl FileSystem {
         op: &Remove,
         unchecked: bool,
     ) -> Result<ExpiryGuard, Error> {
+        let guard = self.load_for_remove(principal, operation, op, unchecked).await?;
+        if op.recursive && self.is_restricted(principal) {
+            Box::pin(self.check_tree_removable(principal, op)).await?;
+        }
+        Ok(guard)
+    }
+
+    async fn load_for_remove(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        op: &Remove,
+        unchecked: bool,
+    ) -> Result<ExpiryGuard, Error> {
         if op.goosefs_only {
             return Ok(ExpiryGuard::none());
         }

@@ -83,7 +83,7 @@ pub(crate) fn core_config(
         recover: false,
         format: Format {
             cluster,
-            owner: config.superuser.clone(),
+            owner: config.security.config().superusers.first().unwrap_or(&config.superuser).clone(),
             group: config.supergroup.clone(),
             mode: Mode::new(config.root_mode),
             root,

@@ -91,20 +91,26 @@ impl Batches {
                             // An earlier attempt took effect. Submit the item, so that the batch reports that attempt's
                             // outcome.
                             this.0.handle.refuse(&principal, Some(item), parsed.op.clone().into(), refusal).await?;
+                            // The outcome could expire before the batch is applied, which does not check a whole tree.
+                            if matches!(&parsed.op, BatchOp::Remove(op) | BatchOp::RemoveListed(op) if op.recursive) {
+                                return Ok(None);
+                            }
                             ExpiryGuard::none()
                         }
                     };
-                    Ok((parsed.op, guard))
+                    Ok(Some((parsed.op, guard)))
                 };
                 (number, prepared.await)
             }
         };
         let prepared = stream::iter(parsed_items).map(prepare);
-        let prepared: Vec<(u32, Result<PreparedItem, Error>)> = prepared.buffered(CONCURRENT_LOOKUPS).collect().await;
+        let prepared: Vec<(u32, Result<Option<PreparedItem>, Error>)> =
+            prepared.buffered(CONCURRENT_LOOKUPS).collect().await;
         let (mut results, mut items, mut guards) = (BTreeMap::new(), Vec::new(), Vec::new());
         for (number, prepared) in prepared {
             match prepared {
-                Ok((op, guard)) => {
+                Ok(None) => drop(results.insert(number, Ok(None))),
+                Ok(Some((op, guard))) => {
                     items.push(BatchItem { number, op });
                     guards.push(guard);
                 }

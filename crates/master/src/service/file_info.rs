@@ -12,20 +12,22 @@ const NO_BLOCKS: i64 = 0;
 
 /// Builds the `FileInfo` of an inode. For a file, this costs one lookup in the location table.
 pub fn file_info(shared: &Shared, status: &Status) -> FileInfo {
-    let mut info = file_info_without_blocks(status);
+    let mut info = file_info_without_blocks(shared, status);
     if !status.spot.inode.is_directory() {
         add_blocks(shared, status, &mut info);
     }
     info
 }
 
-pub fn file_info_without_blocks(status: &Status) -> FileInfo {
+pub fn file_info_without_blocks(shared: &Shared, status: &Status) -> FileInfo {
     let ResolvedInode { inode, path, .. } = &status.spot;
+    // Every user can list `/`, whereas the mount table shows a URI only to those who may see it.
+    let hides_store = status.mount.path == *path && shared.config.security.is_required();
     let mut info = FileInfo {
         file_id: Some(inode.container.file().to_wire()),
         name: Some(path.file_name().to_owned()),
         path: Some(path.as_str().to_owned()),
-        ufs_path: Some(status.ufs_path()),
+        ufs_path: Some(if hides_store { String::new() } else { status.ufs_path() }),
         creation_time_ms: Some(inode.created.0),
         last_modification_time_ms: Some(inode.modified.0),
         last_access_time_ms: Some(inode.extension().accessed.unwrap_or(inode.modified).0),

@@ -258,7 +258,7 @@ impl Files {
             // Any worker can serve a persisted file. Other files can be read only where their blocks are.
             let is_persisted = status.spot.inode.file().is_some_and(|it| it.persistence == PersistenceState::Persisted);
             let mut entry = match is_persisted && !locations {
-                true => entry_with(self.fs.shared(), file_info_without_blocks(status), status),
+                true => entry_with(self.fs.shared(), file_info_without_blocks(self.fs.shared(), status), status),
                 false => entry(self.fs.shared(), status),
             };
             entry.stable_for_ms = stability.stable_for_ms(status);

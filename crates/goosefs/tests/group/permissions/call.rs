@@ -4,7 +4,7 @@ use crate::support::{Group, TIMEOUT};
 use futures::future::{FutureExt, LocalBoxFuture};
 use prost::Message;
 use proto::Unary;
-use rpc::{AuthType, BlockConnection, Connection, Identity, Keepalive, NativeConnection};
+use rpc::{AuthType, BlockConnection, Connection, Identity, Login, NativeConnection};
 use std::fmt::Debug;
 use tokio::time::Instant;
 use tonic::{Code, Request, Status};
@@ -12,10 +12,12 @@ use tonic::{Code, Request, Status};
 /// The addresses of the leader and the worker.
 #[derive(Clone)]
 pub struct Ports {
-    master: String,
+    pub master: String,
     internal: String,
     pub journal: String,
-    worker: String,
+    pub worker: String,
+    to_master: Login,
+    to_worker: Login,
 }
 
 impl Ports {
@@ -26,17 +28,35 @@ impl Ports {
             internal: group.internal_addr(leader).to_string(),
             journal: group.journal_address(leader),
             worker: group.worker_addr(0).to_string(),
+            to_master: stranger().into(),
+            to_worker: stranger().into(),
         }
     }
 
-    fn serving(&self, rpc: &str) -> (&str, AuthType) {
+    /// Makes the calls with these logins for masters and for workers.
+    pub fn with_logins(&self, (to_master, to_worker): (Login, Login)) -> Ports {
+        Ports { to_master, to_worker, ..self.clone() }
+    }
+
+    fn serving(&self, rpc: &str) -> (&str, Login) {
+        let mut without_handshake = self.to_master.clone();
+        without_handshake.identity.auth = AuthType::NoSasl;
         match rpc.rsplit(['.', '/']).nth(1) {
-            Some("WorkerMaster") => (&self.internal, AuthType::NoSasl),
-            Some("Peers") => (&self.journal, AuthType::NoSasl),
-            Some("BlockWorker" | "WorkerAdmin") => (&self.worker, AuthType::Simple),
-            _ => (&self.master, AuthType::Simple),
+            Some("WorkerMaster") => (&self.internal, without_handshake),
+            Some("Peers") => (&self.journal, without_handshake),
+            Some("BlockWorker" | "WorkerAdmin") => (&self.worker, self.to_worker.clone()),
+            _ => (&self.master, self.to_master.clone()),
         }
     }
+
+    async fn grpc(&self, rpc: &str) -> Result<Connection, Status> {
+        let (address, login) = self.serving(rpc);
+        Connection::open(address, login, deadline()).await.map_err(refusal)
+    }
+}
+
+fn refusal(error: rpc::Error) -> Status {
+    rpc::status(error.kind(), types::sentence(&error))
 }
 
 type Call = Box<dyn FnOnce(Ports) -> LocalBoxFuture<'static, Result<(), Status>>>;
@@ -57,9 +77,7 @@ impl Table {
     pub fn grpc(&mut self, expected: Code, service: &str, method: &str, request: impl Message + Debug + 'static) {
         let rpc = format!("{service}/{method}");
         self.add(Some(rpc.clone()), format!("gRPC {method} {request:?}"), expected, async move |ports| {
-            let (address, auth) = ports.serving(&rpc);
-            let connection =
-                Connection::open(address, &Identity { auth, ..stranger() }, deadline()).await.expect("connected");
+            let connection = ports.grpc(&rpc).await?;
             let mut client = tonic::client::Grpc::new(connection.service());
             client.ready().await.expect("ready");
             let codec = tonic_prost::ProstCodec::<_, ()>::default();
@@ -83,25 +101,24 @@ impl Table {
     pub fn unary<M: Unary + Debug>(&mut self, expected: Code, request: M, unpack: fn(M::Answer) -> Result<(), Status>) {
         let copy = request.clone();
         self.add(Some(M::PATH.to_owned()), format!("gRPC {request:?}"), expected, async move |ports| {
-            let (address, auth) = ports.serving(M::PATH);
-            let connection = Connection::open(address, &Identity { auth, ..stranger() }, deadline()).await;
-            unpack(connection.expect("connected").call(copy, rpc::MAX_RESPONSE_BYTES).await?)
+            unpack(ports.grpc(M::PATH).await?.call(copy, rpc::MAX_RESPONSE_BYTES).await?)
         });
         self.add(Some(M::PATH.to_owned()), format!("native {request:?}"), expected, async move |ports| {
-            let keepalive = Keepalive { ask_after: TIMEOUT, silence: TIMEOUT, always: false };
-            let connection = match ports.serving(M::PATH) {
-                (address, AuthType::Simple) => NativeConnection::open(address, &stranger(), deadline()).await,
-                (address, AuthType::NoSasl) => NativeConnection::open_anonymous(address, keepalive, deadline()).await,
-            };
-            unpack(connection.expect("connected").expect("supported").call(&request, deadline()).await?)
+            let (address, login) = ports.serving(M::PATH);
+            let connection = NativeConnection::open(address, login, deadline()).await.map_err(refusal)?;
+            unpack(connection.expect("supported").call(&request, deadline()).await?)
         });
     }
 
     /// Adds a block transfer over the native protocol that must be denied.
-    pub fn transfer(&mut self, label: String, call: impl AsyncFnOnce(BlockConnection) -> Result<(), Status> + 'static) {
+    pub fn transfer(
+        &mut self,
+        label: String,
+        call: impl AsyncFnOnce(BlockConnection, Login) -> Result<(), Status> + 'static,
+    ) {
         self.add(None, label, Code::PermissionDenied, async move |ports| {
-            let connection = BlockConnection::open(&ports.worker, &stranger(), deadline()).await;
-            call(connection.expect("connected").expect("supported")).await
+            let connection = BlockConnection::open(&ports.worker, &ports.to_worker, deadline()).await;
+            call(connection.map_err(refusal)?.expect("supported"), ports.to_worker).await
         });
     }
 

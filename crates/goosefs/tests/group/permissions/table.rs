@@ -1,6 +1,6 @@
 //! The expected result of every RPC for a user without permission. A new RPC needs a row here.
 
-use super::call::{Ports, Row, Table, deadline, stranger};
+use super::call::{Ports, Row, Table, deadline};
 use super::{Files, native};
 use client::{FileStatus, NewNamespace};
 use proto::admin::{self, batch_item::Change};
@@ -15,6 +15,7 @@ const FILE_SYSTEM: &str = "/com.qcloud.cos.goosefs.grpc.file.FileSystemMasterCli
 const WORKER_MANAGER: &str = "/com.qcloud.cos.goosefs.grpc.block.WorkerManagerMasterClientService";
 const BLOCK_WORKER: &str = "/com.qcloud.cos.goosefs.grpc.block.BlockWorker";
 const ADMIN: &str = "/goosefs.v1.Admin";
+const CREDENTIALS: &str = "/goosefs.v1.Credentials";
 const WORKER_ADMIN: &str = "/goosefs.v1.WorkerAdmin";
 const WORKER_MASTER: &str = "/goosefs.internal.v1.WorkerMaster";
 const PEERS: &str = "/goosefs.internal.v1.Peers";
@@ -32,6 +33,7 @@ pub fn rows(private: &Files, public: &Files, store: &NewNamespace, ports: &Ports
     let mut table = Table::default();
     open_to_all(&mut table);
     access_keys(&mut table);
+    credentials(&mut table);
     unimplemented(&mut table);
     freshness(&mut table);
     cluster_key_only(&mut table);
@@ -100,6 +102,7 @@ fn open_to_all(table: &mut Table) {
     open(ADMIN, "MasterInfo ListNamespaces");
     open("/goosefs.v1.DataFreshness", "ListFreshness");
     open("/goosefs.v1.Health", "ListServers DescribeMaster");
+    open("/goosefs.v1.Identity", "WhoAmI");
     open("/goosefs.v1.Members", "ListMasters");
     open("/goosefs.v1.Workers", "ListWorkers");
     open("/goosefs.v1.Savings", "GetSavings ReportFallback");
@@ -121,8 +124,7 @@ fn unimplemented(table: &mut Table) {
     absent(
         FILE_SYSTEM,
         "Mount SetAcl Unmount
-         UpdateMount UpdateUfsMode GetStateLockHolders GetDelegationToken RenewDelegationToken CancelDelegationToken
-         CreateSymlink GetLinkTarget",
+         UpdateMount UpdateUfsMode GetStateLockHolders CreateSymlink GetLinkTarget",
     );
     absent(
         WORKER_MANAGER,
@@ -163,7 +165,7 @@ fn cluster_key_only(table: &mut Table) {
     table.empty(Unauthenticated, WORKER_MASTER, "Prove Register Heartbeat FindCopies Resolve ResolveMany Mount");
     table.empty(Unauthenticated, WORKER_MASTER, "CloseStream AbortStream GrantPersist EndPersist ReportChanged");
     table.empty(Unauthenticated, WORKER_MASTER, "PollTasks ReportTasks SealCopy ResolveUpload");
-    table.empty(Unauthenticated, WORKER_MASTER, "StopWorker ReportUploads");
+    table.empty(Unauthenticated, WORKER_MASTER, "StopWorker ReportUploads VerifyClient ReportRefusal");
     table.denied(admin::GatewayHeartbeatRequest::default());
     table.empty(Unauthenticated, PEERS, "Deliver Fetch");
     table.unary(Unauthenticated, internal::PeerProveRequest::default(), |_| Ok(()));
@@ -218,6 +220,25 @@ fn namespaces(table: &mut Table, store: &NewNamespace) {
     table.denied(message!(admin::SetPolicyRequest { name: "lake", write_policy: 1 }));
     table.denied(message!(admin::SetCacheShareRequest { name: "lake" }));
     table.denied(message!(admin::RestrictCacheRequest { paths: ["/lake/public".to_owned()] }));
+}
+
+/// The services and methods that every authenticated user may call, and no other user.
+const WITH_A_CREDENTIAL: [(&str, &str); 3] = [
+    ("/goosefs.v1.Identity", "GetTicket"),
+    (CREDENTIALS, "CreateToken ListTokens RevokeToken"),
+    (FILE_SYSTEM, "GetDelegationToken RenewDelegationToken CancelDelegationToken"),
+];
+
+fn credentials(table: &mut Table) {
+    for (service, methods) in WITH_A_CREDENTIAL {
+        table.empty(PermissionDenied, service, methods);
+    }
+    table.empty(PermissionDenied, CREDENTIALS, "RevokeCertificate ListRevokedCertificates");
+}
+
+pub fn needs_only_a_credential(row: &Row) -> bool {
+    let method = row.rpc.as_deref().and_then(|rpc| rpc.rsplit('/').next());
+    WITH_A_CREDENTIAL.iter().flat_map(|(_, methods)| methods.split(' ')).any(|name| Some(name) == method)
 }
 
 fn access_keys(table: &mut Table) {
@@ -285,13 +306,12 @@ fn block_reads(table: &mut Table, file: &FileStatus) {
     table.grpc(PermissionDenied, BLOCK_WORKER, "SyncCache", message!(block::SyncCacheRequest { block_id: id }));
     let promote = message!(block::MoveBlockRequest { block_id: id, medium_type: "MEM" });
     table.grpc(PermissionDenied, BLOCK_WORKER, "MoveBlock", promote);
-    table.transfer(format!("native read of {}", file.path), async move |mut connection| {
+    table.transfer(format!("native read of {}", file.path), async move |mut connection, _| {
         connection.send_read(&message!(internal::ReadBlock { block: id.cast_unsigned(), length: 4_u64 })).await?;
         connection.next().await.map(drop)
     });
-    table.transfer(format!("short-circuit read of {}", file.path), async move |connection| {
-        let mut local =
-            rpc::LeaseClient::open(connection.lease_address(), &stranger(), deadline()).await.expect("connected");
+    table.transfer(format!("short-circuit read of {}", file.path), async move |connection, login| {
+        let mut local = rpc::LeaseClient::open(connection.lease_address(), login, deadline()).await.expect("connected");
         denied_if(local.acquire(vec![id.cast_unsigned()]).await?[0].is_none())
     });
 }
@@ -321,14 +341,14 @@ fn block_writes(table: &mut Table, file: &FileStatus) {
         message!(internal::WriteBytes { block: id.cast_unsigned() }),
         message!(internal::WriteBytes { mount: file.mount_id.cast_unsigned(), store_path: file.ufs_path }),
     ] {
-        table.transfer(format!("native {write:?}"), async move |mut connection| {
+        table.transfer(format!("native {write:?}"), async move |mut connection, _| {
             connection.write(&write);
             connection.commit().await.map(drop)
         });
     }
 }
 
-fn first_block(file: &FileStatus) -> i64 {
+pub fn first_block(file: &FileStatus) -> i64 {
     file.file.container().block(0).expect("in range").to_wire()
 }
 

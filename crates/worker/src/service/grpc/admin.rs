@@ -34,12 +34,13 @@ pub struct Admin {
 impl WorkerAdmin for Admin {
     /// Like `CheckBlocks`, but also returns each block's medium.
     async fn held_blocks(&self, request: Request<HeldBlocksRequest>) -> Result<Response<HeldBlocksResponse>, Status> {
-        let requested = request.into_inner().blocks;
-        check_block_count(requested.len())?;
-        let describe = |block: u64| {
+        let caller = Arc::clone(rpc::caller(request.extensions())?);
+        let requested = request.into_inner().blocks.into_iter().map(u64::cast_signed).collect();
+        let requested = self.service.inspectable(&caller, requested).await?;
+        let describe = |block: i64| {
             let (resident_bytes, medium) =
-                self.service.reads.store.resident_bytes_and_medium(BlockId::from_wire(block.cast_signed())?)?;
-            Some(HeldBlock { block, resident_bytes, tier_alias: medium.name().to_owned() })
+                self.service.reads.store.resident_bytes_and_medium(BlockId::from_wire(block)?)?;
+            Some(HeldBlock { block: block.cast_unsigned(), resident_bytes, tier_alias: medium.name().to_owned() })
         };
         Ok(Response::new(HeldBlocksResponse { blocks: requested.into_iter().filter_map(describe).collect() }))
     }

@@ -37,21 +37,48 @@ pub struct Service {
 /// How long `FreeWorker` waits for the masters to learn about the removals before it responds.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The user and group that may administer the worker.
-pub struct Operators {
-    pub user: String,
-    pub group: String,
-}
+/// The users that may administer the worker.
+pub struct Operators(pub rpc::security::Superusers);
 
 impl Operators {
     /// Checks that `caller` is an operator. `action` names the operation in the error.
     pub(super) fn check(&self, caller: &Principal, action: &str) -> Result<(), Status> {
-        let (user, group) = (&self.user, &self.group);
-        if caller.is_superuser(user, group) {
+        if self.0.contains(&caller.user, &caller.groups) {
             return Ok(());
         }
+        let user = if self.0.security.is_required() { "the listed superusers" } else { &self.0.account };
+        let group = &self.0.supergroup;
         let why = format!("only {user} and members of {group} may {action}; {} is neither", caller.user);
         Err(rpc::status(ErrorKind::Denied, why))
+    }
+}
+
+impl Service {
+    /// Returns those of `blocks` whose presence `caller` may learn. While authentication is required, these are the
+    /// blocks of files that the caller may read or is writing.
+    pub(super) async fn inspectable(&self, caller: &Principal, blocks: Vec<i64>) -> Result<Vec<i64>, Status> {
+        check_block_count(blocks.len())?;
+        let (superusers, resolver) = (&self.operators.0, &self.reads.resolver);
+        if !superusers.security.is_required() || superusers.contains(&caller.user, &caller.groups) {
+            return Ok(blocks);
+        }
+        let mut allowed = Vec::new();
+        let cached = blocks
+            .into_iter()
+            .filter_map(BlockId::from_wire)
+            .filter(|block| self.reads.store.resident_bytes(*block).is_some());
+        for block in cached {
+            let resolved = match resolver.for_read(caller, block.container()).await {
+                Err(error) if !error.kind().is_transient() => resolver.for_write(caller, block.container()).await,
+                resolved => resolved,
+            };
+            match resolved {
+                Ok(_) => allowed.push(block.to_wire()),
+                Err(error) if error.kind().is_transient() => return Err(status_of(&error)),
+                Err(_) => {}
+            }
+        }
+        Ok(allowed)
     }
 }
 
@@ -80,8 +107,8 @@ impl BlockWorker for Service {
         &self,
         request: Request<CheckBlocksRequest>,
     ) -> Result<Response<CheckBlocksResponse>, Status> {
-        let requested = request.into_inner().block_ids;
-        check_block_count(requested.len())?;
+        let caller = Arc::clone(rpc::caller(request.extensions())?);
+        let requested = self.inspectable(&caller, request.into_inner().block_ids).await?;
         let resident = |raw: i64| {
             let bytes = self.reads.store.resident_bytes(BlockId::from_wire(raw)?)?;
             Some((raw, i64::try_from(bytes).unwrap_or(i64::MAX)))
