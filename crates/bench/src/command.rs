@@ -20,6 +20,8 @@ const FAILOVERS: usize = 50;
 const ADVISORY: &[&str] = &[
     remote::AREA,
     "savings",
+    "security",
+    "kubernetes",
     "spark",
     "fuse",
     "s3",
@@ -77,6 +79,10 @@ pub enum Part {
     Hdfs,
     /// Store traffic and cost for a skewed mix of ETL, BI and training reads, at four cache sizes; about 2 minutes
     Savings,
+    /// Reads and metadata calls with TLS and authentication, against the same without; about 2 minutes
+    Security,
+    /// From `helm install` to the first cached read, and warm reads in a pod; needs root, about 5 minutes
+    Kubernetes,
     /// Under-store fallback with a hung or slow worker, against a direct GET
     #[value(name = "past")]
     Fallback,
@@ -180,6 +186,8 @@ impl Bench {
                     Part::Jobs => script::measure("jobs", &setup, &self.remote),
                     Part::Hdfs => script::measure("hdfs", &setup, &self.remote),
                     Part::Savings => script::measure("savings", &setup, &self.remote),
+                    Part::Security => script::measure("security", &setup, &self.remote),
+                    Part::Kubernetes => script::measure("kubernetes", &setup, &self.remote),
                     Part::Fallback => Box::pin(fallback::measure(&setup)).await,
                     Part::RandomReads => Box::pin(random_reads::measure(&setup)).await,
                     Part::Fuse => script::measure("fuse", &setup, &self.remote),

@@ -4,11 +4,13 @@ use super::{Content, Target};
 use anyhow::{Context, Result};
 use client::{ClientConfig, FileSystem, MakeDirectory, Reader, Remove, WriteOptions};
 use futures::TryStreamExt;
+use rpc::security::Role;
+use settings::{Inputs, Settings};
 use types::{GfsPath, WriteType};
 
 pub struct Native(FileSystem);
 
-/// Connects as the user who runs the benchmark.
+/// Connects as the user who runs the benchmark. The settings for TLS and short-circuit reads come from the environment.
 pub async fn connect(address: &str, write_type: WriteType) -> Result<Native> {
     let (host, port) = address.rsplit_once(':').context("a gfs:// target needs a port")?;
     let config = ClientConfig {
@@ -17,7 +19,10 @@ pub async fn connect(address: &str, write_type: WriteType) -> Result<Native> {
         write_type: Some(write_type),
         ..ClientConfig::default()
     };
-    Ok(Native(FileSystem::connect(config).await?))
+    let settings = Settings::load(&Inputs { directories: Vec::new(), ..Inputs::of_process(Vec::new()) })?;
+    let fs = FileSystem::connect_secured(config, None, &settings::tls::start(&settings, Role::User)?).await?;
+    fs.set_short_circuit(settings.switch(settings::client::SHORT_CIRCUIT));
+    Ok(Native(fs))
 }
 
 impl Target for Native {
