@@ -26,10 +26,7 @@ pub(super) fn apply_resolved(step: &mut Step<'_, '_>, resolved: &Resolved, op: &
     let top = resolved.found(&op.path)?;
     // A mount point's owner and mode never reach the store, and they decide who may read a read-only namespace.
     if !top.is_mount_root() || op.recursive || step.counters.rules < crate::LEVEL_CREDENTIALS {
-        // A mount point's owner and mode never reach the store, and they decide who may read a read-only namespace.
-    if op.recursive || !top.is_mount_root() || step.counters.rules < crate::LEVEL_CREDENTIALS {
         resolved.check_writable()?;
-    }
     }
     let targets = affected_inodes(step.read(), top, op)?;
     for target in &targets {
