@@ -26,6 +26,8 @@ final class Login {
   private static final long KDC_TIMEOUT_SECONDS = 18;
 
   final UserGroupInformation user = UserGroupInformation.getCurrentUser();
+  /** Whether this user's name differs from that of the process's login user. */
+  final boolean hasOtherName;
   /** Whether the process's own credentials may serve this user only by impersonation. */
   final boolean isOtherUser;
   private final UserGroupInformation ticketHolder;
@@ -35,8 +37,8 @@ final class Login {
   Login() throws IOException {
     ticketHolder = user.getRealUser() == null ? user : user.getRealUser();
     hasTicket = ticketHolder.hasKerberosCredentials();
-    isOtherUser = ticketHolder != user
-        || !user.getShortUserName().equals(UserGroupInformation.getLoginUser().getShortUserName());
+    hasOtherName = !user.getShortUserName().equals(UserGroupInformation.getLoginUser().getShortUserName());
+    isOtherUser = hasOtherName || ticketHolder != user;
   }
 
   boolean hasOwnTicket() {

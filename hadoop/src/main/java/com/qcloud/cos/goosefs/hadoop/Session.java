@@ -63,7 +63,7 @@ final class Session {
     Login login = new Login();
     String user = login.user.getShortUserName();
     Map<String, String> overrides = new TreeMap<>(conf.getPropsWithPrefix("goosefs."));
-    if (login.isOtherUser) {
+    if (login.hasOtherName) {
       // The setting replaces only the process's own user, or it would defeat Hive's impersonation.
       overrides.put("security.login.username", user);
     }
