@@ -1,4 +1,4 @@
-"""The cost of TLS and authentication: the native client on a secured and an unsecured cluster, in alternating rounds."""
+"""The cost of TLS and authentication: the native client on a secured and an unsecured cluster, in turns."""
 
 import contextlib
 import dataclasses
@@ -22,6 +22,7 @@ class Side:
     driver: Driver
 
     def cpu_seconds(self) -> float:
+        assert self.cluster.process
         return cpu_seconds([self.cluster.process.pid, self.driver.pid])
 
 

@@ -78,6 +78,7 @@ fn unsupported_security_settings_are_rejected() {
         (master, "security.group.mapping.class", "org.example.LdapGroupsMapping"),
         (master, "security.authentification.type", "KERBEROS"),
         (master, "master.mount.table.root.readonly", "true"),
+        (worker, "security.group.mapping.class", "LdapGroupsMapping"),
         (client, "security.login.impersonation.username", "alice"),
         (client, "user.client.transparent_acceleration.cosranger.enabled", "true"),
     ] {

@@ -83,6 +83,10 @@ async fn a_certificate_grants_no_permissions_of_another_user() {
         |row: Row| (row.expected == Code::PermissionDenied && !table::needs_only_a_credential(&row)).then_some(row);
     cluster.run(cluster.stranger.logins(), select).await;
 
+    // Only a gateway's certificate may stand in for the cluster key.
+    let resolved = cluster.admin.resolve_access_key("id", &rpc::WorkerToken::certified()).await;
+    assert_eq!(resolved.expect_err("refused").kind(), ErrorKind::Denied);
+
     let block_ids = vec![table::first_block(&cluster.private.cached)];
     for (fs, visible) in [(&cluster.admin, 1), (&cluster.stranger, 0)] {
         let connection = Connection::open(&cluster.ports.worker, fs.logins().1, deadline()).await.expect("connected");
