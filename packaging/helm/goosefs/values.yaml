@@ -88,7 +88,8 @@ master:
     limits: {memory: 4Gi}
 
 worker:
-  # Each pool is a DaemonSet, and can replace any other value of `worker`. Let the pools select different nodes.
+  # Each pool is a DaemonSet, whose values are merged over those of `worker`. Let the pools select different nodes.
+  # A pool's name is part of its directories, so drain its workers before you rename or remove it.
   pools:
     - name: default
   # The directory on each node for the worker's own state, and for tiers without `paths`.

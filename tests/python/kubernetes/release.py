@@ -123,6 +123,12 @@ class Site:
         self.rig.run("find", self.volume(ordinal), "-mindepth", "1", "-delete")
         (self.volume(ordinal) / "lost+found").mkdir(mode=0o700)
 
+    def delete_claims(self) -> None:
+        """Deletes the masters' claims, and provides empty volumes for new ones."""
+        self.kubectl("delete", "pvc", f"--selector=goosefs.io/cluster={self.name}", TIMEOUT)
+        self.rig.kubectl("delete", "pv", f"--selector=site={self.name}", TIMEOUT)
+        self.apply(*map(self._persistent_volume, range(3)))
+
     def diagnosis(self) -> str:
         logs = ["logs", f"--selector=app.kubernetes.io/instance={self.name}", "--all-containers", "--prefix"]
         commands = [["get", "pods"], ["events", "--types=Warning"], [*logs, "--tail=25", "--ignore-errors"]]

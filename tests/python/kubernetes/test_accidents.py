@@ -57,17 +57,19 @@ def test_a_single_master_survives_mistakes_and_starts_afresh_only_on_request(rig
         release.write(FILE, TEXT, MUST_CACHE)
         key_secret = f"{release.name}-cluster-key"
 
+        with pytest.raises(CommandFailed, match=f"fullnameOverride={release.name}"):
+            release.upgrade({"fullnameOverride": "renamed"})
         assert_refused(release, {"master": {"replicas": 3}}, "cannot change to 3")
-        assert_refused(release, {"master": {"restoreFrom": "/mnt/data/old.bak"}}, "while masters run")
+        assert_refused(release, {"master": {"restoreFrom": "/mnt/data/old.bak"}}, "needs new volumes")
         release.scale_masters(2)
         release.wait_for_log(release.master(1), "cannot be added by scaling", "prepare")
         release.scale_masters(1)
+
+        release.uninstall()
         copy = release.get("secret", key_secret)
         release.kubectl("delete", "secret", key_secret)
         assert_refused(release, {}, "restore the Secret")
         release.apply(copy)
-
-        release.uninstall()
         release.upgrade()
         assert_intact(release)
 
@@ -78,6 +80,7 @@ def test_a_single_master_survives_mistakes_and_starts_afresh_only_on_request(rig
 
         release.uninstall()
         release.kubectl("delete", "secret", key_secret)
+        release.delete_claims()
         release.upgrade(wait=False)
         (worker,) = release.pods("worker")
         release.wait_for_log(worker, "belongs to another cluster")

@@ -161,6 +161,8 @@ def test_empty_lists_of_peers_admit_only_the_release():
         ({"worker": {"pools": [{"name": "a"}, {"name": "a"}]}}, "two pools named a"),
         ({"namespaces": {"lake": {"uri": "s3://lake", "mode": 0o750}}}, "mode"),
         ({"namespaces": {"lake": {"uri": "/tmp/not-shared"}}}, "uri"),
+        ({"storeVolumes": {"root": {"emptyDir": {}}}}, "storeVolumes.root"),
+        ({"master": {"properties": {"goosefs.master.journal.folder": "/tmp/journal"}}}, "journal.folder"),
         ({"properties": {"goosefs.a": "1\ngoosefs.security.tls.mode=off"}}, "goosefs.a"),
     ],
 )

@@ -85,8 +85,7 @@ def test_the_commands_of_the_manual(rig, bucket, tmp_path):
         assert " bob " in site.goosefs("fs", "ls", "/lake/train")
 
         site.uninstall()
-        for ordinal in range(3):
-            site.empty_volume(ordinal)
+        site.delete_claims()
         site.helm("install", CHART, f"--values={tmp_path}/values.yaml", f"--set=master.restoreFrom={backup}", "--wait")
         site.wait_for_voters(3)
         assert " bob " in site.goosefs("fs", "ls", "/lake/train")

@@ -46,9 +46,12 @@ rules:
     resources: [secrets]
     resourceNames: [{{ $name }}-cluster-key]
     verbs: [get, create, patch]
-  - apiGroups: [apps]
-    resources: [statefulsets]
-    resourceNames: [{{ $name }}-master]
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    resourceNames:
+      {{- range until (int $.Values.master.replicas) }}
+      - metadata-{{ $name }}-master-{{ . }}
+      {{- end }}
     verbs: [get]
   {{- end }}
   {{- if $issues }}

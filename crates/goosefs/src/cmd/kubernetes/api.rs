@@ -13,8 +13,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
     ConfigMap,
+    PersistentVolumeClaim,
     Secret,
-    StatefulSet,
 }
 
 pub struct Api {
@@ -85,11 +85,11 @@ impl Api {
     }
 
     fn url(&self, kind: Kind, name: &str) -> String {
-        let (group, resource) = match kind {
-            Kind::ConfigMap => ("api/v1", "configmaps"),
-            Kind::Secret => ("api/v1", "secrets"),
-            Kind::StatefulSet => ("apis/apps/v1", "statefulsets"),
+        let resource = match kind {
+            Kind::ConfigMap => "configmaps",
+            Kind::PersistentVolumeClaim => "persistentvolumeclaims",
+            Kind::Secret => "secrets",
         };
-        format!("https://{}/{group}/namespaces/{}/{resource}/{name}", self.server, self.namespace)
+        format!("https://{}/api/v1/namespaces/{}/{resource}/{name}", self.server, self.namespace)
     }
 }

@@ -9,22 +9,23 @@ use serde_json::json;
 
 pub async fn create(cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
     let name = cluster.key_secret();
-    let masters = api.get(Kind::StatefulSet, &format!("{}-master", cluster.name)).await?.unwrap_or_default();
-    let is_running = masters["status"]["readyReplicas"].as_u64().is_some_and(|count| count > 0);
+    let mut has_volumes = false;
+    for ordinal in 0..cluster.masters {
+        let claim = format!("metadata-{}-master-{ordinal}", cluster.name);
+        has_volumes |= api.get(Kind::PersistentVolumeClaim, &claim).await?.is_some();
+    }
     if let Some(secret) = api.get(Kind::Secret, &name).await? {
         let record = Record::new(cluster, &secret);
         if record.pending_restore().is_none() {
             return record.check_master_count();
         }
-        ensure!(
-            !is_running,
-            "cannot restore a backup while masters run; uninstall the release and delete their claims"
-        );
+        ensure!(!has_volumes, "a restore needs new volumes; uninstall the release and delete the masters' claims");
         return Ok(());
     }
     ensure!(
-        !is_running && cluster.restore_from.is_none(),
-        "the Secret {name} is missing, and a new key could not open the existing metadata; restore the Secret"
+        !has_volumes && cluster.restore_from.is_none(),
+        "the Secret {name} is missing, and a new key could not open the existing metadata; restore the Secret, or \
+         delete the masters' claims to start an empty cluster"
     );
     let file = std::env::temp_dir().join("secret.key");
     ClusterKey::create(&file)?;

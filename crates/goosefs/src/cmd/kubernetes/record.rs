@@ -50,7 +50,7 @@ impl<'a> Record<'a> {
             bail!(
                 "the only master's volume is empty, but the cluster was formatted before; attach the old volume, or \
                  set master.restoreFrom to a backup. To start an empty cluster instead, uninstall the release and \
-                 delete the Secret {}",
+                 delete its claim and the Secret {}",
                 self.cluster.key_secret()
             );
         }

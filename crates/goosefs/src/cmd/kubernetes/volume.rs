@@ -41,6 +41,7 @@ pub async fn prepare(args: &Args, cluster: &Cluster, api: &Api, context: &Contex
         tokio::task::block_in_place(|| format::overwrite_master(state, &context.settings))?;
         std::fs::remove_file(&marker).with_context(|| format!("cannot remove {}", marker.display()))?;
     } else {
+        ensure!(record.pending_restore().is_none(), "cannot restore a backup onto a volume that holds metadata");
         record.check_master_count()?;
     }
     // A power failure must not bring the marker back once the master has run.
