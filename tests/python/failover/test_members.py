@@ -83,7 +83,7 @@ def test_one_standby_is_enough_to_find_the_group(start_group, tmp_path):
 
 def test_a_worker_registers_once_with_a_master_that_has_several_names(start_group):
     group = start_group()
-    aliases = [f"127.0.0.2:{ports['internal']}" for ports in group.ports[:2]]
+    aliases = [f"localhost:{ports['internal']}" for ports in group.ports[:2]]
     group.start_worker_with([*aliases, group.address(0, "internal")])
     eventually(lambda: group.registrations() >= 3, SECONDS, "registration with every master")
 

@@ -16,7 +16,7 @@ use client::{FileStatus, FileSystem, SetAttributes, WriteOptions};
 use std::collections::BTreeSet;
 use std::path::Path;
 use tonic::Code;
-use types::{InodeId, Mode};
+use types::{FreshnessPolicy, InodeId, Mode};
 
 /// Everything belongs to root. `private` has mode 0700; `public` has 0755, and its files have 0600.
 const DIRECTORIES: [&str; 2] = ["private", "public"];
@@ -74,6 +74,8 @@ async fn run(rows: Vec<Row>, ports: &Ports, root: &FileSystem, bucket: &Bucket) 
 /// Creates the files of both [`DIRECTORIES`], and a job.
 async fn prepare(root: &FileSystem, bucket: &Bucket) -> (Files, Files) {
     root.create_namespace(bucket.namespace("lake")).await.expect("mounted");
+    // On a slow machine, a routine recheck would count as a store request of whichever call is running.
+    root.set_freshness("lake", FreshnessPolicy::Never).await.expect("set");
     root.files().staging_directory().await.expect("created");
     let private = populate(root, bucket, "private").await;
     let public = populate(root, bucket, "public").await;

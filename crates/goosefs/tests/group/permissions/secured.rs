@@ -114,17 +114,21 @@ async fn a_recursive_delete_needs_permission_for_every_directory() {
         let options = Remove { recursive: true, unchecked: true, ..Remove::default() };
         stranger.remove(&path("/lake/shared"), options).await.map_err(|error| error.kind())
     };
+    // Unlike the official protocol, the native one carries the sticky bit.
+    let set_mode = async |mode| {
+        let change = client::files::Change { mode: Some(Mode::new(mode)), ..Default::default() };
+        admin.files().change(&path("/lake/shared/theirs"), change).await.expect("changed");
+    };
     // An outside writer has created the tree, so the master has not loaded it.
     bucket.store.put(BUCKET, "shared/theirs/file", b"data").expect("put");
     chmod(admin, "/lake", 0o777).await;
     chmod(admin, "/lake/shared", 0o777).await;
     assert_eq!(remove().await, Err(ErrorKind::Denied));
-    chmod(admin, "/lake/shared/theirs", 0o1777).await;
-    assert_eq!(admin.status(&path("/lake/shared/theirs")).await.expect("it exists").mode, Mode::new(0o1777));
+    set_mode(0o1777).await;
     assert_eq!(remove().await, Err(ErrorKind::Denied));
     admin.status(&path("/lake/shared/theirs/file")).await.expect("the file remains");
 
-    chmod(admin, "/lake/shared/theirs", 0o777).await;
+    set_mode(0o777).await;
     admin.make_directory(&path("/lake/shared/empty"), MakeDirectory::default()).await.expect("created");
     assert_eq!(remove().await, Ok(()));
 }
