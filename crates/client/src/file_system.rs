@@ -5,6 +5,7 @@ use crate::cluster::tickets::worker_login;
 use crate::cluster::workers::Workers;
 use crate::proxy::ProxiedUsers;
 use crate::read::Hedges;
+use crate::read::dense::DenseFiles;
 use crate::read::fallback::Fallbacks;
 use crate::read::fallback_usage::FallbackUsage;
 use crate::read::next_files::NextFilePrefetcher;
@@ -27,6 +28,7 @@ pub(crate) struct Shared {
     pub fallbacks: Fallbacks,
     pub hedges: Hedges,
     pub next_files: NextFilePrefetcher,
+    pub dense_files: DenseFiles,
     pub proxied: ProxiedUsers,
 }
 
@@ -44,6 +46,7 @@ impl Shared {
                 fallbacks,
                 hedges: Hedges::default(),
                 next_files: NextFilePrefetcher::default(),
+                dense_files: DenseFiles::default(),
                 proxied: ProxiedUsers::default(),
             }
         })

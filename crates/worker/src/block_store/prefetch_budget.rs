@@ -18,6 +18,9 @@ const START_BYTES: u64 = 16 << 20;
 const BALANCE_BYTES_MAX: u64 = 1 << 30;
 /// The balance is also limited to 1/N of the cache's capacity.
 const CAPACITY_DIVISOR: u64 = 8;
+/// A dense reader needs most of its file before it reads much of it. Its account therefore starts full, with half of
+/// the cache's capacity up to this limit.
+const DENSE_BYTES_MAX: u64 = 64 << 30;
 /// A prefetched byte that is read earns 1/N of a byte on top of its refund.
 const BONUS_DIVISOR: u64 = 9;
 /// Every byte read earns 1/N of a byte, so that prefetching is retried occasionally after the balance was wasted.
@@ -34,6 +37,8 @@ pub struct PrefetchBudget {
     account: Mutex<Account>,
     /// A separate account for whole blocks that clients ask to load in advance.
     load_account: Mutex<Account>,
+    /// A separate account for files that clients read densely.
+    dense_account: Mutex<Account>,
     metrics: Arc<Metrics>,
 }
 
@@ -41,7 +46,8 @@ impl PrefetchBudget {
     /// Creates a budget for a cache whose directory quotas total `capacity_bytes`.
     pub fn new(capacity_bytes: u64, metrics: Arc<Metrics>) -> PrefetchBudget {
         let account = || Mutex::new(Account::new(capacity_bytes));
-        PrefetchBudget { account: account(), load_account: account(), metrics }
+        let dense_account = Mutex::new(Account::full((capacity_bytes / 2).min(DENSE_BYTES_MAX)));
+        PrefetchBudget { account: account(), load_account: account(), dense_account, metrics }
     }
 
     /// Returns how much of `want_bytes` may be prefetched now. Regardless of the balance, it allows `proven_bytes`,
@@ -81,28 +87,41 @@ impl PrefetchBudget {
         }
     }
 
+    /// Returns whether another range of a densely read file may be prefetched.
+    pub fn may_prefetch_dense(&self) -> bool {
+        self.dense_account.lock().grant(PIECE_BYTES, 0) > 0
+    }
+
+    /// Charges the prefetch of `pieces` of a block of `length` bytes in a densely read file.
+    pub fn charge_dense(&self, block: BlockId, length: u64, pieces: Range<u32>) {
+        self.dense_account.lock().charge(block, length, &pieces);
+    }
+
     /// Refunds pieces that will not be fetched after all.
     pub fn refund(&self, block: BlockId, pieces: Range<u32>) {
-        self.account.lock().refund(block, &pieces);
-        self.load_account.lock().refund(block, &pieces);
+        self.accounts().for_each(|account| account.lock().refund(block, &pieces));
     }
 
     /// Records that a reader received `bytes` of a block.
     pub fn record_read(&self, block: BlockId, bytes: &Range<u64>) {
-        let used = self.account.lock().record_read(block, bytes) + self.load_account.lock().record_read(block, bytes);
+        let used = self.accounts().map(|account| account.lock().record_read(block, bytes)).sum();
         self.metrics.ahead_used_bytes.inc_by(used);
     }
 
     /// Counts the unread pieces of a removed block as wasted.
     pub fn record_removal(&self, block: BlockId) {
-        let wasted = self.account.lock().record_removal(block) + self.load_account.lock().record_removal(block);
+        let wasted = self.accounts().map(|account| account.lock().record_removal(block)).sum();
         self.metrics.ahead_wasted_bytes.inc_by(wasted);
     }
 
     /// Sets the current time and expires unread pieces. Call it periodically.
     pub fn advance_time(&self, now: Monotonic) {
-        let wasted = self.account.lock().advance_time(now) + self.load_account.lock().advance_time(now);
+        let wasted = self.accounts().map(|account| account.lock().advance_time(now)).sum();
         self.metrics.ahead_wasted_bytes.inc_by(wasted);
+    }
+
+    fn accounts(&self) -> impl Iterator<Item = &Mutex<Account>> {
+        [&self.account, &self.load_account, &self.dense_account].into_iter()
     }
 }
 
@@ -148,8 +167,12 @@ impl UnreadPieces {
 impl Account {
     fn new(capacity_bytes: u64) -> Account {
         let max_bytes = (capacity_bytes / CAPACITY_DIVISOR).min(BALANCE_BYTES_MAX);
-        let balance_bytes = START_BYTES.min(max_bytes).cast_signed();
-        Account { blocks: HashMap::new(), balance_bytes, max_bytes: max_bytes.cast_signed(), now: Monotonic::default() }
+        Account { balance_bytes: START_BYTES.min(max_bytes).cast_signed(), ..Account::full(max_bytes) }
+    }
+
+    fn full(max_bytes: u64) -> Account {
+        let max_bytes = max_bytes.cast_signed();
+        Account { blocks: HashMap::new(), balance_bytes: max_bytes, max_bytes, now: Monotonic::default() }
     }
 
     fn grant(&self, want_bytes: u64, proven_bytes: u64) -> u64 {
@@ -272,6 +295,20 @@ mod tests {
             may_load
         });
         assert!(load_account.count() < 10);
+    }
+
+    #[test]
+    fn dense_prefetch_stops_while_half_of_the_cache_is_unread() {
+        let (budget, length) = (PrefetchBudget::new(CAPACITY_BYTES, Arc::new(Metrics::default())), 64 << 20);
+        for index in 0..8 {
+            assert!(budget.may_prefetch_dense());
+            budget.charge_dense(block(index), length, 0..1024);
+        }
+        budget.record_removal(block(0));
+        assert!(!budget.may_prefetch_dense(), "waste is not refunded");
+        assert!(budget.may_load() && !budget.is_overdrawn(), "other readers keep their prefetch");
+        budget.record_read(block(1), &(0..length));
+        assert!(budget.may_prefetch_dense());
     }
 
     #[test]

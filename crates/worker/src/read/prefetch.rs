@@ -1,12 +1,14 @@
-//! Connects block reads to the two prefetchers, and to the budget that limits their waste.
+//! Connects block reads to the prefetchers, and to the budget that limits their waste.
 //!
 //! A sequential reader gets a [`Window`] of parallel requests. This module decides which reads get one and how far it
 //! may reach. Positioned reads are reported to the pattern detector, which predicts the next ones.
 
 use super::{BlockRead, Phase, Reads, piece_of};
+use crate::block_store::pieces_of;
 use crate::error::WorkerError;
 use crate::master_client::resolve::ResolvedFile;
 use crate::under_store::fetch::{FileLayout, MISS_PIECES, RANGE_BYTES, Subscription, Window};
+use std::ops::Range;
 use std::sync::Arc;
 use tier::PIECE_BYTES;
 use types::BlockId;
@@ -36,6 +38,21 @@ impl Default for PrefetchState {
 }
 
 impl Reads {
+    /// Caches a byte range of a block for a client that reads the file densely. Returns false if the cache's rules
+    /// exclude the block, or if the range could not be cached.
+    pub async fn prefetch(&self, file: &ResolvedFile, block: BlockId, range: Range<u64>) -> Result<bool, WorkerError> {
+        let block_range = file.range_of(block);
+        let length = block_range.end - block_range.start;
+        if range.is_empty() || range.end > length || range.end - range.start > RANGE_BYTES {
+            return Err(WorkerError::Invalid(format!(
+                "cannot prefetch bytes {range:?} of {block}; request 1 to {RANGE_BYTES} of its {length} bytes"
+            )));
+        }
+        let is_partly_cached = self.store.resident_bytes(block).is_some();
+        let is_allowed = file.complete && file.cacheable && (is_partly_cached || self.would_cache(file, block));
+        Ok(is_allowed && self.fetcher.prefetch_dense(file, block, pieces_of(&range)).await)
+    }
+
     /// Moves a parked window past a block that its reader gets by short-circuit read.
     pub async fn skip_block(&self, file: &ResolvedFile, block: BlockId) {
         let (windows, block_range) = (self.fetcher.windows(), file.range_of(block));
@@ -69,6 +86,17 @@ impl Reads {
 }
 
 impl BlockRead {
+    /// Runs a load to its end. Pieces that the window has cached in the meantime are skipped instead of read back.
+    pub async fn load(mut self) -> Result<(), WorkerError> {
+        while self.next().await?.is_some() && !self.is_finished() {
+            let Some(lease) = &self.lease else { continue };
+            let cached_end = u64::from(lease.present_until(piece_of(self.next_offset), self.end_piece())) * PIECE_BYTES;
+            self.next_offset = cached_end.clamp(self.next_offset, self.end_offset);
+            self.advance_window();
+        }
+        Ok(())
+    }
+
     /// Charges a hinted load to the prefetch budget, or resumes the window of the read that this one continues.
     pub(super) fn init_prefetch(&mut self) {
         let (reads, spec) = (&self.reads, self.spec);

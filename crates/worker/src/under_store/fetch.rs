@@ -2,8 +2,10 @@
 //!
 //! A fetch is a ranged read of one object version. On a miss, a reader subscribes to the fetch that covers its piece
 //! or starts one. [`Fetcher`] keeps the table of running fetches, and `shared` implements a single fetch. `window`
-//! prefetches for sequential readers, and `pattern` predicts positioned reads.
+//! prefetches for sequential readers, `pattern` predicts positioned reads, and `dense` fetches the ranges that a client
+//! expects to read.
 
+mod dense;
 mod history;
 mod pattern;
 mod shared;

@@ -26,7 +26,7 @@ pub enum Protocol {
 
 pub struct Client {
     pub stub: BlockWorkerClient<Service>,
-    _connection: Connection,
+    pub connection: Connection,
     address: String,
     identity: Identity,
     protocol: Protocol,
@@ -120,7 +120,7 @@ impl Client {
         let deadline = Instant::now() + crate::cluster::TIMEOUT;
         let connection = Connection::open(&address.to_string(), &identity, deadline).await.expect("the worker listens");
         let (stub, address) = (BlockWorkerClient::new(connection.service()), address.to_string());
-        Client { stub, _connection: connection, address, identity, protocol: Protocol::Grpc }
+        Client { stub, connection, address, identity, protocol: Protocol::Grpc }
     }
 
     /// Returns this client, set to write over `protocol`.

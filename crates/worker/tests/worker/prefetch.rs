@@ -1,12 +1,15 @@
-//! Pattern detection and prefetch for positioned reads.
+//! Pattern detection and prefetch for positioned reads, and prefetch on request.
 
 use crate::client::Client;
 use crate::cluster::{Cluster, MIB, TIMEOUT, length, pattern};
 use crate::master::{File, block};
 use crate::native::{connect, read_request};
 use bytes::Bytes;
+use proto::admin::PrefetchRequest;
+use proto::admin::worker_admin_client::WorkerAdminClient;
 use proto::grpc::block::RemoveBlockRequest;
 use testkit::eventually_async;
+use tonic::Code;
 
 const FILE_BYTES: u64 = 48 * MIB;
 const READ_BYTES: u64 = 256 << 10;
@@ -34,6 +37,13 @@ impl Fixture {
         assert!(read == self.data.slice(begin..begin + read.len()) && length(&read) == bytes, "{bytes} at {offset}");
     }
 
+    /// Asks the worker to prefetch a range of a file's first block, and returns whether it did.
+    async fn prefetch(&self, container: u64, offset: u64, length: u64) -> Result<bool, Code> {
+        let request = PrefetchRequest { block: block(container, 0).to_wire(), offset, length };
+        let response = WorkerAdminClient::new(self.client.connection.service()).prefetch(request).await;
+        response.map(|response| response.get_ref().is_cached).map_err(|status| status.code())
+    }
+
     /// Waits until at least `bytes` have been fetched from the under store.
     async fn wait_for_fetched(&self, bytes: u64) {
         eventually_async(TIMEOUT, || async { self.fetch_bytes() >= bytes }).await;
@@ -43,6 +53,29 @@ impl Fixture {
     fn fetch_bytes(&self) -> u64 {
         self.cluster.worker().metrics().fetch_bytes.get()
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_requested_prefetch_fetches_only_the_missing_pieces() {
+    let fixture = Fixture::new().await;
+    assert_eq!(fixture.prefetch(1, MIB, MIB).await, Ok(true));
+    assert_eq!(fixture.prefetch(1, 0, 4 * MIB).await, Ok(true));
+    fixture.read(0, 4 * MIB).await;
+    fixture.cluster.idle().await;
+    let metrics = fixture.cluster.worker().metrics();
+    assert_eq!((fixture.fetch_bytes(), metrics.fetches.get(), metrics.ahead_used_bytes.get()), (4 * MIB, 3, 4 * MIB));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_requested_prefetch_needs_a_valid_range_of_a_cacheable_file() {
+    let fixture = Fixture::new().await;
+    for (offset, length) in [(0, 0), (0, 4 * MIB + 1), (FILE_BYTES - 1, 2), (u64::MAX, u64::MAX)] {
+        assert_eq!(fixture.prefetch(1, offset, length).await, Err(Code::InvalidArgument), "{length} at {offset}");
+    }
+    let stored = fixture.cluster.object(2, &pattern(2, MIB)).await;
+    fixture.cluster.master.add(2, File { cacheable: false, ..stored });
+    assert_eq!(fixture.prefetch(2, 0, MIB).await, Ok(false));
+    assert_eq!(fixture.fetch_bytes(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

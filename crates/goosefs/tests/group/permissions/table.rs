@@ -304,6 +304,7 @@ fn block_reads(table: &mut Table, file: &FileStatus) {
     table.grpc(PermissionDenied, BLOCK_WORKER, "ReadBlock", read);
     table.grpc(PermissionDenied, BLOCK_WORKER, "AsyncCache", message!(block::AsyncCacheRequest { block_id: id }));
     table.grpc(PermissionDenied, BLOCK_WORKER, "SyncCache", message!(block::SyncCacheRequest { block_id: id }));
+    table.grpc(PermissionDenied, WORKER_ADMIN, "Prefetch", admin::PrefetchRequest { block: id, offset: 0, length: 4 });
     let promote = message!(block::MoveBlockRequest { block_id: id, medium_type: "MEM" });
     table.grpc(PermissionDenied, BLOCK_WORKER, "MoveBlock", promote);
     table.transfer(format!("native read of {}", file.path), async move |mut connection, _| {

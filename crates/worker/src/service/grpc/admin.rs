@@ -12,8 +12,8 @@ use proto::admin::worker_admin_server::WorkerAdmin;
 use proto::admin::{
     CacheEstimate, CacheReportRequest, CacheReportResponse, DescribeBlocksRequest, DescribeBlocksResponse,
     DirectoryUse, ExportBlockRequest, ExportBlockResponse, HeldBlock, HeldBlocksRequest, HeldBlocksResponse,
-    LinkBlocksRequest, LinkBlocksResponse, ReloadSettingsRequest, ReloadSettingsResponse, StorageDirectory,
-    TransferRequest, TransferResponse,
+    LinkBlocksRequest, LinkBlocksResponse, PrefetchRequest, PrefetchResponse, ReloadSettingsRequest,
+    ReloadSettingsResponse, StorageDirectory, TransferRequest, TransferResponse,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,6 +59,17 @@ impl WorkerAdmin for Admin {
             futures::future::join(reported, async { self.service.writes.store.wake().notify_one() }).await;
         }
         Ok(Response::new(LinkBlocksResponse {}))
+    }
+
+    async fn prefetch(&self, request: Request<PrefetchRequest>) -> Result<Response<PrefetchResponse>, Status> {
+        let caller = Arc::clone(rpc::caller(request.extensions())?);
+        let (PrefetchRequest { block, offset, length }, reads) = (request.into_inner(), &self.service.reads);
+        let prefetch = async {
+            let block = block_of(Some(block))?;
+            let file = reads.resolver.for_read(&caller, block.container()).await?;
+            reads.prefetch(&file, block, offset..offset.saturating_add(length)).await
+        };
+        Ok(Response::new(PrefetchResponse { is_cached: prefetch.await.map_err(|error| status_of(&error))? }))
     }
 
     async fn transfer(

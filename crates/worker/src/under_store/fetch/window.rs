@@ -20,7 +20,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tier::PIECE_BYTES;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use types::{BlockId, ContainerId};
@@ -47,6 +47,8 @@ pub struct Windows {
     parallelism: usize,
     requests: Arc<Semaphore>,
     memory_pieces: Arc<Semaphore>,
+    /// Keeps dense prefetch, which waits for `requests`, from taking all of them.
+    dense_slots: Semaphore,
     parked: Mutex<Recent<(ContainerId, u64), Parked>>,
     closed: CancellationToken,
 }
@@ -85,10 +87,12 @@ struct Prefetched {
 impl Windows {
     pub fn new(config: &WorkerConfig, store: &BlockStore) -> Windows {
         let pieces = store.budget().total_bytes() / SHARE / PIECE_BYTES;
+        // Prefetch may use half of a store's connections. The other half serves readers that are waiting.
+        let requests = config.fetches_per_store / 2;
         Windows {
             parallelism: config.read_parallelism.max(1),
-            // Prefetch may use half of a store's connections. The other half serves readers that are waiting.
-            requests: Arc::new(Semaphore::new(config.fetches_per_store / 2)),
+            requests: Arc::new(Semaphore::new(requests)),
+            dense_slots: Semaphore::new(requests - requests / 4),
             memory_pieces: Arc::new(Semaphore::new(usize::try_from(pieces).expect("a budget is below a TiB"))),
             parked: Mutex::new(Recent::new(PARKED_MAX)),
             closed: CancellationToken::new(),
@@ -124,6 +128,20 @@ impl Windows {
     /// Cancels the fetches of parked windows, so that a shutdown does not wait for them.
     pub fn close(&self) {
         self.closed.cancel();
+    }
+
+    /// Waits until dense prefetch may work on another range. Cancel-safe.
+    pub(super) async fn dense_slot(&self) -> SemaphorePermit<'_> {
+        self.dense_slots.acquire().await.expect("the semaphore stays open")
+    }
+
+    /// Waits for the resources of a range that is written to the cache. Cancel-safe.
+    pub(super) async fn reserve(&self) -> Reservation {
+        let memory = Arc::clone(&self.memory_pieces).acquire_many_owned(pieces_of(&(0..CACHED_RANGE_BYTES)).end);
+        Reservation {
+            _request: Arc::clone(&self.requests).acquire_owned().await.expect("the semaphore stays open"),
+            _memory: memory.await.expect("the semaphore stays open"),
+        }
     }
 
     fn try_reserve(&self, bytes: u64) -> Option<Reservation> {

@@ -94,6 +94,12 @@ impl Subscription {
         self.fetch.state.lock().requested_at.is_some_and(|requested_at| requested_at < time)
     }
 
+    /// Keeps the fetch running without reading from it, and waits until it has ended.
+    pub async fn skip_to_end(self) {
+        self.set_position(&mut self.fetch.state.lock(), u32::MAX);
+        self.fetch.finished().await;
+    }
+
     /// Unsubscribes and returns the fetch, so that the caller can wait for its end.
     pub fn detach(self) -> Arc<SharedFetch> {
         Arc::clone(&self.fetch)
