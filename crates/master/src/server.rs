@@ -289,6 +289,7 @@ impl Master {
     /// so that the next start replays nothing.
     pub async fn stop(mut self, drain: Duration) -> Result<(), Error> {
         self.background.shutdown().await;
+        self.services.jobs.dispatcher.close();
         self.services.savings.save_before_stepping_down().await;
         if self.transfer_leadership().await {
             tokio::time::sleep(REDIRECT_PERIOD).await;

@@ -1,6 +1,7 @@
 //! Fetches the tasks of background jobs from the leader, runs them and reports their results.
 //!
-//! The worker polls only while heartbeat responses say that jobs are running. While clients are reading, it asks for
+//! The leader holds a poll until a job starts. After an idle response, the worker waits for a heartbeat before it polls
+//! again, because a leader of an earlier release responds at once. While clients are reading, the worker asks for
 //! fewer tasks and fetches each block with one request at a time.
 
 mod task;
@@ -29,7 +30,7 @@ pub struct TaskRunner {
     service: Arc<Service>,
     peers: Arc<dyn Peers>,
     slots: usize,
-    /// Notified when a heartbeat response announces jobs.
+    /// Notified by each heartbeat response.
     pub wake: Notify,
     /// The bytes served to clients at the last check, and when that number last grew.
     foreground: Mutex<(u64, Option<Instant>)>,
@@ -47,7 +48,7 @@ impl TaskRunner {
     pub async fn run(self: Arc<Self>) {
         loop {
             self.wake.notified().await;
-            *self.foreground.lock() = (self.served_bytes(), None);
+            self.forget_reads();
             let (active, (results, finished)) = (ActiveTasks::default(), mpsc::channel(RESULTS_MAX));
             tokio::select! {
                 biased;
@@ -59,6 +60,7 @@ impl TaskRunner {
 
     /// Starts and cancels tasks until the leader has no jobs or cannot be reached.
     async fn poll(self: &Arc<Self>, active: &ActiveTasks, results: mpsc::Sender<TaskResult>) {
+        let mut was_idle = true;
         loop {
             let slots = if self.must_yield() { self.slots.div_ceil(YIELD_DIVISOR) } else { self.slots };
             let request = PollTasksRequest {
@@ -71,6 +73,9 @@ impl TaskRunner {
                 Ok(response) => response,
                 Err(error) => return tracing::debug!(error = %error.sentence(), "cannot fetch tasks"),
             };
+            if std::mem::take(&mut was_idle) {
+                self.forget_reads();
+            }
             let mut active = active.lock();
             active.retain(|id, _| !response.cancel.contains(id));
             for task in response.start {
@@ -105,6 +110,11 @@ impl TaskRunner {
             }
             active.lock().retain(|id, _| request.results.iter().all(|result| result.id != *id));
         }
+    }
+
+    /// Ignores the reads so far. They happened at an unknown time while no job was running.
+    fn forget_reads(&self) {
+        *self.foreground.lock() = (self.served_bytes(), None);
     }
 
     fn must_yield(&self) -> bool {

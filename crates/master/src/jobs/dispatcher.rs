@@ -20,6 +20,8 @@ use types::{Monotonic, WorkerId};
 
 /// How long a poll waits for a task. It also bounds the delay of a cancellation.
 const POLL_WAIT: Duration = Duration::from_millis(250);
+/// How long a poll waits for a job. Workers allow 3 s for this wait and [`POLL_WAIT`] together.
+const IDLE_WAIT: Duration = Duration::from_secs(2);
 /// A worker's tasks are reassigned after this many heartbeat intervals of silence, long before the worker counts as
 /// lost.
 const MISSED_HEARTBEATS: u32 = 5;
@@ -40,6 +42,8 @@ pub struct Dispatcher {
     pub queue_changed: Notify,
     /// Notified when replication bounds change.
     pub bounds_changed: Notify,
+    /// Wakes the polls that wait for a job.
+    idle_ended: Notify,
 }
 
 #[derive(Default)]
@@ -47,6 +51,7 @@ struct State {
     workers: BTreeMap<WorkerId, Queue>,
     jobs: BTreeMap<JobId, Budget>,
     sequence: u64,
+    is_closed: bool,
 }
 
 /// Tasks start by priority, and then in the order of arrival.
@@ -102,7 +107,14 @@ impl Dispatcher {
             processed_bytes: 0,
         };
         self.state.lock().jobs.insert(job, budget);
+        self.idle_ended.notify_waiters();
         TaskSubmitter { dispatcher: self, job, priority: spec.priority }
+    }
+
+    /// Stops holding idle polls, so that a shutdown does not wait for them.
+    pub fn close(&self) {
+        self.state.lock().is_closed = true;
+        self.idle_ended.notify_waiters();
     }
 
     /// Records a heartbeat of a worker that supports jobs, and returns whether it should poll.
@@ -151,6 +163,10 @@ impl Dispatcher {
 
     /// Waits briefly until there is a task for a worker.
     pub async fn poll(&self, shared: &Shared, request: &PollTasksRequest) -> Result<PollTasksResponse, Error> {
+        shared.must_lead()?;
+        if request.held.is_empty() {
+            shared.timeout(IDLE_WAIT, self.wait_for_job()).await;
+        }
         let deadline = shared.clock.monotonic() + POLL_WAIT;
         let changed = self.state.lock().workers.get(&WorkerId(request.worker)).map(|queue| queue.changed.clone());
         let changed = changed.unwrap_or_default();
@@ -163,6 +179,14 @@ impl Dispatcher {
             }
             // Budgets are checked again at the next tick.
             shared.timeout(Duration::ZERO, changed.notified()).await;
+        }
+    }
+
+    /// Waits until a job runs or the dispatcher is closed. Cancel-safe.
+    async fn wait_for_job(&self) {
+        let idle_ended = self.idle_ended.notified();
+        if self.state.lock().holds_polls() {
+            idle_ended.await;
         }
     }
 
@@ -194,6 +218,10 @@ fn serving_workers(shared: &Shared) -> Members {
 }
 
 impl State {
+    fn holds_polls(&self) -> bool {
+        self.jobs.is_empty() && !self.is_closed
+    }
+
     fn assign(&mut self, request: &PollTasksRequest, now: Monotonic) -> PollTasksResponse {
         let Some(queue) = self.workers.get_mut(&WorkerId(request.worker)) else {
             return PollTasksResponse { start: Vec::new(), cancel: request.held.clone(), idle: true };

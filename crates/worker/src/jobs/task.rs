@@ -63,8 +63,7 @@ impl Task<'_> {
             throttle(started, offset, self.bytes_per_second).await;
             let step = if self.loads_in_steps(&file).await? { RANGE_BYTES } else { length };
             let spec = ReadSpec { offset, length: Some(step), is_load: true, ..ReadSpec::whole(block) };
-            let mut read = BlockRead::open(Arc::clone(self.reads), self.caller.clone(), spec).await?;
-            while read.next().await?.is_some() {}
+            BlockRead::open(Arc::clone(self.reads), self.caller.clone(), spec).await?.load().await?;
             offset += step;
         }
         self.reads.fetcher.wait_for_fetches(block).await;

@@ -7,7 +7,7 @@ const WORKER: WorkerId = WorkerId(7);
 
 fn dispatcher() -> Dispatcher {
     let dispatcher = Dispatcher::default();
-    assert!(!dispatcher.heartbeat(WORKER, 0, Monotonic::default()), "an idle cluster does not poll");
+    assert!(!dispatcher.heartbeat(WORKER, 0, Monotonic::default()), "no job runs");
     dispatcher
 }
 
@@ -27,6 +27,22 @@ fn poll(dispatcher: &Dispatcher, held: &[u64], at_ms: u64) -> (Vec<u64>, Vec<u64
     let request = PollTasksRequest { worker: WORKER.0, held: held.to_vec(), slots: 2 };
     let response = dispatcher.state.lock().assign(&request, Monotonic(Duration::from_millis(at_ms)));
     (response.start.iter().map(|task| task.id).collect(), response.cancel)
+}
+
+#[test]
+fn an_idle_poll_waits_until_a_job_starts_or_the_master_stops() {
+    let dispatcher = dispatcher();
+    let idle_poll = || {
+        let mut waiting = dispatcher.wait_for_job().boxed();
+        assert!((&mut waiting).now_or_never().is_none());
+        waiting
+    };
+    let (waiting, job) = (idle_poll(), dispatcher.open(JobId(1), &spec()));
+    assert!(waiting.now_or_never().is_some());
+    drop(job);
+    let waiting = idle_poll();
+    dispatcher.close();
+    assert!(waiting.now_or_never().is_some() && dispatcher.wait_for_job().now_or_never().is_some());
 }
 
 #[test]
