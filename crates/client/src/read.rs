@@ -4,6 +4,7 @@
 //! implement the two kinds of read, and both get their data through `selector`.
 
 mod batch;
+pub(crate) mod dense;
 pub(crate) mod fallback;
 pub(crate) mod fallback_usage;
 mod hedge;
@@ -31,10 +32,12 @@ use plan::BlockRange;
 use proto::shared::dataserver::OpenUfsBlockOptions;
 use sequential::Cursor;
 use std::sync::Arc;
-use types::ErrorKind;
+use types::{ErrorKind, PersistenceState};
 
 /// The number of concurrent under-store reads that a gRPC request allows a worker for one block.
 const STORE_CONCURRENCY: i32 = 8;
+/// Workers pack persisted blocks up to this length into shared files, whose descriptors they never lease.
+const PACKED_BYTES_MAX: u64 = 128 << 10;
 
 /// One generation of a file, opened on behalf of a [`Reader`].
 struct Generation {
@@ -86,6 +89,11 @@ impl Generation {
         self.status.blocks[part.index].locations.iter().any(|location| location.worker == worker.worker)
     }
 
+    /// Returns whether a worker may lease the block at `index`. Asking for a packed one would waste a round trip.
+    fn may_lease(&self, index: usize) -> bool {
+        self.status.blocks[index].length > PACKED_BYTES_MAX || self.status.persistence != PersistenceState::Persisted
+    }
+
     fn read_spec(&self, part: BlockRange, is_sequential: bool) -> ReadSpec {
         let config = self.fs.config();
         let is_part_of_scan = self.caller_reads_ahead && part.length > BATCHED_BYTES_MAX;
@@ -95,6 +103,7 @@ impl Generation {
             length: part.length,
             chunk_bytes: config.read_chunk_bytes,
             bypasses_cache: !self.status.ufs_path.is_empty() && !self.populates_cache(),
+            may_lease: self.may_lease(part.index),
             prefetch_window: (is_sequential || is_part_of_scan).then_some(config.prefetch_window),
         }
     }

@@ -54,6 +54,8 @@ pub(crate) struct ReadSpec {
     pub chunk_bytes: usize,
     /// Whether the worker serves a cache miss without caching the data.
     pub bypasses_cache: bool,
+    /// Whether to ask a worker on this host for the block's descriptor.
+    pub may_lease: bool,
     /// For a sequential read, the number of messages that the worker may send ahead. `None` for a positioned read.
     pub prefetch_window: Option<u32>,
 }

@@ -7,11 +7,15 @@ use std::collections::HashSet;
 
 impl FileSystem {
     /// Returns a descriptor of a file that has one block, if a worker on this host has an intact copy of all of it.
+    /// A persisted file of at most 128 KiB has none, because it shares a file with other blocks.
     ///
     /// Cost: reads the whole copy, unless it is the one that `known` identifies.
     pub async fn local_copy(&self, status: FileStatus, known: Option<VerifiedCopy>) -> Option<LocalCopy> {
         let file = self.open_generation(status).ok()?;
         let [block] = &file.status.blocks[..] else { return None };
+        if !file.may_lease(0) {
+            return None;
+        }
         // A read leases the block if it can.
         file.fetch(first_byte(&file.status, 0)).await.ok()?;
         let lease = file.leases.lock().pop()?;

@@ -123,7 +123,7 @@ impl Generation {
         }
         let block_end = self.cursor.position + remaining_bytes;
         let next = plan::block_ranges(&self.status.blocks, block_end, self.status.length).next();
-        let next = next.filter(|next| self.is_cached_on(&source.worker, *next));
+        let next = next.filter(|next| self.may_lease(next.index) && self.is_cached_on(&source.worker, *next));
         self.cursor.next_lease = next.and_then(|next| source.stream.request_lease(next.block));
     }
 

@@ -25,6 +25,7 @@ const CORRUPT_RETRIES_MAX: u32 = 3;
 pub(super) struct NativeRead {
     pooled: PooledConnection,
     block: BlockId,
+    may_lease: bool,
     is_started: bool,
     /// Replaces the connection for as long as short-circuit reads succeed.
     short_circuit: Option<ShortCircuitRead>,
@@ -36,7 +37,15 @@ pub(super) struct NativeRead {
 impl NativeRead {
     pub(super) fn new(pooled: PooledConnection, spec: &ReadSpec) -> NativeRead {
         let remaining = request(spec);
-        NativeRead { pooled, block: spec.block, is_started: false, short_circuit: None, remaining, corrupt_retries: 0 }
+        NativeRead {
+            pooled,
+            block: spec.block,
+            may_lease: spec.may_lease,
+            is_started: false,
+            short_circuit: None,
+            remaining,
+            corrupt_retries: 0,
+        }
     }
 
     pub(super) fn lease(&self) -> Option<&Arc<FdLease>> {
@@ -85,7 +94,7 @@ impl NativeRead {
 
     /// Leases the block if possible, and requests the remaining bytes from the worker otherwise.
     async fn start(&mut self) -> Result<(), Status> {
-        let lease = self.pooled.lease_blocks(&[self.block]).await.pop().flatten();
+        let lease = if self.may_lease { self.pooled.lease_blocks(&[self.block]).await.pop().flatten() } else { None };
         self.short_circuit = lease.map(ShortCircuitRead::new);
         if self.short_circuit.is_none() { self.send_request().await } else { Ok(()) }
     }
@@ -136,8 +145,10 @@ impl PooledConnection {
     /// Calls `deliver` with the index in `specs` and the data of each part as it arrives. Parts that fail are skipped,
     /// and the caller must read them individually.
     pub(crate) async fn read_batch(mut self, specs: &[ReadSpec], mut deliver: impl FnMut(usize, BatchedPart)) {
-        let blocks: Vec<BlockId> = specs.iter().map(|spec| spec.block).collect();
-        let leases = self.lease_blocks(&blocks).await;
+        let blocks: Vec<BlockId> = specs.iter().filter(|spec| spec.may_lease).map(|spec| spec.block).collect();
+        let mut granted = self.lease_blocks(&blocks).await.into_iter();
+        let leases: Vec<_> =
+            specs.iter().map(|spec| if spec.may_lease { granted.next().flatten() } else { None }).collect();
         let read_locally = |(index, lease): (usize, Option<Arc<FdLease>>)| async move {
             let Some(lease) = lease else { return (index, None) };
             let data = ShortCircuitRead::new(lease.clone()).read(specs[index].offset, specs[index].length).await;
