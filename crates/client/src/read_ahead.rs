@@ -4,7 +4,8 @@
 //! way that suits the caller's requests:
 //!
 //! - [`RangeReader`] reads a range that is known in advance, as for an S3 request.
-//! - [`StreamReadAhead`] detects a scan among small requests, as in FUSE, and runs a [`RangeReader`] ahead of it.
+//! - [`StreamReadAhead`] detects a scan among small requests, as in FUSE, and runs a [`RangeReader`] ahead of it. It also
+//!   has the workers prefetch a file that is read densely in another order.
 //! - [`ChunkReadAhead`] keeps several positioned reads in flight, as a Hadoop connector does.
 
 mod chunks;

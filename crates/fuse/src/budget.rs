@@ -7,13 +7,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(crate) const REQUEST_BYTES: u32 = 1 << 20;
 pub(crate) const CHUNK_BYTES: u64 = REQUEST_BYTES as u64;
 
-/// The shares add up to three quarters. The rest covers threads, connections, handles and allocator overhead.
+/// The shares add up to about three quarters. The rest covers threads, connections, handles and allocator overhead.
 pub(crate) struct Budget {
     pub node_bytes: usize,
     /// Without a reservation, a reader does not prefetch.
     pub prefetch: Pool,
     /// Without a reservation, a writer spools instead of streaming.
     pub streams: Pool,
+    /// Without a reservation, a writer waits while its chunk is sent.
+    pub write_behind: Pool,
     /// Copies to and from the spool wait for a reservation, as do read and write requests.
     pub copies: Pool,
     pub reads: Pool,
@@ -28,6 +30,7 @@ impl Budget {
             node_bytes: share(8),
             prefetch: pool(8),
             streams: pool(4),
+            write_behind: pool(1),
             copies: pool(2),
             reads: pool(1),
             writes: pool(1),

@@ -2,6 +2,7 @@
 
 use super::policy::{RangePolicy, Run, StreamPolicy};
 use super::slice;
+use crate::read::dense::DenseDetector;
 use crate::units::{length_of, to_usize};
 use crate::{Reader, Result};
 use bytes::Bytes;
@@ -10,6 +11,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
+
+/// The run that starts a stream during a dense prefetch. A stream for a shorter tensor would mostly read past its end.
+const DENSE_RUN_BYTES: u64 = 16 << 20;
 
 /// Reads one range of a file in order.
 pub struct RangeReader {
@@ -54,6 +58,7 @@ pub struct StreamReadAhead {
     budget: Arc<Semaphore>,
     run: Run,
     window: Option<Window>,
+    dense: Option<DenseDetector>,
 }
 
 struct Window {
@@ -67,8 +72,9 @@ struct Window {
 
 impl StreamReadAhead {
     /// A stream takes one permit of `budget` per byte of memory, and does not start without them.
-    pub fn new(policy: StreamPolicy, file_bytes: u64, budget: Arc<Semaphore>) -> StreamReadAhead {
-        StreamReadAhead { policy, file_bytes, budget, run: Run::default(), window: None }
+    pub fn new(policy: StreamPolicy, reader: &Reader, budget: Arc<Semaphore>) -> StreamReadAhead {
+        let (file_bytes, dense) = (reader.status().length, DenseDetector::new(reader));
+        StreamReadAhead { policy, file_bytes, budget, run: Run::default(), window: None, dense }
     }
 
     /// Returns `range` in parts, or `None` if the caller must use a positioned read because no stream covers the range
@@ -78,11 +84,12 @@ impl StreamReadAhead {
         range: &Range<u64>,
         open: impl FnOnce() -> Result<Reader>,
     ) -> Result<Option<Vec<Bytes>>> {
-        let slack_bytes = self.policy.chunk_bytes;
+        let policy = self.track_density(range);
+        let slack_bytes = policy.chunk_bytes;
         let covers = |window: &Window| (window.span.start..=window.span.end + slack_bytes).contains(&range.start);
         if self.window.as_ref().is_some_and(covers) {
             self.run = Run::default();
-        } else if self.policy.starts_stream(&mut self.run, range, self.file_bytes) {
+        } else if policy.starts_stream(&mut self.run, range, self.file_bytes) {
             // The old stream returns its memory to the budget first.
             self.window = None;
             self.window = self.start(open()?, range.start);
@@ -93,6 +100,13 @@ impl StreamReadAhead {
             self.window = None;
         }
         Ok(parts)
+    }
+
+    /// Reports a request to the dense prefetch, and returns the policy for it.
+    fn track_density(&mut self, range: &Range<u64>) -> StreamPolicy {
+        let Some(dense) = &mut self.dense else { return self.policy };
+        dense.record(range);
+        if dense.is_prefetching() { StreamPolicy { run_bytes: DENSE_RUN_BYTES, ..self.policy } } else { self.policy }
     }
 
     fn start(&self, reader: Reader, offset: u64) -> Option<Window> {

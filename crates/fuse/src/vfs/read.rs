@@ -82,10 +82,13 @@ impl Vfs {
         let mut slot = handle.reading.lock().await;
         let reading = match slot.take().filter(|reading| reading.reader.status().file == entry.status.file) {
             Some(reading) => reading,
-            None => Reading {
-                reader: Arc::new(open().map_err(inode_errno)?),
-                read_ahead: StreamReadAhead::new(READ_AHEAD, entry.status.length, self.budget.prefetch.semaphore()),
-            },
+            None => {
+                let reader = Arc::new(open().map_err(inode_errno)?);
+                Reading {
+                    read_ahead: StreamReadAhead::new(READ_AHEAD, &reader, self.budget.prefetch.semaphore()),
+                    reader,
+                }
+            }
         };
         let reading = slot.insert(reading);
         if let Some(parts) = reading.read_ahead.read(&range, open).await.map_err(inode_errno)? {
