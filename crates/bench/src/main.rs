@@ -3,6 +3,8 @@
 mod bucket;
 mod command;
 mod parts;
+mod report;
+mod selection;
 
 use clap::Parser;
 use parts::{baseline, driver, script};

@@ -1,4 +1,4 @@
-//! The benchmarks in `docs/benchmarks.md`. Each runs real processes, and either compares them with a minimal baseline
+//! The benchmarks of `./x bench`. Each runs real processes, and either compares them with a minimal baseline
 //! server or measures CPU time.
 
 pub mod advisor;
@@ -63,16 +63,29 @@ fn in_memory() -> Result<TempDir> {
 /// One line of the result.
 pub struct Figure {
     /// The area, shown in the first column.
-    pub area: &'static str,
+    pub area: String,
     pub workload: String,
     pub measured: String,
     /// The target and whether it is met, or `None` if the figure is only informative.
     pub target: Option<(String, bool)>,
+    /// Whether the workload ended with an error. `measured` is then the cause.
+    pub has_failed: bool,
 }
 
 impl Figure {
-    pub fn new(area: &'static str, workload: impl Into<String>, measured: impl Into<String>) -> Figure {
-        Figure { area, workload: workload.into(), measured: measured.into(), target: None }
+    pub fn new(area: &str, workload: impl Into<String>, measured: impl Into<String>) -> Figure {
+        Figure {
+            area: area.into(),
+            workload: workload.into(),
+            measured: measured.into(),
+            target: None,
+            has_failed: false,
+        }
+    }
+
+    /// Records a workload that could not be measured, with the first line of the cause.
+    pub fn failure(area: &str, workload: impl Into<String>, cause: &str) -> Figure {
+        Figure { has_failed: true, ..Figure::new(area, workload, cause.lines().next().unwrap_or_default()) }
     }
 
     pub fn with_target(mut self, target: impl Into<String>, is_met: bool) -> Figure {

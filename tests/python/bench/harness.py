@@ -12,6 +12,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
@@ -32,6 +33,8 @@ class Figure:
     measured: str
     target: str = ""
     holds: bool = True
+    # Whether the row ended with an error. `measured` is then the cause.
+    has_failed: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -151,22 +154,35 @@ def parse_options(rows: Iterable[str]) -> argparse.Namespace:
 
 
 def report(figures: Iterable[Figure], output: Path | None) -> None:
-    """Prints each figure as it is measured, and saves them all in `output`."""
+    """Prints each figure as it is measured, and saves it in `output`. Exits with an error if a row has failed."""
     saved = []
     for figure in figures:
         print(f"  {figure.what}: {figure.measured}", file=sys.stderr)
-        saved.append(dataclasses.asdict(figure))
-    if output:
-        output.write_text(json.dumps(saved))
+        saved.append(figure)
+        if output:
+            output.write_text(json.dumps(list(map(dataclasses.asdict, saved))))
+    if failed := [figure.what for figure in saved if figure.has_failed]:
+        sys.exit(f"these rows failed: {', '.join(failed)}")
+
+
+def each_row(names: Iterable[str], measure: Callable[[str], Iterable[Figure]]) -> Iterator[Figure]:
+    """Measures the rows in order. An error ends only its row, and becomes a figure."""
+    for name in names:
+        start = time.monotonic()
+        try:
+            yield from measure(name)
+        except Exception as error:
+            traceback.print_exc()
+            yield Figure(name, " ".join(f"{type(error).__name__}: {error}".split())[:200], has_failed=True)
+        print(f"  row {name} took {time.monotonic() - start:.0f} s", file=sys.stderr)
 
 
 def main(rows: Mapping[str, Callable[[Run], Iterable[Figure]]]) -> None:
     options = parse_options(rows)
     exit_on_signals()
 
-    def figures() -> Iterator[Figure]:
-        for name in options.row or rows:
-            with contextlib.ExitStack() as cleanup:
-                yield from rows[name](Run(cleanup, options.dir, options.shrink, options.rounds))
+    def measure(name: str) -> Iterator[Figure]:
+        with contextlib.ExitStack() as cleanup:
+            yield from rows[name](Run(cleanup, options.dir, options.shrink, options.rounds))
 
-    report(figures(), options.output)
+    report(each_row(options.row or rows, measure), options.output)

@@ -1,4 +1,7 @@
-"""The cost of TLS and authentication: the native client on a secured and an unsecured cluster, in turns."""
+"""The cost of TLS and authentication: the native client on a secured and an unsecured cluster, in turns.
+
+TLS reads cannot use `sendfile`, so they pay for extra copies as well as for encryption.
+"""
 
 import contextlib
 import dataclasses
@@ -43,12 +46,16 @@ def start(run: Run, *, short_circuit: bool) -> list[Side]:
     return sides
 
 
-def compare(run: Run, sides: list[Side], what: str, rate: Callable[[Side], float], target: float = 0) -> Figure:
+def compare(
+    run: Run, sides: list[Side], what: str, rate: Callable[[Side], float], target: float = 0
+) -> Iterator[Figure]:
     """Compares the medians of `rate`, after one round of warm-up."""
     rounds = [[rate(side) for side in sides] for _ in range(run.rounds + 1)][1:]
     plain, secured = (statistics.median(rates) for rates in zip(*rounds, strict=True))
-    measured = f"{secured:,.0f} secured, {plain:,.0f} unsecured: {secured / plain:.0%}"
-    return Figure(what, measured, f"{target:.0%}" if target else "", secured >= target * plain)
+    yield Figure(f"{what}, unsecured", f"{plain:,.0f}")
+    yield Figure(f"{what}, secured", f"{secured:,.0f}")
+    share = secured / plain
+    yield Figure(f"{what}, secured share", f"{share:.0%}", f"≥ {target:.0%}" if target else "", share >= target)
 
 
 def reads(run: Run, *, short_circuit: bool) -> Iterator[Figure]:
@@ -66,10 +73,10 @@ def reads(run: Run, *, short_circuit: bool) -> Iterator[Figure]:
         return megabytes / (side.cpu_seconds() - before)
 
     if short_circuit:
-        yield compare(run, sides, "short-circuit read, MB/s", per_second, 0.85)
+        yield from compare(run, sides, "short-circuit read, MB/s", per_second, 0.85)
     else:
-        yield compare(run, sides, "warm TCP read, MB/s", per_second)
-        yield compare(run, sides, "warm TCP read, MB per CPU-second of both ends", per_cpu_second, 0.5)
+        yield from compare(run, sides, "warm TCP read, MB/s", per_second)
+        yield from compare(run, sides, "warm TCP read, MB per CPU-second of both ends", per_cpu_second, 0.5)
 
 
 def metadata(run: Run) -> Iterator[Figure]:
@@ -80,8 +87,8 @@ def metadata(run: Run) -> Iterator[Figure]:
     def status(calls: int, in_flight: int) -> Callable[[Side], float]:
         return lambda side: calls / side.driver.run("stat", "/files", files, calls=calls, in_flight=in_flight)
 
-    yield compare(run, sides, "status calls per second, serial", status(run.scaled(20_000), 1), 0.85)
-    yield compare(run, sides, "status calls per second, 64 in flight", status(run.scaled(100_000), 64), 0.85)
+    yield from compare(run, sides, "status calls per second, serial", status(run.scaled(20_000), 1), 0.85)
+    yield from compare(run, sides, "status calls per second, 64 in flight", status(run.scaled(100_000), 64), 0.85)
 
 
 if __name__ == "__main__":

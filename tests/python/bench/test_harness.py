@@ -1,12 +1,15 @@
-"""The harness reports the servers of a failed benchmark."""
+"""The harness reports a failed row and its servers."""
 
 import contextlib
+import json
 import os
 import signal
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
-from bench.harness import Run
+from bench.harness import Figure, Run, each_row, report
 from stores.cluster import Cluster
 
 
@@ -41,3 +44,18 @@ def test_a_successful_row_reports_nothing(capsys: pytest.CaptureFixture[str]) ->
     with contextlib.ExitStack() as cleanup:
         start_cluster(Run(cleanup)).restart()
     assert capsys.readouterr().err == ""
+
+
+def test_a_failed_row_keeps_its_figures_and_fails_the_run_at_the_end(tmp_path: Path) -> None:
+    def measure(name: str) -> Iterator[Figure]:
+        yield Figure(name, "1 s")
+        if name == "first":
+            raise OSError("no\nmount")
+
+    with pytest.raises(SystemExit, match="failed: first$"):
+        report(each_row(["first", "second"], measure), tmp_path / "figures.json")
+    assert [Figure(**fields) for fields in json.loads((tmp_path / "figures.json").read_text())] == [
+        Figure("first", "1 s"),
+        Figure("first", "OSError: no mount", has_failed=True),
+        Figure("second", "1 s"),
+    ]

@@ -1,4 +1,8 @@
 //! The cost of the audit log: metadata throughput of two masters, with and without it, in alternating rounds.
+//!
+//! In each of nine rounds, a master gets durable creates and `GetStatus` calls from the official client, and
+//! `GetStatus` calls from the native client, 64 at a time. The figure is the throughput lost in the median round. No
+//! record may be missing.
 
 use super::metadata::{IN_FLIGHT, create_one, path, run_concurrently};
 use super::servers::Servers;

@@ -1,4 +1,6 @@
 //! Cold reads from a store with 20 ms latency and 200 MB/s total bandwidth, compared with one direct GET.
+//!
+//! The store is an in-process S3 server behind a proxy. The direct GET passes through the same proxy.
 
 use super::baseline::BLOCK_BYTES;
 use super::servers::Servers;

@@ -1,4 +1,7 @@
 //! The interruption that a leader change causes for a writer and for a reader of cached data.
+//!
+//! A write pause is the longest gap between responses to a native client that creates directories serially. Hangs and
+//! partitions last 4 s. For partitions, each master has its own network namespace.
 
 pub mod fleet;
 mod write_through;

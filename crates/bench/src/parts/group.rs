@@ -1,4 +1,6 @@
 //! Replication cost with three masters on one machine.
+//!
+//! The latency baseline is three concurrent bare appends, of which the slowest counts.
 
 use super::metadata::{BareAppends, IN_FLIGHT, create, create_one, path};
 use super::servers::{self, master_metrics, official_config};

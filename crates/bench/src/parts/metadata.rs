@@ -1,4 +1,7 @@
 //! Master CPU time for durable creates and warm status calls.
+//!
+//! The latency baseline is a bare append: one `pwrite` to a preallocated file on the same disk, then `fdatasync`. The
+//! slow disk is a preloaded library, `slow_sync.c`, that adds 5 ms to every sync and counts them.
 
 use super::servers::Servers;
 use super::{Figure, Setup, cpu, median, ms, quantile, us_each, used_bytes};

@@ -1,5 +1,8 @@
 //! Warm reads by the native client: remote reads compared with a plain socket transfer, and short-circuit reads
 //! compared with a plain file read.
+//!
+//! The socket baseline uses `sendfile`, and the file baseline is a loop of `pread` and CRC32C. Round trips limit random
+//! reads over TCP. The absolute targets depend on the speed of the cores.
 
 use super::baseline::{self, BLOCK_BYTES, PIECE_BYTES};
 use super::servers::Servers;

@@ -1,4 +1,7 @@
 //! Native client writes, cache-only and write-through to a slow store, and a thousand concurrent readers.
+//!
+//! Page allocation limits writes to a tmpfs that is not mounted with `huge=within_size`. A write-through is slower if
+//! the cache and the test store share a disk.
 
 use super::cold::RemoteBucket;
 use super::native_reads::{block_files, cache_only};

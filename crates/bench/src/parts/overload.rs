@@ -1,5 +1,8 @@
 //! A master at twice its capacity, with mixed light and heavy requests and idle connections. The master and the load
 //! generator have one core each.
+//!
+//! 400 connections send without waiting for responses, and every call must get one. They use the native protocol,
+//! because a gRPC client on one core cannot overload the master.
 
 use super::metadata::{IN_FLIGHT, create, path};
 use super::open_loop::{LoadGenerator, TIMEOUT};

@@ -2,6 +2,9 @@
 //!
 //! Every measurement gets a new cluster with default settings, so both data and metadata are cold. Contents are
 //! verified after the clock has stopped; rclone, not our own code, checks the bucket.
+//!
+//! As a baseline, rclone uses 8 streams, 16 MiB upload parts, no whole-file MD5 and a local file in memory. Its time
+//! includes process start-up. The baseline for small objects is this project's S3 client without GooseFS.
 
 mod cluster;
 mod minio;
@@ -19,7 +22,7 @@ use std::num::NonZero;
 use std::time::Duration;
 use testkit::proxy::Stats;
 
-pub const AREA: &str = "remote";
+const AREA: &str = "remote";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Row {
@@ -37,7 +40,7 @@ enum Row {
 
 #[derive(Args, Debug, Default)]
 pub struct Options {
-    /// For parts that use MinIO: measure only this row (may be repeated); docs/benchmarks.md lists the rows
+    /// For parts that use MinIO: measure only this row (may be repeated), unless --only names rows
     #[arg(long)]
     row: Vec<String>,
     /// For parts that use MinIO: divide sizes and counts by N, for a smoke test
@@ -49,6 +52,12 @@ pub struct Options {
 }
 
 impl Options {
+    /// Returns the options for one part. Unless `rows` is empty, it replaces `--row`.
+    pub fn with_rows(&self, rows: Vec<String>) -> Options {
+        let row = if rows.is_empty() { self.row.clone() } else { rows };
+        Options { row, shrink: self.shrink, rounds: self.rounds }
+    }
+
     /// Returns the options as command-line flags.
     pub fn arguments(&self) -> impl Iterator<Item = String> {
         let rows = self.row.iter().map(|row| format!("--row={row}"));
@@ -80,7 +89,9 @@ pub async fn measure(setup: &Setup, options: &Options) -> Result<Vec<Figure>> {
             Row::Rename => Box::pin(rename::measure(setup, &store, [500, 5_000].map(scaled))).await,
             Row::Small => Box::pin(small::measure(setup, &store, scaled(2_000), rounds)).await,
             Row::Random => Box::pin(random::measure(setup, &store, large_mib, scaled(200))).await,
-        }?;
+        };
+        let measured =
+            measured.unwrap_or_else(|error| vec![Figure::failure(AREA, format!("{row:?}"), &format!("{error:#}"))]);
         measured.iter().for_each(|figure| eprintln!("  {}: {}", figure.workload, figure.measured));
         figures.extend(measured);
     }

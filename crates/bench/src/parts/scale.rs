@@ -1,4 +1,6 @@
 //! Scalability in the number of files, directory entries and block locations.
+//!
+//! With `--files 100000000`, it needs about 60 GB of disk and several hours.
 
 use super::{Figure, Setup, example};
 use anyhow::Result;

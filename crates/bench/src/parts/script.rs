@@ -19,25 +19,30 @@ struct Reported {
     measured: String,
     target: String,
     holds: bool,
+    has_failed: bool,
 }
 
-/// Runs the module `bench.AREA`.
-pub fn measure(area: &'static str, setup: &Setup, options: &Options) -> Result<Vec<Figure>> {
+/// Runs the module `bench.AREA`. If it fails, the figures that it has saved are kept.
+pub fn measure(area: &str, setup: &Setup, options: &Options) -> Result<Vec<Figure>> {
     if std::env::var_os("GOOSEFS_TEST_MINIO").is_none_or(|path| path.is_empty()) {
         return Ok(vec![Figure::new(area, "all rows", "skipped: put micromamba or minio on PATH")]);
     }
     let dir = setup.directory(area)?;
     let output = dir.join("figures.json");
-    let mut script = command(area, &setup.binary)?;
+    let mut script = command(&area.replace('-', "_"), &setup.binary)?;
     script.args(options.arguments()).arg("--dir").arg(&dir).arg("--output").arg(&output);
     let status = script.status().context("start Python")?;
-    ensure!(status.success(), "the {area} benchmark failed ({status}); see the error above");
+    ensure!(output.exists(), "Python measured nothing ({status}); see the error above");
     let reported: Vec<Reported> = serde_json::from_slice(&std::fs::read(&output)?)?;
-    let figures = reported.into_iter().map(|Reported { workload, measured, target, holds }| {
-        let figure = Figure::new(area, workload, measured);
+    let figures = reported.into_iter().map(|Reported { workload, measured, target, holds, has_failed }| {
+        let figure = Figure { has_failed, ..Figure::new(area, workload, measured) };
         if target.is_empty() { figure } else { figure.with_target(target, holds) }
     });
-    Ok(figures.collect())
+    let mut figures: Vec<Figure> = figures.collect();
+    if !status.success() && !figures.iter().any(|figure| figure.has_failed) {
+        figures.push(Figure::failure(area, "remaining rows", &format!("Python ended early ({status})")));
+    }
+    Ok(figures)
 }
 
 /// Returns the command that runs the module `bench.NAME` against `binary`.

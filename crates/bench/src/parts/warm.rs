@@ -1,4 +1,6 @@
 //! A warm sequential read by the official Rust client, compared with a minimal tonic server.
+//!
+//! The official client's own copies limit the bytes per CPU-second.
 
 use super::baseline::{self, BLOCK_BYTES};
 use super::servers::Servers;

@@ -1,5 +1,7 @@
 //! The time until a new leader serves a large fleet. The workers are simulated: they only register with all masters and
 //! send heartbeats, and share one connection to each master.
+//!
+//! Every file has a block on every worker, so the registrations dominate the set-up time.
 
 use super::SECOND;
 use crate::parts::group::{MASTERS, client_config, settle, start_masters};
@@ -105,7 +107,7 @@ async fn register_all(
     for (number, head) in (0..).zip(heads) {
         let report = |container: &ContainerId| {
             let block = container.block(number)?.to_wire().cast_unsigned();
-            Some(BlockReport { block, resident_bytes: BLOCK_BYTES, unpersisted: false })
+            Some(BlockReport { block, resident_bytes: BLOCK_BYTES, unpersisted: false, is_extra: false })
         };
         let blocks = containers.iter().map(report).collect::<Option<_>>().context("the files have too many blocks")?;
         let parts = [Part::Head(head.clone()), Part::Blocks(RegisterBlocks { blocks })];

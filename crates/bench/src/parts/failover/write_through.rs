@@ -1,4 +1,7 @@
 //! The pause that a leader's death causes for a client that writes files through to a directory store and renames them.
+//!
+//! A silent leader has its link taken down. The longest pauses are waits for a rename that the former leader may have
+//! sent to the store. The official client gives up a call whose connection broke, and goes on with its next file.
 
 use super::{Prober, SECOND};
 use crate::parts::group::{MASTERS, client_config, settle, start_masters};
