@@ -249,17 +249,19 @@ prepare_python() {
 # --- Programs from conda-forge ----------------------------------------------------------------------------------------
 
 # Prints the prefix of version $2 of the conda-forge package $1, which it installs on first use. Fails if it cannot.
+# Further arguments name packages to install with it.
 conda_prefix() (
-  prefix=$cache/$1-$2
+  name=$1 version=$2 prefix=$cache/$1-$2
+  shift 2
   if [ ! -f "$prefix/complete" ] && installer=$(command -v micromamba || command -v mamba || command -v conda); then
     (
       flock 9
       [ ! -f "$prefix/complete" ] || exit 0
-      say "installing $1 $2 into $prefix"
+      say "installing $name $version into $prefix"
       rm -rf "$prefix"
-      "$installer" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$1=$2" \
+      "$installer" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$name=$version" "$@" \
         </dev/null >&2 && touch "$prefix/complete"
-    ) 9>"$cache/conda.lock" || say "$installer could not install $1 $2"
+    ) 9>"$cache/conda.lock" || say "$installer could not install $name $version"
   fi
   [ -f "$prefix/complete" ] && printf '%s\n' "$prefix"
 )
@@ -295,8 +297,8 @@ prepare_minio() {
 # Optional too, so a failure only prints the remedy.
 prepare_fuse() {
   case "$* " in
-    nightly* | test*" --full "*) (install_packages fuse-full) || : ;;
-    test* | bench*) (install_packages fuse) || : ;;
+    nightly* | bench* | test*" --full "*) (install_packages fuse-full) || : ;;
+    test*) (install_packages fuse) || : ;;
   esac
 }
 
@@ -371,10 +373,32 @@ prepare_juicefs() {
 
 # Each peer is optional: the benchmark shows a missing one as not run. It downloads Alluxio through hadoop/build.
 prepare_peers() {
-  case ${GOOSEFS_BENCH_SYSTEMS:-juicefs} in *[Jj]uice*) [ -n "${GOOSEFS_TEST_JUICEFS:-}" ] || prepare_juicefs ;; esac
+  case ${GOOSEFS_BENCH_SYSTEMS:-juicefs} in *[Jj]uice*)
+    [ -n "${GOOSEFS_TEST_JUICEFS:-}" ] || prepare_juicefs
+    GOOSEFS_TEST_REDIS=${GOOSEFS_TEST_REDIS:-$(conda_program redis-server redis-server 8.8.0 || :)}
+    export GOOSEFS_TEST_REDIS
+    ;;
+  esac
   # Alluxio 2.9 supports Java 8 and 11.
   GOOSEFS_TEST_JAVA11=${GOOSEFS_TEST_JAVA11:-$(conda_program java openjdk 11 || :)}
   export GOOSEFS_TEST_JAVA11
+}
+
+# Optional too. Leaves out the dependencies that DLIO declares, because they include CUDA.
+prepare_dlio() {
+  version=2.0.0 pins=tests/python/requirements/dlio.txt
+  venv=$cache/dlio-$version-$(cksum <"$pins" | cut -d' ' -f1)
+  (
+    flock 9
+    [ ! -f "$venv/complete" ] || exit 0
+    # pydftracer has no wheel for a later Python.
+    base=$(conda_prefix pytorch-cpu 2.13.0 python=3.12 pip mpi4py=4.1 mpich) || exit 1
+    say "installing DLIO $version into $venv"
+    pip_install() { "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-input --no-compile "$@"; }
+    "$base/bin/python" -m venv --clear --system-site-packages --without-pip "$venv" && pip_install -r "$pins" &&
+      pip_install --no-deps "dlio-benchmark==$version" && touch "$venv/complete"
+  ) 9>"$cache/dlio.lock" </dev/null >&2 || say "DLIO could not be installed; it needs micromamba, mamba or conda on PATH"
+  [ ! -f "$venv/complete" ] || export GOOSEFS_TEST_DLIO_PYTHON="$venv/bin/python"
 }
 
 # --- Commands ---------------------------------------------------------------------------------------------------------
@@ -417,7 +441,7 @@ selects() {
   shift
   case " $* " in *" --only"*) ;; *) return 0 ;; esac
   for name in $names; do
-    case " $* " in *" --only"[\ =]"$name "*) return 0 ;; esac
+    case " $* " in *" --only"[\ =]"$name"[\ :]*) return 0 ;; esac
   done
   return 1
 }
@@ -469,7 +493,8 @@ case $command in
         # Some benchmarks build examples of the master, even if GOOSEFS_BIN is set.
         prepare_rocksdb static
         if selects kubernetes "$@"; then prepare_kubernetes; fi
-        if selects peers "$@"; then prepare_peers; fi
+        if selects "peers dlio" "$@"; then prepare_peers; fi
+        if selects dlio "$@"; then prepare_dlio; fi
         if selects "peers spark hdfs soak" "$@"; then build_programs goosefs hadoop bench; else build_programs goosefs bench; fi
         ;;
     esac

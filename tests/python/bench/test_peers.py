@@ -7,6 +7,7 @@ from xml.etree import ElementTree
 import pytest
 
 from bench.peers import chart, results, summary, warm_up
+from bench.peers.comparison import alternate_peers
 from bench.peers.publish import publish
 from bench.peers.results import Entry, Result, Sample, Statistic
 
@@ -67,11 +68,45 @@ def test_a_system_that_runs_alone_has_no_targets() -> None:
 def test_the_table_shows_losses_caveats_and_peers_that_did_not_run() -> None:
     lines = summary.table(RESULTS).splitlines()
     write, read = ([cell.strip() for cell in line.split("|")[1:-1]] for line in lines[2:4])
-    assert write[1] == "**2 s ±10%**<br>CPU 1 s + 500 ms<br>100 MiB, 2 req."
-    assert write[2].startswith("**1 s** <sup>1</sup>")
-    assert (write[3], write[5]) == ("not run <sup>2</sup>", "")
-    assert read[-1] == "0.50× rclone: **slower**"
-    assert lines[-2:] == ["1. Alluxio does not sync.", "2. JuiceFS was not run: not installed."]
+    assert write == ["Write", "2 s", "1 s<sup>a</sup>", "not run<sup>b</sup>", "3 s", "", "1.50×"]
+    assert read[-1] == "**0.50×**"
+    assert "JuiceFS, embedded" in lines[0]
+    assert lines[-2:] == ["- <sup>a</sup> Does not sync.", "- <sup>b</sup> Not run: not installed."]
+
+
+def test_a_difference_is_noise_if_it_is_tiny_or_if_it_is_small_and_the_rounds_overlap() -> None:
+    def cells(**peers: Entry) -> str:
+        return summary.table({"": Result("", {"GooseFS": entry(9.9, 10, 11), **peers})}).splitlines()[2]
+
+    assert cells(a=entry(9.7)).endswith("| ≈9.7 s | ≈0.97× |")
+    assert cells(a=entry(8, 8, 10)).endswith("| ≈8 s | ≈0.80× |")
+    assert cells(a=entry(8, 8, 9)).endswith("| 8 s | **0.80×** |")
+    assert cells(a=entry(5, 5, 10)).endswith("| 5 s | **0.50×** |")
+    assert cells(a=entry(8, 8, 10), b=entry(9)).endswith("**0.80×** |"), "a noisy peer does not hide a steady one"
+
+
+def test_a_jvm_that_compiles_during_its_samples_is_reported() -> None:
+    compiling = Entry([Sample(1, 4, 1, 1, 1, 0, 0, compiler_seconds=1)])
+    rows = RESULTS | {"stat": Result("Stat", {"GooseFS": entry(1), "Alluxio": compiling})}
+    assert "| Stat | 1 s | 4 s† |" in summary.table(rows)
+    lost, cold, _ = summary.totals(rows)
+    assert (lost.measured, cold.measured, cold.holds) == ("read", "stat", False)
+
+
+def test_a_row_may_use_the_warm_up_time_that_others_left() -> None:
+    budget, allowed = warm_up.Budget(10), []
+    for used in (30, 25, 2, 0):
+        allowed.append(budget.next_row())
+        budget.spend(used)
+    assert allowed == [30, 20, 10, 18]
+
+
+def test_a_peer_that_fails_drops_out_but_our_failure_is_an_error() -> None:
+    not_run: dict[str, str] = {}
+    assert alternate_peers({"GooseFS": [1, 2, 3].pop, "MinIO": [4].pop}, 3, not_run) == {"GooseFS": [3, 2, 1]}
+    assert not_run == {"MinIO": "pop from empty list"}
+    with pytest.raises(IndexError):
+        alternate_peers({"GooseFS": [1].pop}, 2, {})
 
 
 def test_the_chart_has_a_point_for_each_peer_that_ran() -> None:

@@ -11,22 +11,22 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import extras
-from bench import harness, network
+from bench import harness
 from bench.harness import REPORTS, Figure, Run
 from bench.peers import queries, results, summary
-from bench.peers.comparison import Comparison
+from bench.peers.comparison import Comparison, isolate_network
 from bench.peers.publish import publish
 from bench.peers.results import Entry, Result
 from bench.peers.rows import ROWS
 from bench.peers.system import System, Work
 from bench.peers.systems.alluxio import Alluxio
 from bench.peers.systems.goosefs import GooseFs
-from bench.peers.systems.juicefs import JuiceFs
+from bench.peers.systems.juicefs import JuiceFs, JuiceFsOnRedis
 from bench.peers.systems.minio import Minio
 from bench.peers.systems.rclone import Rclone
 from fuse.mount import why_unavailable
 
-SYSTEMS: list[type[System]] = [GooseFs, Alluxio, JuiceFs, Minio, Rclone]
+SYSTEMS: list[type[System]] = [GooseFs, Alluxio, JuiceFsOnRedis, JuiceFs, Minio, Rclone]
 
 
 def main() -> None:
@@ -44,14 +44,9 @@ def main() -> None:
         queries.install()
     comparison = Comparison(systems)
     with contextlib.ExitStack() as cleanup:
-        try:
-            cleanup.enter_context(network.private())
-        except OSError as error:
-            print(f"  the peers share the host's network: a namespace needs root and ip ({error})", file=sys.stderr)
+        isolate_network(cleanup)
         run = Run(cleanup, options.dir, options.shrink, options.rounds)
         harness.report(measure(comparison, run, names, path), options.output)
-    publish(path)
-    print(f"  results, table and chart: {path.with_suffix('')}.{{json,md,svg}}", file=sys.stderr)
 
 
 def selected_systems() -> list[type[System]]:
@@ -66,7 +61,8 @@ def measure(comparison: Comparison, run: Run, names: list[str], path: Path) -> I
     """Saves each row as soon as it is measured, and keeps the other rows in `path`."""
     earlier = results.load(path) if path.exists() else {}
     measured: dict[str, Result] = {}
-    for name in names:
+
+    def measure_row(name: str) -> Iterator[Figure]:
         row = ROWS[name]
         if row.work in (Work.FUSE_LOOKUP, Work.FUSE_READ) and (cause := why_unavailable()):
             measured[name] = Result(row.title, {GooseFs.name: Entry(not_run=cause)})
@@ -74,8 +70,13 @@ def measure(comparison: Comparison, run: Run, names: list[str], path: Path) -> I
             measured[name] = comparison.measure(run, row)
         merged = earlier | measured
         results.save(path, {name: merged[name] for name in ROWS if name in merged})
-        yield from summary.figures(measured[name])
-    yield from summary.memory_figures(measured)
+        return summary.figures(measured[name])
+
+    yield from harness.each_row(names, measure_row)
+    if measured:
+        yield from summary.totals(measured)
+        publish(path)
+        print(f"  results, table and chart: {path.with_suffix('')}.{{json,md,svg}}", file=sys.stderr)
 
 
 if __name__ == "__main__":

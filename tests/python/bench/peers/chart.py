@@ -5,12 +5,13 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import extras
-from bench.peers.results import OURS, Result
+from bench.peers.results import OURS, Result, label
 
 # The colours are from Okabe and Ito's palette for colour-blind readers.
 STYLES = {
     "Alluxio": ("o", "#0072b2"),
     "JuiceFS": ("s", "#009e73"),
+    "JuiceFS-Redis": ("P", "#e69f00"),
     "MinIO": ("D", "#d55e00"),
     "rclone": ("^", "#cc79a7"),
 }
@@ -44,7 +45,7 @@ def draw(results: Mapping[str, Result], path: Path) -> None:
         marker, colour = STYLES[point.peer]
         axes.plot(point.speedup, point.row, marker, color=colour, fillstyle="full" if point.is_equal else "none")
     for peer, (marker, colour) in STYLES.items():
-        axes.plot([], [], marker, color=colour, label=peer)
+        axes.plot([], [], marker, color=colour, label=label(peer))
     axes.plot([], [], "o", color="grey", fillstyle="none", label="Hollow: a weaker guarantee")
     axes.axvline(1, color="black", linewidth=1)
     axes.set_xscale("log")
@@ -54,6 +55,6 @@ def draw(results: Mapping[str, Result], path: Path) -> None:
     axes.set_yticks(range(len(results)), [result.title for result in results.values()], fontsize=9)
     axes.set_ylim(len(results) - 0.5, -0.5)
     axes.grid(color="#e4e4e4")
-    figure.legend(loc="outside upper center", ncols=len(STYLES) + 1, frameon=False)
+    figure.legend(loc="outside upper center", ncols=3, frameon=False)
     with matplotlib.rc_context({"svg.fonttype": "none", "svg.hashsalt": OURS}):
         figure.savefig(path, metadata={"Date": None, "Creator": None})

@@ -4,6 +4,7 @@ import functools
 import multiprocessing
 import random
 import zlib
+from collections.abc import Callable
 
 from bench.driver import content
 from bench.fuse import LOADERS, load_files
@@ -13,7 +14,7 @@ from bench.peers.system import Client
 from bench.peers.workloads import Files, Sampler, calibrated, warm_data_set
 
 
-def prepare(files: Files, run: Run, clients: list[Client]) -> list[Sampler]:
+def prepare(files: Files, run: Run, _clients: list[Client]) -> Callable[[Client], Sampler]:
     pool = run.cleanup.enter_context(multiprocessing.get_context("spawn").Pool(LOADERS))
     loaders = [process.pid for process in multiprocessing.active_children() if process.pid]
 
@@ -33,4 +34,4 @@ def prepare(files: Files, run: Run, clients: list[Client]) -> list[Sampler]:
         epoch()  # Waits for the loaders to start.
         return calibrated(client, batch, 1)
 
-    return list(map(sampler, clients))
+    return sampler

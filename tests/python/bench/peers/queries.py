@@ -1,13 +1,17 @@
-"""Two TPC-H queries on warm data, in one Spark session that all systems share."""
+"""Two TPC-H queries on warm data, in one Spark session that all systems share.
 
+Spark's JVM keeps compiling for many runs. That slows all systems alike, because they take turns in it.
+"""
+
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import extras
 from bench import tpch
 from bench.harness import Run, timed
-from bench.peers.results import Sample
 from bench.peers.system import Client, new_path
+from bench.peers.warm_up import KEEP_COMPILER_THREADS, Compilers
 from bench.peers.workloads import Sampler
 from spark.session import spark_session
 from stores import jvm
@@ -21,14 +25,15 @@ WARM_UP_RUNS = 2
 def install() -> None:
     extras.install("spark")
     jvm.jar()
-    jvm.classpath("cosn", "s3a")
+    jvm.classpath("cosn", "s3a", "spark-cloud")
 
 
-def prepare(run: Run, clients: list[Client]) -> list[Sampler]:
+def prepare(run: Run, clients: list[Client]) -> Callable[[Client], Sampler]:
     generated = tpch.generate(run.directory / "tables", SCALE / run.shrink)
     files = {name: data for name, data in generated.items() if name.partition("/")[0] in TABLES}
     settings = {f"spark.hadoop.{key}": value for it in clients for key, value in it.system.hadoop()[1].items()}
-    spark = run.cleanup.enter_context(spark_session(run.directory, settings))
+    spark = run.cleanup.enter_context(spark_session(run.directory, settings, [KEEP_COMPILER_THREADS]))
+    spark_pid = spark.sparkContext._gateway.proc.pid
 
     def execute(uri: str) -> list[Any]:
         try:
@@ -56,12 +61,9 @@ def prepare(run: Run, clients: list[Client]) -> list[Sampler]:
                 raise AssertionError(f"the queries on {system.name} returned {rows} instead of {expected}")
             return seconds
 
-        def sample() -> Sample:
-            return client.measure(work, clients=[spark.sparkContext._gateway.proc.pid])
+        with Compilers([*client.servers, spark_pid]).preferred():
+            for _ in range(run.scaled(WARM_UP_RUNS)):
+                work()
+        return lambda: client.measure(work, clients=[spark_pid])
 
-        return sample
-
-    samplers = list(map(sampler, clients))
-    for warm_up in samplers * run.scaled(WARM_UP_RUNS):
-        warm_up()
-    return samplers
+    return sampler

@@ -7,8 +7,18 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
+from bench.peers.warm_up import IDLE_SHARE
+
 T = TypeVar("T")
 OURS = "GooseFS"
+LABELS = {"JuiceFS": "JuiceFS, embedded", "JuiceFS-Redis": "JuiceFS, Redis"}
+# Two medians are within the noise below the first ratio, and below the second if the ranges of their rounds overlap.
+NOISE_MIN, NOISE_MAX = 1.05, 1.3
+
+
+def label(system: str) -> str:
+    """Returns the name of a system in tables and charts."""
+    return LABELS.get(system, system)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -22,6 +32,7 @@ class Sample:
     peak_bytes: int
     store_requests: int
     store_read_bytes: int
+    compiler_seconds: float = 0
 
 
 @dataclasses.dataclass(frozen=True)
@@ -56,6 +67,21 @@ class Entry:
     def peak_bytes(self) -> Statistic:
         return Statistic.of([sample.peak_bytes for sample in self.samples])
 
+    @property
+    def compiler_share(self) -> float:
+        """The CPU time of just-in-time compilers in the median round, as a share of the elapsed time."""
+        return statistics.median([sample.compiler_seconds / sample.seconds for sample in self.samples] or [0])
+
+    @property
+    def is_warm(self) -> bool:
+        return self.compiler_share <= IDLE_SHARE
+
+    def is_level_with(self, other: "Entry") -> bool:
+        """Returns whether the difference in time is within the noise."""
+        fast, slow = sorted([self, other], key=lambda entry: entry.seconds)
+        overlap = max(it.seconds / it.calls for it in fast.samples) >= min(it.seconds / it.calls for it in slow.samples)
+        return slow.seconds / fast.seconds < (NOISE_MAX if overlap else NOISE_MIN)
+
 
 @dataclasses.dataclass(frozen=True)
 class Result:
@@ -74,6 +100,15 @@ class Result:
         """Returns the fastest peer that gives the same guarantee, and our speedup over it."""
         equal = [(name, speedup) for name, speedup in self.speedups().items() if not self.entries[name].caveat]
         return min(equal, key=lambda peer: peer[1], default=None)
+
+    def is_level(self, peer: str) -> bool:
+        """Returns whether the peer ran, and its time is within the noise of ours."""
+        return peer in self.speedups() and self.entries[peer].is_level_with(self.entries[OURS])
+
+    def is_lost(self) -> bool:
+        """Returns whether any peer with the same guarantee is faster beyond the noise."""
+        faster = (peer for peer, speedup in self.speedups().items() if speedup < 1)
+        return any(not self.entries[peer].caveat and not self.is_level(peer) for peer in faster)
 
     def cpu_advantage(self, peer: str) -> float | None:
         """Returns the peer's server CPU per call divided by ours, if both ran."""

@@ -1,4 +1,7 @@
-"""The rows of the comparison, in the order in which they run and are published."""
+"""The rows of the comparison, in the order in which they run and are published.
+
+Of the rows that share code, those with the most calls per second come first, because they warm a JVM soonest.
+"""
 
 import dataclasses
 from collections.abc import Callable, Iterator
@@ -17,12 +20,12 @@ SMALL = Files(1000, 64 * KIB)
 METADATA_CPU = 5
 WARM_READ_CPU = 3
 
-Prepare = Callable[[Run, list[Client]], list[Sampler]]
+Prepare = Callable[[Run, list[Client]], Callable[[Client], Sampler]]
 
 
 @dataclasses.dataclass(frozen=True)
 class Row:
-    """`title` describes one call. `prepare` returns one sampler for each client."""
+    """`title` describes one call. `prepare` does the shared set-up, and returns the set-up of one client."""
 
     title: str
     work: Work
@@ -31,7 +34,7 @@ class Row:
 
 
 def each(sampler: Callable[[Client], Sampler]) -> Prepare:
-    return lambda _, clients: list(map(sampler, clients))
+    return lambda _run, _clients: sampler
 
 
 def _metadata() -> Iterator[tuple[str, Row]]:
@@ -43,7 +46,7 @@ def _metadata() -> Iterator[tuple[str, Row]]:
         "delete": ("Delete", Work.CREATE_DELETE, partial(change, "delete")),
     }
     for name, (title, work, sampler) in operations.items():
-        for n in (1, 32):
+        for n in (32, 1):
             yield f"{name}-{n}", Row(f"{title}, {n} in flight", work, each(partial(sampler, n)), METADATA_CPU)
 
 
@@ -54,10 +57,10 @@ def _warm_reads() -> Iterator[tuple[str, Row]]:
         "fuse": ("FUSE", Work.FUSE_READ),
     }
     patterns = {
-        "sequential": ("Warm read of 256 MiB", partial(repeat, "read", LARGE, 1)),
         "random-4k": ("Warm random 4 KiB, 8 readers", partial(repeat, "random", LARGE, 8, size=4 * KIB)),
         "random-256k": ("Warm random 256 KiB, 8 readers", partial(repeat, "random", LARGE, 8, size=256 * KIB)),
         "small": ("Warm file of 64 KiB, 8 readers", partial(repeat, "read", SMALL, 8)),
+        "sequential": ("Warm read of 256 MiB", partial(repeat, "read", LARGE, 1)),
     }
     for suffix, (transport, work) in transports.items():
         # On the same host, the data does not pass through the worker.
@@ -75,13 +78,13 @@ ROWS = {
     "s3-small": Row("Warm S3 GET of 64 KiB, 32 clients", Work.S3_READ, each(partial(repeat, "read", SMALL, 32))),
     "s3-large": Row("Warm S3 GET of 256 MiB", Work.S3_READ, each(partial(repeat, "read", LARGE, 1))),
     "epoch": Row("Warm epoch of 1,000 files, 8 loaders, FUSE", Work.FUSE_READ, partial(epoch.prepare, SMALL)),
-    "cold-large": Row(
-        "Cold read of 128 MiB", Work.COLD_READ, each(partial(fixed, workloads.cold_read, Files(1, 128 * MIB)))
-    ),
     "cold-small": Row(
         "Cold list and read of 400 files of 64 KiB, 32 readers",
         Work.COLD_READ,
         each(partial(fixed, workloads.cold_read, Files(400, 64 * KIB))),
+    ),
+    "cold-large": Row(
+        "Cold read of 128 MiB", Work.COLD_READ, each(partial(fixed, workloads.cold_read, Files(1, 128 * MIB)))
     ),
     "write-through": Row(
         "Write-through of 128 MiB",

@@ -3,22 +3,36 @@
 from collections.abc import Callable, Iterator, Mapping
 
 from bench.harness import Figure
-from bench.peers.results import OURS, Entry, Result, Statistic
+from bench.peers.results import OURS, Entry, Result, Statistic, label
 
 REFERENCE = "Alluxio"
 MEMORY_TARGET = 0.25
+LEGEND = """\
+Cells are median times per call; an empty cell has no comparable operation. The speed-up is over the fastest equal peer,
+which is one without a note. **Bold** marks a loss, ≈ a difference from GooseFS within the noise, and † a JVM that was
+still compiling, which overstates its time."""
 
 
 def figures(result: Result) -> Iterator[Figure]:
     for name, entry in result.entries.items():
         measured = f"not run: {entry.not_run}" if entry.not_run else "; ".join(_measurements(entry))
-        yield Figure(f"{result.title}, {name}", f"{measured} ({entry.caveat})" if entry.caveat else measured)
+        yield Figure(f"{result.title}, {label(name)}", f"{measured} ({entry.caveat})" if entry.caveat else measured)
     if best := result.best_equal_peer():
         peer, speedup = best
-        yield Figure(f"{result.title}, best equal peer", f"{speedup:.2f}× the speed of {peer}", "≥ 1×", speedup >= 1)
+        measured = f"{speedup:.2f}× the speed of {label(peer)}"
+        yield Figure(f"{result.title}, best equal peer", measured, "≥ 1×, or within the noise", not result.is_lost())
     if result.cpu_target and (ratio := result.cpu_advantage(REFERENCE)):
         what, target = f"{result.title}, calls per server CPU-second", result.cpu_target
         yield Figure(what, f"{ratio:.1f}× {REFERENCE}", f"≥ {target:g}×", ratio >= target)
+
+
+def totals(results: Mapping[str, Result]) -> Iterator[Figure]:
+    compared = {name: result for name, result in results.items() if result.best_equal_peer()}
+    lost = [name for name, result in compared.items() if result.is_lost()]
+    yield Figure(f"Rows behind an equal peer, of {len(compared)}", ", ".join(lost) or "none", "none", not lost)
+    cold = [name for name, result in results.items() if not all(entry.is_warm for entry in result.entries.values())]
+    yield Figure("Rows with a JVM that was still compiling", ", ".join(cold) or "none", "none", not cold)
+    yield from memory_figures(results)
 
 
 def memory_figures(results: Mapping[str, Result]) -> Iterator[Figure]:
@@ -37,43 +51,31 @@ def _memory_shares(results: Mapping[str, Result]) -> dict[str, float]:
 
 
 def table(results: Mapping[str, Result]) -> str:
-    """Returns one line per row and one column per system, followed by a legend and the numbered notes."""
+    """Returns one line per row and one column per system, followed by a legend and the notes."""
     systems = list(dict.fromkeys(name for result in results.values() for name in result.entries))
-    notes: dict[str, int] = {}
+    notes: dict[str, str] = {}
 
-    def cell(name: str, entry: Entry | None) -> str:
-        if entry is None:
+    def cell(name: str, result: Result) -> str:
+        if not (entry := result.entries.get(name)):
             return ""
-        text = f"was not run: {entry.not_run}" if entry.not_run else entry.caveat
-        mark = f" <sup>{notes.setdefault(f'{name} {text}', len(notes) + 1)}</sup>" if text else ""
+        note = f"not run: {entry.not_run}" if entry.not_run else entry.caveat
+        mark = f"<sup>{notes.setdefault(note, chr(ord('a') + len(notes)))}</sup>" if note else ""
         if entry.not_run:
             return f"not run{mark}"
-        server, client, requests = (
-            entry.per_call(field).median for field in ("server_cpu_seconds", "client_cpu_seconds", "store_requests")
-        )
-        time = f"**{_with_spread(entry.per_call('seconds'), duration)}**{mark}"
-        cpu = f"CPU {duration(server)} + {duration(client)}"
-        return f"{time}<br>{cpu}<br>{_mebibytes(entry.peak_bytes.median)}, {_count(requests)} req."
+        return f"{'≈' if result.is_level(name) else ''}{duration(entry.seconds)}{'' if entry.is_warm else '†'}{mark}"
 
-    header = ["Work", *systems, "Speed against the best equal peer"]
-    lines = [header, ["---"] * len(header)]
-    for result in results.values():
-        lines.append([result.title, *(cell(name, result.entries.get(name)) for name in systems), _verdict(result)])
-    legend = (
-        "Each cell has medians per call: wall time (± half the range), server + client CPU, the servers' peak memory,\n"
-        "and store requests. An empty cell means that the system has no comparable operation.\n"
-        "A peer is equal unless a note says that its durability, consistency or checksum guarantee is weaker."
-    )
+    lines = [["Work", *map(label, systems), "Speed-up"], ["---", *["--:"] * (len(systems) + 1)]]
+    lines += [[row.title, *(cell(name, row) for name in systems), _speedup(row)] for row in results.values()]
     rows = "\n".join(f"| {' | '.join(line)} |" for line in lines)
-    return "\n\n".join([rows, legend, "".join(f"{number}. {note}.\n" for note, number in notes.items())])
+    listed = "".join(f"- <sup>{mark}</sup> {note[0].upper()}{note[1:]}.\n" for note, mark in notes.items())
+    return "\n\n".join([rows, LEGEND, listed])
 
 
-def _verdict(result: Result) -> str:
-    best = result.best_equal_peer()
-    verdict = f"{best[1]:.2f}× {best[0]}{'' if best[1] >= 1 else ': **slower**'}" if best else "no equal peer"
-    if result.cpu_target and (ratio := result.cpu_advantage(REFERENCE)):
-        verdict += f"<br>{ratio:.1f}× {REFERENCE} per server CPU-second"
-    return verdict
+def _speedup(result: Result) -> str:
+    if not (best := result.best_equal_peer()):
+        return ""
+    peer, speedup = best
+    return f"**{speedup:.2f}×**" if result.is_lost() else f"{'≈' if result.is_level(peer) else ''}{speedup:.2f}×"
 
 
 def _measurements(entry: Entry) -> list[str]:
@@ -83,6 +85,7 @@ def _measurements(entry: Entry) -> list[str]:
         f"client CPU {_with_spread(entry.per_call('client_cpu_seconds'), duration)}",
         _with_spread(entry.peak_bytes, _mebibytes),
         f"store requests {_with_spread(entry.per_call('store_requests'), _count)}",
+        *([] if entry.is_warm else [f"a JVM compiled for {entry.compiler_share:.0%} of the time"]),
     ]
 
 

@@ -5,6 +5,7 @@ import contextlib
 import dataclasses
 import enum
 import functools
+import os
 import uuid
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -13,10 +14,12 @@ from typing import ClassVar
 from bench.driver import Driver, cpu_seconds, peak_bytes
 from bench.harness import Run
 from bench.peers.results import Sample
+from bench.peers.warm_up import Budget, Compilers
 from s3.gateway import Endpoint
 from stores.s3 import ACCESS_KEY, SECRET_KEY
 
 CACHE_GIB = 4
+WARM_UP_SECONDS_PER_ROW = float(os.environ.get("GOOSEFS_BENCH_WARM_UP_SECONDS") or 15)
 
 
 class Work(enum.Enum):
@@ -64,12 +67,17 @@ class Client:
             Path(f"/proc/{pid}/clear_refs").write_text("5")  # Resets the peak resident size.
         remote = self.system.run.remote
         remote.take_traffic()
+        compilers = Compilers([*self.servers, *clients])
+        compiled_before = compilers.cpu_seconds()
         server_before, client_before = cpu_seconds(self.servers), cpu_seconds(clients)
         seconds = work()
         server_cpu, client_cpu = cpu_seconds(self.servers) - server_before, cpu_seconds(clients) - client_before
+        compiled = compilers.cpu_seconds() - compiled_before
         traffic = remote.take_traffic()
         peak = peak_bytes(self.servers)
-        return Sample(calls, seconds, server_cpu, client_cpu, peak, traffic.total_requests, traffic.down_bytes)
+        return Sample(
+            calls, seconds, server_cpu, client_cpu, peak, traffic.total_requests, traffic.down_bytes, compiled
+        )
 
 
 class System(abc.ABC):
@@ -84,6 +92,7 @@ class System(abc.ABC):
     def __init__(self, run: Run) -> None:
         self.run = run
         self.servers: list[int] = []
+        self.warm_up_budget = Budget(WARM_UP_SECONDS_PER_ROW / run.shrink)
         self._data_sets: dict[tuple[int, int], str] = {}
 
     @classmethod

@@ -2,7 +2,6 @@
 
 import contextlib
 import dataclasses
-import functools
 import math
 import os
 import resource
@@ -19,7 +18,6 @@ from bench.peers.system import Client, new_path
 Sampler = Callable[[], Sample]
 # The systems differ a hundredfold in speed, so each gets as many calls as fill this time.
 SAMPLE_SECONDS = 0.35
-WARM_UP_MAX_SECONDS = 30
 SETUP_IN_FLIGHT = 32
 
 
@@ -111,10 +109,13 @@ def calibrated(client: Client, batch: Callable[[int], Sample], least_calls: int)
 
 
 def _warm_up(client: Client, one_pass: Callable[[], object]) -> None:
-    compiled = functools.partial(warm_up.compiler_seconds, [*client.servers, client.driver.pid])
-    share = warm_up.until_compiled(one_pass, compiled, WARM_UP_MAX_SECONDS / client.system.run.shrink)
-    if share > warm_up.IDLE_SHARE:
-        print(f"  {client.system.name} still compiles code for {share:.0%} of the time", file=sys.stderr)
+    system, compilers = client.system, warm_up.Compilers([*client.servers, client.driver.pid])
+    max_seconds = system.warm_up_budget.next_row()
+    with compilers.preferred():
+        seconds, share = timed(lambda: warm_up.until_compiled(one_pass, compilers.cpu_seconds, max_seconds))
+    system.warm_up_budget.spend(seconds)
+    if compilers.cpu_seconds():
+        print(f"  {system.name} compiles for {share:.0%} of the time after {seconds:.0f} s of warm-up", file=sys.stderr)
 
 
 def fixed(batch: Callable[[Client, Files], Sample], files: Files, client: Client) -> Sampler:

@@ -2,6 +2,9 @@ import alluxio.AlluxioURI;
 import alluxio.client.file.FileInStream;
 import alluxio.client.file.FileOutStream;
 import alluxio.client.file.FileSystem;
+import alluxio.conf.Configuration;
+import alluxio.conf.InstancedConfiguration;
+import alluxio.conf.PropertyKey;
 import alluxio.grpc.CreateDirectoryPOptions;
 import java.io.BufferedReader;
 import java.io.IOException;
@@ -11,7 +14,9 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Arrays;
 import java.util.Collections;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorService;
@@ -23,7 +28,8 @@ import java.util.concurrent.atomic.AtomicLong;
  * The counterpart of {@code bench load-generator} for Alluxio's own client, with the same line protocol.
  *
  * <p>Arguments: {@code STORE_URI PATTERN_FILE}. It mounts the store at /data unless that exists. System properties
- * configure the client.
+ * configure the client. The additional operation {@code client KEY=VALUE} switches to a client with that setting, and
+ * {@code client default} switches back.
  */
 public final class AlluxioDriver {
   private static final int CHUNK_BYTES = 1 << 20;
@@ -62,16 +68,31 @@ public final class AlluxioDriver {
     if (!fs.exists(data)) {
       fs.mount(data, new AlluxioURI(arguments[0]));
     }
+    Map<String, FileSystem> clients = new HashMap<>(Map.of("default", fs));
     System.out.println("ready");
     BufferedReader input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
     for (String line = input.readLine(); line != null; line = input.readLine()) {
+      String[] words = line.split(" ");
+      if ("client".equals(words[0])) {
+        fs = clients.computeIfAbsent(words[1], AlluxioDriver::clientWith);
+        System.out.println("ok 0");
+        continue;
+      }
       try {
-        System.out.println("ok " + new AlluxioDriver(fs, pattern, line.split(" ")).time());
+        System.out.println("ok " + new AlluxioDriver(fs, pattern, words).time());
       } catch (ExecutionException e) {
         System.out.println("error " + e.getCause().toString().replace('\n', ' '));
       }
     }
     System.exit(0);
+  }
+
+  private static FileSystem clientWith(String setting) {
+    String[] keyAndValue = setting.split("=");
+    PropertyKey key = PropertyKey.fromString(keyAndValue[0]);
+    InstancedConfiguration configuration = Configuration.copyGlobal();
+    configuration.set(key, key.parseValue(keyAndValue[1]));
+    return FileSystem.Factory.create(configuration);
   }
 
   private double time() throws InterruptedException, ExecutionException {

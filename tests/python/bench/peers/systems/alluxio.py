@@ -5,7 +5,7 @@ import dataclasses
 import functools
 import getpass
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Iterator
 from pathlib import Path
 
 import extras
@@ -13,6 +13,7 @@ from bench import daemon
 from bench.driver import Driver, pattern_file
 from bench.harness import Run
 from bench.peers.system import CACHE_GIB, Client, System, Work, new_path
+from bench.peers.warm_up import KEEP_COMPILER_THREADS, Compilers
 from conftest import free_ports
 from s3.gateway import Endpoint
 from stores import jvm
@@ -21,7 +22,7 @@ from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY, clean_environment
 HERE = Path(__file__).parent
 JAVA = "GOOSEFS_TEST_JAVA11"
 # Alluxio's scripts allow 4 to 8 GiB, which would only add garbage to its memory figures.
-JAVA_OPTIONS = ["-Xmx1g", "-XX:MaxDirectMemorySize=2g"]
+JAVA_OPTIONS = ["-Xmx1g", "-XX:MaxDirectMemorySize=2g", KEEP_COMPILER_THREADS]
 SERVICES = ["master.rpc", "master.web", "master.embedded.journal", "worker.rpc", "worker.web", "proxy.web"]
 SETTINGS = {
     "master.update.check.enabled": "false",
@@ -84,9 +85,9 @@ class Alluxio(System):
             case Work.CREATE_DELETE | Work.RENAME | Work.CACHE_WRITE:
                 return dataclasses.replace(local, root="/scratch")
             case Work.TCP_READ:
-                return self._tcp
+                return self._configured("user.short.circuit.enabled=false")
             case Work.WRITE_THROUGH:
-                return self._through
+                return self._configured("user.file.writetype.default=CACHE_THROUGH")
             case Work.FUSE_LOOKUP | Work.FUSE_READ | Work.QUERY:
                 return self._fuse
             case Work.S3_READ:
@@ -101,7 +102,8 @@ class Alluxio(System):
 
     @functools.cached_property
     def _unwarmed(self) -> Client:
-        return self._native({})
+        command = self._java("AlluxioDriver", f"s3://{self.run.bucket.name}/", str(pattern_file(self.run.directory)))
+        return Client(self, self.run.cleanup.enter_context(contextlib.closing(Driver(command))), self.servers, "/data")
 
     @functools.cached_property
     def _local(self) -> Client:
@@ -109,20 +111,13 @@ class Alluxio(System):
         scratch, path, files = dataclasses.replace(self._unwarmed, root="/scratch"), new_path(), self.run.scaled(10_000)
         for directory in (path, f"{path}.moved"):
             scratch.run("mkdir", directory)
-        for operation, calls in {"write": files, "stat": 7 * files, "rename": files}.items():
-            scratch.run(operation, path, files, calls=calls, in_flight=32)
-        scratch.run("delete", f"{path}.moved", files, in_flight=32)
+        with Compilers([*self.servers, scratch.driver.pid]).preferred():
+            for operation, calls in {"write": files, "stat": 7 * files, "rename": files}.items():
+                scratch.run(operation, path, files, calls=calls, in_flight=32)
+            scratch.run("delete", f"{path}.moved", files, in_flight=32)
         # If many readers open the store at once, the worker later rejects uploads.
         self._unwarmed.run("read", self.seed(1, 1), 1, 1)
         return self._unwarmed
-
-    @functools.cached_property
-    def _tcp(self) -> Client:
-        return self._native({"user.short.circuit.enabled": "false"})
-
-    @functools.cached_property
-    def _through(self) -> Client:
-        return self._native({"user.file.writetype.default": "CACHE_THROUGH"})
 
     @functools.cached_property
     def _fuse(self) -> Client:
@@ -138,15 +133,24 @@ class Alluxio(System):
         endpoint = Endpoint(self._ports["proxy.web"], getpass.getuser(), SECRET_KEY)
         return Client(self, self.s3_driver("data", endpoint, "/api/v1/s3"), [*self.servers, proxy])
 
-    def _native(self, settings: Mapping[str, str]) -> Client:
-        pattern = pattern_file(self.run.directory)
-        command = self._java("AlluxioDriver", f"s3://{self.run.bucket.name}/", str(pattern), overrides=settings)
-        return Client(self, self.run.cleanup.enter_context(contextlib.closing(Driver(command))), self.servers, "/data")
+    def _configured(self, setting: str) -> Client:
+        """Returns a client with one setting changed. All clients share one JVM, which is thus warmed only once."""
+        driver = self._local.driver
+
+        @contextlib.contextmanager
+        def selected() -> Iterator[None]:
+            driver.run("client", f"alluxio.{setting}")
+            try:
+                yield
+            finally:
+                driver.run("client", "default")
+
+        return dataclasses.replace(self._local, context=selected)
 
     def _serve(self, main_class: str, service: str) -> int:
         return daemon.start(self.run, self._java(main_class), lambda: daemon.listens(self._ports[service]))
 
-    def _java(self, *arguments: str, overrides: Mapping[str, str] | None = None) -> list[str]:
+    def _java(self, *arguments: str) -> list[str]:
         home = self.run.directory
         settings = {
             **SETTINGS,
@@ -154,7 +158,6 @@ class Alluxio(System):
             "home": home,
             "worker.tieredstore.level0.dirs.path": home / "cache",
             "underfs.s3.endpoint": self.run.remote.endpoint,
-            **(overrides or {}),
         }
         options = [f"-Dalluxio.{key}={value}" for key, value in settings.items()]
         options += [f"-Ds3a.accessKeyId={ACCESS_KEY}", f"-Ds3a.secretKey={SECRET_KEY}", f"-Djava.io.tmpdir={home}"]

@@ -1,15 +1,19 @@
-"""A JuiceFS mount with its embedded BadgerDB metadata engine."""
+"""A JuiceFS mount with its metadata in the embedded BadgerDB, which serves one host, or in Redis, which serves many."""
 
 import functools
+import itertools
 import os
 import subprocess
 from pathlib import Path
 
 from bench import daemon
+from bench.harness import Run
 from bench.peers.system import CACHE_GIB, Client, System, Work, new_path
+from conftest import free_ports
 from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY, clean_environment
 
 PROGRAM = "GOOSEFS_TEST_JUICEFS"
+REDIS = "GOOSEFS_TEST_REDIS"
 UNSYNCED = "does not sync its embedded metadata engine"
 
 
@@ -66,8 +70,11 @@ class JuiceFs(System):
         path = self.run.directory / "write-back"
         return self.mount_client(path, self._mount_new_volume(path, "--writeback", "--upload-delay=1h"))
 
+    def _new_database(self, mount: Path) -> str:
+        return f"badger://{mount}-metadata"
+
     def _mount_new_volume(self, path: Path, *flags: str) -> list[int]:
-        metadata, volume = f"badger://{path}-metadata", new_path().removeprefix("/")
+        metadata, volume = self._new_database(path), new_path().removeprefix("/")
         store = ["--storage=minio", f"--bucket={self.run.remote.endpoint}/{self.run.bucket.name}"]
         store += [f"--access-key={ACCESS_KEY}", f"--secret-key={SECRET_KEY}"]
         self._command("format", *store, "--trash-days=0", metadata, volume)
@@ -82,3 +89,32 @@ class JuiceFs(System):
         command = [daemon.program(PROGRAM), "--no-agent", *arguments]
         done = subprocess.run(command, env=environment, capture_output=True, text=True)
         assert done.returncode == 0, done.stderr
+
+
+class JuiceFsOnRedis(JuiceFs):
+    """Redis syncs its log before it responds, as our master does. Its CPU time and memory count as the server's."""
+
+    name = "JuiceFS-Redis"
+    caveats = {work: "" if caveat == UNSYNCED else caveat for work, caveat in JuiceFs.caveats.items()}
+
+    def __init__(self, run: Run) -> None:
+        super().__init__(run)
+        [self._port] = free_ports(1)
+        self._databases = itertools.count()
+
+    @classmethod
+    def install(cls) -> None:
+        super().install()
+        daemon.program(REDIS)
+
+    def start(self) -> None:
+        command = [daemon.program(REDIS), "--bind", "127.0.0.1", "--port", str(self._port)]
+        command += ["--appendonly", "yes", "--appendfsync", "always", "--save", ""]
+        self._redis = daemon.start(self.run, command, lambda: daemon.listens(self._port))
+        super().start()
+
+    def _new_database(self, mount: Path) -> str:
+        return f"redis://127.0.0.1:{self._port}/{next(self._databases)}"
+
+    def _mount_new_volume(self, path: Path, *flags: str) -> list[int]:
+        return [self._redis, *super()._mount_new_volume(path, *flags)]
