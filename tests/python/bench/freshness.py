@@ -1,4 +1,8 @@
-"""Listings of cold trees, the cost of rechecks, and small writes, on the standard remote store."""
+"""Listings of cold trees, the cost of rechecks, and small writes, on the standard remote store.
+
+Each round has a new cluster. The baseline of a listing is one flat listing of the same keys with boto3. The `memory`
+row lists computed keys without delay. The `warm` row reads cached files for five minutes, once.
+"""
 
 import contextlib
 import getpass

@@ -1,4 +1,8 @@
-"""Cold reads of HDFS files through GooseFS, against Hadoop's own client in the same JVM."""
+"""Cold reads of HDFS files through GooseFS, against Hadoop's own client in the same JVM.
+
+A MiniDFSCluster with one DataNode holds the files, which stay in the page cache. Each round reads them in 1 MiB calls,
+first with Hadoop's client and then through a new cluster that caches them on disk. The first round is a warm-up.
+"""
 
 import contextlib
 import random

@@ -1,4 +1,9 @@
-"""The S3 gateway beside MinIO on the same disk. The gateway is a process of its own."""
+"""The S3 gateway beside MinIO on the same disk. The gateway is a process of its own.
+
+Clients sign their requests and verify the responses. CPU time is that of gateway, master and worker together. The
+`uploads` row needs 19 GB of disk. On two cores, CPU limits `multipart`: the largest costs are new pages for the cached
+copy, the MD5 for the ETag and the SHA-256 of the signed payload.
+"""
 
 import concurrent.futures
 import dataclasses

@@ -1,7 +1,13 @@
 """Measures store traffic and cost for a skewed mix of ETL, BI and training reads, at several cache sizes.
 
-The workload was fixed before the first measurement; docs/benchmarks.md describes it. Every figure comes from the
-counting proxy. The baseline is computed: one GET of exactly the requested bytes for each read.
+The workload was fixed before the first measurement. Every figure comes from the counting proxy, so prefetch and
+metadata requests count against the cache. The baseline is computed: one GET of exactly the requested bytes for each
+read.
+
+Eight threads of the official client run tasks in random order. ETL scans a partition (30% of the bytes), BI reads a
+footer and two of eight columns (40%), and training reads a data set in random order (30%). Tasks choose their data with
+a self-similar 80/20 skew. After a warm-up of 512 MiB, 1.5 GiB are measured. Costs use the default prices for requests
+and traffic, without the cost of the cache.
 """
 
 import concurrent.futures

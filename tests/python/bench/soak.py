@@ -1,4 +1,9 @@
-"""Runs a paced, verified workload through all protocols for 30 minutes, and checks that resource use levels off."""
+"""Runs a paced, verified workload through all protocols for 30 minutes, and checks that resource use levels off.
+
+The caches, the journal segments and the retention of operation ids are so small that they fill early. A worker's cache
+of read permissions does not fill in this time, and its pool of disk threads keeps the size of the largest burst.
+`levels.py` has the rule for memory, descriptors, threads and disk use.
+"""
 
 import collections
 import concurrent.futures

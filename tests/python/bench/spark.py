@@ -1,4 +1,10 @@
-"""Spark through GooseFS against the bare connectors, and the JNI library's memory use."""
+"""Spark through GooseFS against the bare connectors, and the JNI library's memory use.
+
+Spark has two task slots, and the data is TPC-H at scale 0.2 in Parquet. After two warm-up runs, each query runs on a
+new cluster, again on that cluster, after the cluster is killed, and directly. All results must be equal. Tables are
+listed once, before the timed runs. The connectors have their default read-ahead. For COS, both sides pass through a
+protocol adapter written in Python.
+"""
 
 import contextlib
 import functools

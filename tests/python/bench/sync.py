@@ -1,4 +1,8 @@
-"""Measures how soon an outside change becomes visible through active sync, and the cost of an unchanged tree."""
+"""Measures how soon an outside change becomes visible through active sync, and the cost of an unchanged tree.
+
+Objects are created, overwritten and deleted directly in MinIO, and each change is timed until a listing shows it. The
+master uses the standard remote store, but MinIO's notifications are not delayed.
+"""
 
 import contextlib
 import statistics

@@ -1,4 +1,8 @@
-"""Measures the time of a file-browser page in a small and in a large directory."""
+"""Measures the time of a file-browser page in a small and in a large directory.
+
+After a restart of the master, the first, the last and random pages are requested from both directories in turn. The
+first listing of a directory from its store is not included.
+"""
 
 import contextlib
 import os

@@ -1,4 +1,9 @@
-"""Journal flush latency of Raft and of ZooKeeper mode, and the failover time of ZooKeeper mode."""
+"""Journal flush latency of Raft and of ZooKeeper mode, and the failover time of ZooKeeper mode.
+
+All servers share one disk, and Raft, HDFS and the shared directory all sync to it. Flush latency is the mean of
+`Master.JournalFlushTimer` for serial creates. Each batch is a new HDFS file, which costs more than an append. A
+failover lasts from SIGKILL until `fs mkdir` succeeds, with a ZooKeeper tick of 2 s and a session timeout of 10 s.
+"""
 
 import statistics
 import time
