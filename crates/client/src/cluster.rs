@@ -1,6 +1,7 @@
 //! Connections to masters and workers, leader discovery and worker health.
 
 pub(crate) mod link;
+pub(crate) mod local_hosts;
 pub(crate) mod master;
 pub(crate) mod master_transport;
 mod members;

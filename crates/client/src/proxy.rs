@@ -63,6 +63,7 @@ impl FileSystem {
         let master = Master::proxied(config.clone(), groups, &self.shared.master);
         let client = FileSystem { shared: Shared::new(config, master) };
         client.set_short_circuit(self.shared.workers.native_pool.allows_short_circuit());
+        client.set_passive_cache(self.caches_passively());
         users.push((client.clone(), Instant::now()));
         client
     }

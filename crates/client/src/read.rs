@@ -4,6 +4,7 @@
 //! implement the two kinds of read, and both get their data through `selector`.
 
 mod batch;
+mod copies;
 pub(crate) mod dense;
 pub(crate) mod fallback;
 pub(crate) mod fallback_usage;
@@ -27,6 +28,7 @@ pub use reader::Reader;
 use crate::transport::{BATCHED_BYTES_MAX, FdLease, ReadSpec};
 use crate::units::signed;
 use crate::{Error, FileStatus, FileSystem, Result, WorkerStatus};
+use copies::Copies;
 use parking_lot::Mutex;
 use plan::BlockRange;
 use proto::shared::dataserver::OpenUfsBlockOptions;
@@ -46,6 +48,7 @@ struct Generation {
     /// See [`Reader::with_own_read_ahead`].
     caller_reads_ahead: bool,
     cursor: Cursor,
+    copies: Copies,
     /// The leases of recent positioned reads, least recently used first.
     leases: Mutex<Vec<Arc<FdLease>>>,
 }
@@ -73,6 +76,7 @@ impl FileSystem {
             status: Arc::new(status),
             caller_reads_ahead: false,
             cursor: Cursor::default(),
+            copies: Copies::default(),
             leases: Mutex::default(),
         })
     }

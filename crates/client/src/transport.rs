@@ -308,6 +308,17 @@ pub(crate) async fn async_cache(service: Service, block: BlockId, length: u64) -
     stub(service).async_cache(request).await.map(drop)
 }
 
+/// Makes the worker keep an extra copy of a block that `source` holds, without waiting for it.
+pub(crate) async fn cache_from(service: Service, block: BlockId, source: &crate::WorkerStatus) -> Result<(), Status> {
+    let request = AsyncCacheRequest {
+        block_id: Some(block.to_wire()),
+        source_host: Some(source.host.clone()),
+        source_port: Some(i32::from(source.port)),
+        ..AsyncCacheRequest::default()
+    };
+    stub(service).async_cache(request).await.map(drop)
+}
+
 /// Makes the worker load a block, and waits. Returns false if the load failed; the protocol gives no cause.
 pub(crate) async fn sync_cache(
     service: Service,

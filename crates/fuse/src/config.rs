@@ -15,6 +15,8 @@ pub struct Config {
     pub zookeeper: Option<client::ZooKeeper>,
     /// Whether to read directly from the files of a worker on this host.
     pub short_circuit: bool,
+    /// `goosefs.user.file.passive.cache.enabled`
+    pub passive_cache: bool,
     /// The GooseFS directory to mount.
     pub root: GfsPath,
     pub mount_point: PathBuf,

@@ -182,6 +182,7 @@ fn client(config: &Config, security: &Security) -> FileSystem {
     (client.read_chunk_bytes, client.write_chunk_bytes) = (to_usize(CHUNK_BYTES), to_usize(CHUNK_BYTES));
     let fs = FileSystem::lazy_secured(client, config.zookeeper.clone(), security);
     fs.set_short_circuit(config.short_circuit);
+    fs.set_passive_cache(config.passive_cache);
     if env::var_os(FIRST_START_VARIABLE).is_none() {
         fs.trust_addresses();
     }

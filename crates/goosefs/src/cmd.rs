@@ -224,6 +224,7 @@ impl Context {
         };
         let fs = self.connection.get_or_try_init(connect).await?;
         fs.set_short_circuit(self.settings.switch(crate::settings::client::SHORT_CIRCUIT));
+        fs.set_passive_cache(self.settings.switch(crate::settings::client::PASSIVE_CACHE));
         Ok(fs.clone())
     }
 }

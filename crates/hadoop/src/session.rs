@@ -6,7 +6,7 @@ use crate::{handles, login};
 use client::{ClientConfig, FileSystem};
 use kerberos::BlockingProver;
 use rpc::security::Role;
-use settings::client::{SHORT_CIRCUIT, client};
+use settings::client::{PASSIVE_CACHE, SHORT_CIRCUIT, client};
 use settings::{Inputs, SITE_FILE, Settings, tls, value, zookeeper};
 use std::fs::File;
 use std::io::ErrorKind;
@@ -61,7 +61,10 @@ impl Session {
         } else {
             (FileSystem::lazy_secured(config, ensemble, &security), None)
         };
-        impersonating.iter().chain([&fs]).for_each(|fs| fs.set_short_circuit(settings.switch(SHORT_CIRCUIT)));
+        for fs in impersonating.iter().chain([&fs]) {
+            fs.set_short_circuit(settings.switch(SHORT_CIRCUIT));
+            fs.set_passive_cache(settings.switch(PASSIVE_CACHE));
+        }
         Ok(Session { fs, impersonating, prover, prepared: OnceCell::new(), inputs })
     }
 

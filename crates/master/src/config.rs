@@ -194,6 +194,8 @@ pub struct MasterConfig {
     /// Time between periodic checks of the replication bounds (`goosefs.master.replication.check.interval`). With None,
     /// only a change of the bounds or of the workers starts a check.
     pub replication_check: Option<Duration>,
+    /// `goosefs.master.hot.block.copies.max`: the number of extra copies that a hot block may gain.
+    pub hot_block_copies_max: usize,
     /// How long the master remembers that the under store lacks a name. Zero disables the negative cache.
     pub negative_cache: Duration,
     /// `goosefs.master.mount.table.root.freshness`
@@ -300,6 +302,7 @@ impl MasterConfig {
             savings_save_interval: None,
             prices: Prices::default(),
             replication_check: Some(Duration::from_secs(60)),
+            hot_block_copies_max: 7,
             walk: Some(WalkConfig { per_second: 10_000, every: Duration::from_secs(60) }),
             expiry: None,
             negative_cache: Duration::ZERO,

@@ -11,6 +11,7 @@ mod copy;
 mod departure;
 mod dispatcher;
 mod failure;
+mod hot_blocks;
 mod load;
 mod persist;
 mod pool;
@@ -25,6 +26,7 @@ use crate::fs::FileSystem;
 use dispatcher::Dispatcher;
 use futures::future::{AbortHandle, abortable};
 use futures::stream::{FuturesUnordered, StreamExt};
+use hot_blocks::HotBlocks;
 use meta::{Caller, JobId};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -42,16 +44,17 @@ const RESTART_DELAY: Duration = Duration::from_millis(500);
 pub struct Jobs {
     fs: FileSystem,
     pub dispatcher: Dispatcher,
+    pub hot_blocks: HotBlocks,
 }
 
 impl Jobs {
     pub fn new(fs: FileSystem) -> Jobs {
-        Jobs { fs, dispatcher: Dispatcher::default() }
+        Jobs { fs, dispatcher: Dispatcher::default(), hot_blocks: HotBlocks::default() }
     }
 
-    /// Runs jobs, the replication checker and the drains of workers for as long as it is polled.
+    /// Runs jobs, the replication checker, the drains of workers and the copying of hot blocks for as long as it is polled.
     pub async fn run(&self) {
-        futures::join!(schedule(self), replication::check_forever(self), departure::run(self));
+        futures::join!(schedule(self), replication::check_forever(self), departure::run(self), hot_blocks::run(self));
     }
 }
 

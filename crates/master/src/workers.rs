@@ -2,4 +2,5 @@
 
 pub mod locations;
 pub mod pins;
+pub mod read_order;
 pub mod registry;

@@ -50,6 +50,8 @@ pub struct GatewayConfig {
     pub zookeeper: Option<client::ZooKeeper>,
     /// Whether to read directly from the files of a worker on this host.
     pub short_circuit: bool,
+    /// `goosefs.user.file.passive.cache.enabled`
+    pub passive_cache: bool,
     /// The host that reports show if `listen` is a wildcard address.
     pub hostname: String,
     /// The settings that are not at their defaults, with secrets hidden.

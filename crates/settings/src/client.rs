@@ -8,6 +8,7 @@ use types::{ChecksumKind, LoadMetadata, WriteType};
 pub const CHECKSUM: &str = "goosefs.user.streaming.writer.checksum.type";
 pub const READ_TYPE: &str = "goosefs.user.file.readtype.default";
 pub const SHORT_CIRCUIT: &str = "goosefs.user.short.circuit.enabled";
+pub const PASSIVE_CACHE: &str = "goosefs.user.file.passive.cache.enabled";
 pub const READ_CHUNK: &str = "goosefs.user.streaming.reader.chunk.size.bytes";
 pub(super) const WRITE_CHUNK: &str = "goosefs.user.network.data.transfer.chunk.size";
 /// The maximum chunk size. A chunk is sent in one message, and the official servers reject messages of 4 MiB.

@@ -15,6 +15,7 @@ mod error;
 #[cfg(feature = "test-support")]
 pub mod harness;
 mod heartbeat;
+mod hot;
 mod jobs;
 mod master_client;
 mod metrics;

@@ -81,8 +81,11 @@ metrics! {
         damaged_pieces "damaged_pieces" "Pieces that failed checksum verification and can be fetched again from an under store";
         lost_pieces "lost_pieces" "Corrupt pieces of unpersisted blocks; lost unless another worker has a copy (goosefs fsadmin doctor lists the files)";
         healed_pieces "healed_pieces" "Corrupt pieces of unpersisted blocks repaired from another worker";
+        extra_copied_bytes "extra_copied_bytes" "Bytes received from other workers as extra copies, of hot blocks or for passive caching";
         damaged_blocks "damaged_blocks" "Blocks whose sidecar or file could not be read";
         evicted_blocks "evicted_blocks" "Blocks evicted to free space";
+        packed_blocks "packed_blocks" "Small blocks moved from their own files into a pack";
+        compacted_bytes "compacted_bytes" "Bytes copied between packs to reclaim the space of removed blocks";
         promoted_blocks "promoted_blocks" "Blocks promoted to a faster tier";
         demoted_blocks "demoted_blocks" "Blocks demoted to a slower tier";
         freed_blocks "freed_blocks" "Blocks removed at a master's request";
@@ -104,6 +107,7 @@ metrics! {
         capacity_bytes "capacity_bytes" "Total quota of the healthy storage directories";
         used_bytes "used_bytes" "Bytes of blocks in all storage directories";
         kept_bytes "kept_bytes" "Bytes of non-evictable blocks, including reservations";
+        extra_bytes "extra_bytes" "Bytes of extra copies, which are evicted first once they have cooled";
         unevictable_percent "unevictable_percent" "Non-evictable blocks as a percentage of the amount at which writes to the cache fail";
         blocks "blocks" "Blocks on this worker";
         registered "registered" "1 while a master accepts this worker's heartbeats";

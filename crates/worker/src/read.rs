@@ -19,6 +19,8 @@ mod stats;
 use crate::block_store::{BlockStore, CorruptionFlag, Lease};
 use crate::budget::BUFFER_BYTES;
 use crate::error::WorkerError;
+use crate::hot::HotBlocks;
+use crate::hot::extra::IncomingCopies;
 use crate::master_client::resolve::{ResolvedFile, Resolver};
 use crate::metrics::Metrics;
 use crate::peers::Peers;
@@ -50,6 +52,8 @@ pub struct Reads {
     pub fetcher: Fetcher,
     pub peers: Arc<dyn Peers>,
     pub history: AccessHistory,
+    pub hot_blocks: Arc<HotBlocks>,
+    pub incoming_copies: IncomingCopies,
     pub admission: Mutex<Admission>,
     pub metrics: Arc<Metrics>,
     /// Limits the memory, in pieces, that is fetched for reads queued behind another read. Without a limit they could

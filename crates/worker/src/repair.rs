@@ -117,13 +117,32 @@ impl Repairer {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum CopyKind {
+    Ordinary,
+    /// The copy only serves readers, and counts towards no replication bound.
+    Extra,
+}
+
 /// Stores a block from another worker that is absent here or cannot be opened.
 pub async fn receive_block(
     store: &BlockStore,
     file: &ResolvedFile,
     block: BlockId,
     length: u64,
+    chunks: ChunkStream,
+) -> Result<(), WorkerError> {
+    receive_copy(store, file, block, length, chunks, CopyKind::Ordinary).await
+}
+
+/// Works like [`receive_block`] for either kind of copy.
+pub async fn receive_copy(
+    store: &BlockStore,
+    file: &ResolvedFile,
+    block: BlockId,
+    length: u64,
     mut chunks: ChunkStream,
+    kind: CopyKind,
 ) -> Result<(), WorkerError> {
     store.quarantine(block).await?;
     let class = if file.is_persisted { Class::Evictable } else { class_of(file.write_type) };
@@ -134,8 +153,13 @@ pub async fn receive_block(
     if stream.written_bytes() < length {
         return Err(WorkerError::Damaged { block, offset: stream.written_bytes() });
     }
+    let owned_store = store.clone();
+    let commit = async move {
+        stream.commit().await?;
+        if kind == CopyKind::Extra { owned_store.set_extra(block, true).await } else { Ok(()) }
+    };
     // A separate task finishes the commit even if this future is dropped.
-    tokio::spawn(stream.commit()).await.map_err(|_| WorkerError::Stopping)??;
+    tokio::spawn(commit).await.map_err(|_| WorkerError::Stopping)??;
     store.remove_quarantined(block).await;
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Tracks live and recently failed workers, and chooses the workers for a block.
 
 use crate::cluster::link::{self, Service, kind_of};
+use crate::cluster::local_hosts::LocalHosts;
 use crate::cluster::master::Master;
 use crate::status::BlockStatus;
 use crate::transport::{ConnectionPool, PooledConnection};
@@ -13,6 +14,7 @@ use rpc::{Connection, Pool};
 use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
@@ -92,6 +94,9 @@ pub(crate) struct Workers {
     state: Mutex<WorkersState>,
     grpc_pool: Pool,
     pub(crate) native_pool: Arc<ConnectionPool>,
+    pub(crate) local_hosts: LocalHosts,
+    /// See [`crate::FileSystem::set_passive_cache`].
+    pub(crate) passive_cache: AtomicBool,
 }
 
 /// Returns the fields that determine a worker's points on the ring.
@@ -196,7 +201,14 @@ impl Workers {
     pub(crate) fn new(config: Arc<ClientConfig>, login: &rpc::Login) -> Workers {
         let grpc_pool = Pool::new(login, GRPC_CONNECTIONS);
         let native_pool = ConnectionPool::new(login.clone());
-        Workers { config, state: Mutex::default(), grpc_pool, native_pool }
+        Workers {
+            config,
+            state: Mutex::default(),
+            grpc_pool,
+            native_pool,
+            local_hosts: LocalHosts::default(),
+            passive_cache: AtomicBool::new(false),
+        }
     }
 
     /// Returns the live workers. The list is cached for [`LIST_LIFETIME`], and for longer while no master responds.

@@ -25,6 +25,7 @@ pub fn config(settings: &Settings) -> Result<GatewayConfig, Error> {
         client: ClientConfig { write_type: None, stores: Vec::new(), ..roles::client(settings)? },
         zookeeper: super::zookeeper::ensemble(settings)?,
         short_circuit: settings.switch(super::client::SHORT_CIRCUIT),
+        passive_cache: settings.switch(super::client::PASSIVE_CACHE),
         hostname: network::worker_hostname(settings).unwrap_or(master),
         shown_settings: super::ui::explicit_settings(settings),
         security: super::tls::start(settings, Role::Gateway)?,

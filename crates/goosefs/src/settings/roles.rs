@@ -133,6 +133,7 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
             cache_per_gib_month: settings.ratio("goosefs.master.savings.price.cache"),
         },
         replication_check: settings.duration_or_off("goosefs.master.replication.check.interval"),
+        hot_block_copies_max: size(settings, "goosefs.master.hot.block.copies.max"),
         negative_cache: settings
             .duration_or_off("goosefs.master.metadata.negative.cache.lifetime")
             .unwrap_or(Duration::ZERO),

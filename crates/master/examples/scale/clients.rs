@@ -193,5 +193,10 @@ impl Reporter {
 /// Returns a report of a file's first block as fully cached.
 fn report(container: ContainerId) -> BlockReport {
     let block = container.block(0).expect("the first block");
-    BlockReport { block: block.to_wire().cast_unsigned(), resident_bytes: 64 << 20, unpersisted: false }
+    BlockReport {
+        block: block.to_wire().cast_unsigned(),
+        resident_bytes: 64 << 20,
+        unpersisted: false,
+        is_extra: false,
+    }
 }

@@ -35,17 +35,28 @@ struct Availability {
     is_member: bool,
     is_departing: bool,
     is_restarting: bool,
+    is_extra: bool,
 }
 
 /// The workers that hold one block.
 #[derive(Default)]
 pub struct Holders {
     pub complete: Vec<WorkerId>,
+    /// The workers that can complete a copy most cheaply: those in `extra`, and then those with some pieces.
     pub partial: Vec<WorkerId>,
+    /// Active workers with a whole extra copy. It counts towards no bound until a load makes it an ordinary copy.
+    pub extra: Vec<WorkerId>,
     /// Draining and stopping workers that can still send the whole block.
     pub departing: Vec<WorkerId>,
     /// The number of whole copies on workers that are expected back after a clean shutdown.
     pub restarting: usize,
+}
+
+impl Holders {
+    /// Returns whether `worker` can send the whole block.
+    pub fn has_whole_copy(&self, worker: WorkerId) -> bool {
+        self.complete.contains(&worker) || self.extra.contains(&worker) || self.departing.contains(&worker)
+    }
 }
 
 impl Pool {
@@ -73,19 +84,20 @@ impl Pool {
     }
 
     pub fn replicas(&self, shared: &Shared, container: ContainerId) -> Replicas {
-        let rows = shared.locations.of(container);
+        let (rows, extra) = (shared.locations.of(container), shared.locations.extra_copies(container));
         let registry = shared.registry.lock();
-        let availability = |worker: &Worker| {
+        let availability = |worker: &Worker, index: u64| {
             let member = self.members.get(&worker.id);
             Availability {
                 is_member: member.is_some(),
                 is_departing: member.is_some_and(|member| member.is_departing),
                 is_restarting: worker.is_restarting(),
+                is_extra: extra.contains(&(index, worker.id)),
             }
         };
         let intact = rows.into_iter().filter_map(|(index, id, bytes)| {
             let (worker, block) = registry.get(id).zip(container.block(index))?;
-            (!worker.damaged().contains_key(&block)).then(|| (index, id, bytes, availability(worker)))
+            (!worker.damaged().contains_key(&block)).then(|| (index, id, bytes, availability(worker, index)))
         });
         Replicas(intact.collect())
     }
@@ -111,6 +123,10 @@ impl Replicas {
         for &(_, worker, bytes, state) in self.0[start..].iter().take_while(|(index, ..)| *index == block.index()) {
             let is_whole = bytes >= length;
             match (state.is_member, state.is_departing) {
+                (true, false) if is_whole && state.is_extra => {
+                    holders.extra.push(worker);
+                    holders.partial.insert(0, worker);
+                }
                 (true, false) if is_whole => {
                     holders.complete.push(worker);
                     continue;
@@ -119,7 +135,7 @@ impl Replicas {
                 (true, true) if is_whole => holders.departing.push(worker),
                 _ => {}
             }
-            holders.restarting += usize::from(is_whole && state.is_restarting);
+            holders.restarting += usize::from(is_whole && state.is_restarting && !state.is_extra);
         }
         holders
     }

@@ -209,7 +209,7 @@ impl Runner<'_> {
 
 impl<'a> Context<'a> {
     pub fn new(jobs: &'a Jobs, id: JobId, spec: JobSpec, principal: Principal, roots: Vec<GfsPath>) -> Context<'a> {
-        let (Jobs { fs, dispatcher }, tasks) = (jobs, jobs.dispatcher.open(id, &spec));
+        let (Jobs { fs, dispatcher, .. }, tasks) = (jobs, jobs.dispatcher.open(id, &spec));
         Context { fs, dispatcher, spec, principal, roots, tasks, budget: Mutex::default() }
     }
 }

@@ -209,7 +209,7 @@ async fn create_files(master: &Master, top: &str, worker: Option<WorkerId>, coun
 }
 
 fn report(block: BlockId) -> BlockReport {
-    BlockReport { block: block.to_wire().cast_unsigned(), resident_bytes: 1, unpersisted: true }
+    BlockReport { block: block.to_wire().cast_unsigned(), resident_bytes: 1, unpersisted: true, is_extra: false }
 }
 
 async fn remove(master: &Master, path: String) {

@@ -1,10 +1,14 @@
 //! Converts inodes and mounts to messages of the official protocol.
 
 use crate::shared::Shared;
+use crate::workers::read_order::{Rank, arrange};
+use crate::workers::registry::Worker;
 use meta::{Node, ResolvedInode, Status};
 use proto::grpc::file::{FileBlockInfo, FileInfo, MountPointInfo};
 use proto::grpc::{BlockInfo, BlockLocation, WorkerNetAddress};
+use std::cell::LazyCell;
 use std::collections::HashMap;
+use std::net::IpAddr;
 use types::{PersistenceState, WorkerId};
 
 /// Block size shown for directories.
@@ -12,11 +16,21 @@ const NO_BLOCKS: i64 = 0;
 
 /// Builds the `FileInfo` of an inode. For a file, this costs one lookup in the location table.
 pub fn file_info(shared: &Shared, status: &Status) -> FileInfo {
+    file_info_for(shared, status, None)
+}
+
+/// Like [`file_info`], but lists the copies on the host of `reader` first.
+pub fn file_info_for(shared: &Shared, status: &Status, reader: Option<IpAddr>) -> FileInfo {
     let mut info = file_info_without_blocks(shared, status);
     if !status.spot.inode.is_directory() {
-        add_blocks(shared, status, &mut info);
+        add_blocks(shared, status, reader, &mut info);
     }
     info
+}
+
+/// Returns the address that a request came from.
+pub fn source_ip<T>(request: &tonic::Request<T>) -> Option<IpAddr> {
+    request.remote_addr().map(|address| address.ip().to_canonical())
 }
 
 pub fn file_info_without_blocks(shared: &Shared, status: &Status) -> FileInfo {
@@ -81,7 +95,7 @@ pub fn mount_point_info(mount: meta::Mount) -> MountPointInfo {
 }
 
 /// Fills in the block list, in index order and with actual lengths, and the percentage that is cached.
-fn add_blocks(shared: &Shared, status: &Status, info: &mut FileInfo) {
+fn add_blocks(shared: &Shared, status: &Status, reader: Option<IpAddr>, info: &mut FileInfo) {
     let reported = shared.locations.of(status.spot.inode.container);
     let mut replicas: Vec<(u64, WorkerId, u64)> = Vec::new();
     for block in status.blocks() {
@@ -92,20 +106,22 @@ fn add_blocks(shared: &Shared, status: &Status, info: &mut FileInfo) {
         replicas.extend(journaled.map(|worker| (index, *worker, block.length)));
         replicas.extend(block_replicas);
     }
-    let addresses = addresses(shared, &replicas);
-    // Clients try the locations in order.
-    replicas.sort_by_key(|(index, worker, _)| (*index, addresses.get(worker).is_some_and(|(_, departs)| *departs)));
+    let addresses = addresses(shared, &replicas, reader);
+    let turn = LazyCell::new(|| shared.locations.rotation.next_turn(status.spot.inode.container));
     let (mut cached_bytes, mut length) = (0, 0);
     for block in status.blocks() {
         let block_replicas = replicas.iter().filter(|(block_index, _, _)| *block_index == block.id.index());
         length += block.length;
         cached_bytes += block_replicas.clone().map(|(_, _, bytes)| *bytes).max().unwrap_or(0).min(block.length);
-        let locations = block_replicas
-            .filter_map(|(_, worker, _)| {
-                let address = addresses.get(worker)?.0.clone();
-                Some(BlockLocation { worker_id: Some(worker.0.cast_signed()), worker_address: Some(address) })
+        let mut copies: Vec<(Rank, BlockLocation)> = block_replicas
+            .filter_map(|(_, worker, bytes)| {
+                let (address, rank) = addresses.get(worker)?.clone();
+                let rank = if *bytes < block.length { rank.max(Rank::Partial) } else { rank };
+                Some((rank, BlockLocation { worker_id: Some(worker.0.cast_signed()), worker_address: Some(address) }))
             })
             .collect();
+        arrange(&mut copies, || *turn);
+        let locations = copies.into_iter().map(|(_, location)| location).collect();
         info.block_ids.push(block.id.to_wire());
         info.file_block_infos.push(FileBlockInfo {
             block_info: Some(BlockInfo {
@@ -123,17 +139,31 @@ fn add_blocks(shared: &Shared, status: &Status, info: &mut FileInfo) {
     info.in_goose_fs_percentage = i32::try_from(percent).ok();
 }
 
-/// Returns the address of each holder that can be read from, and whether it is draining or stopping.
-fn addresses(shared: &Shared, replicas: &[(u64, WorkerId, u64)]) -> HashMap<WorkerId, (WorkerNetAddress, bool)> {
+/// Returns the address of each holder that can be read from, and the rank of its whole copies.
+fn addresses(
+    shared: &Shared,
+    replicas: &[(u64, WorkerId, u64)],
+    reader: Option<IpAddr>,
+) -> HashMap<WorkerId, (WorkerNetAddress, Rank)> {
     if replicas.is_empty() {
         return HashMap::new();
     }
     let registry = shared.registry.lock();
     let serving = replicas.iter().filter_map(|(_, id, _)| registry.get(*id)).filter(|worker| worker.is_serving());
-    serving.map(|worker| (worker.id, (net_address(worker), worker.is_departing()))).collect()
+    serving.map(|worker| (worker.id, (net_address(worker), rank(worker, reader)))).collect()
 }
 
-pub fn net_address(worker: &crate::workers::registry::Worker) -> WorkerNetAddress {
+fn rank(worker: &Worker, reader: Option<IpAddr>) -> Rank {
+    if worker.is_departing() {
+        Rank::Departing
+    } else if reader.is_some() && worker.source_ip == reader {
+        Rank::Local
+    } else {
+        Rank::Remote
+    }
+}
+
+pub fn net_address(worker: &Worker) -> WorkerNetAddress {
     WorkerNetAddress {
         host: Some(worker.host.clone()),
         rpc_port: Some(i32::from(worker.rpc_port)),

@@ -1,7 +1,7 @@
 //! FileSystemMasterClientService: translates the official protocol to and from file-system operations.
 
 use super::credentials::delegation;
-use super::file_info::{file_info, mount_point_info};
+use super::file_info::{file_info, file_info_for, mount_point_info, source_ip};
 use super::freshness::{inconsistent_paths, sync_point_info};
 use super::{path, persistence, require_principal};
 use crate::audit_log::ItemFailures;
@@ -85,17 +85,19 @@ pub(super) fn locations(list: &[proto::shared::shared::FileLocation]) -> Result<
 impl FileSystemMasterClientService for Services {
     async fn get_status(&self, request: Request<GetStatusPRequest>) -> RpcResult<GetStatusPResponse> {
         let principal = require_principal(&request)?;
+        let reader = source_ip(&request);
         let request = request.into_inner();
         let options = request.options.unwrap_or_default();
         let path = path(request.path.as_deref())?;
         let fresh = freshness(options.load_metadata_type, options.common_options.as_ref())?;
         let status = self.status(&principal, &path, fresh).await?;
         self.shared().access_tracker.record(status.spot.inode.container);
-        Ok(Response::new(GetStatusPResponse { file_info: Some(file_info(self.shared(), &status)) }))
+        Ok(Response::new(GetStatusPResponse { file_info: Some(file_info_for(self.shared(), &status, reader)) }))
     }
 
     async fn get_status_batch(&self, request: Request<GetStatusBatchPRequest>) -> RpcResult<GetStatusBatchPResponse> {
         let principal = require_principal(&request)?;
+        let reader = source_ip(&request);
         let request = request.into_inner();
         if request.paths.len() > STATUS_BATCH_MAX {
             let message =
@@ -120,7 +122,7 @@ impl FileSystemMasterClientService for Services {
             match status {
                 Ok(status) => {
                     self.shared().access_tracker.record(status.spot.inode.container);
-                    let info = file_info(self.shared(), &status);
+                    let info = file_info_for(self.shared(), &status, reader);
                     bytes += info.encoded_len() + ENTRY_OVERHEAD_BYTES;
                     batch.file_infos.push(info);
                 }

@@ -214,7 +214,7 @@ impl WorkerMaster for WorkerService {
 
     async fn register(&self, request: Request<Streaming<RegisterRequest>>) -> RpcResult<RegisterResponse> {
         self.require_session(&request)?;
-        self.register_worker(request.into_inner()).await
+        self.register_worker(request).await
     }
 
     async fn heartbeat(&self, request: Request<HeartbeatRequest>) -> RpcResult<HeartbeatResponse> {

@@ -9,8 +9,9 @@
 //! Invariants: a chunk exists exactly when it has a row; an open session lists exactly the containers for which it has
 //! a row; removing a container or a worker takes time proportional to the rows freed; a closed session gains no rows.
 
+use super::read_order::Rotation;
 use parking_lot::{Mutex, RwLock};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use types::{BlockId, ContainerId, WorkerId};
 
 /// Number of shards. Consecutive chunks belong to different shards.
@@ -105,6 +106,8 @@ struct Sessions {
 struct Shard {
     rows: BTreeMap<u64, Vec<Row>>,
     replicas: usize,
+    /// The rows that are extra copies, by chunk and row key. They are too rare to justify a wider row.
+    extra: BTreeSet<(u64, (u32, Slot))>,
 }
 
 /// The position of a scan through the whole table. The scan order has no meaning.
@@ -118,11 +121,16 @@ pub struct Cursor {
 pub struct Locations {
     sessions: RwLock<Sessions>,
     shards: Vec<RwLock<Shard>>,
+    pub rotation: Rotation,
 }
 
 impl Default for Locations {
     fn default() -> Locations {
-        Locations { sessions: RwLock::default(), shards: (0..SHARDS).map(|_| RwLock::default()).collect() }
+        Locations {
+            sessions: RwLock::default(),
+            shards: (0..SHARDS).map(|_| RwLock::default()).collect(),
+            rotation: Rotation::default(),
+        }
     }
 }
 
@@ -185,6 +193,11 @@ impl Locations {
 
     /// Records that the worker of `session` holds `resident_bytes` of `block`, replacing any earlier report.
     pub fn add(&self, session: Session, block: BlockId, resident_bytes: u64) {
+        self.add_copy(session, block, resident_bytes, false);
+    }
+
+    /// Like [`Locations::add`], for a copy that may be an extra one.
+    pub fn add_copy(&self, session: Session, block: BlockId, resident_bytes: u64, is_extra: bool) {
         let container = block.container();
         let sessions = self.sessions.read();
         let Some(open_session) = sessions.open_session(session) else { return };
@@ -194,6 +207,11 @@ impl Locations {
             resident: ApproximateSize::from_bytes(resident_bytes),
         };
         let mut shard = self.shard(chunk(container)).write();
+        if is_extra {
+            shard.extra.insert((chunk(container), row.key()));
+        } else {
+            shard.extra.remove(&(chunk(container), row.key()));
+        }
         let rows = shard.rows.entry(chunk(container)).or_default();
         match rows.binary_search_by_key(&row.key(), Row::key) {
             Ok(index) => rows[index] = row,
@@ -252,6 +270,14 @@ impl Locations {
         out
     }
 
+    /// Returns the block index and the worker of each extra copy of a container.
+    pub fn extra_copies(&self, container: ContainerId) -> BTreeSet<(u64, WorkerId)> {
+        let sessions = self.sessions.read();
+        let shard = self.shard(chunk(container)).read();
+        let extra = shard.rows_of(container).filter(|row| shard.extra.contains(&(chunk(container), row.key())));
+        extra.filter_map(|row| Some((u64::from(row.position) & INDEX_MASK, sessions.worker(row.slot)?))).collect()
+    }
+
     /// Returns whether any worker holds a block of a container.
     pub fn has(&self, container: ContainerId) -> bool {
         self.shard(chunk(container)).read().rows_of(container).next().is_some()
@@ -306,6 +332,7 @@ impl Locations {
             let shard = shard.read();
             let rows: usize = shard.rows.values().map(|rows| rows.capacity() * size_of::<Row>()).sum();
             rows + tree_bytes::<u64, Vec<Row>>(shard.rows.len())
+                + tree_bytes::<(u64, (u32, Slot)), ()>(shard.extra.len())
         };
         let shards: usize = self.shards.iter().map(shard_bytes).sum();
         let session_bytes = |open_session: &OpenSession| {
@@ -407,7 +434,13 @@ impl Shard {
     fn retain_in(&mut self, chunk: u64, keep: impl Fn(&Row) -> bool) -> usize {
         let Some(rows) = self.rows.get_mut(&chunk) else { return 0 };
         let before = rows.len();
-        rows.retain(keep);
+        rows.retain(|row| {
+            let is_kept = keep(row);
+            if !is_kept {
+                self.extra.remove(&(chunk, row.key()));
+            }
+            is_kept
+        });
         let removed = before - rows.len();
         self.replicas -= removed;
         if rows.is_empty() {

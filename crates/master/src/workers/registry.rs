@@ -11,6 +11,7 @@ pub use traffic::Traffic;
 use crate::workers::locations::Session;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::ops::Bound;
 use std::time::Duration;
 use types::{BlockId, ContainerId, LogIndex, Monotonic, SessionEpoch, WorkerId};
@@ -66,6 +67,8 @@ pub struct Worker {
     pub host: String,
     pub rpc_port: u16,
     pub web_port: u16,
+    /// The address from which the worker registered. A client with the same address runs on the worker's host.
+    pub source_ip: Option<IpAddr>,
     pub epoch: SessionEpoch,
     pub state: State,
     pub last_contact: Monotonic,
@@ -273,6 +276,12 @@ impl Registry {
         if let Some(worker) = self.worker_in_epoch(id, epoch) {
             worker.problems = problems;
             worker.security = security;
+        }
+    }
+
+    pub fn set_source_ip(&mut self, id: WorkerId, epoch: SessionEpoch, source_ip: Option<IpAddr>) {
+        if let Some(worker) = self.worker_in_epoch(id, epoch) {
+            worker.source_ip = source_ip;
         }
     }
 
@@ -547,6 +556,7 @@ impl Worker {
             traffic: Traffic::default(),
             problems: Vec::new(),
             security: None,
+            source_ip: None,
             write_streams: 0,
             orders: meta::Orders::default(),
             departure: None,

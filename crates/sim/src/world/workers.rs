@@ -900,7 +900,7 @@ impl World {
         let mut heartbeat = HeartbeatRequest::decode(frame).expect("the worker sent a valid heartbeat");
         let resurrected =
             self.workers.removed_blocks.insert((worker, master), heartbeat.removed.clone()).unwrap_or_default();
-        let report = |block: u64| BlockReport { block, resident_bytes: 1, unpersisted: false };
+        let report = |block: u64| BlockReport { block, resident_bytes: 1, unpersisted: false, is_extra: false };
         heartbeat.added.extend(resurrected.into_iter().map(report));
         *request.body_mut() = outbox::frame(&heartbeat);
     }

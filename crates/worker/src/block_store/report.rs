@@ -14,6 +14,7 @@ pub struct Report {
     pub resident_bytes: u64,
     /// Whether the block is not evictable, so that the cache may have its only copies.
     pub unpersisted: bool,
+    pub is_extra: bool,
 }
 
 /// The latest state of a block that changed since the last report.
@@ -152,5 +153,10 @@ impl BlockStore {
 fn report(tiers: &Tiers, block: BlockId) -> Option<Report> {
     let info = tiers.get(block).filter(|info| info.stage == Stage::Committed)?;
     let unpersisted = info.class != Class::Evictable;
-    (info.resident_bytes > 0).then_some(Report { block, resident_bytes: info.resident_bytes, unpersisted })
+    (info.resident_bytes > 0).then_some(Report {
+        block,
+        resident_bytes: info.resident_bytes,
+        unpersisted,
+        is_extra: info.is_extra,
+    })
 }

@@ -7,6 +7,7 @@ use super::readiness::Readiness;
 use super::usage::{Receipt, UsageReporter, capacity_estimate};
 use crate::block_store::{BlockStore, Identity, RateLimit};
 use crate::error::WorkerError;
+use crate::hot::HotBlocks;
 use crate::jobs::TaskRunner;
 use crate::master_client::MasterLink;
 use crate::master_client::registration::{
@@ -51,6 +52,7 @@ pub struct Components {
     pub persister: Arc<Persister>,
     pub repairer: Arc<Repairer>,
     pub jobs: Arc<TaskRunner>,
+    pub hot_blocks: Arc<HotBlocks>,
     pub metrics: Arc<Metrics>,
     pub clock: Arc<dyn Clock>,
     pub scrub_rate: Option<RateLimit>,
@@ -149,6 +151,7 @@ impl Driver {
         let repairer = Arc::clone(&self.components.repairer);
         self.tasks.spawn(async move { repairer.run().await });
         self.tasks.spawn(Arc::clone(&self.components.jobs).run());
+        self.tasks.spawn(Arc::clone(&self.components.hot_blocks).run(self.components.rpc_port));
         let mut ticker = tokio::time::interval(TICK);
         ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -379,9 +382,7 @@ impl Driver {
             {
                 debug!(error = %error.sentence(), "the leader asks again with the next heartbeat");
             }
-            if response.has_jobs {
-                components.jobs.wake.notify_one();
-            }
+            components.jobs.wake.notify_one();
             if mounts_version.load(Ordering::Acquire) != response.mounts_version {
                 components.mounts.invalidate();
                 mounts_version.store(response.mounts_version, Ordering::Release);
@@ -429,6 +430,7 @@ impl Driver {
             read_bytes: components.metrics.read_bytes.get().wrapping_add(components.metrics.lent_bytes.get()),
             written_bytes: components.metrics.write_bytes.get(),
             problems: components.store.problems(),
+            hot_blocks: components.hot_blocks.latest(),
             security: Some(components.security.status().to_wire(&components.listen_addresses)),
         };
         state.pending_request = Some(request.clone());

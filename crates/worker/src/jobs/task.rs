@@ -2,6 +2,7 @@
 
 use super::TaskRunner;
 use crate::error::WorkerError;
+use crate::hot::extra;
 use crate::master_client::resolve::ResolvedFile;
 use crate::peers::{ChunkStream, read_with_budget};
 use crate::read::{BlockRead, ReadSpec, Reads};
@@ -37,6 +38,7 @@ pub async fn execute(runner: &TaskRunner, task: JobTask) -> Result<u32, WorkerEr
     match action {
         Some(Action::ReadFile(file)) => return Box::pin(task.read_file(&file)).await,
         Some(Action::Cache(source)) => task.cache(&source).await?,
+        Some(Action::CacheExtra(source)) => Box::pin(task.cache_extra(&source)).await?,
         Some(Action::Evict(block)) => task.evict(block_id(block)?).await?,
         Some(Action::ReportBlocks(_)) => runner.service.report_waiters.wait_until_reported(REPORT_TIMEOUT).await,
         None => return Err(WorkerError::Refused("this worker does not know the task; upgrade it".to_owned())),
@@ -50,7 +52,8 @@ impl Task<'_> {
         let file = self.reads.resolver.for_read(&self.caller, block.container()).await?;
         let length = block_length(&file, block);
         if store.resident_bytes(block) == Some(length) {
-            return Ok(());
+            // The leader counts on this copy from now on.
+            return store.set_extra(block, false).await;
         }
         if !source.peers.is_empty() {
             // The whole copy replaces a partial one.
@@ -79,6 +82,11 @@ impl Task<'_> {
         let is_slowed = self.bytes_per_second.is_some() || self.runner.must_yield();
         let Some(version) = file.fingerprint.as_ref().filter(|_| is_slowed) else { return Ok(false) };
         Ok(file.length > file.block_bytes || self.reads.fetcher.splits_whole_read(file.mount, version).await?)
+    }
+
+    async fn cache_extra(&self, source: &BlockSource) -> Result<(), WorkerError> {
+        let peer = source.peers.first().ok_or_else(|| WorkerError::Invalid("an extra copy needs a peer".to_owned()))?;
+        extra::copy(self.reads, &self.caller, block_id(source.block)?, peer).await
     }
 
     async fn evict(&self, block: BlockId) -> Result<(), WorkerError> {

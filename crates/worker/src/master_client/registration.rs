@@ -120,6 +120,7 @@ pub fn block_to_wire(report: &Report) -> wire::BlockReport {
         block: report.block.to_wire().cast_unsigned(),
         resident_bytes: report.resident_bytes,
         unpersisted: report.unpersisted,
+        is_extra: report.is_extra,
     }
 }
 

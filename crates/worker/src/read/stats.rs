@@ -1,6 +1,7 @@
 //! Counts a read in the metrics, in its namespace's statistics and in the cache advisor.
 
 use super::{BlockRead, Source};
+use crate::hot::SentChunk;
 use crate::metrics::Metrics;
 use crate::metrics::namespaces::{Backing, NamespaceStats};
 use std::sync::Arc;
@@ -18,6 +19,8 @@ pub(super) enum CacheOutcome {
 pub(super) struct ReadStats {
     namespace: Arc<NamespaceStats>,
     opened_at: Instant,
+    /// When the read last returned a chunk that was a hit.
+    last_hit_at: Option<Instant>,
     /// The outcome of the first lookup of the block. A partly cached block is a hit.
     first_lookup: Option<CacheOutcome>,
     /// The read as a whole is a hit until one of its chunks is a miss.
@@ -32,6 +35,7 @@ impl ReadStats {
         ReadStats {
             namespace: metrics.spaces.stats_of_mount(mount),
             opened_at,
+            last_hit_at: None,
             first_lookup: None,
             outcome: CacheOutcome::Hit,
         }
@@ -67,9 +71,27 @@ impl BlockRead {
             let latency = if is_hit { &metrics.read_hit_seconds } else { &metrics.read_miss_seconds };
             latency.record(self.stats.opened_at.elapsed());
         }
-        if !is_hit {
+        if is_hit {
+            self.record_demand(bytes);
+        } else {
             self.stats.outcome = CacheOutcome::Miss;
         }
+    }
+
+    /// Counts a cached chunk towards the detection of hot blocks, if another worker could hold a copy.
+    fn record_demand(&mut self, bytes: u64) {
+        if self.file.sole_worker || !self.file.is_persisted {
+            return;
+        }
+        let now = Instant::now();
+        let previous = self.stats.last_hit_at.replace(now);
+        self.reads.hot_blocks.record(&SentChunk {
+            block: self.spec.block,
+            block_bytes: self.block_length(),
+            bytes,
+            requested_bytes: if previous.is_none() { self.end_offset - self.next_offset } else { 0 },
+            waited: now - previous.unwrap_or(self.stats.opened_at),
+        });
     }
 
     /// Counts an ended read in its namespace, if a client has received bytes from it.

@@ -55,6 +55,7 @@ impl Web {
         let metrics = &self.metrics;
         metrics.capacity_bytes.set(signed(working().map(|dir| dir.capacity_bytes).sum()));
         metrics.used_bytes.set(signed(working().map(|dir| dir.used_bytes).sum()));
+        metrics.extra_bytes.set(signed(self.store.extra_bytes()));
         metrics.kept_bytes.set(signed(self.store.non_evictable_bytes()));
         metrics.unevictable_percent.set(signed(self.store.unevictable_percent()));
         metrics.blocks.set(i64::try_from(self.store.block_count()).unwrap_or(i64::MAX));

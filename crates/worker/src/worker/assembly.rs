@@ -7,6 +7,7 @@ use crate::config::WorkerConfig;
 use crate::error::WorkerError;
 use crate::heartbeat::driver;
 use crate::heartbeat::readiness::Readiness;
+use crate::hot::extra::IncomingCopies;
 use crate::jobs::TaskRunner;
 use crate::master_client::MasterLink;
 use crate::master_client::dial::Dial;
@@ -121,6 +122,8 @@ impl Assembly {
             fetcher: fetcher.clone(),
             peers: Arc::clone(&transports.peers),
             history: AccessHistory::default(),
+            hot_blocks: Arc::default(),
+            incoming_copies: IncomingCopies::default(),
             admission: Mutex::new(Admission::new(config.admission)),
             metrics: Arc::clone(&metrics),
             queued_pieces: Reads::queued_pieces_limit(&store),
@@ -170,6 +173,7 @@ impl Assembly {
             completing: Arc::clone(&self.service.writes.completing),
             persister: Arc::new(persister),
             repairer: Arc::new(repairer),
+            hot_blocks: Arc::clone(&self.service.reads.hot_blocks),
             jobs: Arc::new(TaskRunner::new(
                 Arc::clone(&self.service),
                 Arc::clone(&self.transports.peers),

@@ -20,12 +20,14 @@ impl Selector<'_> {
     pub async fn all_candidates(&self, part: BlockRange) -> Result<VecDeque<WorkerStatus>> {
         let (fs, shared) = (&self.file.fs, &self.file.fs.shared);
         let live = shared.workers.live(&shared.master, "read", self.path()).await?;
-        let block = fs.with_verified_locations(&self.file.status.blocks[part.index], &live).await;
+        let block = self.file.locate(part).await;
+        let block = fs.with_verified_locations(&block, &live).await;
         let count = shared.config.read_workers.max(1);
         Ok(live.sources(&block, count, |id| shared.workers.is_avoided(id)).into())
     }
 
     /// Like [`Selector::all_candidates`], but also fails if they are all avoided and the under store can replace them.
+    /// The caller is about to read, so this also starts passive caching.
     pub async fn candidates(&self, part: BlockRange) -> Result<VecDeque<WorkerStatus>> {
         let shared = &self.file.fs.shared;
         let candidates = self.all_candidates(part).await?;
@@ -33,6 +35,11 @@ impl Selector<'_> {
         if (is_any_healthy && !shared.workers.are_all_avoided())
             || shared.fallbacks.for_file(&self.file.status).is_none()
         {
+            if let Some(source) = candidates.front()
+                && self.file.claim_passive_copy(part)
+            {
+                self.file.request_passive_copy(part, source).await;
+            }
             return Ok(candidates);
         }
         Err(self.no_worker())

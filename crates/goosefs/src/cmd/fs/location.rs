@@ -26,8 +26,11 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Sorts the addresses, because the master rotates them.
 fn worker_addresses(block: &client::BlockStatus) -> Vec<String> {
-    block.locations.iter().map(|location| format!("{}:{}", location.host, location.port)).collect()
+    let mut addresses: Vec<String> = block.locations.iter().map(|at| format!("{}:{}", at.host, at.port)).collect();
+    addresses.sort();
+    addresses
 }
 
 fn format_text(status: &FileStatus) -> String {

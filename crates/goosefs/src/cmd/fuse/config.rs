@@ -33,6 +33,7 @@ pub fn build(settings: &Settings, mount_point: PathBuf, root: GfsPath, options: 
         client: roles::client(settings)?,
         zookeeper: crate::settings::zookeeper::ensemble(settings)?,
         short_circuit: settings.switch(crate::settings::client::SHORT_CIRCUIT),
+        passive_cache: settings.switch(crate::settings::client::PASSIVE_CACHE),
         source: settings.word("goosefs.fuse.fs.name"),
         spool_dir: settings.path("goosefs.fuse.spool.dir"),
         spool_bytes: settings.bytes("goosefs.fuse.spool.quota"),

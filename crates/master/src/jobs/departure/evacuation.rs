@@ -130,7 +130,10 @@ impl Evacuation {
     /// Adds the blocks of a file that this worker holds whole and no active worker does.
     fn add_moves(&mut self, context: &Context<'_>, worker: WorkerId, status: &Status, work: &mut Work) {
         let (shared, container) = (context.fs.shared(), status.spot.inode.container);
-        let (pool, copies) = (context.dispatcher.pool(), shared.locations.of(container));
+        let (pool, mut copies) = (context.dispatcher.pool(), shared.locations.of(container));
+        // An extra copy is neither worth moving nor a replacement for an ordinary one.
+        let extra = shared.locations.extra_copies(container);
+        copies.retain(|(index, holder, _)| !extra.contains(&(*index, *holder)));
         let registry = shared.registry.lock();
         for block in status.blocks() {
             let first = copies.partition_point(|(index, ..)| *index < block.id.index());

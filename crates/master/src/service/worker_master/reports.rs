@@ -4,6 +4,7 @@ use super::{RpcResult, WorkerService};
 use crate::core::Event;
 use crate::damage::damaged_file;
 use crate::error::Error;
+use crate::service::file_info::source_ip;
 use crate::workers::locations::Session as LocationSession;
 use crate::workers::pins::is_pinned;
 use crate::workers::registry::{Commands, Directory, HeartbeatAction};
@@ -13,7 +14,7 @@ use proto::internal::{
     BlockReport, DamagedBlock, HeartbeatRequest, HeartbeatResponse, RegisterHead, RegisterRequest, RegisterResponse,
     register_request,
 };
-use tonic::{Response, Streaming};
+use tonic::{Request, Response, Streaming};
 use types::{BlockId, ContainerId, SessionEpoch, WorkerId};
 
 /// Maximum damaged blocks recorded for one worker.
@@ -22,7 +23,11 @@ const DAMAGED_BLOCKS_MAX: usize = 10_000;
 const BLOCKS_PER_STEP: usize = 1_000;
 
 impl WorkerService {
-    pub(super) async fn register_worker(&self, mut parts: Streaming<RegisterRequest>) -> RpcResult<RegisterResponse> {
+    pub(super) async fn register_worker(
+        &self,
+        request: Request<Streaming<RegisterRequest>>,
+    ) -> RpcResult<RegisterResponse> {
+        let (source_ip, mut parts) = (source_ip(&request), request.into_inner());
         let shared = self.handle.shared.clone();
         let Some(RegisterRequest { part: Some(register_request::Part::Head(header)) }) = parts.message().await? else {
             return Err(Error::Invalid("a registration must begin with a header".to_owned()).into());
@@ -46,6 +51,7 @@ impl WorkerService {
             let directories = header.directories.into_iter().map(directory).collect();
             registry.set_usage(id, epoch, directories, header.persist_used_bytes, Some(header.started_unix_ms));
             registry.set_setting_warnings(id, epoch, header.setting_warnings);
+            registry.set_source_ip(id, epoch, source_ip);
             registry.set_release(id, epoch, header.release, header.settings.into_iter().collect());
             previous_location_session
         };
@@ -121,6 +127,7 @@ impl WorkerService {
                 self.record_damaged(id, epoch, &heartbeat.damaged)?;
                 if leads {
                     self.ledger.add(&shared, &heartbeat.usage);
+                    self.jobs.hot_blocks.report(id, &heartbeat.hot_blocks);
                 }
                 if let Some(estimate) = heartbeat.capacity_estimate {
                     self.ledger.set_estimate(id, estimate);
@@ -182,12 +189,13 @@ impl WorkerService {
             if !is_live && skipped_ids.is_foreign(container, next_container) {
                 shared.registry.lock().quarantine(worker, block, report.resident_bytes);
             } else if is_live || container >= next_container {
-                shared.locations.add(location_session, block, report.resident_bytes);
+                shared.locations.add_copy(location_session, block, report.resident_bytes, report.is_extra);
                 if report.unpersisted {
                     shared.streams.lock().record_report(container, shared.clock.monotonic());
                 }
                 if report.unpersisted || !pins.inodes.is_empty() {
                     match (shared.read_any(|read| is_pinned(read, &pins, container))?, report.unpersisted) {
+                        (Some(true), false) if report.is_extra => self.jobs.hot_blocks.require_ordinary_copy(block),
                         (Some(true), false) => shared.registry.lock().queue_pin(worker, container),
                         (Some(false), true) => shared.registry.lock().queue_evictable(worker, container),
                         _ => {}

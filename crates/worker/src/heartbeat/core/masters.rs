@@ -280,7 +280,7 @@ mod tests {
     #[test]
     fn every_master_receives_every_change_independently() {
         let mut masters = registered_group();
-        let change = Change::Present(Report { block: block(1), resident_bytes: 1, unpersisted: true });
+        let change = Change::Present(Report { block: block(1), resident_bytes: 1, unpersisted: true, is_extra: false });
         assert!(masters.is_reported(), "no block has changed yet");
         let sent = masters.step(at(100), &Event::Changes(vec![change]));
         let summarize = |actions: &[(MasterIndex, Action)]| -> Vec<(usize, usize, usize)> {

@@ -11,7 +11,7 @@ fn block(number: u64) -> BlockId {
 }
 
 fn present(number: u64, resident_bytes: u64) -> Change {
-    Change::Present(Report { block: block(number), resident_bytes, unpersisted: false })
+    Change::Present(Report { block: block(number), resident_bytes, unpersisted: false, is_extra: false })
 }
 
 fn register(core: &mut Core, now: Monotonic) {
@@ -143,7 +143,9 @@ impl Model {
                 self.changed.remove(block);
             });
             let state = |block: &BlockId| match self.store.contains(block) {
-                true => Change::Present(Report { block: *block, resident_bytes: 1, unpersisted: false }),
+                true => {
+                    Change::Present(Report { block: *block, resident_bytes: 1, unpersisted: false, is_extra: false })
+                }
                 false => Change::Removed(*block),
             };
             taken.iter().map(state).collect()

@@ -2,6 +2,7 @@
 
 use super::{block_of, status_of};
 use crate::error::WorkerError;
+use crate::hot::extra;
 use crate::master_client::report_waiters::ReportWaiters;
 use crate::read::{BlockRead, ReadSpec, Reads};
 use crate::write::Writes;
@@ -175,8 +176,17 @@ impl BlockWorker for Service {
         let busy = WorkerError::Busy { what: "background block loads", limit: ASYNC_CACHES_MAX };
         let permit = Arc::clone(&self.loads).try_acquire_owned().map_err(|_| status_of(&busy))?;
         let reads = Arc::clone(&self.reads);
+        let AsyncCacheRequest { source_host, source_port, .. } = request.into_inner();
+        let source = source_host.filter(|host| !host.is_empty()).zip(source_port);
         self.tasks.spawn(async move {
             let _permit = permit;
+            // A request that names another worker asks for passive caching.
+            if let Some((host, port)) = source {
+                if let Err(error) = extra::copy_for_client(&reads, &caller, block, &format!("{host}:{port}")).await {
+                    tracing::debug!(%block, error = %error.sentence(), "cannot keep a copy for a local reader");
+                }
+                return;
+            }
             let is_cached =
                 reads.store.lease(block).await.is_ok_and(|lease| lease.is_some_and(|lease| lease.is_whole()));
             if is_cached || !reads.store.prefetch_budget().may_load() {
