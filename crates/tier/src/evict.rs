@@ -17,6 +17,7 @@ mod tests;
 pub(crate) use clock::{AccessClock, merge_distance};
 pub(crate) use ghosts::Ghosts;
 pub(crate) use groups::{Groups, NamespacePolicies, ShareStatus};
+pub(crate) use order::Order;
 pub(crate) use plan::fits_after_eviction;
 pub use plan::{BackgroundPlan, Move, plan, plan_background};
 pub use policy::Eviction;

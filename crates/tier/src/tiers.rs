@@ -2,13 +2,16 @@
 
 use crate::advisor::CacheCapacity;
 use crate::allocate::Allocator;
+use crate::dense_map::DenseMap;
 use crate::directory::{Directory, DirectorySpec, DirectoryState, Permille, ReadOnlyReason, Volatile, Watermarks};
 use crate::error::AllocationError;
 use crate::evict::{AccessClock, Eviction, Groups, Move, NamespacePolicies, RemovalCause, fits_after_eviction, plan};
 use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroU64;
 use std::ops::Bound;
 use types::{BlockId, ContainerId, DirIndex, Ordinal};
 
+mod extra;
 mod heat;
 mod migration;
 mod reconfigure;
@@ -16,6 +19,7 @@ mod share;
 #[cfg(test)]
 mod tests;
 
+use extra::ExtraCopies;
 pub use heat::RecentUsage;
 use heat::{AccessHistogram, Bucket};
 pub use migration::{AccessHistory, Migration};
@@ -96,6 +100,8 @@ pub struct BlockInfo {
     pub reserved_bytes: u64,
     /// Number of current readers and writers. An open block is not evicted.
     pub opens: u32,
+    /// Whether this is an extra copy of a block that another worker holds.
+    pub is_extra: bool,
 }
 
 /// The space that a new block needs.
@@ -114,6 +120,7 @@ pub struct Placement {
     pub moves: Vec<Move>,
 }
 
+#[derive(Clone, Copy)]
 struct Entry {
     info: BlockInfo,
     /// The expected final size of the block, or 0 once it is committed by its writer.
@@ -156,7 +163,8 @@ pub struct Tiers {
     directories: Vec<Directory>,
     orders: Vec<Groups>,
     shares: BTreeMap<NamespaceIndex, Share>,
-    blocks: BTreeMap<BlockId, Entry>,
+    blocks: DenseMap<BlockId, Entry>,
+    extra: ExtraCopies,
     /// Indexed by [`NamespaceIndex`]. Namespaces beyond the end have never had a block.
     namespace_bytes: Vec<NamespaceBytes>,
     /// Indexed by directory.
@@ -183,7 +191,8 @@ impl Tiers {
             directories,
             orders,
             shares: BTreeMap::new(),
-            blocks: BTreeMap::new(),
+            blocks: DenseMap::default(),
+            extra: ExtraCopies::default(),
             namespace_bytes: Vec::new(),
             histograms,
             last_choice: DirIndex(0),
@@ -380,6 +389,7 @@ impl Tiers {
             resident_bytes: 0,
             reserved_bytes: size.first_bytes,
             opens: 1,
+            is_extra: false,
         };
         let expected_size = self.directories[usize::from(dir.0)].expected_size(size.whole_bytes);
         self.insert(block, info, expected_size);
@@ -401,7 +411,16 @@ impl Tiers {
         let stage = Stage::Committed;
         self.insert(
             block,
-            BlockInfo { dir, space: namespace, class, stage, resident_bytes, reserved_bytes: 0, opens: 0 },
+            BlockInfo {
+                dir,
+                space: namespace,
+                class,
+                stage,
+                resident_bytes,
+                reserved_bytes: 0,
+                opens: 0,
+                is_extra: false,
+            },
             0,
         );
         true
@@ -465,7 +484,7 @@ impl Tiers {
         let counted = self.clock.count(Some(last), self.blocks.len());
         self.update_entry(block, |entry| {
             if let Some(now) = counted {
-                entry.accesses = AccessHistory { last: now, previous: Some(last) };
+                entry.accesses = AccessHistory { last: now, previous: NonZeroU64::new(last) };
             }
             entry.info.opens += 1;
         })
@@ -538,7 +557,7 @@ impl Tiers {
             assert_eq!(self.victims(directory.spec.index).count(), in_order().count(), "victims of {index}");
             assert!(!directory.is_lost() || blocks().next().is_none(), "a lost directory has no blocks");
         }
-        for (block, entry) in &self.blocks {
+        for (block, entry) in self.blocks.iter() {
             assert_eq!(
                 entry.is_in_order,
                 is_evictable_now(&entry.info),
@@ -554,6 +573,8 @@ impl Tiers {
             let used = blocks().map(|info| info.resident_bytes).sum();
             assert_eq!(*bytes, NamespaceBytes { used, evictable }, "bytes of {namespace:?}");
         }
+        let extra = self.blocks().filter(|(_, info)| info.is_extra).map(|(_, info)| info.resident_bytes);
+        assert_eq!(self.extra_bytes(), extra.sum::<u64>(), "bytes of extra copies");
         assert!(self.migrating.keys().all(|block| self.blocks.contains_key(block)), "every migrating block is cached");
     }
 
@@ -633,7 +654,7 @@ impl Tiers {
     /// Applies `edit` to a block and updates all totals and the eviction order. Returns `None` if the block is not
     /// cached.
     fn update_entry<T>(&mut self, block: BlockId, edit: impl FnOnce(&mut Entry) -> T) -> Option<T> {
-        let mut entry = self.blocks.remove(&block)?;
+        let mut entry = *self.blocks.get(&block)?;
         self.remove_from_order(block, &mut entry);
         self.update_totals(&entry, false);
         let result = edit(&mut entry);
@@ -653,6 +674,9 @@ impl Tiers {
         if info.class.is_non_evictable() {
             adjust(&mut directory.kept_bytes, info.resident_bytes + info.reserved_bytes);
         }
+        if info.is_extra {
+            adjust(&mut self.extra.bytes, info.resident_bytes);
+        }
         if let Some(bucket_bytes) = self.histograms[usize::from(info.dir.0)].bytes_mut(entry.access_bucket) {
             adjust(bucket_bytes, info.resident_bytes);
         }
@@ -670,6 +694,9 @@ impl Tiers {
         if is_evictable_now(&entry.info) {
             let dir = usize::from(entry.info.dir.0);
             self.orders[dir].mark_evictable(entry.info.space, block, entry.info.resident_bytes, entry.accesses.last);
+            if entry.info.is_extra {
+                self.extra.idle.insert(block, (entry.info.dir, self.extra.now_seconds));
+            }
             entry.is_in_order = true;
             self.directories[dir].evictable_bytes += entry.info.resident_bytes;
         }
@@ -679,6 +706,7 @@ impl Tiers {
         if std::mem::take(&mut entry.is_in_order) {
             let dir = usize::from(entry.info.dir.0);
             self.orders[dir].mark_unevictable(entry.info.space, block);
+            self.extra.idle.remove(block);
             self.directories[dir].evictable_bytes -= entry.info.resident_bytes;
         }
     }

@@ -7,7 +7,8 @@ use super::clock::{AccessClock, merge_distance};
 use super::order::Order;
 use super::policy::{Policy, RemovalCause};
 use super::reuse::ReuseDistance;
-use std::collections::{BTreeMap, VecDeque};
+use crate::dense_map::DenseMap;
+use std::collections::VecDeque;
 use types::BlockId;
 
 /// A block that was not accessed for this many epochs belongs to another data set. With shuffling, a block of the
@@ -24,7 +25,7 @@ const PIECEWISE_WINDOW: u64 = 256;
 /// read piecewise, those that are currently being read are evicted last.
 #[derive(Default)]
 pub(super) struct Epoch {
-    blocks: BTreeMap<BlockId, BlockState>,
+    blocks: DenseMap<BlockId, BlockState>,
     by_arrival: Order<u64>,
     by_access: Order<u64>,
     clock: AccessClock,

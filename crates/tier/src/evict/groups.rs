@@ -27,7 +27,7 @@ pub(crate) struct Groups {
 struct Group {
     policy: Box<dyn Policy>,
     /// The evictable blocks by last access. Unused and empty while there is only one group.
-    by_access: Order<(u64, BlockId)>,
+    by_access: Order<u64>,
 }
 
 /// A group's usage relative to its share. Groups are evicted from in this order.
@@ -61,7 +61,7 @@ impl Group {
     }
 
     fn victim_cursor(&self, namespace: Option<NamespaceIndex>) -> VictimCursor<'_> {
-        let accesses = Box::new(self.by_access.iter().map(|((last_access, _), _)| last_access));
+        let accesses = Box::new(self.by_access.iter().map(|(last_access, _)| last_access));
         let mut candidate =
             VictimCursor { namespace, accesses, victims: self.policy.victims(), next: None, evicted_bytes: 0 };
         candidate.advance();
@@ -85,7 +85,7 @@ impl Groups {
         let group = self.group_mut(namespace);
         group.policy.mark_evictable(block, bytes, last_access);
         if has_multiple_groups {
-            group.by_access.insert(block, (last_access, block));
+            group.by_access.insert(block, last_access);
         }
     }
 
@@ -103,15 +103,15 @@ impl Groups {
     /// used block of its group.
     pub fn swap_with_oldest(&mut self, namespace: NamespaceIndex, block: BlockId) {
         let by_access = &mut self.group_mut(namespace).by_access;
-        let Some((last_access, _)) = by_access.remove(block) else { return };
-        let oldest = by_access.iter().next().filter(|((oldest_access, _), _)| *oldest_access < last_access);
+        let Some(last_access) = by_access.remove(block) else { return };
+        let oldest = by_access.iter().next().filter(|(oldest_access, _)| *oldest_access < last_access);
         let mut position = last_access;
-        if let Some(((oldest_access, _), oldest)) = oldest {
+        if let Some((oldest_access, oldest)) = oldest {
             by_access.remove(oldest);
-            by_access.insert(oldest, (last_access, oldest));
+            by_access.insert(oldest, last_access);
             position = oldest_access;
         }
-        by_access.insert(block, (position, block));
+        by_access.insert(block, position);
     }
 
     /// Returns all evictable blocks in eviction order. Each item costs one step of a policy's iterator and a pass over

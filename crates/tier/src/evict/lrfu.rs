@@ -6,7 +6,7 @@
 use super::clock::AccessClock;
 use super::order::Order;
 use super::policy::{Policy, RemovalCause};
-use std::collections::BTreeMap;
+use crate::dense_map::DenseMap;
 use types::BlockId;
 
 /// Orders blocks by weight. All weights decay at the same rate, so each is stored as a logarithm relative to the start
@@ -14,7 +14,7 @@ use types::BlockId;
 pub(super) struct Lrfu {
     /// The base-2 logarithm of the factor by which weights decay with each access.
     decay: f64,
-    blocks: BTreeMap<BlockId, BlockState>,
+    blocks: DenseMap<BlockId, BlockState>,
     /// Keyed by the bits of the weight, which sort like the number because weights are not negative. The access number
     /// breaks ties.
     evictable: Order<(u64, u64)>,
@@ -36,7 +36,7 @@ impl Lrfu {
     /// frequency matters.
     pub fn new(step: f64, attenuation: f64, clock: AccessClock) -> Lrfu {
         let decay = (step * attenuation.log2()).max(0.0);
-        Lrfu { decay, blocks: BTreeMap::new(), evictable: Order::default(), clock, current_weight: 0.0 }
+        Lrfu { decay, blocks: DenseMap::default(), evictable: Order::default(), clock, current_weight: 0.0 }
     }
 }
 

@@ -4,17 +4,15 @@ use super::order::Order;
 use super::policy::{Policy, RemovalCause};
 use types::BlockId;
 
-/// Orders blocks by their last access. A sequence number breaks ties.
+/// Orders blocks by their last access.
 #[derive(Default)]
 pub(super) struct Lru {
-    evictable: Order<(u64, u64)>,
-    sequence: u64,
+    evictable: Order<u64>,
 }
 
 impl Policy for Lru {
     fn mark_evictable(&mut self, block: BlockId, _bytes: u64, last_access: u64) {
-        self.sequence += 1;
-        self.evictable.insert(block, (last_access, self.sequence));
+        self.evictable.insert(block, last_access);
     }
 
     fn mark_unevictable(&mut self, block: BlockId) {

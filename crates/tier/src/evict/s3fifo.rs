@@ -8,7 +8,7 @@ use super::clock::AccessClock;
 use super::ghosts::Ghosts;
 use super::order::Order;
 use super::policy::{Policy, RemovalCause};
-use std::collections::BTreeMap;
+use crate::dense_map::DenseMap;
 use types::BlockId;
 
 /// The small queue gets the capacity divided by this number.
@@ -25,7 +25,7 @@ const MIN_GHOSTS: usize = 128;
 /// immediately, and blocks that a main-queue eviction skipped are requeued when the eviction is applied.
 #[derive(Default)]
 pub(super) struct S3Fifo {
-    blocks: BTreeMap<BlockId, BlockState>,
+    blocks: DenseMap<BlockId, BlockState>,
     /// Ordered by insertion.
     small: Order<u64>,
     small_bytes: u64,

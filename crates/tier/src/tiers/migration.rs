@@ -6,6 +6,7 @@ use super::{BlockInfo, Class, Entry, Stage, Tiers, is_evictable_now};
 use crate::directory::{Directory, Medium};
 use crate::error::AllocationError;
 use crate::evict::{Move, RemovalCause, plan};
+use std::num::NonZeroU64;
 use types::{BlockId, DirIndex, Ordinal};
 
 /// Maximum number of blocks that wait for promotion. Beyond this limit, the oldest entry is dropped.
@@ -25,7 +26,7 @@ pub struct Migration {
 pub struct AccessHistory {
     pub(super) last: u64,
     /// `None` if the block was accessed only once since it entered its tier.
-    pub(super) previous: Option<u64>,
+    pub(super) previous: Option<NonZeroU64>,
 }
 
 impl Tiers {
@@ -108,7 +109,7 @@ impl Tiers {
         };
         let access_bucket = self.blocks[&from].access_bucket;
         self.remove(from);
-        let info = BlockInfo { class: Class::Evictable, reserved_bytes: 0, opens: 0, ..info };
+        let info = BlockInfo { class: Class::Evictable, reserved_bytes: 0, opens: 0, is_extra: false, ..info };
         let mut entry = Entry { info, expected_size: 0, is_in_order: false, access_bucket, accesses };
         self.update_totals(&entry, true);
         self.add_to_order(to, &mut entry);
@@ -148,7 +149,7 @@ impl Tiers {
     /// block is not cached.
     pub fn promote(&mut self, block: BlockId) {
         if let Some(entry) = self.blocks.get_mut(&block) {
-            entry.accesses.previous = Some(entry.accesses.last);
+            entry.accesses.previous = NonZeroU64::new(entry.accesses.last);
         }
     }
 
@@ -160,7 +161,7 @@ impl Tiers {
     pub(crate) fn promotion_candidates(&self) -> impl Iterator<Item = (BlockId, u64)> {
         self.promotion_queue.iter().rev().filter_map(|block| {
             let entry = self.blocks.get(block).filter(|entry| is_evictable_now(&entry.info))?;
-            Some((*block, entry.accesses.previous?))
+            Some((*block, entry.accesses.previous?.get()))
         })
     }
 

@@ -44,11 +44,13 @@ impl Tiers {
         self.shares.iter().map(|(namespace, share)| (*namespace, share.eviction)).collect()
     }
 
-    /// Returns the evictable blocks of `dir` in eviction order, each with its size in bytes.
+    /// Returns the evictable blocks of `dir` in eviction order, each with its size in bytes. Extra copies that have
+    /// cooled come first.
     pub fn victims(&self, dir: DirIndex) -> impl Iterator<Item = (BlockId, u64)> {
         let bytes = |block: BlockId| self.blocks[&block].info.resident_bytes;
         let victims = self.orders[usize::from(dir.0)]
             .victims(|namespace, evicted_bytes| self.share_status(namespace, evicted_bytes), bytes);
+        let victims = self.extra.cooled(dir).chain(victims.filter(|block| !self.extra.has_cooled(*block)));
         victims.map(move |block| (block, bytes(block)))
     }
 
@@ -64,6 +66,8 @@ impl Tiers {
     /// Returns the evictable blocks in `dir` of one namespace with a share, in its own eviction order.
     pub(crate) fn victims_of(&self, dir: DirIndex, namespace: NamespaceIndex) -> impl Iterator<Item = (BlockId, u64)> {
         let victims = self.orders[usize::from(dir.0)].victims_of(namespace);
+        let cooled = self.extra.cooled(dir).filter(move |block| self.blocks[block].info.space == namespace);
+        let victims = cooled.chain(victims.filter(|block| !self.extra.has_cooled(*block)));
         victims.map(|block| (block, self.blocks[&block].info.resident_bytes))
     }
 

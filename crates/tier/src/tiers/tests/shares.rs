@@ -125,3 +125,22 @@ fn shares_are_relative_to_the_file_system_capacity() {
     tiers.set_disk_capacity(DirIndex(0), 400);
     assert_eq!((tiers.capacity().capacity_bytes, plan_background(&tiers).over.len()), (400, 1), "half of 400");
 }
+
+#[test]
+fn extra_copies_are_evicted_first_once_they_have_cooled() {
+    let mut tiers = ssd(1000, 1);
+    put_many(&mut tiers, 1, 4);
+    tiers.set_extra(block(1, 2), true);
+    tiers.set_extra(block(1, 3), true);
+    let order = |tiers: &Tiers| tiers.victims(DirIndex(0)).map(|(block, _)| block.index()).collect::<Vec<_>>();
+    assert_eq!(order(&tiers), [0, 1, 2, 3]);
+    tiers.advance_time(types::Monotonic(std::time::Duration::from_secs(61)));
+    tiers.open(block(1, 2));
+    tiers.close(block(1, 2));
+    assert_eq!(order(&tiers), [3, 0, 1, 2], "a copy that is still read keeps its place");
+    tiers.set_shares([(NamespaceIndex(1), share(0, 300, Eviction::Lru))].into());
+    assert_eq!(plan_background(&tiers).over, [Move::Evict { block: block(1, 3), dir: DirIndex(0), bytes: 100 }]);
+    tiers.remove(block(1, 3));
+    assert_eq!(tiers.extra_bytes(), 100);
+    tiers.check_invariants();
+}
