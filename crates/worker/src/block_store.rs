@@ -14,6 +14,7 @@ mod corrupt;
 mod corruption_flag;
 mod disk;
 mod evict;
+mod extra;
 mod health;
 pub mod io;
 mod layout;
@@ -22,6 +23,7 @@ mod link;
 mod maintenance;
 mod migrate;
 mod open;
+mod pack;
 mod prefetch_budget;
 mod problems;
 mod reconfigure;
@@ -42,6 +44,7 @@ pub use corruption_flag::CorruptionFlag;
 pub use disk::DISK_TIMEOUT;
 pub use layout::Identity;
 pub use link::LinkTarget;
+pub use pack::PACKED_BYTES_MAX;
 pub use prefetch_budget::PrefetchBudget;
 pub use report::{Change, DirectoryReport, Report};
 pub use sidecar::Origin;
@@ -58,6 +61,7 @@ use corrupt::CorruptPieces;
 use hashbrown::HashMap;
 use io::{BlockFile, BlockIo, DirectoryLock};
 use layout::{BlockCopy, Dir};
+use pack::{OpenPacks, Packs, Slot};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::ErrorKind as IoKind;
@@ -65,7 +69,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use stream::StreamSpec;
-use tier::{AccessEvent, Class, Medium, Migration, Stage, Tiers};
+use tier::{AccessEvent, Class, DenseMap, Medium, Migration, Stage, Tiers};
 use tokio::sync::Notify;
 use types::{BlockId, DirIndex, Monotonic, MountId};
 
@@ -117,9 +121,11 @@ enum Lookup {
 }
 
 /// Identifies the current copy of a block.
+#[derive(Clone, Copy, PartialEq, Eq)]
 struct CurrentCopy {
     serial: u64,
-    length: u64,
+    /// `None` if the copy has its own files, or no data yet.
+    slot: Option<Slot>,
 }
 
 /// The files of blocks that were evicted for space. They must not be deleted under the state lock. If this is dropped
@@ -153,7 +159,9 @@ type Trash = BTreeMap<DirIndex, Vec<PathBuf>>;
 
 struct State {
     tiers: Tiers,
-    stored: HashMap<BlockId, CurrentCopy>,
+    stored: DenseMap<BlockId, CurrentCopy>,
+    packs: BTreeMap<DirIndex, Packs>,
+    open_packs: OpenPacks,
     /// Blocks that are open or were used recently.
     open: HashMap<BlockId, Arc<Block>>,
     closed: TableCache,
@@ -233,6 +241,7 @@ impl BlockStore {
             }
         }
         assert_eq!(state.stored.len(), state.tiers.blocks().count(), "nothing else is stored");
+        state.check_packs();
     }
 
     /// Returns the block's open count.
@@ -246,6 +255,24 @@ impl State {
     /// Returns whether `copy` is the current copy of a cached block.
     fn is_current(&self, copy: BlockCopy) -> bool {
         self.stored.get(&copy.block).is_some_and(|stored| stored.serial == copy.serial)
+    }
+
+    /// Returns the slot of `copy`, if it is current and packed.
+    fn slot_of(&self, copy: BlockCopy) -> Option<Slot> {
+        self.stored.get(&copy.block).filter(|stored| stored.serial == copy.serial)?.slot
+    }
+
+    fn packs_of(&mut self, dir: DirIndex) -> &mut Packs {
+        self.packs.entry(dir).or_default()
+    }
+
+    /// Releases the slot of a copy that is no longer used, or queues its files for deletion.
+    fn discard_copy(&mut self, dir: &Dir, block: BlockId, CurrentCopy { serial, slot }: CurrentCopy) {
+        let copy = BlockCopy { block, serial };
+        match slot {
+            Some(slot) => self.release_slot(dir, slot),
+            None => self.queue_deletion(dir.index, [dir.meta(copy), dir.data(copy)]),
+        }
     }
 
     /// Queues files of `dir` for deletion by the next maintenance run.

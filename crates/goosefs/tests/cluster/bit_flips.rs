@@ -35,7 +35,8 @@ async fn disk_bit_flips_are_detected_counted_and_repaired() {
     let mut pair = Pair::start_with(&dir.path().join("goosefs"), &[&setting]);
     let fs = pair.client().await;
     let (data, file) = (Data::new(82), |n| path(&format!("/file-{n}")));
-    let content = |n: u64| data.bytes(n * 1_000, 100_000 + usize::try_from(n * 17_000).expect("the number fits"));
+    // These blocks are too large for packs.
+    let content = |n: u64| data.bytes(n * 1_000, 140_000 + usize::try_from(n * 17_000).expect("the number fits"));
     for n in 0..FILES {
         write(&fs, &file(n), &content(n), WriteType::CacheThrough).await;
     }

@@ -28,6 +28,7 @@ pub(super) struct PieceTable {
     pub mount: MountId,
     pub origin: Option<Origin>,
     pub class: Class,
+    pub is_extra: bool,
     /// Incremented on each change, so that a sidecar writer can detect that its copy is outdated.
     pub version: u64,
 }
@@ -37,6 +38,7 @@ impl PieceTable {
         Sidecar {
             block,
             class: self.class,
+            is_extra: self.is_extra,
             mount: self.mount,
             origin: self.origin.clone(),
             presence: self.presence.clone(),
@@ -45,7 +47,13 @@ impl PieceTable {
     }
 }
 
-/// An open block. Its file is created when the first piece is written.
+impl From<Sidecar> for PieceTable {
+    fn from(Sidecar { class, is_extra, mount, origin, presence, checksums, .. }: Sidecar) -> PieceTable {
+        PieceTable { presence, checksums, mount, origin, class, is_extra, version: 0 }
+    }
+}
+
+/// An open block. Its file or slot is created when the first piece is written.
 pub(super) struct Block {
     pub copy: BlockCopy,
     pub dir: DirIndex,
@@ -199,8 +207,8 @@ impl Lease {
         self.block.table.lock().origin.clone()
     }
 
-    /// Returns a file descriptor and the checksums for a short-circuit read. Returns `None` if the block is incomplete,
-    /// or its disk hangs or has no descriptors.
+    /// Returns a file descriptor and the checksums for a short-circuit read. Returns `None` if the block is incomplete
+    /// or packed, or its disk hangs or has no descriptors.
     pub fn short_circuit_file(&self) -> Option<(OwnedFd, Checksums)> {
         let checksums = {
             let table = self.block.table.lock();
@@ -321,9 +329,10 @@ impl Lease {
             Ok(located) => located,
             Err(missing) => return Ok(Err(missing)),
         };
+        let offset = file.start_offset() + pieces.start;
         if let Some(file) = file.to_send(&pieces) {
             let bytes = usize::try_from(pieces.end - pieces.start).expect("within a buffer");
-            return Ok(Ok((Content::File { file, offset: pieces.start, bytes }, expected.crcs)));
+            return Ok(Ok((Content::File { file, offset, bytes }, expected.crcs)));
         }
         match self.load(file, expected, false).await? {
             Ok((bytes, crcs)) => Ok(Ok((bytes.into(), crcs))),
@@ -484,7 +493,17 @@ impl Inner {
         if let Some(file) = existing {
             return Ok(file);
         }
-        let created = self.create(self.dir(open.dir), path)?;
+        let dir = self.dir(open.dir);
+        let created = match self.allocate_slot(open)? {
+            None => self.create(dir, path)?,
+            Some(slot) => {
+                let file = self.open_slot(open.dir, slot).inspect_err(|_| self.state.lock().release_slot(dir, slot))?;
+                if !self.state.lock().assign_slot(dir, open.copy, slot) {
+                    return Err(tier::AllocationError::Gone { block: open.copy.block }.into());
+                }
+                file
+            }
+        };
         *open.file.lock() = Some(Arc::clone(&created));
         Ok(created)
     }

@@ -65,8 +65,15 @@ mod tests {
 
     fn closed(copy: BlockCopy, length: u64) -> Arc<Block> {
         let (presence, checksums) = (Presence::whole(length).expect("small"), Checksums::blank(length));
-        let table =
-            PieceTable { presence, checksums, mount: MountId(1), origin: None, class: Class::Evictable, version: 0 };
+        let table = PieceTable {
+            presence,
+            checksums,
+            mount: MountId(1),
+            origin: None,
+            class: Class::Evictable,
+            is_extra: false,
+            version: 0,
+        };
         Arc::new(Block::new(copy, DirIndex(0), None, table))
     }
 

@@ -4,9 +4,9 @@
 //! `damaged/` are remembered; readers and the scrubber detect the others again.
 
 use super::CurrentCopy;
-use hashbrown::HashMap;
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
+use tier::DenseMap;
 use types::BlockId;
 
 /// Maximum number of tracked pieces. Further ones are counted and logged again each time they are detected.
@@ -24,7 +24,7 @@ impl CorruptPieces {
     }
 
     /// Adds blocks that the startup scan could not use, except those with another copy in `stored`.
-    pub fn add_quarantined(&mut self, quarantined: Vec<BlockId>, stored: &HashMap<BlockId, CurrentCopy>) {
+    pub fn add_quarantined(&mut self, quarantined: Vec<BlockId>, stored: &DenseMap<BlockId, CurrentCopy>) {
         quarantined.into_iter().filter(|block| !stored.contains_key(block)).for_each(|block| {
             self.add(block, 0);
         });

@@ -29,6 +29,8 @@ pub struct Disk {
     timed_out: watch::Sender<usize>,
     /// Held during maintenance of the directory.
     maintenance_lock: Arc<tokio::sync::Mutex<()>>,
+    /// Held while a slot is allocated, so that only one caller creates the next pack.
+    pub(super) pack_lock: parking_lot::Mutex<()>,
 }
 
 /// A call in progress.
@@ -50,7 +52,12 @@ impl Drop for CallGuard {
 impl Default for Disk {
     fn default() -> Disk {
         let (timed_out, _) = watch::channel(0);
-        Disk { permits: Arc::new(Semaphore::new(CALLS_MAX)), timed_out, maintenance_lock: Arc::default() }
+        Disk {
+            permits: Arc::new(Semaphore::new(CALLS_MAX)),
+            timed_out,
+            maintenance_lock: Arc::default(),
+            pack_lock: parking_lot::Mutex::default(),
+        }
     }
 }
 

@@ -2,7 +2,6 @@
 //!
 //! The accounting changes at once. Files are deleted later, outside the state lock.
 
-use super::layout::BlockCopy;
 use super::{BlockStore, EvictedFiles, Inner, State};
 use crate::error::WorkerError;
 use crate::metrics::namespaces::RemovalCause;
@@ -60,11 +59,12 @@ impl BlockStore {
     }
 
     /// Makes the blocks of a persisted file generation evictable or non-evictable, according to `class`. If one block
-    /// fails, the others are still updated and the error is returned.
+    /// fails, the others are still updated and the error is returned. Extra copies are never pinned.
     pub async fn set_class(&self, container: ContainerId, class: Class) -> Result<(), WorkerError> {
         let blocks: Vec<BlockId> = {
             let state = self.inner.state.lock();
-            let needs_change = |info: &BlockInfo| (info.class == Class::Evictable) != (class == Class::Evictable);
+            let needs_change =
+                |info: &BlockInfo| (info.class == Class::Evictable) != (class == Class::Evictable) && !info.is_extra;
             let changed = state.tiers.blocks_of(container).filter(|(_, info)| needs_change(info));
             changed.filter(|(_, info)| info.stage == Stage::Committed).map(|(block, _)| block).collect()
         };
@@ -136,10 +136,8 @@ impl Inner {
     /// Queues the files of a block that `Tiers` has removed for deletion, and clears its remaining state.
     fn discard_files(&self, state: &mut State, block: BlockId, info: &BlockInfo) {
         if let Some(stored) = state.stored.remove(&block) {
-            let copy = BlockCopy { block, serial: stored.serial };
-            let dir = self.dir(info.dir);
             // An active write stream deletes its own temporary file.
-            state.queue_deletion(info.dir, [dir.meta(copy), dir.data(copy)]);
+            state.discard_copy(self.dir(info.dir), block, stored);
         }
         self.clear_block_state(state, block);
     }

@@ -114,6 +114,7 @@ impl Inner {
             return;
         }
         let lost = state.tiers.mark_lost(dir, why);
+        state.forget_packs(dir);
         let only_there = lost.iter().filter(|(_, info)| info.class != Class::Evictable).count();
         error!(dir = %self.dir(dir).root.display(), blocks = lost.len(), only_there, why, "storage directory abandoned");
         for (block, info) in lost {
@@ -135,6 +136,7 @@ impl Inner {
         let Ok(space) = self.io.space(&dir.root) else { return };
         let mut state = self.state.lock();
         let was_shrunken = state.tiers.directory(dir.index).is_some_and(is_shrunken);
+        let reclaimable_bytes = state.packs_of(dir.index).reclaimable_bytes();
         state.tiers.set_file_system_size(dir.index, space.total_bytes);
         let Some(directory) = state.tiers.directory(dir.index).filter(|directory| !directory.is_lost()) else { return };
         let allocated_bytes = directory.used_bytes + directory.reserved_bytes;
@@ -148,7 +150,7 @@ impl Inner {
         let usable_bytes = if is_short_of_inodes {
             allocated_bytes - allocated_bytes / 50
         } else {
-            allocated_bytes + space.free_bytes
+            allocated_bytes + space.free_bytes + reclaimable_bytes
         };
         let spare_bytes = usable_bytes.saturating_sub(directory.kept_bytes);
         let spare_bytes_min = (directory.capacity_bytes() / FULL_DIVISOR).min(FULL_BYTES_MAX);

@@ -35,7 +35,7 @@ pub struct FileSystemSpace {
 }
 
 impl FileSystemSpace {
-    /// Returns whether fewer than 5% of the inodes are free. Each block uses two.
+    /// Returns whether fewer than 5% of the inodes are free. Each block that is not packed uses two.
     pub fn is_short_of_files(&self) -> bool {
         self.free_files < self.total_files / 20
     }
@@ -91,6 +91,10 @@ pub trait BlockFile: Send + Sync {
     /// blocks.
     fn to_send(&self, _range: &Range<u64>) -> Option<Arc<File>> {
         None
+    }
+    /// Returns the offset of this file's first byte within the one from [`BlockFile::to_send`].
+    fn start_offset(&self) -> u64 {
+        0
     }
     /// Writes all of `data`.
     fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()>;

@@ -5,6 +5,8 @@
 //! <dir>/lock                          held while a worker runs
 //! <dir>/blocks/<shard>/<stem>.data    the bytes
 //! <dir>/blocks/<shard>/<stem>.meta    the sidecar: present pieces and checksums
+//! <dir>/blocks/packs/<id>.pack        the bytes and sidecars of small blocks
+//! <dir>/blocks/packs/<id>.index       their places in that pack
 //! <dir>/damaged/                      blocks with an unreadable sidecar that may exist nowhere else
 //! ```
 //! A stem is `<container>-<index>.<serial>` in hexadecimal. The serial is new for each copy, so that removing an old
@@ -12,6 +14,7 @@
 
 use super::disk::Disk;
 use super::io::{BlockFile, BlockIo};
+use super::pack::PackId;
 use crate::error::WorkerError;
 use durable::{Durability, FileOps};
 use serde::{Deserialize, Serialize};
@@ -104,6 +107,15 @@ impl Dir {
     }
     pub fn damaged(&self) -> PathBuf {
         self.root.join("damaged")
+    }
+    pub fn packs(&self) -> PathBuf {
+        self.blocks().join("packs")
+    }
+    pub fn pack(&self, id: PackId) -> PathBuf {
+        self.packs().join(format!("{:08x}.pack", id.0))
+    }
+    pub fn pack_index(&self, id: PackId) -> PathBuf {
+        self.pack(id).with_extension("index")
     }
     pub fn shard(&self, shard: u64) -> PathBuf {
         self.blocks().join(format!("{shard:02x}"))
@@ -236,6 +248,12 @@ pub fn parse_name(name: &str) -> Option<(BlockCopy, FileKind)> {
     let block = ContainerId(hex(container)?).block(hex(index)?)?;
     let copy = BlockCopy { block, serial: hex(serial)? };
     Some((copy, if is_temporary { FileKind::Temporary } else { kind }))
+}
+
+/// Parses the name of a pack or of its index.
+pub fn parse_pack_name(name: &str) -> Option<PackId> {
+    let id = name.strip_suffix(".pack").or_else(|| name.strip_suffix(".index"))?;
+    u32::from_str_radix(id, 16).ok()?.try_into().ok().map(PackId)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use super::block::{self, Block, Lease, PieceTable};
 use super::disk::FAILOVER_TIMEOUT;
 use super::layout::BlockCopy;
 use super::sidecar::{self, Origin, Sidecar};
-use super::{BlockStore, CurrentCopy, Inner, Lookup};
+use super::{BlockStore, CurrentCopy, Inner, Lookup, State};
 use crate::error::WorkerError;
 use crate::metrics::namespaces::RemovalCause;
 use futures::future::join_all;
@@ -22,7 +22,7 @@ const OPEN_BATCH_SIZE: usize = 8;
 
 impl BlockStore {
     /// Opens a committed block and protects it from eviction while the lease lives. Returns `None` if it is not cached.
-    /// An evictable block that cannot be opened is dropped and counts as not cached. Cancel-safe.
+    /// An evictable or packed block that cannot be opened is dropped and counts as not cached. Cancel-safe.
     pub async fn lease(&self, block: BlockId) -> Result<Option<Lease>, WorkerError> {
         self.inner.lease(block).await
     }
@@ -92,7 +92,7 @@ impl Inner {
         leases
     }
 
-    /// Looks up a block without disk IO. A cached block is counted as open, so it cannot be evicted.
+    /// Looks up a block without waiting for a disk. A cached block is counted as open, so it cannot be evicted.
     pub(super) fn lookup(self: &Arc<Inner>, block: BlockId) -> Lookup {
         let mut state = self.state.lock();
         let Some(info) = state.tiers.get(block).filter(|info| info.stage == Stage::Committed) else {
@@ -103,9 +103,17 @@ impl Inner {
         if let Some(open) = state.open.get(&block) {
             return Lookup::Open(Lease::new(Arc::clone(self), Arc::clone(open)));
         }
-        let copy = BlockCopy { block, serial: state.stored[&block].serial };
+        let CurrentCopy { serial, slot } = state.stored[&block];
+        let copy = BlockCopy { block, serial };
         let table = state.closed.take(copy);
-        Lookup::Closed { copy, dir, guard: block::OpenGuard::new(Arc::clone(self), copy), table }
+        drop(state);
+        let guard = block::OpenGuard::new(Arc::clone(self), copy);
+        match slot.and_then(|slot| self.load_packed_now(copy, dir, slot)) {
+            Some(loaded) => {
+                self.finish_open(copy, guard, Ok(loaded)).ok().flatten().map_or(Lookup::Missing, Lookup::Open)
+            }
+            None => Lookup::Closed { copy, dir, guard, table },
+        }
     }
 
     /// Turns the result of [`Inner::load`] into a lease, or handles the failure.
@@ -116,28 +124,27 @@ impl Inner {
         loaded: Result<Block, WorkerError>,
     ) -> Result<Option<Lease>, WorkerError> {
         let block = copy.block;
-        match loaded {
-            Ok(loaded) => {
-                let mut state = self.state.lock();
-                if !state.is_current(copy) {
-                    return Ok(None);
-                }
-                let open = Arc::clone(state.open.entry(block).or_insert_with(|| Arc::new(loaded)));
+        let mut state = self.state.lock();
+        if !state.is_current(copy) {
+            return Ok(None);
+        }
+        // Another reader may have opened the block meanwhile.
+        match state.open.get(&block).cloned().map_or_else(|| loaded.map(Arc::new), Ok) {
+            Ok(open) => {
+                state.open.insert(block, Arc::clone(&open));
                 guard.disarm();
                 Ok(Some(Lease::new(Arc::clone(self), open)))
             }
             Err(error) if error.is_transient_disk_error() => Err(error),
             Err(error) => {
                 self.metrics.damaged_blocks.inc();
-                let mut state = self.state.lock();
-                let class = state.tiers.get(block).map(|info| info.class);
-                if class == Some(Class::Evictable) {
+                let is_evictable = state.tiers.get(block).is_some_and(|info| info.class == Class::Evictable);
+                if is_evictable || state.slot_of(copy).is_some() {
                     warn!(%block, %error, "dropped a cached block that cannot be opened");
                     self.remove_block(&mut state, block, RemovalCause::Damaged);
-                    drop(state);
                     return Ok(None);
                 }
-                if class.is_some() && matches!(error, WorkerError::Damaged { .. } | WorkerError::Disk { .. }) {
+                if matches!(error, WorkerError::Damaged { .. } | WorkerError::Disk { .. }) {
                     self.record_corrupt_piece(&mut state, block, 0);
                 }
                 Err(error)
@@ -147,6 +154,10 @@ impl Inner {
 
     /// Opens the file of a committed block, and reads its table unless `table` is given. Blocking.
     pub(super) fn load(&self, copy: BlockCopy, dir: DirIndex, table: Option<PieceTable>) -> Result<Block, WorkerError> {
+        let slot = self.state.lock().slot_of(copy);
+        if let Some(slot) = slot {
+            return self.load_packed(copy, dir, slot);
+        }
         let table = table.map_or_else(|| self.read_table(copy, dir), Ok)?;
         let data = self.dir(dir).data(copy);
         let file = self.io.open(&data).map_err(|error| {
@@ -163,9 +174,7 @@ impl Inner {
             WorkerError::disk("read", &meta, error)
         })?;
         let sidecar = Sidecar::decode(&bytes).ok().filter(|sidecar| sidecar.block == copy.block);
-        let sidecar = sidecar.ok_or(WorkerError::Damaged { block: copy.block, offset: 0 })?;
-        let Sidecar { class, mount, origin, presence, checksums, .. } = sidecar;
-        Ok(PieceTable { presence, checksums, mount, origin, class, version: 0 })
+        sidecar.map(PieceTable::from).ok_or(WorkerError::Damaged { block: copy.block, offset: 0 })
     }
 
     /// Adds an empty block. Returns `None` if another task added it first.
@@ -191,9 +200,10 @@ impl Inner {
         let namespace = self.metrics.spaces.index_of(origin.mount);
         let size = AllocationSize { first_bytes: 0, ..size };
         state.tiers.begin(block, placement.dir, namespace, Class::Evictable, Stage::Committed, size);
-        state.stored.insert(block, CurrentCopy { serial, length });
+        state.stored.insert(block, CurrentCopy { serial, slot: None });
         let (mount, origin) = (origin.mount, Some(origin.clone()));
-        let table = PieceTable { presence, checksums, mount, origin, class: Class::Evictable, version: 0 };
+        let table =
+            PieceTable { presence, checksums, mount, origin, class: Class::Evictable, is_extra: false, version: 0 };
         let open = Arc::new(Block::new(BlockCopy { block, serial }, placement.dir, None, table));
         state.open.insert(block, Arc::clone(&open));
         drop(state);
@@ -211,27 +221,33 @@ impl Inner {
         }
         state.tiers.close(copy.block);
         let Some(info) = state.tiers.get(copy.block).filter(|info| info.opens == 0) else { return };
-        let length = state.stored[&copy.block].length;
-        if info.resident_bytes == 0 && length > 0 {
+        if info.resident_bytes == 0 {
             self.remove_block(&mut state, copy.block, RemovalCause::Freed);
             return;
         }
         state.idle.push_back(copy);
         while state.idle.len() > IDLE_FILES_MAX {
             let Some(oldest) = state.idle.pop_front() else { break };
-            let is_unused = state.tiers.get(oldest.block).is_some_and(|info| info.opens == 0);
-            let is_queued_again = state.idle.iter().any(|copy| *copy == oldest);
-            if is_unused
-                && !is_queued_again
-                && !state.dirty.contains(&oldest.block)
-                && let Some(block) = state.open.remove(&oldest.block)
-            {
-                state.closed.insert(block);
-            }
+            state.close_if_unused(oldest);
         }
         if state.dirty.contains(&copy.block) {
             drop(state);
             self.wake.notify_one();
+        }
+    }
+}
+
+impl State {
+    /// Closes the file of a block, unless the block is in use, was used recently or has an outdated sidecar.
+    pub(super) fn close_if_unused(&mut self, copy: BlockCopy) {
+        let is_unused = self.tiers.get(copy.block).is_some_and(|info| info.opens == 0);
+        if is_unused
+            && !self.idle.contains(&copy)
+            && !self.dirty.contains(&copy.block)
+            && let Some(block) = self.open.remove(&copy.block)
+            && self.slot_of(block.copy).is_none()
+        {
+            self.closed.insert(block);
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Gives the cached blocks of a generation to an append that starts with the same bytes.
 //!
 //! An unchanged block is renamed, so it takes no more space and keeps its place in the eviction order. A block that has
-//! grown is copied, because readers that have the old one open rely on its length. No file ever belongs to two blocks.
+//! grown is copied, because readers that have the old one open rely on its length. So is a packed block. No file ever
+//! belongs to two blocks.
 
 use super::block::present_ranges;
 use super::disk::FAILOVER_TIMEOUT;
@@ -45,9 +46,10 @@ impl BlockStore {
         if !is_settled || !lease.is_compatible_with(origin) || self.resident_bytes(target.block).is_some() {
             return Ok(());
         }
+        let is_packed = self.inner.state.lock().slot_of(lease.block.copy).is_some();
         match lease.length().cmp(&target.length) {
-            std::cmp::Ordering::Equal => self.inner.rename_block(&lease, &target, accesses).await,
-            std::cmp::Ordering::Less => self.copy_whole_pieces(&lease, &target).await,
+            std::cmp::Ordering::Equal if !is_packed => self.inner.rename_block(&lease, &target, accesses).await,
+            std::cmp::Ordering::Equal | std::cmp::Ordering::Less => self.copy_whole_pieces(&lease, &target).await,
             std::cmp::Ordering::Greater => Ok(()),
         }
     }
@@ -56,7 +58,7 @@ impl BlockStore {
         let presence = source.block.table.lock().presence.clone();
         let copy = self.lease_to_fill(target.block, target.length, target.origin).await?;
         for range in present_ranges(&presence, STEP_PIECES) {
-            let end = range.end / PIECE_BYTES * PIECE_BYTES;
+            let end = if range.end == target.length { range.end } else { range.end / PIECE_BYTES * PIECE_BYTES };
             if range.start < end
                 && let ReadOutcome::Bytes(bytes) = source.read(range.start..end).await?
             {
@@ -80,7 +82,7 @@ impl Inner {
         let (sidecar, version) = {
             let table = source.block.table.lock();
             let origin = Some(target.origin.clone());
-            (Sidecar { class: Class::Evictable, origin, ..table.sidecar(new.block) }, table.version)
+            (Sidecar { class: Class::Evictable, is_extra: false, origin, ..table.sidecar(new.block) }, table.version)
         };
         let (inner, bytes) = (Arc::clone(self), sidecar.presence.resident_bytes());
         let rename = move || {
@@ -109,7 +111,7 @@ impl Inner {
         state.stored.remove(&old.block);
         state.queue_deletion(dir, [directory.meta(old)]);
         self.clear_block_state(&mut state, old.block);
-        state.stored.insert(new.block, CurrentCopy { serial: new.serial, length: target.length });
+        state.stored.insert(new.block, CurrentCopy { serial: new.serial, slot: None });
         state.changed.insert(new.block);
         drop(state);
         self.record_event(AccessEvent { block: old.block, bytes: 0, read_bytes: 0, what: AccessKind::Freed });

@@ -1,8 +1,10 @@
-//! Background maintenance: evicts down to the watermarks, deletes files of removed blocks and writes changed sidecars.
+//! Background maintenance: evicts down to the watermarks, deletes files of removed blocks, writes changed sidecars and
+//! compacts packs.
 
 use super::block::Block;
 use super::disk::FAILOVER_TIMEOUT;
 use super::layout::{self, Dir};
+use super::pack::Packs;
 use super::{BlockStore, Inner};
 use crate::metrics::namespaces::RemovalCause;
 use durable::Durability;
@@ -12,8 +14,10 @@ use tier::{Class, Directory};
 use tracing::warn;
 use types::DirIndex;
 
-/// Maximum number of files deleted, and of sidecars written, in one call to a disk.
-const BATCH_SIZE: usize = 100;
+/// Maximum number of blocks deleted, of sidecars written and of blocks moved in one call to a disk.
+pub(super) const BATCH_SIZE: usize = 100;
+/// Steps that one run may spend on compaction alone. This bounds the last run, which delays a shutdown.
+const MOVE_STEPS: usize = 32;
 
 impl BlockStore {
     pub(super) fn flush_access_log(&self) {
@@ -24,8 +28,9 @@ impl BlockStore {
     /// Runs one round of maintenance. Call it when [`BlockStore::wake`] fires, and periodically.
     ///
     /// Evicts down to the watermarks, plans migrations for [`BlockStore::run_migrations`], deletes the files of removed
-    /// blocks, writes changed sidecars, measures free space, releases drained directories and updates the advisor. Work
-    /// on a hung disk is postponed until the disk responds. Cancel-safe: steps that have started are finished.
+    /// blocks, writes changed sidecars, compacts packs, measures free space, releases drained directories and updates
+    /// the advisor. Work on a hung disk is postponed until the disk responds. Cancel-safe: steps that have started are
+    /// finished.
     pub async fn run_maintenance(&self) {
         let inner = &self.inner;
         let maintain = async |(dir, steps): (DirIndex, usize)| {
@@ -54,27 +59,43 @@ impl BlockStore {
 }
 
 impl Inner {
-    /// Writes a block's table to its sidecar. Blocking. A failure costs at most a refetch later.
-    fn write_sidecar(&self, block: &Block) {
-        let dir = self.dir(block.dir);
-        let meta = dir.meta(block.copy);
-        let (bytes, durability, version) = {
-            let table = block.table.lock();
-            let durability = if table.class == Class::Evictable { Durability::None } else { Durability::Full };
-            (table.sidecar(block.copy.block).encode(), durability, table.version)
-        };
-        if let Err(error) = layout::write_atomically(self.io.as_ref(), &meta, &bytes, durability) {
+    /// Writes the tables of changed blocks to their sidecars. Blocking. A failure costs at most a refetch later.
+    fn write_sidecars(&self, dir: &Dir, blocks: Vec<Arc<Block>>) {
+        let versions: Vec<_> = blocks.iter().map(|block| (block.copy, block.table.lock().version)).collect();
+        let mut packed = Vec::new();
+        // A block without a file has no pieces yet, and may still get a slot.
+        for block in blocks.iter().filter(|block| block.file.lock().is_some()) {
+            let slot = self.state.lock().slot_of(block.copy);
+            match slot {
+                Some(slot) => packed.push((slot, block.as_ref())),
+                None => self.write_sidecar_file(dir, block),
+            }
+        }
+        let _ = self.publish_slots(dir, &mut packed);
+        drop(blocks);
+        let mut state = self.state.lock();
+        for (copy, version) in versions {
+            let is_written = |open: &Arc<Block>| open.copy == copy && open.table.lock().version == version;
+            if state.open.get(&copy.block).is_some_and(is_written) {
+                state.dirty.remove(&copy.block);
+                state.close_if_unused(copy);
+            }
+        }
+    }
+
+    fn write_sidecar_file(&self, dir: &Dir, block: &Block) {
+        let (meta, sidecar) = (dir.meta(block.copy), block.table.lock().sidecar(block.copy.block));
+        let durability = if sidecar.class == Class::Evictable { Durability::None } else { Durability::Full };
+        if let Err(error) = layout::write_atomically(self.io.as_ref(), &meta, &sidecar.encode(), durability) {
             warn!(block = %block.copy.block, error = %error.sentence(), "cannot write a sidecar");
             self.write_failed(block.dir, &error);
         }
         let mut state = self.state.lock();
-        let is_removed = !state.is_current(block.copy);
-        if !is_removed && block.table.lock().version == version {
-            state.dirty.remove(&block.copy.block);
-        }
-        drop(state);
-        if is_removed {
+        if !state.is_current(block.copy) {
+            drop(state);
             let _ = self.io.remove(&meta);
+        } else if sidecar.is_packable() {
+            state.packs_of(dir.index).unpacked.push_back(block.copy.block);
         }
     }
 
@@ -87,7 +108,8 @@ impl Inner {
         plan.over.iter().for_each(|step| self.evict(&mut state, step, RemovalCause::Share));
         state.migrations = plan.carries.into();
         let trash = |dir: &Directory| state.trash.get(&dir.spec.index).map_or(0, Vec::len);
-        let steps = |dir: &Directory| 1 + trash(dir).max(state.dirty.len()) / BATCH_SIZE;
+        let packs = |dir: &Directory| state.packs.get(&dir.spec.index).map_or(0, Packs::stale_indexes);
+        let steps = |dir: &Directory| MOVE_STEPS + packs(dir).max(trash(dir).max(state.dirty.len()) / BATCH_SIZE);
         let active = state.tiers.directories().filter(|dir| !dir.is_removed() || trash(dir) > 0);
         active.map(|dir| (dir.spec.index, steps(dir))).collect()
     }
@@ -101,20 +123,22 @@ impl Inner {
             let dirty: Vec<Arc<Block>> =
                 open.filter(|block| block.dir == dir.index).take(BATCH_SIZE).cloned().collect();
             let mut trash = state.trash.remove(&dir.index).unwrap_or_default();
-            if trash.len() > BATCH_SIZE {
-                let rest = trash.split_off(BATCH_SIZE);
+            if trash.len() > 2 * BATCH_SIZE {
+                let rest = trash.split_off(2 * BATCH_SIZE);
                 state.trash.insert(dir.index, rest);
             }
             (trash, dirty)
         };
-        let has_more = trash.len().max(dirty.len()) == BATCH_SIZE;
+        let has_more = trash.len().max(dirty.len()) >= BATCH_SIZE;
         for path in trash {
             if let Err(error) = self.io.remove(&path) {
                 warn!(file = %path.display(), %error, "cannot delete the file of a removed block");
             }
         }
-        dirty.iter().for_each(|block| self.write_sidecar(block));
+        self.write_sidecars(dir, dirty);
+        let has_moved = self.compact(dir);
+        let has_cleared = self.clear_stale_entries(dir);
         self.measure_space(dir);
-        has_more
+        has_more || has_moved || has_cleared
     }
 }

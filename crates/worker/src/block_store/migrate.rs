@@ -128,10 +128,14 @@ impl Inner {
             return Ok(false);
         }
         let (inner, to) = (Arc::clone(self), migration.to);
+        let is_packable = sidecar.is_packable();
         let publish = move || inner.publish_files(copy, to, file.as_ref(), &sidecar);
         let published = self.on_disk(to, DISK_TIMEOUT, publish).await?;
         published.inspect_err(|error| self.write_failed(migration.to, error))?;
         pending.is_finished = self.switch_to_copy(&lease, copy, version);
+        if pending.is_finished && is_packable {
+            self.state.lock().packs_of(to).unpacked.push_back(copy.block);
+        }
         Ok(pending.is_finished)
     }
 
@@ -162,9 +166,7 @@ impl Inner {
     fn switch_to_copy(&self, lease: &Lease, copy: BlockCopy, version: u64) -> bool {
         let (old, block) = (lease.block.copy, copy.block);
         let mut state = self.state.lock();
-        let Some(length) =
-            state.stored.get(&block).filter(|stored| stored.serial == old.serial).map(|stored| stored.length)
-        else {
+        let Some(stored) = state.stored.get(&block).copied().filter(|stored| stored.serial == old.serial) else {
             return false;
         };
         let (is_unchanged, is_whole) = {
@@ -175,9 +177,8 @@ impl Inner {
         if !is_unchanged || !(is_whole || is_only_user) || !state.tiers.finish_migration(block) {
             return false;
         }
-        let from = self.dir(lease.block.dir);
-        state.queue_deletion(from.index, [from.meta(old), from.data(old)]);
-        state.stored.insert(block, CurrentCopy { serial: copy.serial, length });
+        state.discard_copy(self.dir(lease.block.dir), block, stored);
+        state.stored.insert(block, CurrentCopy { serial: copy.serial, slot: None });
         // The next reader opens the new copy.
         state.open.remove(&block);
         state.dirty.remove(&block);

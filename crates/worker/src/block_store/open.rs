@@ -6,6 +6,7 @@ use super::corrupt::CorruptPieces;
 use super::disk::FAILOVER_TIMEOUT;
 use super::io::{BlockIo, DirectoryLock};
 use super::layout::{Dir, Identity};
+use super::pack::OpenPacks;
 use super::prefetch_budget::PrefetchBudget;
 use super::scan::{self, ScannedBlock};
 use super::throttle::RateLimit;
@@ -15,15 +16,16 @@ use crate::config::DirectoryConfig;
 use crate::error::WorkerError;
 use crate::metrics::Metrics;
 use futures::future::join_all;
-use hashbrown::{HashMap, HashSet};
+use hashbrown::HashMap;
 use parking_lot::Mutex;
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::ErrorKind as IoKind;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
-use tier::{AccessEvent, AccessKind, Advisor, Class, Directory, DirectorySpec, NamespaceIndex, Settings, Tiers};
+use tier::{
+    AccessEvent, AccessKind, Advisor, Class, DenseMap, Directory, DirectorySpec, NamespaceIndex, Settings, Tiers,
+};
 use tokio::sync::Notify;
 use tracing::{error, warn};
 use types::{BlockId, DirIndex, Monotonic};
@@ -39,7 +41,7 @@ impl BlockStore {
     /// An unusable directory is logged and skipped. Fails if none is usable, or if one belongs to another worker, is in
     /// use by another process or has another format.
     ///
-    /// Blocking. Costs one small read per block, with directories scanned in parallel.
+    /// Blocking. Costs one read per pack and per block outside a pack, with directories scanned in parallel.
     pub fn open(
         directories: &[DirectoryConfig],
         settings: Settings,
@@ -88,8 +90,8 @@ impl BlockStore {
             let panicked = || Err(WorkerError::Bug("the scan of a storage directory panicked".into()));
             running.into_iter().map(|(dir, scan)| (dir, scan.join().unwrap_or_else(|_| panicked()))).collect()
         });
-        let mut stored = HashMap::new();
-        let (mut serial_max, mut trash, mut scanned, mut quarantined) = (0, Trash::new(), Vec::new(), Vec::new());
+        let mut state = State::new(tiers);
+        let (mut serial_max, mut scanned, mut quarantined) = (0, Vec::new(), Vec::new());
         for (index, scan) in scans {
             let dir = &dirs[usize::from(index.0)];
             match scan {
@@ -97,21 +99,25 @@ impl BlockStore {
                     serial_max = serial_max.max(scan.serial_max);
                     metrics.damaged_blocks.inc_by(scan.damaged);
                     quarantined.extend(scan.quarantined);
+                    state.packs.insert(index, scan.packs);
                     scanned.extend(scan.blocks.into_iter().map(|block| (dir, block)));
                 }
                 Err(error) => failed[usize::from(index.0)] = Some(error),
             }
         }
-        // A crash during a migration can leave two copies of a block, and the newer one wins. The order of creation
-        // stands in for the order of last access.
-        scanned.sort_by_key(|(_, block)| Reverse(block.copy.serial));
-        let mut seen = HashSet::new();
-        let (newest, duplicates): (Vec<_>, Vec<_>) =
-            scanned.into_iter().partition(|(_, block)| seen.insert(block.copy.block));
-        for (dir, block) in newest.into_iter().rev().chain(duplicates) {
-            let namespace = metrics.spaces.index_of(block.mount);
-            adopt(dir, block, namespace, &mut tiers, &mut stored, &mut trash);
+        // The order of creation stands in for the order of last access.
+        scanned.sort_unstable_by_key(|(_, block)| block.copy.serial);
+        for (dir, block) in scanned {
+            let (id, namespace) = (block.copy.block, metrics.spaces.index_of(block.mount));
+            // A crash during a move can leave two copies of a block, and the newer one wins.
+            if !state.adopt(dir, block, namespace)
+                && let Some((info, older)) = state.tiers.remove(id).zip(state.stored.remove(&id))
+            {
+                state.discard_duplicate(&dirs[usize::from(info.dir.0)], id, older);
+                state.adopt(dir, block, namespace);
+            }
         }
+        let State { tiers, stored, corrupt, .. } = &mut state;
         for (dir, why) in dirs.iter().zip(&failed) {
             if let Some(why) = why {
                 error!(dir = %dir.root.display(), %why, "skipping an unusable storage directory");
@@ -124,26 +130,11 @@ impl BlockStore {
                 why: "no storage directory is configured; set goosefs.worker.tieredstore.level0.dirs.path".into(),
             }));
         }
-        let mut corrupt = CorruptPieces::default();
-        corrupt.add_quarantined(quarantined, &stored);
+        corrupt.add_quarantined(quarantined, stored);
         let mut advisor = Advisor::new(tiers.settings(), tiers.capacity());
         for (block, info) in tiers.blocks().filter(|(_, info)| info.class == Class::Evictable) {
             advisor.record(AccessEvent { block, bytes: info.resident_bytes, read_bytes: 0, what: AccessKind::Written });
         }
-        let state = State {
-            read_failures: vec![0; dirs.len()],
-            failures_decayed_at: Monotonic::default(),
-            tiers,
-            stored,
-            open: HashMap::new(),
-            closed: TableCache::default(),
-            idle: VecDeque::new(),
-            changed: BTreeSet::new(),
-            dirty: BTreeSet::new(),
-            corrupt,
-            trash,
-            migrations: VecDeque::new(),
-        };
         let empty_slots = (dirs.len()..DIRECTORIES_MAX).map(|_| OnceLock::new());
         let inner = Inner {
             io,
@@ -289,19 +280,44 @@ fn resolve_identity(
     Ok(identity)
 }
 
-/// Adds a scanned block to the accounting, or queues its files for deletion if it is a duplicate.
-pub(super) fn adopt(
-    dir: &Dir,
-    ScannedBlock { copy, class, length, resident_bytes, .. }: ScannedBlock,
-    namespace: NamespaceIndex,
-    tiers: &mut Tiers,
-    stored: &mut HashMap<BlockId, CurrentCopy>,
-    trash: &mut Trash,
-) {
-    if tiers.adopt(copy.block, dir.index, namespace, class, resident_bytes) {
-        stored.insert(copy.block, CurrentCopy { serial: copy.serial, length });
-    } else {
-        warn!(block = %copy.block, dir = %dir.root.display(), "removing a duplicate copy of a block");
-        trash.entry(dir.index).or_default().extend([dir.data(copy), dir.meta(copy)]);
+impl State {
+    fn new(tiers: Tiers) -> State {
+        State {
+            read_failures: vec![0; tiers.directories().count()],
+            failures_decayed_at: Monotonic::default(),
+            tiers,
+            stored: DenseMap::default(),
+            packs: BTreeMap::new(),
+            open_packs: OpenPacks::default(),
+            open: HashMap::new(),
+            closed: TableCache::default(),
+            idle: VecDeque::new(),
+            changed: BTreeSet::new(),
+            dirty: BTreeSet::new(),
+            corrupt: CorruptPieces::default(),
+            trash: Trash::new(),
+            migrations: VecDeque::new(),
+        }
+    }
+
+    /// Adds a scanned block to the accounting. Returns false if the block has a copy already.
+    pub(super) fn adopt(&mut self, dir: &Dir, scanned: ScannedBlock, namespace: NamespaceIndex) -> bool {
+        let ScannedBlock { copy, class, resident_bytes, slot, .. } = scanned;
+        if !self.tiers.adopt(copy.block, dir.index, namespace, class, resident_bytes) {
+            return false;
+        }
+        self.stored.insert(copy.block, CurrentCopy { serial: copy.serial, slot });
+        if scanned.is_extra {
+            self.tiers.set_extra(copy.block, true);
+        }
+        if scanned.is_packable {
+            self.packs_of(dir.index).unpacked.push_back(copy.block);
+        }
+        true
+    }
+
+    pub(super) fn discard_duplicate(&mut self, dir: &Dir, block: BlockId, copy: CurrentCopy) {
+        warn!(%block, dir = %dir.root.display(), "removing a duplicate copy of a block");
+        self.discard_copy(dir, block, copy);
     }
 }

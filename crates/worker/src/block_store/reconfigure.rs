@@ -5,9 +5,9 @@
 
 use super::io::DirectoryLock;
 use super::layout::Dir;
-use super::open::{adopt, lock_directory, too_many_directories};
+use super::open::{lock_directory, too_many_directories};
 use super::scan::{Scan, scan};
-use super::{BlockStore, DIRECTORIES_MAX, Inner, RateLimit, State, siblings};
+use super::{BlockStore, CurrentCopy, DIRECTORIES_MAX, Inner, RateLimit, State, siblings};
 use crate::config::DirectoryConfig;
 use crate::error::WorkerError;
 use std::sync::atomic::Ordering;
@@ -191,20 +191,28 @@ impl Inner {
 
     /// Puts an opened directory and its blocks into use. Returns a description of the change.
     fn add_directory(&self, state: &mut State, opened: OpenedDirectory<'_>, index: DirIndex) -> String {
-        let OpenedDirectory { config, lock, scan: Scan { mut blocks, serial_max, damaged, quarantined, .. } } = opened;
+        let OpenedDirectory { config, lock, scan: Scan { mut blocks, packs, serial_max, damaged, quarantined, .. } } =
+            opened;
         let dir = self.dirs[usize::from(index.0)].get_or_init(|| Dir::new(index, config.path.clone()));
         self.locks.lock().insert(index, lock);
         self.serial.fetch_max(serial_max + 1, Ordering::Relaxed);
         self.metrics.damaged_blocks.inc_by(damaged);
         state.tiers.add_directory(config.spec(index));
         state.read_failures.push(0);
+        state.packs.insert(index, packs);
         let contents = if blocks.is_empty() { String::new() } else { format!(", with {} blocks in it", blocks.len()) };
         blocks.sort_by_key(|block| block.copy.serial);
         for block in blocks {
             state.changed.insert(block.copy.block);
             state.corrupt.remove(block.copy.block, 0..u32::MAX);
             let namespace = self.metrics.spaces.index_of(block.mount);
-            adopt(dir, block, namespace, &mut state.tiers, &mut state.stored, &mut state.trash);
+            if !state.adopt(dir, block, namespace) {
+                state.discard_duplicate(
+                    dir,
+                    block.copy.block,
+                    CurrentCopy { serial: block.copy.serial, slot: block.slot },
+                );
+            }
         }
         state.corrupt.add_quarantined(quarantined, &state.stored);
         let (medium, quota) = (config.medium.name(), size(config.quota_bytes));

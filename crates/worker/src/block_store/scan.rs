@@ -2,6 +2,7 @@
 
 use super::io::BlockIo;
 use super::layout::{BlockCopy, Dir, FileKind, SHARDS, parse_name};
+use super::pack::{self, Packs, Slot};
 use super::sidecar::{SIDECAR_BYTES_MAX, Sidecar};
 use crate::error::WorkerError;
 use std::collections::BTreeMap;
@@ -12,22 +13,35 @@ use tracing::{info, warn};
 use types::{BlockId, MountId};
 
 /// A usable block that the scan found.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ScannedBlock {
     pub copy: BlockCopy,
     pub mount: MountId,
     pub class: Class,
-    pub length: u64,
+    pub is_extra: bool,
+    /// Whether the block has its own files, and should move to a pack.
+    pub is_packable: bool,
     pub resident_bytes: u64,
+    pub slot: Option<Slot>,
+}
+
+impl ScannedBlock {
+    pub fn new(copy: BlockCopy, sidecar: &Sidecar) -> ScannedBlock {
+        let Sidecar { mount, class, is_extra, .. } = *sidecar;
+        let (is_packable, resident_bytes) = (sidecar.is_packable(), sidecar.presence.resident_bytes());
+        ScannedBlock { copy, mount, class, is_extra, is_packable, resident_bytes, slot: None }
+    }
 }
 
 /// The result of a scan.
 #[derive(Default)]
 pub struct Scan {
     pub blocks: Vec<ScannedBlock>,
+    pub packs: Packs,
     pub serial_max: u64,
     /// Number of deleted files that interrupted streams and fetches left behind.
     pub swept: u64,
-    /// Number of blocks whose sidecar could not be read.
+    /// Number of blocks whose sidecar or index entry could not be read.
     pub damaged: u64,
     /// Unusable blocks: quarantined by this or an earlier scan, or skipped until a later start can read them.
     pub quarantined: Vec<BlockId>,
@@ -39,8 +53,8 @@ struct CopyFiles {
     has_meta: bool,
 }
 
-/// Reads all sidecars of a directory and deletes uncommitted files. Costs one listing per shard and one small read per
-/// block. Holds only one shard's names in memory, besides the result.
+/// Reads the sidecars and pack indexes of a directory, and deletes uncommitted files. Costs one listing per shard, and
+/// one read per pack and per block outside a pack. Holds only one shard's names in memory, besides the result.
 pub fn scan(io: &dyn BlockIo, dir: &Dir) -> Result<Scan, WorkerError> {
     let mut result = Scan::default();
     for shard in 0..SHARDS {
@@ -64,6 +78,7 @@ pub fn scan(io: &dyn BlockIo, dir: &Dir) -> Result<Scan, WorkerError> {
             check_copy(io, dir, copy, &files, &mut result);
         }
     }
+    pack::scan(io, dir, &mut result)?;
     if result.swept > 0 {
         info!(dir = %dir.root.display(), files = result.swept, "removed uncommitted files");
     }
@@ -104,13 +119,7 @@ fn check_copy(io: &dyn BlockIo, dir: &Dir, copy: BlockCopy, files: &CopyFiles, r
                 sweep(io, data, result);
                 return sweep(io, meta, result);
             }
-            return result.blocks.push(ScannedBlock {
-                copy,
-                mount: sidecar.mount,
-                class: sidecar.class,
-                length: sidecar.presence.length(),
-                resident_bytes: sidecar.presence.resident_bytes(),
-            });
+            return result.blocks.push(ScannedBlock::new(copy, &sidecar));
         }
         Ok(sidecar) => format!("it describes {}", sidecar.block),
         Err(why) => why,
@@ -126,7 +135,7 @@ fn present_end(sidecar: &Sidecar) -> u64 {
     last.map_or(0, |piece| u64::from(piece) * tier::PIECE_BYTES + sidecar.presence.bytes_of(piece))
 }
 
-fn sweep(io: &dyn BlockIo, path: PathBuf, result: &mut Scan) {
+pub fn sweep(io: &dyn BlockIo, path: PathBuf, result: &mut Scan) {
     result.swept += 1;
     if let Err(error) = io.remove(&path) {
         warn!(file = %path.display(), %error, "cannot remove an uncommitted file");

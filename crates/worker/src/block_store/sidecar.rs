@@ -3,6 +3,7 @@
 //! Little endian: magic, version, flags, block, length, origin, presence words, checksums, and a CRC32C over all of
 //! them. `docs/formats/blocks.md` specifies the layout, and a test pins its bytes.
 
+use super::pack::PACKED_BYTES_MAX;
 use rpc::Checksums;
 use tier::{Class, Presence};
 use types::{BlockId, Fingerprint, MountId};
@@ -32,6 +33,8 @@ pub struct Origin {
 pub struct Sidecar {
     pub block: BlockId,
     pub class: Class,
+    /// Whether this is an extra copy of a block that another worker holds.
+    pub is_extra: bool,
     /// The mount of the block's file, or 0 if it is unknown.
     pub mount: MountId,
     /// `None` if the file was not in an under store when the block was written.
@@ -42,12 +45,12 @@ pub struct Sidecar {
 }
 
 impl Sidecar {
+    /// Returns whether the block belongs in a pack: it is small, and this is not the only copy of its data.
+    pub fn is_packable(&self) -> bool {
+        self.presence.length() <= PACKED_BYTES_MAX && (self.class == Class::Evictable || self.origin.is_some())
+    }
+
     pub fn encode(&self) -> Vec<u8> {
-        let flags: u16 = match self.class {
-            Class::Unpersisted => FLAG_UNPERSISTED,
-            Class::Pinned => FLAG_PINNED,
-            Class::Evictable => 0,
-        };
         let (key, fingerprint) = match &self.origin {
             Some(origin) => {
                 let fingerprint_text = origin.fingerprint.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -59,14 +62,14 @@ impl Sidecar {
         let mut out = Vec::with_capacity(HEADER_BYTES + key.len() + 12 * self.checksums.crcs().len());
         out.extend(MAGIC);
         out.extend(if self.checksums.is_by_piece() { VERSION_PER_PIECE } else { VERSION_PER_PART }.to_le_bytes());
-        out.extend(flags.to_le_bytes());
+        out.extend(flags_of(self.class).to_le_bytes());
         out.extend(self.presence.pieces().to_le_bytes());
         out.extend(self.block.to_wire().to_le_bytes());
         out.extend(self.presence.length().to_le_bytes());
         out.extend(self.mount.0.to_le_bytes());
         out.extend(length_field(key));
         out.extend(length_field(&fingerprint));
-        out.extend([0; 4]);
+        out.extend(u32::from(self.is_extra).to_le_bytes());
         out.extend(key.as_bytes().iter().take(usize::from(u16::MAX)));
         out.extend(fingerprint.as_bytes().iter().take(usize::from(u16::MAX)));
         out.extend(self.presence.words().iter().flat_map(|word| word.to_le_bytes()));
@@ -89,20 +92,14 @@ impl Sidecar {
         if crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
             return Err("its checksum is wrong".into());
         }
-        let flags = u16::from_le_bytes(reader.array()?);
-        let class = match flags {
-            0 => Class::Evictable,
-            FLAG_UNPERSISTED => Class::Unpersisted,
-            FLAG_PINNED => Class::Pinned,
-            other => return Err(format!("it has flags {other:#x}, which this release does not support")),
-        };
+        let class = class_of(u16::from_le_bytes(reader.array()?))?;
         let pieces = u32::from_le_bytes(reader.array()?);
         let block = BlockId::from_wire(i64::from_le_bytes(reader.array()?)).ok_or("its block id is invalid")?;
         let length = u64::from_le_bytes(reader.array()?);
         let mount = MountId(u64::from_le_bytes(reader.array()?));
         let key_bytes = u16::from_le_bytes(reader.array()?);
         let fingerprint_bytes = u16::from_le_bytes(reader.array()?);
-        reader.array::<4>()?;
+        let is_extra = u32::from_le_bytes(reader.array()?) & 1 == 1;
         let key = reader.text(key_bytes)?;
         let fingerprint_text = reader.text(fingerprint_bytes)?;
         let blank = Presence::empty(length).filter(|blank| blank.pieces() == pieces).ok_or("its length is invalid")?;
@@ -119,14 +116,31 @@ impl Sidecar {
         };
         // An empty key means that there is no origin.
         let origin = (mount.0 > 0 && !key.is_empty()).then_some(Origin { mount, key, fingerprint });
-        Ok(Sidecar { block, class, mount, origin, presence, checksums })
+        Ok(Sidecar { block, class, is_extra, mount, origin, presence, checksums })
     }
 }
 
-struct Reader<'a>(&'a [u8]);
+pub(super) fn flags_of(class: Class) -> u16 {
+    match class {
+        Class::Unpersisted => FLAG_UNPERSISTED,
+        Class::Pinned => FLAG_PINNED,
+        Class::Evictable => 0,
+    }
+}
+
+pub(super) fn class_of(flags: u16) -> Result<Class, String> {
+    match flags {
+        0 => Ok(Class::Evictable),
+        FLAG_UNPERSISTED => Ok(Class::Unpersisted),
+        FLAG_PINNED => Ok(Class::Pinned),
+        other => Err(format!("it has flags {other:#x}, which this release does not support")),
+    }
+}
+
+pub(super) struct Reader<'a>(pub &'a [u8]);
 
 impl Reader<'_> {
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], String> {
+    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], String> {
         let (taken, rest) = self.0.split_first_chunk::<N>().ok_or("it is truncated")?;
         self.0 = rest;
         Ok(*taken)
@@ -151,6 +165,7 @@ mod tests {
         Sidecar {
             block: ContainerId(1).block(2).expect("small"),
             class: Class::Unpersisted,
+            is_extra: false,
             mount: MountId(3),
             origin: Some(Origin {
                 mount: MountId(3),
@@ -215,7 +230,7 @@ mod tests {
     proptest! {
         #[test]
         fn sidecar_round_trips(
-            length in 0u64..100 * PIECE_BYTES, set in proptest::collection::vec(0u32..100, 0..50), pinned: bool, old: bool, key in "[a-zé/]{0,40}",
+            length in 0u64..100 * PIECE_BYTES, set in proptest::collection::vec(0u32..100, 0..50), pinned: bool, old: bool, is_extra: bool, key in "[a-zé/]{0,40}",
         ) {
             let mut presence = Presence::empty(length).expect("small");
             set.into_iter().for_each(|piece| { presence.insert(piece); });
@@ -225,7 +240,7 @@ mod tests {
             let origin = (!key.is_empty()).then_some(Origin { mount, key, fingerprint: None });
             let class = if pinned { Class::Pinned } else { Class::Evictable };
             let block = ContainerId(9).block(0).expect("small");
-            let written = Sidecar { block, class, mount, origin, presence, checksums };
+            let written = Sidecar { block, class, is_extra, mount, origin, presence, checksums };
             prop_assert_eq!(Sidecar::decode(&written.encode()), Ok(written));
         }
 

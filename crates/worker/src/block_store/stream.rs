@@ -5,7 +5,7 @@ use super::disk::{DISK_TIMEOUT, FAILOVER_TIMEOUT};
 use super::io::BlockFile;
 use super::layout::{BlockCopy, temporary_path};
 use super::sidecar::Sidecar;
-use super::{CurrentCopy, EvictedFiles, Inner, Lease};
+use super::{CurrentCopy, EvictedFiles, Inner, Lease, PACKED_BYTES_MAX};
 use crate::error::WorkerError;
 use crate::metrics::namespaces::RemovalCause;
 use bytes::Bytes;
@@ -110,7 +110,7 @@ impl BlockStream {
             let evicted = inner.apply_evictions(&mut state, placement.dir, &placement.moves);
             let namespace = inner.metrics.spaces.index_of(mount);
             state.tiers.begin(block, placement.dir, namespace, class, Stage::Writing, size);
-            state.stored.insert(block, CurrentCopy { serial: copy.serial, length: limit_bytes });
+            state.stored.insert(block, CurrentCopy { serial: copy.serial, slot: None });
             (placement.dir, evicted, size.first_bytes)
         };
         // From here on, dropping the stream rolls back the accounting.
@@ -186,8 +186,15 @@ impl BlockStream {
         let publish = move |writer: &mut WriterState| {
             let bug = || WorkerError::Bug(format!("{} has {} bytes", copy.block, writer.checksums.bytes()));
             let presence = Presence::whole(writer.checksums.bytes()).ok_or_else(bug)?;
-            let table =
-                PieceTable { presence, checksums: writer.checksums.clone(), mount, origin: None, class, version: 0 };
+            let table = PieceTable {
+                presence,
+                checksums: writer.checksums.clone(),
+                mount,
+                origin: None,
+                class,
+                is_extra: false,
+                version: 0,
+            };
             inner.publish_files(copy, dir, writer.file.as_ref(), &table.sidecar(copy.block))?;
             Ok(table)
         };
@@ -202,7 +209,9 @@ impl BlockStream {
             return Err(self.removed_error());
         }
         state.tiers.commit(copy.block, class);
-        state.stored.insert(copy.block, CurrentCopy { serial: copy.serial, length });
+        if class == Class::Evictable && length <= PACKED_BYTES_MAX {
+            state.packs_of(dir).unpacked.push_back(copy.block);
+        }
         let open = Arc::new(Block::new(copy, dir, Some(writer.file), table));
         state.open.insert(copy.block, Arc::clone(&open));
         state.changed.insert(copy.block);

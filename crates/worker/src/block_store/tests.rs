@@ -1,5 +1,6 @@
 mod damage;
 mod link;
+mod packs;
 mod reconfigure;
 mod scrub;
 mod tiers;
@@ -190,7 +191,8 @@ async fn full_store_evicts_or_fails_if_nothing_is_evictable() {
     assert!(changes.contains(&Change::Present(Report {
         block: block(20),
         resident_bytes: 3 * MIB,
-        unpersisted: true
+        unpersisted: true,
+        is_extra: false
     })));
     assert!(!store.has_changes());
     let error = put(&store, block(21), Class::Pinned, &pattern(1, 8 * MIB))
