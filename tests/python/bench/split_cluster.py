@@ -49,6 +49,16 @@ class SplitCluster(Cluster):
             self.workers.append(self._start_node("worker", f"worker{len(self.workers)}", *free_ports(2)))
         eventually(lambda: self.master.metric("Cluster_Workers") == len(self.workers), START_SECONDS, "registration")
 
+    def kill_worker(self, index: int) -> None:
+        [process] = (process for process in self._commands if process.pid == self.workers[index].pid)
+        process.kill()
+        process.wait()
+
+    def start_worker_again(self, index: int) -> Node:
+        old = self.workers[index]
+        self.workers[index] = self._start_node("worker", old.directory.name, old.rpc_port, old.web_port)
+        return self.workers[index]
+
     def disable_short_circuit_reads(self) -> None:
         for worker in self.workers:
             (worker.directory / "socket").unlink()
