@@ -13,6 +13,7 @@ mod passthrough;
 mod paths;
 mod read;
 mod rename;
+mod reopen;
 mod restore;
 mod session;
 mod verify;
@@ -69,7 +70,7 @@ pub(crate) struct Vfs {
     processes: Processes,
     recent_names: cache::RecentNames,
     open_predictor: cache::OpenPredictor,
-    reopens: open::Reopens,
+    reopens: reopen::Reopens,
     opened_versions: outdated::OpenedVersions,
     /// The sources of renames in progress.
     moving: watch::Sender<Vec<GfsPath>>,
@@ -98,7 +99,7 @@ impl Vfs {
             processes: Processes::default(),
             recent_names: cache::RecentNames::default(),
             open_predictor: cache::OpenPredictor::default(),
-            reopens: open::Reopens::default(),
+            reopens: reopen::Reopens::default(),
             opened_versions: outdated::OpenedVersions::default(),
             moving: watch::Sender::default(),
             config,

@@ -167,8 +167,6 @@ def test_open_files_and_locks_survive_every_restart(secured, node, volume, pod, 
     pod.write_file("count", b"0")
     for number, (step, *arguments) in enumerate([*steps, (upgrade,), (lambda: os.kill(daemon(pod), SIGKILL),)]):
         pod.write_all(fd, content(1000, number))
-        # This also makes the file known to the current daemon. The kernel retries an `open` for only one restart.
-        assert int(pod.read_file("count")) == 10 * number
         counter.start("increment", "count", "flock", 10)
         step(*arguments)
         counter.result()

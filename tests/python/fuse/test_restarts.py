@@ -12,6 +12,7 @@ import pytest
 from conftest import eventually, free_ports
 from fuse.conftest import (
     APPEND,
+    LONG_TIMEOUTS,
     MIB,
     NO_PERIODIC_COMMITS,
     NO_TIMEOUTS,
@@ -201,6 +202,34 @@ def test_a_request_in_flight_succeeds_once(start_local, start_mount, start_proce
         line.release()
         process.result()
         assert sorted(process.listdir()) == sorted(os.listdir(observer.path)) == expected
+
+
+@pytest.mark.parametrize("cause", ["a rewrite", "an earlier restart"])
+def test_the_kernels_retry_of_a_stale_open_survives_a_restart(start_local, start_mount, start_process, cause):
+    cluster = start_local()
+    writer = start_mount(cluster, "/")
+    (writer / "f").write_bytes(b"old")
+    with contextlib.closing(Line(*free_ports(1), cluster.ports["rpc"])) as line:
+        distant = types.SimpleNamespace(binary=cluster.binary, address=f"127.0.0.1:{line.port}")
+        mount = start_mount(distant, "/", LONG_TIMEOUTS)
+        reader = start_process(mount)
+        reader.stat("f")
+        if cause == "an earlier restart":
+            mount.replace_daemon()
+            reader.stat(".")
+        (writer / "f").write_bytes(b"newer")
+        # If a cached name leads to another node, the kernel drops it and looks it up once more.
+        daemon, lookups = mount.pid, mount.requests("lookup") + (2 if cause == "a rewrite" else 1)
+        line.delay = 0.2
+        reader.start("read_file", "f")
+        eventually(lambda: mount.requests("lookup") >= lookups, what="the lookup between the two attempts")
+        line.hold()
+        kill_and_reap(daemon)
+        line.delay = 0
+        line.release()
+        assert reader.result() == b"newer"
+        (writer / "f").write_bytes(b"the newest")
+        assert reader.read_file("f") == b"the newest"
 
 
 @every_way

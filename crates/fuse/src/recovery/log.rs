@@ -35,6 +35,8 @@ pub(crate) enum Kind {
     /// By inode number.
     Locks = 8,
     Identity = 9,
+    /// By thread id.
+    Reopen = 10,
 }
 
 #[derive(Message)]

@@ -35,7 +35,7 @@ pub(crate) struct Identity {
     pub role: Option<String>,
 }
 
-/// A node that has handles.
+/// A node that has handles, or is about to be opened.
 #[derive(Message)]
 pub(crate) struct NodeRecord {
     #[prost(bytes = "vec", tag = "1")]
@@ -48,6 +48,18 @@ pub(crate) struct NodeRecord {
     pub backing_id: Option<u32>,
     #[prost(uint64, tag = "5")]
     pub number: u64,
+}
+
+/// A call that failed with `ESTALE`, and that the kernel is about to retry.
+#[derive(Message)]
+pub(crate) struct ReopenRecord {
+    #[prost(string, optional, tag = "1")]
+    pub path: Option<String>,
+    /// The node that the retry's lookup has found, once there is one.
+    #[prost(uint64, tag = "2")]
+    pub node_id: u64,
+    #[prost(message, optional, tag = "3")]
+    pub node: Option<NodeRecord>,
 }
 
 /// The fields of an [`crate::edit::Edit`]. The end of its data is the length of its spool file.

@@ -22,7 +22,7 @@ impl Vfs {
     /// Runs until it is dropped.
     pub async fn maintain(self: Arc<Vfs>) {
         tokio::join!(
-            self.trim_idle_handles(),
+            self.trim_idle_state(),
             self.authorize_open_files(),
             self.keep_session(),
             self.commit_logs(),
@@ -57,9 +57,10 @@ impl Vfs {
         }
     }
 
-    async fn trim_idle_handles(&self) {
+    async fn trim_idle_state(&self) {
         loop {
             sleep(INTERVAL).await;
+            self.expire_reopens();
             for handle in self.handles.matching(|handle| handle.used.lock().elapsed() > IDLE_FOR) {
                 if let (Ok(mut reading), Ok(mut listing)) = (handle.reading.try_lock(), handle.listing.try_lock()) {
                     (*reading, listing.page) = (None, None);

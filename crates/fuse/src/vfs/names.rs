@@ -22,11 +22,12 @@ impl Vfs {
         let expects_open = !self.config.options.nocto && self.open_predictor.expects_open(caller, &path);
         let requested = Instant::now();
         let entry = self.entry_at(caller, &path, Lookup::default(), expects_open).await.map_err(errno);
-        let entry = Arc::new(entry.inspect_err(|_| self.reopens.cancel(caller))?);
+        let entry = Arc::new(entry.inspect_err(|_| _ = self.end_reopen(caller))?);
         let node = self.nodes.remember(parent, entry.clone(), requested);
         let is_repeated = node.state.lock().opener == Some(caller.pid);
         let mut attributes = self.entry_attributes(&node);
         if !entry.status.folder && entry.status.symlink.is_none() {
+            self.prepare_reopen(caller, &path, &node);
             self.open_predictor.note_lookup(caller, is_repeated);
             // A node with changes does not take the new entry, and a stable one needs no second call anyway.
             if expects_open && !is_repeated && entry.stable_for.is_zero() && node.dirty().is_none() {

@@ -10,18 +10,14 @@ use crate::process::Caller;
 use crate::recovery::record::HandleRecord;
 use client::files::{Change, Entry, Time};
 use fuser::{Errno, FileHandle, FopenFlags, INodeNo, InitFlags, OpenAccMode, OpenFlags};
-use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
-use types::{GfsPath, Mode, Right};
+use types::{Mode, Right};
 
 /// The open flag with which the kernel loads a program.
 const FMODE_EXEC: i32 = 0x20;
-/// How long after an `ESTALE` a call from the same thread counts as the kernel's retry.
-const REOPEN_WITHIN: Duration = Duration::from_secs(5);
 /// How old a lookup may be for an `open` to count as the same system call. `/proc/self/fd` opens without a lookup.
 const SAME_CALL_WITHIN: Duration = Duration::from_millis(500);
 
@@ -31,37 +27,25 @@ pub(crate) struct Opened {
     pub backing: Option<Arc<Backing>>,
 }
 
-/// The calls that failed with `ESTALE`, by thread id, each with its path and the time of its metadata request.
-///
-/// The kernel then looks the path up again and retries, but only once. That lookup is recent enough for close-to-open
-/// consistency, so the retry must succeed even if the file has changed again.
-#[derive(Default)]
-pub(super) struct Reopens(Mutex<HashMap<u32, (GfsPath, Instant)>>);
-
-impl Reopens {
-    pub fn expect(&self, caller: Caller, path: GfsPath, since: Instant) {
-        let mut expected = self.0.lock();
-        expected.retain(|_, (_, since)| since.elapsed() < REOPEN_WITHIN);
-        expected.insert(caller.pid, (path, since));
-    }
-
-    /// Removes the entry of `caller`, and returns whether this call is the expected retry, with a node that has been
-    /// refreshed since.
-    fn take(&self, caller: Caller, node: &Node) -> bool {
-        let Some((path, since)) = self.0.lock().remove(&caller.pid) else { return false };
-        since.elapsed() < REOPEN_WITHIN && node.path() == path && node.state.lock().fetched >= since
-    }
-
-    pub fn cancel(&self, caller: Caller) {
-        self.0.lock().remove(&caller.pid);
-    }
-}
-
 impl Vfs {
     pub async fn open(&self, caller: Caller, id: INodeNo, flags: OpenFlags) -> Result<Opened> {
-        self.close_duplicate(caller).await;
-        // The kernel's retry after `ESTALE` is a lookup, which restores a node of the previous daemon.
-        let node = self.nodes.get(id).inspect_err(|_| self.reopens.cancel(caller))?;
+        let was_accepted = self.close_duplicate(caller).await;
+        let Ok(node) = self.nodes.get(id) else {
+            // Only the previous daemon knew the node. The kernel looks it up again, unless this was its retry.
+            if !self.end_reopen(caller) || caller.is_resent {
+                self.expect_reopen(caller, None, Instant::now());
+            }
+            return Err(Errno::ESTALE);
+        };
+        if was_accepted {
+            // The previous daemon has found the node recent enough for this request, which may be a retry.
+            let fetched = node.state.lock().fetched;
+            self.expect_reopen(caller, Some(node.path()), fetched);
+        }
+        self.finish_attempt(caller, self.open_node(caller, node, flags).await)
+    }
+
+    async fn open_node(&self, caller: Caller, node: Arc<Node>, flags: OpenFlags) -> Result<Opened> {
         let truncates = flags.0 & libc::O_TRUNC != 0;
         let right = match flags.acc_mode() {
             OpenAccMode::O_RDONLY if !truncates => Right::READ,
@@ -70,7 +54,7 @@ impl Vfs {
         };
         let is_writable = right != Right::READ;
         if is_writable || !self.is_fresh_for_reading(caller, &node) {
-            self.revalidate(caller, &node, right).await?;
+            self.check_current(caller, &node, right).await?;
         }
         if !node.entry().status.completed {
             return Err(Errno::EBUSY);
@@ -80,7 +64,7 @@ impl Vfs {
         }
         if !truncates {
             Box::pin(self.verify_for_writing(caller, &node)).await?;
-        } else if flags.acc_mode() == OpenAccMode::O_RDONLY && self.is_running(id) {
+        } else if flags.acc_mode() == OpenAccMode::O_RDONLY && self.is_running(node.id) {
             // For O_RDONLY | O_TRUNC, the kernel checks for a running program only after the truncation.
             return Err(Errno::ETXTBSY);
         }
@@ -130,7 +114,7 @@ impl Vfs {
             // Another client was faster. The kernel's retry checks the permissions of that file and opens it.
             Err(Errno::EEXIST) if flags.0 & libc::O_EXCL == 0 => {
                 let path = self.cached_child_path(caller, &*self.node(caller, parent).await?, name).await?;
-                self.reopens.expect(caller, path, requested);
+                self.expect_reopen(caller, Some(path), requested);
                 return Err(Errno::ESTALE);
             }
             created => created?,
@@ -191,10 +175,22 @@ impl Vfs {
 
     /// Checks the permission `right`, and that the kernel's inode is still the file at its path. Errors: `ESTALE`.
     pub(super) async fn revalidate(&self, caller: Caller, node: &Node, right: Right) -> Result<()> {
+        self.finish_attempt(caller, self.check_current(caller, node, right).await)
+    }
+
+    /// Passes on the outcome of a call. No retry follows, unless it is `ESTALE`.
+    fn finish_attempt<T>(&self, caller: Caller, outcome: Result<T>) -> Result<T> {
+        if !matches!(outcome, Err(Errno::ESTALE)) {
+            self.end_reopen(caller);
+        }
+        outcome
+    }
+
+    async fn check_current(&self, caller: Caller, node: &Node, right: Right) -> Result<()> {
         if node.link() == Link::Unlinked && node.state.lock().handles > 0 {
             return Ok(());
         }
-        let (is_retry, known, requested) = (self.reopens.take(caller, node), node.entry(), Instant::now());
+        let (is_retry, known, requested) = (self.is_reopen(caller, node), node.entry(), Instant::now());
         let is_current = match self.fetch(caller, node, right, true).await {
             Ok(entry) => node.update(&entry, requested) && permissions(&entry) == permissions(&known),
             Err(Errno::ESTALE) => false,
@@ -203,7 +199,7 @@ impl Vfs {
         if is_current || is_retry {
             return Ok(());
         }
-        self.reopens.expect(caller, node.path(), requested);
+        self.expect_reopen(caller, Some(node.path()), requested);
         Err(Errno::ESTALE)
     }
 
@@ -227,14 +223,15 @@ impl Vfs {
     }
 
     /// Closes the handle that the previous daemon opened for this request, but could not report.
-    async fn close_duplicate(&self, caller: Caller) {
-        if caller.is_resent
-            && let Ok(handle) = self.handles.get(FileHandle(caller.request))
-        {
-            let mut content = handle.node.content.write().await;
-            self.handles.close(&handle, &self.records);
-            self.release_unused(&handle.node, &mut content);
-        }
+    /// Returns whether there was one.
+    async fn close_duplicate(&self, caller: Caller) -> bool {
+        let Some(Ok(handle)) = caller.is_resent.then(|| self.handles.get(FileHandle(caller.request))) else {
+            return false;
+        };
+        let mut content = handle.node.content.write().await;
+        self.handles.close(&handle, &self.records);
+        self.release_unused(&handle.node, &mut content);
+        true
     }
 
     fn add_handle(&self, caller: Caller, node: Arc<Node>, flags: OpenFlags, is_writable: bool) -> Arc<Handle> {

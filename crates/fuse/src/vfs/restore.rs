@@ -23,12 +23,9 @@ impl Vfs {
             self.set_identity(identity);
         }
         for (id, record) in self.records.values::<NodeRecord>(Kind::Node)? {
-            let entry = Arc::new(Entry::from_bytes(&record.entry).map_err(io::Error::other)?);
-            let node = self.nodes.restore(INodeNo(id), INodeNo(record.parent), entry, record.link());
+            let node = self.restore_node(INodeNo(id), &record)?;
             let mut state = node.state.lock();
             (state.was_opened, state.has_stale_pages, state.backing_id) = (true, false, record.backing_id);
-            (state.invalidated, state.is_path_unverified) = (Some(state.fetched), id != INodeNo::ROOT.0);
-            state.number = INodeNo(record.number);
             drop(state);
             let backing = record.backing_id.map(|id| Arc::new(Backing::restore(&self.kernel, id)));
             node.content.try_write().map_err(io::Error::other)?.passthrough.backing = backing;
@@ -49,7 +46,17 @@ impl Vfs {
         for (inode, record) in self.records.values(Kind::Locks)? {
             self.locks.restore(InodeId(inode), record);
         }
-        Ok(())
+        self.restore_reopens()
+    }
+
+    pub(super) fn restore_node(&self, id: INodeNo, record: &NodeRecord) -> io::Result<Arc<Node>> {
+        let entry = Arc::new(Entry::from_bytes(&record.entry).map_err(io::Error::other)?);
+        let node = self.nodes.restore(id, INodeNo(record.parent), entry, record.link());
+        let mut state = node.state.lock();
+        (state.invalidated, state.is_path_unverified) = (Some(state.fetched), id != INodeNo::ROOT);
+        state.number = INodeNo(record.number);
+        drop(state);
+        Ok(node)
     }
 
     fn restore_edit(

@@ -74,7 +74,7 @@ impl Vfs {
         if is_current {
             return Ok(());
         }
-        self.reopens.expect(caller, path, requested);
+        self.expect_reopen(caller, Some(path), requested);
         Err(Errno::ESTALE)
     }
 }

@@ -1,0 +1,89 @@
+//! Recognizes the kernel's retry of a call that failed with `ESTALE`.
+//!
+//! The kernel looks the path up again and retries, but only once. That lookup is recent enough for close-to-open
+//! consistency, so the retry must succeed even if the file has changed again. It may also reach the next daemon, so each
+//! expected retry is recorded, together with the node that its lookup has found.
+
+use super::Vfs;
+use crate::node::Node;
+use crate::process::Caller;
+use crate::recovery::record::{NodeRecord, ReopenRecord};
+use crate::recovery::{Change, Kind};
+use fuser::INodeNo;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::io;
+use std::time::{Duration, Instant};
+use types::GfsPath;
+
+/// How long after an `ESTALE` a call from the same thread counts as the kernel's retry.
+const REOPEN_WITHIN: Duration = Duration::from_secs(5);
+
+/// The expected retries, by thread id. Lock order: this table before any node's state.
+#[derive(Default)]
+pub(super) struct Reopens(Mutex<HashMap<u32, Reopen>>);
+
+struct Reopen {
+    /// `None` stands for the next file that the thread looks up.
+    path: Option<GfsPath>,
+    /// The retry needs metadata that was requested at this time or later.
+    since: Instant,
+}
+
+impl Vfs {
+    /// Notes that the caller gets `ESTALE` because of metadata that was requested at `since`.
+    pub(super) fn expect_reopen(&self, caller: Caller, path: Option<GfsPath>, since: Instant) {
+        let record = ReopenRecord { path: path.as_ref().map(GfsPath::to_string), ..ReopenRecord::default() };
+        let mut expected = self.reopens.0.lock();
+        expected.insert(caller.pid, Reopen { path, since });
+        self.records.write([Change::put(Kind::Reopen, caller.pid.into(), &record)]);
+    }
+
+    /// Records the file that a lookup has found, if the caller's retry is about to open it.
+    pub(super) fn prepare_reopen(&self, caller: Caller, path: &GfsPath, node: &Node) {
+        let mut expected = self.reopens.0.lock();
+        if let Some(reopen) = expected.get_mut(&caller.pid)
+            && *reopen.path.get_or_insert_with(|| path.clone()) == *path
+        {
+            let found = NodeRecord::of(&node.state.lock());
+            let record = ReopenRecord { path: Some(path.to_string()), node_id: node.id.0, node: Some(found) };
+            self.records.write([Change::put(Kind::Reopen, caller.pid.into(), &record)]);
+        }
+    }
+
+    /// Returns whether this call is the expected retry, with a node that has been refreshed since the failure.
+    pub(super) fn is_reopen(&self, caller: Caller, node: &Node) -> bool {
+        self.reopens.0.lock().get(&caller.pid).is_some_and(|Reopen { path, since }| {
+            since.elapsed() < REOPEN_WITHIN && *path == Some(node.path()) && node.state.lock().fetched >= *since
+        })
+    }
+
+    /// Stops expecting a retry by the caller. Returns whether one was expected.
+    pub(super) fn end_reopen(&self, caller: Caller) -> bool {
+        let mut expected = self.reopens.0.lock();
+        let was_expected = expected.remove(&caller.pid).is_some();
+        if was_expected {
+            self.records.write([Change::delete(Kind::Reopen, caller.pid.into())]);
+        }
+        was_expected
+    }
+
+    /// Forgets the retries that never came, for example because the caller was killed.
+    pub(super) fn expire_reopens(&self) {
+        let mut expected = self.reopens.0.lock();
+        let expired = expected.extract_if(|_, reopen| reopen.since.elapsed() >= REOPEN_WITHIN);
+        self.records.write(expired.map(|(thread, _)| Change::delete(Kind::Reopen, thread.into())));
+    }
+
+    /// Restores the retries that the previous daemon expected. The nodes of open files must be restored first.
+    pub(super) fn restore_reopens(&self) -> io::Result<()> {
+        for (thread, record) in self.records.values::<ReopenRecord>(Kind::Reopen)? {
+            let id = INodeNo(record.node_id);
+            let node = record.node.map(|found| self.nodes.get(id).or_else(|_| self.restore_node(id, &found)));
+            let since = node.transpose()?.map_or_else(Instant::now, |node| node.state.lock().fetched);
+            let path = record.path.map(|path| GfsPath::parse(&path)).transpose().map_err(io::Error::other)?;
+            self.reopens.0.lock().insert(u32::try_from(thread).map_err(io::Error::other)?, Reopen { path, since });
+        }
+        Ok(())
+    }
+}
