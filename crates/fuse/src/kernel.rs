@@ -18,17 +18,22 @@ use crate::error::Result;
 use crate::process::Caller;
 use crate::vfs::Vfs;
 use client::files::Lock;
-use fuser::{Errno, FileHandle, InitFlags, KernelConfig, ReplyEmpty, Request};
+use fuser::{Errno, FileHandle, InitFlags, KernelConfig, ReplyData, ReplyEmpty, Request};
 use reply::Reply;
 use requests::Effect;
 use std::io;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 
 /// Readahead and asynchronous requests that the kernel may have in flight.
 const BACKGROUND_REQUESTS: u16 = 256;
+/// A read of this size takes longer to copy than a thread takes to wake up.
+const LARGE_READ_BYTES: u32 = 128 << 10;
+/// How long the receiving thread waits for a large read. It is enough for a cached chunk.
+const LARGE_READ_WAIT: Duration = Duration::from_millis(2);
 /// The bit that marks the id of a resent request.
 const RESENT: u64 = 1 << 63;
 /// The operations that change nothing, and that never come from a page fault.
@@ -39,11 +44,14 @@ pub(crate) struct Kernel {
     vfs: Arc<Vfs>,
     runtime: Handle,
     requests: Arc<Requests>,
+    /// One permit for each receiving thread that may wait for a large read. The other half stays available.
+    waiting_threads: Semaphore,
 }
 
 impl Kernel {
     pub fn new(vfs: Arc<Vfs>) -> Kernel {
-        Kernel { vfs, runtime: Handle::current(), requests: Arc::default() }
+        let waiting_threads = Semaphore::new(connection::thread_count(&vfs.config) / 2);
+        Kernel { vfs, runtime: Handle::current(), requests: Arc::default(), waiting_threads }
     }
 
     pub fn requests(&self) -> Arc<Requests> {
@@ -59,6 +67,31 @@ impl Kernel {
     ) where
         F: Future<Output = Result<T>> + Send + 'static,
     {
+        deferred::run(&self.runtime, self.task(request, name, reply, operation));
+        self.requests.wait_while_paused();
+    }
+
+    fn serve_read(&self, request: &Request, handle: FileHandle, offset: u64, size: u32, reply: ReplyData) {
+        let task =
+            self.task(request, "read", reply, |vfs, _| async move { vfs.read(handle, offset, size.into()).await });
+        match (size >= LARGE_READ_BYTES).then(|| self.waiting_threads.try_acquire()) {
+            Some(Ok(_permit)) => deferred::run_here_for(LARGE_READ_WAIT, &self.runtime, task),
+            Some(Err(_)) | None => deferred::run(&self.runtime, task),
+        }
+        self.requests.wait_while_paused();
+    }
+
+    /// Returns a future that runs the operation, replies and records the metrics.
+    fn task<T: Send + 'static, F>(
+        &self,
+        request: &Request,
+        name: &'static str,
+        reply: impl Reply<T>,
+        operation: impl FnOnce(Arc<Vfs>, Caller) -> F,
+    ) -> deferred::Task
+    where
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
         let (vfs, caller, started) = (self.vfs.clone(), caller(request), Instant::now());
         vfs.records.note_request(caller.request);
         let operation = Box::pin(operation(vfs.clone(), caller));
@@ -69,8 +102,7 @@ impl Kernel {
                 tracing::warn!(operation = name, ?duration, "slow request");
             }
         });
-        deferred::run(&self.runtime, Box::pin(task));
-        self.requests.wait_while_paused();
+        Box::pin(task)
     }
 
     fn serve_lock(&self, request: &Request, handle: FileHandle, lock: Lock, mode: i32, waits: bool, reply: ReplyEmpty) {

@@ -1,6 +1,7 @@
 //! The daemon's descriptor of `/dev/fuse`: how it joins a running connection, and what it tells the kernel unasked.
 
 use super::Kernel;
+use crate::Config;
 use crate::budget::{length_of, to_u32, to_usize};
 use crate::channel::{Channel, Protocol};
 use crate::recovery::REQUEST_ID_STEP;
@@ -41,9 +42,8 @@ pub(crate) fn resume(kernel: Kernel, vfs: &Vfs) -> io::Result<Session<Kernel>> {
     let (connection, config) = (&vfs.kernel, &vfs.config);
     let (ours, theirs) = Channel::pair()?;
     rustix::io::write(&ours, &init_request(connection.protocol))?;
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let mut settings = fuser::Config::default();
-    settings.n_threads = Some(cores.min(to_usize(config.memory_bytes / BYTES_PER_THREAD)).max(2));
+    settings.n_threads = Some(thread_count(config));
     let session = Session::from_fd(kernel, theirs, config.options.acl, settings)?;
     // SAFETY: the descriptor is open, no thread uses it yet, and `ManuallyDrop` leaves it to the session to close.
     let mut socket = ManuallyDrop::new(unsafe { OwnedFd::from_raw_fd(session.as_fd().as_raw_fd()) });
@@ -57,6 +57,12 @@ pub(crate) fn resume(kernel: Kernel, vfs: &Vfs) -> io::Result<Session<Kernel>> {
         connection.write(FUSE_NOTIFY_RESEND, 0, &[])?;
     }
     Ok(session)
+}
+
+/// Returns the number of threads that receive requests.
+pub(super) fn thread_count(config: &Config) -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    cores.min(to_usize(config.memory_bytes / BYTES_PER_THREAD)).max(2)
 }
 
 /// Encodes `fuse_in_header` and `fuse_init_in`.

@@ -2,14 +2,19 @@
 //!
 //! Spawning it as soon as it waits would wake a runtime thread only to find that it still waits. The wake-up usually
 //! comes from a runtime thread, which then continues the future itself.
+//!
+//! A large read is the exception. The read-ahead task wakes it, so it would copy its reply on that task's thread, and
+//! the next chunk would again be late. Its own thread therefore waits for it briefly, and the two copies overlap.
 
 use parking_lot::Mutex;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
-type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub(super) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 struct Deferred {
     runtime: Handle,
@@ -31,6 +36,27 @@ pub(super) fn run(runtime: &Handle, mut future: Task) {
     let before = std::mem::replace(&mut *deferred.state.lock(), State::Waiting(future));
     if matches!(before, State::Woken) {
         waker.wake();
+    }
+}
+
+/// Like [`run`], but first keeps the future on the current thread for up to `limit`.
+pub(super) fn run_here_for(limit: Duration, runtime: &Handle, mut future: Task) {
+    let (_runtime, waker) = (runtime.enter(), Waker::from(Arc::new(Unpark(thread::current()))));
+    let started = Instant::now();
+    while started.elapsed() < limit {
+        if future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
+            return;
+        }
+        thread::park_timeout(limit.saturating_sub(started.elapsed()));
+    }
+    run(runtime, future);
+}
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
     }
 }
 
@@ -57,6 +83,26 @@ mod tests {
             (Handle::current(), oneshot::channel(), oneshot::channel());
         run(&runtime, Box::pin(async { finish.send(started.await.unwrap()).unwrap() }));
         assert_eq!(runtime.metrics().num_alive_tasks(), 0);
+        start.send(7).unwrap();
+        assert_eq!(finished.await, Ok(7));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_future_that_is_woken_within_the_limit_stays_on_its_thread() {
+        let (finish, mut finished) = oneshot::channel();
+        let waits_for_a_task = async {
+            tokio::spawn(async {}).await.unwrap();
+            finish.send(thread::current().id()).unwrap();
+        };
+        run_here_for(Duration::from_secs(600), &Handle::current(), Box::pin(waits_for_a_task));
+        assert_eq!(finished.try_recv(), Ok(thread::current().id()));
+    }
+
+    #[tokio::test]
+    async fn a_future_that_outlasts_the_limit_finishes_as_a_task() {
+        let ((start, started), (finish, finished)) = (oneshot::channel(), oneshot::channel());
+        let waits_for_the_test = async { finish.send(started.await.unwrap()).unwrap() };
+        run_here_for(Duration::from_millis(1), &Handle::current(), Box::pin(waits_for_the_test));
         start.send(7).unwrap();
         assert_eq!(finished.await, Ok(7));
     }

@@ -186,7 +186,7 @@ impl Filesystem for Kernel {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        self.serve(request, "read", reply, |vfs, _| async move { vfs.read(handle, offset, size.into()).await });
+        self.serve_read(request, handle, offset, size, reply);
     }
 
     fn write(
