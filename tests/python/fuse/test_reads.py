@@ -12,7 +12,7 @@ import time
 
 import pytest
 
-from conftest import eventually
+from conftest import eventually, get
 from fuse.conftest import LONG_TIMEOUTS, MIB, NO_TIMEOUTS, REWRITE, content, fails, master_calls, needs_root
 
 
@@ -176,6 +176,26 @@ def test_a_listing_carries_attributes_and_can_be_resumed(mount_tree):
     os.close(directory)
 
 
+def test_a_listing_fetches_each_page_once_and_follows_changes(start_local, start_mount, tmp_path):
+    names, cluster = [f"{n:03}" for n in range(800)], start_local()
+    (tmp_path / "store/d").mkdir(parents=True)
+    for name in names:
+        (tmp_path / "store/d" / name).touch()
+    cluster.cli("ns", "create", "data", tmp_path / "store")
+    mount = start_mount(cluster)
+    with master_calls(cluster) as calls:
+        assert os.listdir(mount / "d") == names
+    assert calls["ListEntries"] == 4
+
+    with os.scandir(mount / "d") as entries:
+        next(entries)
+        # This name is on the page that is fetched in advance.
+        (mount / "d" / names.pop(400)).unlink()
+        cluster.cli("fs", "mv", "/data/d", "/data/moved")
+        cluster.cli("fs", "mkdir", "/data/d")
+        assert [entry.name for entry in entries] == names[1:]
+
+
 @pytest.mark.full
 def test_a_walk_with_a_thousand_open_files_evicts_idle_inodes(mount_tree):
     names = [f"{'d' * 250}/{'e' * 250}/{n // 10_000}/{n:0250}" for n in range(20_000)]
@@ -189,6 +209,18 @@ def test_a_walk_with_a_thousand_open_files_evicts_idle_inodes(mount_tree):
         eventually(lambda: mount.metric("inode_bytes") < unevicted_bytes * 0.75)
         assert [file.read() for file in files] == names[:1000]
     assert (mount / names[1000]).stat().st_ino == inode
+
+
+@pytest.mark.parametrize("options", ["direct_io", pytest.param("ro,passthrough", marks=needs_root)])
+def test_only_blocks_too_large_for_packing_are_leased(cluster, bucket, start_mount, options):
+    files = {"small": content(128 << 10), "large": content((128 << 10) + 1, 1)}
+    bucket.put_many(files)
+    cluster.cli("fs", "load", "/data")
+    mount = start_mount(cluster, options=options)
+    for name, data in files.items():
+        assert (mount / name).read_bytes() == data
+        metrics = get(cluster.ports["worker_web"], "/metrics/prometheus")
+        assert ("goosefs_worker_lent_blocks_total 0\n" in metrics) == (name == "small")
 
 
 @needs_root

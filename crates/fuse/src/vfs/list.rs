@@ -1,4 +1,5 @@
-//! `readdirplus`. A handle holds one page of the directory, however large that is.
+//! `readdirplus`. A handle holds two pages of the directory, however large that is: it fetches the next one while the
+//! caller works through the current one.
 
 use super::{Attributes, Vfs};
 use crate::error::{Result, errno};
@@ -6,11 +7,13 @@ use crate::handle::Handle;
 use crate::recovery::record::ListingRecord;
 use crate::recovery::{Change, Kind};
 use client::files::{Entry, List};
-use fuser::FileHandle;
+use fuser::{Errno, FileHandle};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::OwnedMutexGuard;
+use tokio::task::yield_now;
+use tokio_util::task::AbortOnDropHandle;
 
 const PAGE_ENTRIES: usize = 256;
 /// The offset of the first entry after `.` and `..`.
@@ -42,13 +45,21 @@ pub(super) struct Page {
     entries: VecDeque<Arc<Entry>>,
     next: Option<String>,
     requested: Instant,
+    /// The request for the page at `next`.
+    prefetch: Option<AbortOnDropHandle<Result<Page>>>,
 }
 
 impl Vfs {
-    pub async fn readdir(&self, handle: FileHandle, offset: u64) -> Result<Batch> {
+    pub async fn readdir(self: &Arc<Vfs>, handle: FileHandle, offset: u64) -> Result<Batch> {
         let handle = self.handles.get(handle)?;
         let mut listing = handle.listing.clone().lock_owned().await;
-        let page = self.seek(&handle, &mut listing, offset.saturating_sub(FIRST_OFFSET)).await?;
+        let mut page = self.seek(&handle, &mut listing, offset.saturating_sub(FIRST_OFFSET)).await?;
+        if page.next.is_some() && page.prefetch.is_none() {
+            let (vfs, handle, after) = (self.clone(), handle.clone(), page.next.clone());
+            page.prefetch = Some(AbortOnDropHandle::new(tokio::spawn(async move { vfs.page(&handle, after).await })));
+            // Let the task send its request before this thread encodes the reply.
+            yield_now().await;
+        }
         Ok(Batch { handle, listing, page, offset })
     }
 
@@ -112,14 +123,26 @@ impl Vfs {
             if !page.entries.is_empty() || page.next.is_none() {
                 return Ok(page);
             }
-            page = self.page(handle, page.next).await?;
+            page = match page.prefetch {
+                Some(prefetch) => prefetch.await.map_err(|_| Errno::EIO)??,
+                None => self.page(handle, page.next).await?,
+            };
         }
     }
 
     async fn page(&self, handle: &Handle, after: Option<String>) -> Result<Page> {
-        let (path, requested) = (self.locate(&handle.fs, &handle.node).await?, Instant::now());
+        let (known, requested) = (self.settled_path(&handle.node).await, Instant::now());
         let options = List { after, limit: PAGE_ENTRIES, locations: true, ..List::default() };
-        let page = handle.fs.files().list(&path, &options).await.map_err(errno)?;
-        Ok(Page { entries: page.entries.into_iter().map(Arc::new).collect(), next: page.next, requested })
+        // A directory rarely moves, so its path is verified while it is listed.
+        let files = handle.fs.files();
+        let (path, page) = tokio::join!(Box::pin(self.locate(&handle.fs, &handle.node)), files.list(&known, &options));
+        let path = path?;
+        let page = if path == known { page } else { files.list(&path, &options).await }.map_err(errno)?;
+        Ok(Page {
+            entries: page.entries.into_iter().map(Arc::new).collect(),
+            next: page.next,
+            requested,
+            prefetch: None,
+        })
     }
 }
