@@ -5,6 +5,7 @@ import contextlib
 import functools
 import http.client
 import json
+import mmap
 import multiprocessing
 import os
 import random
@@ -26,6 +27,9 @@ LOADERS = 8
 CACHE = {"goosefs.worker.tieredstore.level0.dirs.quota": "8GB"}
 TUNED = "ro,nocto,attr_timeout=3600,entry_timeout=3600"
 BUDGET_MIB = 512
+# On some x86 CPUs, a copy is several times slower if its buffer starts just after a page boundary, as a `bytearray`
+# may. This offset avoids that, and still leaves the buffer unaligned, as in most programs.
+BUFFER_OFFSET = 2048
 
 
 def mount(run: Run, cluster: Cluster, options: str = "") -> Mount:
@@ -53,7 +57,7 @@ def medians(run: Run, paths: Mapping[str, Path], work: Callable[[Path], object])
 
 
 def chunks(path: Path, size: int = MIB) -> Iterator[memoryview]:
-    buffer = memoryview(bytearray(size))
+    buffer = memoryview(mmap.mmap(-1, BUFFER_OFFSET + size, mmap.MAP_PRIVATE))[BUFFER_OFFSET:]
     with open(path, "rb", buffering=0) as file:
         while count := file.readinto(buffer):
             yield buffer[:count]
@@ -61,6 +65,12 @@ def chunks(path: Path, size: int = MIB) -> Iterator[memoryview]:
 
 def checksum(path: Path, size: int = 64 << 10) -> int:
     return functools.reduce(lambda crc, chunk: zlib.crc32(chunk, crc), chunks(path, size), 0)
+
+
+def drop_pages(path: Path) -> None:
+    """Removes a file's clean pages from the page cache."""
+    with open(path, "rb", buffering=0) as file:
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def samples(count: int, size: int) -> dict[str, bytes]:
@@ -79,6 +89,9 @@ def sequential(run: Run) -> Iterator[Figure]:
     options = {"kernel cache": "", "passthrough": "ro,passthrough", "daemon": "direct_io"}
     mounts = {name: mount(run, cluster, option) for name, option in options.items()}
     paths = {"local": run.directory} | {name: mounted.path for name, mounted in mounts.items()} | baselines(run)
+    # Reads must fill the page cache of the local file too, because written pages can be laid out differently.
+    os.sync()
+    drop_pages(run.directory / "f")
     assert len({checksum(path / "f", MIB) for path in paths.values()}) == 1
     if not mounts["passthrough"].metric("passthrough_opens_total"):
         del paths["passthrough"]
@@ -86,9 +99,12 @@ def sequential(run: Run) -> Iterator[Figure]:
     passes = 4
     seconds = medians(run, paths, lambda path: [sum(map(len, chunks(path / "f"))) for _ in range(passes)])
     for name, took in seconds.items():
-        share, target = seconds["local"] / took, {"kernel cache": 0.9, "passthrough": 0.9, "daemon": 0.5}.get(name, 0)
-        measured = f"{passes * mebibytes / took:,.0f} MiB/s, {share:.0%} of local"
-        yield Figure(f"warm sequential read, {name}", measured, f"≥ {target:.0%}" if target else "", share >= target)
+        yield Figure(f"warm sequential read, {name}", f"{passes * mebibytes / took:,.0f} MiB/s")
+    targets = [("kernel cache", "local", 0.9), ("passthrough", "local", 0.9), ("daemon", "kernel cache", 0.5)]
+    for name, baseline, target in targets:
+        if name in seconds:
+            what, share = f"warm sequential read, {name}, share of {baseline}", seconds[baseline] / seconds[name]
+            yield Figure(what, f"{share:.0%}", f"≥ {target:.0%}", share >= target)
 
 
 def small(run: Run) -> Iterator[Figure]:
