@@ -15,7 +15,7 @@ const FILE_SHARE: u64 = 64;
 /// Bytes that may be prefetched per byte read. Parallel requests are about this much faster than serial misses.
 const GROWTH: u64 = 16;
 /// Prefetch extends beyond the large extents by 1/N of their span on each side.
-const MARGIN_SHARE: u64 = 4;
+const MARGIN_SHARE: u64 = 2;
 /// Maximum number of extents. A read that would add another one is ignored.
 const EXTENTS_MAX: usize = 16_384;
 
@@ -163,7 +163,7 @@ mod tests {
         for mib in [0..1, 170..180, 100..110] {
             coverage.record(&(mib.start * MIB..mib.end * MIB), &mut Visits::default());
         }
-        assert_eq!(coverage.reach(), [110 * MIB..200 * MIB, 80 * MIB..110 * MIB]);
+        assert_eq!(coverage.reach(), [110 * MIB..220 * MIB, 60 * MIB..110 * MIB]);
     }
 
     proptest! {
