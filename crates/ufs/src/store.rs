@@ -230,6 +230,12 @@ pub trait Writer: Send {
     /// Appends bytes. Waits while too much data is in flight.
     async fn write(&mut self, bytes: Bytes) -> Result<(), UfsError>;
 
+    /// Waits until the store has all the data that it can take without publishing the object, so that
+    /// [`Writer::finish`] is brief. The call is optional, and no write may follow it.
+    async fn send_remaining(&mut self) -> Result<(), UfsError> {
+        Ok(())
+    }
+
     /// Atomically and durably publishes the object, and returns its metadata. This is the only externally visible step,
     /// so a caller that needs permission to complete should obtain it immediately before.
     ///

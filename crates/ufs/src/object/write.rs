@@ -185,11 +185,15 @@ impl ObjectWriter {
         is_intact.then(|| info(self.key.clone(), &version))
     }
 
-    async fn finish_multipart(&mut self) -> Result<ObjectInfo, UfsError> {
+    async fn finish_parts(&mut self) -> Result<(), UfsError> {
         if self.buffer.length() > 0 {
             self.start_part().await?;
         }
-        self.upload.as_mut().expect("a part was started").drain_to(0).await?;
+        self.upload.as_mut().expect("a part was started").drain_to(0).await
+    }
+
+    async fn finish_multipart(&mut self) -> Result<ObjectInfo, UfsError> {
+        self.finish_parts().await?;
         let upload = self.upload.as_ref().expect("a part was started");
         let complete = || async {
             self.check_condition().await?;
@@ -338,6 +342,15 @@ impl Writer for ObjectWriter {
             self.append(bytes.split_to(self.free_bytes().min(bytes.len()))).await?;
         }
         self.store.policy.count_written(count);
+        self.is_usable = true;
+        Ok(())
+    }
+
+    async fn send_remaining(&mut self) -> Result<(), UfsError> {
+        self.begin_call()?;
+        if self.upload.is_some() {
+            self.finish_parts().await?;
+        }
         self.is_usable = true;
         Ok(())
     }

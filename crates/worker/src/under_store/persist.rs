@@ -166,10 +166,15 @@ impl Persister {
             return self.adopt(task, mounted.store.as_ref(), object, cancelled).await;
         }
         let mut writer = mounted.store.write(&key, options).await.map_err(failed)?;
+        // A rename waits for a granted upload, so as little as possible is left for after the grant.
+        let send = async {
+            self.copy(task, Sink::Upload(writer.as_mut())).await?;
+            writer.send_remaining().await.map_err(failed)
+        };
         let copied = tokio::select! {
             biased;
             _ = cancelled.wait_for(|cancelled| *cancelled) => Ok(false),
-            copied = self.copy(task, Sink::Upload(writer.as_mut())) => copied.map(|()| true),
+            sent = send => sent.map(|()| true),
         };
         let granted = match copied {
             // Checked before the grant, because from then on the master treats the object at the key as ours.
