@@ -23,6 +23,8 @@ const GRANTED_WAIT_MS: u64 = 3_000;
 /// Interval at which a task is sent again to a worker that has not reported its result. A worker that is still running
 /// the task continues it. If the task has already ended, its report was lost.
 const RESEND_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval at which running uploads are checked for a rename of their file or of one of its parents.
+const RENAME_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 enum Stage {
     Beginning,
@@ -51,6 +53,7 @@ pub struct Persists {
     runs: BTreeMap<ContainerId, Run>,
     /// Whether all persist records must be scanned again.
     needs_rescan: bool,
+    next_rename_check: Monotonic,
 }
 
 /// A worker's rank for a persist task: the number of the file's blocks that it holds.
@@ -109,6 +112,7 @@ impl Core {
 
     pub(super) fn tick_persists(&mut self, now: Now) {
         self.fail_lost_persists(now);
+        self.restart_renamed_persists(now);
         self.resend_persists(now);
         if std::mem::take(&mut self.persists.needs_rescan) {
             self.scan_persists(now);
@@ -145,6 +149,28 @@ impl Core {
             self.persists.runs.remove(&container);
             self.fail_persist(now, container, attempt, "the uploading worker was lost or restarted".to_owned());
         }
+    }
+
+    /// Restarts the uploads to keys that their files have left. Such an upload would send all its data, only to be
+    /// refused its grant.
+    fn restart_renamed_persists(&mut self, now: Now) {
+        if now.mono < self.persists.next_rename_check {
+            return;
+        }
+        self.persists.next_rename_check = now.mono + RENAME_CHECK_INTERVAL;
+        let runs = self.persists.runs.iter();
+        let renamed: Vec<ContainerId> =
+            runs.filter_map(|(container, run)| self.was_renamed(*container, run).then_some(*container)).collect();
+        for container in renamed {
+            self.cancel_persist(container);
+            self.persists.reschedule(container);
+        }
+    }
+
+    fn was_renamed(&self, container: ContainerId, run: &Run) -> bool {
+        let Stage::Assigned(assignment) = &run.stage else { return false };
+        let status = meta::by_container(&self.shared.state.latest(), container).ok().flatten();
+        status.is_some_and(|status| assignment.task.key != status.spot.key)
     }
 
     fn resend_persists(&mut self, now: Now) {

@@ -4,8 +4,12 @@ use super::walk::Walk;
 use super::{FileSystem, Freshness, MAX_LOOKUP_ATTEMPTS, MutationKind, POLL_INTERVAL, check_changeable, persist_delay};
 use crate::error::Error;
 use crate::shared::expiry_guards::ExpiryGuard;
-use meta::{Done, NativeOp, Op, Reject, Rename, SchedulePersist};
+use crate::ufs::tasks::is_commit_marker;
+use meta::{Done, NativeOp, Op, Reject, Rename, ResolvedInode, SchedulePersist};
 use types::{ContainerId, ErrorKind, GfsPath, OperationId, PersistenceState, Principal, WriteType};
+
+/// Name prefixes of the directories in which Hadoop, Spark and Hive stage the output of a job.
+const STAGING_PREFIXES: [&str; 3] = ["_temporary", ".spark-staging", ".hive-staging"];
 
 impl FileSystem {
     /// Renames a path. With `persist`, also uploads the renamed files that exist only in the cache.
@@ -86,16 +90,19 @@ impl FileSystem {
     async fn wait_for_persists(&self, operation: Option<OperationId>, root: types::InodeId) -> Result<(), Error> {
         let Some(status) = self.handle.read(|read| meta::by_inode(read, root)).await? else { return Ok(()) };
         let is_directory = status.spot.inode.is_directory();
-        // Under an asynchronous policy, the wait only ensures that a directory's commit marker is uploaded after its
-        // data.
-        let must_wait = |policy: WriteType| policy.is_through() || (is_directory && policy == WriteType::AsyncThrough);
-        if !status.write_type.is_some_and(must_wait)
+        let may_wait = |policy: WriteType| policy.is_through() || (is_directory && policy == WriteType::AsyncThrough);
+        if !status.write_type.is_some_and(may_wait)
             || self.handle.read(|read| meta::persists(read, None, 1)).await?.is_empty()
             || self.has_run(operation).await?
         {
             return Ok(());
         }
-        let must_persist = is_directory && status.write_type.is_some_and(WriteType::is_through);
+        // Under an asynchronous policy, the wait only serves to upload a job's commit marker after its data.
+        let writes_through = status.write_type.is_some_and(WriteType::is_through);
+        if !writes_through && !self.is_job_output(&status.spot).await? {
+            return Ok(());
+        }
+        let must_persist = is_directory && writes_through;
         let mut walk = Walk::new(&self.handle, status.spot);
         while let Some((path, inode)) = walk.next().await? {
             walk.enter(&path, &inode);
@@ -104,6 +111,21 @@ impl FileSystem {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a directory has a commit marker, or is staged by a job that writes one after the rename.
+    async fn is_job_output(&self, directory: &ResolvedInode) -> Result<bool, Error> {
+        if directory.path.names().any(|name| STAGING_PREFIXES.iter().any(|prefix| name.starts_with(prefix))) {
+            return Ok(true);
+        }
+        let mut walk = Walk::new(&self.handle, directory.clone());
+        while let Some((path, inode)) = walk.next().await? {
+            if is_commit_marker(path.as_str()) {
+                return Ok(true);
+            }
+            walk.enter(&path, &inode);
+        }
+        Ok(false)
     }
 
     /// Waits for one persist. Returns immediately if the writer has delayed it. A failing persist is an error if

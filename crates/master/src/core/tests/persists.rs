@@ -110,3 +110,18 @@ fn failed_upload_moves_to_the_next_worker() {
     });
     assert_eq!(assignees.collect::<Vec<_>>(), [workers[1], workers[0], workers[1], workers[0]]);
 }
+
+#[test]
+fn upload_of_a_renamed_file_restarts_under_the_new_key() {
+    let mut upload = Upload::new(&[WORKER]);
+    let keys_sent = |upload: &mut Upload| -> Vec<(u32, String)> {
+        upload.tasks_sent_during(3).into_iter().map(|(_, task)| (task.attempt, task.key)).collect()
+    };
+    assert_eq!(keys_sent(&mut upload), [(1, "f".to_owned())]);
+    let [path, to] = ["/f", "/g"].map(|path| GfsPath::parse(path).expect("a path"));
+    upload.world.request(Op::Rename(meta::Rename { path, to }));
+    upload.world.settle();
+    assert_eq!(keys_sent(&mut upload), [(2, "g".to_owned())]);
+    let record = meta::persist(&upload.world.shared.state.latest(), upload.container).expect("readable");
+    assert_eq!(record.map(|record| record.failures), Some(0));
+}
