@@ -2,10 +2,13 @@
 //!
 //! Changed data goes to the spool, a local directory. Data that is written in order also streams to the workers, and
 //! may give up its copy in the spool when it grows large. `change` applies writes and truncations, `commit` turns them
-//! into a new generation, which is an immutable version of the content, and `upload` sends the data.
+//! into a new generation, which is an immutable version of the content, and `upload` sends the data through a
+//! `pipeline`.
 
 mod change;
 mod commit;
+mod header;
+mod pipeline;
 mod upload;
 
 use crate::budget::to_usize;
@@ -53,6 +56,8 @@ pub(crate) struct Edit {
     overwrites: bool,
     /// Every write has started at `end`.
     is_sequential: bool,
+    /// The file's first bytes suggest that its writer will go back and change them.
+    expects_patch: bool,
     /// This mount has created the file, which is only a name until its first commit.
     is_placeholder: bool,
     /// The ranges that were written, unless there are too many or the file was truncated.
@@ -80,6 +85,7 @@ impl Edit {
             only_appends: true,
             overwrites: false,
             is_sequential: true,
+            expects_patch: false,
             is_placeholder: false,
             written: Some(Vec::new()),
             processes: Vec::new(),
@@ -168,6 +174,11 @@ impl Edit {
     /// Returns whether the committed content is being replaced or changed, rather than extended.
     pub fn is_rewrite(&self) -> bool {
         self.extends.is_none()
+    }
+
+    /// Returns whether this mount has created the file, and has neither written nor committed it.
+    pub fn is_only_a_name(&self) -> bool {
+        self.is_placeholder && self.end == 0
     }
 
     pub fn is_unspooled(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Applies writes, appends and truncations to an edit.
 
-use super::commit::Failure;
-use super::{EARLY_COMMIT_BYTES_MAX, Edit, Editor};
+use super::commit::Uploaded;
+use super::{EARLY_COMMIT_BYTES_MAX, Edit, Editor, header};
 use crate::budget::{CHUNK_BYTES, length_of};
 use crate::error::Result;
 use crate::node::Link;
@@ -17,7 +17,7 @@ const FILE_BYTES_MAX: u64 = 5 << 40;
 const STREAM_AFTER_BYTES: u64 = 4 << 20;
 /// After a stream has failed, data goes to the spool for this long before another one starts.
 const STREAM_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Memory of one stream: the caller's chunk and the client's.
+/// Memory of one stream: the pipeline's next chunk and the client's.
 const STREAM_BYTES: u64 = 2 * CHUNK_BYTES;
 const WRITTEN_RANGES_MAX: usize = 4096;
 /// With more processes than this, the latest ones count.
@@ -57,6 +57,7 @@ impl Editor<'_> {
         let was_clean = self.node.dirty().is_none();
         let edit = &mut *self.edit;
         (edit.only_appends, edit.is_sequential) = (false, is_sequential);
+        edit.expects_patch |= offset == 0 && header::is_provisional(data);
         edit.extends.take_if(|committed| offset < *committed);
         edit.written = edit.written.take().and_then(|written| with_range(written, range.clone()));
         self.mark_dirty(self.length());
@@ -206,13 +207,18 @@ impl Editor<'_> {
             }
         }
         if let Some(mut stream) = self.edit.stream.take() {
-            let written = Box::pin(stream.write(data)).await;
+            let written = Box::pin(stream.pipeline.write(data, &self.vfs.budget.write_behind)).await;
             self.keep_stream(written.map(|()| Some(stream))).await?;
         }
         if self.edit.stream.is_none() {
             return self.spool(offset, data);
         }
         if !self.edit.is_unspooled() && (self.gives_up_copy() || self.spool(offset, data).is_err()) {
+            // A failure of the queued chunks must be noticed while the copy can still replace them.
+            self.drain_stream().await?;
+            if self.edit.stream.is_none() {
+                return self.spool(offset, data);
+            }
             self.edit.unspooled = Some(self.vfs.spool.mark_unspooled());
             let _unused = self.edit.copy.take();
             self.save();
@@ -221,8 +227,14 @@ impl Editor<'_> {
         Ok(())
     }
 
+    async fn drain_stream(&mut self) -> Result<()> {
+        let Some(mut stream) = self.edit.stream.take() else { return Ok(()) };
+        let drained = stream.pipeline.drain().await.map(|_| ());
+        self.keep_stream(drained.map(|()| Some(stream))).await
+    }
+
     /// Continues without a stream that has failed, if the spool has its data and another upload may succeed.
-    async fn keep_stream(&mut self, stream: std::result::Result<Option<Box<super::Upload>>, Failure>) -> Result<()> {
+    async fn keep_stream(&mut self, stream: Uploaded<Option<Box<super::Upload>>>) -> Result<()> {
         match stream {
             Ok(stream) => self.edit.stream = stream,
             Err(failure) if self.edit.is_unspooled() || failure.is_refusal() => {
@@ -236,7 +248,7 @@ impl Editor<'_> {
     /// A rewrite keeps its copy as long as it can, because without one it can be neither read nor patched.
     pub(super) fn gives_up_copy(&self) -> bool {
         let spool = &self.vfs.spool;
-        if self.edit.is_rewrite() || spool.keeps_all_copies() {
+        if self.edit.is_rewrite() || self.edit.expects_patch || spool.keeps_all_copies() {
             return spool.is_nearly_full();
         }
         spool.is_half_full() || self.edit.end - self.edit.start >= self.vfs.config.stream_copy_bytes

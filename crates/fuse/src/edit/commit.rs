@@ -6,7 +6,7 @@ use crate::error::{Result, upload_errno};
 use crate::node::Link;
 use crate::recovery::random_id;
 use client::Freshness;
-use client::files::{Commit, Entry, FileError, Lookup, Reason};
+use client::files::{Commit, Entry, FileError, Lookup, Reason, SessionId};
 use fuser::Errno;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ pub(super) enum Failure {
     Final(Errno),
 }
 
-type Uploaded<T> = std::result::Result<T, Failure>;
+pub(super) type Uploaded<T> = std::result::Result<T, Failure>;
 
 /// A commit that has started, and whose outcome is not known.
 #[derive(Clone, Copy)]
@@ -166,10 +166,7 @@ impl Editor<'_> {
             }
         };
         self.send(&mut upload, self.edit.end..self.length()).await?;
-        if let Some(session) = fence {
-            upload.draft.get_mut().fence(session);
-        }
-        let committed = self.publish(*upload).await;
+        let committed = self.publish(*upload, fence).await;
         if let Err(Failure::Conflict) = committed {
             // Makes the master notice a change in the store.
             let lookup = Lookup { freshness: Some(Freshness::NOW), ..Lookup::default() };
@@ -178,9 +175,12 @@ impl Editor<'_> {
         committed
     }
 
-    async fn publish(&mut self, upload: Upload) -> Uploaded<()> {
-        let Upload { draft, replaces, from, at, .. } = upload;
-        let draft = draft.into_inner();
+    async fn publish(&mut self, upload: Upload, fence: Option<SessionId>) -> Uploaded<()> {
+        let Upload { pipeline, replaces, from, at, .. } = upload;
+        let mut draft = Box::pin(pipeline.finish()).await?;
+        if let Some(session) = fence {
+            draft.fence(session);
+        }
         self.edit.attempt =
             Some(Attempt { draft: draft.file(), origin: replaces.origin, from, end: self.length(), at });
         self.save();

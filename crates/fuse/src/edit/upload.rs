@@ -1,21 +1,20 @@
 //! Moves an edit's data to a draft, and committed data to the spool.
 
 use super::Editor;
-use super::commit::Failure;
+use super::commit::{Failure, Uploaded};
+use super::pipeline::Pipeline;
 use crate::budget::{CHUNK_BYTES, Reservation, length_of, to_usize};
 use crate::error::{Result, inode_errno};
 use crate::spool::SpoolFile;
 use bytes::Bytes;
-use client::files::{Begin, Condition, Draft, Entry, FileError};
+use client::files::{Begin, Condition, Entry, FileError};
 use client::{Reader, WriteOptions};
 use fuser::Errno;
-use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
 
 pub(super) struct Upload {
-    /// The mutex is never locked; it only makes the draft `Sync`.
-    pub draft: Mutex<Draft>,
+    pub pipeline: Pipeline,
     /// The file as it was when the draft began.
     pub replaces: Arc<Entry>,
     /// The offset of the edit's content from which the draft has it, and the offset that it has in the draft.
@@ -24,19 +23,9 @@ pub(super) struct Upload {
     _memory: Reservation,
 }
 
-impl Upload {
-    pub async fn write(&mut self, data: &[u8]) -> std::result::Result<(), Failure> {
-        Ok(self.draft.get_mut().write(data).await?)
-    }
-}
-
 impl Editor<'_> {
     /// Starts a draft that follows `current`, and sends it the content up to `end`.
-    pub(super) async fn begin(
-        &self,
-        current: Arc<Entry>,
-        memory: Reservation,
-    ) -> std::result::Result<Box<Upload>, Failure> {
+    pub(super) async fn begin(&self, current: Arc<Entry>, memory: Reservation) -> Uploaded<Box<Upload>> {
         let (edit, status, files) = (&*self.edit, &current.status, self.fs.files());
         let is_expected = status.file == edit.expected;
         let overwrites = edit.overwrites && !self.is_early;
@@ -60,15 +49,16 @@ impl Editor<'_> {
             Some(from) => (files.begin_append(&status.path, &current, begin).await?, from, status.length),
             None => (files.begin(&status.path, begin).await?, 0, 0),
         };
-        let mut upload = Box::new(Upload { draft: Mutex::new(draft), replaces: current, from, at, _memory: memory });
+        let pipeline = Pipeline::new(draft);
+        let mut upload = Box::new(Upload { pipeline, replaces: current, from, at, _memory: memory });
         self.send(&mut upload, from..edit.end).await?;
         Ok(upload)
     }
 
-    pub(super) async fn send(&self, upload: &mut Upload, range: Range<u64>) -> std::result::Result<(), Failure> {
+    pub(super) async fn send(&self, upload: &mut Upload, range: Range<u64>) -> Uploaded<()> {
         let mut chunks = self.chunks(range)?;
         while let Some(chunk) = chunks.next().await? {
-            upload.write(&chunk).await?;
+            upload.pipeline.write(&chunk, &self.vfs.budget.write_behind).await?;
         }
         Ok(())
     }
@@ -85,12 +75,7 @@ impl Editor<'_> {
     }
 
     /// Returns whether a generation has the content of `range` at the offset `at`.
-    pub(super) async fn is_stored_in(
-        &self,
-        entry: &Entry,
-        range: Range<u64>,
-        mut at: u64,
-    ) -> std::result::Result<bool, Failure> {
+    pub(super) async fn is_stored_in(&self, entry: &Entry, range: Range<u64>, mut at: u64) -> Uploaded<bool> {
         let _memory = self.vfs.budget.copies.reserve(2 * CHUNK_BYTES).await;
         let (reader, mut chunks) = (self.fs.open_pinned(entry.status.clone())?, self.chunks(range)?);
         while let Some(chunk) = chunks.next().await? {
@@ -117,7 +102,7 @@ struct Chunks<'a> {
 }
 
 impl Chunks<'_> {
-    async fn next(&mut self) -> std::result::Result<Option<Bytes>, Failure> {
+    async fn next(&mut self) -> Uploaded<Option<Bytes>> {
         let Range { start, end } = self.range;
         let chunk = if start >= end {
             return Ok(None);
@@ -131,7 +116,7 @@ impl Chunks<'_> {
     }
 }
 
-async fn next_chunk(reader: &mut Reader, bytes_max: u64) -> std::result::Result<Bytes, Failure> {
+async fn next_chunk(reader: &mut Reader, bytes_max: u64) -> Uploaded<Bytes> {
     let mut chunk = reader.next_chunk().await.map_err(FileError::from)?.ok_or(Errno::ESTALE)?;
     chunk.truncate(to_usize(bytes_max));
     Ok(chunk)

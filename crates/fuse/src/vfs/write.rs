@@ -3,12 +3,14 @@
 use super::cache::INVALIDATION_WAIT;
 use super::{Actor, Vfs};
 use crate::budget::length_of;
-use crate::edit::Editor;
+use crate::edit::{Edit, Editor};
 use crate::error::Result;
 use crate::handle::Handle;
 use crate::node::{Content, Node};
 use crate::process::Caller;
 use fuser::{Errno, FileHandle};
+use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::time::timeout;
 use types::Right;
@@ -81,7 +83,10 @@ impl Vfs {
         let handle = self.handles.get(handle)?;
         if handle.open.is_writable && handle.node.dirty().is_some() && handle.check().is_ok() {
             let (process, mut content) = (self.processes.status(caller).process, handle.node.content.write().await);
-            if content.edit.as_ref().is_some_and(|edit| edit.was_changed_by(process)) {
+            // A shell's `>file` and `dd` close one descriptor before they write to its duplicate. A commit would put an
+            // empty file into the store, which the data could only replace by writing through.
+            let is_redirection = |edit: &Edit| edit.is_only_a_name() && is_standard_output(caller, &handle.node);
+            if content.edit.as_ref().is_some_and(|edit| edit.was_changed_by(process) && !is_redirection(edit)) {
                 // The handle keeps the error.
                 Editor::of(&self, &handle, &mut content).commit().await.ok();
             }
@@ -127,4 +132,13 @@ impl Vfs {
         }
         Ok(editor)
     }
+}
+
+/// Returns whether the file is the caller's standard output. Compares the name and the inode number, because the caller
+/// may see the mount at another path, and a `stat` would be a request to this daemon.
+fn is_standard_output(caller: Caller, node: &Node) -> bool {
+    let has_name = |target: PathBuf| target.ends_with(node.path().file_name());
+    let has_inode = |info: String| info.contains(&format!("\nino:\t{}\n", node.id.0));
+    fs::read_link(format!("/proc/{}/fd/1", caller.pid)).is_ok_and(has_name)
+        && fs::read_to_string(format!("/proc/{}/fdinfo/1", caller.pid)).is_ok_and(has_inode)
 }
