@@ -20,8 +20,11 @@ impl Fetcher {
         }
         // Without a version, separate requests could return bytes of different objects.
         let Some(origin) = file.origin().filter(|origin| origin.fingerprint.is_some()) else { return false };
+        if !windows.is_enabled() {
+            return false;
+        }
         let _slot = windows.dense_slot().await;
-        if !windows.is_enabled() || !store.prefetch_budget().may_prefetch_dense() {
+        if !store.prefetch_budget().may_prefetch_dense() {
             return false;
         }
         let Ok(lease) = store.lease_to_fill(block, length, &origin).await.map(Arc::new) else { return false };

@@ -90,7 +90,7 @@ impl Windows {
         // Prefetch may use half of a store's connections. The other half serves readers that are waiting.
         let requests = config.fetches_per_store / 2;
         Windows {
-            parallelism: config.read_parallelism.max(1),
+            parallelism: if requests == 0 { 1 } else { config.read_parallelism.max(1) },
             requests: Arc::new(Semaphore::new(requests)),
             dense_slots: Semaphore::new(requests - requests / 4),
             memory_pieces: Arc::new(Semaphore::new(usize::try_from(pieces).expect("a budget is below a TiB"))),
