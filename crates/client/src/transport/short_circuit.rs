@@ -345,6 +345,9 @@ impl ShortCircuitRead {
         if buffer.len() < bytes {
             let leased = leased.clone();
             let read_rest = move || {
+                if bytes >= to_usize(READ_BYTES_MAX / 2) {
+                    advise_sequential(&leased.file);
+                }
                 while buffer.len() < bytes {
                     if read_into(&leased.file, &mut buffer, bytes, start, 0)? == 0 {
                         return Err(io::ErrorKind::UnexpectedEof.into());
@@ -367,6 +370,12 @@ impl ShortCircuitRead {
         }
         Ok(data)
     }
+}
+
+/// Doubles the kernel's read-ahead for a scan of a file that is not in the page cache.
+fn advise_sequential(file: &File) {
+    // SAFETY: the call takes no pointer, and the descriptor is open.
+    unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_SEQUENTIAL) };
 }
 
 /// Continues to fill `buffer` with the `bytes` bytes of the file at `start`. Returns the number of bytes appended.

@@ -1,7 +1,7 @@
 //! Disk IO on the host's file systems.
 
 use super::{BlockFile, BlockIo, DirectoryLock, FileSystemSpace, ListedEntry};
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{Advice, FlockOperation, fadvise, flock};
 use rustix::io::ReadWriteFlags;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSliceMut};
@@ -11,6 +11,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+
+/// A read of this size that waits for the disk belongs to a scan, for which the kernel's read-ahead is doubled.
+const SCAN_BYTES: usize = 512 * 1024;
 
 /// Accesses the host's file systems.
 #[derive(Default)]
@@ -171,7 +174,11 @@ impl BlockFile for RealFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         // Set before the read, because other threads may check these pages while they load.
         self.was_read.store(true, Ordering::Relaxed);
-        self.for_reading()?.read_exact_at(buffer, offset)
+        let file = self.for_reading()?;
+        if buffer.len() >= SCAN_BYTES {
+            let _ = fadvise(file, 0, None, Advice::Sequential);
+        }
+        file.read_exact_at(buffer, offset)
     }
 
     fn read_now(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
@@ -225,7 +232,6 @@ impl BlockFile for RealFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rustix::fs::Advice;
     use tier::PIECE_BYTES;
 
     #[test]
@@ -282,7 +288,7 @@ mod tests {
         if rpc::is_in_memory(&raw) {
             return testkit::skip("the temporary directory is in memory; set TMPDIR to a directory on a disk");
         }
-        rustix::fs::fadvise(&raw, 0, None, Advice::DontNeed).expect("fadvise");
+        fadvise(&raw, 0, None, Advice::DontNeed).expect("fadvise");
         assert!(file.to_send(&all).is_none(), "the data is only on disk");
         file.read_at(&mut vec![0; content.len()], 0).expect("read");
         assert_eq!(file.to_send(&all).is_some(), has_cachestat, "the data is in the page cache again");
