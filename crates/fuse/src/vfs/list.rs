@@ -8,6 +8,7 @@ use crate::recovery::record::ListingRecord;
 use crate::recovery::{Change, Kind};
 use client::files::{Entry, List};
 use fuser::{Errno, FileHandle};
+use futures::future::OptionFuture;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
@@ -124,8 +125,12 @@ impl Vfs {
                 return Ok(page);
             }
             page = match page.prefetch {
-                Some(prefetch) => prefetch.await.map_err(|_| Errno::EIO)??,
-                None => self.page(handle, page.next).await?,
+                Some(running) if !running.is_finished() => running.await.map_err(|_| Errno::EIO)??,
+                // The cause of an earlier failure may have passed.
+                finished => match OptionFuture::from(finished).await {
+                    Some(Ok(Ok(prefetched))) => prefetched,
+                    _ => self.page(handle, page.next).await?,
+                },
             };
         }
     }
