@@ -88,13 +88,13 @@ def file_without_a_copy(fleet):
 
 
 def corrupt(fleet, path, write_type):
-    """Writes a file, and flips a byte of its cached block."""
+    """Writes a file, and flips a byte of its cached block, which is too large for a pack."""
 
     def blocks():
         return {file for n in fleet.WORKERS for file in fleet.disk(f"cache{n}").rglob("*.data")}
 
     before = blocks()
-    assert fleet.write(path, 1000, write_type)
+    assert fleet.write(path, 140_000, write_type)
     (block,) = blocks() - before
     with open(block, "r+b") as file:
         flipped = bytes([file.read(1)[0] ^ 0xFF])

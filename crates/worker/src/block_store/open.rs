@@ -106,7 +106,7 @@ impl BlockStore {
             }
         }
         // The order of creation stands in for the order of last access.
-        scanned.sort_unstable_by_key(|(_, block)| block.copy.serial);
+        scanned.sort_unstable_by_key(|(_, block)| (block.copy.serial, block.slot));
         for (dir, block) in scanned {
             let (id, namespace) = (block.copy.block, metrics.spaces.index_of(block.mount));
             // A crash during a move can leave two copies of a block, and the newer one wins.

@@ -29,8 +29,8 @@ const SLOTS_MAX: u16 = 16_384;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct PackId(pub NonZeroU32);
 
-/// The place of one block in a pack: its data, followed by its sidecar.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// The place of one block in a pack: its data, followed by its sidecar. Newer slots sort last.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Slot {
     pack: PackId,
     /// The position of the block's entry in the index.

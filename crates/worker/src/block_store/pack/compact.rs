@@ -33,12 +33,7 @@ impl Inner {
     pub(in crate::block_store) fn compact(&self, dir: &Dir) -> bool {
         let (blocks, has_evicted) = self.plan_moves(&mut self.state.lock(), dir);
         let mut moved = Vec::new();
-        for block in &blocks {
-            match self.copy_to_new_slot(dir, *block) {
-                Ok(copied) => moved.extend(copied),
-                Err(_) => break,
-            }
-        }
+        let copied = blocks.iter().try_for_each(|block| self.copy_to_new_slot(dir, *block).map(|it| moved.extend(it)));
         let mut slots: Vec<_> = moved.iter().map(|moved| (moved.to, &moved.block)).collect();
         let is_published = self.publish_slots(dir, &mut slots).is_ok();
         let mut state = self.state.lock();
@@ -48,6 +43,11 @@ impl Inner {
             } else {
                 state.release_slot(dir, moved.to);
             }
+        }
+        if copied.is_err() || !is_published {
+            let has_own_files = |block: &BlockId| state.stored.get(block).is_some_and(|stored| stored.slot.is_none());
+            let remaining: Vec<BlockId> = blocks.into_iter().filter(has_own_files).collect();
+            state.packs_of(dir.index).unpacked.extend(remaining);
         }
         has_evicted || (is_published && !moved.is_empty())
     }

@@ -213,7 +213,7 @@ impl Inner {
         dir: &Dir,
         blocks: &mut [(Slot, &Block)],
     ) -> Result<(), WorkerError> {
-        blocks.sort_unstable_by_key(|(slot, _)| (slot.pack, slot.number));
+        blocks.sort_unstable_by_key(|(slot, _)| *slot);
         let mut outcome = Ok(());
         for blocks in blocks.chunk_by(|(one, _), (other, _)| one.pack == other.pack) {
             let id = blocks[0].0.pack;

@@ -77,8 +77,11 @@ fn decode(entry: &Entry, pack: PackId, number: u16) -> Result<ScannedBlock, Stri
 /// Adds the packs of `dir` and their blocks to `result`, and deletes packs without blocks. Costs one read per pack.
 pub fn scan(io: &dyn BlockIo, dir: &Dir, result: &mut Scan) -> Result<(), WorkerError> {
     let path = dir.packs();
-    io.make_dir(&path).map_err(|error| WorkerError::disk("create", &path, error))?;
-    let files = io.list(&path).map_err(|error| WorkerError::disk("list", &path, error))?;
+    let files = match io.list(&path) {
+        // The first pack creates the directory, so that a start needs no free space.
+        Err(error) if error.kind() == IoKind::NotFound => return Ok(()),
+        listed => listed.map_err(|error| WorkerError::disk("list", &path, error))?,
+    };
     let ids: BTreeSet<PackId> = files.iter().filter_map(|file| parse_pack_name(&file.name)).collect();
     let lengths: BTreeMap<_, _> = files.iter().map(|file| (path.join(&file.name), file.length)).collect();
     for id in ids {

@@ -40,7 +40,7 @@ fn files(io: &MemoryIo, extension: &str) -> Vec<PathBuf> {
 }
 
 fn pack_bytes(io: &MemoryIo) -> u64 {
-    io.list(Path::new("/d/blocks/packs")).expect("the directory exists").iter().map(|file| file.length).sum()
+    io.list(Path::new("/d/blocks/packs")).unwrap_or_default().iter().map(|file| file.length).sum()
 }
 
 #[tokio::test]
@@ -92,7 +92,11 @@ async fn blocks_in_their_own_files_are_packed_once_they_are_persisted() {
     }
     // The directory now has the layout of earlier releases.
     let io = io.kill();
+    io.fail(Fault { on: FaultTarget::Create, path: "/packs".into(), skip: 0, times: u64::MAX, errno: 28 });
     let store = open(&io, 64 * MIB);
+    store.run_maintenance().await;
+    assert_eq!((store.block_count(), files(&io, "data").len()), (200, 200), "a full disk loses no block");
+    io.heal();
     store.run_maintenance().await;
     assert_eq!(files(&io, "data").len(), 100);
     store.set_class(ContainerId(5), Class::Evictable).await.expect("readable");
