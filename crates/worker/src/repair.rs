@@ -153,10 +153,11 @@ pub async fn receive_copy(
     if stream.written_bytes() < length {
         return Err(WorkerError::Damaged { block, offset: stream.written_bytes() });
     }
-    let owned_store = store.clone();
     let commit = async move {
-        stream.commit().await?;
-        if kind == CopyKind::Extra { owned_store.set_extra(block, true).await } else { Ok(()) }
+        if let Some(lease) = stream.commit().await? {
+            lease.set_extra(kind == CopyKind::Extra);
+        }
+        Ok::<(), WorkerError>(())
     };
     // A separate task finishes the commit even if this future is dropped.
     tokio::spawn(commit).await.map_err(|_| WorkerError::Stopping)??;

@@ -153,7 +153,9 @@ impl BlockRun<'_> {
         let peers = pool.address(source).into_iter().collect();
         self.run_task(target, Action::CacheExtra(self.source(peers))).await;
         // A `free` during the transfer did not reach the target, which held nothing yet.
-        if !self.holders(pool).is_some_and(|holders| holders.has_whole_copy(source)) {
+        let is_source_live = self.jobs.fs.shared().registry.lock().is_live(source);
+        let is_wanted = |holders: Holders| holders.has_whole_copy(source) || !holders.complete.is_empty();
+        if is_source_live && !self.holders(pool).is_some_and(is_wanted) {
             self.run_task(target, Action::Evict(self.block.to_wire().cast_unsigned())).await;
         }
     }

@@ -71,6 +71,8 @@ async fn transfer(
 ) -> Result<(), WorkerError> {
     let (store, range) = (&reads.store, file.range_of(block));
     let length = range.end - range.start;
+    let user = if caller.user.is_empty() { &file.owner } else { &caller.user };
+    let chunks = read_with_budget(store.budget(), &*reads.peers, peer, user, block, 0..length).await?;
     if let Some(lease) = store.lease(block).await? {
         if lease.is_whole() || lease.class() != Class::Evictable {
             return Ok(());
@@ -79,8 +81,6 @@ async fn transfer(
         drop(lease);
         store.remove(block);
     }
-    let user = if caller.user.is_empty() { &file.owner } else { &caller.user };
-    let chunks = read_with_budget(store.budget(), &*reads.peers, peer, user, block, 0..length).await?;
     Box::pin(receive_copy(store, file, block, length, chunks, CopyKind::Extra)).await?;
     reads.metrics.extra_copied_bytes.inc_by(length);
     Ok(())

@@ -176,11 +176,12 @@ impl BlockWorker for Service {
         let busy = WorkerError::Busy { what: "background block loads", limit: ASYNC_CACHES_MAX };
         let permit = Arc::clone(&self.loads).try_acquire_owned().map_err(|_| status_of(&busy))?;
         let reads = Arc::clone(&self.reads);
-        let AsyncCacheRequest { source_host, source_port, .. } = request.into_inner();
-        let source = source_host.filter(|host| !host.is_empty()).zip(source_port);
+        let AsyncCacheRequest { source_host, source_port, length, open_ufs_block_options, .. } = request.into_inner();
+        let is_load = length.is_some() || open_ufs_block_options.is_some();
+        let source = source_host.filter(|host| !host.is_empty() && !is_load).zip(source_port);
         self.tasks.spawn(async move {
             let _permit = permit;
-            // A request that names another worker asks for passive caching.
+            // A request that names only a block and its source asks for passive caching.
             if let Some((host, port)) = source {
                 if let Err(error) = extra::copy_for_client(&reads, &caller, block, &format!("{host}:{port}")).await {
                     tracing::debug!(%block, error = %error.sentence(), "cannot keep a copy for a local reader");
