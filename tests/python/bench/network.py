@@ -26,6 +26,17 @@ def private() -> Iterator[None]:
             _call_libc("setns", original.fileno(), CLONE_NEWNET)
 
 
+@contextlib.contextmanager
+def entered(namespace: str) -> Iterator[None]:
+    """Moves this thread and the processes that it starts to the network namespace at the path `namespace`."""
+    with open("/proc/thread-self/ns/net", "rb") as original, open(namespace, "rb") as other:
+        _call_libc("setns", other.fileno(), CLONE_NEWNET)
+        try:
+            yield
+        finally:
+            _call_libc("setns", original.fileno(), CLONE_NEWNET)
+
+
 def why_limits_unavailable() -> str | None:
     if not all(map(shutil.which, ["unshare", "ip", "tc"])):
         return "needs unshare, ip and tc"
