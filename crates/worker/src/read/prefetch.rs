@@ -48,8 +48,7 @@ impl Reads {
                 "cannot prefetch bytes {range:?} of {block}; request 1 to {RANGE_BYTES} of its {length} bytes"
             )));
         }
-        let is_partly_cached = self.store.resident_bytes(block).is_some();
-        let is_allowed = file.complete && file.cacheable && (is_partly_cached || self.would_cache(file, block));
+        let is_allowed = file.complete && self.may_prefetch(file, block);
         Ok(is_allowed && self.fetcher.prefetch_dense(file, block, pieces_of(&range)).await)
     }
 
@@ -78,6 +77,11 @@ impl Reads {
         let doublings = self.history.run_before(block).checked_sub(RUN_BLOCKS);
         let reach = doublings.map_or(0, |count| RUN_BYTES.saturating_mul(2_u64.saturating_pow(count)));
         file.range_of(block).end.saturating_add(reach)
+    }
+
+    /// Returns whether the cache's rules allow a prefetch into `block`. A partly cached block has been admitted.
+    fn may_prefetch(&self, file: &ResolvedFile, block: BlockId) -> bool {
+        self.would_cache(file, block) || (file.cacheable && self.store.resident_bytes(block).is_some())
     }
 
     fn would_cache(&self, file: &ResolvedFile, block: BlockId) -> bool {
@@ -129,7 +133,7 @@ impl BlockRead {
         let grant = |wanted_bytes, earned_bytes| reads.store.prefetch_budget().grant(wanted_bytes, earned_bytes);
         let prediction = reads.history.record_read(file.container, &range, layout, grant);
         self.prefetch.min_fetch_pieces = prediction.min_fetch_pieces;
-        for range in prediction.ranges {
+        for range in prediction.ranges.into_iter().filter(|_| reads.may_prefetch(file, spec.block)) {
             reads.fetcher.prefetch_predicted(file, range);
         }
     }
