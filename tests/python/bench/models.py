@@ -1,0 +1,105 @@
+"""Cold loads of a model file, beside boto3's default download from the remote store."""
+
+import contextlib
+import mmap
+import random
+import statistics
+import zlib
+from collections.abc import Callable, Iterator
+
+from bench import harness
+from bench.driver import MIB
+from bench.harness import Figure, Run, timed
+from fuse.mount import Mount, why_unavailable
+from stores.cluster import Cluster
+from stores.s3 import s3_client
+
+CACHE = {"goosefs.worker.tieredstore.level0.dirs.quota": "2GB"}
+TENSORS = 64
+TENSOR_BYTES = 6 * MIB
+RATIO_MAX = 1.1
+
+# Loads the model, given the round's number. Returns the seconds and each tensor's checksum.
+Loader = Callable[[Run, int], tuple[float, list[int]]]
+
+
+def checksums(model: bytes | mmap.mmap) -> list[int]:
+    return [zlib.crc32(model[start : start + TENSOR_BYTES]) for start in range(0, len(model), TENSOR_BYTES)]
+
+
+def load_mapped(run: Run, seed: int) -> tuple[float, list[int]]:
+    mount = run.cleanup.enter_context(Mount(run.cluster(CACHE)))
+
+    def touch_tensors() -> mmap.mmap:
+        with open(mount / "model", "rb") as file:
+            model = run.cleanup.enter_context(mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ))
+        starts = list(range(0, len(model), TENSOR_BYTES))
+        random.Random(seed).shuffle(starts)
+        for start in starts:
+            model.seek(start)
+            model.read(TENSOR_BYTES)
+        return model
+
+    seconds, model = timed(touch_tensors)
+    return seconds, checksums(model)
+
+
+def read_official(cluster: Cluster) -> tuple[float, list[int]]:
+    client = cluster.client()
+    seconds, model = timed(lambda: client.read_file("/data/model"))
+    return seconds, checksums(model)
+
+
+def load_official(run: Run, _: int) -> tuple[float, list[int]]:
+    return read_official(run.cluster(CACHE))
+
+
+def load_official_warm(run: Run, _: int) -> tuple[float, list[int]]:
+    cluster = run.cluster(CACHE)
+    cluster.cli("fs", "distributedLoad", "/data/model")
+    return read_official(cluster)
+
+
+def download(run: Run, _: int) -> tuple[float, list[int]]:
+    client, target = s3_client(run.remote.endpoint), run.directory / "model"
+    seconds = timed(lambda: client.download_file(run.bucket.name, "model", str(target)))[0]
+    return seconds, checksums(target.read_bytes())
+
+
+def against_download(run: Run, what: str, load: Loader, load_warm: Loader | None = None) -> Iterator[Figure]:
+    model = b"".join(random.Random(number).randbytes(TENSOR_BYTES) for number in range(run.scaled(TENSORS)))
+    run.bucket.put("model", model)
+    expected = checksums(model)
+
+    def measure(loader: Loader, number: int) -> tuple[float, int]:
+        with contextlib.ExitStack() as cleanup:
+            branch = run.branch(cleanup)
+            seconds, found = loader(branch, number)
+            assert found == expected, f"{loader.__name__} returned other bytes than the object has"
+            return seconds, branch.remote.take_traffic().down_bytes
+
+    rounds = [(*measure(load, number), measure(download, number)[0]) for number in range(run.rounds)]
+    ours, fetched_bytes, direct = (statistics.median(column) for column in zip(*rounds, strict=True))
+    what = f"{what}, {len(model) // MIB} MiB"
+    yield Figure(what, f"{ours:.2f} s")
+    yield Figure(f"{what}: boto3's download", f"{direct:.2f} s")
+    yield Figure(f"{what}: time ratio", f"{ours / direct:.2f}x", f"at most {RATIO_MAX}x", ours <= RATIO_MAX * direct)
+    yield Figure(f"{what}: bytes fetched per byte read", f"{fetched_bytes / len(model):.2f}")
+    if load_warm:
+        # The client's own copies take this long, however fast the worker fetches.
+        warm = statistics.median(measure(load_warm, number)[0] for number in range(run.rounds))
+        yield Figure(f"{what}: the same read from the cache", f"{warm:.2f} s")
+
+
+def mapped(run: Run) -> Iterator[Figure]:
+    if reason := why_unavailable():
+        raise SystemExit(f"cannot mount: {reason}")
+    return against_download(run, "cold mapped model", load_mapped)
+
+
+def official(run: Run) -> Iterator[Figure]:
+    return against_download(run, "cold read by the official Python client", load_official, load_official_warm)
+
+
+if __name__ == "__main__":
+    harness.main({"mapped": mapped, "official": official})

@@ -1,0 +1,214 @@
+"""A large file that is read densely out of order is fetched in parallel, and one that is read sparsely is not."""
+
+import errno
+import io
+import json
+import os
+import random
+import re
+import sys
+import zlib
+
+import pyarrow
+import pyarrow.parquet
+import pytest
+
+import extras
+from conftest import eventually, get
+from fleet.conftest import start_fleet  # noqa: F401
+from fuse.conftest import MIB, consistently, content, fails
+from fuse.mount import Mount
+from security.conftest import start_secured  # noqa: F401
+
+TENSOR = 6 * MIB
+TENSORS = 24
+# Enough tensors for the pattern to be detected. They leave a gap in the middle of the file.
+FIRST = [3, 21, 1, 19]
+GAP = range(36 * MIB, 108 * MIB)
+CACHE = {"goosefs.worker.tieredstore.level0.dirs.quota": "1GB"}
+ONE_CONNECTION = {"goosefs.worker.ufs.read.parallelism": 1}
+
+LOAD_TENSORS = """
+import json, random, safetensors, zlib
+with safetensors.safe_open("model", "numpy") as model:
+    names = random.Random(0).sample(model.keys(), len(model.keys()))
+    print(json.dumps({name: zlib.crc32(model.get_tensor(name)) for name in names}))
+"""
+# The footer comes from an earlier open, as in a query engine that plans first.
+SCAN_COLUMN = """
+import pyarrow.parquet as parquet, sys, zlib
+metadata = parquet.read_metadata("table")
+table = parquet.ParquetFile("table", metadata=metadata, memory_map=sys.argv[1] == "mapped")
+print([zlib.crc32(table.read_row_group(group, ["c2"])[0].to_numpy()) for group in (2, 0, 4, 1, 3)])
+"""
+
+
+@pytest.fixture
+def model(bucket):
+    data = content(TENSORS * TENSOR)
+    bucket.put("model", data)
+    return data
+
+
+def read_tensors(file, model, numbers):
+    """Reads the second half of each tensor first, so that no sequential prefetch reaches the gap."""
+    half = TENSOR // 2
+    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
+    for start in (number * TENSOR + offset for number in numbers for offset in (half, 0)):
+        is_equal = os.pread(file.fileno(), half, start) == model[start : start + half]
+        assert is_equal, f"wrong bytes at {start}"
+
+
+def is_in_gap(request):
+    return int(re.match(r"bytes=(\d+)", request.headers["range"])[1]) in GAP
+
+
+def requested_bytes(proxy, where=None):
+    return sum(request.response_bytes for request in proxy.requests("GetObject", where=where))
+
+
+def worker_metric(cluster, name):
+    page = eventually(lambda: get(cluster.ports["worker_web"], "/metrics/prometheus"))
+    return int(re.search(rf"^goosefs_worker_{name}(?:_total)? (\d+)$", page, re.MULTILINE)[1])
+
+
+def fetched_bytes(cluster, mount):
+    """Waits until the reader is gone and its fetches have ended, and returns the bytes received from the store."""
+    mount.wait_until_closed()
+    eventually(lambda: worker_metric(cluster, "active_fetches") == 0)
+    return worker_metric(cluster, "fetch_bytes")
+
+
+def check_parallel_load(mount, model, proxy):
+    with open(mount / "model", "rb") as file:
+        with proxy.hold("GetObject", where=is_in_gap) as held:
+            read_tensors(file, model, FIRST)
+            held.wait(16)
+        eventually(lambda: requested_bytes(proxy, is_in_gap) >= len(GAP), 60)
+        read_tensors(file, model, random.Random(0).sample(range(TENSORS), TENSORS))
+    assert requested_bytes(proxy, is_in_gap) == len(GAP)
+
+
+def test_shuffled_tensors_are_fetched_in_parallel_and_once(model, start_cluster, start_mount, proxy):
+    check_parallel_load(start_mount(start_cluster(CACHE)), model, proxy)
+
+
+@pytest.mark.minio
+def test_each_worker_prefetches_its_own_blocks(start_fleet, start_mount, proxy, tmp_path):  # noqa: F811
+    fleet, model = start_fleet(3), content(TENSORS * TENSOR)
+    (tmp_path / "model").write_bytes(model)
+    settings = {"goosefs.user.block.size.bytes.default": "8MB", "goosefs.user.file.writetype.default": "THROUGH"}
+    fleet.run("fs", "copyFromLocal", tmp_path / "model", "/data/model", settings=settings)
+    check_parallel_load(start_mount(fleet), model, proxy)
+    counts = [len(fleet.blocks(worker)) for worker in range(3)]
+    assert max(counts) < sum(counts) == len(model) // (8 * MIB)
+
+
+@pytest.mark.minio
+def test_the_prefetch_works_over_tls(model, bucket, start_secured, proxy):  # noqa: F811
+    cluster = start_secured(CACHE)
+    cluster.mount("data", f"s3://{bucket.name}/", proxy.endpoint)
+    with Mount(cluster, site=cluster.admin.site.path) as mount:
+        check_parallel_load(mount, model, proxy)
+
+
+@pytest.mark.minio
+def test_safetensors_loads_tiny_and_huge_tensors_with_large_requests(bucket, start_cluster, start_mount, proxy):
+    extras.install("safetensors")
+    import numpy
+    import safetensors.numpy
+
+    sizes = [48 * MIB] + [4096, TENSOR] * 32
+    tensors = {f"{n:02}": numpy.frombuffer(content(size, n), numpy.uint8) for n, size in enumerate(sizes)}
+    bucket.put("model", safetensors.numpy.save(tensors))
+    cluster = start_cluster(CACHE)
+    mount = start_mount(cluster)
+    loaded = json.loads(mount.sh('"$@"', sys.executable, "-c", LOAD_TENSORS))
+    assert loaded == {name: zlib.crc32(tensor) for name, tensor in tensors.items()}
+    assert fetched_bytes(cluster, mount) < 1.05 * sum(sizes)
+    assert len(proxy.requests("GetObject")) < sum(sizes) / (1.75 * MIB)
+
+
+@pytest.mark.minio
+def test_closing_the_file_cancels_the_prefetch(model, start_cluster, start_mount, proxy):
+    cluster = start_cluster(CACHE)
+    mount = start_mount(cluster)
+    with proxy.hold("GetObject", where=is_in_gap) as held:
+        with open(mount / "model", "rb") as file:
+            read_tensors(file, model, FIRST)
+            held.wait(16)
+        assert fetched_bytes(cluster, mount) <= len(model) - len(GAP)
+    consistently(lambda: len(proxy.requests("GetObject", where=is_in_gap)) == 16)
+
+
+@pytest.mark.minio
+def test_an_overwrite_during_the_prefetch_never_mixes_versions(model, bucket, start_cluster, start_mount, proxy):
+    mount, newer = start_mount(start_cluster(CACHE)), model[::-1]
+    with open(mount / "model", "rb") as file:
+        with proxy.hold("GetObject", where=is_in_gap) as held:
+            read_tensors(file, model, FIRST)
+            held.wait(16)
+            bucket.put("model", newer)
+        with fails(errno.ESTALE):
+            read_tensors(file, model, [10])
+    with open(mount / "model", "rb") as file:
+        read_tensors(file, newer, [*FIRST, *range(TENSORS)])
+
+
+@pytest.mark.minio
+def test_a_restart_during_the_prefetch_does_not_fail_the_reader(model, start_cluster, start_mount, proxy):
+    cluster = start_cluster(CACHE)
+    with open(start_mount(cluster) / "model", "rb") as file:
+        with proxy.hold("GetObject", where=is_in_gap) as held:
+            read_tensors(file, model, FIRST)
+            held.wait(16)
+            cluster.restart()
+        read_tensors(file, model, range(TENSORS))
+
+
+@pytest.mark.minio
+@pytest.mark.parametrize("rule", ["read type", "path list", "size limit", "parallelism"])
+def test_rules_of_the_cache_prevent_the_prefetch(rule, model, start_cluster, start_mount, proxy, tmp_path):
+    settings = {"size limit": {"goosefs.worker.read.cache.file.size.max": "1MB"}, "parallelism": ONE_CONNECTION}
+    cluster = start_cluster(CACHE | settings.get(rule, {}))
+    if rule == "path list":
+        (tmp_path / "paths").write_text("/data/other\n")
+        cluster.cli("ns", "cacheRestrict", "--apply", tmp_path / "paths")
+    mount = start_mount(cluster, options="goosefs.user.file.readtype.default=NO_CACHE" if rule == "read type" else "")
+    with open(mount / "model", "rb") as file:
+        read_tensors(file, model, FIRST)
+        consistently(lambda: not proxy.requests("GetObject", where=is_in_gap))
+
+
+@pytest.mark.minio
+@pytest.mark.parametrize("how", ["read", "mapped"])
+def test_a_parquet_scan_fetches_only_around_its_column(how, bucket, start_cluster, start_mount):
+    chunk, groups, stored = 5 * MIB, 5, io.BytesIO()
+    data = content(groups * chunk)
+    column = pyarrow.Array.from_buffers(pyarrow.int64(), len(data) // 8, [None, pyarrow.py_buffer(data)])
+    table = pyarrow.table({f"c{number}": column for number in range(10)})
+    pyarrow.parquet.write_table(table, stored, chunk // 8, use_dictionary=False, compression="none")
+    bucket.put("table", stored.getvalue())
+    cluster = start_cluster(CACHE)
+    mount = start_mount(cluster)
+    scanned = json.loads(mount.sh('"$@"', sys.executable, "-c", SCAN_COLUMN, how))
+    assert scanned == [zlib.crc32(data[group * chunk : (group + 1) * chunk]) for group in (2, 0, 4, 1, 3)]
+    # The column has 25 of 250 MiB. Sequential prefetch adds up to 16 MiB after each chunk, depending on timing.
+    assert fetched_bytes(cluster, mount) <= groups * (chunk + 16 * MIB)
+
+
+@pytest.mark.minio
+@pytest.mark.parametrize(
+    ("reads", "mib_max"),
+    [
+        pytest.param([(page * 4096, 4096) for page in random.Random(0).sample(range(36_000), 60)], 7, id="random"),
+        pytest.param([(piece << 16, 1 << 16) for piece in range(768, 896)], 40, id="split"),
+    ],
+)
+def test_sparse_reads_fetch_only_around_their_ranges(reads, mib_max, model, start_cluster, start_mount):
+    cluster = start_cluster(CACHE)
+    mount = start_mount(cluster)
+    with open(mount / "model", "rb") as file:
+        for start, size in reads:
+            assert os.pread(file.fileno(), size, start) == model[start : start + size]
+    assert fetched_bytes(cluster, mount) <= mib_max * MIB
