@@ -82,6 +82,16 @@ impl Writer for LayeredWriter {
         }
     }
 
+    async fn send_remaining(&mut self) -> Result<(), UfsError> {
+        let mut writer = self.take_writer()?;
+        let _permit = self.core.write_permit().await;
+        let outcome = timeout(self.core.options.transfer_timeout, writer.send_remaining()).await;
+        self.inner = outcome.is_ok().then_some(writer);
+        outcome
+            .unwrap_or_else(|_| Err(self.timeout_error()))
+            .inspect_err(|_| self.core.metrics.record_error(Verb::Write))
+    }
+
     async fn finish(&mut self) -> Result<ObjectInfo, UfsError> {
         let mut writer = self.take_writer()?;
         let limit = self.core.options.transfer_timeout;
