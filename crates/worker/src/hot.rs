@@ -35,7 +35,7 @@ pub struct SentChunk {
     pub block: BlockId,
     pub block_bytes: u64,
     pub bytes: u64,
-    /// The remaining length of the read for its first cached chunk, and 0 for later ones.
+    /// The length of the read for its first cached chunk, and 0 for later ones.
     pub requested_bytes: u64,
     /// The time since the read's previous chunk.
     pub waited: Duration,

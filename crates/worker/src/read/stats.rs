@@ -19,8 +19,8 @@ pub(super) enum CacheOutcome {
 pub(super) struct ReadStats {
     namespace: Arc<NamespaceStats>,
     opened_at: Instant,
-    /// When the read last returned a chunk that was a hit.
-    last_hit_at: Option<Instant>,
+    /// When the read last returned a chunk that counted as demand.
+    last_demand_at: Option<Instant>,
     /// The outcome of the first lookup of the block. A partly cached block is a hit.
     first_lookup: Option<CacheOutcome>,
     /// The read as a whole is a hit until one of its chunks is a miss.
@@ -35,7 +35,7 @@ impl ReadStats {
         ReadStats {
             namespace: metrics.spaces.stats_of_mount(mount),
             opened_at,
-            last_hit_at: None,
+            last_demand_at: None,
             first_lookup: None,
             outcome: CacheOutcome::Hit,
         }
@@ -71,9 +71,11 @@ impl BlockRead {
             let latency = if is_hit { &metrics.read_hit_seconds } else { &metrics.read_miss_seconds };
             latency.record(self.stats.opened_at.elapsed());
         }
-        if is_hit {
+        // Cold reads count as misses throughout, but no longer wait for the store once the block is whole.
+        if is_hit || self.lease.as_ref().is_some_and(|lease| lease.is_whole()) {
             self.record_demand(bytes);
-        } else {
+        }
+        if !is_hit {
             self.stats.outcome = CacheOutcome::Miss;
         }
     }
@@ -84,12 +86,12 @@ impl BlockRead {
             return;
         }
         let now = Instant::now();
-        let previous = self.stats.last_hit_at.replace(now);
+        let previous = self.stats.last_demand_at.replace(now);
         self.reads.hot_blocks.record(&SentChunk {
             block: self.spec.block,
             block_bytes: self.block_length(),
             bytes,
-            requested_bytes: if previous.is_none() { self.end_offset - self.next_offset } else { 0 },
+            requested_bytes: if previous.is_none() { self.end_offset - self.spec.offset } else { 0 },
             waited: now - previous.unwrap_or(self.stats.opened_at),
         });
     }
