@@ -9,10 +9,14 @@ use proto::grpc::{BlockInfo, BlockLocation, WorkerNetAddress};
 use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::time::Duration;
 use types::{PersistenceState, WorkerId};
 
 /// Block size shown for directories.
 const NO_BLOCKS: i64 = 0;
+/// A worker is listed last after this many heartbeat intervals of silence, long before it counts as lost.
+const MISSED_HEARTBEATS: u32 = 2;
+const SILENCE_MIN: Duration = Duration::from_secs(2);
 
 /// Builds the `FileInfo` of an inode. For a file, this costs one lookup in the location table.
 pub fn file_info(shared: &Shared, status: &Status) -> FileInfo {
@@ -150,11 +154,14 @@ fn addresses(
     }
     let registry = shared.registry.lock();
     let serving = replicas.iter().filter_map(|(_, id, _)| registry.get(*id)).filter(|worker| worker.is_serving());
-    serving.map(|worker| (worker.id, (net_address(worker), rank(worker, reader)))).collect()
+    serving.map(|worker| (worker.id, (net_address(worker), rank(shared, worker, reader)))).collect()
 }
 
-fn rank(worker: &Worker, reader: Option<IpAddr>) -> Rank {
-    if worker.is_departing() {
+fn rank(shared: &Shared, worker: &Worker, reader: Option<IpAddr>) -> Rank {
+    let silence_max = (shared.config.heartbeat_interval * MISSED_HEARTBEATS).max(SILENCE_MIN);
+    if shared.clock.monotonic() - worker.last_contact > silence_max {
+        Rank::Silent
+    } else if worker.is_departing() {
         Rank::Departing
     } else if reader.is_some() && worker.source_ip == reader {
         Rank::Local

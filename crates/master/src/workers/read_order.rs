@@ -15,6 +15,8 @@ pub enum Rank {
     /// The worker has only some pieces, and would fetch the others from the under store.
     Partial,
     Departing,
+    /// The worker has missed heartbeats and may be dead.
+    Silent,
 }
 
 /// Counts the lookups of files that have several copies.
