@@ -20,6 +20,9 @@ from fuse.conftest import MIB, consistently, content, fails
 from fuse.mount import Mount
 from security.conftest import start_secured  # noqa: F401
 
+# moto is too slow for many ranges of a large object.
+pytestmark = pytest.mark.minio
+
 TENSOR = 6 * MIB
 TENSORS = 24
 # Enough tensors for the pattern to be detected. They leave a gap in the middle of the file.
@@ -93,7 +96,6 @@ def test_shuffled_tensors_are_fetched_in_parallel_and_once(model, start_cluster,
     check_parallel_load(start_mount(start_cluster(CACHE)), model, proxy)
 
 
-@pytest.mark.minio
 def test_each_worker_prefetches_its_own_blocks(start_fleet, start_mount, proxy, tmp_path):  # noqa: F811
     fleet, model = start_fleet(3), content(TENSORS * TENSOR)
     (tmp_path / "model").write_bytes(model)
@@ -104,7 +106,6 @@ def test_each_worker_prefetches_its_own_blocks(start_fleet, start_mount, proxy, 
     assert max(counts) < sum(counts) == len(model) // (8 * MIB)
 
 
-@pytest.mark.minio
 def test_the_prefetch_works_over_tls(model, bucket, start_secured, proxy):  # noqa: F811
     cluster = start_secured(CACHE)
     cluster.mount("data", f"s3://{bucket.name}/", proxy.endpoint)
@@ -112,7 +113,6 @@ def test_the_prefetch_works_over_tls(model, bucket, start_secured, proxy):  # no
         check_parallel_load(mount, model, proxy)
 
 
-@pytest.mark.minio
 def test_safetensors_loads_tiny_and_huge_tensors_with_large_requests(bucket, start_cluster, start_mount, proxy):
     extras.install("safetensors")
     import numpy
@@ -129,7 +129,6 @@ def test_safetensors_loads_tiny_and_huge_tensors_with_large_requests(bucket, sta
     assert len(proxy.requests("GetObject")) < sum(sizes) / (1.75 * MIB)
 
 
-@pytest.mark.minio
 def test_closing_the_file_cancels_the_prefetch(model, start_cluster, start_mount, proxy):
     cluster = start_cluster(CACHE)
     mount = start_mount(cluster)
@@ -141,7 +140,6 @@ def test_closing_the_file_cancels_the_prefetch(model, start_cluster, start_mount
     consistently(lambda: len(proxy.requests("GetObject", where=is_in_gap)) == 16)
 
 
-@pytest.mark.minio
 def test_an_overwrite_during_the_prefetch_never_mixes_versions(model, bucket, start_cluster, start_mount, proxy):
     mount, newer = start_mount(start_cluster(CACHE)), model[::-1]
     with open(mount / "model", "rb") as file:
@@ -155,7 +153,6 @@ def test_an_overwrite_during_the_prefetch_never_mixes_versions(model, bucket, st
         read_tensors(file, newer, [*FIRST, *range(TENSORS)])
 
 
-@pytest.mark.minio
 def test_a_restart_during_the_prefetch_does_not_fail_the_reader(model, start_cluster, start_mount, proxy):
     cluster = start_cluster(CACHE)
     with open(start_mount(cluster) / "model", "rb") as file:
@@ -166,7 +163,6 @@ def test_a_restart_during_the_prefetch_does_not_fail_the_reader(model, start_clu
         read_tensors(file, model, range(TENSORS))
 
 
-@pytest.mark.minio
 @pytest.mark.parametrize("rule", ["read type", "path list", "size limit", "parallelism"])
 def test_rules_of_the_cache_prevent_the_prefetch(rule, model, start_cluster, start_mount, proxy, tmp_path):
     settings = {"size limit": {"goosefs.worker.read.cache.file.size.max": "1MB"}, "parallelism": ONE_CONNECTION}
@@ -180,7 +176,6 @@ def test_rules_of_the_cache_prevent_the_prefetch(rule, model, start_cluster, sta
         consistently(lambda: not proxy.requests("GetObject", where=is_in_gap))
 
 
-@pytest.mark.minio
 @pytest.mark.parametrize("how", ["read", "mapped"])
 def test_a_parquet_scan_fetches_only_around_its_column(how, bucket, start_cluster, start_mount):
     chunk, groups, stored = 5 * MIB, 5, io.BytesIO()
@@ -197,7 +192,6 @@ def test_a_parquet_scan_fetches_only_around_its_column(how, bucket, start_cluste
     assert fetched_bytes(cluster, mount) <= groups * (chunk + 16 * MIB)
 
 
-@pytest.mark.minio
 @pytest.mark.parametrize(
     ("reads", "mib_max"),
     [
