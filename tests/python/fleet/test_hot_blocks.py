@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 
 import pytest
 
@@ -10,6 +11,7 @@ from bench.driver import MIB, content
 from bench.split_cluster import SplitCluster
 from conftest import eventually, free_ports, get
 from failover.test_silent_clients import CLIENT, HOST, add_host, run
+from fuse.mount import Mount
 
 SECONDS = 60
 PATH, LENGTH, READERS = "/hot/0", 2 * MIB, 12
@@ -249,3 +251,23 @@ def test_extra_copies_obey_the_limits_of_the_cache(two_hosts, tmp_path, limit):
     for path in ("/lake/large", PATH):
         cluster.cat_far(path, PASSIVE)
     eventually(lambda: cluster.holders() == [0, 1] and cluster.each("extra_bytes") == [0, LENGTH], SECONDS)
+
+
+@pytest.mark.full
+def test_a_file_that_stays_open_on_a_mount_moves_to_its_passive_copy(two_hosts, stack):
+    if not os.path.exists("/dev/fuse"):
+        pytest.skip("needs /dev/fuse")
+    cluster, data = two_hosts, content(0, 8 * LENGTH)
+    cluster.put(PATH, data)
+    cluster.cache_near(PATH)
+    cluster.add_far_worker()
+    with cluster.on_host(1):
+        mount = stack.enter_context(Mount(cluster, "/hot", PASSIVE.removeprefix("-D")))
+    file = stack.enter_context(open(mount / "0", "rb"))
+
+    def read():
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        assert os.pread(file.fileno(), len(data), 0) == data
+
+    eventually(lambda: [sent > 0 for sent in cluster.served_by(read)] == [False, True], SECONDS, "local reads")
+    assert cluster.each("fetch_bytes") == [len(data), 0]
