@@ -87,6 +87,12 @@ def test_the_rename_of_a_jobs_output_waits_for_its_uploads(bucket, proxy, writer
     assert bucket.contents() == {"out/data": DATA, f"out/{marker}": b""}
 
 
+def test_a_jobs_output_is_stored_by_a_rename_that_precedes_its_uploads(start_cluster, bucket, start_mount):
+    mount = start_mount(start_cluster({}, ASYNC))
+    mount.sh("mkdir tmp; echo rows >tmp/data; touch tmp/_SUCCESS; mv tmp out")
+    assert bucket.contents() == {"out/data": b"rows\n", "out/_SUCCESS": b""}
+
+
 @full
 def test_delayed_shards_are_uploaded_once_under_their_final_names(cluster, bucket, proxy, start_mount, start_process):
     writer = start_process(start_mount(cluster, options=UPLOAD_AT_RENAME))

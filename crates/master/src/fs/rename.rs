@@ -10,6 +10,8 @@ use types::{ContainerId, ErrorKind, GfsPath, OperationId, PersistenceState, Prin
 
 /// Name prefixes of the directories in which Hadoop, Spark and Hive stage the output of a job.
 const STAGING_PREFIXES: [&str; 3] = ["_temporary", ".spark-staging", ".hive-staging"];
+/// The rename of a job's output also waits for uploads that start this soon, which covers the master's default delay.
+const JOB_OUTPUT_DUE_MS: u64 = 2_000;
 
 impl FileSystem {
     /// Renames a path. With `persist`, also uploads the renamed files that exist only in the cache.
@@ -55,7 +57,7 @@ impl FileSystem {
         let system = Principal::system();
         self.submit(&system, None, Op::SchedulePersist(SchedulePersist { path: path.clone(), after_ms: 0 })).await?;
         let container = self.status(&system, &path, Freshness::Never).await?.spot.inode.container;
-        self.wait_for_persist(&path, container, true).await
+        self.wait_for_persist(&path, container, true, 0).await
     }
 
     async fn prepare_rename(
@@ -103,11 +105,12 @@ impl FileSystem {
             return Ok(());
         }
         let must_persist = is_directory && writes_through;
+        let due_within_ms = if writes_through { 0 } else { JOB_OUTPUT_DUE_MS };
         let mut walk = Walk::new(&self.handle, status.spot);
         while let Some((path, inode)) = walk.next().await? {
             walk.enter(&path, &inode);
             if inode.file().is_some_and(|file| file.persistence == PersistenceState::ToBePersisted) {
-                self.wait_for_persist(&path, inode.container, must_persist).await?;
+                self.wait_for_persist(&path, inode.container, must_persist, due_within_ms).await?;
             }
         }
         Ok(())
@@ -128,13 +131,19 @@ impl FileSystem {
         Ok(false)
     }
 
-    /// Waits for one persist. Returns immediately if the writer has delayed it. A failing persist is an error if
-    /// `must_persist` is set.
-    async fn wait_for_persist(&self, path: &GfsPath, container: ContainerId, must_persist: bool) -> Result<(), Error> {
+    /// Waits for one persist. Returns immediately unless it is due within `due_within_ms`. A failing persist is an
+    /// error if `must_persist` is set.
+    async fn wait_for_persist(
+        &self,
+        path: &GfsPath,
+        container: ContainerId,
+        must_persist: bool,
+        due_within_ms: u64,
+    ) -> Result<(), Error> {
         let shared = self.shared();
         let deadline = shared.clock.monotonic() + shared.config.intent_wait;
         while let Some(persist) = self.handle.read(|read| meta::persist(read, container)).await? {
-            let is_delayed = shared.counters().is_some_and(|counters| persist.due > counters.age);
+            let is_delayed = shared.counters().is_some_and(|counters| persist.due.0 > counters.age.0 + due_within_ms);
             let is_failing = persist.failures > 0;
             if (is_delayed && !is_failing) || (is_failing && !must_persist) {
                 break;
