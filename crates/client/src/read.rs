@@ -4,7 +4,7 @@
 //! implement the two kinds of read, and both get their data through `selector`.
 
 mod batch;
-mod copies;
+pub(crate) mod copies;
 pub(crate) mod dense;
 pub(crate) mod fallback;
 pub(crate) mod fallback_usage;

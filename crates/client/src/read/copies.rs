@@ -25,8 +25,9 @@ const REFRESH_BYTES: u64 = 8 << 20;
 /// How long a read waits for the local worker to accept a request for a passive copy.
 const PASSIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-#[derive(Default)]
-pub(super) struct Copies(Mutex<State>);
+/// The known copies of one generation's blocks. Clones share their state.
+#[derive(Clone, Default)]
+pub(crate) struct Copies(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
@@ -100,7 +101,7 @@ impl Generation {
             });
         }
         // A master that has just started lists no locations yet.
-        state.blocks.get(part.index).filter(|block| !block.locations.is_empty()).cloned()
+        state.blocks.get(part.index).filter(|block| block.block == part.block && !block.locations.is_empty()).cloned()
     }
 
     /// Returns whether passive caching applies to the block of `part`. That is true at most once for each block.

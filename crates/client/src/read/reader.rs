@@ -2,6 +2,7 @@
 //! caller cannot end up with a mix of two versions.
 
 use super::Generation;
+use super::copies::Copies;
 use crate::{Error, FileStatus, FileSystem, Result};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -146,6 +147,16 @@ impl Reader {
             }
             if matches!(self.replacement.get(), Some(Some(_))) { Ok(()) } else { Err(error) }
         })
+    }
+
+    pub(crate) fn copies(&self) -> Copies {
+        self.current().copies.clone()
+    }
+
+    /// Shares the block locations that another reader of the same file has found since it was opened.
+    pub(crate) fn with_copies(mut self, copies: Copies) -> Reader {
+        self.current_mut().copies = copies;
+        self
     }
 
     pub(super) fn current(&self) -> &Generation {

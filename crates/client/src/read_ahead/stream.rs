@@ -2,6 +2,7 @@
 
 use super::policy::{RangePolicy, Run, StreamPolicy};
 use super::slice;
+use crate::read::copies::Copies;
 use crate::read::dense::DenseDetector;
 use crate::units::{length_of, to_usize};
 use crate::{Reader, Result};
@@ -59,6 +60,7 @@ pub struct StreamReadAhead {
     run: Run,
     window: Option<Window>,
     dense: Option<DenseDetector>,
+    copies: Copies,
 }
 
 struct Window {
@@ -74,7 +76,15 @@ impl StreamReadAhead {
     /// A stream takes one permit of `budget` per byte of memory, and does not start without them.
     pub fn new(policy: StreamPolicy, reader: &Reader, budget: Arc<Semaphore>) -> StreamReadAhead {
         let (file_bytes, dense) = (reader.status().length, DenseDetector::new(reader));
-        StreamReadAhead { policy, file_bytes, budget, run: Run::default(), window: None, dense }
+        StreamReadAhead {
+            policy,
+            file_bytes,
+            budget,
+            run: Run::default(),
+            window: None,
+            dense,
+            copies: reader.copies(),
+        }
     }
 
     /// Returns `range` in parts, or `None` if the caller must use a positioned read because no stream covers the range
@@ -92,7 +102,7 @@ impl StreamReadAhead {
         } else if policy.starts_stream(&mut self.run, range, self.file_bytes) {
             // The old stream returns its memory to the budget first.
             self.window = None;
-            self.window = self.start(open()?, range.start);
+            self.window = self.start(open()?.with_copies(self.copies.clone()), range.start);
         }
         let Some(window) = self.window.as_mut().filter(|window| covers(window)) else { return Ok(None) };
         let parts = window.read(range, slack_bytes).await;
