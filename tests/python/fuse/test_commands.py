@@ -100,11 +100,13 @@ def test_an_unprivileged_user_mounts_through_fusermount(run):
         as_nobody goosefs fuse mount "$M"
         as_nobody sh -ec 'umask 222; echo mine >"$M/mine"; test ! -w "$M/mine"; goosefs fuse stat | grep running'
         refuses 'Permission denied' as_nobody sh -c 'echo more >>"$M/mine"'
+        head -c 200000 /dev/urandom | as_nobody tee "$M/unpacked" >/run/home/unpacked
         as_nobody goosefs fuse restart "$M"
         refuses 'still in use' as_nobody sh -c 'cd "$M"; goosefs fuse umount . -Dgoosefs.fuse.umount.timeout=1'
         as_nobody goosefs fuse umount "$M"
         as_nobody goosefs fuse mount -o ro,passthrough "$M"
         as_nobody grep mine "$M/mine"
+        as_nobody cmp "$M/unpacked" /run/home/unpacked
         grep 'passthrough is unavailable' ~/.goosefs/logs/fuse.log
     """)
 
