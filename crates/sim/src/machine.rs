@@ -74,6 +74,8 @@ pub enum Work {
     WorkerCall {
         call: Option<crate::world::WorkerCallId>,
         response: WorkerCallFuture,
+        /// Whether this is a poll for tasks, which a worker keeps open even in an idle cluster.
+        is_poll: bool,
     },
     /// A request from a native client.
     NativeCall {

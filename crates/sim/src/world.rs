@@ -493,8 +493,10 @@ impl World {
             if process.harness.open_intents() > 0 {
                 blockers.push(format!("{} has {} open intents", machine.id, process.harness.open_intents()));
             }
-            if !process.work.is_empty() {
-                blockers.push(format!("{} has {} calls and jobs open", machine.id, process.work.len()));
+            let is_poll = |work: &&Work| matches!(work, Work::WorkerCall { is_poll: true, .. });
+            let open = process.work.iter().filter(|work| !is_poll(work)).count();
+            if open > 0 {
+                blockers.push(format!("{} has {open} calls and jobs open", machine.id));
             }
         }
         if leaders != 1 {

@@ -291,7 +291,7 @@ impl World {
                     Poll::Ready(result) => data_replies.push((*data_client, *attempt, Reply::from_master(result))),
                     Poll::Pending => process.work.push(work),
                 },
-                Work::WorkerCall { call, response } => match response.as_mut().poll(&mut context) {
+                Work::WorkerCall { call, response, .. } => match response.as_mut().poll(&mut context) {
                     Poll::Ready(response) => worker_responses.push((*call, response)),
                     Poll::Pending => process.work.push(work),
                 },

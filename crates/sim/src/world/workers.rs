@@ -46,6 +46,7 @@ const USER: &str = "root";
 /// Part of a worker's error message for a corrupt file.
 const DAMAGED_MESSAGE: &str = "is damaged";
 const HEARTBEAT_METHOD: &str = "/Heartbeat";
+const POLL_METHOD: &str = "/PollTasks";
 
 /// The sender of a request, which is waiting for the response.
 #[derive(Clone, Copy, Debug)]
@@ -432,13 +433,14 @@ impl World {
     /// Starts to serve a worker's request that has arrived at a master.
     pub(super) fn serve_worker(&mut self, master: usize, call: Option<WorkerCallId>, request: http::Request<Bytes>) {
         let Some(process) = &mut self.machines[master].process else { return };
+        let is_poll = request.uri().path().ends_with(POLL_METHOD);
         let pending = process.harness.serve_worker(request.map(outbox::body));
         let response: WorkerCallFuture = async move {
             let (head, body) = pending.await.into_parts();
             body.collect().await.map(|body| http::Response::from_parts(head, body))
         }
         .boxed();
-        process.work.push(Work::WorkerCall { call, response });
+        process.work.push(Work::WorkerCall { call, response, is_poll });
     }
 
     /// Fails the requests of workers and data clients that are waiting for a master whose process has ended.
