@@ -136,9 +136,10 @@ impl Inner {
             }
         }
         self.write_sidecars(dir, dirty);
+        // Packs that compaction empties count neither as reclaimable nor as free until the next step deletes them.
+        self.measure_space(dir);
         let has_moved = self.compact(dir);
         let has_cleared = self.clear_stale_entries(dir);
-        self.measure_space(dir);
         has_more || has_moved || has_cleared
     }
 }

@@ -24,7 +24,7 @@ fn wire(container: u64, index: u64) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn complete_blocks_are_leased_to_permitted_users_and_pinned_until_released() {
     let cluster = Cluster::start().await;
-    let data = pattern(1, BLOCK + 100_000);
+    let data = pattern(1, BLOCK + 200_000);
     let boundary = usize::try_from(BLOCK).expect("small");
     cluster.object(1, &data).await;
     let mut bobs_file = cluster.put("data/2", &data).await;
@@ -35,7 +35,7 @@ async fn complete_blocks_are_leased_to_permitted_users_and_pinned_until_released
     assert!(nothing[0].is_none(), "the block is not cached yet");
     let client = cluster.client().await;
     assert!(client.read(block(1, 0), 0, BLOCK).await.expect("read") == data[..boundary]);
-    assert!(client.read(block(1, 1), 0, 100_000).await.expect("read") == data[boundary..]);
+    assert!(client.read(block(1, 1), 0, 200_000).await.expect("read") == data[boundary..]);
     cluster.idle().await;
     let requested = vec![wire(1, 0), wire(2, 0), 0, wire(1, 2), wire(1, 1)];
     let granted = leases.acquire(requested).await.expect("answered");
@@ -49,7 +49,7 @@ async fn complete_blocks_are_leased_to_permitted_users_and_pinned_until_released
     assert_eq!(cluster.worker().opens(block(1, 0)), 1);
     drop(leases);
     eventually_async(TIMEOUT, || async { cluster.worker().opens(block(1, 0)) == 0 }).await;
-    assert_eq!(cluster.worker().metrics().lent_bytes.get(), BLOCK + 100_000);
+    assert_eq!(cluster.worker().metrics().lent_bytes.get(), BLOCK + 200_000);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -58,10 +58,10 @@ async fn lease_request_resolves_its_files_in_batches() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
     for container in 1..=FILES {
-        cluster.object(container, &pattern(container, 1_000)).await;
-        client.read(block(container, 0), 0, 1_000).await.expect("read");
+        cluster.object(container, &pattern(container, 140_000)).await;
+        client.read(block(container, 0), 0, 140_000).await.expect("read");
     }
-    let mut anns_file = cluster.put("data/1", &pattern(1, 1_000)).await;
+    let mut anns_file = cluster.put("data/1", &pattern(1, 140_000)).await;
     anns_file.allowed_user = Some("ann".to_owned());
     cluster.master.add(1, anns_file);
     cluster.idle().await;
