@@ -231,6 +231,20 @@ def test_passive_caching_keeps_a_copy_that_local_readers_prefer(two_hosts, stack
 
 
 @pytest.mark.full
+def test_a_worker_in_another_container_of_the_host_keeps_passive_copies(two_hosts):
+    cluster = two_hosts
+    cluster.put("/set/last", content(0, LENGTH))
+    cluster.cache_near("/set/last")
+    cluster.disable_short_circuit_reads()
+    # The reader has its own network namespace, and reaches only the socket of the new worker.
+    cluster.add_workers(1)
+    for number in range(30):
+        cluster.put(f"/set/{number}", b"x")
+    assert cluster.cat_far("/set/*", PASSIVE) == 30 * b"x" + content(0, LENGTH)
+    eventually(lambda: cluster.holders("/set/last") == [0, 1], SECONDS)
+
+
+@pytest.mark.full
 @pytest.mark.parametrize("limit", ["quarter", "share", "restriction", "file size"])
 def test_extra_copies_obey_the_limits_of_the_cache(two_hosts, tmp_path, limit):
     cluster, lake = two_hosts, tmp_path / "lake"

@@ -5,6 +5,7 @@
 
 use super::Generation;
 use super::plan::BlockRange;
+use crate::cluster::link;
 use crate::{BlockStatus, FileSystem, Freshness, Location, WorkerStatus, transport};
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
@@ -55,8 +56,14 @@ impl FileSystem {
 
     /// Returns whether each of `locations` is on this host.
     fn are_local<'a>(&'a self, locations: &'a [Location]) -> BoxFuture<'a, Vec<bool>> {
-        let hosts = &self.shared.workers.local_hosts;
-        Box::pin(join_all(locations.iter().map(|location| hosts.contains(&location.host, location.port))))
+        Box::pin(join_all(locations.iter().map(|location| self.is_local(&location.host, location.port))))
+    }
+
+    /// A worker in another container of this host has a foreign address, and is recognised by its socket.
+    async fn is_local(&self, host: &str, port: u16) -> bool {
+        let workers = &self.shared.workers;
+        workers.native_pool.has_reached_locally(&link::address(host, port))
+            || workers.local_hosts.contains(host, port).await
     }
 }
 
@@ -117,7 +124,7 @@ impl Generation {
     pub(super) fn request_passive_copy<'a>(&'a self, part: BlockRange, source: &'a WorkerStatus) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (workers, master) = (&self.fs.shared.workers, &self.fs.shared.master);
-            if workers.local_hosts.contains(&source.host, source.port).await {
+            if self.fs.is_local(&source.host, source.port).await {
                 return;
             }
             let Ok(live) = workers.live(master, "read", self.status.path.as_str()).await else { return };

@@ -73,6 +73,11 @@ impl ConnectionPool {
         self.short_circuit.store(is_allowed, Ordering::Relaxed);
     }
 
+    /// Returns whether the lease socket of the worker at `address` has been reached.
+    pub(crate) fn has_reached_locally(&self, address: &str) -> bool {
+        self.state.lock().leases.contains_key(address)
+    }
+
     /// Returns a connection to `address` (`host:port`), or `None` if that worker lacks the native protocol.
     pub(crate) async fn get(
         self: &Arc<ConnectionPool>,
