@@ -171,6 +171,7 @@ def test_credentials_survive_a_failover_and_a_restart(start_group):
     # This master has not seen the token, and must leave the decision to a leader.
     assert "unknown" not in newer.fails(*WHOAMI, "-Dgoosefs.user.rpc.retry.max.duration=1s")
     group.start_master(others[0])
+    group.leader()
     assert whoami(newer)["user"] == "dee"
     check()
     assert not [it for it in group.audit(operation="Authenticate") if "unknown" in it["error"]]
