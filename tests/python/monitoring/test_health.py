@@ -91,7 +91,7 @@ def test_work_goes_on_while_a_cache_disk_is_full(fleet, alerts):
     fleet.bucket.put_many(objects)
 
     def cached_bytes(n):
-        return sum(file.stat().st_size for file in fleet.disk(f"cache{n}").rglob("*.data"))
+        return sum(file.stat().st_size for file in fleet.disk(f"cache{n}").rglob("*.pack"))
 
     # This client keeps placing blocks by a worker list from before the fault.
     with fleet.client() as client:
