@@ -42,7 +42,9 @@ class Ports:
     FIRST, END, RUN = 10_240, 32_768, 32
 
     def __init__(self):
-        self.claims, self.left, self.runs = [], iter(()), iter(range(self.FIRST, self.END, self.RUN))
+        self.claims, self.runs = [], iter(range(self.FIRST, self.END, self.RUN))
+        # By network namespace, because other namespaces do not see a claim.
+        self.left = {}
 
     def claim(self):
         for first in self.runs:
@@ -53,16 +55,16 @@ class Ports:
                 claim.close()
                 continue
             self.claims.append(claim)
-            self.left = iter(range(first, first + self.RUN))
-            return
+            return iter(range(first, first + self.RUN))
         raise AssertionError("all ports for tests are claimed")
 
     def next(self):
+        namespace = os.readlink("/proc/thread-self/ns/net")
         while True:
-            for port in self.left:
+            for port in self.left.get(namespace, ()):
                 if is_free(port):
                     return port
-            self.claim()
+            self.left[namespace] = self.claim()
 
 
 def is_free(port):
