@@ -13,6 +13,8 @@ use testkit::eventually_async;
 const FREQUENT_CHECKPOINTS: &str = "goosefs.master.journal.checkpoint.period.entries=100";
 /// A new leader's inode scan would fill the block cache before the fault is armed.
 const NO_SCAN: &str = "goosefs.master.metadata.walk.rate=0";
+/// Keeps a stall of the machine from moving the leadership away from the master that has the fault.
+const SLOW_ELECTIONS: &str = "goosefs.master.embedded.journal.election.timeout=3s";
 /// The number of directories created before the fault. They fill more than one block of the database's files.
 const DIRECTORIES: usize = 600;
 
@@ -28,6 +30,10 @@ async fn start(dir: &Path, settings: &[&str]) -> (Group, FileSystem) {
 fn restart_as_cold_leader(group: &mut Group, n: usize) {
     group.stop_master(n);
     group.start_master(n);
+    make_leader(group, n);
+}
+
+fn make_leader(group: &Group, n: usize) {
     group.wait_for_catch_up(n);
     if group.leader() != n {
         group.run(&["fsadmin", "journal", "quorum", "elect", "-address", &group.journal_address(n)]);
@@ -133,6 +139,7 @@ async fn a_snapshot_read_error_is_reported_and_the_download_resumes() {
         "goosefs.master.journal.checkpoint.period.entries=50",
         "goosefs.master.embedded.journal.retained.entries=50",
         "goosefs.master.journal.log.size.bytes.max=64KB",
+        SLOW_ELECTIONS,
     ];
     let (mut group, fs) = start(dir.path(), &settings).await;
     let faulty = group.leader();
@@ -143,6 +150,7 @@ async fn a_snapshot_read_error_is_reported_and_the_download_resumes() {
     for (round, file) in files.iter().enumerate() {
         group.kill9(lagging);
         create_directories(&fs, &format!("a{round}-"), DIRECTORIES).await;
+        make_leader(&group, faulty);
         group.run(&["fsadmin", "journal", "checkpoint"]);
         fail_next(dir.path(), faulty, DiskCall::Read, file);
         group.start_master(lagging);
