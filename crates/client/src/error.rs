@@ -26,8 +26,8 @@ pub enum Error {
     NoWorker { verb: &'static str, subject: String },
     /// Too few workers have space for the minimum number of replicas.
     #[error(
-        "cannot write {path} with ASYNC_THROUGH: {found} workers have enough free space but {needed} are needed; \
-         add workers or lower goosefs.user.file.replication.durable.min"
+        "cannot write {path} with ASYNC_THROUGH: {found} reachable workers have enough free space but {needed} are \
+         needed; add workers or lower goosefs.user.file.replication.durable.min"
     )]
     TooFewWorkers { path: String, found: usize, needed: usize },
     /// The call timed out and may or may not have taken effect.

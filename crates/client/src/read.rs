@@ -88,9 +88,10 @@ impl Generation {
         self.fs.config().read_caches && self.status.cacheable
     }
 
-    /// Returns whether `worker` was reported to cache the block of `part` when the file was opened.
+    /// Returns whether `worker` was reported to cache the block of `part`, when the file was opened or since.
     fn is_cached_on(&self, worker: &WorkerStatus, part: BlockRange) -> bool {
         self.status.blocks[part.index].locations.iter().any(|location| location.worker == worker.worker)
+            || self.copies.has_found(worker, part)
     }
 
     /// Returns whether a worker may lease the block at `index`. Asking for a packed one would waste a round trip.

@@ -1,8 +1,10 @@
 """Extra copies of hot blocks, passive caching, and how readers choose a copy."""
 
 import contextlib
+import getpass
 import json
 import os
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -12,6 +14,8 @@ from bench.split_cluster import SplitCluster
 from conftest import eventually, free_ports, get
 from failover.test_silent_clients import CLIENT, HOST, add_host, run
 from fuse.mount import Mount
+from s3.gateway import Endpoint, proxy_process
+from security.clusters import SecuredGroup
 
 SECONDS = 60
 PATH, LENGTH, READERS = "/hot/0", 2 * MIB, 12
@@ -58,6 +62,11 @@ class HotCluster(SplitCluster):
         process.wait()
         self.master = self._start_node("master", "master", self.master.rpc_port, self.master.web_port)
         self.add_workers(0)
+
+
+def read_in_parallel(read):
+    with ThreadPoolExecutor(READERS) as pool:
+        assert all(pool.map(lambda _: read() == content(0, LENGTH), range(READERS)))
 
 
 @pytest.fixture
@@ -169,6 +178,65 @@ def test_an_unpersisted_block_gains_no_copies(start):
     cluster.read_officially(directory="/only", passes=2)
     cluster.heat()
     assert len(cluster.holders("/only/0")) == 1
+
+
+@pytest.mark.full
+def test_a_block_spreads_for_the_clients_of_a_gateway(start, stack):
+    cluster = start()
+    _, port = stack.enter_context(proxy_process(cluster, cluster.address))
+    s3 = Endpoint.create_key(cluster.cli, port, getpass.getuser()).client()
+
+    def read():
+        read_in_parallel(lambda: s3.get_object(Bucket="hot", Key="0")["Body"].read())
+
+    eventually(lambda: read() or len(cluster.holders()) == 3, SECONDS, "extra copies")
+    eventually(lambda: all(cluster.served_by(read)), SECONDS, "reads from every copy")
+    assert sum(cluster.each("fetch_bytes")) == LENGTH
+
+
+@pytest.mark.full
+def test_a_block_spreads_over_tls(stack, tmp_path):
+    links = network.LimitedNetwork(stack)
+    group = SecuredGroup(tmp_path / "group", masters=1, workers=3)
+    stack.callback(group.stop)
+    (group.directory / "ufs/hot").write_bytes(content(0, LENGTH))
+    group.start()
+    for port, _ in group.workers.values():
+        links.limit(port, LINK_BYTES_PER_SECOND)
+    options = "direct_io,goosefs.user.short.circuit.enabled=false"
+    file = stack.enter_context(Mount(group, "/", options, site=group.admin.site.path)) / "hot"
+
+    def total(name):
+        return sum(group.scrape(port, f"goosefs_worker_{name}") for _, port in group.workers.values())
+
+    eventually(lambda: read_in_parallel(file.read_bytes) or total("extra_bytes") == 2 * LENGTH, SECONDS, "extra copies")
+    for _ in range(3):
+        read_in_parallel(file.read_bytes)
+    assert total("fetch_bytes_total") == LENGTH
+
+
+@pytest.mark.full
+def test_a_block_stays_cached_when_its_original_holder_is_drained(start):
+    cluster = start({"goosefs.master.worker.list.lifetime": "1s"})
+    cluster.heat()
+    original = cluster.each("extra_bytes").index(0)
+    cluster.cli("fsadmin", "worker", "drain", "--wait", f"127.0.0.1:{cluster.workers[original].rpc_port}")
+    cluster.kill_worker(original)
+    del cluster.workers[original]
+    cluster.read_officially()
+    assert cluster.each("fetch_bytes") == [0, 0]
+
+
+@pytest.mark.full
+def test_a_worker_of_the_previous_release_gets_no_extra_copy(start, old_binary):
+    cluster = start()
+    cluster.cat(PATH)
+    current, cluster.binary = cluster.binary, old_binary
+    cluster.add_workers(1)
+    cluster.binary = current
+    cluster.heat()
+    cluster.read_officially(passes=4)
+    assert cluster.holders() == [0, 1, 2]
 
 
 class TwoHosts(HotCluster):

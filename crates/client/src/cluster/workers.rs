@@ -37,6 +37,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// How long a worker may take to respond to a probe if other workers can replace it.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a silent worker takes to count as hung.
+pub(crate) const HANG_TIMEOUT: Duration = PROBE_INTERVAL.saturating_add(PROBE_TIMEOUT);
 /// A worker is avoided after losing this many races in a row. A single loss may be chance.
 const LATE_READS_MAX: u32 = 3;
 /// After this many workers fail with no success in between, the rest are assumed to be no better.
@@ -65,16 +67,28 @@ struct WorkersState {
     cluster: Option<Avoidance>,
 }
 
+impl WorkersState {
+    /// Returns whether the worker should now be avoided. Only a success resets the count, so a worker that is late
+    /// again after its avoidance is avoided at once.
+    fn count_lost_race(&mut self, worker: WorkerId) -> bool {
+        let count = self.late_counts.entry(worker).or_default();
+        *count += 1;
+        *count >= LATE_READS_MAX
+    }
+}
+
 /// A period during which a worker, or the whole cluster, is avoided. A successful retry ends it.
 struct Avoidance {
     until: Instant,
     /// Whether a request has been sent since the failure.
     was_retried: bool,
+    /// The worker was only slower than other holders of its blocks, so it is still better than the under store.
+    is_only_busy: bool,
 }
 
 impl Avoidance {
     fn start() -> Avoidance {
-        Avoidance { until: Instant::now() + AVOID_DURATION, was_retried: false }
+        Avoidance { until: Instant::now() + AVOID_DURATION, was_retried: false, is_only_busy: false }
     }
 
     fn is_active(&self) -> bool {
@@ -84,7 +98,7 @@ impl Avoidance {
     /// Extends an expired period briefly, so that only the current caller retries at first.
     fn record_attempt(&mut self) {
         if !self.is_active() {
-            *self = Avoidance { until: Instant::now() + RETRY_DURATION, was_retried: true };
+            (self.until, self.was_retried) = (Instant::now() + RETRY_DURATION, true);
         }
     }
 }
@@ -272,6 +286,13 @@ impl Workers {
         self.state.lock().avoided.get(&id).is_some_and(Avoidance::is_active)
     }
 
+    /// Like [`LiveWorkers::sources`], but skips a busy worker only in favour of another copy of `block`.
+    pub(crate) fn read_sources(&self, live: &LiveWorkers, block: &BlockStatus, count: usize) -> Vec<WorkerStatus> {
+        let has_healthy_holder = block.locations.iter().any(|location| !self.is_avoided(location.worker));
+        let applies = |period: &Avoidance| period.is_active() && (has_healthy_holder || !period.is_only_busy);
+        live.sources(block, count, |id| self.state.lock().avoided.get(&id).is_some_and(applies))
+    }
+
     /// Returns whether so many workers have failed in a row that a reader with a fallback should skip the rest.
     pub(crate) fn are_all_avoided(&self) -> bool {
         self.state.lock().cluster.as_ref().is_some_and(Avoidance::is_active)
@@ -317,18 +338,20 @@ impl Workers {
         self.state.lock().live.as_ref().is_some_and(|(live, _)| live.members.len() > 1)
     }
 
-    /// Records that `worker` was silent for too long and lost a race to another worker or the under store.
-    ///
-    /// Only a success resets the count, so a worker that is late again after its avoidance is avoided at once.
+    /// Records that `worker` was silent for too long, for example longer than a fetch from the under store took.
     pub(crate) fn record_late(&self, worker: &WorkerStatus) {
-        let count = {
-            let mut state = self.state.lock();
-            let count = state.late_counts.entry(worker.worker).or_default();
-            *count += 1;
-            *count
-        };
-        if count >= LATE_READS_MAX {
-            self.avoid(worker, &Status::unavailable("other workers are faster"));
+        if self.state.lock().count_lost_race(worker.worker) {
+            self.avoid(worker, &Status::unavailable("it was late repeatedly"));
+        }
+    }
+
+    /// Records that `worker` lost a race to another copy of the block, as a saturated worker does.
+    pub(crate) fn record_busy(&self, worker: &WorkerStatus) {
+        let mut state = self.state.lock();
+        if state.count_lost_race(worker.worker) {
+            tracing::debug!(worker = %worker.worker, host = %worker.host, "preferring other copies to a busy worker's");
+            let is_only_busy = state.avoided.get(&worker.worker).is_none_or(|period| period.is_only_busy);
+            state.avoided.insert(worker.worker, Avoidance { is_only_busy, ..Avoidance::start() });
         }
     }
 
@@ -578,6 +601,20 @@ pub(crate) mod tests {
         workers.record_attempt(&slow);
         workers.record_success(&slow);
         assert!(!workers.is_avoided(id), "an early retry succeeded");
+    }
+
+    #[test]
+    fn a_busy_holder_yields_to_other_copies_but_not_to_the_store() {
+        let (workers, live) = (workers(Arc::default()), LiveWorkers::new((1..=3).map(worker).collect(), None));
+        let first = |holders: &[u64]| ids(&workers.read_sources(&live, &block(holders), 3))[0];
+        let lose_races = |id| (0..LATE_READS_MAX).for_each(|_| workers.record_busy(&worker(id)));
+        lose_races(1);
+        assert_eq!([first(&[1, 2]), first(&[1])], [2, 1]);
+        lose_races(2);
+        assert_eq!([first(&[1, 2]), first(&[2, 1])], [1, 2]);
+        workers.avoid(&worker(1), &Status::unavailable("the worker hangs"));
+        lose_races(1);
+        assert_ne!(first(&[1]), 1, "a lost race does not excuse a failure");
     }
 
     #[test]

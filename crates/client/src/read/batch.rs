@@ -168,7 +168,7 @@ impl Batch<'_> {
             is_first = false;
             if waited < self.silence_timeout && !has_succeeded {
                 has_succeeded = true;
-                slow.inspect(|slow| workers.record_late(slow));
+                slow.inspect(|slow| workers.record_busy(slow));
                 workers.record_success(worker);
             }
             if slow.is_none() {

@@ -43,6 +43,15 @@ struct State {
     offered: BTreeSet<usize>,
 }
 
+impl Copies {
+    /// Returns whether the last refresh listed `worker` for the block of `part`.
+    pub(super) fn has_found(&self, worker: &WorkerStatus, part: BlockRange) -> bool {
+        let state = self.0.lock();
+        let block = state.blocks.get(part.index).filter(|block| block.block == part.block);
+        block.is_some_and(|block| block.locations.iter().any(|location| location.worker == worker.worker))
+    }
+}
+
 impl FileSystem {
     /// Sets whether a worker on this host keeps a copy of each persisted block that is read from another host. The
     /// default is false. The setting applies to all clones of this client.

@@ -2,7 +2,8 @@
 
 use super::{Selector, WorkerSource};
 use crate::cluster::link::{self, kind_of};
-use crate::read::hedge::{Hedges, STUCK_TIMEOUT};
+use crate::cluster::workers::HANG_TIMEOUT;
+use crate::read::hedge::Hedges;
 use crate::read::plan::BlockRange;
 use crate::read::store_options;
 use crate::transport::{ReadSpec, ReadStream};
@@ -23,7 +24,7 @@ impl Selector<'_> {
         let block = self.file.locate(part).await;
         let block = fs.with_verified_locations(&block, &live).await;
         let count = shared.config.read_workers.max(1);
-        Ok(live.sources(&block, count, |id| shared.workers.is_avoided(id)).into())
+        Ok(shared.workers.read_sources(&live, &block, count).into())
     }
 
     /// Like [`Selector::all_candidates`], but also fails if they are all avoided and the under store can replace them.
@@ -58,6 +59,7 @@ impl Selector<'_> {
     }
 
     /// Tries the workers in order, each with a timeout. The timeout is shorter if the next worker caches the block.
+    /// Otherwise it must outlast a TLS handshake over a saturated link, or a hot block would be fetched again.
     ///
     /// With `fallback_delay`, that is the timeout, because the under store can take over. Without it, the last worker
     /// has no timeout, and a worker that timed out is tried again after the others.
@@ -74,7 +76,7 @@ impl Selector<'_> {
             health.record_attempt(&worker);
             let is_last = workers.is_empty() && timed_out.is_none();
             let hedges = self.hedges(&workers, part);
-            let limits = [fallback_delay.or((!is_last).then_some(STUCK_TIMEOUT)), hedges.map(Hedges::delay)];
+            let limits = [fallback_delay.or((!is_last).then_some(HANG_TIMEOUT)), hedges.map(Hedges::delay)];
             let opening = self.open_stream(&worker, part);
             let opened = match limits.into_iter().flatten().min() {
                 Some(limit) => timeout(limit, opening).await,
@@ -85,7 +87,11 @@ impl Selector<'_> {
                 Ok(Err(status)) => error = Some(Error::refused("read", self.path(), &status)),
                 Err(_) => {
                     hedges.inspect(|hedges| hedges.spend());
-                    health.record_late(&worker);
+                    match (fallback_delay, hedges) {
+                        (Some(_), _) => health.record_late(&worker),
+                        (None, Some(_)) => health.record_busy(&worker),
+                        (None, None) => health.avoid(&worker, &Status::unavailable("the worker hangs")),
+                    }
                     let (address, why) = (link::address(&worker.host, worker.port), "it does not respond".to_owned());
                     error = Some(Error::Worker { verb: "read", subject: self.path().to_owned(), address, why });
                     if fallback_delay.is_none() {

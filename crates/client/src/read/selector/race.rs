@@ -52,7 +52,12 @@ impl Selector<'_> {
         match outcome {
             Ok(winner) => winner,
             Err(Some((data, stream, faster))) => {
-                self.file.fs.shared.workers.record_late(&source.worker);
+                let workers = &self.file.fs.shared.workers;
+                if self.file.is_cached_on(&faster, part) {
+                    workers.record_busy(&source.worker);
+                } else {
+                    workers.record_late(&source.worker);
+                }
                 source.alternatives.retain(|other| other.worker != faster.worker);
                 source.alternatives.push_back(std::mem::replace(&mut source.worker, faster));
                 source.stream = stream;
