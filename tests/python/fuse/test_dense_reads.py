@@ -96,6 +96,18 @@ def test_shuffled_tensors_are_fetched_in_parallel_and_once(model, start_cluster,
     check_parallel_load(start_mount(start_cluster(CACHE)), model, proxy)
 
 
+def test_small_tensors_of_a_model_file_are_fetched_in_parallel(bucket, start_cluster, start_mount, proxy):
+    model = content(TENSORS * TENSOR)
+    bucket.put("model.safetensors", model)
+    starts = [start for start in range(MIB, len(model), 3 * MIB) if start not in GAP]
+    mount = start_mount(start_cluster(CACHE))
+    with open(mount / "model.safetensors", "rb") as file, proxy.hold("GetObject", where=is_in_gap) as held:
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
+        for start in random.Random(0).sample(starts, 20):
+            assert zlib.crc32(os.pread(file.fileno(), MIB, start)) == zlib.crc32(model[start : start + MIB])
+        held.wait(16)
+
+
 def test_each_worker_prefetches_its_own_blocks(start_fleet, start_mount, proxy, tmp_path):  # noqa: F811
     fleet, model = start_fleet(3), content(TENSORS * TENSOR)
     (tmp_path / "model").write_bytes(model)
@@ -111,6 +123,13 @@ def test_the_prefetch_works_over_tls(model, bucket, start_secured, proxy):  # no
     cluster.mount("data", f"s3://{bucket.name}/", proxy.endpoint)
     with Mount(cluster, site=cluster.admin.site.path) as mount:
         check_parallel_load(mount, model, proxy)
+
+
+def test_servers_of_the_previous_release_serve_the_reader_on_demand(model, start_cluster, start_mount, old_binary):
+    cluster = start_cluster(CACHE, binary=old_binary)
+    cluster.binary = os.environ["GOOSEFS_BIN"]
+    with open(start_mount(cluster) / "model", "rb") as file:
+        read_tensors(file, model, [*FIRST, 10, 7, 15])
 
 
 def test_safetensors_loads_tiny_and_huge_tensors_with_large_requests(bucket, start_cluster, start_mount, proxy):

@@ -90,8 +90,8 @@ impl DenseDetector {
 impl OpenFile {
     fn new(generation: Generation) -> OpenFile {
         let state = FileState {
+            coverage: Mutex::new(Coverage::new(generation.status.path.file_name())),
             generation,
-            coverage: Mutex::default(),
             coverage_changed: Notify::new(),
             is_prefetching: AtomicBool::new(false),
         };

@@ -133,7 +133,10 @@ impl BlockRead {
         let grant = |wanted_bytes, earned_bytes| reads.store.prefetch_budget().grant(wanted_bytes, earned_bytes);
         let prediction = reads.history.record_read(file.container, &range, layout, grant);
         self.prefetch.min_fetch_pieces = prediction.min_fetch_pieces;
-        for range in prediction.ranges.into_iter().filter(|_| reads.may_prefetch(file, spec.block)) {
+        if prediction.ranges.is_empty() || !reads.may_prefetch(file, spec.block) {
+            return;
+        }
+        for range in prediction.ranges {
             reads.fetcher.prefetch_predicted(file, range);
         }
     }

@@ -8,10 +8,14 @@ use std::ops::Range;
 
 /// An extent of this size is large. The kernel's readahead around a small read is much shorter.
 const LARGE_BYTES: u64 = 4 << 20;
+/// The lower threshold in a file whose name marks it as a model. Elsewhere, small tensors look like random reads.
+const MODEL_LARGE_BYTES: u64 = 256 << 10;
+const MODEL_SUFFIXES: [&str; 2] = [".safetensors", ".gguf"];
 /// The number of large extents that one reader must visit, not all in file order.
 const VISITS: usize = 4;
-/// Large extents must cover 1/N of the file.
+/// Large extents must cover 1/N of the file, and at least [`EVIDENCE_BYTES_MIN`].
 const FILE_SHARE: u64 = 64;
+const EVIDENCE_BYTES_MIN: u64 = 16 << 20;
 /// Bytes that may be prefetched per byte read. Parallel requests are about this much faster than serial misses.
 const GROWTH: u64 = 16;
 /// Prefetch extends beyond the large extents by 1/N of their span on each side.
@@ -22,6 +26,7 @@ const EXTENTS_MAX: usize = 16_384;
 /// The parts of one file that have been read.
 #[derive(Default)]
 pub struct Coverage {
+    is_model: bool,
     /// The end of each extent by its start. Extents neither overlap nor touch.
     extents: BTreeMap<u64, u64>,
     read_bytes: u64,
@@ -38,6 +43,10 @@ pub struct Coverage {
 pub struct Visits(VecDeque<u64>);
 
 impl Coverage {
+    pub fn new(file_name: &str) -> Coverage {
+        Coverage { is_model: MODEL_SUFFIXES.iter().any(|suffix| file_name.ends_with(suffix)), ..Coverage::default() }
+    }
+
     /// Records a read by the reader that has made `visits`.
     pub fn record(&mut self, read: &Range<u64>, visits: &mut Visits) {
         self.position = read.end;
@@ -47,7 +56,7 @@ impl Coverage {
         {
             self.extents.remove(&start);
             self.read_bytes -= end - start;
-            self.large_bytes -= if end - start >= LARGE_BYTES { end - start } else { 0 };
+            self.large_bytes -= if self.is_large(&(start..end)) { end - start } else { 0 };
             extent = start.min(extent.start)..end.max(extent.end);
         }
         if self.extents.len() == EXTENTS_MAX {
@@ -56,7 +65,7 @@ impl Coverage {
         let bytes = extent.end - extent.start;
         self.extents.insert(extent.start, extent.end);
         self.read_bytes += bytes;
-        if bytes >= LARGE_BYTES {
+        if self.is_large(&extent) {
             self.large_bytes += bytes;
             let span = self.span.as_ref().unwrap_or(&extent);
             self.span = Some(span.start.min(extent.start)..span.end.max(extent.end));
@@ -67,7 +76,7 @@ impl Coverage {
     /// Returns whether the reader that has made `visits` is likely to read all of [`Coverage::reach`].
     pub fn is_dense(&self, visits: &Visits, file_bytes: u64) -> bool {
         let is_mostly_large = 3 * self.large_bytes >= 2 * self.read_bytes;
-        visits.are_shuffled() && is_mostly_large && self.large_bytes >= file_bytes / FILE_SHARE
+        visits.are_shuffled() && is_mostly_large && self.large_bytes >= EVIDENCE_BYTES_MIN.max(file_bytes / FILE_SHARE)
     }
 
     /// Returns the region to prefetch, most urgent part first: from the latest read on, and then the part before it.
@@ -82,6 +91,12 @@ impl Coverage {
     /// Returns the total number of bytes that may be prefetched for the reads so far.
     pub fn earned_bytes(&self) -> u64 {
         self.read_bytes.saturating_mul(GROWTH)
+    }
+
+    fn is_large(&self, extent: &Range<u64>) -> bool {
+        // Every reader of a model reads its header.
+        let bytes_min = if self.is_model && extent.start > 0 { MODEL_LARGE_BYTES } else { LARGE_BYTES };
+        extent.end - extent.start >= bytes_min
     }
 }
 
@@ -145,6 +160,19 @@ mod tests {
             let read_mib = detected_after(file_mib, tensors, |_| 0).expect("the reader is dense");
             assert!(read_mib < 800, "seed {seed}: {read_mib} of {file_mib} MiB");
         }
+    }
+
+    #[test]
+    fn small_tensors_count_only_in_a_model_file() {
+        let tensors_until_dense = |name| {
+            let (mut coverage, mut visits) = (Coverage::new(name), Visits::default());
+            (1..100).find(|count| {
+                let start = count * 389 % 1024 * MIB;
+                coverage.record(&(start..start + MIB), &mut visits);
+                coverage.is_dense(&visits, 1024 * MIB)
+            })
+        };
+        assert_eq!(["model.safetensors", "tokens.bin"].map(tensors_until_dense), [Some(16), None]);
     }
 
     #[test]
