@@ -1,5 +1,8 @@
 //! `readdirplus`. A handle holds two pages of the directory, however large that is: it fetches the next one while the
 //! caller works through the current one.
+//!
+//! Block locations are most of the cost of listing large files. They are requested only if an `open` may use the listed
+//! entry instead of asking the master.
 
 use super::{Attributes, Vfs};
 use crate::error::{Result, errno};
@@ -46,6 +49,7 @@ pub(super) struct Page {
     entries: VecDeque<Arc<Entry>>,
     next: Option<String>,
     requested: Instant,
+    has_locations: bool,
     /// The request for the page at `next`.
     prefetch: Option<AbortOnDropHandle<Result<Page>>>,
 }
@@ -76,7 +80,10 @@ impl Vfs {
             }
         }
         let mut offset = offset.max(FIRST_OFFSET);
-        while let Some(entry) = page.entries.front() {
+        while let Some(entry) = page.entries.front_mut() {
+            if !page.has_locations {
+                self.keep_known_locations(entry);
+            }
             let (name, node) =
                 (entry.status.path.file_name(), self.nodes.remember(directory.id, entry.clone(), page.requested));
             offset += 1;
@@ -94,6 +101,18 @@ impl Vfs {
         }
         listing.page = Some(page);
         self.records.write([Change::put(Kind::Listing, handle.id.0, &listing.position)]);
+    }
+
+    /// Copies the locations that the node has into a listed entry of the same version, because open files rely on them.
+    fn keep_known_locations(&self, listed: &mut Arc<Entry>) {
+        let Some(known) = self.nodes.newest(listed.inode).map(|node| node.entry()) else { return };
+        let version = |entry: &Entry| (entry.status.file, entry.status.length, entry.status.completed);
+        let is_located = |entry: &Entry| entry.status.blocks.iter().any(|block| !block.locations.is_empty());
+        if version(&known) == version(listed) && is_located(&known) && !is_located(listed) {
+            let status = &mut Arc::make_mut(listed).status;
+            status.blocks.clone_from(&known.status.blocks);
+            status.cached_percent = known.status.cached_percent;
+        }
     }
 
     /// Returns the entries from the one at `index`. The page is empty only at the end of the directory.
@@ -137,16 +156,24 @@ impl Vfs {
 
     async fn page(&self, handle: &Handle, after: Option<String>) -> Result<Page> {
         let (known, requested) = (self.settled_path(&handle.node).await, Instant::now());
-        let options = List { after, limit: PAGE_ENTRIES, locations: true, ..List::default() };
+        let serves_opens = |entry: &Entry| self.config.options.nocto || !entry.stable_for.is_zero();
+        let locations = serves_opens(&handle.node.entry());
+        let mut options = List { after, limit: PAGE_ENTRIES, locations, ..List::default() };
         // A directory rarely moves, so its path is verified while it is listed.
         let files = handle.fs.files();
         let (path, page) = tokio::join!(Box::pin(self.locate(&handle.fs, &handle.node)), files.list(&known, &options));
         let path = path?;
-        let page = if path == known { page } else { files.list(&path, &options).await }.map_err(errno)?;
+        let mut page = if path == known { page } else { files.list(&path, &options).await }.map_err(errno)?;
+        // Files can be stable although their directory is not.
+        if !locations && page.entries.iter().any(|entry| !entry.status.folder && serves_opens(entry)) {
+            options.locations = true;
+            page = files.list(&path, &options).await.map_err(errno)?;
+        }
         Ok(Page {
             entries: page.entries.into_iter().map(Arc::new).collect(),
             next: page.next,
             requested,
+            has_locations: options.locations,
             prefetch: None,
         })
     }
