@@ -60,6 +60,23 @@ def load_official_warm(run: Run, _: int) -> tuple[float, list[int]]:
     return read_official(cluster)
 
 
+def load_streamed(run: Run, _: int) -> tuple[float, list[int]]:
+    client = run.cluster(CACHE).client()
+
+    def read_tensors() -> list[int]:
+        with contextlib.closing(client.open_file("/data/model")) as file:
+            return [zlib.crc32(tensor) for tensor in iter(lambda: file.read(TENSOR_BYTES), b"")]
+
+    return timed(read_tensors)
+
+
+def load_by_job(run: Run, _: int) -> tuple[float, list[int]]:
+    cluster = run.cluster(CACHE)
+    seconds = timed(lambda: cluster.cli("fs", "distributedLoad", "/data/model"))[0]
+    assert cluster.client().get_status("/data/model").in_goose_fs_percentage == 100
+    return seconds, read_official(cluster)[1]
+
+
 def download(run: Run, _: int) -> tuple[float, list[int]]:
     client, target = s3_client(run.remote.endpoint), run.directory / "model"
     seconds = timed(lambda: client.download_file(run.bucket.name, "model", str(target)))[0]
@@ -101,5 +118,13 @@ def official(run: Run) -> Iterator[Figure]:
     return against_download(run, "cold read by the official Python client", load_official, load_official_warm)
 
 
+def streamed(run: Run) -> Iterator[Figure]:
+    return against_download(run, "cold stream of the official Python client", load_streamed)
+
+
+def job(run: Run) -> Iterator[Figure]:
+    return against_download(run, "load job", load_by_job)
+
+
 if __name__ == "__main__":
-    harness.main({"mapped": mapped, "official": official})
+    harness.main({"mapped": mapped, "official": official, "streamed": streamed, "job": job})
