@@ -1,11 +1,13 @@
 """Small files in packs, through the official client, with kills, flipped bits and an outside writer."""
 
+import contextlib
 import random
 from concurrent.futures import ThreadPoolExecutor
 
 import goosefs
 import pytest
 
+from bench.split_cluster import SplitCluster
 from conftest import eventually, get
 from fleet.conftest import KIB, SECONDS, check_files, content
 from stores.cluster import Cluster
@@ -48,6 +50,41 @@ def test_packed_files_stay_cached_across_a_restart_and_are_freed(cluster):
     assert metric(cluster, "fetch_bytes_total") == 0
     cluster.cli("fs", "rm", "-R", "/read", "/written")
     eventually(lambda: not cache_files(cluster, "*.pack"), SECONDS, "the packs to be deleted")
+
+
+@pytest.mark.full
+def test_a_cache_of_the_previous_release_is_packed_and_survives_a_rollback(tmp_path, old_binary):
+    def restart_worker(binary):
+        cluster.kill_worker(0)
+        cluster.binary = binary
+        worker = cluster.start_worker_again(0)
+        eventually(lambda: worker.metric("goosefs_worker_registrations_total"), SECONDS, "the registration")
+        return worker
+
+    def sidecars():
+        return len(list((tmp_path / "worker0").rglob("*.meta")))
+
+    with contextlib.closing(SplitCluster(tmp_path, {})) as cluster:
+        current = cluster.start().binary
+        files = store_files(cluster, "set", 300)
+        restart_worker(old_binary)
+        cluster.cli("fs", "distributedLoad", "/set")
+        eventually(lambda: sidecars() == len(files), SECONDS, "the sidecars to be written")
+
+        worker = restart_worker(current)
+        eventually(lambda: sidecars() < 100, SECONDS, "the blocks to be packed")
+        check_files(cluster.client(), files)
+        assert worker.metric("goosefs_worker_fetch_bytes_total") == 0
+
+        # The old release leaves the packs alone, so they still have the version that is overwritten here.
+        restart_worker(old_binary)
+        files["/set/0"] = b"newer"
+        (cluster.store / "set/0").write_bytes(b"newer")
+        cluster.cli("fs", "loadMetadata", "-R", "-F", "/set")
+        check_files(cluster.client(), files)
+        worker = restart_worker(current)
+        check_files(cluster.client(), files)
+        eventually(lambda: worker.metric("goosefs_worker_blocks") == len(files), SECONDS, "the old version's removal")
 
 
 def test_kills_flipped_bits_and_overwrites_never_yield_wrong_bytes(cluster):

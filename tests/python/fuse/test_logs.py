@@ -188,19 +188,14 @@ def test_a_large_stream_is_committed_only_at_close(start_pair, options, size, se
 
 @pytest.mark.full
 def test_a_file_is_committed_less_often_as_it_grows(start_pair):
-    writer, reader = start_pair(SHORT_INTERVAL)
-    files = {"small": writer.create("small", APPEND), "large": writer.create("large", APPEND, content(48 * MIB))}
-    writer.fsync(files["large"])
-    sizes = {name: set() for name in files}
-
-    def append_and_count():
-        for name, fd in files.items():
-            writer.write(fd, b"line\n")
-            sizes[name].add(reader.stat(name).st_size)
-        return len(sizes["small"]) > 12
-
-    eventually(append_and_count, 60, "twelve periodic commits")
-    assert len(sizes["large"]) < len(sizes["small"]) - 2
+    writer, reader = start_pair("goosefs.fuse.commit.interval=8s")
+    fd = writer.create("large", APPEND, bytes(256 * MIB))
+    writer.fsync(fd)
+    written = time.monotonic()
+    writer.write(fd, b"line\n")
+    eventually(lambda: reader.stat("large").st_size > 256 * MIB, 120, "the periodic commit")
+    # This length doubles the interval. A slow machine only adds to the delay.
+    assert time.monotonic() - written > 14
 
 
 def test_child_processes_do_not_commit_their_parents_file(cluster, bucket, proxy, start_mount, start_process):
