@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use placement::{Member, Ring};
 use proto::grpc::block::GetWorkerInfoListPOptions;
 use rpc::{Connection, Pool};
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
 use std::sync::Arc;
@@ -30,6 +31,8 @@ const REFRESH_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const GRPC_CONNECTIONS: usize = 1;
 /// How long a worker is avoided after a failure.
 const AVOID_DURATION: Duration = Duration::from_secs(60);
+/// How long other copies are preferred to those of a busy worker.
+const BUSY_DURATION: Duration = Duration::from_secs(10);
 /// How much longer the other callers avoid a failed worker while one caller retries it.
 const RETRY_DURATION: Duration = Duration::from_secs(5);
 /// How long a worker may be silent before it is probed. The interval then backs off to [`PROBE_INTERVAL_MAX`].
@@ -55,6 +58,8 @@ struct WorkersState {
     /// The last worker list, and the time of its next refresh.
     live: Option<(Arc<LiveWorkers>, Instant)>,
     avoided: HashMap<WorkerId, Avoidance>,
+    /// The workers that were slower than other holders of their blocks. They are still better than the under store.
+    busy_until: HashMap<WorkerId, Instant>,
     /// The number of consecutive races that each worker has lost to another worker or the under store.
     late_counts: HashMap<WorkerId, u32>,
     /// When each worker's throughput was last compared with the under store's.
@@ -68,7 +73,7 @@ struct WorkersState {
 }
 
 impl WorkersState {
-    /// Returns whether the worker should now be avoided. Only a success resets the count, so a worker that is late
+    /// Returns whether the worker has lost too often. Only a success resets the count, so a worker that is late
     /// again after its avoidance is avoided at once.
     fn count_lost_race(&mut self, worker: WorkerId) -> bool {
         let count = self.late_counts.entry(worker).or_default();
@@ -82,13 +87,11 @@ struct Avoidance {
     until: Instant,
     /// Whether a request has been sent since the failure.
     was_retried: bool,
-    /// The worker was only slower than other holders of its blocks, so it is still better than the under store.
-    is_only_busy: bool,
 }
 
 impl Avoidance {
     fn start() -> Avoidance {
-        Avoidance { until: Instant::now() + AVOID_DURATION, was_retried: false, is_only_busy: false }
+        Avoidance { until: Instant::now() + AVOID_DURATION, was_retried: false }
     }
 
     fn is_active(&self) -> bool {
@@ -98,7 +101,7 @@ impl Avoidance {
     /// Extends an expired period briefly, so that only the current caller retries at first.
     fn record_attempt(&mut self) {
         if !self.is_active() {
-            (self.until, self.was_retried) = (Instant::now() + RETRY_DURATION, true);
+            *self = Avoidance { until: Instant::now() + RETRY_DURATION, was_retried: true };
         }
     }
 }
@@ -286,11 +289,16 @@ impl Workers {
         self.state.lock().avoided.get(&id).is_some_and(Avoidance::is_active)
     }
 
-    /// Like [`LiveWorkers::sources`], but skips a busy worker only in favour of another copy of `block`.
-    pub(crate) fn read_sources(&self, live: &LiveWorkers, block: &BlockStatus, count: usize) -> Vec<WorkerStatus> {
-        let has_healthy_holder = block.locations.iter().any(|location| !self.is_avoided(location.worker));
-        let applies = |period: &Avoidance| period.is_active() && (has_healthy_holder || !period.is_only_busy);
-        live.sources(block, count, |id| self.state.lock().avoided.get(&id).is_some_and(applies))
+    /// Like [`LiveWorkers::sources`], but lists busy holders after the other holders.
+    pub(crate) fn read_sources(&self, live: &LiveWorkers, mut block: Cow<BlockStatus>) -> Vec<WorkerStatus> {
+        if block.locations.len() > 1 {
+            let (state, now) = (self.state.lock(), Instant::now());
+            let is_busy = |at: &Location| state.busy_until.get(&at.worker).is_some_and(|until| now < *until);
+            if block.locations.iter().any(is_busy) {
+                block.to_mut().locations.sort_by_key(is_busy);
+            }
+        }
+        live.sources(&block, self.config.read_workers.max(1), |id| self.is_avoided(id))
     }
 
     /// Returns whether so many workers have failed in a row that a reader with a fallback should skip the rest.
@@ -350,8 +358,7 @@ impl Workers {
         let mut state = self.state.lock();
         if state.count_lost_race(worker.worker) {
             tracing::debug!(worker = %worker.worker, host = %worker.host, "preferring other copies to a busy worker's");
-            let is_only_busy = state.avoided.get(&worker.worker).is_none_or(|period| period.is_only_busy);
-            state.avoided.insert(worker.worker, Avoidance { is_only_busy, ..Avoidance::start() });
+            state.busy_until.insert(worker.worker, Instant::now() + BUSY_DURATION);
         }
     }
 
@@ -606,15 +613,15 @@ pub(crate) mod tests {
     #[test]
     fn a_busy_holder_yields_to_other_copies_but_not_to_the_store() {
         let (workers, live) = (workers(Arc::default()), LiveWorkers::new((1..=3).map(worker).collect(), None));
-        let first = |holders: &[u64]| ids(&workers.read_sources(&live, &block(holders), 3))[0];
+        let order = |holders: &[u64]| ids(&workers.read_sources(&live, Cow::Owned(block(holders))));
         let lose_races = |id| (0..LATE_READS_MAX).for_each(|_| workers.record_busy(&worker(id)));
         lose_races(1);
-        assert_eq!([first(&[1, 2]), first(&[1])], [2, 1]);
+        assert_eq!(order(&[1, 2])[..2], [2, 1]);
+        assert_eq!(order(&[1])[0], 1);
         lose_races(2);
-        assert_eq!([first(&[1, 2]), first(&[2, 1])], [1, 2]);
+        assert_eq!([order(&[1, 2])[0], order(&[2, 1])[0]], [1, 2]);
         workers.avoid(&worker(1), &Status::unavailable("the worker hangs"));
-        lose_races(1);
-        assert_ne!(first(&[1]), 1, "a lost race does not excuse a failure");
+        assert_ne!(order(&[1])[0], 1);
     }
 
     #[test]

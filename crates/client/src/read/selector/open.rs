@@ -23,8 +23,7 @@ impl Selector<'_> {
         let live = shared.workers.live(&shared.master, "read", self.path()).await?;
         let block = self.file.locate(part).await;
         let block = fs.with_verified_locations(&block, &live).await;
-        let count = shared.config.read_workers.max(1);
-        Ok(shared.workers.read_sources(&live, &block, count).into())
+        Ok(shared.workers.read_sources(&live, block).into())
     }
 
     /// Like [`Selector::all_candidates`], but also fails if they are all avoided and the under store can replace them.
@@ -88,8 +87,8 @@ impl Selector<'_> {
                 Err(_) => {
                     hedges.inspect(|hedges| hedges.spend());
                     match (fallback_delay, hedges) {
-                        (Some(_), _) => health.record_late(&worker),
-                        (None, Some(_)) => health.record_busy(&worker),
+                        (_, Some(_)) => health.record_busy(&worker),
+                        (Some(_), None) => health.record_late(&worker),
                         (None, None) => health.avoid(&worker, &Status::unavailable("the worker hangs")),
                     }
                     let (address, why) = (link::address(&worker.host, worker.port), "it does not respond".to_owned());
