@@ -152,9 +152,10 @@ impl Node {
             return false;
         }
         if requested < state.fetched {
+            // A listing may have overtaken the request of an `open`.
+            copy_missing_locations(entry, &mut state.entry);
             return true;
         }
-        let version = |entry: &Entry| (entry.status.file, entry.status.completed, entry.status.length);
         // A node with changes stays: the generation may come from its own commit, which also detects conflicts.
         let has_changes = state.dirty.is_some() || state.is_editing;
         let is_same = entry.status.folder || version(entry) == version(&state.entry);
@@ -166,6 +167,20 @@ impl Node {
         }
         state.link == Link::Current
     }
+}
+
+/// Gives `target` the block locations of `source`, if it has none and both are the same version.
+pub(crate) fn copy_missing_locations(source: &Entry, target: &mut Arc<Entry>) {
+    let is_located = |entry: &Entry| entry.status.blocks.iter().any(|block| !block.locations.is_empty());
+    if version(source) == version(target) && is_located(source) && !is_located(target) {
+        let status = &mut Arc::make_mut(target).status;
+        status.blocks.clone_from(&source.status.blocks);
+        status.cached_percent = source.status.cached_percent;
+    }
+}
+
+fn version(entry: &Entry) -> (FileId, bool, u64) {
+    (entry.status.file, entry.status.completed, entry.status.length)
 }
 
 /// Returns whether the content of `new` starts with that of `old`.

@@ -7,6 +7,7 @@
 use super::{Attributes, Vfs};
 use crate::error::{Result, errno};
 use crate::handle::Handle;
+use crate::node::{Node, copy_missing_locations};
 use crate::recovery::record::ListingRecord;
 use crate::recovery::{Change, Kind};
 use client::files::{Entry, List};
@@ -81,8 +82,10 @@ impl Vfs {
         }
         let mut offset = offset.max(FIRST_OFFSET);
         while let Some(entry) = page.entries.front_mut() {
-            if !page.has_locations {
-                self.keep_known_locations(entry);
+            if !page.has_locations
+                && let Some(known) = self.nodes.newest(entry.inode)
+            {
+                copy_missing_locations(&known.entry(), entry);
             }
             let (name, node) =
                 (entry.status.path.file_name(), self.nodes.remember(directory.id, entry.clone(), page.requested));
@@ -103,16 +106,16 @@ impl Vfs {
         self.records.write([Change::put(Kind::Listing, handle.id.0, &listing.position)]);
     }
 
-    /// Copies the locations that the node has into a listed entry of the same version, because open files rely on them.
-    fn keep_known_locations(&self, listed: &mut Arc<Entry>) {
-        let Some(known) = self.nodes.newest(listed.inode).map(|node| node.entry()) else { return };
-        let version = |entry: &Entry| (entry.status.file, entry.status.length, entry.status.completed);
-        let is_located = |entry: &Entry| entry.status.blocks.iter().any(|block| !block.locations.is_empty());
-        if version(&known) == version(listed) && is_located(&known) && !is_located(listed) {
-            let status = &mut Arc::make_mut(listed).status;
-            status.blocks.clone_from(&known.status.blocks);
-            status.cached_percent = known.status.cached_percent;
-        }
+    /// Returns whether a file may be read with this entry and no further call: by an `open` that trusts cached metadata,
+    /// or by an open handle that follows an append.
+    fn needs_locations(&self, entry: &Entry) -> bool {
+        let is_followed = |node: Arc<Node>| {
+            let state = node.state.lock();
+            state.handles > 0 && state.entry.status.file != entry.status.file
+        };
+        self.config.options.nocto
+            || !entry.stable_for.is_zero()
+            || self.nodes.newest(entry.inode).is_some_and(is_followed)
     }
 
     /// Returns the entries from the one at `index`. The page is empty only at the end of the directory.
@@ -156,16 +159,15 @@ impl Vfs {
 
     async fn page(&self, handle: &Handle, after: Option<String>) -> Result<Page> {
         let (known, requested) = (self.settled_path(&handle.node).await, Instant::now());
-        let serves_opens = |entry: &Entry| self.config.options.nocto || !entry.stable_for.is_zero();
-        let locations = serves_opens(&handle.node.entry());
+        // A directory's files are usually as stable as it is. If they do need locations, the page is requested again.
+        let locations = self.needs_locations(&handle.node.entry());
         let mut options = List { after, limit: PAGE_ENTRIES, locations, ..List::default() };
         // A directory rarely moves, so its path is verified while it is listed.
         let files = handle.fs.files();
         let (path, page) = tokio::join!(Box::pin(self.locate(&handle.fs, &handle.node)), files.list(&known, &options));
         let path = path?;
         let mut page = if path == known { page } else { files.list(&path, &options).await }.map_err(errno)?;
-        // Files can be stable although their directory is not.
-        if !locations && page.entries.iter().any(|entry| !entry.status.folder && serves_opens(entry)) {
+        if !locations && page.entries.iter().any(|entry| !entry.status.folder && self.needs_locations(entry)) {
             options.locations = true;
             page = files.list(&path, &options).await.map_err(errno)?;
         }
