@@ -1,4 +1,8 @@
-"""Reads through a mount, beside a local file, `rclone mount` and the remote store; the daemon's memory and restart."""
+"""Reads through a mount, beside a local file, `rclone mount` and the remote store; the daemon's memory and restart.
+
+The rows for small files run with the default options and with those for training. A restart lasts from SIGKILL until a
+direct read returns.
+"""
 
 import concurrent.futures
 import contextlib

@@ -3,7 +3,8 @@
 Spark has two task slots, and the data is TPC-H at scale 0.2 in Parquet. After two warm-up runs, each query runs on a
 new cluster, again on that cluster, after the cluster is killed, and directly. All results must be equal. Tables are
 listed once, before the timed runs. The connectors have their default read-ahead. For COS, both sides pass through a
-protocol adapter written in Python.
+protocol adapter written in Python. `small-files` has a freshness of one hour, and its connector mostly waits for the
+store.
 """
 
 import contextlib
