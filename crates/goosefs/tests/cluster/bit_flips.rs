@@ -1,7 +1,7 @@
 //! Bit flips on a worker's disk, and on the network between a worker and its readers. Corrupt data is never delivered.
 //! Each flip is counted, and intact data replaces it.
 
-use crate::short_circuit::write;
+use crate::cluster::short_circuit::write;
 use crate::support::{Pair, block_files, files, path, read_all};
 use client::Remove;
 use std::fs::File;

@@ -1,6 +1,6 @@
 //! Adds, resizes and removes storage directories while the worker serves requests.
 
-use crate::short_circuit::write;
+use crate::cluster::short_circuit::write;
 use crate::support::{Pair, block_files, path, read_all};
 use client::FileSystem;
 use std::path::{Path, PathBuf};

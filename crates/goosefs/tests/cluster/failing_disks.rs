@@ -1,7 +1,7 @@
 //! Worker disks that fail, hang or disappear, and a wall clock that jumps. Cached files must stay readable, and new
 //! writes must succeed.
 
-use crate::short_circuit::write;
+use crate::cluster::short_circuit::write;
 use crate::support::{Pair, block_files, files, path, read_all};
 use client::{FileSystem, WriteOptions};
 use futures::future::{join, join_all};

@@ -3,7 +3,7 @@
 //! Every acknowledged change must survive byte for byte, and no unacknowledged write may be readable in part. In the
 //! end the store must contain exactly the persisted files.
 
-use crate::kill9::Content;
+use crate::cluster::kill9::Content;
 use crate::support::{BUCKET, Bucket, Pair, path, read_all};
 use client::{ClientConfig, FileStatus, FileSystem, MakeDirectory, Remove, WriteOptions};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -1,6 +1,6 @@
 //! A worker with a memory tier above an SSD tier.
 
-use crate::short_circuit::write;
+use crate::cluster::short_circuit::write;
 use crate::support::{Bucket, Pair, block_files, path, read_all};
 use client::NewNamespace;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! Writes while the only worker is full or waits for its store.
 
-use crate::short_circuit::write;
+use crate::cluster::short_circuit::write;
 use crate::support::{Bucket, Pair, path, read_all};
 use client::{ClientConfig, FileSystem, Result, WriteOptions};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! `fs copyFromLocal` resumes an interrupted copy, and never mistakes another writer's file for its own.
 
-use super::support::{BUCKET, Bucket, Local, path, read_all};
 use super::{block_on, connection_args, json_number, run_err, run_ok};
+use crate::support::{BUCKET, Bucket, Local, path, read_all};
 use client::{FileStatus, FileSystem, WriteOptions};
 use std::path::Path;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! `fsadmin doctor` prints one line per check for a healthy cluster, and lists the problems of an unhealthy one.
 
-use super::support::{BUCKET, Bucket, Local};
 use super::{block_on, json_number, run_err, run_ok, run_with_code};
+use crate::support::{BUCKET, Bucket, Local};
 
 #[test]
 fn doctor_reports_a_healthy_cluster_and_lists_lost_storage_by_worker() {

@@ -1,7 +1,7 @@
 //! `fs du -m` shows the bytes that workers cache in memory.
 
-use super::support::Local;
 use super::{json_number, run_ok};
+use crate::support::Local;
 
 #[test]
 fn du_shows_memory_usage_by_file_and_by_worker() {

@@ -1,7 +1,7 @@
 //! Unused metadata expires, and is loaded again on the next access.
 
-use super::support::{BUCKET, Bucket, Local};
 use super::{block_on, json_number, run_ok};
+use crate::support::{BUCKET, Bucket, Local};
 use std::time::Duration;
 use testkit::eventually;
 

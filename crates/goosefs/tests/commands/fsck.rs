@@ -1,7 +1,7 @@
 //! `fsck --offline` refuses to run beside a master, prints one sentence for healthy data, and reports problems by kind.
 
-use super::support::Local;
 use super::{goosefs, run_ok};
+use crate::support::Local;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! `fs load` reads a tree into the cache, and skips the files that are already cached.
 
-use super::support::Local;
 use super::{json_number, run_err, run_ok};
+use crate::support::Local;
 use std::time::Duration;
 use testkit::eventually;
 

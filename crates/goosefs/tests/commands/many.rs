@@ -2,9 +2,9 @@
 //! others fail.
 
 use super::*;
+use crate::support::path;
 use client::{MakeDirectory, Remove, WriteOptions};
 use futures::stream::{self, StreamExt};
-use support::path;
 use types::{GfsPath, Mode, WriteType};
 
 const MANY: usize = 2_500;

@@ -1,7 +1,7 @@
 //! `fsadmin metastore` compacts the database of a running master, and repairs that of a stopped one.
 
-use super::support::Local;
 use super::{json_number, run, run_err, run_ok, run_with_code};
+use crate::support::Local;
 use std::fs;
 
 #[test]

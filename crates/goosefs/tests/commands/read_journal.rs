@@ -1,7 +1,7 @@
 //! `readJournal` prints the log as JSON lines, beside a running master or from a damaged directory.
 
-use super::support::{BUCKET, Bucket, Local};
 use super::{block_on, goosefs, run_ok};
+use crate::support::{BUCKET, Bucket, Local};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};

@@ -3,8 +3,8 @@
 //! - `cache`: the worker's actual hit ratio, and estimates for other policies and sizes.
 //! - `capacity`: cache usage by namespace.
 
-use super::support::Local;
 use super::{goosefs, run_err, run_ok};
+use crate::support::Local;
 use std::time::Duration;
 use testkit::eventually;
 

@@ -1,8 +1,8 @@
 //! Controls on the worker's cache content, against a real cluster: `ns cacheRestrict`, admission rules, namespace
 //! shares and pins.
 
-use super::support::Local;
 use super::{goosefs, run_err, run_ok};
+use crate::support::Local;
 use std::path::Path;
 use std::time::Duration;
 use testkit::eventually;

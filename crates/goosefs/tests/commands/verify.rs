@@ -1,7 +1,7 @@
 //! `fs verify` and `fs checksum` check that a file's current content is the content that was written.
 
-use super::support::{Local, block_files};
 use super::{json_number, run_err, run_ok};
+use crate::support::{Local, block_files};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Wildcards in the path arguments of `fs` commands.
 
-use super::support::Local;
 use super::{json_number, run, run_err, run_ok, run_with_code};
+use crate::support::Local;
 use std::fs;
 use std::path::Path;
 

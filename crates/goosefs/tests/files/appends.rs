@@ -1,7 +1,7 @@
 //! Appends: what they send to the store, what stays cached, and how they meet other writers.
 
-use crate::cluster::BUCKET;
-use crate::world::{Mount, TIMEOUT, World, assert_fails, commit, with_write_type};
+use crate::files::world::{Mount, TIMEOUT, World, assert_fails, commit, with_write_type};
+use crate::support::BUCKET;
 use client::files::{Begin, Draft, Entry, Reason, Result};
 use client::{Reader, WriteOptions};
 use futures::future::join_all;

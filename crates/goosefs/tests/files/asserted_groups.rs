@@ -1,7 +1,7 @@
 //! Proxy users that assert the groups of the users that they act as.
 
-use crate::cluster::path;
-use crate::world::{Mount, TIMEOUT, World, assert_fails, commit, with_write_type};
+use crate::files::world::{Mount, TIMEOUT, World, assert_fails, commit, with_write_type};
+use crate::support::path;
 use client::files::{Begin, Change, Entry, FileError, Reason};
 use client::{ClientConfig, FileSystem, MakeDirectory};
 use proto::admin::LookupRequest;

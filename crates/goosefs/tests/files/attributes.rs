@@ -1,6 +1,6 @@
 //! Times, modes, extended attributes and headers.
 
-use crate::world::{World, assert_fails};
+use crate::files::world::{World, assert_fails};
 use client::Remove;
 use client::files::{Begin, Change, Lookup, Reason, Time, XattrMode};
 use std::collections::BTreeMap;

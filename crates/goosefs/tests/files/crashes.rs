@@ -1,6 +1,6 @@
 //! Overwrites and replacing renames while a server is killed.
 
-use crate::world::{Mount, TIMEOUT, World, commit};
+use crate::files::world::{Mount, TIMEOUT, World, commit};
 use client::files::{Begin, Existing};
 use testkit::proxy::{Fault, Rule};
 use testkit::{eventually, eventually_async};
@@ -9,7 +9,7 @@ use testkit::{eventually, eventually_async};
 async fn wait_for_content(mount: &Mount, key: &str, content: &str) {
     eventually(TIMEOUT, || mount.object(key).as_deref() == Some(content));
     let is_served = || async {
-        crate::cluster::read_all(&mount.fs, &mount.at(key)).await.is_ok_and(|read| read == content.as_bytes())
+        crate::support::read_all(&mount.fs, &mount.at(key)).await.is_ok_and(|read| read == content.as_bytes())
     };
     eventually_async(TIMEOUT * 2, is_served).await;
 }

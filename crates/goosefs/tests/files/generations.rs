@@ -1,6 +1,6 @@
 //! Atomic overwrites and their conditions.
 
-use crate::world::{TIMEOUT, World, assert_fails, commit, only_if, with_write_type};
+use crate::files::world::{TIMEOUT, World, assert_fails, commit, only_if, with_write_type};
 use client::files::{Begin, Commit, Condition, FileError, Reason, XattrMode};
 use futures::future::join_all;
 use testkit::proxy::{Fault, Rule};

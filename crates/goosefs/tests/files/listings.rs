@@ -1,7 +1,7 @@
 //! Paged listings in name and key order, and content summaries.
 
-use crate::cluster::path;
-use crate::world::{Mount, World, assert_fails, with_write_type};
+use crate::files::world::{Mount, World, assert_fails, with_write_type};
+use crate::support::path;
 use client::files::{Entry, List, Reason, Summary, XattrMode};
 use client::{Freshness, Remove, WriteOptions};
 use std::collections::BTreeSet;

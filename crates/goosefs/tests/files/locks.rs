@@ -1,6 +1,6 @@
 //! Sessions and their locks: conflicts, waiting, expiry, restarts, fencing and permissions.
 
-use crate::world::{Mount, TIMEOUT, World, assert_fails, commit, with_write_type};
+use crate::files::world::{Mount, TIMEOUT, World, assert_fails, commit, with_write_type};
 use client::files::{
     Begin, Entry, Existing, Lock, LockKind, LockOutcome, LockOwner, Lookup, Reason, Session, SessionId,
 };

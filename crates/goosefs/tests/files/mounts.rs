@@ -1,6 +1,6 @@
 //! The official RPCs that translate between paths and under-store URIs.
 
-use crate::world::{TIMEOUT, World};
+use crate::files::world::{TIMEOUT, World};
 use proto::grpc::file::{GetMountPointPRequest, ReverseResolvePRequest};
 use rpc::{AuthType, Connection, Identity, MAX_RESPONSE_BYTES};
 use tonic::Code;

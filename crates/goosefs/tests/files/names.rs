@@ -1,7 +1,7 @@
 //! Renames, removals, symbolic links and the staging directory.
 
-use crate::cluster::path;
-use crate::world::{TIMEOUT, World, assert_fails, commit, with_write_type};
+use crate::files::world::{TIMEOUT, World, assert_fails, commit, with_write_type};
+use crate::support::path;
 use client::files::{Begin, Existing, List, Reason};
 use client::{MakeDirectory, NewNamespace, Remove};
 use types::WriteType::{CacheThrough, MustCache};

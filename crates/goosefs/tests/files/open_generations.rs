@@ -1,7 +1,7 @@
 //! Generations that stay readable while a session has them open.
 
-use crate::locks::open_session;
-use crate::world::{Mount, TIMEOUT, World, assert_fails, commit, with_write_type};
+use crate::files::locks::open_session;
+use crate::files::world::{Mount, TIMEOUT, World, assert_fails, commit, with_write_type};
 use client::files::{Begin, Entry, Existing, FileError, Lookup, Reason, Result, Session};
 use client::{FileSystem, Remove};
 use testkit::eventually_async;
@@ -113,7 +113,7 @@ async fn uncached_ranges_of_an_open_generation_are_stale() {
         mount.put_object(key, "new");
     }
     world.cluster.stop_worker();
-    crate::cluster::block_files(world.dir()).iter().for_each(|file| std::fs::remove_file(file).expect("removed"));
+    crate::support::block_files(world.dir()).iter().for_each(|file| std::fs::remove_file(file).expect("removed"));
     world.cluster.start_worker();
     for entry in &held {
         assert_fails(read(&mount.fs, entry).await, Reason::Stale);

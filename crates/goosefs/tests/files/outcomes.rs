@@ -1,7 +1,7 @@
 //! `was_committed` for each way in which a draft can end.
 
-use crate::rollback::{self, faulty_client};
-use crate::world::{Mount, TIMEOUT, World, assert_fails, commit, with_write_type};
+use crate::files::rollback::{self, faulty_client};
+use crate::files::world::{Mount, TIMEOUT, World, assert_fails, commit, with_write_type};
 use client::Remove;
 use client::files::{Begin, Reason};
 use proto::Unary;

@@ -1,6 +1,6 @@
 //! The removal of an empty, cache-only file that has claimed a name.
 
-use crate::world::{Mount, TIMEOUT, World, assert_fails, with_write_type};
+use crate::files::world::{Mount, TIMEOUT, World, assert_fails, with_write_type};
 use client::files::{Entry, Reason};
 use client::{FileSystem, MasterTransport, Remove};
 use futures::future::BoxFuture;

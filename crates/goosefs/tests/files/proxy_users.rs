@@ -1,6 +1,6 @@
 //! Gateways that act for their users.
 
-use crate::world::{World, assert_fails};
+use crate::files::world::{World, assert_fails};
 use client::files::{FileError, Reason};
 use client::{Auth, ClientConfig, FileSystem};
 use types::ErrorKind;
@@ -45,7 +45,7 @@ async fn only_configured_proxies_may_act_for_others() {
     }
     let identity = rpc::Identity { user: "ann".into(), auth: rpc::AuthType::Simple, acting_as: Some("bob".into()) };
     let (worker, deadline) =
-        (world.cluster.worker_addr().to_string(), tokio::time::Instant::now() + crate::world::TIMEOUT);
+        (world.cluster.worker_addr().to_string(), tokio::time::Instant::now() + crate::files::world::TIMEOUT);
     let grpc = rpc::Connection::open(&worker, &identity, deadline).await.map(drop);
     let native = rpc::BlockConnection::open(&worker, &identity, deadline).await.map(drop);
     assert_eq!([grpc, native].map(|opened| opened.expect_err("refused").kind()), [ErrorKind::Unauthenticated; 2]);

@@ -1,7 +1,7 @@
 //! Expected refusals have reasons, which a mount can map to an errno.
 
-use crate::cluster::path;
-use crate::world::{Mount, World, assert_fails, commit, with_write_type};
+use crate::files::world::{Mount, World, assert_fails, commit, with_write_type};
+use crate::support::path;
 use client::files::{Begin, Change, Existing, Reason, XattrMode};
 use client::{MakeDirectory, Remove};
 use testkit::proxy::{Fault, Rule};

@@ -1,6 +1,6 @@
 //! Changes that another process repeats with the same operation id.
 
-use crate::world::{Mount, World, assert_fails, commit, with_write_type};
+use crate::files::world::{Mount, World, assert_fails, commit, with_write_type};
 use client::files::{Begin, Change, Condition, Draft, Existing, Files, Reason, Time, XattrMode};
 use client::{FileSystem, MakeDirectory, Remove};
 use types::{Mode, OperationId, UnixMs, WriteType};

@@ -1,6 +1,6 @@
 //! A failed or cancelled `Writer` touches only its own file.
 
-use crate::world::{Mount, TIMEOUT, World};
+use crate::files::world::{Mount, TIMEOUT, World};
 use client::files::Reason;
 use client::{ClientConfig, FileSystem, MasterTransport, Remove, WriteOptions, Writer};
 use futures::future::BoxFuture;
@@ -166,7 +166,7 @@ async fn a_cancel_removes_only_its_own_file() {
         let (ours, _) = writer(&world, &mount, ("from", WriteType::MustCache), Vec::new()).await;
         mount.fs.rename(&mount.at("from"), &mount.at("to")).await.expect("renamed");
         ours.cancel().await.expect("cancelled");
-        crate::world::assert_fails(mount.synced_entry("to").await, Reason::NotFound);
+        crate::files::world::assert_fails(mount.synced_entry("to").await, Reason::NotFound);
     }
 }
 

@@ -1,7 +1,7 @@
 //! How long an entry may be used without another lookup, also after it was recorded as bytes.
 
-use crate::cluster::{BUCKET, path};
-use crate::world::{TIMEOUT, World};
+use crate::files::world::{TIMEOUT, World};
+use crate::support::{BUCKET, path};
 use client::files::{Entry, List, Lookup};
 use client::{Freshness, NewNamespace};
 use std::time::Duration;
@@ -52,7 +52,7 @@ async fn entries_of_a_read_only_namespace_are_stable_until_their_recheck() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recorded_entry_can_be_read_by_another_client() {
     let world = World::start().await;
-    let options = crate::world::with_write_type(types::WriteType::MustCache);
+    let options = crate::files::world::with_write_type(types::WriteType::MustCache);
     let entry = world.s3.write_with("file", "content", options).await.expect("written");
     let recorded = Entry::from_bytes(&entry.to_bytes()).expect("decoded");
     assert_eq!(recorded, entry);

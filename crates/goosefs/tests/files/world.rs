@@ -1,6 +1,6 @@
 //! A master and a worker with two write-through namespaces: `/disk` on a directory and `/s3` on a bucket.
 
-use crate::cluster::{BUCKET, Bucket, Pair, path, read_all};
+use crate::support::{BUCKET, Bucket, Pair, path, read_all};
 use client::files::{Begin, Change, Commit, Condition, Draft, Entry, Files, List, Lookup, Reason, Result};
 use client::{FileSystem, Freshness, MakeDirectory, NewNamespace, WriteOptions};
 use std::collections::BTreeMap;
@@ -64,7 +64,7 @@ impl World {
     /// Returns the total length of the block files of all workers.
     pub fn cached_bytes(&self) -> u64 {
         let length = |file: PathBuf| file.metadata().map_or(0, |metadata| metadata.len());
-        crate::cluster::block_files(self.dir.path()).into_iter().map(length).sum()
+        crate::support::block_files(self.dir.path()).into_iter().map(length).sum()
     }
 
     /// Returns both namespaces, and prints each name so that a failure shows which one was in use.

@@ -1,8 +1,8 @@
 //! Restores a cluster from a backup after it has lost all its masters.
 
-use crate::members::{create_directories, try_read, write_cached};
-use crate::support::{Group, MASTERS, TIMEOUT};
-use crate::{content, path};
+use crate::group::members::{create_directories, try_read, write_cached};
+use crate::group::support::{Group, MASTERS, TIMEOUT};
+use crate::group::{content, path};
 use client::{FileSystem, Remove};
 use std::path::Path;
 use std::sync::Arc;

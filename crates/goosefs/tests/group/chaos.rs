@@ -2,8 +2,8 @@
 //! its peers or clients, a full disk, or a wrong wall clock. No acknowledged operation may be lost or applied twice,
 //! and clients may see only documented errors.
 
-use crate::support::{Group, MASTERS, TIMEOUT, compile_preload_library};
-use crate::{MAX_ABANDONED_CALLS, connect_official, content, create_and_rename, path, read, write_and_read};
+use crate::group::support::{Group, MASTERS, TIMEOUT, compile_preload_library};
+use crate::group::{MAX_ABANDONED_CALLS, connect_official, content, create_and_rename, path, read, write_and_read};
 use client::{FileSystem, MakeDirectory};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

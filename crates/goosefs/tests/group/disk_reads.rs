@@ -1,10 +1,10 @@
 //! A single disk read fails on a running master: a read of its database, its log, or a snapshot that it sends. The
 //! caller gets an error or a response from another master. No response is wrong, and the group keeps serving.
 
-use crate::disks::DISK_FAULT_SOURCE;
-use crate::members::create_directories;
-use crate::path;
-use crate::support::{DiskCall, Group, MASTERS, TIMEOUT, compile_preload_library, fail_next, has_failed};
+use crate::group::disks::DISK_FAULT_SOURCE;
+use crate::group::members::create_directories;
+use crate::group::path;
+use crate::group::support::{DiskCall, Group, MASTERS, TIMEOUT, compile_preload_library, fail_next, has_failed};
 use client::FileSystem;
 use std::path::Path;
 use testkit::eventually_async;

@@ -1,8 +1,8 @@
 //! One of three masters has a full or failing disk. Clients see no failure, the master reports the cause, and it
 //! rejoins once the disk is repaired. If it was the leader, another master takes over before it exits.
 
-use crate::support::{DiskCall, Group, MASTERS, TIMEOUT, compile_preload_library, fail_next, has_failed};
-use crate::{path, write_and_count};
+use crate::group::support::{DiskCall, Group, MASTERS, TIMEOUT, compile_preload_library, fail_next, has_failed};
+use crate::group::{path, write_and_count};
 use client::FileSystem;
 use std::path::Path;
 use std::sync::Arc;

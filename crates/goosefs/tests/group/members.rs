@@ -1,7 +1,7 @@
 //! Membership: masters that fall too far behind, lose their disks, join or leave.
 
-use crate::support::{Group, MASTERS, TIMEOUT};
-use crate::{content, path, write_and_count};
+use crate::group::support::{Group, MASTERS, TIMEOUT};
+use crate::group::{content, path, write_and_count};
 use client::{FileSystem, MakeDirectory, WriteOptions};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -192,7 +192,7 @@ async fn a_rolling_upgrade_fails_no_call() {
     group.start_all();
     let fs = FileSystem::connect(group.client_config()).await.expect("a leader is elected");
     write_cached(&fs, "/kept", &content(1)).await;
-    group.set_program(crate::support::program_under_test());
+    group.set_program(crate::group::support::program_under_test());
     rolling_restart(&mut group).await;
     // The workers are upgraded last.
     group.restart_workers();

@@ -7,8 +7,8 @@ mod native;
 mod secured;
 mod table;
 
-use crate::cluster::{BUCKET, Bucket, path, read_all};
-use crate::support::{Group, TIMEOUT};
+use crate::group::support::{Group, TIMEOUT};
+use crate::support::{BUCKET, Bucket, path, read_all};
 use call::{Ports, Row};
 use client::files::{Begin, Draft};
 use client::jobs::{JobKind, NewJob};
@@ -137,7 +137,7 @@ async fn snapshot(root: &FileSystem) -> Vec<String> {
 /// Returns `/package.Service/Method` for every RPC in the proto files.
 fn declared_rpcs() -> BTreeSet<String> {
     let mut rpcs = BTreeSet::new();
-    for file in crate::cluster::files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto/proto"), "proto") {
+    for file in crate::support::files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto/proto"), "proto") {
         let text = std::fs::read_to_string(file).expect("readable");
         let (mut package, mut service) = ("", "");
         for line in text.lines() {

@@ -1,7 +1,7 @@
 //! Prefetch in a cluster of several workers.
 
-use crate::path;
-use crate::support::{Group, TIMEOUT};
+use crate::group::path;
+use crate::group::support::{Group, TIMEOUT};
 use client::{FileSystem, WriteOptions};
 use testkit::{data::Data, eventually_async};
 use types::WriteType;

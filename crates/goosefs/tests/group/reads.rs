@@ -3,8 +3,8 @@
 //!
 //! Tests whose names end in `_timed` depend on measured latency, so `.config/nextest.toml` runs them alone.
 
-use crate::support::{Group, MASTERS, TIMEOUT};
-use crate::{content, path};
+use crate::group::support::{Group, MASTERS, TIMEOUT};
+use crate::group::{content, path};
 use client::{ClientConfig, FileStatus, FileSystem, Reader, WriteOptions};
 use futures::future::join_all;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! A worker repairs a damaged block of an unpersisted file from another worker's copy. A read that was corrupted on its
 //! way from the store must fail instead of continuing on another worker.
 
-use crate::cluster::{BUCKET, Bucket, block_files, files, read_all};
-use crate::path;
-use crate::support::Group;
-use crate::writes::write;
+use crate::group::path;
+use crate::group::support::Group;
+use crate::group::writes::write;
+use crate::support::{BUCKET, Bucket, block_files, files, read_all};
 use client::{ClientConfig, FileSystem};
 use std::fs::File;
 use std::os::unix::fs::FileExt;

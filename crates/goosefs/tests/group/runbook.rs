@@ -1,7 +1,7 @@
 //! Executes docs/losing-a-master.md as written, with hosts named `m1` to `m4` and standard ports. Every command runs
 //! verbatim, and every message that the page quotes must appear in some output.
 
-use crate::support::TIMEOUT;
+use crate::group::support::TIMEOUT;
 use client::{ClientConfig, FileSystem, MakeDirectory, WriteOptions};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

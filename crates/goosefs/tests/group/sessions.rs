@@ -1,7 +1,7 @@
 //! Sessions and their locks across a change of the leader.
 
-use crate::cluster::path;
-use crate::support::{Group, TIMEOUT};
+use crate::group::support::{Group, TIMEOUT};
+use crate::support::path;
 use client::files::{Lock, LockKind, LockOutcome, LockOwner, Lookup, Reason, SessionId};
 use client::{FileSystem, MakeDirectory};
 use std::time::{Duration, Instant};

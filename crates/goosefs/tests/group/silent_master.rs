@@ -1,7 +1,7 @@
 //! A master that accepts connections but never responds must not cut workers off from the leader.
 
-use crate::cluster::{path, read_all};
-use crate::support::{Group, TIMEOUT};
+use crate::group::support::{Group, TIMEOUT};
+use crate::support::{path, read_all};
 use client::{FileSystem, WriteOptions};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,9 +1,9 @@
 //! Store operations that are in progress when the leader dies continue under the next leader: persists, and the rename
 //! of a tree.
 
-use crate::cluster::Bucket;
-use crate::support::{Group, TIMEOUT};
-use crate::{content, path};
+use crate::group::support::{Group, TIMEOUT};
+use crate::group::{content, path};
+use crate::support::Bucket;
 use client::{FileSystem, WriteOptions};
 use std::time::Duration;
 use testkit::eventually_async;

@@ -1,8 +1,8 @@
 //! A hung worker blocks no write for long. New writes go to another worker, and writes in progress fail with an error
 //! that names the worker.
 
-use crate::path;
-use crate::support::{Group, TIMEOUT};
+use crate::group::path;
+use crate::group::support::{Group, TIMEOUT};
 use client::{ClientConfig, FileSystem, Result, WriteOptions};
 use futures::future::join_all;
 use testkit::data::Data;

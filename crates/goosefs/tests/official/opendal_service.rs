@@ -1,6 +1,6 @@
 //! Tests every operation of OpenDAL's GooseFS service.
 
-use crate::{BLOCK, NAMES, SIZES, Shared, content, shared};
+use crate::official::{BLOCK, NAMES, SIZES, Shared, content, shared};
 use futures::StreamExt as _;
 use opendal::{Buffer, EntryMode, ErrorKind, Operator, OperatorRegistry};
 use opendal_service_goosefs::GooseFs;
@@ -78,7 +78,7 @@ fn asynchronous_writes_reach_the_store() {
     std::fs::write(&site, "goosefs.user.file.replication.durable=1\ngoosefs.user.file.replication.durable.min=1\n")
         .expect("written");
     let output = Command::new(std::env::current_exe().expect("the test binary has a path"))
-        .args(["--exact", "opendal_service::asynchronous_writes_reach_the_store"])
+        .args(["--exact", "official::opendal_service::asynchronous_writes_reach_the_store"])
         .env(CHILD_MASTER, shared.local.master_addr().to_string())
         .env("GOOSEFS_CONFIG_FILE", &site)
         .output()

@@ -1,6 +1,6 @@
 //! Repeats the other tests in a child process, against a secured cluster behind `goosefs relay`.
 
-use crate::local::RELAYED;
+use crate::official::local::RELAYED;
 use std::process::Command;
 
 /// Runs the tests whose names contain one of `filters`.
@@ -16,12 +16,16 @@ fn run_through_the_relay(filters: &[&str]) {
 
 #[test]
 fn the_basic_operations_work_through_the_relay() {
-    run_through_the_relay(&["sdk::blocks::", "connecting_finds_the_leader", "an_operator_can_be_built_from_a_uri"]);
+    run_through_the_relay(&[
+        "official::sdk::blocks::",
+        "connecting_finds_the_leader",
+        "an_operator_can_be_built_from_a_uri",
+    ]);
 }
 
 mod full_suite {
     #[test]
     fn every_operation_works_through_the_relay() {
-        super::run_through_the_relay(&["sdk::", "opendal_service::"]);
+        super::run_through_the_relay(&["official::sdk::", "official::opendal_service::"]);
     }
 }

@@ -6,8 +6,8 @@ mod namespace;
 mod reading;
 mod writing;
 
-use crate::BLOCK;
-use crate::local::Local;
+use crate::official::BLOCK;
+use crate::official::local::Local;
 use goosefs_sdk::config::GoosefsConfig;
 use goosefs_sdk::fs::BaseFileSystem;
 use goosefs_sdk::io::{GoosefsFileReader, GoosefsFileWriter};

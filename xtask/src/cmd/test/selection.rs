@@ -51,16 +51,22 @@ fn nextest_arguments(tree: &Tree, filters: &[String]) -> Result<BTreeSet<String>
     let mut arguments = BTreeSet::new();
     for (binary, names) in &binaries {
         for filter in filters.iter().filter(|filter| !filter.is_empty()) {
-            let predicate = if binary.id.contains(filter) {
-                "binary_id"
-            } else if filter.split("::").all(|segment| names.iter().any(|name| name.contains(segment))) {
-                "test"
+            let declares = |path: &str| path.split("::").all(|part| names.iter().any(|name| name.contains(part)));
+            let filterset = if binary.id.contains(filter) {
+                format!("binary_id(~{filter})")
+            } else if let Some((package, path)) = filter.split_once("::")
+                && binary.id == format!("{package}::main")
+                && declares(path)
+            {
+                format!("binary_id(={}) & test(/^{path}/)", binary.id)
+            } else if declares(filter) {
+                format!("test(~{filter})")
             } else {
                 continue;
             };
             arguments.extend(FEATURE_PACKAGES.map(String::from));
             arguments.extend([format!("--package={}", binary.package), binary.flag.clone()]);
-            arguments.insert(format!("--filterset={predicate}(~{filter})"));
+            arguments.insert(format!("--filterset={filterset}"));
         }
     }
     Ok(arguments)
@@ -99,6 +105,7 @@ impl Binary<'_> {
         let (id, flag) = match path.strip_suffix(".rs")?.split_once('/')? {
             ("src", module) if module != "main" && has("src/lib.rs") => (package.to_owned(), "--lib".to_owned()),
             ("src", _) => (format!("{package}::bin/{package}"), format!("--bin={package}")),
+            ("tests", _) if has("tests/main.rs") => (format!("{package}::main"), "--test=main".to_owned()),
             ("tests", module) => {
                 let name = match module.split_once('/') {
                     Some((dir, _)) => has(&format!("tests/{dir}/main.rs")).then_some(dir)?,
@@ -140,6 +147,8 @@ mod tests {
             ("crates/b/src/main.rs", "mod flags; mod tests { use a::three::evicts; }"),
             ("crates/b/src/flags.rs", "fn parses() {}"),
             ("crates/b/tests/data.json", "reads"),
+            ("crates/c/tests/main.rs", "mod group;"),
+            ("crates/c/tests/group/mod.rs", "fn elects() {}"),
             ("tests/python/stores/test_io.py", "def test_reads(size): pass"),
         ]);
         let selection = Selection::matching(&tree, &[filter.to_owned()]).unwrap();
@@ -156,6 +165,8 @@ mod tests {
             ("tests::three::evicts", "--lib --package=a"),
             ("writes", "--package=a --test=two"),
             ("a::two", "--package=a --test=two"),
+            ("elects", "--package=c --test=main"),
+            ("c::group", "--package=c --test=main"),
             ("parses", "--bin=b --package=b"),
             ("reads", "--package=a --test=one tests/python/stores/test_io.py"),
             ("test_io.py::test_reads[4096]", "tests/python/stores/test_io.py"),

@@ -1,6 +1,6 @@
 //! Builds the rows of the table. Each row sends one request as a user that owns nothing and has no cluster key.
 
-use crate::support::{Group, TIMEOUT};
+use crate::group::support::{Group, TIMEOUT};
 use futures::future::{FutureExt, LocalBoxFuture};
 use prost::Message;
 use proto::Unary;

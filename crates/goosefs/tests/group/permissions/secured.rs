@@ -2,8 +2,8 @@
 
 use super::call::{Ports, Row, deadline, stranger};
 use super::{Files, chmod, prepare, run, table};
-use crate::cluster::{BUCKET, Bucket, path};
-use crate::support::{Group, TIMEOUT};
+use crate::group::support::{Group, TIMEOUT};
+use crate::support::{BUCKET, Bucket, path};
 use client::{CertificateFiles, FileSystem, MakeDirectory, Remove, Security, SecurityConfig};
 use proto::grpc::block::CheckBlocksRequest;
 use proto::grpc::block::block_worker_client::BlockWorkerClient;

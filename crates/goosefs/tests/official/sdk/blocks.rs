@@ -1,8 +1,8 @@
 //! Uses a worker's block streams directly, without the file readers and writers.
 
 use super::{config, connect, write};
-use crate::local::Local;
-use crate::{BLOCK, content, shared};
+use crate::official::local::Local;
+use crate::official::{BLOCK, content, shared};
 use goosefs_sdk::client::{MasterClient, WorkerClient, WorkerClientPool, WriteBlockOptions};
 use goosefs_sdk::error::Error;
 use goosefs_sdk::io::reader::ReadTuning;

@@ -1,8 +1,8 @@
 //! Many concurrent clients, and a client that stays connected while the cluster is killed and restarted.
 
 use super::{config, connect, read, write};
-use crate::local::Local;
-use crate::{BLOCK, content, shared};
+use crate::official::local::Local;
+use crate::official::{BLOCK, content, shared};
 use goosefs_sdk::config::WriteType;
 use goosefs_sdk::fs::{BaseFileSystem, CreateFileOptions, FileSystem};
 use goosefs_sdk::proto::grpc::file::WritePType;

@@ -2,8 +2,8 @@
 //! distinguish.
 
 use super::{TIMEOUT, config, config_for, connect, read, write};
-use crate::local::is_relayed;
-use crate::{BLOCK, content, shared};
+use crate::official::local::is_relayed;
+use crate::official::{BLOCK, content, shared};
 use goosefs_sdk::FileSystemContext;
 use goosefs_sdk::auth::AuthType;
 use goosefs_sdk::client::{CompleteFileOptions, MasterClient, WorkerManagerClient};

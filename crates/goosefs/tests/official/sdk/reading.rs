@@ -1,7 +1,7 @@
 //! Every read method of this client: whole files, ranges, positioned reads, streams, and block by block.
 
 use super::{config, connect, read, write};
-use crate::{BLOCK, content, shared};
+use crate::official::{BLOCK, content, shared};
 use goosefs_sdk::FileSystemContext;
 use goosefs_sdk::fs::{FileSystem, OpenFileOptions};
 use goosefs_sdk::io::{GoosefsAsyncReader, GoosefsFileInStream, GoosefsFileReader};

@@ -1,7 +1,7 @@
 //! Every write type and size, streaming writes, and cancelled writes.
 
 use super::{TIMEOUT, config, connect, create_options, read, write};
-use crate::{BLOCK, NAMES, SIZES, content, shared};
+use crate::official::{BLOCK, NAMES, SIZES, content, shared};
 use goosefs_sdk::FileSystemContext;
 use goosefs_sdk::config::{WriteType, WriterChecksumType};
 use goosefs_sdk::fs::{BaseFileSystem, CreateFileOptions, DeleteOptions, FileSystem, WriteTypeXAttr};

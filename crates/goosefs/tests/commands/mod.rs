@@ -11,15 +11,12 @@ mod metastore;
 mod read_journal;
 mod report;
 mod restrict;
-#[path = "../cluster/support.rs"]
-#[allow(dead_code, reason = "each program uses a part of it")]
-mod support;
 mod verify;
 mod wildcards;
 
+use crate::support::Local;
 use std::path::Path;
 use std::process::{Command, Output};
-use support::Local;
 
 /// Returns a command against `local`, for a user with this home directory.
 fn goosefs(local: &Local, home: &Path, args: &[&str]) -> Command {

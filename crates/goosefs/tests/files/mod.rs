@@ -3,9 +3,6 @@
 mod appends;
 mod asserted_groups;
 mod attributes;
-#[path = "../cluster/support.rs"]
-#[allow(dead_code, reason = "each program uses a part of it")]
-mod cluster;
 mod crashes;
 mod generations;
 mod listings;

@@ -5,15 +5,12 @@
 //! three masters and a worker. CONTRIBUTING.md describes when and how to add fixtures.
 
 mod group;
-#[path = "../cluster/support.rs"]
-#[allow(dead_code, reason = "each program uses a part of it")]
-mod support;
 
+use crate::support::{path, read_all};
 use client::{ClientConfig, FileSystem, MakeDirectory, WriteOptions};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
-use support::{path, read_all};
 use testkit::cluster::Cluster;
 use testkit::data::Data;
 use testkit::process::Process;

@@ -7,15 +7,12 @@ mod disk_full;
 mod names;
 mod ports;
 mod stores;
-#[allow(dead_code)] // This binary uses only part of the shared module.
-#[path = "../cluster/support.rs"]
-mod support;
 
+use crate::support::{Local, path, read_all};
 use client::{FileSystem, Remove, WriteOptions};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
-use support::{Local, path, read_all};
 use testkit::process::Builder;
 use types::WriteType;
 

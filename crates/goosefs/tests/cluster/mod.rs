@@ -14,8 +14,6 @@ mod overwritten;
 mod prefetch;
 mod races;
 mod short_circuit;
-#[allow(dead_code)] // Other test binaries use the rest of this module.
-mod support;
 mod tiers;
 mod transfers;
 mod writes;

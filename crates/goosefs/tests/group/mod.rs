@@ -2,9 +2,6 @@
 
 mod backup;
 mod chaos;
-#[path = "../cluster/support.rs"]
-#[allow(dead_code, reason = "each program uses a part of it")]
-mod cluster;
 mod disk_reads;
 mod disks;
 mod members;
