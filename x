@@ -8,13 +8,15 @@ usage() {
 usage: ./x COMMAND [ARGUMENT...]
 
   demo     build GooseFS and show a cold and a warm read; `./x demo --help` lists the flags
-  test     run the lints and the tests; `./x test FILTER` runs only matching tests, `--full` adds the heavy suites
+  test     run the lints and the tests; `./x test FILTER` runs only matching tests
+           `--shard NAME` runs one part of the heavy tests, `--list-shards` names them, and `--full` runs everything
+  prepare  install or build one prerequisite of the tests, and print its path; `./x prepare` lists them
   nightly  run the full suite with many random rounds, the simulator and the fuzzers (takes hours)
   bench    run the benchmarks; `./x bench --help` lists them
   jar      build the Hadoop client, and print the path of its JAR
   package  build a tarball and a .deb, and print their paths
   image    build the container image as an OCI archive, and print its path
-  lint     run rustfmt, clippy, Checkstyle, ruff, mypy and tidy, and check that no test code is shipped
+  lint     run rustfmt, clippy, Checkstyle, ruff, mypy and tidy, and check the shards and that no test code is shipped
   cargo    run cargo with the same RocksDB and target directory as `./x test`
   clean    delete all build output and cached tools
   help     show this help
@@ -44,7 +46,7 @@ has_libclang() {
   return 1
 }
 
-# Prints the missing Debian packages for the task $1: build, image, java, package or test.
+# Prints the missing Debian packages for the task $1: build, chromium, fio, fuse, image, java, package or test.
 missing_packages() {
   command -v g++ >/dev/null || echo g++
   command -v make >/dev/null || echo make
@@ -72,13 +74,12 @@ missing_packages() {
     # For the network partition tests, which run only as root.
     [ "$(id -u)" != 0 ] || command -v ip >/dev/null || echo iproute2
   fi
-  [ "$1" != browser ] || command -v chromium >/dev/null || echo chromium fonts-dejavu-core
-  case $1 in fuse*)
+  if [ "$1" = fuse ]; then
     command -v fusermount3 >/dev/null || echo fuse3
     command -v rsync >/dev/null || echo rsync
-    [ "$1" = fuse ] || command -v fio >/dev/null || echo fio
-    ;;
-  esac
+  fi
+  [ "$1" != chromium ] || command -v chromium >/dev/null || echo chromium fonts-dejavu-core
+  [ "$1" != fio ] || command -v fio >/dev/null || echo fio
 }
 
 install_packages() {
@@ -132,7 +133,7 @@ install_rust() {
 
 # Installs missing prerequisites. A stamp file skips the checks until a tool moves or rust-version changes.
 prepare_machine() {
-  PATH=$cargo_home/bin:$PATH
+  case $PATH in "$cargo_home/bin:"*) ;; *) PATH=$cargo_home/bin:$PATH ;; esac
   export PATH
   stamp=$cache/machine-$1
   state="$(wanted_rust) $(command -v cargo || :) $(command -v g++ || :) $(command -v make || :) $(command -v python3 || :)"
@@ -202,7 +203,7 @@ prebuilt_rocksdb() (
 )
 
 # Exports the RocksDB to link. $1 is `static` for binaries that are installed or measured. With `any`, conda-forge's
-# library saves the build, unless the static one exists already.
+# library is preferred even if the static one exists, because switching recompiles every crate above RocksDB.
 prepare_rocksdb() {
   if ! crate_source librocksdb-sys >/dev/null || ! crate_source lz4-sys >/dev/null || ! crate_source zstd-sys >/dev/null; then
     say "downloading dependencies"
@@ -212,13 +213,14 @@ prepare_rocksdb() {
   rocksdb_version=$(locked_version librocksdb-sys | cut -d+ -f2)
   static=$cache/rocksdb-$rocksdb_version-$(g++ -dumpfullversion)
   export ROCKSDB_INCLUDE_DIR="$source/rocksdb/include"
-  if [ "$1" = any ] && [ ! -f "$static/librocksdb.a" ]; then
+  if [ "$1" = any ]; then
     if ROCKSDB_LIB_DIR=$(prebuilt_rocksdb); then
       export ROCKSDB_LIB_DIR
       unset ROCKSDB_STATIC
       return 0
     fi
-    say "conda-forge's RocksDB could not be installed or loaded (installing it needs micromamba, mamba or conda on PATH)"
+    [ -f "$static/librocksdb.a" ] ||
+      say "conda-forge's RocksDB could not be installed or loaded (installing it needs micromamba, mamba or conda on PATH)"
   fi
   build_rocksdb
   export ROCKSDB_LIB_DIR="$static" ROCKSDB_STATIC=1
@@ -294,58 +296,96 @@ prepare_minio() {
   export GOOSEFS_TEST_MINIO
 }
 
-# Optional too, so a failure only prints the remedy.
-prepare_fuse() {
-  case "$* " in
-    nightly* | bench* | test*" --full "*) (install_packages fuse-full) || : ;;
-    test*) (install_packages fuse) || : ;;
-  esac
-}
-
-# Optional as well: without Chromium, the browser tests are reported as skipped.
-prepare_browser() {
-  case "$* " in nightly* | test*" --full "*) (install_packages browser) || : ;; esac
-}
-
-# Optional: without Helm, the tests of the chart are reported as skipped.
-prepare_helm() {
-  GOOSEFS_TEST_HELM=${GOOSEFS_TEST_HELM:-$(conda_program helm kubernetes-helm 4.2.0 || :)}
-  export GOOSEFS_TEST_HELM
-}
-
-# Optional too. Downloads the programs of a single-node Kubernetes cluster, which the tests start themselves.
-prepare_kubernetes() {
-  rig=${GOOSEFS_TEST_RIG:-$cache/kubernetes}
-  if (install_packages image) && [ "$(id -u)" = 0 ] &&
-    RIG_DIR=$rig flock "$cache/conda.lock" tests/python/kubernetes/rig.sh install </dev/null >&2; then
-    export GOOSEFS_TEST_RIG="$rig"
-  else
-    say "Kubernetes is not available; it needs root, Debian and micromamba"
-  fi
-}
-
 prepare_rclone() {
   GOOSEFS_TEST_RCLONE=${GOOSEFS_TEST_RCLONE:-$(conda_program rclone rclone 1.73.3 || :)}
   export GOOSEFS_TEST_RCLONE
 }
 
-# Optional too. Unpacks Debian's packages, because installing them would start a service. conda-forge has no promtool.
-prepare_prometheus() {
-  prefix=$cache/prometheus
-  if [ ! -f "$prefix/complete" ] && command -v apt-get >/dev/null; then
-    (
-      flock 9
-      [ ! -f "$prefix/complete" ] || exit 0
-      say "unpacking Prometheus into $prefix"
-      rm -rf "$prefix" && mkdir -p "$prefix" && cd "$prefix" || exit 1
-      apt-get download -qq prometheus || { apt-get update -qq && apt-get download -qq prometheus; } || exit 1
-      # It is a package of its own from Debian 13 on.
-      apt-get download -qq promtool 2>/dev/null || :
-      for package in *.deb; do dpkg-deb -x "$package" . && rm "$package" || exit 1; done
-      touch complete
-    ) 9>"$cache/prometheus.lock" </dev/null >&2 || say "Prometheus is not available; put prometheus and promtool on PATH"
-  fi
-  [ ! -f "$prefix/complete" ] || PATH=$prefix/usr/bin:$PATH
+# --- Prerequisites of single tests ------------------------------------------------------------------------------------
+
+# Exits with EX_UNAVAILABLE, which makes the calling test skip. Any other failure makes it fail.
+unavailable() { say "$*"; exit 69; }
+
+# Exits unless this machine can install the program $1 with apt.
+require_apt() {
+  if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then unavailable "installing $1 needs root and Debian"; fi
+}
+
+# Waits for other tests that use apt, and holds the lock until this shell exits.
+lock_apt() {
+  exec 8>"$cache/apt.lock"
+  flock 8
+}
+
+# Unpacks Debian's packages into $1, because installing them would start a service. conda-forge has no promtool.
+unpack_prometheus() (
+  exec </dev/null >&2
+  lock_apt
+  [ ! -f "$1/complete" ] || exit 0
+  say "unpacking Prometheus into $1"
+  rm -rf "$1"
+  mkdir -p "$1"
+  cd "$1"
+  apt-get download -qq prometheus || { apt-get update -qq; apt-get download -qq prometheus; }
+  # It is a package of its own from Debian 13 on.
+  apt-get download -qq promtool 2>/dev/null || :
+  for package in *.deb; do dpkg-deb -x "$package" .; done
+  rm ./*.deb
+  touch complete
+)
+
+# Installs or builds the prerequisite $1, and prints its path.
+prepare() {
+  mkdir -p "$cache"
+  case $1 in
+    chromium | fio)
+      command -v "$1" >/dev/null || require_apt "$1"
+      lock_apt
+      install_packages "$1"
+      command -v "$1"
+      ;;
+    helm)
+      command -v "${GOOSEFS_TEST_HELM:-}" || conda_program helm kubernetes-helm 4.2.0 ||
+        unavailable "Helm is not installed; put micromamba or helm on PATH"
+      ;;
+    rclone)
+      prepare_rclone
+      command -v "$GOOSEFS_TEST_RCLONE" || unavailable "rclone is not installed; put micromamba or rclone on PATH"
+      ;;
+    prometheus | promtool)
+      if command -v apt-get >/dev/null; then unpack_prometheus "$cache/prometheus"; fi
+      command -v "$cache/prometheus/usr/bin/$1" || command -v "$1" || unavailable "$1 is not on PATH"
+      ;;
+    kubernetes)
+      command -v micromamba >/dev/null || unavailable "installing Kubernetes needs micromamba on PATH"
+      require_apt Kubernetes
+      lock_apt
+      install_packages image
+      export RIG_DIR="${GOOSEFS_TEST_RIG:-$cache/kubernetes}"
+      flock "$cache/conda.lock" tests/python/kubernetes/rig.sh install </dev/null >&2
+      printf '%s\n' "$RIG_DIR"
+      ;;
+    static-rocksdb)
+      prepare_machine build
+      prepare_rocksdb static
+      printf '%s\n' "$static"
+      ;;
+    static-binary | previous-release | second-release | first-release)
+      prepare_machine build
+      prepare_rocksdb any
+      if [ "$1" = static-binary ]; then
+        build_rocksdb
+        set -- "$1" "$static"
+      fi
+      build_xtask
+      # The build must not starve the tests that run meanwhile.
+      exec nice "$CARGO_TARGET_DIR/debug/xtask" prepare "$@" </dev/null
+      ;;
+    *)
+      die "there is no prerequisite named '$1'; choose chromium, fio, helm, kubernetes, prometheus, promtool, rclone," \
+        "static-rocksdb, static-binary, previous-release, second-release or first-release"
+      ;;
+  esac
 }
 
 # --- The peers of `./x bench --only peers` ----------------------------------------------------------------------------
@@ -461,10 +501,24 @@ build_xtask() {
   cargo build "$@" </dev/null
 }
 
+shard_names() { sed -n 's/^\[\(.*\)\]$/\1/p' tests/shards.toml | LC_ALL=C sort; }
+
+# Answers --list-shards and rejects an unknown shard before anything is installed or built.
+handle_shard_flags() {
+  while [ $# -gt 0 ]; do
+    case $1 in
+      --list-shards) shard_names; exit 0 ;;
+      --shard | --shard=*)
+        if [ "$1" = --shard ]; then shard=${2:-}; else shard=${1#*=}; fi
+        shard_names | grep -qxF -e "$shard" || die "there is no shard named '$shard'; choose from: $(shard_names | xargs)"
+        ;;
+    esac
+    shift
+  done
+}
+
 command=${1:-help}
 [ $# -eq 0 ] || shift
-prepare_fuse "$command" "$@"
-prepare_browser "$command" "$@"
 case $command in
   demo)
     profile=${BUILD_PROFILE:-demo}
@@ -490,9 +544,13 @@ case $command in
         prepare_python
         prepare_minio
         prepare_rclone
+        (install_packages fuse && install_packages fio) || :
         # Some benchmarks build examples of the master, even if GOOSEFS_BIN is set.
         prepare_rocksdb static
-        if selects kubernetes "$@"; then prepare_kubernetes; fi
+        if selects kubernetes "$@"; then
+          GOOSEFS_TEST_RIG=$(./x prepare kubernetes || :)
+          export GOOSEFS_TEST_RIG
+        fi
         if selects "peers dlio" "$@"; then prepare_peers; fi
         if selects dlio "$@"; then prepare_dlio; fi
         if selects "peers spark hdfs soak" "$@"; then build_programs goosefs hadoop bench; else build_programs goosefs bench; fi
@@ -530,23 +588,21 @@ case $command in
     install -D -m 644 "$jar" "$CARGO_TARGET_DIR/goosefs-hadoop.jar"
     realpath "$CARGO_TARGET_DIR/goosefs-hadoop.jar"
     ;;
+  prepare)
+    prepare "$*"
+    ;;
   test | nightly | lint)
+    [ "$command" != test ] || handle_shard_flags "$@"
     prepare_machine test
     install_packages java
     prepare_python
-    [ "$command" = lint ] || prepare_nextest
-    [ "$command" = lint ] || prepare_helm
-    case "$command $* " in
-      nightly* | *" --full "*)
-        # The full suite packages and installs the binary.
-        prepare_rocksdb static
-        prepare_minio
-        prepare_rclone
-        prepare_prometheus
-        prepare_kubernetes
-        ;;
-      *) prepare_rocksdb any ;;
-    esac
+    if [ "$command" != lint ]; then
+      # Without FUSE, its tests are reported as skipped.
+      (install_packages fuse) || :
+      prepare_nextest
+      prepare_minio
+    fi
+    prepare_rocksdb any
     build_xtask
     exec "$CARGO_TARGET_DIR/debug/xtask" "$command" "$@" </dev/null
     ;;

@@ -13,19 +13,23 @@ from launcher import eventually as eventually
 from launcher import get as get
 from line import Line
 
+# These build an earlier release, so a test that takes one is heavy even without the mark.
+RELEASE_FIXTURES = {"old_binary", "second_binary", "first_binary"}
+
 
 def pytest_addoption(parser):
-    parser.addoption("--full", action="store_true", help="add the heavy tests, and use MinIO instead of moto")
+    parser.addoption("--full", action="store_true", help="add the heavy tests")
+    parser.addoption("--heavy-only", action="store_true", help="run the heavy tests instead of the others")
     parser.addoption("--match", action="append", help="run only tests whose id or module contains one of these strings")
     parser.addoption("--allow-no-tests", action="store_true", help="succeed even if no test is selected")
 
 
 def pytest_collection_modifyitems(config, items):
     def is_selected(item):
-        is_heavy = item.get_closest_marker("full") or item.get_closest_marker("minio")
+        is_heavy = bool(item.get_closest_marker("full") or RELEASE_FIXTURES.intersection(item.fixturenames))
         names = f"tests/python/{item.nodeid} {item.module.__name__}"
         matches = any(part in names for part in config.getoption("--match") or [""])
-        return matches and (config.getoption("--full") or not is_heavy)
+        return matches and (config.getoption("--full") or is_heavy == config.getoption("--heavy-only"))
 
     config.hook.pytest_deselected(items=[item for item in items if not is_selected(item)])
     items[:] = filter(is_selected, items)

@@ -11,6 +11,7 @@ import uuid
 import pytest
 
 from conftest import START_SECONDS, eventually
+from prerequisites import prepare
 from private_root import PrivateRoot
 
 pytestmark = pytest.mark.full
@@ -31,6 +32,7 @@ def packages(tmp_path_factory):
         assert len({path.suffix for path in paths}) == len(paths) > 0, f"{directory} must hold one version's packages"
         return {path.suffix: path for path in paths}
     command = [TARGET / "debug/xtask", "package", "--out", tmp_path_factory.mktemp("packages")]
+    command += ["--binary", prepare("static-binary")]
     printed = subprocess.check_output(command, cwd=CHECKOUT, text=True, umask=0o077)
     return {path.suffix: path for path in map(pathlib.Path, printed.splitlines())}
 
@@ -90,12 +92,13 @@ def test_every_example_in_the_site_file_is_a_valid_setting(host, packages):
 
 
 def test_cargo_install_builds_a_binary_that_serves_a_file(host, repository):
+    environment = os.environ | {"ROCKSDB_LIB_DIR": prepare("static-rocksdb"), "ROCKSDB_STATIC": "1"}
     # Cargo would confuse the artifacts of two checkouts in one target directory, so this build gets a copy.
     with tempfile.TemporaryDirectory(dir=TARGET) as build:
         copy_libraries(TARGET / "debug", pathlib.Path(build, "debug"))
         command = ["cargo", "install", "--locked", "--git", repository.as_uri(), "goosefs"]
         command += ["--root", build, "--target-dir", build, "--debug", *fast_build_flags()]
-        subprocess.run(command, cwd=repository.parent, check=True)
+        subprocess.run(command, cwd=repository.parent, env=environment, check=True)
         host.copy_in(f"{build}/bin/goosefs", "/usr/local/bin/goosefs")
     host.spawn("goosefs local --dir /tmp/goosefs", "nobody")
     read_cold_then_warm(host, administrator="nobody")
@@ -178,7 +181,8 @@ def copy_libraries(source, destination):
 def fast_build_flags():
     """Turns optimisation off for the crates that must be recompiled, and leaves the others reusable.
 
-    A crate must be recompiled if it, or one of its dependencies, has additional features in the test build.
+    A crate must be recompiled if it, or one of its dependencies, has additional features or another RocksDB in the
+    test build.
     """
 
     def crates(*arguments):
@@ -191,8 +195,14 @@ def fast_build_flags():
 
     shipped = ["--package=goosefs", "--edges=normal,no-proc-macro"]
     changed = specs(crates(*shipped) - crates("--workspace", "--edges=normal,dev,no-proc-macro"))
-    dependents = crates(*shipped, *(f"--invert={spec}" for spec in changed))
-    # The first three settings apply to our own crates, which cargo prints with a path.
-    settings = ["opt-level=0", "debug=false", "incremental=false"]
-    settings += [f'package."{spec}".opt-level=0' for spec in specs(line for line in dependents if " (/" not in line)]
+    dependents = crates(*shipped, *(f"--invert={spec}" for spec in [*changed, "librocksdb-sys"]))
+    # Cargo prints our own crates with a path.
+    recompiled = specs(dependents | {line for line in crates(*shipped) if " (/" in line})
+    locked = (CHECKOUT / "Cargo.lock").read_text()
+    settings = ["incremental=false"]
+    for spec in recompiled:
+        # Cargo rejects two spellings of one package, and the manifest's overrides have no versions.
+        name = spec.partition("@")[0]
+        is_unique = locked.count(f'name = "{name}"') == 1
+        settings.append(f'package."{name if is_unique else spec}".opt-level=0')
     return [f"--config=profile.dev.{setting}" for setting in settings]

@@ -6,6 +6,8 @@ mod cmd;
 pub mod machine;
 pub mod previous_release;
 pub mod python;
+mod shards;
+mod side_build;
 pub mod suite;
 pub mod tree;
 
@@ -21,6 +23,8 @@ enum Command {
     Lint(cmd::lint::Lint),
     Nightly(cmd::nightly::Nightly),
     Package(cmd::package::Package),
+    #[command(subcommand)]
+    Prepare(cmd::prepare::Prepare),
     Sim(cmd::sim::Sim),
     Test(cmd::test::Test),
     Tidy(cmd::tidy::Tidy),
@@ -33,6 +37,7 @@ pub fn run() -> Result<()> {
         Command::Lint(lint) => lint.run(),
         Command::Nightly(nightly) => nightly.run(),
         Command::Package(package) => package.run(),
+        Command::Prepare(prepare) => prepare.run(),
         Command::Sim(sim) => sim.run(),
         Command::Test(test) => test.run(),
         Command::Tidy(tidy) => tidy.run(),

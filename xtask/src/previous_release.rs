@@ -1,28 +1,25 @@
 //! Builds earlier releases once, for the upgrade tests and as a benchmark baseline.
-//!
-//! Two checkouts cannot share a target directory: cargo would mistake one's artifacts for the other's. The old commit
-//! gets a temporary one that starts with a copy of our compiled libraries, so third-party crates are not built again.
 
-use crate::{suite, tree};
-use anyhow::{Context, Result, ensure};
+use crate::{side_build, suite, tree};
+use anyhow::{Context, Result};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
-
-const BUILD_LIMIT: Duration = Duration::from_secs(90 * 60);
+use toml::Table;
 
 /// An earlier release.
 pub struct Release {
     commit: &'static str,
-    /// The environment variable that passes the release's binary to the tests. Set it to use an existing build.
+    /// The environment variable that names an existing build to use instead.
     variable: &'static str,
 }
 
-/// Release 0.2.0, the starting point of the upgrade tests.
-pub const PREVIOUS: Release = Release { commit: "db06b11b74ff", variable: "GOOSEFS_OLD_BIN" };
+/// Release 0.3.0, the starting point of the upgrade tests.
+pub const PREVIOUS: Release = Release { commit: "256f532342de", variable: "GOOSEFS_OLD_BIN" };
+/// Release 0.2.0, for tests of the formats and requests that 0.3.0 replaced.
+pub(crate) const SECOND: Release = Release { commit: "db06b11b74ff", variable: "GOOSEFS_SECOND_BIN" };
 /// Release 0.1.0. Its unfinished store operations take a separate upgrade path.
-const FIRST: Release = Release { commit: "b08809da23e0", variable: "GOOSEFS_FIRST_BIN" };
+pub(crate) const FIRST: Release = Release { commit: "b08809da23e0", variable: "GOOSEFS_FIRST_BIN" };
 
 impl Release {
     /// Returns the release's binary, or `None` if this clone lacks its commit.
@@ -36,55 +33,51 @@ impl Release {
     }
 }
 
-/// Returns the environment variables that name the available releases to the upgrade tests.
-pub(crate) fn environment(root: &Path) -> Result<Vec<(&'static str, PathBuf)>> {
-    let mut variables = Vec::new();
-    for release in [PREVIOUS, FIRST] {
-        variables.extend(release.binary(root)?.map(|binary| (release.variable, binary)));
-    }
-    Ok(variables)
-}
-
 fn cached_build(root: &Path, target: &Path, commit: &str) -> Result<Option<PathBuf>> {
     let binary = target.join(format!("goosefs-{commit}"));
+    // Concurrent tests may need the same release.
+    let lock = fs::File::create(binary.with_extension("lock"))?;
+    lock.lock()?;
     if binary.is_file() {
         return Ok(Some(binary));
     }
     if run(Command::new("git").args(["cat-file", "-e", commit]).current_dir(root)).is_err() {
-        println!("this clone lacks the release at {commit}; run `git fetch --unshallow`");
+        eprintln!("this clone lacks the release at {commit}; run `git fetch --unshallow`");
         return Ok(None);
     }
-    println!("--- building the release at {commit} once, into {}", binary.display());
+    eprintln!("--- building the release at {commit} once, into {}", binary.display());
     let checkout = tempfile::tempdir_in(target)?;
-    let (archive, old_target) = (checkout.path().join("source.tar"), checkout.path().join("target"));
-    copy_libraries(&target.join("debug"), &old_target.join("debug"))?;
+    let archive = checkout.path().join("source.tar");
+    let old_target = side_build::copy_libraries(target)?;
     run(Command::new("git").args(["archive", commit, "--output"]).arg(&archive).current_dir(root))?;
     // --touch makes the sources newer than every copied artifact, so cargo rebuilds all workspace crates.
     run(Command::new("tar").args(["--extract", "--touch", "--file"]).arg(&archive).current_dir(&checkout))?;
+    copy_profiles(root, checkout.path())?;
 
     let mut cargo = Command::new("cargo");
-    // Selecting a test enables the same features as in the copied libraries. The profile overrides apply only to
-    // workspace crates, because the manifest sets both values for all others.
-    cargo
-        .args(["build", "--locked", "--workspace", "--bin=goosefs", "--test=program"])
-        .args(["--config=profile.dev.opt-level=0", "--config=profile.dev.debug=false"])
-        .env("CARGO_TARGET_DIR", &old_target)
-        .env("CARGO_INCREMENTAL", "0")
-        .current_dir(&checkout);
-    ensure!(suite::run(cargo, BUILD_LIMIT, suite::echo)?.success(), "cargo build failed");
-    fs::rename(old_target.join("debug/goosefs"), &binary)?;
+    // Selecting a test enables the same features as in the copied libraries.
+    cargo.args(["build", "--locked", "--workspace", "--bin=goosefs", "--test=program"]);
+    for package in workspace_packages(checkout.path())? {
+        cargo.arg(format!("--config=profile.dev.package.{package}.opt-level=0"));
+    }
+    side_build::run(cargo.env("CARGO_INCREMENTAL", "0").current_dir(&checkout), old_target.path(), &binary)?;
     Ok(Some(binary))
 }
 
-/// Copies compiled libraries and cargo's records of them, keeping modification times. Leaves out executables.
-fn copy_libraries(from: &Path, to: &Path) -> Result<()> {
-    if !from.join("deps").is_dir() {
-        return Ok(());
-    }
-    fs::create_dir_all(to)?;
-    let script = r#"find .fingerprint build deps -maxdepth 1 -mindepth 1 \( ! -path 'deps/*' -o -name 'lib*' \) \
-        -exec cp --archive --reflink=auto --parents --target-directory "$0" {} +"#;
-    run(Command::new("sh").args(["-c", script]).arg(to).current_dir(from))
+/// Gives an old checkout today's profiles, because cargo reuses a library only if it has the same settings.
+fn copy_profiles(root: &Path, checkout: &Path) -> Result<()> {
+    let read = |dir: &Path| -> Result<Table> { Ok(fs::read_to_string(dir.join("Cargo.toml"))?.parse()?) };
+    let mut manifest = read(checkout)?;
+    manifest.insert("profile".into(), read(root)?.remove("profile").context("Cargo.toml has no profiles")?);
+    Ok(fs::write(checkout.join("Cargo.toml"), manifest.to_string())?)
+}
+
+fn workspace_packages(checkout: &Path) -> Result<Vec<String>> {
+    let mut cargo = Command::new("cargo");
+    cargo.args(["metadata", "--no-deps", "--format-version=1"]).current_dir(checkout);
+    let metadata: serde_json::Value = serde_json::from_str(&suite::output(&mut cargo)?)?;
+    let packages = metadata["packages"].as_array().context("cargo metadata lists no packages")?;
+    Ok(packages.iter().filter_map(|package| package["name"].as_str()).map(str::to_owned).collect())
 }
 
 fn run(command: &mut Command) -> Result<()> {

@@ -20,6 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for a runner to stop its tests after an interrupt.
 const GRACE: Duration = Duration::from_secs(1);
+/// How many of the slowest tests the summary lists.
+const SLOWEST_TESTS: usize = 20;
 /// Text that rustc prints when it crashes.
 const COMPILER_CRASH_MARKER: &str = "internal compiler error";
 
@@ -40,7 +42,19 @@ pub struct Report {
     pub suites: Vec<Suite>,
     /// The failed tests, which the summary repeats because a CI log may be cut to its end.
     pub failures: Vec<String>,
+    pub(crate) phases: Vec<Timing>,
+    pub(crate) tests: Vec<Timing>,
 }
+
+/// The wall time of a phase or a test.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct Timing {
+    name: String,
+    took: Duration,
+}
+
+/// A part of a run that executes on its own thread.
+type Stage<'a> = dyn Fn(&mut Report) -> Result<()> + Sync + 'a;
 
 impl Report {
     pub fn passed(&self) -> u64 {
@@ -51,11 +65,40 @@ impl Report {
         self.suites.iter().map(|suite| suite.failed).sum()
     }
 
-    /// Runs a check that has no tests to count, and records one failure or none.
-    pub fn check(&mut self, name: &str, check: impl FnOnce() -> Result<bool>) -> Result<()> {
+    /// Announces and runs a phase, and records its wall time.
+    pub(crate) fn phase<T>(&mut self, name: &str, work: impl FnOnce() -> T) -> T {
         println!("--- {name}");
         let start = Instant::now();
-        let succeeded = check()?;
+        let result = work();
+        self.phases.push(Timing { name: name.into(), took: start.elapsed() });
+        result
+    }
+
+    /// Runs the stages concurrently, and adds their results in the given order.
+    pub(crate) fn concurrently(&mut self, stages: &[&Stage<'_>]) -> Result<()> {
+        std::thread::scope(|scope| {
+            let threads = Vec::from_iter(stages.iter().map(|stage| {
+                scope.spawn(move || {
+                    let mut report = Report::default();
+                    stage(&mut report).map(|()| report)
+                })
+            }));
+            for thread in threads {
+                let Report { suites, failures, phases, tests } =
+                    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+                self.suites.extend(suites);
+                self.failures.extend(failures);
+                self.phases.extend(phases);
+                self.tests.extend(tests);
+            }
+            Ok(())
+        })
+    }
+
+    /// Runs a check that has no tests to count, and records one failure or none.
+    pub fn check(&mut self, name: &str, check: impl FnOnce() -> Result<bool>) -> Result<()> {
+        let start = Instant::now();
+        let succeeded = self.phase(name, check)?;
         self.suites.push(Suite {
             name: name.into(),
             took: start.elapsed(),
@@ -69,11 +112,12 @@ impl Report {
     /// Runs a program that prints test counts, as `cargo test` and pytest do. Each binary of `cargo test` becomes a
     /// suite. A program that fails without reporting a failed test counts as one failure.
     pub fn run(&mut self, name: &str, command: Command, limit: Duration) -> Result<()> {
-        println!("--- {name}");
         let mut counter = Counter::new(name);
-        let status = run(command, limit, |line| {
-            echo(line);
-            counter.line(line);
+        let status = self.phase(name, || {
+            run(command, limit, |line| {
+                echo(line);
+                counter.line(line);
+            })
         })?;
         self.suites.extend(counter.finish(status.success()));
         Ok(())
@@ -97,30 +141,33 @@ impl Report {
 
     /// Runs a test runner that writes a JUnit report to `junit`, and adds its suites.
     pub fn run_junit(&mut self, name: &str, command: Command, junit: &Path, limit: Duration) -> Result<()> {
-        println!("--- {name}");
         if junit.exists() {
             std::fs::remove_file(junit).with_context(|| format!("remove {}", junit.display()))?;
         }
         let mut counter = Counter::new(name);
-        let status = run(command, limit, |line| {
-            // nextest's own summary counts tests that called `testkit::skip` as passed.
-            if !line.trim_start().starts_with("Summary [") {
-                echo(line);
-            }
+        let status = self.phase(name, || {
+            run(command, limit, |line| {
+                // nextest's own summary counts tests that called `testkit::skip` as passed.
+                if !line.trim_start().starts_with("Summary [") {
+                    echo(line);
+                }
+            })
         })?;
         let xml = std::fs::read_to_string(junit);
         if let Ok(xml) = &xml {
             counter.suites = junit::parse(xml).with_context(|| format!("parse {}", junit.display()))?;
             self.failures.extend(junit::failures(xml)?);
+            self.tests.extend(junit::timings(xml)?);
             println!("{name} took {:.0?}; the time of each test is in {}", counter.start.elapsed(), junit.display());
         }
         self.suites.extend(counter.finish(status.success() && xml.is_ok()));
         Ok(())
     }
 
-    /// Prints the table of suites, the skipped and failed tests, and the totals.
+    /// Prints the table of suites, the slowest tests, the phases, the skipped and failed tests, and the totals.
     pub fn print(&self, elapsed: Duration) {
         println!("\n{}", self.table());
+        println!("{}", self.timings());
         for suite in &self.suites {
             suite.skipped.iter().for_each(|test| println!("skipped: {} {test}", suite.name));
         }
@@ -132,6 +179,15 @@ impl Report {
     pub fn totals(&self) -> String {
         let skipped: usize = self.suites.iter().map(|suite| suite.skipped.len()).sum();
         format!("{} passed, {} failed, {skipped} skipped", self.passed(), self.failed())
+    }
+
+    fn timings(&self) -> String {
+        let row = |timing: &Timing| format!("{:>8.1} s  {}\n", timing.took.as_secs_f64(), timing.name);
+        let mut tests = Vec::from_iter(&self.tests);
+        tests.sort_by_key(|test| std::cmp::Reverse(test.took));
+        let slowest: String = tests.into_iter().take(SLOWEST_TESTS).map(row).collect();
+        let phases: String = self.phases.iter().map(row).collect();
+        format!("Slowest tests:\n{slowest}\nWall time of the phases, which may overlap:\n{phases}")
     }
 
     fn table(&self) -> String {
@@ -427,6 +483,26 @@ mod tests {
             Report { suites: vec![suite("before", 1, 1), suite("a", 3, 1), suite("b", 3, 0)], ..Report::default() };
         report.merge_suites("all", 1, Duration::ZERO);
         assert_eq!(report.suites, [suite("before", 1, 1), suite("all", 6, 1)]);
+    }
+
+    #[test]
+    fn concurrent_stages_keep_their_failures_phases_and_slowest_tests() {
+        let xml = "<testsuites><testsuite><testcase classname='a' name='quick' time='1'/>\
+                   <testcase classname='a' name='slow' time='9'><failure message='why'/></testcase></testsuite></testsuites>";
+        let dir = tempfile::tempdir().unwrap();
+        let junit = dir.path().join("junit.xml");
+        let tests = |report: &mut Report| {
+            let mut runner = Command::new("sh");
+            runner.args(["-c", r#"echo "$0" >"$1""#, xml]).arg(&junit);
+            report.run_junit("tests", runner, &junit, Duration::from_secs(60))
+        };
+        let mut report = Report::default();
+        report.concurrently(&[&tests, &|report| report.check("lint", || Ok(false))]).unwrap();
+        assert_eq!(report.totals(), "1 passed, 2 failed, 0 skipped");
+        assert_eq!(report.failures, ["a slow: why"]);
+        let timings = report.timings();
+        let rows = Vec::from_iter(timings.lines().filter_map(|line| Some(line.split_once(" s  ")?.1)));
+        assert_eq!(rows, ["a slow", "a quick", "tests", "lint"]);
     }
 
     #[test]

@@ -51,6 +51,11 @@ impl Tree {
         Tree { root: root.to_owned(), files }
     }
 
+    /// Returns the tree with only the files that `keep` accepts.
+    pub(crate) fn filtered(&self, keep: impl Fn(&str) -> bool) -> Tree {
+        Tree::new(&self.root, self.files().filter(|file| keep(file)).map(str::to_owned).collect())
+    }
+
     pub fn root(&self) -> &Path {
         &self.root
     }

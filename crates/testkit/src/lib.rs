@@ -18,12 +18,14 @@ pub mod netns;
 pub mod ports;
 pub mod process;
 pub mod proxy;
+mod release;
 mod rounds;
 pub mod s3;
 mod skip;
 
 pub use chance::TestRng;
 pub use eventually::{TimedOut, Verdict, eventually, eventually_async, try_eventually, try_eventually_async};
+pub use release::Release;
 pub use rounds::rounds;
 pub use skip::{SKIP_MARKER, skip, skip_reason};
 

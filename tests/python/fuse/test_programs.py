@@ -10,6 +10,7 @@ import pytest
 
 from fuse import tools
 from fuse.conftest import NOBODY, content, needs_root
+from prerequisites import prepare
 
 # pjdfstest cases that must fail, by reason. docs/fuse.md publishes the counts.
 UNSUPPORTED = {
@@ -97,7 +98,7 @@ def test_fsx(start_scratch, tmp_path):
     "job", ["write --bs=1m", "randwrite --bs=16k --direct=1", "randwrite --bs=64k --ioengine=mmap"]
 )
 def test_fio(start_scratch, job):
-    command = f"{tools.program('fio')} --name=job --size=16m --numjobs=2 --verify=crc32c --randseed=1 --rw={job}"
+    command = f"{prepare('fio')} --name=job --size=16m --numjobs=2 --verify=crc32c --randseed=1 --rw={job}"
     start_scratch().sh(f"{command} --end_fsync=1")
     start_scratch().sh(f"{command} --verify_only")
 

@@ -6,12 +6,12 @@ import pytest
 
 from kubernetes.release import Release
 from kubernetes.rig import started
+from prerequisites import prepare
 
 
 @pytest.fixture(scope="package")
 def rig():
-    if not os.environ.get("GOOSEFS_TEST_RIG"):
-        pytest.skip("Kubernetes is not installed: it needs root, Debian and micromamba")
+    os.environ["GOOSEFS_TEST_RIG"] = prepare("kubernetes")
     with started() as rig:
         yield rig
 

@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 from kubernetes.rig import CHART, REPOSITORY
+from prerequisites import prepare
 from stores.s3 import clean_environment
 
 SCHEDULING = {
@@ -36,7 +37,7 @@ each_configuration = pytest.mark.parametrize("values", [{}, EVERYTHING, UNSECURE
 
 
 def helm(values, *arguments):
-    program = os.environ.get("GOOSEFS_TEST_HELM") or pytest.skip("Helm is not installed: put micromamba on PATH")
+    program = prepare("helm")
     command = [program, *arguments, CHART, "--values=-", "--kube-version=1.34.0", f"--kubeconfig={os.devnull}"]
     return subprocess.run(command, input=json.dumps(values), capture_output=True, text=True)
 

@@ -3,14 +3,12 @@
 import contextlib
 import json
 import re
-import shutil
 import subprocess
 import urllib.parse
 from pathlib import Path
 
-import pytest
-
 from conftest import START_SECONDS, eventually, free_ports, get
+from prerequisites import prepare
 
 SHIPPED = Path(__file__).parents[3] / "packaging/monitoring"
 RULES = (SHIPPED / "alerts.yml").read_text()
@@ -28,7 +26,7 @@ def prometheus(directory, ports, masters=(), rules=RULES, **scraping):
 
     `scraping` holds options for every job.
     """
-    program = shutil.which("prometheus") or pytest.skip("Prometheus is not installed")
+    program = prepare("prometheus")
 
     def job(name, ports, **options):
         return {"job_name": name, "static_configs": [{"targets": [f"127.0.0.1:{port}" for port in ports]}], **options}

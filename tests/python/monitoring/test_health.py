@@ -23,14 +23,16 @@ def fleet(tmp_path_factory, moto_server):
 
 
 @pytest.fixture(scope="module")
-def alerts(request, tmp_path_factory, fleet):
-    """Prometheus's API with --full, and otherwise None."""
-    if not request.config.getoption("--full"):
-        yield None
-        return
+def prometheus_api(tmp_path_factory, fleet):
     directory = tmp_path_factory.mktemp("prometheus")
     with prometheus(directory, fleet.web_ports(), fleet.master_ports(), shortened(RULES)) as api:
         yield api
+
+
+@pytest.fixture
+def alerts(request):
+    """Prometheus's API in the heavy variant of a test, and otherwise None."""
+    return request.getfixturevalue("prometheus_api") if request.param else None
 
 
 def expect_views(fleet, fault, name, status):
@@ -63,7 +65,10 @@ def expect_views(fleet, fault, name, status):
 
 
 @pytest.mark.parametrize(
-    "fault", [pytest.param(it, id=it.stage.__name__, marks=[] if it.is_quick else [pytest.mark.full]) for it in FAULTS]
+    ("fault", "alerts"),
+    [pytest.param(it, False, id=it.stage.__name__) for it in FAULTS if it.is_quick]
+    + [pytest.param(it, True, id=f"{it.stage.__name__}-alerts", marks=pytest.mark.full) for it in FAULTS],
+    indirect=["alerts"],
 )
 def test_every_view_names_a_fault_across_a_failover_and_clears(fleet, alerts, fault):
     status, fired = PROBLEM if fault.is_problem else WARNING, set()
@@ -86,6 +91,9 @@ def test_every_view_names_a_fault_across_a_failover_and_clears(fleet, alerts, fa
         eventually(lambda: not firing(alerts), SECONDS, "all alerts to end")
 
 
+@pytest.mark.parametrize(
+    "alerts", [pytest.param(False, id="views"), pytest.param(True, id="alerts", marks=pytest.mark.full)], indirect=True
+)
 def test_work_goes_on_while_a_cache_disk_is_full(fleet, alerts):
     objects = {f"stored/{number}": os.urandom(50_000) for number in range(30)}
     fleet.bucket.put_many(objects)

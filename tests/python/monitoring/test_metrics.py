@@ -4,7 +4,6 @@ import getpass
 import json
 import os
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -13,6 +12,7 @@ import pytest
 from conftest import eventually, get
 from fuse.mount import Mount, why_unavailable
 from monitoring.prometheus import SHIPPED, prometheus
+from prerequisites import prepare
 from s3.gateway import Endpoint, local_port, read
 
 HERE = Path(__file__).parent
@@ -34,7 +34,7 @@ def sample(page, name):
 
 
 def promtool(*arguments, **options):
-    program = shutil.which("promtool") or pytest.skip("promtool is not installed")
+    program = prepare("promtool")
     return subprocess.run([program, *arguments], capture_output=True, text=True, timeout=120, **options)
 
 

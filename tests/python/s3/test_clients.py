@@ -13,6 +13,7 @@ import pyarrow.fs
 import pytest
 
 import extras
+from prerequisites import prepare
 from s3.gateway import MIB, listed
 from stores import jvm
 from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY, clean_environment
@@ -97,7 +98,7 @@ def test_aws_cli_sync(run, s3, bucket, tmp_path):
 
 @pytest.mark.full
 def test_rclone(run, gateway, bucket, tmp_path):
-    rclone = os.environ.get("GOOSEFS_TEST_RCLONE") or pytest.skip("rclone is not installed")
+    rclone = prepare("rclone")
     flags = ["--s3-provider=Other", "--s3-env-auth", f"--s3-endpoint={gateway.url}"]
     run(rclone, *flags, "sync", "source", ":s3:data/first")
     run(rclone, *flags, "move", ":s3:data/first", ":s3:data/tree")

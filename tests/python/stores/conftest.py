@@ -5,6 +5,7 @@ import shutil
 
 import pytest
 
+from prerequisites import prepare
 from stores.cluster import Cluster
 from stores.proxy import Proxy
 from stores.s3 import Bucket, Server
@@ -88,10 +89,16 @@ def fs(cluster):
 @pytest.fixture(scope="session")
 def old_binary():
     """The binary of the previous release."""
-    return os.environ.get("GOOSEFS_OLD_BIN") or pytest.skip("GOOSEFS_OLD_BIN does not name the previous release")
+    return prepare("previous-release")
+
+
+@pytest.fixture(scope="session")
+def second_binary():
+    """The binary of release 0.2.0."""
+    return prepare("second-release")
 
 
 @pytest.fixture(scope="session")
 def first_binary():
     """The binary of the first release."""
-    return os.environ.get("GOOSEFS_FIRST_BIN") or pytest.skip("GOOSEFS_FIRST_BIN does not name the first release")
+    return prepare("first-release")

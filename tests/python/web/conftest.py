@@ -1,11 +1,10 @@
 """Fixtures: `page` is a Chromium tab without a session, and `admin` the same tab logged in to `cluster`."""
 
-import shutil
-
 import pytest
 
 import extras
 from jobs.conftest import *  # noqa: F403
+from prerequisites import prepare
 from web.support import Tab, login_link
 
 # Chromium must not contact any host by itself.
@@ -24,7 +23,7 @@ TIMEOUT_MS = 60_000
 # Playwright keeps an event loop running in this thread, so it must end before the tests of other modules start.
 @pytest.fixture(scope="module")
 def browser():
-    chromium = shutil.which("chromium") or pytest.skip("chromium is not on PATH")
+    chromium = prepare("chromium")
     extras.install("playwright")
     from playwright.sync_api import sync_playwright
 

@@ -1,20 +1,22 @@
-//! `cargo xtask lint`: rustfmt, clippy, Checkstyle, the shipped feature set, ruff, mypy and tidy.
+//! `cargo xtask lint`: rustfmt, clippy, Checkstyle, the shipped feature set, ruff, mypy, the shards and tidy.
 
 mod shipped;
 
 use crate::cmd::tidy::Tidy;
+use crate::python;
+use crate::shards::{self, Shards};
 use crate::suite::{self, Report};
-use crate::{python, tree};
+use crate::tree::{self, Tree};
 use anyhow::{Result, bail};
 use clap::Args;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// How long clippy may take on a cold machine.
-const CHECK_LIMIT: Duration = Duration::from_secs(40 * 60);
+/// How long clippy may take on a cold machine, beside the tests.
+const CHECK_LIMIT: Duration = Duration::from_secs(90 * 60);
 
-/// Run rustfmt, clippy, Checkstyle, ruff, mypy and tidy, and check that no test code is shipped
+/// Run rustfmt, clippy, Checkstyle, ruff, mypy and tidy, and check the shards and that no test code is shipped
 #[derive(Args, Debug)]
 pub struct Lint {}
 
@@ -48,6 +50,12 @@ pub fn checks(report: &mut Report, root: &Path) -> Result<()> {
     })?;
     report.check("ruff", || Ok(ruff(root, &["check"])? & ruff(root, &["format", "--check"])?))?;
     report.check("mypy", || mypy(root))?;
+    report.check("shards", || {
+        let tree = Tree::of_git(root)?;
+        let problems = Shards::read(&tree)?.problems(&tree);
+        problems.iter().for_each(|problem| println!("{}: {problem}", shards::TABLE));
+        Ok(problems.is_empty())
+    })?;
     report.check("tidy", || Tidy { write: false }.is_clean(root))
 }
 
@@ -59,7 +67,7 @@ fn ruff(root: &Path, args: &[&str]) -> Result<bool> {
 
 fn mypy(root: &Path) -> Result<bool> {
     let mut command = python::module("mypy")?;
-    command.current_dir(root.join("tests/python"));
+    command.arg("--cache-dir").arg(tree::target(root).join("mypy")).current_dir(root.join("tests/python"));
     Ok(suite::run(command, CHECK_LIMIT, suite::echo)?.success())
 }
 

@@ -2,8 +2,9 @@
 
 use crate::cmd::test::{Run, Scope, Selection};
 use crate::cmd::{fuzz, sim};
+use crate::machine;
 use crate::suite::Report;
-use crate::{machine, previous_release, tree};
+use crate::tree::{self, Tree};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use std::fmt::Write as _;
@@ -36,20 +37,16 @@ impl Nightly {
         let mut report = Report::default();
         let run = Run {
             scope: Scope::Nightly { rounds: self.rounds },
-            selection: Selection::all(),
+            selection: Selection::of(&Tree::of_git(&root)?, &[])?,
             release: self.release,
-            releases: previous_release::environment(&root)?,
             limit: SUITE_LIMIT,
         };
         run.build(&mut report, &root)?;
         // Most tests wait for processes and disks, so the CPU-bound simulator and fuzzers run alongside them.
-        let stages: [&Stage; 3] = [&|report| run.rust(report, &root), &|report| run.python(report, &root), &|report| {
+        report.concurrently(&[&|report| run.rust(report, &root), &|report| run.python(report, &root), &|report| {
             sim::run_seeds(report, &root, self.release, self.rounds * SIM_SEEDS_PER_ROUND, run.limit)?;
             fuzz::run_all(report, &root, self.release, self.fuzz_minutes)
-        }];
-        for stage in run_concurrently(stages) {
-            report.suites.extend(stage?.suites);
-        }
+        }])?;
         let commit = machine::first_output_line("git", &["describe", "--always", "--dirty", "--abbrev=12"]);
         let date = machine::first_output_line("date", &["-u", "+%Y-%m-%d %H:%M UTC"]);
         let text = self.summary(&report, &date, &commit, &machine::describe(), start.elapsed());
@@ -82,22 +79,6 @@ impl Nightly {
         }
         out
     }
-}
-
-/// A part of the run that executes on its own thread.
-type Stage<'a> = dyn Fn(&mut Report) -> Result<()> + Sync + 'a;
-
-/// Runs the stages concurrently, each with its own report.
-fn run_concurrently<const N: usize>(stages: [&Stage<'_>; N]) -> [Result<Report>; N] {
-    std::thread::scope(|scope| {
-        let threads = stages.map(|stage| {
-            scope.spawn(move || {
-                let mut report = Report::default();
-                stage(&mut report).map(|()| report)
-            })
-        });
-        threads.map(|stage| stage.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    })
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Reads the JUnit reports of nextest and pytest.
 
-use super::Suite;
+use super::{Suite, Timing};
 use anyhow::Result;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -76,6 +76,15 @@ pub(super) fn failures(xml: &str) -> Result<Vec<String>> {
         Some(format!("{} {}: {reason}", case.suite, case.name))
     };
     Ok(report.testsuite.iter().flat_map(|suite| &suite.testcase).filter_map(describe).collect())
+}
+
+/// Returns the time of each test, including its setup.
+pub(super) fn timings(xml: &str) -> Result<Vec<Timing>> {
+    let report: TestSuites = quick_xml::de::from_str(xml)?;
+    let timing = |case: &TestCase| {
+        Ok(Timing { name: format!("{} {}", case.suite, case.name), took: Duration::try_from_secs_f64(case.seconds)? })
+    };
+    report.testsuite.iter().flat_map(|suite| &suite.testcase).map(timing).collect()
 }
 
 fn skip_reason(stderr: &str) -> Option<&str> {

@@ -181,14 +181,12 @@ async fn a_rolling_restart_fails_no_call() {
     rolling_restart(&mut group).await;
 }
 
-/// Upgrades from the previous release, which `./x test --full` builds.
+/// Upgrades from the previous release.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_upgrade_fails_no_call() {
-    let Some(old) = std::env::var_os("GOOSEFS_OLD_BIN") else {
-        return testkit::skip("GOOSEFS_OLD_BIN does not name the previous release; ./x test --full builds it");
-    };
+    let Some(old) = testkit::Release::Previous.binary() else { return };
     let dir = tempfile::tempdir().expect("a directory");
-    let mut group = Group::format_with_program(old.into(), dir.path());
+    let mut group = Group::format_with_program(old, dir.path());
     group.start_all();
     let fs = FileSystem::connect(group.client_config()).await.expect("a leader is elected");
     write_cached(&fs, "/kept", &content(1)).await;

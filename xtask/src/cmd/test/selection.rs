@@ -3,13 +3,13 @@
 //! A test's name consists of modules and a function that its binary declares, so a scan of the declarations finds a
 //! superset of the binaries. nextest and pytest then apply the exact filter.
 
-use super::PYTHON_TESTS;
+use crate::shards::{crate_directory, is_python_test};
 use crate::tree::Tree;
 use anyhow::Result;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Together with their dev-dependencies, these packages enable every feature in the workspace. A cargo command that
-/// selects them therefore reuses the workspace build.
+/// selects them therefore reuses the workspace build. It compiles only the targets that it names.
 pub const FEATURE_PACKAGES: [&str; 2] = ["--package=goosefs", "--package=bench"];
 /// The suite name of the documentation tests.
 pub const DOCTESTS: &str = "doctests";
@@ -17,38 +17,61 @@ pub const DOCTESTS: &str = "doctests";
 /// The tests of one run.
 #[derive(Default)]
 pub struct Selection {
-    /// Arguments for nextest. Empty if no Rust test can match.
-    pub nextest: Vec<String>,
+    /// Cargo's flags for the Rust test binaries.
+    pub targets: BTreeSet<String>,
+    /// nextest runs the union of these. Empty if no Rust test can match.
+    pub filtersets: BTreeSet<String>,
     /// Arguments for pytest. Empty if no Python test can match.
-    pub pytest: Vec<String>,
-    pub doctests: bool,
+    pub pytest: BTreeSet<String>,
+    /// Cargo's flags for the packages whose doctests run.
+    pub doctests: BTreeSet<String>,
 }
 
 impl Selection {
-    pub fn all() -> Selection {
-        // Without --tests, cargo would also link the examples.
-        let nextest = vec!["--workspace".into(), "--tests".into()];
-        Selection { nextest, pytest: vec![PYTHON_TESTS.into()], doctests: true }
-    }
-
-    /// Selects the tests whose name or suite name contains one of `filters`.
-    pub fn matching(tree: &Tree, filters: &[String]) -> Result<Selection> {
-        Ok(Selection {
-            nextest: Vec::from_iter(nextest_arguments(tree, filters)?),
-            pytest: Vec::from_iter(pytest_arguments(tree, filters)?),
-            doctests: filters.iter().any(|filter| filter == DOCTESTS),
-        })
+    /// Selects the tests in `tree` whose name or suite name contains one of `filters`, or all if there is no filter.
+    pub fn of(tree: &Tree, filters: &[String]) -> Result<Selection> {
+        let mut selection = if filters.is_empty() { all_tests(tree) } else { matching_tests(tree, filters)? };
+        if filters.is_empty() || filters.iter().any(|filter| filter == DOCTESTS) {
+            selection.doctests = doctest_packages(tree)?;
+        }
+        Ok(selection)
     }
 }
 
-fn nextest_arguments(tree: &Tree, filters: &[String]) -> Result<BTreeSet<String>> {
+fn all_tests(tree: &Tree) -> Selection {
+    let packages = tree.files().filter_map(crate_directory).map(|dir| dir.trim_start_matches("crates/"));
+    Selection {
+        // Without --tests, cargo would also link the examples.
+        targets: ["--workspace".into(), "--tests".into()].into(),
+        filtersets: packages.map(|package| format!("package(={package})")).collect(),
+        pytest: tree.files().filter(|file| is_python_test(file)).map(str::to_owned).collect(),
+        ..Selection::default()
+    }
+}
+
+/// Selects the libraries whose documentation has code blocks, because rustdoc takes seconds to find none in the others.
+fn doctest_packages(tree: &Tree) -> Result<BTreeSet<String>> {
+    let mut flags = BTreeSet::new();
+    for file in tree.files() {
+        let Some(library) = Binary::of(tree, file).filter(|binary| binary.flag == "--lib") else { continue };
+        let source = tree.text(file)?.unwrap_or_default();
+        let comments = source.lines().filter(|line| line.trim_start().starts_with("//"));
+        let mut opening_fences = comments.filter(|line| line.contains("```")).step_by(2);
+        if opening_fences.any(|fence| !fence.ends_with("text")) {
+            flags.insert(format!("--package={}", library.package));
+        }
+    }
+    Ok(flags)
+}
+
+fn matching_tests(tree: &Tree, filters: &[String]) -> Result<Selection> {
     let mut binaries: BTreeMap<Binary, Vec<String>> = BTreeMap::new();
     for file in tree.files() {
         if let Some(binary) = Binary::of(tree, file) {
             binaries.entry(binary).or_default().extend(declared_names(&tree.text(file)?.unwrap_or_default()));
         }
     }
-    let mut arguments = BTreeSet::new();
+    let mut selection = Selection { pytest: pytest_arguments(tree, filters)?, ..Selection::default() };
     for (binary, names) in &binaries {
         for filter in filters.iter().filter(|filter| !filter.is_empty()) {
             let declares = |path: &str| path.split("::").all(|part| names.iter().any(|name| name.contains(part)));
@@ -64,17 +87,17 @@ fn nextest_arguments(tree: &Tree, filters: &[String]) -> Result<BTreeSet<String>
             } else {
                 continue;
             };
-            arguments.extend(FEATURE_PACKAGES.map(String::from));
-            arguments.extend([format!("--package={}", binary.package), binary.flag.clone()]);
-            arguments.insert(format!("--filterset={filterset}"));
+            selection.targets.extend(FEATURE_PACKAGES.map(String::from));
+            selection.targets.extend([format!("--package={}", binary.package), binary.flag.clone()]);
+            selection.filtersets.insert(filterset);
         }
     }
-    Ok(arguments)
+    Ok(selection)
 }
 
 fn pytest_arguments(tree: &Tree, filters: &[String]) -> Result<BTreeSet<String>> {
     let mut arguments = BTreeSet::new();
-    for file in tree.files().filter(|file| file.starts_with(PYTHON_TESTS) && file.contains("/test_")) {
+    for file in tree.files().filter(|file| is_python_test(file)) {
         let names = declared_names(&tree.text(file)?.unwrap_or_default());
         let appears = |word: &str| file.contains(word) || names.iter().any(|name| name.contains(word));
         for filter in filters.iter().filter(|filter| !filter.is_empty()) {
@@ -147,14 +170,16 @@ mod tests {
             ("crates/b/src/main.rs", "mod flags; mod tests { use a::three::evicts; }"),
             ("crates/b/src/flags.rs", "fn parses() {}"),
             ("crates/b/tests/data.json", "reads"),
+            ("crates/c/src/lib.rs", "//! ```text\n//! ```"),
+            ("crates/d/src/lib.rs", "//! ```text\n//! ```\n/// ```\n/// ```"),
             ("crates/c/tests/main.rs", "mod group;"),
             ("crates/c/tests/group/mod.rs", "fn elects() {}"),
             ("tests/python/stores/test_io.py", "def test_reads(size): pass"),
         ]);
-        let selection = Selection::matching(&tree, &[filter.to_owned()]).unwrap();
-        let mut arguments = [selection.nextest, selection.pytest].concat();
+        let selection = Selection::of(&tree, &[filter.to_owned()]).unwrap();
+        let mut arguments = [selection.targets, selection.pytest, selection.doctests].map(Vec::from_iter).concat();
         arguments.retain(|flag| !FEATURE_PACKAGES.contains(&flag.as_str()));
-        arguments.retain(|flag| !flag.starts_with("--filterset") && !flag.starts_with("--match"));
+        arguments.retain(|flag| !flag.starts_with("--match"));
         arguments.join(" ")
     }
 
@@ -171,6 +196,7 @@ mod tests {
             ("reads", "--package=a --test=one tests/python/stores/test_io.py"),
             ("test_io.py::test_reads[4096]", "tests/python/stores/test_io.py"),
             ("stores.test_io", "tests/python/stores/test_io.py"),
+            ("doctests", "--package=d"),
             ("only_a", ""),
         ] {
             assert_eq!(select(filter), expected, "{filter}");
