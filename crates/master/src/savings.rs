@@ -130,7 +130,7 @@ impl Savings {
 
     /// Journals the next batch of the ledger. Does nothing until the feature level supports usage records.
     async fn save(&self) -> Result<(), Error> {
-        if self.handle.shared.check_usage().is_ok()
+        if self.handle.shared.check_feature(meta::Feature::USAGE).is_ok()
             && let Some(batch) = self.ledger.next_batch(&self.handle.shared)?
         {
             self.handle.submit(&Principal::system(), None, Op::RecordUsage(batch)).await?;

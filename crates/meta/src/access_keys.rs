@@ -1,5 +1,6 @@
 //! The access keys of the S3 gateway: their records, and the entries that create and revoke them.
 
+use crate::key::StateKey;
 use crate::op::NOTHING;
 use crate::permission::Caller;
 use crate::record::Record;
@@ -10,9 +11,6 @@ use crate::txn::fetch;
 use serde::{Deserialize, Serialize};
 use types::UnixMs;
 
-/// Each record is stored under this prefix and its id, in [`Family::State`].
-pub(crate) const ACCESS_KEY_PREFIX: &[u8] = b"s3key/";
-const PREFIX_END: &[u8] = b"s3key0";
 /// The maximum number of access keys. It is low enough that all keys fit in one response.
 const KEYS_MAX: usize = 10_000;
 const KEYS_PER_USER_MAX: usize = 100;
@@ -44,7 +42,7 @@ pub fn access_key(read: &dyn Read, id: &str) -> Result<Option<AccessKey>, StoreE
 
 /// Returns all keys, ordered by id.
 pub fn access_keys(read: &dyn Read) -> Result<Vec<AccessKey>, StoreError> {
-    let records = read.scan(Family::State, ACCESS_KEY_PREFIX, PREFIX_END, KEYS_MAX)?;
+    let records = read.scan(Family::State, StateKey::AccessKey.bytes(), &StateKey::AccessKey.end(), KEYS_MAX)?;
     records.iter().map(|(_, value)| AccessKey::decode(value)).collect()
 }
 
@@ -87,7 +85,7 @@ fn check_new(new: &AccessKey, existing: &[AccessKey]) -> Result<(), Reject> {
 }
 
 pub(crate) fn record_key(id: &str) -> Vec<u8> {
-    [ACCESS_KEY_PREFIX, id.as_bytes()].concat()
+    [StateKey::AccessKey.bytes(), id.as_bytes()].concat()
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! An access is one bit per container and tracking period; see [`TrackingPeriods`]. A file with unknown history counts
 //! as used.
 
-use crate::key::{TRACKING_PERIODS_KEY, access_bitmap_key};
+use crate::key::{StateKey, access_bitmap_key};
 use crate::op::load_page::{BLOCK_BYTES, DIRECTORY_MODE, FILE_MODE};
 use crate::record::{AccessBitmap, Inode, Node, TrackingPeriod, TrackingPeriods};
 use crate::store::{Family, Read, StoreError};
@@ -32,7 +32,7 @@ impl AccessBit {
 
 /// Returns the access-tracking periods.
 pub fn tracking_periods(read: &dyn Read) -> Result<TrackingPeriods, StoreError> {
-    Ok(fetch(read, Family::State, TRACKING_PERIODS_KEY)?.unwrap_or_default())
+    Ok(fetch(read, Family::State, StateKey::TrackingPeriods)?.unwrap_or_default())
 }
 
 /// The accesses recorded since the start of a tracking period.

@@ -2,7 +2,7 @@
 
 use crate::entry::{LEVEL_FRESHNESS, UfsEntry};
 use crate::index::reserved_keys;
-use crate::key::COUNTERS_KEY;
+use crate::key::StateKey;
 use crate::lock::is_locked;
 use crate::op::sync::{has_new_attributes, is_fully_persisted, is_same_version};
 use crate::permission::Caller;
@@ -16,9 +16,6 @@ use crate::walk::{Resolved, resolve};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use types::{GfsPath, InodeId, LogIndex, MountId, UnixMs};
-
-/// The key of [`SyncPoints`] in [`Family::State`].
-pub(crate) const SYNC_POINTS_KEY: &[u8] = b"sync-points";
 
 /// Proposed only from [`crate::LEVEL_JOBS`] on.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -79,13 +76,6 @@ pub enum Difference {
     Deleted,
 }
 
-impl ActiveSyncOp {
-    /// Returns the number of ids that the leader must reserve.
-    pub fn id_count(&self) -> usize {
-        if let ActiveSyncOp::Apply { observations, .. } = self { observations.len() } else { 0 }
-    }
-}
-
 impl SyncPoint {
     pub fn covers(&self, mount: MountId, path: &GfsPath) -> bool {
         self.mount == mount && path.is_within(&self.path)
@@ -95,7 +85,7 @@ impl SyncPoint {
 /// Returns the sync points of the mounted stores, sorted by path.
 pub fn sync_points(read: &dyn Read) -> Result<Vec<SyncPoint>, StoreError> {
     let mut mounted = Vec::new();
-    for point in fetch::<SyncPoints>(read, Family::State, SYNC_POINTS_KEY)?.unwrap_or_default().0 {
+    for point in fetch::<SyncPoints>(read, Family::State, StateKey::SyncPoints)?.unwrap_or_default().0 {
         if mount(read, point.mount)?.is_some() {
             mounted.push(point);
         }
@@ -141,7 +131,7 @@ pub fn differences(
 ) -> Result<Vec<(Observation, Difference)>, StoreError> {
     let Some(mount) = mount(read, id)? else { return Ok(Vec::new()) };
     let reserved = ReservedKeys::of(read, id)?;
-    let level = fetch::<Counters>(read, Family::State, COUNTERS_KEY)?.map_or(0, |counters| counters.rules);
+    let level = fetch::<Counters>(read, Family::State, StateKey::Counters)?.map_or(0, |counters| counters.rules);
     let mut differences = Vec::new();
     for observation in observations {
         if let Some(difference) = difference(read, id, level, observation)?

@@ -24,10 +24,8 @@ use lookup::{RecordLookup, counts_of, edge_at, find_inode, has_entries, owner_of
 
 use crate::job;
 use crate::key::{
-    ABOVE_ROOT, COUNTERS_KEY, LEFTOVERS_KEY, MANIFEST_PREFIX, PINS_KEY, ROOT, SKIPPED_CONTAINERS_KEY,
-    TRACKING_PERIODS_KEY, container_key, incomplete_key, inode_key, is_access_bitmap_key, mount_key, operation_age_key,
-    operation_key, parse_edge_key, parse_incomplete_key, parse_operation_age_key, parse_outcome_key, parse_u64,
-    place_key,
+    ABOVE_ROOT, ROOT, StateKey, container_key, incomplete_key, inode_key, mount_key, operation_age_key, operation_key,
+    parse_edge_key, parse_incomplete_key, parse_operation_age_key, parse_outcome_key, parse_u64, place_key,
 };
 use crate::record::{
     AccessBitmap, Counters, Detached, Inode, Intent, IntentKind, Load, Mount, Node, OperationRecord, Parent, Persist,
@@ -536,7 +534,7 @@ impl Audit {
 
     fn check_ids(&self, context: &mut AuditContext<'_>) -> Result<(), StoreError> {
         let RecordLookup::Present(counters) =
-            RecordLookup::<Counters>::fetch(context.read, Family::State, COUNTERS_KEY)?
+            RecordLookup::<Counters>::fetch(context.read, Family::State, StateKey::Counters)?
         else {
             return Ok(());
         };
@@ -580,68 +578,61 @@ fn or_malformed<T>(parsed: Result<T, StoreError>) -> Result<T, AuditError> {
 
 fn check_fixed_state(context: &mut AuditContext<'_>) -> Result<(), StoreError> {
     let root = context.read.get(Family::Edges, &place_key(ABOVE_ROOT, None))?;
-    match context.read.get(Family::State, COUNTERS_KEY)?.map(|value| Counters::decode(&value)) {
+    match context.read.get(Family::State, StateKey::Counters.bytes())?.map(|value| Counters::decode(&value)) {
         Some(Ok(counters)) if counters.cluster.is_some() && root.is_none() => context.faults.push(Fault::RootMissing),
         Some(Ok(_)) => {}
-        Some(Err(err)) => context.report_unreadable(Family::State, COUNTERS_KEY, err.what),
-        None if root.is_some() => context.report_unreadable(Family::State, COUNTERS_KEY, "it is missing".to_owned()),
+        Some(Err(err)) => context.report_unreadable(Family::State, StateKey::Counters.bytes(), err.what),
+        None if root.is_some() => {
+            context.report_unreadable(Family::State, StateKey::Counters.bytes(), "it is missing".to_owned())
+        }
         None => {}
     }
-    if let Some(Err(err)) =
-        context.read.get(Family::State, SKIPPED_CONTAINERS_KEY)?.map(|value| SkippedContainers::decode(&value))
+    if let Some(Err(err)) = context
+        .read
+        .get(Family::State, StateKey::SkippedContainers.bytes())?
+        .map(|value| SkippedContainers::decode(&value))
     {
-        context.report_unreadable(Family::State, SKIPPED_CONTAINERS_KEY, err.what);
+        context.report_unreadable(Family::State, StateKey::SkippedContainers.bytes(), err.what);
     }
-    if let Some(Err(err)) = context.read.get(Family::State, PINS_KEY)?.map(|value| Pins::decode(&value)) {
-        context.report_unreadable(Family::State, PINS_KEY, err.what);
+    if let Some(Err(err)) = context.read.get(Family::State, StateKey::Pins.bytes())?.map(|value| Pins::decode(&value)) {
+        context.report_unreadable(Family::State, StateKey::Pins.bytes(), err.what);
     }
     Ok(())
 }
 
-/// Checks that a record of the state family decodes. [`check_fixed_state`] checks the fixed keys, and unknown keys
-/// belong to the metastore.
+/// Checks that a record of the state family decodes. Nothing reads a key that is not in the table, so it is ignored.
+#[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 fn check_state_record(read: &dyn Read, key: &[u8], value: &Bytes) -> Result<(), AuditError> {
-    if key == TRACKING_PERIODS_KEY {
-        decode_record::<TrackingPeriods>(value).map(drop)
-    } else if is_access_bitmap_key(key) {
-        decode_record::<AccessBitmap>(value).map(drop)
-    } else if key.starts_with(MANIFEST_PREFIX) {
-        decode_record::<ManifestPage>(value).map(drop)
-    } else if key.starts_with(crate::access_keys::ACCESS_KEY_PREFIX) {
-        decode_record::<crate::AccessKey>(value).map(drop)
-    } else if key.starts_with(crate::credentials::TOKEN_PREFIX) {
-        decode_record::<crate::Token>(value).map(drop)
-    } else if key.starts_with(crate::credentials::REVOKED_PREFIX) {
-        decode_record::<crate::RevokedCertificate>(value).map(drop)
-    } else if key == crate::SYNC_POINTS_KEY {
-        decode_record::<crate::SyncPoints>(value).map(drop)
-    } else if key.starts_with(crate::TTL_PREFIX) {
-        decode_record::<crate::TtlRule>(value).map(drop)
-    } else if key.starts_with(crate::savings::USAGE_PREFIX) {
-        decode_record::<crate::UsageBucket>(value).map(drop)
-    } else if key == crate::savings::USAGE_SEQUENCE_KEY {
-        decode_record::<crate::savings::UsageSequence>(value).map(drop)
-    } else if key == LEFTOVERS_KEY {
-        decode_record::<Leftovers>(value).map(drop)
-    } else if key == crate::worker_orders::WORKER_ORDERS_KEY {
-        decode_record::<crate::WorkerOrders>(value).map(drop)
-    } else if key == job::JOB_TABLE_KEY {
-        decode_record::<job::JobTable>(value).map(drop)
-    } else if key == job::REPLICATION_KEY {
-        decode_record::<job::ReplicationRules>(value).map(drop)
-    } else if key.starts_with(job::JOB_PREFIX) {
-        decode_record::<job::Job>(value).map(drop)
-    } else if key.starts_with(job::PATHS_PREFIX) {
-        decode_record::<job::JobPaths>(value).map(drop)
-    } else if key.starts_with(session::SESSION_PREFIX) {
-        or_malformed(session::parse_session_key(key))?;
-        decode_record::<session::Session>(value).map(drop)
-    } else if key.starts_with(crate::lock::LOCKS_PREFIX) {
-        check_locks(read, key, value)
-    } else if key.starts_with(crate::retention::FORMER_PLACE_PREFIX) {
-        decode_record::<crate::retention::FormerPlace>(value).map(drop)
-    } else {
-        Ok(())
+    let Some(row) = StateKey::of(key) else { return Ok(()) };
+    match row {
+        // The metastore and the master decode these themselves.
+        StateKey::Applied | StateKey::LiveIndex | StateKey::LiveChunk | StateKey::Members => Ok(()),
+        // `check_fixed_state` checks these.
+        StateKey::Counters | StateKey::SkippedContainers | StateKey::Pins => Ok(()),
+        // The value is never read.
+        StateKey::Suspended => Ok(()),
+        StateKey::TrackingPeriods => decode_record::<TrackingPeriods>(value).map(drop),
+        StateKey::AccessBitmap => decode_record::<AccessBitmap>(value).map(drop),
+        StateKey::ManifestPage => decode_record::<ManifestPage>(value).map(drop),
+        StateKey::Leftovers => decode_record::<Leftovers>(value).map(drop),
+        StateKey::AccessKey => decode_record::<crate::AccessKey>(value).map(drop),
+        StateKey::JobTable => decode_record::<job::JobTable>(value).map(drop),
+        StateKey::Job => decode_record::<job::Job>(value).map(drop),
+        StateKey::JobPaths => decode_record::<job::JobPaths>(value).map(drop),
+        StateKey::ReplicationRules => decode_record::<job::ReplicationRules>(value).map(drop),
+        StateKey::SyncPoints => decode_record::<crate::SyncPoints>(value).map(drop),
+        StateKey::TtlRule => decode_record::<crate::TtlRule>(value).map(drop),
+        StateKey::UsageBucket => decode_record::<crate::UsageBucket>(value).map(drop),
+        StateKey::UsageSequence => decode_record::<crate::savings::UsageSequence>(value).map(drop),
+        StateKey::FormerPlace => decode_record::<crate::retention::FormerPlace>(value).map(drop),
+        StateKey::WorkerOrders => decode_record::<crate::WorkerOrders>(value).map(drop),
+        StateKey::Token => decode_record::<crate::Token>(value).map(drop),
+        StateKey::RevokedCertificate => decode_record::<crate::RevokedCertificate>(value).map(drop),
+        StateKey::Session => {
+            or_malformed(session::parse_session_key(key))?;
+            decode_record::<session::Session>(value).map(drop)
+        }
+        StateKey::InodeLocks => check_locks(read, key, value),
     }
 }
 

@@ -22,7 +22,6 @@ pub use crate::MAX_TOMBSTONES as MAX_REMOVED;
 pub use crate::RecentAccesses as UsedSince;
 pub use crate::RepairOutcome as Mended;
 pub use crate::ResolvedInode as Spot;
-pub use crate::SKIPPED_CONTAINERS_KEY as LEFT_OUT_KEY;
 pub use crate::SkippedContainers as LeftOut;
 pub use crate::TrackingPeriod as UseTime;
 pub use crate::TrackingPeriods as Uses;
@@ -30,6 +29,13 @@ pub use crate::UfsEntry as Found;
 pub use crate::is_unchanged_since_load as is_as_loaded;
 pub use crate::skipped_containers as left_out;
 pub use crate::tracking_periods as uses;
+
+#[doc(hidden)]
+pub const COUNTERS_KEY: &[u8] = crate::StateKey::Counters.bytes();
+#[doc(hidden)]
+pub const SKIPPED_CONTAINERS_KEY: &[u8] = crate::StateKey::SkippedContainers.bytes();
+#[doc(hidden)]
+pub const LEFT_OUT_KEY: &[u8] = SKIPPED_CONTAINERS_KEY;
 
 #[doc(hidden)]
 impl crate::RecentAccesses {

@@ -3,20 +3,13 @@
 //! Expiry uses the wall clock, as it does for certificates. The leader authorises each entry, because only it knows how
 //! the caller has authenticated.
 
+use crate::key::StateKey;
 use crate::record::Record;
 use crate::store::{Family, Read, StoreError};
 use crate::txn::fetch;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use types::UnixMs;
-
-/// From this level, the cluster stores tokens and revoked certificates, and can create private namespaces.
-pub const LEVEL_CREDENTIALS: u32 = 15;
-
-pub(crate) const TOKEN_PREFIX: &[u8] = b"token/";
-const TOKENS_END: &[u8] = b"token0";
-pub(crate) const REVOKED_PREFIX: &[u8] = b"revoked/";
-const REVOKED_END: &[u8] = b"revoked0";
 
 /// The public name of a token, written as 16 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -100,7 +93,8 @@ impl Record for RevokedCertificate {
     const WHAT: &'static str = "revoked certificate";
 }
 
-/// Proposed only from [`LEVEL_CREDENTIALS`]. Each operation is idempotent, so a retry needs no operation id. Ids: 0.
+/// Proposed only from [`crate::LEVEL_CREDENTIALS`]. Each operation is idempotent, so a retry needs no operation id.
+/// Ids: 0.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum CredentialOp {
     CreateToken(Box<Token>),
@@ -119,7 +113,7 @@ pub fn token(read: &dyn Read, id: TokenId) -> Result<Option<Token>, StoreError> 
 
 /// Returns up to `limit` tokens in the order of their ids, starting at `first`. Includes those that ended recently.
 pub fn tokens(read: &dyn Read, first: TokenId, limit: usize) -> Result<Vec<Token>, StoreError> {
-    let records = read.scan(Family::State, &token_key(first), TOKENS_END, limit)?;
+    let records = read.scan(Family::State, &token_key(first), &StateKey::Token.end(), limit)?;
     records.iter().map(|(_, value)| Token::decode(value)).collect()
 }
 
@@ -128,18 +122,18 @@ pub fn revoked_certificate(read: &dyn Read, serial: &str) -> Result<Option<Revok
 }
 
 pub fn revoked_certificates(read: &dyn Read) -> Result<Vec<RevokedCertificate>, StoreError> {
-    readable(read, (REVOKED_PREFIX, REVOKED_END))
+    readable(read, StateKey::RevokedCertificate)
 }
 
 pub(crate) fn all_tokens(read: &dyn Read) -> Result<Vec<Token>, StoreError> {
-    readable(read, (TOKEN_PREFIX, TOKENS_END))
+    readable(read, StateKey::Token)
 }
 
 /// Skips corrupt records, so that they prevent neither a revocation nor a restore. Their own credentials cannot log in,
 /// and the audit reports them.
-fn readable<R: Record>(read: &dyn Read, range: (&[u8], &[u8])) -> Result<Vec<R>, StoreError> {
+fn readable<R: Record>(read: &dyn Read, prefix: StateKey) -> Result<Vec<R>, StoreError> {
     let mut records = Vec::new();
-    crate::for_each_between::<StoreError>(read, Family::State, range, |_, value| {
+    crate::for_each_between::<StoreError>(read, Family::State, (prefix.bytes(), &prefix.end()), |_, value| {
         records.extend(R::decode(value).ok());
         Ok(())
     })?;
@@ -147,9 +141,9 @@ fn readable<R: Record>(read: &dyn Read, range: (&[u8], &[u8])) -> Result<Vec<R>,
 }
 
 pub(crate) fn token_key(id: TokenId) -> Vec<u8> {
-    [TOKEN_PREFIX, &id.0.to_be_bytes()].concat()
+    [StateKey::Token.bytes(), &id.0.to_be_bytes()].concat()
 }
 
 pub(crate) fn revoked_key(serial: &str) -> Vec<u8> {
-    [REVOKED_PREFIX, serial.as_bytes()].concat()
+    [StateKey::RevokedCertificate.bytes(), serial.as_bytes()].concat()
 }

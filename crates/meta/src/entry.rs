@@ -2,6 +2,10 @@
 //!
 //! Variants are serialized by position, so new ones must be added at the end. Golden tests pin the encoding.
 
+mod ids;
+mod level;
+mod redact;
+
 use crate::audit::Fault;
 use crate::native::NativeOp;
 use crate::permission::Caller;
@@ -52,6 +56,12 @@ pub const LEVEL_USAGE: u32 = 12;
 pub const LEVEL_FRESHNESS: u32 = 13;
 /// From this level, clients can hold sessions with locks and open generations, and a generation can extend another.
 pub const LEVEL_SESSIONS: u32 = 14;
+/// From this level, workers can be drained, stopped gracefully and forgotten.
+pub const LEVEL_WORKERS: u32 = 14;
+/// From this level, objects can be deleted by key, and the headers of a generation can include its tags.
+pub const LEVEL_OBJECTS: u32 = 14;
+/// From this level, the cluster stores tokens and revoked certificates, and can create private namespaces.
+pub const LEVEL_CREDENTIALS: u32 = 15;
 
 /// The ids that the leader reserves for the inodes that an entry may create: `count` inode ids starting at `inode`, and
 /// `count` containers starting at `container`. A rejected entry consumes them too.
@@ -468,9 +478,6 @@ pub struct RegisterWorker {
     /// The leader has no live session for the id at this address, so a worker with blank disks may take over the id.
     pub session_lost: bool,
 }
-
-/// From this level, workers can be drained, stopped gracefully and forgotten.
-pub const LEVEL_WORKERS: u32 = 14;
 
 /// Removes a worker's record, unless it has registered again since `epoch`. Proposed only from [`LEVEL_WORKERS`] on.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -38,11 +38,3 @@ pub struct NewNames {
     /// The directory now has every name of the store, unless it has dropped one since [`LoadRange::seen`].
     pub completes: bool,
 }
-
-impl FreshnessOp {
-    /// Returns the number of ids that the leader must reserve.
-    pub fn id_count(&self) -> usize {
-        let FreshnessOp::LoadRange(range) = self else { return 0 };
-        range.directories.iter().map(|names| names.items.len()).sum()
-    }
-}

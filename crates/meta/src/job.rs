@@ -2,6 +2,7 @@
 //!
 //! A job is a specification, a cursor and counters. Its size does not depend on the number of files that it visits.
 
+use crate::key::StateKey;
 use crate::permission::Caller;
 use crate::store::{Family, Read, StoreError};
 use crate::txn::fetch;
@@ -18,22 +19,17 @@ pub const JOB_FAILURES_MAX: usize = 100;
 pub const JOB_PATHS_MAX: usize = 50_000;
 pub const JOB_PATH_BYTES_MAX: usize = 3 << 20;
 
-pub(crate) const JOB_TABLE_KEY: &[u8] = b"jobs";
-pub(crate) const REPLICATION_KEY: &[u8] = b"replication";
-pub(crate) const JOB_PREFIX: &[u8] = b"job/";
-pub(crate) const PATHS_PREFIX: &[u8] = b"job-paths/";
-
 /// Job ids count up from 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct JobId(pub u64);
 
 impl JobId {
     pub(crate) fn key(self) -> Vec<u8> {
-        [JOB_PREFIX, &self.0.to_be_bytes()].concat()
+        [StateKey::Job.bytes(), &self.0.to_be_bytes()].concat()
     }
 
     pub(crate) fn paths_key(self) -> Vec<u8> {
-        [PATHS_PREFIX, &self.0.to_be_bytes()].concat()
+        [StateKey::JobPaths.bytes(), &self.0.to_be_bytes()].concat()
     }
 }
 
@@ -303,7 +299,7 @@ impl ReplicationRules {
 }
 
 pub fn job_table(read: &dyn Read) -> Result<JobTable, StoreError> {
-    Ok(fetch(read, Family::State, JOB_TABLE_KEY)?.unwrap_or_default())
+    Ok(fetch(read, Family::State, StateKey::JobTable)?.unwrap_or_default())
 }
 
 pub fn job(read: &dyn Read, id: JobId) -> Result<Option<Job>, StoreError> {
@@ -316,5 +312,5 @@ pub fn job_paths(read: &dyn Read, id: JobId) -> Result<Vec<GfsPath>, StoreError>
 }
 
 pub fn replication_rules(read: &dyn Read) -> Result<ReplicationRules, StoreError> {
-    Ok(fetch(read, Family::State, REPLICATION_KEY)?.unwrap_or_default())
+    Ok(fetch(read, Family::State, StateKey::ReplicationRules)?.unwrap_or_default())
 }

@@ -1,8 +1,10 @@
 //! Record keys: fixed-width big-endian integers, which sort numerically, and unmodified names.
 
 mod inline;
+mod state;
 
 pub use inline::Key;
+pub use state::StateKey;
 
 use crate::store::StoreError;
 use bytes::Bytes;
@@ -15,43 +17,22 @@ pub const ROOT: InodeId = InodeId(1);
 pub(crate) const ABOVE_ROOT: InodeId = InodeId(0);
 /// The mount of `/`.
 pub const ROOT_MOUNT: MountId = MountId(1);
-/// The key of the counters, in [`crate::Family::State`].
-pub const COUNTERS_KEY: &[u8] = b"counters";
-/// The key of the skipped container ranges, in [`crate::Family::State`].
-pub const SKIPPED_CONTAINERS_KEY: &[u8] = b"left-out";
-
-/// The key of the set of pinned inodes, in [`crate::Family::State`].
-pub(crate) const PINS_KEY: &[u8] = b"pins";
-
-/// The key of the access-tracking periods, in [`crate::Family::State`].
-pub(crate) const TRACKING_PERIODS_KEY: &[u8] = b"use";
-/// An access bitmap is stored in [`crate::Family::State`] under this prefix, its period number and its chunk number.
-const ACCESS_BITMAP_PREFIX: &[u8] = b"use/";
-
-/// The key of the reports of objects that renames and deletes left in a store, in [`crate::Family::State`].
-pub(crate) const LEFTOVERS_KEY: &[u8] = b"leftovers";
-/// Prefix of the manifest pages of tree operations, in [`crate::Family::State`].
-pub(crate) const MANIFEST_PREFIX: &[u8] = b"tree/";
 
 const ID_BYTES: usize = size_of::<u64>();
 
 /// Returns the key of a manifest page. `series` separates data pages from pages of commit markers.
 pub(crate) fn manifest_key(intent: IntentId, series: u8, page: u32) -> Bytes {
-    [MANIFEST_PREFIX, &intent_key(intent), &[series], &page.to_be_bytes()].concat().into()
+    [StateKey::ManifestPage.bytes(), &intent_key(intent), &[series], &page.to_be_bytes()].concat().into()
 }
 
 /// Returns the key of the access bitmap for one chunk of containers in one tracking period.
 pub(crate) fn access_bitmap_key(period: u64, chunk: u64) -> Bytes {
-    [ACCESS_BITMAP_PREFIX, &period.to_be_bytes(), &chunk.to_be_bytes()].concat().into()
-}
-
-pub(crate) fn is_access_bitmap_key(key: &[u8]) -> bool {
-    key.starts_with(ACCESS_BITMAP_PREFIX)
+    [StateKey::AccessBitmap.bytes(), &period.to_be_bytes(), &chunk.to_be_bytes()].concat().into()
 }
 
 /// Returns the key range `[start, end)` of the access bitmaps of all periods before `period`.
 pub(crate) fn access_bitmaps_before(period: u64) -> (Bytes, Bytes) {
-    (Bytes::from_static(ACCESS_BITMAP_PREFIX), access_bitmap_key(period, 0))
+    (Bytes::from_static(StateKey::AccessBitmap.bytes()), access_bitmap_key(period, 0))
 }
 
 /// Returns the key for [`crate::Family::Inodes`], [`crate::Family::Detached`], and a session in

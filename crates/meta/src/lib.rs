@@ -18,6 +18,7 @@ mod decode_cache;
 mod effect;
 mod entry;
 mod extension;
+mod feature;
 mod freshness;
 mod index;
 mod invariants;
@@ -63,22 +64,22 @@ pub use audit::inject;
 pub use audit::{Audit, Fault, Place};
 pub use commits::commit_operation;
 pub use credentials::{
-    CredentialOp, Delegation, LEVEL_CREDENTIALS, Revocable, RevokedCertificate, Token, TokenId, revoked_certificate,
-    revoked_certificates, token, tokens,
+    CredentialOp, Delegation, Revocable, RevokedCertificate, Token, TokenId, revoked_certificate, revoked_certificates,
+    token, tokens,
 };
 pub use effect::{Applied, Done, Effect};
 pub use entry::*;
 pub use extension::{Extension, Headers, Retired};
+pub use feature::Feature;
 pub use freshness::{FreshnessOp, LoadRange, NewNames};
 pub use job::*;
 pub use key::{
-    COUNTERS_KEY, Key, ROOT, ROOT_MOUNT, SKIPPED_CONTAINERS_KEY, container_key, edge_key, edge_range, inode_key,
-    intent_key, mount_key, worker_key,
+    Key, ROOT, ROOT_MOUNT, StateKey, container_key, edge_key, edge_range, inode_key, intent_key, mount_key, worker_key,
 };
 pub use lock::{HeldLock, InodeLocks, Lock, LockKind, LockOwner, LockRange, check_lockable, locks, next_locks};
 pub use namespace::{Namespace, RepairOutcome};
 pub use native::*;
-pub use objects::{LEVEL_OBJECTS, ObjectChange, TAGS_XATTR};
+pub use objects::{ObjectChange, TAGS_XATTR};
 pub use op::close_stream::{check_reaches_store, may_stream, reaches_store};
 pub use op::set_attribute::{MAX_RECURSIVE_INODES, attribute_keys};
 pub use op::sync::has_new_attributes;

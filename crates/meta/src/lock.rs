@@ -1,6 +1,6 @@
 //! Advisory locks: the record of one inode's locks, and the rules by which they conflict, split and merge.
 
-use crate::key::inode_key;
+use crate::key::{StateKey, inode_key};
 use crate::permission::Caller;
 use crate::record::Record;
 use crate::reject::Reject;
@@ -11,10 +11,6 @@ use crate::walk::locate;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use types::{InodeId, Right};
-
-/// The [`InodeLocks`] of a locked inode are stored under this prefix and its id, in [`Family::State`].
-pub(crate) const LOCKS_PREFIX: &[u8] = b"locks/";
-pub(crate) const LOCKS_PREFIX_END: &[u8] = b"locks0";
 
 /// A family of locks. Locks of different families never conflict.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -165,8 +161,8 @@ pub fn locks(read: &dyn Read, inode: InodeId) -> Result<InodeLocks, StoreError> 
 
 /// Returns the first locked inode after `after`, with its locks.
 pub fn next_locks(read: &dyn Read, after: Option<InodeId>) -> Result<Option<(InodeId, InodeLocks)>, StoreError> {
-    let start = after.map_or(LOCKS_PREFIX.into(), |inode| crate::txn::after(&locks_key(inode)));
-    let page = read.scan(Family::State, &start, LOCKS_PREFIX_END, 1)?;
+    let start = after.map_or(StateKey::InodeLocks.bytes().into(), |inode| crate::txn::after(&locks_key(inode)));
+    let page = read.scan(Family::State, &start, &StateKey::InodeLocks.end(), 1)?;
     page.first().map(|(key, value)| Ok((parse_locks_key(key)?, InodeLocks::decode(value)?))).transpose()
 }
 
@@ -189,5 +185,5 @@ pub(crate) fn is_locked(read: &dyn Read, inode: InodeId) -> Result<bool, StoreEr
 }
 
 pub(crate) fn locks_key(inode: InodeId) -> Vec<u8> {
-    [LOCKS_PREFIX, &inode_key(inode)].concat()
+    [StateKey::InodeLocks.bytes(), &inode_key(inode)].concat()
 }

@@ -4,7 +4,7 @@ use crate::audit::{Fault, repair::repair};
 use crate::effect::{Applied, Done};
 use crate::entry::{Batch, Entry, FIRST_FEATURE_LEVEL, Ids, LEVEL_BATCHES, MAX_BATCH_ITEMS, MAX_FEATURE_LEVEL, Op};
 use crate::index::Index;
-use crate::key::COUNTERS_KEY;
+use crate::key::StateKey;
 use crate::op;
 use crate::outcomes::AgedOutcome;
 use crate::permission::Caller;
@@ -41,7 +41,7 @@ impl Namespace {
     ///
     /// Cost: a scan of the mounts, intents, load sessions, workers, pending persists and recorded outcomes.
     pub fn open(read: &dyn Read) -> Result<Namespace, StoreError> {
-        let counters = fetch(read, Family::State, COUNTERS_KEY)?.unwrap_or(Counters {
+        let counters = fetch(read, Family::State, StateKey::Counters)?.unwrap_or(Counters {
             cluster: None,
             incarnation: Incarnation(0),
             rules: FIRST_FEATURE_LEVEL,
@@ -78,7 +78,7 @@ impl Namespace {
             outcomes.push(self.apply_one(&mut txn, *log_index, entry)?);
         }
         if !batch.is_empty() {
-            txn.put(Family::State, COUNTERS_KEY, &self.counters);
+            txn.put(Family::State, StateKey::Counters, &self.counters);
             txn.accept_entry(|_, _, _| Ok::<_, StoreError>(()))?;
         }
         Ok((Changes { applied: self.counters.applied, changes: txn.into_changes() }, outcomes))
@@ -244,7 +244,7 @@ impl Namespace {
                 }
             }
         }
-        txn.put(Family::State, COUNTERS_KEY, &self.counters);
+        txn.put(Family::State, StateKey::Counters, &self.counters);
         txn.accept_entry(|_, _, _| Ok::<_, StoreError>(()))?;
         Ok((Changes { applied: self.counters.applied, changes: txn.into_changes() }, outcomes))
     }

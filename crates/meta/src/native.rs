@@ -120,27 +120,3 @@ pub enum XattrMode {
     Create,
     Replace,
 }
-
-impl NativeOp {
-    /// Returns the number of inodes that the entry may create.
-    pub fn id_count(&self) -> usize {
-        /// A system directory and its parent.
-        const SYSTEM_INODES: usize = 2;
-        match self {
-            NativeOp::Begin(_) | NativeOp::Settle(..) | NativeOp::CreateStaging => SYSTEM_INODES + 1,
-            NativeOp::BeginAppend(_) | NativeOp::SettleInDoubt(..) => SYSTEM_INODES + 1,
-            NativeOp::Seal(_, completion) | NativeOp::Commit(_, completion) => {
-                SYSTEM_INODES + usize::from(completion.depth)
-            }
-            NativeOp::Symlink { .. } => 1,
-            NativeOp::Abort(_)
-            | NativeOp::ChangeObjects(_)
-            | NativeOp::Discard(_)
-            | NativeOp::RemovePlaceholder(..)
-            | NativeOp::Replace(_)
-            | NativeOp::SetTimes { .. }
-            | NativeOp::SetXattr(..)
-            | NativeOp::RecordHeaders(..) => 0,
-        }
-    }
-}

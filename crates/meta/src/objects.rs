@@ -10,8 +10,6 @@ use crate::walk::Resolved;
 use serde::{Deserialize, Serialize};
 use types::{ContainerId, GfsPath, InodeId, Right};
 
-/// From this level, objects can be deleted by key, and the headers of a generation can include its tags.
-pub const LEVEL_OBJECTS: u32 = 14;
 /// The extended attribute that holds the tags that the under store does not have, as a JSON object.
 pub const TAGS_XATTR: &str = "s3.tags";
 /// The header with the tags that an upload gives to the under store.

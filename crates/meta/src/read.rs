@@ -1,8 +1,7 @@
 //! Read-only namespace queries over one consistent view.
 
 use crate::key::{
-    PINS_KEY, SKIPPED_CONTAINERS_KEY, container_key, edge_range, incomplete_key, inode_key, parse_edge_key,
-    parse_incomplete_key, parse_u64,
+    StateKey, container_key, edge_range, incomplete_key, inode_key, parse_edge_key, parse_incomplete_key, parse_u64,
 };
 use crate::permission::Caller;
 use crate::record::{
@@ -250,12 +249,12 @@ fn status_below(read: &dyn Read, top: &GfsPath, rest: &str) -> Result<Option<Sta
 
 /// Returns the containers that this history of the namespace never allocated, but that a diverged history may have.
 pub fn skipped_containers(read: &dyn Read) -> Result<SkippedContainers, StoreError> {
-    Ok(fetch(read, Family::State, SKIPPED_CONTAINERS_KEY)?.unwrap_or_default())
+    Ok(fetch(read, Family::State, StateKey::SkippedContainers)?.unwrap_or_default())
 }
 
 /// Returns the set of pinned inodes.
 pub fn pins(read: &dyn Read) -> Result<Pins, StoreError> {
-    Ok(fetch(read, Family::State, PINS_KEY)?.unwrap_or_default())
+    Ok(fetch(read, Family::State, StateKey::Pins)?.unwrap_or_default())
 }
 
 impl Pins {

@@ -5,7 +5,7 @@
 
 use crate::effect::Effect;
 use crate::extension::Retired;
-use crate::key::{edge_key, inode_key};
+use crate::key::{StateKey, edge_key, inode_key};
 use crate::native::Placement;
 use crate::permission::Caller;
 use crate::read::{Status, by_inode};
@@ -21,8 +21,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{AgeMs, ContainerId, GfsPath, InodeId, Mode, Name, PersistenceState, Right};
 
-/// The [`FormerPlace`] of a detached directory is stored under this prefix and its id, in [`Family::State`].
-pub(crate) const FORMER_PLACE_PREFIX: &[u8] = b"former/";
 /// The maximum number of generations that are retired with a grace period for readers that have no session.
 pub(crate) const RETIRED_MAX: u64 = 2_000;
 /// The maximum number of retired generations while sessions are open. Beyond this, generations are freed immediately.
@@ -205,5 +203,5 @@ pub(crate) fn former_place(read: &dyn Read, directory: InodeId) -> Result<Option
 }
 
 pub(crate) fn former_place_key(directory: InodeId) -> Vec<u8> {
-    [FORMER_PLACE_PREFIX, &inode_key(directory)].concat()
+    [StateKey::FormerPlace.bytes(), &inode_key(directory)].concat()
 }

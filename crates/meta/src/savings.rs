@@ -3,6 +3,7 @@
 //! Each resolution keeps a fixed number of buckets. The bound is a count and not an age, so a clock that jumps does not
 //! erase the history.
 
+use crate::key::StateKey;
 use crate::op::NOTHING;
 use crate::record::Record;
 use crate::step::{Outcome, Step};
@@ -12,10 +13,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use types::{UnixMs, Usage};
 
-/// A bucket is stored in [`Family::State`] under this prefix, its resolution and its number.
-pub(crate) const USAGE_PREFIX: &[u8] = b"usage/";
-/// The key of [`UsageSequence`] in [`Family::State`].
-pub(crate) const USAGE_SEQUENCE_KEY: &[u8] = b"usage-sequence";
 /// The maximum number of namespaces in one bucket. Further namespaces are added to [`Usage::OTHERS`].
 pub const USAGE_NAMESPACES_MAX: usize = 256;
 
@@ -84,7 +81,7 @@ impl Resolution {
             Resolution::Hour => b'h',
             Resolution::Day => b'd',
         };
-        [USAGE_PREFIX, &[tag], &start.0.to_be_bytes()].concat()
+        [StateKey::UsageBucket.bytes(), &[tag], &start.0.to_be_bytes()].concat()
     }
 }
 
@@ -106,7 +103,7 @@ impl UsageBucket {
 }
 
 pub fn usage_sequence(read: &dyn Read) -> Result<u64, StoreError> {
-    Ok(fetch::<UsageSequence>(read, Family::State, USAGE_SEQUENCE_KEY)?.map_or(0, |last| last.0))
+    Ok(fetch::<UsageSequence>(read, Family::State, StateKey::UsageSequence)?.map_or(0, |last| last.0))
 }
 
 /// Returns the bucket that contains `from` and all later buckets, keyed by start time. Cost: a scan of a few hundred
@@ -119,7 +116,8 @@ pub fn usage_history(
     let (start, end) = (resolution.key(resolution.start_of(from)), resolution.key(UnixMs(i64::MAX)));
     let mut history = BTreeMap::new();
     for (key, value) in read.scan(Family::State, &start, &end, resolution.kept())? {
-        let time = crate::key::parse_u64("state", key.get(USAGE_PREFIX.len() + 1..).unwrap_or_default())?;
+        let time =
+            crate::key::parse_u64("state", key.get(StateKey::UsageBucket.bytes().len() + 1..).unwrap_or_default())?;
         history.insert(UnixMs(time.cast_signed()), UsageBucket::decode(&value)?);
     }
     Ok(history)
@@ -129,7 +127,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &RecordUsage) -> Outcome {
     if op.sequence.checked_sub(1) != Some(usage_sequence(step.read())?) {
         return NOTHING;
     }
-    step.txn.put(Family::State, USAGE_SEQUENCE_KEY, &UsageSequence(op.sequence));
+    step.txn.put(Family::State, StateKey::UsageSequence, &UsageSequence(op.sequence));
     for (minute, usage) in &op.minutes {
         for resolution in Resolution::ALL {
             let key = resolution.key(resolution.start_of(*minute));

@@ -1,7 +1,7 @@
 //! Client sessions: their records, log entries and in-memory index. See `docs/design/0039-sessions.md`.
 
-use crate::key::{malformed, parse_u64};
-use crate::lock::{InodeLocks, LOCKS_PREFIX, LOCKS_PREFIX_END, Lock, LockOwner, LockRange};
+use crate::key::{StateKey, malformed, parse_u64};
+use crate::lock::{InodeLocks, Lock, LockOwner, LockRange};
 use crate::native::NativeOp;
 use crate::record::Record;
 use crate::store::{Family, Read, StoreError};
@@ -13,10 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 use types::InodeId;
-
-/// Each [`Session`] is stored under this prefix and its id, in [`Family::State`].
-pub(crate) const SESSION_PREFIX: &[u8] = b"session/";
-const SESSION_PREFIX_END: &[u8] = b"session0";
 
 /// The id of a session, which its client chooses at random. Knowing the id is the permission to use the session, so it
 /// is never printed.
@@ -65,34 +61,22 @@ pub enum SessionOp {
     Fenced(NativeOp),
 }
 
-impl SessionOp {
-    /// Returns the number of inodes that the entry may create.
-    pub fn id_count(&self) -> usize {
-        match self {
-            // The directory of retired generations and its parent.
-            SessionOp::Open { .. } => 2,
-            SessionOp::Fenced(op) => op.id_count(),
-            SessionOp::Close | SessionOp::Lock { .. } | SessionOp::Unlock { .. } => 0,
-        }
-    }
-}
-
 /// Returns a session, or `None` if it has ended or was never opened.
 pub fn session(read: &dyn Read, id: SessionId) -> Result<Option<Session>, StoreError> {
     fetch(read, Family::State, session_key(id))
 }
 
 pub(crate) fn session_key(id: SessionId) -> Vec<u8> {
-    [SESSION_PREFIX, &id.0.to_be_bytes()].concat()
+    [StateKey::Session.bytes(), &id.0.to_be_bytes()].concat()
 }
 
 pub(crate) fn parse_session_key(key: &[u8]) -> Result<SessionId, StoreError> {
-    let id = key.strip_prefix(SESSION_PREFIX).and_then(|id| id.try_into().ok());
+    let id = key.strip_prefix(StateKey::Session.bytes()).and_then(|id| id.try_into().ok());
     Ok(SessionId(u128::from_be_bytes(id.ok_or_else(|| malformed("state", key))?)))
 }
 
 pub(crate) fn parse_locks_key(key: &[u8]) -> Result<InodeId, StoreError> {
-    Ok(InodeId(parse_u64("state", key.strip_prefix(LOCKS_PREFIX).unwrap_or(key))?))
+    Ok(InodeId(parse_u64("state", key.strip_prefix(StateKey::InodeLocks.bytes()).unwrap_or(key))?))
 }
 
 /// The open sessions and the number of their locks. Derived from the records.
@@ -112,21 +96,23 @@ impl SessionIndex {
     /// Builds the index. Cost: a scan of the sessions and locks.
     pub fn load(read: &dyn Read) -> Result<SessionIndex, StoreError> {
         let mut index = SessionIndex::default();
-        for range in [(SESSION_PREFIX, SESSION_PREFIX_END), (LOCKS_PREFIX, LOCKS_PREFIX_END)] {
-            for_each_between(read, Family::State, range, |key, value| index.apply_change(key, Some(value)))?;
+        for prefix in [StateKey::Session, StateKey::InodeLocks] {
+            for_each_between(read, Family::State, (prefix.bytes(), &prefix.end()), |key, value| {
+                index.apply_change(key, Some(value))
+            })?;
         }
         Ok(index)
     }
 
     /// Updates the index for one written or deleted record of [`Family::State`].
     pub fn apply_change(&mut self, key: &[u8], value: Option<&Bytes>) -> Result<(), StoreError> {
-        if key.starts_with(SESSION_PREFIX) {
+        if StateKey::Session.covers(key) {
             let id = parse_session_key(key)?;
             match value {
                 Some(value) => self.open.insert(id, Session::decode(value)?),
                 None => self.open.remove(&id),
             };
-        } else if key.starts_with(LOCKS_PREFIX) {
+        } else if StateKey::InodeLocks.covers(key) {
             let locks = value.map(|value| InodeLocks::decode(value)).transpose()?;
             self.replace_locks(parse_locks_key(key)?, &locks.unwrap_or_default());
         }

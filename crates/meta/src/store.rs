@@ -12,7 +12,7 @@ use types::{ErrorKind, LogIndex};
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Family {
-    /// `counters` → [`crate::Counters`]. Other short ASCII keys belong to the metastore.
+    /// The keys that [`crate::StateKey`] lists.
     State = 0,
     /// `parent inode id (8, big endian) ‖ name` → [`crate::Inode`].
     Edges = 1,

@@ -5,15 +5,13 @@
 
 use crate::access_keys::{AccessKey, access_keys, record_key};
 use crate::credentials::{Token, TokenId, all_tokens, token_key};
+use crate::key::StateKey;
 use crate::op::NOTHING;
 use crate::step::{Outcome, Step};
 use crate::store::{Family, Read, StoreError};
 use crate::ttl::{TtlAction, ttl_key, ttl_rules};
 use types::InodeId;
 
-/// Precedes the key of the suspended record, in [`Family::State`].
-const MARKER_PREFIX: &[u8] = b"suspended/";
-const MARKERS_END: &[u8] = b"suspended0";
 const PAGE_RECORDS: usize = 1_000;
 
 /// Returns whether the TTL rule that was set on this inode is suspended.
@@ -48,7 +46,7 @@ pub fn suspended_tokens(read: &dyn Read) -> Result<Vec<Token>, StoreError> {
 
 /// Returns the number of suspended rules, up to `limit`.
 pub fn count_suspended(read: &dyn Read, limit: usize) -> Result<usize, StoreError> {
-    Ok(read.scan(Family::State, MARKER_PREFIX, MARKERS_END, limit)?.len())
+    Ok(read.scan(Family::State, StateKey::Suspended.bytes(), &StateKey::Suspended.end(), limit)?.len())
 }
 
 pub(crate) fn suspend_all(step: &mut Step<'_, '_>) -> Outcome {
@@ -67,9 +65,9 @@ pub(crate) fn suspend_all(step: &mut Step<'_, '_>) -> Outcome {
 
 pub(crate) fn resume_all(step: &mut Step<'_, '_>) -> Outcome {
     step.caller.check_superuser("confirm restored rules")?;
-    let mut start = bytes::Bytes::from_static(MARKER_PREFIX);
+    let mut start = bytes::Bytes::from_static(StateKey::Suspended.bytes());
     loop {
-        let markers = step.read().scan(Family::State, &start, MARKERS_END, PAGE_RECORDS)?;
+        let markers = step.read().scan(Family::State, &start, &StateKey::Suspended.end(), PAGE_RECORDS)?;
         let Some((last, _)) = markers.last() else { return NOTHING };
         start = crate::txn::after(last);
         markers.into_iter().for_each(|(key, _)| step.txn.delete(Family::State, key));
@@ -89,5 +87,5 @@ fn is_suspended(read: &dyn Read, record: &[u8]) -> Result<bool, StoreError> {
 }
 
 fn marker(record: &[u8]) -> Vec<u8> {
-    [MARKER_PREFIX, record].concat()
+    [StateKey::Suspended.bytes(), record].concat()
 }

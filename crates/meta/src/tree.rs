@@ -5,7 +5,7 @@
 //! are described in `docs/design/0026-rename-and-delete.md`.
 
 use crate::index::trim_slash;
-use crate::key::{LEFTOVERS_KEY, manifest_key};
+use crate::key::{StateKey, manifest_key};
 use crate::store::{Family, Read, StoreError};
 use crate::txn::{fetch, missing};
 use bytes::Bytes;
@@ -288,5 +288,5 @@ impl TreeFailure {
 
 /// Reads the reports of leftover objects.
 pub fn leftovers(read: &dyn Read) -> Result<Leftovers, StoreError> {
-    Ok(fetch(read, Family::State, LEFTOVERS_KEY)?.unwrap_or_default())
+    Ok(fetch(read, Family::State, StateKey::Leftovers)?.unwrap_or_default())
 }

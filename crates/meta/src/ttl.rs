@@ -1,6 +1,6 @@
 //! TTL rules. A rule belongs to an inode, and each file follows the nearest one at or above it in its own mount.
 
-use crate::key::{inode_key, parse_u64};
+use crate::key::{StateKey, inode_key, parse_u64};
 use crate::permission::Caller;
 use crate::record::{Inode, Record};
 use crate::store::{Family, Read, StoreError};
@@ -8,9 +8,6 @@ use crate::txn::{after, fetch};
 use crate::walk::Resolved;
 use serde::{Deserialize, Serialize};
 use types::{ContainerId, GfsPath, InodeId, PersistenceState, UnixMs};
-
-/// Precedes the inode id in the key of a [`TtlRule`] in [`Family::State`].
-pub(crate) const TTL_PREFIX: &[u8] = b"ttl/";
 
 /// Proposed only from [`crate::LEVEL_JOBS`] on.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -77,7 +74,7 @@ impl Ttl {
 }
 
 pub(crate) fn ttl_key(inode: InodeId) -> Vec<u8> {
-    [TTL_PREFIX, &inode_key(inode)].concat()
+    [StateKey::TtlRule.bytes(), &inode_key(inode)].concat()
 }
 
 /// Returns the rule that was set directly on this inode, ignoring inherited rules.
@@ -104,6 +101,8 @@ pub fn ttl_rules(read: &dyn Read, last: InodeId, limit: usize) -> Result<Vec<(In
     let records = read.scan(Family::State, &start, &end, limit)?;
     records
         .iter()
-        .map(|(key, value)| Ok((InodeId(parse_u64("state", &key[TTL_PREFIX.len()..])?), TtlRule::decode(value)?)))
+        .map(|(key, value)| {
+            Ok((InodeId(parse_u64("state", &key[StateKey::TtlRule.bytes().len()..])?), TtlRule::decode(value)?))
+        })
         .collect()
 }

@@ -1,12 +1,11 @@
 //! The standing orders for workers: drains, shutdowns and placement attributes.
 
+use crate::key::StateKey;
 use crate::store::{Family, Read, StoreError};
 use crate::txn::fetch;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use types::{ContainerId, SessionEpoch, WorkerId};
-
-pub(crate) const WORKER_ORDERS_KEY: &[u8] = b"worker-orders";
 
 /// The orders of every worker that has any.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -74,5 +73,5 @@ impl WorkerOrders {
 }
 
 pub fn worker_orders(read: &dyn Read) -> Result<WorkerOrders, StoreError> {
-    Ok(fetch(read, Family::State, WORKER_ORDERS_KEY)?.unwrap_or_default())
+    Ok(fetch(read, Family::State, StateKey::WorkerOrders)?.unwrap_or_default())
 }

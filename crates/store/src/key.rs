@@ -1,7 +1,7 @@
 //! Key layout shared by the metastores: family prefixes and the key of the applied index.
 
 use bytes::Bytes;
-use meta::{Change, Changes, Family, StoreError};
+use meta::{Change, Changes, Family, StateKey, StoreError};
 use types::LogIndex;
 
 /// Length of the inode id at the start of edge and load keys.
@@ -9,7 +9,7 @@ pub(crate) const PREFIX_BYTES: usize = 8;
 
 /// The key in [`Family::State`] under which every commit stores its index: a version byte, then the index in big
 /// endian.
-pub const APPLIED_KEY: &[u8] = b"applied";
+pub const APPLIED_KEY: &[u8] = StateKey::Applied.bytes();
 const APPLIED_VERSION: u8 = 1;
 
 /// Returns whether the store maintains this record itself. Such a record is specific to one database and its log, and

@@ -11,7 +11,7 @@ use crate::key;
 use bytes::Bytes;
 use chunk::{CHUNK_BITS, Chunk};
 use hashbrown::HashMap;
-use meta::{Change, Changes, Family, KEYS_END, Key, Store, StoreError, for_each_between, key_after};
+use meta::{Change, Changes, Family, KEYS_END, Key, StateKey, Store, StoreError, for_each_between, key_after};
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,11 +19,9 @@ use types::{ContainerId, LogIndex};
 
 /// The key in [`Family::State`] of the applied index that the stored chunks reflect. The value is encoded like the
 /// applied index itself.
-const LIVE_KEY: &[u8] = b"live";
+const LIVE_KEY: &[u8] = StateKey::LiveIndex.bytes();
 /// Key prefix of chunks in [`Family::State`]. It is followed by the chunk number (8 bytes, big endian).
-const CHUNK_PREFIX: &[u8] = b"live/";
-/// The key range that covers all chunks.
-const CHUNK_KEY_RANGE: (&[u8], &[u8]) = (CHUNK_PREFIX, b"live0");
+const CHUNK_PREFIX: &[u8] = StateKey::LiveChunk.bytes();
 /// Number of shards, chosen so that readers rarely contend.
 const SHARDS: usize = 16;
 const _: () = assert!(SHARDS.is_power_of_two());
@@ -80,7 +78,7 @@ impl LiveBitmap {
     }
 
     fn read_chunks(&self, store: &(impl Store + ?Sized)) -> Result<(), StoreError> {
-        for_each_between(store, Family::State, CHUNK_KEY_RANGE, |key, value| {
+        for_each_between(store, Family::State, (CHUNK_PREFIX, &StateKey::LiveChunk.end()), |key, value| {
             let number = decode_u64(&key[CHUNK_PREFIX.len()..])?;
             let chunk = Chunk::decode(value).ok_or_else(|| corrupt_record(key))?;
             self.shard(number).write().insert(number, chunk);
@@ -249,7 +247,7 @@ impl BitmapUpdate {
             .map(|(number, chunk)| record(&chunk_key(*number), chunk.as_ref().map(Chunk::encode)))
             .collect();
         if self.is_full_rewrite {
-            for_each_between(store, Family::State, CHUNK_KEY_RANGE, |key, _| {
+            for_each_between(store, Family::State, (CHUNK_PREFIX, &StateKey::LiveChunk.end()), |key, _| {
                 let number = decode_u64(&key[CHUNK_PREFIX.len()..])?;
                 if !self.chunks.contains_key(&number) {
                     records.push(record(key, None));

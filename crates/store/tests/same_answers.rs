@@ -2,8 +2,8 @@
 //! also while entries are being applied.
 
 use meta::{
-    Applied, COUNTERS_KEY, Caller, Counters, CreateDirectory, CreateFile, Entry, Family, Format, Ids, MemoryStore,
-    MountSpec, Namespace, Op, Read, Record, Remove, Rename, Store,
+    Applied, Caller, Counters, CreateDirectory, CreateFile, Entry, Family, Format, Ids, MemoryStore, MountSpec,
+    Namespace, Op, Read, Record, Remove, Rename, StateKey, Store,
 };
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -111,7 +111,7 @@ fn observe(read: &dyn Read) -> Result<Vec<String>, meta::StoreError> {
 }
 
 fn applied(read: &dyn Read) -> Result<LogIndex, meta::StoreError> {
-    let counters = read.get(Family::State, COUNTERS_KEY)?;
+    let counters = read.get(Family::State, StateKey::Counters.bytes())?;
     Ok(counters.map(|bytes| Counters::decode(&bytes)).transpose()?.map_or(LogIndex(0), |counters| counters.applied))
 }
 

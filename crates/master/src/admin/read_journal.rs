@@ -4,7 +4,7 @@
 
 use crate::error::Error;
 use journal::{Change, EntryKind, LogEntry, StoredBatch};
-use meta::{Entry, Op, Record};
+use meta::{Entry, Record};
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
@@ -150,74 +150,6 @@ fn decode_content(entry: &LogEntry, location: &str) -> Result<Content, Error> {
         return Ok(Content::TermOpened);
     }
     let mut entry = Entry::decode(payload).map_err(|err| unreadable(&err))?;
-    let secrets = match &mut entry.op {
-        Op::Format(op) => Some(&mut op.root.secrets),
-        Op::CreateMount(op) | Op::CreatePrivateMount(op) => Some(&mut op.spec.secrets),
-        Op::UpdateMount(op) => op.secrets.as_mut(),
-        Op::UpdateRootMount(op) => Some(&mut op.secrets),
-        Op::AccessKey(meta::AccessKeyOp::Create { secret, .. }) => {
-            secret.clear();
-            None
-        }
-        Op::Credential(meta::CredentialOp::CreateToken(token)) => {
-            token.hash.clear();
-            None
-        }
-        Op::Session(id, _) => {
-            *id = meta::SessionId(0);
-            None
-        }
-        Op::CreateFile(_)
-        | Op::CompleteFile(_)
-        | Op::CreateDirectory(_)
-        | Op::Rename(_)
-        | Op::Remove(_)
-        | Op::SetAttribute(_)
-        | Op::CommitLocation(_)
-        | Op::CloseStream(_)
-        | Op::SchedulePersist(_)
-        | Op::GrantPersist(_)
-        | Op::FinishPersist(_)
-        | Op::FailPersist(_)
-        | Op::ExpireIncomplete(_)
-        | Op::BeginAttempt(_)
-        | Op::CloseIntent(_)
-        | Op::Collect(_)
-        | Op::OpenLoad(_)
-        | Op::LoadPage(_)
-        | Op::AbortLoad(_)
-        | Op::LoadPath(_)
-        | Op::Sync(_)
-        | Op::DeleteMount(_)
-        | Op::RegisterWorker(_)
-        | Op::ForgetWorker(_)
-        | Op::Worker(_)
-        | Op::ForgetOperations(_)
-        | Op::RaiseRules(_)
-        | Op::SetXattr(_)
-        | Op::MarkLost(_)
-        | Op::BeginPersist(_)
-        | Op::AnnounceStream(_)
-        | Op::BeginIncarnation(_)
-        | Op::HoldPersist(_)
-        | Op::Repair(_)
-        | Op::NoteUse(_)
-        | Op::Expire(_)
-        | Op::ActiveSync(_)
-        | Op::Ttl(_)
-        | Op::Freshness(_)
-        | Op::RecordUsage(_)
-        | Op::Batch(_)
-        | Op::RestrictCache(_)
-        | Op::AccessKey(meta::AccessKeyOp::Revoke { .. })
-        | Op::Credential(_)
-        | Op::Job(_)
-        | Op::ShareCache(_)
-        | Op::AdvanceTree(_)
-        | Op::Native(_)
-        | Op::RemoveListed(_)
-        | Op::Pin(_) => None,
-    };
-    secrets.into_iter().flat_map(BTreeMap::values_mut).for_each(Vec::clear);
+    entry.op.redact();
     Ok(Content::Operation(Box::new(entry)))
 }

@@ -30,39 +30,6 @@ impl Core {
         self.admit(Proposal::new(Origin::Batch(tickets), request));
     }
 
-    /// Rejects operations that members running an older release could not decode.
-    pub(super) fn check_feature_level(&self, op: &Op) -> Result<(), Error> {
-        if matches!(op, Op::Batch(_)) {
-            self.shared.check_batches()
-        } else if matches!(op, Op::RestrictCache(_) | Op::ShareCache(_)) {
-            self.shared.check_cache_rules()
-        } else if matches!(op, Op::ActiveSync(_) | Op::Ttl(_)) {
-            self.shared.check_jobs("sync points and TTLs")
-        } else if matches!(op, Op::RecordUsage(_)) {
-            self.shared.check_usage()
-        } else if matches!(op, Op::Freshness(_)) {
-            self.shared.check_freshness()
-        } else if matches!(op, Op::Session(..)) {
-            self.shared.check_sessions()
-        } else if matches!(op, Op::ForgetWorker(_) | Op::Worker(_)) {
-            self.shared.check_workers()
-        } else if matches!(op, Op::Credential(_) | Op::CreatePrivateMount(_)) {
-            self.shared.check_credentials()
-        } else if matches!(op, Op::Pin(_)) {
-            self.shared.check_pins()
-        } else if matches!(op, Op::Native(meta::NativeOp::RemovePlaceholder(..))) {
-            self.shared.check_placeholders()
-        } else if matches!(op, Op::Native(meta::NativeOp::ChangeObjects(_))) {
-            self.shared.check_objects()
-        } else if matches!(op, Op::Job(_)) {
-            self.shared.check_jobs("jobs")
-        } else if matches!(op, Op::Native(_) | Op::AccessKey(_)) {
-            self.shared.check_native()
-        } else {
-            Ok(())
-        }
-    }
-
     /// Sends the same result to every item of a batch.
     pub(super) fn reply_to_batch(&mut self, tickets: Vec<Ticket>, result: &Result<Done, Error>) {
         self.batched_items -= tickets.len();

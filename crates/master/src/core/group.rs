@@ -13,7 +13,7 @@ use std::time::Duration;
 use types::{LogIndex, Monotonic, Term};
 
 /// The key of the membership record in `Family::State`.
-pub const MEMBERS_KEY: &[u8] = b"members";
+pub const MEMBERS_KEY: &[u8] = meta::StateKey::Members.bytes();
 /// A member has caught up when it lags by at most this many entries.
 const CAUGHT_UP_LAG_ENTRIES: u64 = 1000;
 /// Minimum interval between leadership transfers by a leader whose disk is full. If leadership comes back, it may be

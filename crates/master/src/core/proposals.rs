@@ -66,8 +66,8 @@ impl Core {
             return true;
         }
         while let Some(mut proposal) = self.queue.pop_front() {
-            let checked =
-                self.check_feature_level(&proposal.request.op).and_then(|()| self.check_deadline(now, &proposal));
+            let feature = proposal.request.op.feature();
+            let checked = self.shared.check_feature(feature).and_then(|()| self.check_deadline(now, &proposal));
             if let Err(err) = checked.and_then(|()| self.drop_stale_names(&mut proposal.request.op)) {
                 self.reply_to_origin(proposal.origin, Err(err));
                 continue;

@@ -1,7 +1,7 @@
 //! Adds the wall time, the cluster age and newly allocated ids to each proposed entry.
 
 use super::Now;
-use meta::{BatchOp, CreateDirectory, CreateFile, Ids, Namespace, Op};
+use meta::{Ids, Namespace, Op};
 use types::{AgeMs, ContainerId, InodeId, Monotonic, UnixMs};
 
 /// Continues times and ids from the last applied values. Ids given to entries that are lost or rejected stay unused.
@@ -59,85 +59,10 @@ impl Stamper {
     }
 
     pub fn allocate_ids(&mut self, op: &Op) -> Ids {
-        let count = id_count(op);
+        let count = u32::try_from(op.id_count()).expect("paths and pages are bounded");
         let ids = Ids { inode: InodeId(self.next_inode), container: ContainerId(self.next_container), count };
         self.next_inode += u64::from(count);
         self.next_container += u64::from(count);
         ids
-    }
-}
-
-/// Returns the maximum number of inodes that an entry can create.
-fn id_count(op: &Op) -> u32 {
-    let count = match op {
-        Op::Format(_) | Op::Sync(_) | Op::CreateMount(_) | Op::CreatePrivateMount(_) | Op::Repair(_) => 1,
-        Op::CreateFile(op) => op.path.depth(),
-        Op::CreateDirectory(op) => op.path.depth(),
-        Op::LoadPage(op) => op.items.len(),
-        Op::LoadPath(op) => op.chain.len(),
-        Op::ActiveSync(op) => op.id_count(),
-        Op::Batch(op) => op.items.iter().map(|item| item_id_count(&item.op)).sum(),
-        Op::AdvanceTree(op) => usize::from(matches!(op.step, meta::TreeStep::Copied { .. })),
-        Op::Freshness(op) => op.id_count(),
-        Op::Native(op) => op.id_count(),
-        Op::Session(_, op) => op.id_count(),
-        Op::CompleteFile(_)
-        | Op::RemoveListed(_)
-        | Op::Rename(_)
-        | Op::Remove(_)
-        | Op::SetAttribute(_)
-        | Op::CommitLocation(_)
-        | Op::CloseStream(_)
-        | Op::SchedulePersist(_)
-        | Op::GrantPersist(_)
-        | Op::FinishPersist(_)
-        | Op::FailPersist(_)
-        | Op::ExpireIncomplete(_)
-        | Op::BeginAttempt(_)
-        | Op::CloseIntent(_)
-        | Op::Collect(_)
-        | Op::OpenLoad(_)
-        | Op::AbortLoad(_)
-        | Op::UpdateMount(_)
-        | Op::UpdateRootMount(_)
-        | Op::DeleteMount(_)
-        | Op::RegisterWorker(_)
-        | Op::ForgetWorker(_)
-        | Op::Worker(_)
-        | Op::ForgetOperations(_)
-        | Op::RaiseRules(_)
-        | Op::SetXattr(_)
-        | Op::MarkLost(_)
-        | Op::BeginPersist(_)
-        | Op::AnnounceStream(_)
-        | Op::BeginIncarnation(_)
-        | Op::HoldPersist(_)
-        | Op::NoteUse(_)
-        | Op::Expire(_)
-        | Op::Ttl(_)
-        | Op::RecordUsage(_)
-        | Op::RestrictCache(_)
-        | Op::AccessKey(_)
-        | Op::Credential(_)
-        | Op::Job(_)
-        | Op::ShareCache(_)
-        | Op::Pin(_) => 0,
-    };
-    u32::try_from(count).expect("paths and pages are bounded")
-}
-
-/// Returns the maximum number of inodes that a batch item can create. Ancestors count only for a recursive item, so
-/// that a batch of thousands does not waste ids on existing directories.
-fn item_id_count(op: &BatchOp) -> usize {
-    match op {
-        BatchOp::CreateFile(CreateFile { path, recursive, .. })
-        | BatchOp::CreateDirectory(CreateDirectory { path, recursive, .. }) => {
-            if *recursive {
-                path.depth()
-            } else {
-                1
-            }
-        }
-        BatchOp::CompleteFile(_) | BatchOp::Remove(_) | BatchOp::RemoveListed(_) => 0,
     }
 }

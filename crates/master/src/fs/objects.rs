@@ -37,7 +37,7 @@ impl FileSystem {
     /// Fails below [`meta::LEVEL_OBJECTS`]. Only a leader that has applied its log knows the level.
     async fn check_objects(&self) -> Result<(), Error> {
         self.handle.read(|_| Ok(())).await?;
-        self.shared().check_objects()
+        self.shared().check_feature(meta::Feature::OBJECTS)
     }
 
     async fn change_objects(&self, operation: Option<OperationId>, changes: Vec<ObjectChange>) -> Result<(), Error> {

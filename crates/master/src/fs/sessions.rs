@@ -45,7 +45,7 @@ impl FileSystem {
         if self.handle.read(|read| meta::session(read, id)).await?.is_some() {
             return Ok(());
         }
-        self.shared().check_sessions()?;
+        self.shared().check_feature(meta::Feature::SESSIONS)?;
         Err(Reject::SessionEnded.into())
     }
 

@@ -27,7 +27,7 @@ impl Jobs {
         if op.mode.is_some() || op.owner.is_some() || op.group.is_some() {
             if op.recursive
                 && self.fs.load_tree(principal, &op.path).await?
-                && self.fs.shared().check_jobs("jobs").is_ok()
+                && self.fs.shared().check_feature(meta::Feature::JOBS).is_ok()
             {
                 return Box::pin(self.set_attributes_by_job(principal, operation, op)).await;
             }

@@ -21,7 +21,7 @@ impl Jobs {
         if let Some(id) = self.fs.handle.read(meta::job_table).await?.find(token) {
             return Ok(id);
         }
-        self.fs.shared().check_jobs("jobs")?;
+        self.fs.shared().check_feature(meta::Feature::JOBS)?;
         let paths = outermost(paths);
         check_limits(&spec, &paths).map_err(Error::Invalid)?;
         // A single mistyped path fails immediately. In a list of paths, it must not stop the others.

@@ -50,7 +50,7 @@ impl batches_server::Batches for Batches {
             )
         })?;
         self.0.handle.shared.must_lead()?;
-        self.0.handle.shared.check_batches()?;
+        self.0.handle.shared.check_feature(meta::Feature::BATCHES)?;
         let parsed_items = request.items.into_iter().zip(0..).map(|(item, number)| (number, parse_item(item, &self.0)));
         let results = Box::pin(self.apply_all(principal, operation, parsed_items.collect())).await?;
         // A lone item that may succeed later fails the request, which the client then retries like a single call.

@@ -2,8 +2,8 @@
 
 use crate::entry::{CompleteFile, CreateDirectory, CreateFile, CreateMount, MountSpec, Op};
 use crate::key::{
-    COUNTERS_KEY, Key, ROOT, container_key, edge_key, incomplete_key, inode_key, intent_key, mount_key,
-    operation_age_key, operation_key, outcome_key, place_key, worker_key,
+    Key, ROOT, StateKey, container_key, edge_key, incomplete_key, inode_key, intent_key, mount_key, operation_age_key,
+    operation_key, outcome_key, place_key, worker_key,
 };
 use crate::permission::Caller;
 use crate::read::{Status, status};
@@ -280,13 +280,15 @@ fn in_progress_faults(read: &dyn Read) -> Vec<InjectedFault> {
             vec![change(Family::Loads, edge_key(directory, &name("gone")), Some(Bytes::new()))],
         ),
         repairable("intent-of-no-mount", vec![put(Family::Intents, intent_key(intent.id), &intent)]),
-        repairable("ids-behind", vec![put(Family::State, COUNTERS_KEY, &counters)]),
+        repairable("ids-behind", vec![put(Family::State, StateKey::Counters.bytes(), &counters)]),
     ]
 }
 
 fn counters(read: &dyn Read) -> Counters {
-    let bytes =
-        read.get(Family::State, COUNTERS_KEY).expect("the store is readable").expect("the namespace is formatted");
+    let bytes = read
+        .get(Family::State, StateKey::Counters.bytes())
+        .expect("the store is readable")
+        .expect("the namespace is formatted");
     Counters::decode(&bytes).expect("the counters decode")
 }
 

@@ -1,7 +1,8 @@
 //! Starts and stops active sync, and applies its observations.
 
-use crate::active_sync::{ActiveSyncOp, Observation, SYNC_POINTS_KEY, SyncPoint, SyncPoints, difference, sync_points};
+use crate::active_sync::{ActiveSyncOp, Observation, SyncPoint, SyncPoints, difference, sync_points};
 use crate::entry::{Sync, UfsEntry};
+use crate::key::StateKey;
 use crate::op::load_page::DefaultOwner;
 use crate::op::{NOTHING, sync};
 use crate::reject::Reject;
@@ -49,7 +50,7 @@ fn start(step: &mut Step<'_, '_>, path: &GfsPath, prefetch: bool) -> Outcome {
         return Err(Reject::Refused(reason).into());
     }
     points.insert(points.partition_point(|point| point.path < *path), new);
-    step.txn.put(Family::State, SYNC_POINTS_KEY, &SyncPoints(points));
+    step.txn.put(Family::State, StateKey::SyncPoints, &SyncPoints(points));
     NOTHING
 }
 
@@ -57,7 +58,7 @@ fn stop(step: &mut Step<'_, '_>, path: &GfsPath) -> Outcome {
     let mut points = sync_points(step.read())?;
     let unknown = || Reject::Refused(format!("{path} is not a sync point; `goosefs fs getSyncPathList` lists them"));
     points.remove(points.iter().position(|point| point.path == *path).ok_or_else(unknown)?);
-    step.txn.put(Family::State, SYNC_POINTS_KEY, &SyncPoints(points));
+    step.txn.put(Family::State, StateKey::SyncPoints, &SyncPoints(points));
     NOTHING
 }
 

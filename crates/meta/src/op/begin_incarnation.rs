@@ -5,7 +5,7 @@
 //! that a client knew in the lost history. All client sessions end.
 
 use crate::entry::{BeginIncarnation, LEVEL_FRESHNESS};
-use crate::key::SKIPPED_CONTAINERS_KEY;
+use crate::key::StateKey;
 use crate::op::{NOTHING, session};
 use crate::record::SkippedContainers;
 use crate::reject::Reject;
@@ -37,9 +37,10 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &BeginIncarnation) -> Outcome {
         step.counters.inode_offset +=
             step.counters.next_inode.0 + MIN_ID_GAP + (hash >> (u64::BITS - INODE_SPREAD_BITS));
     }
-    let mut skipped: SkippedContainers = fetch(step.txn, Family::State, SKIPPED_CONTAINERS_KEY)?.unwrap_or_default();
+    let mut skipped: SkippedContainers =
+        fetch(step.txn, Family::State, StateKey::SkippedContainers)?.unwrap_or_default();
     skipped.ranges.push((from, to));
-    step.txn.put(Family::State, SKIPPED_CONTAINERS_KEY, &skipped);
+    step.txn.put(Family::State, StateKey::SkippedContainers, &skipped);
     step.counters.incarnation = Incarnation(current + 1);
     step.counters.next_container = to;
     session::close_all(step);

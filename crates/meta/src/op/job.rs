@@ -2,9 +2,10 @@
 
 use crate::entry::{Remove, SetAttribute};
 use crate::job::{
-    ACTIVE_JOBS_MAX, AttributeChange, JOB_FAILURES_MAX, JOB_TABLE_KEY, Job, JobEnd, JobId, JobOp, JobPaths,
-    JobProgress, JobRow, JobSpec, JobState, JobTable, job, job_table,
+    ACTIVE_JOBS_MAX, AttributeChange, JOB_FAILURES_MAX, Job, JobEnd, JobId, JobOp, JobPaths, JobProgress, JobRow,
+    JobSpec, JobState, JobTable, job, job_table,
 };
+use crate::key::StateKey;
 use crate::op::{NOTHING, remove, set_attribute, set_replication};
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
@@ -78,7 +79,7 @@ fn enqueue(step: &mut Step<'_, '_>, mut table: JobTable, row: JobRow) -> Result<
         return Err(Reject::Refused(reason));
     }
     table.active.push(row);
-    step.txn.put(Family::State, JOB_TABLE_KEY, &table);
+    step.txn.put(Family::State, StateKey::JobTable, &table);
     Ok(())
 }
 
@@ -130,7 +131,7 @@ fn retire(step: &mut Step<'_, '_>, job: &Job) -> Result<(), OpError> {
     if job.state == JobState::Completed {
         step.txn.delete(Family::State, job.id.paths_key());
     }
-    step.txn.put(Family::State, JOB_TABLE_KEY, &table);
+    step.txn.put(Family::State, StateKey::JobTable, &table);
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 
 use crate::access_tracking::{ACCESS_BITMAP_WORDS, AccessBit};
 use crate::entry::{LEVEL_EXPIRY, NoteUse};
-use crate::key::{TRACKING_PERIODS_KEY, access_bitmap_key, access_bitmaps_before};
+use crate::key::{StateKey, access_bitmap_key, access_bitmaps_before};
 use crate::op::NOTHING;
 use crate::record::{AccessBitmap, TrackingPeriod, TrackingPeriods};
 use crate::reject::Reject;
@@ -24,12 +24,12 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &NoteUse) -> Outcome {
         );
         return Err(Reject::Refused(reason).into());
     }
-    let mut periods: TrackingPeriods = fetch(step.txn, Family::State, TRACKING_PERIODS_KEY)?.unwrap_or_default();
+    let mut periods: TrackingPeriods = fetch(step.txn, Family::State, StateKey::TrackingPeriods)?.unwrap_or_default();
     if op.begins {
         let number = periods.times.last().map_or(0, |last| last.number.saturating_add(1));
         periods.times.push(TrackingPeriod { number, began: step.age, at: step.log_index });
         periods.times.drain(..periods.times.len().saturating_sub(TrackingPeriods::MAX_PERIODS));
-        step.txn.put(Family::State, TRACKING_PERIODS_KEY, &periods);
+        step.txn.put(Family::State, StateKey::TrackingPeriods, &periods);
     }
     let (Some(oldest), Some(current)) = (periods.times.first(), periods.times.last()) else {
         return Err(Reject::Stale("no access-tracking period has started".to_owned()).into());

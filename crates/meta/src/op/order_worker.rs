@@ -2,10 +2,11 @@
 
 use super::NOTHING;
 use crate::effect::Effect;
+use crate::key::StateKey;
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
 use crate::store::{Family, StoreError};
-use crate::worker_orders::{Drain, OrderChange, Orders, WORKER_ORDERS_KEY, WorkerOp, worker_orders};
+use crate::worker_orders::{Drain, OrderChange, Orders, WorkerOp, worker_orders};
 use types::{Attempt, WorkerId};
 
 pub(crate) fn apply(step: &mut Step<'_, '_>, op: &WorkerOp) -> Outcome {
@@ -65,6 +66,6 @@ pub(super) fn edit(
     }
     all.0.insert(worker, orders);
     all.0.retain(|_, orders| *orders != Orders::default());
-    step.txn.put(Family::State, WORKER_ORDERS_KEY, &all);
+    step.txn.put(Family::State, StateKey::WorkerOrders, &all);
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use crate::effect::{Done, Effect};
 use crate::entry::Pin;
-use crate::key::{PINS_KEY, inode_key};
+use crate::key::{StateKey, inode_key};
 use crate::read::pins;
 use crate::record::{Parent, Pins};
 use crate::reject::Reject;
@@ -37,7 +37,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Pin) -> Outcome {
             format!("the limit of {PINS_MAX} pinned files and directories is reached; pin a parent directory instead");
         return Err(Reject::Refused(reason).into());
     }
-    step.txn.put(Family::State, PINS_KEY, &Pins { inodes: existing });
+    step.txn.put(Family::State, StateKey::Pins, &Pins { inodes: existing });
     step.effects.push(Effect::PinsChanged);
     Ok(Done::Inode(inode))
 }

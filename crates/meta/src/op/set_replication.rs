@@ -1,6 +1,7 @@
 //! Sets the bounds on a file's cached copies. Files inherit the bounds of the nearest directory that has any.
 
-use crate::job::{REPLICATION_KEY, Replication, ReplicationRules, replication_rules};
+use crate::job::{Replication, ReplicationRules, replication_rules};
+use crate::key::StateKey;
 use crate::op::NOTHING;
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
@@ -39,6 +40,6 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, path: &GfsPath, min: Option<u32>, m
             format!("{RULES_MAX} paths have replication bounds already; set them on a parent directory instead");
         return Err(Reject::Refused(reason).into());
     }
-    step.txn.put(Family::State, REPLICATION_KEY, &rules);
+    step.txn.put(Family::State, StateKey::ReplicationRules, &rules);
     NOTHING
 }

@@ -456,7 +456,7 @@ impl History {
 
 fn without_counters(store: &MemoryStore) -> MemoryStore {
     let mut store = store.clone();
-    let key = COUNTERS_KEY.into();
+    let key = StateKey::Counters.bytes().into();
     store.apply(&Changes {
         applied: types::LogIndex(0),
         changes: vec![Change { family: Family::State, key, value: None }],

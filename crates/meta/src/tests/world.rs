@@ -164,6 +164,7 @@ impl World {
         );
         self.store.apply(&changes);
         self.log.extend(batch);
+        self.check_state_keys(&changes);
         let applied = applied.pop().expect("each entry has one outcome");
         if applied.outcome.is_err() {
             assert_eq!(changes.changes.len(), 1, "a rejection changes only the counters");
@@ -172,6 +173,17 @@ impl World {
         let violations = self.namespace.check_invariants(&self.store).expect("the in-memory store does not fail");
         assert!(violations.is_empty(), "{violations:#?}\nafter {:?}", self.log.last());
         applied
+    }
+
+    /// Checks that no state key is written below its level. A test need not raise the level for its operations, so
+    /// their levels count as reached.
+    fn check_state_keys(&self, changes: &Changes) {
+        for change in changes.changes.iter().filter(|change| change.family == Family::State && change.value.is_some()) {
+            let key = StateKey::of(&change.key).expect("every state key is in the table");
+            let is_allowed = self.namespace.counters().rules >= key.level()
+                || self.log.iter().rev().any(|(_, entry)| entry.op.level() >= key.level());
+            assert!(is_allowed, "{key:?} is written below its feature level by {:?}", self.log.last());
+        }
     }
 
     #[track_caller]

@@ -130,7 +130,7 @@ fn chunks_are_reloaded_and_stale_chunks_are_rewritten() {
     let containers: Vec<_> = (0..3000).map(|id| container(id, id % 3 != 0)).collect();
     published.publish(batch(LogIndex(1), &containers)).unwrap();
     let chunks = |published: &Published<HeapStore>| {
-        published.store().scan(Family::State, CHUNK_KEY_RANGE.0, CHUNK_KEY_RANGE.1, 100).unwrap().len()
+        published.store().scan(Family::State, CHUNK_PREFIX, &StateKey::LiveChunk.end(), 100).unwrap().len()
     };
     assert_eq!(chunks(&published), 2);
     // Reopening loads the stored chunks without reading the container records.

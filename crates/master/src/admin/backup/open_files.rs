@@ -53,8 +53,11 @@ pub fn quarantine(store: &dyn Store, now: UnixMs) -> Result<(LogIndex, Section),
         }
     }
     skipped.ranges.sort_unstable();
-    let change =
-        Change { family: Family::State, key: meta::SKIPPED_CONTAINERS_KEY.into(), value: Some(skipped.encode()) };
+    let change = Change {
+        family: Family::State,
+        key: meta::StateKey::SkippedContainers.bytes().into(),
+        value: Some(skipped.encode()),
+    };
     store.commit(&Changes { changes: vec![change], applied: log.last })?;
     Ok((log.last, section))
 }

@@ -649,6 +649,31 @@ fn feature_level_is_raised_once_every_member_supports_it() {
 }
 
 #[test]
+fn a_batch_is_not_proposed_if_an_older_member_cannot_decode_an_item() {
+    let mut group = Group::new(6, None);
+    group.faults = false;
+    let leader = group.leader();
+    let leader_id = group.members[leader].id;
+    (0..200).for_each(|_| group.advance());
+    group.heal();
+    for peer in (1..=MEMBERS).map(MemberId).filter(|id| *id != leader_id) {
+        group.send_event(leader, peer_status(peer, meta::LEVEL_PINS, 0));
+    }
+    (0..200).for_each(|_| group.advance());
+    let remove = meta::Remove { path: GfsPath::parse("/d").expect("a path"), recursive: true, goosefs_only: false };
+    let items = vec![meta::BatchItem { number: 0, op: meta::BatchOp::RemoveListed(remove) }];
+    let op = Op::Batch(meta::Batch { items });
+    let came = group.now().mono;
+    let deadline = came + Duration::from_secs(5);
+    let request = Request { who: Caller::system(), operation: None, op, came, among: 1, deadline };
+    group.send_event(leader, Event::Batch(vec![Ticket(9_001)], request));
+    (0..200).for_each(|_| group.advance());
+    let reply = group.replies.get(&Ticket(9_001));
+    let expected = "require feature level 9, but the cluster is at 8";
+    assert!(matches!(reply, Some(Err(Error::NotYet(message))) if message.contains(expected)), "{reply:?}");
+}
+
+#[test]
 fn request_during_a_leadership_transfer_is_rejected_only_after_it() {
     for (seed, reachable) in (1..=seeds()).flat_map(|seed| [(seed, true), (seed, false)]) {
         let mut group = Group::new(seed, None);

@@ -14,7 +14,7 @@ async fn start_with_file_system(dir: &Path) -> (Master, Services) {
     let config = MasterConfig::for_tests().below(dir);
     let master = start(&config).await;
     let fs = master.services.clone();
-    wait_until(&fs, async || fs.shared().check_jobs("sync points").is_ok()).await;
+    wait_until(&fs, async || fs.shared().check_feature(meta::Feature::SYNC_AND_TTL).is_ok()).await;
     (master, fs)
 }
 
@@ -114,7 +114,7 @@ async fn manage_worker_changes_the_list_that_clients_get() {
     let config = config(dir.path());
     let master = start(&config).await;
     let services = master.services.clone();
-    wait_until(&services, async || services.shared().check_workers().is_ok()).await;
+    wait_until(&services, async || services.shared().check_feature(meta::Feature::WORKERS).is_ok()).await;
     let worker = Reporter::join(&master, &config.key_file, Vec::new()).await;
     let manager = crate::service::worker_manager::WorkerManager::new(&services);
     let manage = async |action: ManageWorkerAction, forbid_write, virtual_node_num| {

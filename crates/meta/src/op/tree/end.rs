@@ -2,7 +2,7 @@
 
 use super::TreeRun;
 use crate::effect::{Done, Effect};
-use crate::key::LEFTOVERS_KEY;
+use crate::key::StateKey;
 use crate::op::close_intent::record_removal;
 use crate::record::OperationRecord;
 use crate::reject::Reject;
@@ -116,6 +116,6 @@ pub(crate) fn report_leftover(
         all.reports.remove(0);
     }
     all.reports.push(Leftover { mount, key: key.to_owned(), reason, at: step.age });
-    step.txn.put(Family::State, LEFTOVERS_KEY, &all);
+    step.txn.put(Family::State, StateKey::Leftovers, &all);
     Ok(())
 }
