@@ -38,8 +38,6 @@ use types::{ErrorKind, PersistenceState};
 
 /// The number of concurrent under-store reads that a gRPC request allows a worker for one block.
 const STORE_CONCURRENCY: i32 = 8;
-/// Workers pack persisted blocks up to this length into shared files, whose descriptors they never lease.
-const PACKED_BYTES_MAX: u64 = 128 << 10;
 
 /// One generation of a file, opened on behalf of a [`Reader`].
 struct Generation {
@@ -96,7 +94,8 @@ impl Generation {
 
     /// Returns whether a worker may lease the block at `index`. Asking for a packed one would waste a round trip.
     fn may_lease(&self, index: usize) -> bool {
-        self.status.blocks[index].length > PACKED_BYTES_MAX || self.status.persistence != PersistenceState::Persisted
+        self.status.blocks[index].length > types::PACKED_BYTES_MAX
+            || self.status.persistence != PersistenceState::Persisted
     }
 
     fn read_spec(&self, part: BlockRange, is_sequential: bool) -> ReadSpec {

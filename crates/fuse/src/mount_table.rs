@@ -6,14 +6,13 @@ use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
-use std::ffi::OsString;
 use std::os::fd::AsFd;
-use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
+use types::HostMount;
 
 /// The part of the file-system type after `fuse.`. It is also the name of the program that mount(8) runs for that type.
 pub(crate) const SUBTYPE: &str = "goosefs-fuse";
@@ -22,7 +21,6 @@ pub(crate) const SUBTYPE: &str = "goosefs-fuse";
 pub(crate) const DAEMON_XATTR: &str = "system.goosefs.daemon";
 /// Likewise, with the supervisor's process id and the name of its control socket.
 pub(crate) const SUPERVISOR_XATTR: &str = "system.goosefs.supervisor";
-const MOUNT_TABLE: &str = "/proc/self/mountinfo";
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(3);
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -48,9 +46,12 @@ pub enum Daemon {
 
 /// Lists the GooseFS mounts in this mount namespace.
 pub fn mounts() -> Result<Vec<Mounted>, Error> {
-    let table =
-        fs::read(MOUNT_TABLE).map_err(|source| Error::System { verb: "read", path: MOUNT_TABLE.into(), source })?;
-    Ok(table.split(|byte| *byte == b'\n').filter_map(parse_line).collect())
+    let table = fs::read(HostMount::TABLE).map_err(|source| Error::System {
+        verb: "read",
+        path: HostMount::TABLE.into(),
+        source,
+    })?;
+    Ok(goosefs_mounts(&table))
 }
 
 impl Mounted {
@@ -180,32 +181,24 @@ fn fusermount(flags: &str, mount_point: &Path) -> io::Result<()> {
     }
 }
 
-/// Parses a line of proc_pid_mountinfo(5), if it describes a GooseFS mount.
-fn parse_line(line: &[u8]) -> Option<Mounted> {
-    let mut fields = line.split(|byte| *byte == b' ');
-    let (device, mount_point) = (fields.nth(2)?, fields.nth(1)?);
-    let subtype = fields.skip_while(|field| *field != b"-").nth(1)?.strip_prefix(b"fuse.")?;
-    (subtype == SUBTYPE.as_bytes())
-        .then(|| Mounted { mount_point: unescape(mount_point), device: String::from_utf8_lossy(device).into() })
-}
-
-/// Decodes octal escapes such as `\040`.
-fn unescape(mut field: &[u8]) -> PathBuf {
-    let mut path = Vec::new();
-    while let Some((&first, rest)) = field.split_first() {
-        let digits = rest.get(..3).filter(|_| first == b'\\');
-        let escaped = digits.and_then(|digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 8).ok());
-        path.push(escaped.unwrap_or(first));
-        field = if escaped.is_some() { &rest[3..] } else { rest };
-    }
-    OsString::from_vec(path).into()
+fn goosefs_mounts(table: &[u8]) -> Vec<Mounted> {
+    HostMount::parse_table(table)
+        .into_iter()
+        .filter(|mount| mount.fs_type.strip_prefix("fuse.") == Some(SUBTYPE))
+        .map(|mount| Mounted { mount_point: mount.mount_point, device: mount.device })
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::ffi::OsStringExt;
 
     const LINE: &[u8] = br"36 25 0:52 / /mnt/a\040b\134 rw,nosuid shared:7 - fuse.goosefs-fuse /data rw,user_id=0";
+
+    fn parse_line(line: &[u8]) -> Option<Mounted> {
+        goosefs_mounts(line).pop()
+    }
 
     #[test]
     fn only_goosefs_mounts_are_listed() {

@@ -14,14 +14,13 @@ use futures::{StreamExt, TryStreamExt};
 use s3s::dto::StreamingBlob;
 use s3s::{S3Error, S3Result, StdError, s3_error};
 use std::ops::Range;
+use ufs::FOLDER_SUFFIX;
 
 /// S3's limit for one PutObject or UploadPart.
 const BODY_BYTES_MAX: u64 = 5 << 30;
 /// The memory of a streaming transfer: one chunk each that is arriving, waiting and leaving.
 pub(crate) const STREAM_BYTES: u64 = 3 << 20;
 const READ_AHEAD: RangePolicy = RangePolicy { tail_bytes_max: 1 << 20, inner_bytes_max: 8 << 20 };
-/// Under stores treat a key with this suffix as a directory.
-pub(crate) const FOLDER_SUFFIX: &str = "_$folder$";
 /// Maximum lookups of an object that keeps being replaced before its first byte is read.
 pub(crate) const OPEN_ATTEMPTS: usize = 8;
 

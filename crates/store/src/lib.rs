@@ -36,5 +36,4 @@ pub use rocks::{Compression, Filter, Gap, Repaired, RocksConfig, RocksStore, Tab
 #[doc(hidden)]
 pub use compat::*;
 
-/// The directory that ext4 creates in the root of a file system. It is not content, and only root may read it.
-pub const LOST_FOUND: &str = "lost+found";
+pub use types::LOST_FOUND;

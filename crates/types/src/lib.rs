@@ -11,6 +11,7 @@ mod fingerprint;
 mod freshness;
 #[cfg(test)]
 mod fuzz;
+mod host_mount;
 mod id;
 mod path;
 mod policy;
@@ -34,6 +35,7 @@ pub use clock::{Clock, Entropy};
 pub use error::{ErrorKind, remedy, sentence};
 pub use fingerprint::Fingerprint;
 pub use freshness::FreshnessPolicy;
+pub use host_mount::{HostMount, LOST_FOUND};
 pub use id::{
     Attempt, BlockId, ClusterId, ContainerId, DirIndex, FileId, Incarnation, InodeId, IntentId, LoadId, LogIndex,
     MountId, OperationId, Ordinal, SessionEpoch, Term, WorkerId,
@@ -45,7 +47,7 @@ pub use recent::RecentMap;
 pub use rng::SeededRng;
 pub use sample::{Sample, SampleKind};
 pub use secret::Secret;
-pub use size::{signed_size, size};
+pub use size::{PACKED_BYTES_MAX, signed_size, size};
 pub use text::Text;
 pub use time::{AgeMs, Monotonic, UnixMs};
 pub use timings::{Histogram, Timings};

@@ -1,4 +1,8 @@
-//! Human-readable byte sizes.
+//! Byte sizes: a limit that clients and workers share, and human-readable formatting.
+
+/// The length of the largest block that workers pack into shared files, whose descriptors they never lease. Larger
+/// blocks gain little from a pack, and would lose short-circuit reads.
+pub const PACKED_BYTES_MAX: u64 = 128 << 10;
 
 /// The smallest number that would be printed as `1024.00`.
 const NEXT_UNIT: f64 = 1023.995;

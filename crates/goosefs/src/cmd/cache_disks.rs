@@ -12,30 +12,12 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use tier::Medium;
+use types::HostMount;
 
 const RECORD_FILE: &str = "mount-points.json";
 
 /// The mount point of each storage directory that is on another file system than the work directory.
 type Record = BTreeMap<PathBuf, PathBuf>;
-
-/// The text of `/proc/self/mountinfo`.
-struct MountTable(String);
-
-impl MountTable {
-    fn read() -> Option<MountTable> {
-        let bytes = fs::read("/proc/self/mountinfo").ok()?;
-        Some(MountTable(String::from_utf8_lossy(&bytes).into_owned()))
-    }
-
-    fn contains(&self, path: &Path) -> bool {
-        let escaped = path.to_string_lossy().replace('\\', "\\134").replace(' ', "\\040").replace('\t', "\\011");
-        self.0.lines().any(|line| line.split(' ').nth(4).map(Path::new) == Some(Path::new(&escaped)))
-    }
-
-    fn mount_point_of<'a>(&self, path: &'a Path) -> Option<&'a Path> {
-        path.ancestors().find(|ancestor| self.contains(ancestor))
-    }
-}
 
 /// Fails if the worker would create a new cache in place of a disk that is not mounted. Otherwise records the current
 /// mount points.
@@ -62,20 +44,22 @@ pub fn accept(config: &WorkerConfig) -> anyhow::Result<()> {
 
 /// Updates the record. `may_forget` decides about each directory without a cache whose mount point has disappeared.
 fn update(config: &WorkerConfig, may_forget: impl Fn(&Path, &Path) -> anyhow::Result<bool>) -> anyhow::Result<()> {
-    let Some(mounts) = MountTable::read() else { return Ok(()) };
+    let Ok(table) = fs::read(HostMount::TABLE) else { return Ok(()) };
+    let mounts = HostMount::parse_table(&table);
     let file = config.work_dir.join(RECORD_FILE);
     let old: Record = fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
     let mut new = old.clone();
     for directory in config.directories.iter().filter(|directory| directory.medium != Medium::Mem) {
         let path = &directory.path;
+        let current = HostMount::containing(&mounts, path).map(|mount| mount.mount_point.as_path());
         if let Some(mount_point) = old.get(path)
-            && mounts.mount_point_of(path).is_none_or(|current| !current.starts_with(mount_point))
+            && current.is_none_or(|current| !current.starts_with(mount_point))
             && !path.join(WORKER_MARKER).exists()
             && !may_forget(path, mount_point)?
         {
             continue;
         }
-        match mounts.mount_point_of(path).filter(|mount_point| !config.work_dir.starts_with(mount_point)) {
+        match current.filter(|mount_point| !config.work_dir.starts_with(mount_point)) {
             Some(mount_point) => new.insert(path.clone(), mount_point.to_owned()),
             None => new.remove(path),
         };
@@ -87,17 +71,4 @@ fn update(config: &WorkerConfig, may_forget: impl Fn(&Path, &Path) -> anyhow::Re
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_nearest_mount_point_is_found() {
-        let mounts = MountTable("1 0 8:1 / / rw - ext4 a rw\n2 1 8:2 / /ssd\\0401 rw - ext4 b rw\n".to_owned());
-        for (path, mount_point) in [("/ssd 1/cache", "/ssd 1"), ("/ssd 1/", "/ssd 1"), ("/ssd 10/cache", "/")] {
-            assert_eq!(mounts.mount_point_of(Path::new(path)), Some(Path::new(mount_point)), "{path}");
-        }
-    }
 }

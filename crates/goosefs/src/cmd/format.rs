@@ -15,15 +15,13 @@ use std::io::IsTerminal;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
-use types::ClusterId;
+use types::{ClusterId, LOST_FOUND};
 use ufs::{Scheme, StoreUri};
 
 /// The entries that a worker creates in a storage directory.
 const WORKER_ENTRIES: [&str; 5] = ["identity.json", "directories.json", "lock", "blocks", "damaged"];
 /// The file that identifies a directory as a worker's storage directory.
 pub(super) const WORKER_MARKER: &str = "identity.json";
-/// The directory that ext4 creates in the root of a file system.
-const LOST_FOUND: &str = "lost+found";
 
 #[derive(clap::Args, Debug)]
 #[command(

@@ -12,11 +12,9 @@ use crate::{EntryKind, Error, HardState, LogEntry, Recovered, TornBatch};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use types::{ClusterId, LogIndex, Term};
+use types::{ClusterId, LOST_FOUND, LogIndex, Term};
 
 const LOCK: &str = "lock";
-/// The directory that ext4 creates in the root of a file system. It does not count as content when formatting.
-const LOST_FOUND: &str = "lost+found";
 
 /// The position after a snapshot at which a reset log starts, and the state that must survive the reset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

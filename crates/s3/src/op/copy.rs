@@ -5,7 +5,7 @@ use crate::attributes::{Attributes, Tags};
 use crate::buckets::Location;
 use crate::call::Call;
 use crate::checksum::{Algorithm, with_checksum};
-use crate::content::{FOLDER_SUFFIX, OPEN_ATTEMPTS, commit_options, keeps_changing, write_error};
+use crate::content::{OPEN_ATTEMPTS, commit_options, keeps_changing, write_error};
 use crate::object::{self, Receipt};
 use crate::part::StoreCopy;
 use crate::upload::Upload;
@@ -15,6 +15,7 @@ use client::files::{Begin, Condition, CopyDirectives, Entry, Lookup, Reason};
 use s3s::{S3Result, dto, s3_error};
 use std::ops::Range;
 use types::{ErrorKind, FileId};
+use ufs::FOLDER_SUFFIX;
 
 /// Finds the store's current version of a source. A client that moves an object deletes the source next, so a copy of
 /// an older, cached version would lose the current one.

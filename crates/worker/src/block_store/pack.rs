@@ -20,8 +20,8 @@ pub(super) use space::Packs;
 
 use std::num::NonZeroU32;
 
-/// Length of the largest packed block. Larger blocks gain little from a pack, and would lose short-circuit reads.
-pub const PACKED_BYTES_MAX: u64 = 128 * 1024;
+pub use types::PACKED_BYTES_MAX;
+
 /// Maximum number of slots in a pack, which bounds its index.
 const SLOTS_MAX: u16 = 16_384;
 

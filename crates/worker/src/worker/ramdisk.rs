@@ -4,33 +4,29 @@ use crate::config::DirectoryConfig;
 use std::path::Path;
 use tier::Medium;
 use tracing::info;
+use types::HostMount;
 
 /// Logs a hint for each MEM directory whose page size doubles the CPU cost of writes. Blocking.
 pub fn advise(directories: &[DirectoryConfig]) {
-    let Ok(mounts) = std::fs::read_to_string("/proc/self/mountinfo") else { return };
+    let Ok(table) = std::fs::read(HostMount::TABLE) else { return };
+    let mounts = HostMount::parse_table(&table);
     for directory in directories.iter().filter(|directory| directory.medium == Medium::Mem) {
         let path = directory.path.canonicalize();
         if let Some(mount) = path.ok().and_then(|path| small_page_tmpfs(&mounts, &path)) {
             info!(
                 dir = %directory.path.display(),
                 "this tmpfs uses small pages, which doubles the CPU cost of writes; on Linux 6.14 or later, run as root: \
-                 mount -o remount,huge=within_size {mount}"
+                 mount -o remount,huge=within_size {}",
+                mount.display()
             );
         }
     }
 }
 
 /// Returns the mount point of the tmpfs that contains `path`, unless it has a `huge=` option.
-fn small_page_tmpfs<'a>(mounts: &'a str, path: &Path) -> Option<&'a str> {
-    let mounts = mounts.lines().filter_map(|line| {
-        let (fields, kind) = line.split_once(" - ")?;
-        Some((fields.split(' ').nth(4)?, kind))
-    });
-    // Of several mounts at one point, the last one is visible.
-    let (mount_point, kind) = mounts
-        .filter(|(mount_point, _)| path.starts_with(mount_point))
-        .max_by_key(|(mount_point, _)| mount_point.len())?;
-    (kind.starts_with("tmpfs ") && !kind.contains("huge=")).then_some(mount_point)
+fn small_page_tmpfs<'a>(mounts: &'a [HostMount], path: &Path) -> Option<&'a Path> {
+    let mount = HostMount::containing(mounts, path)?;
+    (mount.fs_type == "tmpfs" && !mount.options.contains("huge=")).then_some(mount.mount_point.as_path())
 }
 
 #[cfg(test)]
@@ -44,8 +40,9 @@ mod tests {
             26 22 0:23 / /dev/shm rw,relatime - tmpfs tmpfs rw,size=24683716k\n\
             31 22 0:30 / /mnt/ram rw - ext4 /dev/vdb rw\n\
             32 22 0:31 / /mnt/ram rw - tmpfs ram rw,huge=within_size\n";
-        let lookup = |path: &str| small_page_tmpfs(mounts, path.as_ref());
-        assert_eq!(lookup("/dev/shm/cache"), Some("/dev/shm"));
+        let mounts = HostMount::parse_table(mounts.as_bytes());
+        let lookup = |path: &str| small_page_tmpfs(&mounts, path.as_ref());
+        assert_eq!(lookup("/dev/shm/cache"), Some(Path::new("/dev/shm")));
         assert_eq!(lookup("/dev/shmem"), None);
         assert_eq!(lookup("/mnt/ram/cache"), None);
     }
