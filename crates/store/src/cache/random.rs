@@ -3,6 +3,7 @@
 //! This policy is not meant for production: each eviction walks half of the segment's chained hash table on average.
 
 use super::{Policy, slot_index};
+use types::SeededRng;
 
 /// Marks the end of a chain.
 const NONE: u32 = u32::MAX;
@@ -15,7 +16,7 @@ pub struct Random {
     buckets: Vec<u32>,
     links: Vec<Link>,
     entries: usize,
-    rng_state: u64,
+    rng: SeededRng,
 }
 
 #[derive(Clone, Copy)]
@@ -26,7 +27,7 @@ struct Link {
 
 impl Random {
     pub fn new(seed: u64) -> Random {
-        Random { buckets: vec![NONE; BUCKETS_MIN], links: Vec::new(), entries: 0, rng_state: seed }
+        Random { buckets: vec![NONE; BUCKETS_MIN], links: Vec::new(), entries: 0, rng: SeededRng::new(seed) }
     }
 
     fn bucket(&self, hash: u64) -> usize {
@@ -49,14 +50,6 @@ impl Random {
                 slot = next;
             }
         }
-    }
-
-    /// Returns a random number below `bound`, uniform to within one part in 2^32.
-    fn random_below(&mut self, bound: usize) -> usize {
-        self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let random = crate::mix::mix(self.rng_state) >> 32;
-        let bound = u64::try_from(bound).expect("a usize fits in u64");
-        usize::try_from((random * bound) >> 32).expect("the result is below a usize bound")
     }
 }
 
@@ -94,7 +87,7 @@ impl Policy for Random {
         if self.entries == 0 {
             return None;
         }
-        let mut to_skip = self.random_below(self.entries);
+        let mut to_skip = self.rng.index(self.entries);
         for bucket in 0..self.buckets.len() {
             let mut slot = self.buckets[bucket];
             while slot != NONE {

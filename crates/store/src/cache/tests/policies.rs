@@ -3,6 +3,7 @@
 use super::super::*;
 use proptest::prelude::*;
 use std::collections::VecDeque;
+use types::SeededRng;
 
 const SLOTS: u32 = 24;
 
@@ -91,7 +92,7 @@ impl Model for LruModel {
 /// removes the nth entry of a walk.
 struct RandomModel {
     buckets: Vec<Vec<(u32, u64)>>,
-    rng_state: u64,
+    rng: SeededRng,
 }
 
 impl RandomModel {
@@ -125,10 +126,7 @@ impl Model for RandomModel {
         if slots.is_empty() {
             return None;
         }
-        self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let victim_index =
-            (u128::from(crate::mix::mix(self.rng_state) >> 32) * u128::try_from(slots.len()).unwrap()) >> 32;
-        let victim = slots[usize::try_from(victim_index).unwrap()];
+        let victim = slots[self.rng.index(slots.len())];
         self.removed(victim);
         Some(victim)
     }
@@ -208,7 +206,7 @@ proptest! {
 
     #[test]
     fn random_matches_its_model(steps in steps(), seed in any::<u64>()) {
-        check_against_model(Random::new(seed), RandomModel { buckets: vec![Vec::new(); 16], rng_state: seed }, &steps)?;
+        check_against_model(Random::new(seed), RandomModel { buckets: vec![Vec::new(); 16], rng: SeededRng::new(seed) }, &steps)?;
     }
 
     #[test]
