@@ -99,3 +99,19 @@ impl crate::FamilyUsage {
         Self::with_key_count(family, keys)
     }
 }
+
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct Authority {
+    pub superuser: String,
+    pub supergroup: String,
+    pub enabled: bool,
+}
+
+impl Authority {
+    pub fn caller(&self, principal: &types::Principal) -> crate::Caller {
+        let superuser = !self.enabled || principal.is_superuser(&self.superuser, &self.supergroup);
+        let groups = principal.groups.iter().map(smol_str::SmolStr::from).collect();
+        crate::Caller { user: smol_str::SmolStr::from(&principal.user), groups, superuser }
+    }
+}

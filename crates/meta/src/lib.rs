@@ -83,7 +83,7 @@ pub use objects::{ObjectChange, TAGS_XATTR};
 pub use op::close_stream::{check_reaches_store, may_stream, reaches_store};
 pub use op::set_attribute::{MAX_RECURSIVE_INODES, attribute_keys};
 pub use op::sync::has_new_attributes;
-pub use permission::{Authority, Caller};
+pub use permission::Caller;
 pub use read::*;
 pub use record::*;
 pub use reject::Reject;

@@ -6,7 +6,7 @@ use crate::record::Inode;
 use crate::reject::Reject;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
-use types::{GfsPath, Mode, Principal, Right};
+use types::{GfsPath, Mode, Right};
 
 /// The identity of a caller, as recorded in a journal entry.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -16,24 +16,6 @@ pub struct Caller {
     /// A superuser passes every check. This is true for the operating-system user that runs the master, members of the
     /// supergroup, the cluster itself, and all users while permissions are disabled.
     pub superuser: bool,
-}
-
-/// The settings that determine which callers this master treats as superusers.
-#[derive(Clone, Debug)]
-pub struct Authority {
-    pub superuser: String,
-    pub supergroup: String,
-    /// `goosefs.security.authorization.permission.enabled`
-    pub enabled: bool,
-}
-
-impl Authority {
-    /// Converts `principal` to a caller, and decides whether it is a superuser. Cost: a scan of its groups.
-    pub fn caller(&self, principal: &Principal) -> Caller {
-        let superuser = !self.enabled || principal.is_superuser(&self.superuser, &self.supergroup);
-        let groups = principal.groups.iter().map(SmolStr::from).collect();
-        Caller { user: SmolStr::from(&principal.user), groups, superuser }
-    }
 }
 
 impl Caller {

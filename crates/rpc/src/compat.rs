@@ -202,3 +202,10 @@ impl crate::Core {
         self.with_load_shedding(inner)
     }
 }
+
+#[doc(hidden)]
+impl crate::Stopping {
+    pub fn is_begun(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+}

@@ -133,7 +133,7 @@ pub struct Core {
 
 /// Signals to long-running calls, such as handshakes and long polls, that the server is draining.
 #[derive(Clone, Debug)]
-pub struct Stopping(watch::Receiver<Option<Instant>>);
+pub struct Stopping(pub(crate) watch::Receiver<Option<Instant>>);
 
 impl Stopping {
     /// Waits until the drain has started, and returns its deadline. Cancel-safe.
@@ -144,11 +144,6 @@ impl Stopping {
             Ok(deadline) => deadline.unwrap_or_else(Instant::now),
             Err(_) => Instant::now(),
         }
-    }
-
-    /// Returns whether the drain has started.
-    pub fn is_begun(&self) -> bool {
-        self.0.borrow().is_some()
     }
 }
 
