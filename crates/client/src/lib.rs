@@ -21,6 +21,7 @@ mod file_system;
 pub mod files;
 pub mod jobs;
 mod op;
+mod options;
 mod proxy;
 mod read;
 #[doc(hidden)]
@@ -53,6 +54,7 @@ pub use op::namespace::{NamespaceChange, NewNamespace};
 pub use op::remove::Remove;
 pub use op::set_attributes::SetAttributes;
 pub use op::status::Freshness;
+pub use options::ClientOptions;
 pub use proto::admin::AccessKey;
 pub use proto::admin::ForgetWorkerResponse as ForgottenWorkers;
 pub use proto::admin::{

@@ -1,7 +1,7 @@
 //! The configuration of a mount.
 
 use crate::Options;
-use client::ClientConfig;
+use client::ClientOptions;
 use std::path::PathBuf;
 use std::time::Duration;
 use types::GfsPath;
@@ -10,13 +10,7 @@ use types::GfsPath;
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The cluster and the daemon's user. Its timeouts are capped by `timeout`.
-    pub client: ClientConfig,
-    /// Set in ZooKeeper mode.
-    pub zookeeper: Option<client::ZooKeeper>,
-    /// Whether to read directly from the files of a worker on this host.
-    pub short_circuit: bool,
-    /// `goosefs.user.file.passive.cache.enabled`
-    pub passive_cache: bool,
+    pub cluster: ClientOptions,
     /// The GooseFS directory to mount.
     pub root: GfsPath,
     pub mount_point: PathBuf,

@@ -173,16 +173,15 @@ async fn unmount_when_idle(vfs: &Vfs) {
 
 /// Returns a client that connects at its first call, so that a daemon can restart while no master responds.
 fn client(config: &Config, security: &Security) -> FileSystem {
-    let mut client = config.client.clone();
+    let mut options = config.cluster.clone();
+    let client = &mut options.client;
     for timeout in [&mut client.connect_timeout, &mut client.rpc_timeout, &mut client.data_timeout] {
         *timeout = config.timeout.min(*timeout);
     }
     client.polling_timeout = config.timeout;
     // The budget assumes this chunk size.
     (client.read_chunk_bytes, client.write_chunk_bytes) = (to_usize(CHUNK_BYTES), to_usize(CHUNK_BYTES));
-    let fs = FileSystem::lazy_secured(client, config.zookeeper.clone(), security);
-    fs.set_short_circuit(config.short_circuit);
-    fs.set_passive_cache(config.passive_cache);
+    let fs = options.lazy(security);
     if env::var_os(FIRST_START_VARIABLE).is_none() {
         fs.trust_addresses();
     }

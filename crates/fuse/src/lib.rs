@@ -8,6 +8,7 @@
 
 mod budget;
 mod channel;
+mod compat;
 mod config;
 mod daemon;
 mod edit;

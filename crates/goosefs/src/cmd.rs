@@ -210,22 +210,19 @@ impl Context {
     /// Connects to the configured masters. If none are configured, uses the masters of the first path that names any.
     /// Later calls share the connection.
     pub async fn connect_at(&self, paths: &[&PathArg]) -> anyhow::Result<FileSystem> {
-        let mut config = crate::settings::roles::client(&self.settings)?;
-        let mut zookeeper = crate::settings::zookeeper::ensemble(&self.settings)?;
+        let mut options = crate::settings::client::options(&self.settings)?;
         let master_keys = ["goosefs.master.rpc.addresses", "goosefs.master.hostname"];
         if master_keys.iter().all(|key| self.settings.source(key) == Source::Default)
             && let Some(path) = paths.iter().find(|path| !path.masters.is_empty())
         {
-            (config.masters, zookeeper) = (path.masters.clone(), None);
+            options.client.masters = path.masters.clone();
+            options.zookeeper = None;
         }
         let connect = async || {
             let security = crate::settings::tls::start(&self.settings, rpc::security::Role::User)?;
-            anyhow::Ok(Box::pin(FileSystem::connect_secured(config, zookeeper, &security)).await?)
+            anyhow::Ok(Box::pin(options.connect(&security)).await?)
         };
-        let fs = self.connection.get_or_try_init(connect).await?;
-        fs.set_short_circuit(self.settings.switch(crate::settings::client::SHORT_CIRCUIT));
-        fs.set_passive_cache(self.settings.switch(crate::settings::client::PASSIVE_CACHE));
-        Ok(fs.clone())
+        self.connection.get_or_try_init(connect).await.cloned()
     }
 }
 

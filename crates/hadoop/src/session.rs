@@ -3,10 +3,10 @@
 use crate::error::{Exception, Result};
 use crate::message::{Request, Response};
 use crate::{handles, login};
-use client::{ClientConfig, FileSystem};
+use client::{FileSystem, Security};
 use kerberos::BlockingProver;
 use rpc::security::Role;
-use settings::client::{PASSIVE_CACHE, SHORT_CIRCUIT, client};
+use settings::client::{client, options};
 use settings::{Inputs, SITE_FILE, Settings, tls, value, zookeeper};
 use std::fs::File;
 use std::io::ErrorKind;
@@ -45,8 +45,8 @@ impl Session {
         }
         let mut settings = Settings::load(&inputs)?;
         settings.set_default("goosefs.security.login.username", user.clone())?;
-        let (config, ensemble) = (client(&settings)?, zookeeper::ensemble(&settings)?);
-        let plaintext = FileSystem::lazy_with(config.clone(), ensemble.clone());
+        let mut options = options(&settings)?;
+        let plaintext = options.clone().lazy(&Security::default());
 
         let mut security = tls::start_without_kerberos(&settings, Role::User)?;
         let uses_kerberos = settings::kerberos::is_used(&settings, &security.config());
@@ -56,15 +56,11 @@ impl Session {
         }
         let (fs, impersonating) = if is_other_user && !(uses_kerberos && has_own_ticket) {
             // A single client would gain the rights of the credential's holder when a reload turns TLS on.
-            let holder = ClientConfig { user: format!("proxy of {user}"), ..config };
-            (plaintext, Some(FileSystem::lazy_secured(holder, ensemble, &security).as_user(&user)))
+            options.client.user = format!("proxy of {user}");
+            (plaintext, Some(options.lazy(&security).as_user(&user)))
         } else {
-            (FileSystem::lazy_secured(config, ensemble, &security), None)
+            (options.lazy(&security), None)
         };
-        for fs in impersonating.iter().chain([&fs]) {
-            fs.set_short_circuit(settings.switch(SHORT_CIRCUIT));
-            fs.set_passive_cache(settings.switch(PASSIVE_CACHE));
-        }
         Ok(Session { fs, impersonating, prover, prepared: OnceCell::new(), inputs })
     }
 

@@ -32,9 +32,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub fn new(config: GatewayConfig, credentials: Arc<Credentials>) -> Shared {
-        let fs = FileSystem::lazy_secured(config.client.clone(), config.zookeeper.clone(), &config.security);
-        fs.set_short_circuit(config.short_circuit);
-        fs.set_passive_cache(config.passive_cache);
+        let fs = config.cluster.clone().lazy(&config.security);
         Shared {
             keys: Keys::new(fs.clone(), credentials.clone()),
             credentials,

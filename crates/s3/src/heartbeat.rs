@@ -17,7 +17,7 @@ const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) async fn run(shared: &Shared, bound: SocketAddr, stopping: &CancellationToken) {
     let config = &shared.config;
     // A client of its own, so that no S3 request waits for a heartbeat's search for the leader.
-    let fs = FileSystem::lazy_secured(config.client.clone(), config.zookeeper.clone(), &config.security);
+    let fs = config.cluster.clone().lazy(&config.security);
     let address = match bound.ip().is_unspecified() {
         true => format!("{}:{}", config.hostname, bound.port()),
         false => bound.to_string(),

@@ -9,6 +9,7 @@ mod attributes;
 mod buckets;
 mod call;
 mod checksum;
+mod compat;
 mod conditions;
 mod content;
 mod credentials;
@@ -45,13 +46,7 @@ pub struct GatewayConfig {
     /// The address for S3 requests, health checks and metrics.
     pub listen: SocketAddr,
     /// The connection to the cluster. Without TLS, its user must be allowed to act as the owners of access keys.
-    pub client: client::ClientConfig,
-    /// Set in ZooKeeper mode.
-    pub zookeeper: Option<client::ZooKeeper>,
-    /// Whether to read directly from the files of a worker on this host.
-    pub short_circuit: bool,
-    /// `goosefs.user.file.passive.cache.enabled`
-    pub passive_cache: bool,
+    pub cluster: client::ClientOptions,
     /// The host that reports show if `listen` is a wildcard address.
     pub hostname: String,
     /// The settings that are not at their defaults, with secrets hidden.

@@ -1,8 +1,8 @@
 //! Builds a client's configuration from the settings.
 
 use super::network::masters;
-use super::{Error, Role, Settings, security, stores};
-use client::{Auth, ClientConfig};
+use super::{Error, Role, Settings, security, stores, zookeeper};
+use client::{Auth, ClientConfig, ClientOptions};
 use types::{ChecksumKind, LoadMetadata, WriteType};
 
 pub const CHECKSUM: &str = "goosefs.user.streaming.writer.checksum.type";
@@ -17,7 +17,16 @@ pub(super) const AUTH: &str = "goosefs.security.authentication.type";
 const REPLICAS_MIN: &str = "goosefs.user.file.replication.durable.min";
 pub const LOGIN: &str = "goosefs.security.login.username";
 
-/// Builds the configuration of a command or of the Hadoop client.
+/// Builds the options of every kind of client: commands, mounts, gateways, relays and the Hadoop client.
+pub fn options(settings: &Settings) -> Result<ClientOptions, Error> {
+    let mut options = ClientOptions::from(client(settings)?);
+    options.zookeeper = zookeeper::ensemble(settings)?;
+    options.short_circuit = settings.switch(SHORT_CIRCUIT);
+    options.passive_cache = settings.switch(PASSIVE_CACHE);
+    Ok(options)
+}
+
+/// Builds the [`ClientOptions::client`] part of the [`options`].
 pub fn client(settings: &Settings) -> Result<ClientConfig, Error> {
     security::check(settings, Role::Client)?;
     let write_type = settings.word_if_set("goosefs.user.file.writetype.default");

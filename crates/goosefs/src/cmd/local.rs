@@ -190,8 +190,8 @@ async fn start_gateway(
     superuser: String,
 ) -> anyhow::Result<Gateway> {
     let mut config = config?;
-    config.client.masters = vec![(master.ip().to_string(), master.port())];
-    config.client.user = superuser;
+    config.cluster.client.masters = vec![(master.ip().to_string(), master.port())];
+    config.cluster.client.user = superuser;
     match Gateway::start(config.clone()).await {
         Err(s3::Error::Listen { address, source }) => {
             tracing::info!(%address, cause = %source, "the S3 port is not available; using a free one");

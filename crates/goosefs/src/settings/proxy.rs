@@ -2,7 +2,6 @@
 
 use super::memory::MemoryLimit;
 use super::{Error, Settings, network, roles};
-use client::ClientConfig;
 use rpc::security::Role;
 use s3::{GatewayConfig, TlsFiles};
 
@@ -19,13 +18,13 @@ pub fn config(settings: &Settings) -> Result<GatewayConfig, Error> {
         return Err(settings.unusable(MEMORY, "it must be at least 32MB"));
     }
     let master = network::master_hostname(settings);
+    let mut cluster = super::client::options(settings)?;
+    // A shared site file must neither override the namespaces' write policies nor supply store credentials.
+    cluster.client.write_type = None;
+    cluster.client.stores.clear();
     Ok(GatewayConfig {
         listen: network::listen(settings, &master, "goosefs.proxy.web.bind.host", "goosefs.proxy.web.port")?,
-        // A shared site file must neither override the namespaces' write policies nor supply store credentials.
-        client: ClientConfig { write_type: None, stores: Vec::new(), ..roles::client(settings)? },
-        zookeeper: super::zookeeper::ensemble(settings)?,
-        short_circuit: settings.switch(super::client::SHORT_CIRCUIT),
-        passive_cache: settings.switch(super::client::PASSIVE_CACHE),
+        cluster,
         hostname: network::worker_hostname(settings).unwrap_or(master),
         shown_settings: super::ui::explicit_settings(settings),
         security: super::tls::start(settings, Role::Gateway)?,

@@ -1,7 +1,7 @@
 //! Builds the configuration of each role from the settings. Defaults belong in the table, not here.
 
+pub use super::client::process_user;
 use super::client::{LOGIN, is_nosasl, size, small};
-pub use super::client::{client, process_user};
 use super::compatibility::JOURNAL_TYPE;
 use super::memory::MemoryLimit;
 use super::network::{GROUP, distinct, join, listen, master_hostname, masters, worker_hostname};
@@ -585,7 +585,8 @@ fn per_directory(
 mod tests {
     use super::*;
     use crate::settings::Inputs;
-    use client::ClientConfig;
+    use crate::settings::client::{PASSIVE_CACHE, SHORT_CIRCUIT, client, options};
+    use client::ClientOptions;
 
     fn settings(flags: &[(&str, &str)]) -> Settings {
         let flags = flags.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect();
@@ -612,10 +613,17 @@ mod tests {
 
     #[test]
     fn defaults_of_client_and_table_agree() {
-        let mut from_table = client(&settings(&[])).expect("a client");
-        let defaults = ClientConfig::default();
-        from_table.user = defaults.user.clone();
+        let mut from_table = options(&settings(&[])).expect("a client");
+        let defaults = ClientOptions::default();
+        from_table.client.user = defaults.client.user.clone();
         assert_eq!(format!("{from_table:?}"), format!("{defaults:?}"));
+    }
+
+    #[test]
+    fn client_options_follow_their_settings() {
+        let options = options(&settings(&[(SHORT_CIRCUIT, "false"), (PASSIVE_CACHE, "true")])).expect("a client");
+        assert!(!options.short_circuit);
+        assert!(options.passive_cache);
     }
 
     #[test]

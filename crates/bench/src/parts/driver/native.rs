@@ -2,7 +2,7 @@
 
 use super::{Content, Target};
 use anyhow::{Context, Result};
-use client::{ClientConfig, FileSystem, MakeDirectory, Reader, Remove, WriteOptions};
+use client::{FileSystem, MakeDirectory, Reader, Remove, WriteOptions};
 use futures::TryStreamExt;
 use rpc::security::Role;
 use settings::{Inputs, Settings};
@@ -10,19 +10,14 @@ use types::{GfsPath, WriteType};
 
 pub struct Native(FileSystem);
 
-/// Connects as the user who runs the benchmark. The settings for TLS and short-circuit reads come from the environment.
+/// Connects as the user who runs the benchmark. The client's settings come from the environment.
 pub async fn connect(address: &str, write_type: WriteType) -> Result<Native> {
     let (host, port) = address.rsplit_once(':').context("a gfs:// target needs a port")?;
-    let config = ClientConfig {
-        masters: vec![(host.to_owned(), port.parse()?)],
-        user: std::env::var("GOOSEFS_AUTH_USERNAME").context("read the user's name from GOOSEFS_AUTH_USERNAME")?,
-        write_type: Some(write_type),
-        ..ClientConfig::default()
-    };
     let settings = Settings::load(&Inputs { directories: Vec::new(), ..Inputs::of_process(Vec::new()) })?;
-    let fs = FileSystem::connect_secured(config, None, &settings::tls::start(&settings, Role::User)?).await?;
-    fs.set_short_circuit(settings.switch(settings::client::SHORT_CIRCUIT));
-    Ok(Native(fs))
+    let mut options = settings::client::options(&settings)?;
+    options.client.masters = vec![(host.to_owned(), port.parse()?)];
+    options.client.write_type = Some(write_type);
+    Ok(Native(options.connect(&settings::tls::start(&settings, Role::User)?).await?))
 }
 
 impl Target for Native {

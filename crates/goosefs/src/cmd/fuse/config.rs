@@ -1,7 +1,7 @@
 //! Builds the configuration of a FUSE mount.
 
 use crate::settings::memory::MemoryLimit;
-use crate::settings::{Error, Settings, roles};
+use crate::settings::{Error, Settings};
 use ::fuse::{Config, Options};
 use std::path::PathBuf;
 use types::GfsPath;
@@ -30,10 +30,7 @@ pub fn build(settings: &Settings, mount_point: PathBuf, root: GfsPath, options: 
     }
     let web = (settings.word("goosefs.fuse.web.bind.host"), settings.port("goosefs.fuse.web.port"));
     Ok(Config {
-        client: roles::client(settings)?,
-        zookeeper: crate::settings::zookeeper::ensemble(settings)?,
-        short_circuit: settings.switch(crate::settings::client::SHORT_CIRCUIT),
-        passive_cache: settings.switch(crate::settings::client::PASSIVE_CACHE),
+        cluster: crate::settings::client::options(settings)?,
         source: settings.word("goosefs.fuse.fs.name"),
         spool_dir: settings.path("goosefs.fuse.spool.dir"),
         spool_bytes: settings.bytes("goosefs.fuse.spool.quota"),

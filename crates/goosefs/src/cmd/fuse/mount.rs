@@ -71,7 +71,8 @@ fn mount(args: Args, mut settings: Settings) -> CommandResult {
     let mut config = config::build(&settings, args.mount_point, args.path.path, options)?;
     config.spool_dir = std::path::absolute(&config.spool_dir)?;
     if !args.path.masters.is_empty() {
-        (config.client.masters, config.zookeeper) = (args.path.masters, None);
+        config.cluster.client.masters = args.path.masters;
+        config.cluster.zookeeper = None;
     }
     // fuser warns about each optional request that it declines for us.
     let is_debug = settings.switch("goosefs.fuse.debug.enabled");

@@ -21,7 +21,7 @@ fn documented_settings_are_applied_or_cause_a_warning() {
     assert_eq!(settings.warnings(), Vec::<String>::new(), "every key is known");
     assert_eq!(roles::master(&settings).expect("a master").journal_dir, Path::new("/journal"));
     assert_eq!(roles::worker(&settings).expect("a worker").directories[1].quota_bytes, 7 << 40);
-    let client = roles::client(&settings).expect("a client");
+    let client = crate::settings::client::client(&settings).expect("a client");
     assert_eq!((client.read_caches, client.read_chunk_bytes), (true, 4032 << 10));
     assert_warns(&settings, crate::settings::client::READ_CHUNK, "is reduced to");
     assert_warns(&settings, crate::settings::client::READ_TYPE, "is treated as CACHE");
@@ -72,7 +72,7 @@ fn a_ufs_journal_is_rejected_for_several_masters() {
 fn unsupported_security_settings_are_rejected() {
     let master: fn(&Settings) -> Option<Error> = |settings| roles::master(settings).err();
     let worker: fn(&Settings) -> Option<Error> = |settings| roles::worker(settings).err();
-    let client: fn(&Settings) -> Option<Error> = |settings| roles::client(settings).err();
+    let client: fn(&Settings) -> Option<Error> = |settings| crate::settings::client::client(settings).err();
     for (role, key, value) in [
         (master, "security.authorization.permission.type", "CUSTOM"),
         (master, "security.group.mapping.class", "org.example.LdapGroupsMapping"),
@@ -172,7 +172,7 @@ fn ipv6_hosts_are_advertised_in_brackets_and_bound_by_family() {
             ["[::]:9203", "0.0.0.0:9204"]
         );
         assert_eq!(roles::master(&settings).expect("a master").rpc_addr.to_string(), "[::]:9200");
-        assert_eq!(roles::client(&settings).expect("a client").masters, [("::1".to_owned(), 9200)]);
+        assert_eq!(crate::settings::client::client(&settings).expect("a client").masters, [("::1".to_owned(), 9200)]);
     }
 }
 
