@@ -1,7 +1,11 @@
 //! The client's error type.
 
+mod tagged_verb;
+
+pub(crate) use tagged_verb::tag;
+
 use crate::cluster::link;
-use types::{ErrorKind, PathError};
+use types::{ErrorKind, PathError, Reason};
 
 /// A failed operation. `Display` gives one sentence that includes the server's message verbatim.
 #[derive(thiserror::Error, Debug)]
@@ -61,8 +65,8 @@ pub enum Error {
     NoStore { path: String, write_type: &'static str },
 }
 
-/// The phrases by which workers and masters report a replaced version. The protocol has no status code for it.
-const STALE_PHRASES: [&str; 2] = ["changed in its under store", "was removed or rewritten"];
+/// The verb of an [`Error::Refused`] for a login on behalf of another user.
+pub(crate) const ACT_AS: &str = "act as";
 
 /// The prefix of `masters` in an [`Error::NoMaster`] in ZooKeeper mode.
 pub(crate) const IN_ZOOKEEPER: &str = "the addresses in ZooKeeper";
@@ -92,13 +96,27 @@ impl Error {
         }
     }
 
+    /// Returns the reason that a server or an under store gave, or `Other` if there is no special one.
+    /// [`crate::files::FileError::reason`] also covers the kind and the client's own errors.
+    pub fn reason(&self) -> Reason {
+        match self {
+            Error::Refused { verb, kind, message, .. } => {
+                tagged_verb::reason(verb).unwrap_or_else(|| Reason::from_status_message(*kind, message))
+            }
+            Error::Timeout { verb, .. } => tagged_verb::reason(verb).unwrap_or(Reason::Other),
+            Error::Store { source, .. } => source.reason(),
+            _ => Reason::Other,
+        }
+    }
+
     /// Returns whether a read failed because the opened version of the file no longer exists. Opening the
     /// path again finds the current version, if there is one.
     pub fn is_stale(&self) -> bool {
-        matches!(self, Error::Refused { message, .. } if STALE_PHRASES.iter().any(|phrase| message.contains(phrase)))
+        self.reason() == Reason::Stale
     }
 
     pub(crate) fn refused(verb: &'static str, subject: impl Into<String>, status: &tonic::Status) -> Error {
+        let verb = tag(verb, rpc::reason_of(status));
         Error::Refused { verb, subject: subject.into(), kind: link::kind_of(status), message: describe(status) }
     }
 
@@ -111,6 +129,7 @@ impl Error {
     ) -> Error {
         let address = link::address(&worker.host, worker.port);
         let message = format!("worker {address}: {}", describe(status));
+        let verb = tag(verb, rpc::reason_of(status));
         Error::Refused { verb, subject: subject.into(), kind: link::kind_of(status), message }
     }
 }

@@ -25,6 +25,7 @@ mod throughput;
 pub(crate) use hedge::Hedges;
 pub use reader::Reader;
 
+use crate::error::tag;
 use crate::transport::{BATCHED_BYTES_MAX, FdLease, ReadSpec};
 use crate::units::signed;
 use crate::{Error, FileStatus, FileSystem, Result, WorkerStatus};
@@ -34,7 +35,7 @@ use plan::BlockRange;
 use proto::shared::dataserver::OpenUfsBlockOptions;
 use sequential::Cursor;
 use std::sync::Arc;
-use types::{ErrorKind, PersistenceState};
+use types::{ErrorKind, PersistenceState, Reason};
 
 /// The number of concurrent under-store reads that a gRPC request allows a worker for one block.
 const STORE_CONCURRENCY: i32 = 8;
@@ -59,7 +60,8 @@ impl FileSystem {
         }
         if let Some(target) = &status.symlink {
             let message = format!("it is a symbolic link to {target:?}; read the target, or use a FUSE mount");
-            return Err(Error::Refused { verb: "read", subject: path(), kind: ErrorKind::Precondition, message });
+            let verb = tag("read", Reason::Other);
+            return Err(Error::Refused { verb, subject: path(), kind: ErrorKind::Precondition, message });
         }
         if !status.completed {
             return Err(Error::Incomplete { verb: "read", path: path() });

@@ -65,9 +65,7 @@ impl Exception {
 impl From<FileError> for Exception {
     fn from(error: FileError) -> Exception {
         let class = match error.reason() {
-            _ if error.kind() == ErrorKind::Unauthenticated => LOGIN_REFUSED,
-            // The client reports any refused login on behalf of another user as Denied.
-            Reason::Denied if error.to_string().starts_with("cannot act as ") => LOGIN_REFUSED,
+            _ if error.is_login_refused() => LOGIN_REFUSED,
             Reason::NotFound => "java/io/FileNotFoundException",
             Reason::AlreadyExists | Reason::IsDirectory | Reason::IsSymlink => ALREADY_EXISTS,
             Reason::NotDirectory => "org/apache/hadoop/fs/ParentNotDirectoryException",

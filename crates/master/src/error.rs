@@ -1,7 +1,7 @@
 //! The master's errors and their kinds.
 
 use meta::{Reject, StoreError};
-use types::ErrorKind;
+use types::{ErrorKind, Reason};
 
 /// A failed request. The message is written for the caller.
 #[derive(thiserror::Error, Clone, Debug)]
@@ -12,7 +12,7 @@ pub enum Error {
     Database(#[from] StoreError),
     /// An under-store failure. The message names the request and includes the store's own error text.
     #[error("{message}")]
-    UnderStore { kind: ErrorKind, message: String },
+    UnderStore { kind: ErrorKind, reason: Reason, message: String },
     #[error("this master is not the leader; try another master")]
     NotLeader,
     #[error("this master is starting: {0}; try again shortly")]
@@ -32,7 +32,7 @@ pub enum Error {
     Stopping,
     #[error("a parent directory was just renamed in the under store; try again")]
     Moved,
-    /// The native client recognises the first two words, and keeps waiting.
+    /// The native client keeps waiting. Up to 0.3.0, it recognises the first two words.
     #[error("In progress: the under store is still working on the operation; repeat the call to wait for its outcome")]
     InProgress,
     #[error("{0}")]
@@ -43,6 +43,9 @@ pub enum Error {
     Refused(String),
     #[error("{0}")]
     NotFound(String),
+    /// The generation that a worker reads no longer exists. Clients up to 0.3.0 recognise the wording.
+    #[error("{0} was removed or rewritten")]
+    Replaced(String),
     /// The feature is unavailable until every master of the group supports it.
     #[error("{0}")]
     NotYet(String),
@@ -73,6 +76,7 @@ impl Error {
             | Error::Invalid(_)
             | Error::Unauthenticated(_)
             | Error::Refused(_)
+            | Error::Replaced(_)
             | Error::NotFound(_) => false,
         }
     }
@@ -80,6 +84,36 @@ impl Error {
     /// Returns whether the error is final, so that the client does not retry.
     pub fn is_final(&self) -> bool {
         !self.kind().is_transient() && !self.is_master_failure()
+    }
+
+    /// Returns the error for a name that cannot be a key in an under store.
+    pub fn invalid_key(reason: Reason, message: String) -> Error {
+        if reason == Reason::Reserved { Reject::Reserved(message).into() } else { Error::Invalid(message) }
+    }
+
+    /// Returns the reason to report to a client, or `Other` if the kind suffices.
+    pub fn reason(&self) -> Reason {
+        match self {
+            Error::Rejected(reject) => reject.reason(),
+            Error::UnderStore { reason, .. } => *reason,
+            Error::InProgress => Reason::InProgress,
+            Error::Replaced(_) => Reason::Stale,
+            Error::Database(_)
+            | Error::NotLeader
+            | Error::Starting(_)
+            | Error::Overloaded(_)
+            | Error::Late(_)
+            | Error::Behind
+            | Error::Timeout(_)
+            | Error::Stopping
+            | Error::Moved
+            | Error::Invalid(_)
+            | Error::Unauthenticated(_)
+            | Error::Refused(_)
+            | Error::NotFound(_)
+            | Error::NotYet(_)
+            | Error::Start(_) => Reason::Other,
+        }
     }
 
     pub fn kind(&self) -> ErrorKind {
@@ -93,7 +127,7 @@ impl Error {
             Error::Invalid(_) => ErrorKind::Invalid,
             Error::Unauthenticated(_) => ErrorKind::Unauthenticated,
             Error::Refused(_) => ErrorKind::Precondition,
-            Error::NotFound(_) => ErrorKind::NotFound,
+            Error::NotFound(_) | Error::Replaced(_) => ErrorKind::NotFound,
             Error::NotYet(_) => ErrorKind::Unimplemented,
             Error::Start(_) => ErrorKind::Internal,
         }
@@ -108,6 +142,23 @@ impl From<proto::convert::WireError> for Error {
 
 impl From<Error> for tonic::Status {
     fn from(err: Error) -> tonic::Status {
-        rpc::status(err.kind(), err.to_string())
+        rpc::with_reason(rpc::status(err.kind(), err.to_string()), err.reason())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn master_errors_keep_the_phrases_of_released_clients() {
+        for (error, reason) in [
+            (Error::InProgress, Reason::InProgress),
+            (Error::Replaced("/f".into()), Reason::Stale),
+            (Reject::write_expired("/f").into(), Reason::WriteExpired),
+        ] {
+            assert_eq!(Reason::from_status_message(error.kind(), &error.to_string()), reason);
+            assert_eq!(rpc::reason_of(&error.into()), reason);
+        }
     }
 }

@@ -118,7 +118,11 @@ impl FileSystem {
     }
 
     fn store_of(&self, mount: MountId) -> Result<Arc<dyn UnderStore>, Error> {
-        self.stores.get(mount).map_err(|error| Error::UnderStore { kind: error.kind, message: error.message })
+        self.stores.get(mount).map_err(|error| Error::UnderStore {
+            kind: error.kind,
+            reason: error.reason,
+            message: error.message,
+        })
     }
 }
 
@@ -176,9 +180,9 @@ fn context(owner: &Inode) -> Vec<u8> {
 }
 
 fn parse_key(key: &str) -> Result<Key, Error> {
-    Key::parse(key).map_err(|error| Error::Invalid(format!("invalid key {key:?}: {error}")))
+    Key::parse(key).map_err(|error| Error::invalid_key(error.reason(), format!("invalid key {key:?}: {error}")))
 }
 
 fn store_error(error: UfsError) -> Error {
-    Error::UnderStore { kind: error.kind(), message: error.to_string() }
+    Error::UnderStore { kind: error.kind(), reason: error.reason(), message: error.to_string() }
 }

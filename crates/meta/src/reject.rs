@@ -1,7 +1,7 @@
 //! Reasons for rejecting an entry. A rejection changes nothing and is returned to the caller.
 
 use crate::tree::TreeFailure;
-use types::{ContainerId, ErrorKind, GfsPath, IntentId, PathError, Right};
+use types::{ContainerId, ErrorKind, GfsPath, IntentId, PathError, Reason, Right};
 
 #[derive(thiserror::Error, Clone, PartialEq, Eq, Debug)]
 pub enum Reject {
@@ -107,6 +107,11 @@ pub enum Reject {
 }
 
 impl Reject {
+    /// Returns the rejection for a draft that is gone. Clients up to 0.3.0 recognise the wording.
+    pub fn write_expired(file: impl std::fmt::Display) -> Reject {
+        Reject::WriteExpired(format!("the write of {file} was aborted or has expired; write it again"))
+    }
+
     pub fn kind(&self) -> ErrorKind {
         match self {
             Reject::NotFound(_) | Reject::NoNamespace(_) | Reject::NoAttribute { .. } => ErrorKind::NotFound,
@@ -146,6 +151,57 @@ impl Reject {
             | Reject::Invalid(_) => ErrorKind::Invalid,
             Reject::UnderStore(failure) => failure.kind(),
             Reject::Covered { .. } | Reject::Uploading { .. } | Reject::Busy(_) | Reject::Stale(_) => ErrorKind::Busy,
+        }
+    }
+
+    /// Returns the reason to report to a client, or `Other` if the kind suffices.
+    pub fn reason(&self) -> Reason {
+        match self {
+            Reject::NotOwner { .. }
+            | Reject::Sticky { .. }
+            | Reject::NotSuperuser { .. }
+            | Reject::NotMember { .. } => Reason::NotOwner,
+            Reject::ReadOnly(_) => Reason::ReadOnly,
+            Reject::NotEmpty(_) => Reason::NotEmpty,
+            Reject::UnderStore(failure) => failure.reason(),
+            Reject::IsDirectory(_) => Reason::IsDirectory,
+            Reject::IsSymlink(_) => Reason::IsSymlink,
+            Reject::Reserved(_) => Reason::Reserved,
+            Reject::WriteExpired(_) => Reason::WriteExpired,
+            Reject::NameTooLong(_) => Reason::NameTooLong,
+            Reject::ParentIsFile(_) => Reason::NotDirectory,
+            Reject::AcrossStores { .. } => Reason::CrossMount,
+            Reject::MountRoot { .. } => Reason::MountRoot,
+            Reject::IntoItself { .. } => Reason::IntoItself,
+            Reject::Incomplete(_) => Reason::Incomplete,
+            Reject::ConditionFailed(_) => Reason::ConditionFailed,
+            Reject::NoAttribute { .. } => Reason::NoAttribute,
+            Reject::Path(PathError::NameTooLong { .. } | PathError::TooLong { .. } | PathError::TooDeep { .. }) => {
+                Reason::NameTooLong
+            }
+            Reject::TooLarge(_) | Reject::TooManyBlocks { .. } => Reason::TooLarge,
+            Reject::SessionEnded => Reason::SessionEnded,
+            Reject::NotFound(..)
+            | Reject::AlreadyExists(..)
+            | Reject::Denied { .. }
+            | Reject::BlockSize(..)
+            | Reject::Length { .. }
+            | Reject::StreamLength { .. }
+            | Reject::Complete { .. }
+            | Reject::Covered { .. }
+            | Reject::Busy(..)
+            | Reject::Path(..)
+            | Reject::Invalid(..)
+            | Reject::Stale(..)
+            | Reject::Refused(..)
+            | Reject::Rules(..)
+            | Reject::WorkerTwice(..)
+            | Reject::NoNamespace(..)
+            | Reject::Uploading { .. }
+            | Reject::AttributeExists { .. }
+            | Reject::NotPersisted(..)
+            | Reject::LockDenied { .. }
+            | Reject::Locked => Reason::Other,
         }
     }
 }

@@ -22,6 +22,7 @@ mod operations;
 mod permissions;
 mod persists;
 mod reads;
+mod reasons;
 mod redaction;
 mod samples;
 mod savings;

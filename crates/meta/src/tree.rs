@@ -11,7 +11,7 @@ use crate::txn::{fetch, missing};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
-use types::{AgeMs, ErrorKind, Fingerprint, GfsPath, InodeId, IntentId, MountId, Name};
+use types::{AgeMs, ErrorKind, Fingerprint, GfsPath, InodeId, IntentId, MountId, Name, Reason};
 
 /// A rename or delete in progress.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -110,12 +110,16 @@ pub struct TreeFailure {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum FailureCause {
+    /// A refusal without a reason, recorded below [`crate::LEVEL_REASONS`].
     Refused,
     TargetExists,
     /// The caller disconnected or the store was unreachable. A retry starts a new operation.
     Interrupted,
     /// Recorded from [`crate::LEVEL_NATIVE`] on.
     NotEmpty,
+    /// A refusal and the number of its [`Reason`], which this release need not know. Recorded from
+    /// [`crate::LEVEL_REASONS`] on.
+    RefusedFor(u8),
 }
 
 /// Part of a manifest, in key order.
@@ -268,6 +272,13 @@ impl TreeOperation {
     }
 }
 
+impl FailureCause {
+    /// Returns the cause that records a refusal at feature level `level`.
+    pub fn refusal(level: u32, reason: Reason) -> FailureCause {
+        if level >= crate::LEVEL_REASONS { FailureCause::RefusedFor(reason.to_wire()) } else { FailureCause::Refused }
+    }
+}
+
 impl TreeFailure {
     pub fn refused(message: String) -> TreeFailure {
         TreeFailure { cause: FailureCause::Refused, message }
@@ -277,9 +288,18 @@ impl TreeFailure {
         self.cause == FailureCause::NotEmpty
     }
 
+    pub fn reason(&self) -> Reason {
+        match self.cause {
+            FailureCause::Refused => Reason::from_refusal_message(self.kind(), &self.message),
+            FailureCause::RefusedFor(number) => Reason::from_wire(number.into()).unwrap_or(Reason::Other),
+            FailureCause::NotEmpty => Reason::NotEmpty,
+            FailureCause::TargetExists | FailureCause::Interrupted => Reason::Other,
+        }
+    }
+
     pub fn kind(&self) -> ErrorKind {
         match self.cause {
-            FailureCause::Refused | FailureCause::NotEmpty => ErrorKind::Precondition,
+            FailureCause::Refused | FailureCause::RefusedFor(_) | FailureCause::NotEmpty => ErrorKind::Precondition,
             FailureCause::TargetExists => ErrorKind::AlreadyExists,
             FailureCause::Interrupted => ErrorKind::Unavailable,
         }

@@ -37,16 +37,22 @@ async fn call(
 ) -> Result<Response<Messages>, Status> {
     let method = path.path().rsplit('/').next().unwrap_or_default().to_owned();
     let responses = fs.call_leader(&method, |leader| attempt(leader, path.clone(), request.clone())).await;
-    let responses = responses.map_err(|error| match error {
-        client::Error::Refused { kind, message, .. } => rpc::status(kind, message),
-        error => relay_status(error.kind(), error),
-    })?;
+    let responses = responses.map_err(status_of)?;
     let rewritten = responses.map(move |response| match response {
         Ok(message) => rewrite(&method, message, &workers),
         Err(status) if rpc::is_server_response(&status) => Err(status),
         Err(status) => Err(relay_status(ErrorKind::Unavailable, format!("lost the leader: {}", status.message()))),
     });
     Ok(Response::new(rewritten.boxed()))
+}
+
+/// Restores the status that the leader sent, or describes why there is none.
+fn status_of(error: client::Error) -> Status {
+    let status = match &error {
+        client::Error::Refused { kind, message, .. } => rpc::status(*kind, message),
+        error => relay_status(error.kind(), error),
+    };
+    rpc::with_reason(status, error.reason())
 }
 
 /// Sends the request, and waits for the first message, so that a failure before it is retried.
@@ -65,4 +71,18 @@ async fn attempt(leader: rpc::Service, path: PathAndQuery, request: Bytes) -> Re
         Some(first) => stream::iter([Ok(first)]).chain(responses).boxed(),
         None => stream::empty().boxed(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use types::Reason;
+
+    #[test]
+    fn a_relayed_error_has_a_reason_that_overrides_its_message() {
+        let subject = "/it was removed or rewritten".to_owned();
+        let status = status_of(client::Error::Timeout { verb: "read", subject, seconds: 1, last: None });
+        assert_eq!(status.code(), Code::DeadlineExceeded);
+        assert_eq!(rpc::reason_of(&status), Reason::Other);
+    }
 }

@@ -12,6 +12,7 @@ mod error;
 mod grpc;
 pub mod liveness;
 mod native;
+mod reason;
 mod retry;
 mod roster;
 pub mod security;
@@ -42,6 +43,7 @@ pub use native::{
     LeaseUse, LeasedFile, LocalSocket, MAX_CALLS, MAX_LEASES_PER_REQUEST, NativeConnection, NativeService, Part, Parts,
     ReadPriority, SEND_BYTES, WriteSink, WriteSinkFuture, crc32c, crc32c_append, is_in_memory, reserve_for_read, wire,
 };
+pub use reason::{reason_of, received_status, with_reason};
 pub use retry::{Attempt, RetryPolicy, retry};
 pub use roster::{MasterPort, Roster};
 pub use server::calls::active_calls_on_thread;

@@ -36,7 +36,9 @@ pub use write_server::{WriteSink, WriteSinkFuture};
 
 /// The range of protocol versions that this release supports.
 const OLDEST_VERSION: u32 = 1;
-const NEWEST_VERSION: u32 = 1;
+const NEWEST_VERSION: u32 = 2;
+/// From this version, a fault carries its reason. An older client would take it for part of the status code.
+const VERSION_REASONS: u32 = 2;
 /// Maximum calls in progress on one connection. A client delays further calls, and a server stops reading until one
 /// completes.
 pub const MAX_CALLS: usize = 1024;

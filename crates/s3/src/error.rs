@@ -45,6 +45,11 @@ fn convert(reason: Reason, kind: ErrorKind, message: String) -> S3Error {
         | (_, ErrorKind::Denied | ErrorKind::Unauthenticated) => S3ErrorCode::AccessDenied,
         (Reason::NameTooLong, _) => S3ErrorCode::KeyTooLongError,
         (Reason::TooLarge, _) => S3ErrorCode::EntityTooLarge,
+        (Reason::InvalidTag, _) => S3ErrorCode::InvalidTag,
+        // The store may have kept the other of two concurrent parts with one number.
+        (Reason::InvalidPart, _) => {
+            return s3s::s3_error!(InvalidPart, "the store has another version of a part; upload it again: {message}");
+        }
         (Reason::Reserved, _) => S3ErrorCode::InvalidArgument,
         (Reason::IsSymlink | Reason::CrossMount | Reason::IntoItself | Reason::NoAttribute, _) => {
             S3ErrorCode::InvalidRequest
@@ -57,8 +62,6 @@ fn convert(reason: Reason, kind: ErrorKind, message: String) -> S3Error {
         (Reason::Unsupported, _) | (_, ErrorKind::Unimplemented) => S3ErrorCode::NotImplemented,
         // Includes other refusals by the under store. Clients would take a 409 for a lost race and retry.
         (_, ErrorKind::Precondition) => S3ErrorCode::InvalidRequest,
-        // Only the message carries the store's error code.
-        (_, ErrorKind::Invalid) if message.contains(": InvalidTag") => S3ErrorCode::InvalidTag,
         (_, ErrorKind::Invalid) => S3ErrorCode::InvalidArgument,
         _ => S3ErrorCode::InternalError,
     };
@@ -138,6 +141,8 @@ mod tests {
             (&[CrossMount, IntoItself, NoAttribute, Other], "InvalidRequest", 400),
             (&[Reserved], "InvalidArgument", 400),
             (&[NameTooLong], "KeyTooLongError", 400),
+            (&[InvalidTag], "InvalidTag", 400),
+            (&[InvalidPart], "InvalidPart", 400),
             (&[TooLarge], "EntityTooLarge", 400),
             (&[Incomplete], "OperationAborted", 409),
             (&[Unsupported], "NotImplemented", 501),

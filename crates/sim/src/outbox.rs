@@ -102,6 +102,7 @@ impl Peers for Outbox {
         let content = response.map_err(|status| WorkerError::Master {
             verb,
             kind: rpc::kind_of(&status),
+            reason: rpc::reason_of(&status),
             words: format!("worker {address} about {block}: {}", status.message()),
         })?;
         Ok(futures::stream::iter([Ok(content)]).boxed())

@@ -1,6 +1,6 @@
 //! Error classification and message formatting.
 
-/// The class of an error, which tells the caller how to react. Retry logic and gateways depend only on this class.
+/// The class of an error, which tells the caller how to react. A [`crate::Reason`] may refine it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum ErrorKind {
     /// The request is malformed or breaks a rule. The caller must change it.

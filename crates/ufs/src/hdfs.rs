@@ -106,8 +106,7 @@ impl Hdfs {
         let path = format!("{}{key}", self.base);
         // Paths below /.reserved address any inode by its id, without the permissions of its parents.
         if path.contains(':') || path.split('/').nth(1) == Some(".reserved") {
-            let message = "HDFS does not allow a colon in a name, or the directory /.reserved; choose another name";
-            return Err(Failure::BadRequest { words: message.to_owned() });
+            return Err(Failure::BadRequest { words: crate::reason::HDFS_NAME.to_owned() });
         }
         Ok(path.strip_suffix('/').filter(|trimmed| !trimmed.is_empty()).unwrap_or(&path).to_owned())
     }

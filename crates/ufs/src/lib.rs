@@ -21,6 +21,7 @@ mod object;
 mod open;
 mod property;
 mod read_only;
+mod reason;
 mod store;
 mod tags;
 mod upload;

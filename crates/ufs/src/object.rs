@@ -155,9 +155,7 @@ impl Bucket {
         if bytes <= OBJECT_KEY_BYTES_MAX {
             return Ok(());
         }
-        let message =
-            format!("with the mount's prefix it has {bytes} bytes; object stores allow at most {OBJECT_KEY_BYTES_MAX}");
-        Err(self.error(verb, key, Failure::BadRequest { words: message }))
+        Err(self.error(verb, key, crate::reason::key_too_long(bytes, OBJECT_KEY_BYTES_MAX)))
     }
 
     fn check_file_key(&self, verb: Verb, key: &Key) -> Result<(), UfsError> {

@@ -4,8 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tier::AllocationError;
-use types::{BlockId, ContainerId, ErrorKind};
-use ufs::UfsError;
+use types::{BlockId, ContainerId, ErrorKind, Reason};
+use ufs::{KeyError, UfsError};
 
 /// A worker error. Its message names the operation, the object, the cause and the remedy. It is cheap to clone, because
 /// a failed fetch is reported to every reader that waited for it.
@@ -49,11 +49,13 @@ pub enum WorkerError {
     StoreOpen { mount: u64, source: UfsError },
     /// An error from a master, or from another worker during a peer read. `words` is its message.
     #[error("{verb}: {words}")]
-    Master { verb: &'static str, kind: ErrorKind, words: String },
+    Master { verb: &'static str, kind: ErrorKind, reason: Reason, words: String },
     #[error("{verb}: no master responds ({words}); retry, or check that a master is running at the configured address")]
     NoMaster { verb: &'static str, words: String },
     #[error("{0}")]
     Invalid(String),
+    #[error("{key:?} is not a valid under-store key: {source}")]
+    InvalidKey { key: String, source: KeyError },
     /// The object's state does not allow the operation.
     #[error("{0}")]
     Refused(String),
@@ -89,9 +91,39 @@ impl WorkerError {
             | WorkerError::StoreOpen { source, .. } => source.kind(),
             WorkerError::Master { kind, .. } => *kind,
             WorkerError::NoMaster { .. } | WorkerError::Stopping => ErrorKind::Unavailable,
-            WorkerError::Invalid(_) => ErrorKind::Invalid,
+            WorkerError::Invalid(_) | WorkerError::InvalidKey { .. } => ErrorKind::Invalid,
             WorkerError::Cancelled { .. } => ErrorKind::Timeout,
             WorkerError::Busy { .. } => ErrorKind::Busy,
+        }
+    }
+
+    /// Returns the reason to report to a client, or `Other` if the kind suffices.
+    pub fn reason(&self) -> Reason {
+        match self {
+            WorkerError::Superseded { .. } => Reason::Stale,
+            WorkerError::Store { source, .. }
+            | WorkerError::StoreWrite { source, .. }
+            | WorkerError::StoreOpen { source, .. } => source.reason(),
+            WorkerError::InvalidKey { source, .. } => source.reason(),
+            WorkerError::Master { reason, .. } => *reason,
+            WorkerError::Full(_)
+            | WorkerError::Disk { .. }
+            | WorkerError::DiskFull { .. }
+            | WorkerError::Hangs { .. }
+            | WorkerError::Exhausted { .. }
+            | WorkerError::Layout { .. }
+            | WorkerError::Damaged { .. }
+            | WorkerError::NotHere { .. }
+            | WorkerError::Incomplete { .. }
+            | WorkerError::WriteConflict { .. }
+            | WorkerError::PersistConflict
+            | WorkerError::NoMaster { .. }
+            | WorkerError::Invalid(_)
+            | WorkerError::Refused(_)
+            | WorkerError::Cancelled { .. }
+            | WorkerError::Stopping
+            | WorkerError::Busy { .. }
+            | WorkerError::Bug(_) => Reason::Other,
         }
     }
 
@@ -120,6 +152,7 @@ impl WorkerError {
             | WorkerError::StoreOpen { .. }
             | WorkerError::PersistConflict
             | WorkerError::Invalid(_)
+            | WorkerError::InvalidKey { .. }
             | WorkerError::Refused(_)
             | WorkerError::Bug(_) => false,
         }

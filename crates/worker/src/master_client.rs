@@ -168,7 +168,14 @@ impl MasterLink {
                         last_error = status.message().to_owned();
                         self.close_session(&session, RetryAt::NextMaster, &last_error).await;
                     }
-                    kind => return Err(WorkerError::Master { verb, kind, words: status.message().to_owned() }),
+                    kind => {
+                        return Err(WorkerError::Master {
+                            verb,
+                            kind,
+                            reason: rpc::reason_of(&status),
+                            words: status.message().to_owned(),
+                        });
+                    }
                 },
                 Err(_) => {
                     last_error = format!("no response within {} ms", timeout.as_millis());

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
-use types::{BlockId, ErrorKind};
+use types::{BlockId, ErrorKind, Reason};
 
 /// How long a read waits for a connection to another worker, or for its next chunk.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -133,11 +133,12 @@ async fn send_request(
 ) -> Result<BlockConnection, WorkerError> {
     let opened = BlockConnection::open(address, login, Instant::now() + TIMEOUT).await.map_err(|error| {
         let words = format!("worker {address}: {}", types::sentence(&error));
-        WorkerError::Master { verb: VERB, kind: error.kind(), words }
+        WorkerError::Master { verb: VERB, kind: error.kind(), reason: Reason::Other, words }
     })?;
     let mut connection = opened.ok_or_else(|| WorkerError::Master {
         verb: VERB,
         kind: ErrorKind::Unavailable,
+        reason: Reason::Other,
         words: format!("worker {address} cannot send blocks with their checksums; upgrade it"),
     })?;
     connection.send_read(request).await.map_err(|status| peer_error(address, block, &status))?;
@@ -173,13 +174,14 @@ async fn next_chunk(mut read: PeerRead) -> Result<Option<(Bytes, PeerRead)>, Wor
 
 fn timeout_error(address: &str) -> WorkerError {
     let words = format!("worker {address} did not respond for {} s", TIMEOUT.as_secs());
-    WorkerError::Master { verb: VERB, kind: ErrorKind::Unavailable, words }
+    WorkerError::Master { verb: VERB, kind: ErrorKind::Unavailable, reason: Reason::Other, words }
 }
 
 fn peer_error(address: &str, block: BlockId, status: &Status) -> WorkerError {
     WorkerError::Master {
         verb: VERB,
         kind: rpc::kind_of(status),
+        reason: rpc::reason_of(status),
         words: format!("worker {address} failed to send {block}: {}", status.message()),
     }
 }

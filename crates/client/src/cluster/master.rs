@@ -2,7 +2,7 @@
 
 use crate::cluster::link::{self, Link, RETRIES, Service, kind_of};
 use crate::cluster::members::Members;
-use crate::error::IN_ZOOKEEPER;
+use crate::error::{ACT_AS, IN_ZOOKEEPER, tag};
 use crate::{ClientConfig, Error, MasterTransport, Result};
 use bytes::Bytes;
 use election::{Directory, ZooKeeper};
@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Code, Status};
-use types::{Entropy, ErrorKind, OperationId};
+use types::{Entropy, ErrorKind, OperationId, Reason};
 
 /// Interval at which a master is probed while a gRPC call to it is pending.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
@@ -202,6 +202,7 @@ impl Master {
         let deadline = Instant::now() + self.config.rpc_timeout;
         let mut retry_until: Option<Instant> = None;
         let mut last = None;
+        let mut last_reason = Reason::Other;
         for attempt in 0..RETRIES.tries {
             let link = match self.current_link() {
                 Some(link) => link,
@@ -228,8 +229,10 @@ impl Master {
             };
             tracing::debug!(verb, subject, number = attempt, code = ?status.code(), message = status.message(), "retrying the request");
             last = Some(status.message().to_owned());
+            last_reason = rpc::reason_of(&status);
             sleep_until(next).await;
         }
+        let verb = tag(verb, last_reason);
         Err(Error::Timeout { verb, subject: subject.to_owned(), seconds: self.config.rpc_timeout.as_secs(), last })
     }
 
@@ -299,11 +302,16 @@ impl Master {
                 }
                 Err((message, kind)) if self.is_proxy_refused(kind) => {
                     let subject = format!("{:?}", self.config.user);
-                    return Err(Error::Refused { verb: "act as", subject, kind: ErrorKind::Denied, message });
+                    return Err(Error::Refused {
+                        verb: tag(ACT_AS, Reason::Other),
+                        subject,
+                        kind: ErrorKind::Denied,
+                        message,
+                    });
                 }
                 Err((message, kind @ ErrorKind::Unauthenticated)) => {
                     return Err(Error::Refused {
-                        verb: "connect to",
+                        verb: tag("connect to", Reason::Other),
                         subject: "the cluster".to_owned(),
                         kind,
                         message,

@@ -1,73 +1,16 @@
 //! Errors with a reason that a gateway can map to an errno, an S3 code or a Java exception.
 
 use crate::Error;
-use proto::admin::{Failure, failure};
+use crate::error::ACT_AS;
+use proto::admin::Failure;
 use std::fmt;
-use types::{ErrorKind, PathError};
+use types::{ErrorKind, PathError, Reason};
 
 /// A failed [`super::Files`] operation.
 #[derive(Debug)]
 pub struct FileError {
     reason: Reason,
     error: Box<Error>,
-}
-
-/// The cause of a [`FileError`].
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-#[non_exhaustive]
-pub enum Reason {
-    /// The path or inode does not exist.
-    NotFound,
-    /// The path or extended attribute already exists.
-    AlreadyExists,
-    /// The caller lacks a permission (`EACCES`).
-    Denied,
-    /// Only the owner, a member of the new group or a superuser may do this (`EPERM`).
-    NotOwner,
-    /// The namespace is read-only.
-    ReadOnly,
-    /// The directory has entries.
-    NotEmpty,
-    /// The operation needs a file.
-    IsDirectory,
-    /// The path, or one of its parents, is not a directory.
-    NotDirectory,
-    /// The path is a symbolic link, which cannot be written.
-    IsSymlink,
-    /// The name or the entry belongs to GooseFS, or the under store cannot hold the name.
-    Reserved,
-    /// The under store refuses its credential, or the request.
-    StoreDenied,
-    /// The cache or the under store is full, or a quota is exhausted.
-    NoSpace,
-    /// The path was locked by another operation, or a server was overloaded, for as long as the client retried.
-    Busy,
-    /// The draft was discarded, or its namespace has changed. A new draft may succeed.
-    WriteExpired,
-    /// The source and the target are in different namespaces.
-    CrossMount,
-    /// The root of a namespace cannot be removed, renamed or replaced.
-    MountRoot,
-    /// The target of a rename is inside its source.
-    IntoItself,
-    /// The file is still being written.
-    Incomplete,
-    /// The file is not the generation that the caller expected.
-    ConditionFailed,
-    /// The generation being read has been replaced or removed.
-    Stale,
-    /// The extended attribute does not exist.
-    NoAttribute,
-    /// A name, the path, its key in the under store or the target of a link exceeds its limit.
-    NameTooLong,
-    /// A file or an attribute exceeds its limit.
-    TooLarge,
-    /// The session has expired or was closed. Its locks are released, and its fenced drafts cannot be committed.
-    SessionEnded,
-    /// The masters have no sessions: they run an older release, or the cluster's feature level is too low.
-    Unsupported,
-    /// Any other cause; see [`FileError::kind`].
-    Other,
 }
 
 impl FileError {
@@ -81,6 +24,11 @@ impl FileError {
         self.error.kind()
     }
 
+    /// Returns whether the masters refused the client's credential, or its request to act for another user.
+    pub fn is_login_refused(&self) -> bool {
+        self.kind() == ErrorKind::Unauthenticated || matches!(*self.error, Error::Refused { verb: ACT_AS, .. })
+    }
+
     pub(crate) fn new(reason: Reason, error: Error) -> FileError {
         FileError { reason, error: Box::new(error) }
     }
@@ -92,41 +40,23 @@ impl FileError {
     /// Fails if a response carries a failure.
     pub(crate) fn check(verb: &'static str, subject: &str, failure: Option<Failure>) -> super::Result<()> {
         let Some(failure) = failure else { return Ok(()) };
-        let error = Error::refused(verb, subject, &tonic::Status::new(failure.code.into(), &failure.message));
-        let reason = match failure.reason() {
-            failure::Reason::Other => Reason::of_error(&error),
-            failure::Reason::NotOwner => Reason::NotOwner,
-            failure::Reason::ReadOnly => Reason::ReadOnly,
-            failure::Reason::NotEmpty => Reason::NotEmpty,
-            failure::Reason::IsDirectory => Reason::IsDirectory,
-            failure::Reason::NotDirectory => Reason::NotDirectory,
-            failure::Reason::IsSymlink => Reason::IsSymlink,
-            failure::Reason::Reserved => Reason::Reserved,
-            failure::Reason::WriteExpired => Reason::WriteExpired,
-            failure::Reason::CrossMount => Reason::CrossMount,
-            failure::Reason::MountRoot => Reason::MountRoot,
-            failure::Reason::IntoItself => Reason::IntoItself,
-            failure::Reason::Incomplete => Reason::Incomplete,
-            failure::Reason::ConditionFailed => Reason::ConditionFailed,
-            failure::Reason::NoAttribute => Reason::NoAttribute,
-            failure::Reason::NameTooLong => Reason::NameTooLong,
-            failure::Reason::TooLarge => Reason::TooLarge,
-            failure::Reason::SessionEnded => Reason::SessionEnded,
-        };
-        Err(FileError::new(reason, error))
+        let status = tonic::Status::new(failure.code.into(), failure.message);
+        let reason = Reason::from_wire(failure.reason)
+            .unwrap_or_else(|| Reason::from_refusal_message(rpc::kind_of(&status), status.message()));
+        let error = Error::refused(verb, subject, &rpc::with_reason(status, reason));
+        Err(FileError::new(reason_or_kind(reason, error.kind()), error))
     }
 }
 
-impl Reason {
-    fn of_error(error: &Error) -> Reason {
-        match error.kind() {
-            ErrorKind::NotFound => Reason::NotFound,
-            ErrorKind::AlreadyExists => Reason::AlreadyExists,
-            ErrorKind::Denied => Reason::Denied,
-            ErrorKind::Full => Reason::NoSpace,
-            ErrorKind::Busy => Reason::Busy,
-            kind => super::relayed::reason(kind, &error.to_string()).unwrap_or(Reason::Other),
-        }
+/// Replaces `Other` with the reason that `kind` implies, if any.
+fn reason_or_kind(reason: Reason, kind: ErrorKind) -> Reason {
+    match (reason, kind) {
+        (Reason::Other, ErrorKind::NotFound) => Reason::NotFound,
+        (Reason::Other, ErrorKind::AlreadyExists) => Reason::AlreadyExists,
+        (Reason::Other, ErrorKind::Denied) => Reason::Denied,
+        (Reason::Other, ErrorKind::Full) => Reason::NoSpace,
+        (Reason::Other, ErrorKind::Busy) => Reason::Busy,
+        _ => reason,
     }
 }
 
@@ -139,8 +69,11 @@ impl From<Error> for FileError {
                 Reason::NameTooLong
             }
             Error::Store { source, .. } if source.is_changed() || source.is_not_found() => Reason::Stale,
-            error if error.is_stale() => Reason::Stale,
-            error => Reason::of_error(error),
+            error => match (error.reason(), error.kind()) {
+                // Released programs expect these refinements only from the calls whose responses carry a failure.
+                (Reason::NotOwner | Reason::ReadOnly, ErrorKind::Denied) => Reason::Denied,
+                (reason, kind) => reason_or_kind(reason, kind),
+            },
         };
         FileError::new(reason, error)
     }
@@ -161,5 +94,41 @@ impl fmt::Display for FileError {
 impl std::error::Error for FileError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         std::error::Error::source(&*self.error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tonic::Code;
+
+    const ABSENT: u8 = 0;
+    const UNKNOWN: u8 = 200;
+
+    #[test]
+    fn phrases_count_only_when_no_reason_arrives() {
+        let message = "the store is full: no";
+        for (code, number, expected) in [
+            (Code::FailedPrecondition, ABSENT, Reason::NoSpace),
+            (Code::FailedPrecondition, Reason::Other.to_wire(), Reason::Other),
+            (Code::FailedPrecondition, Reason::StoreDenied.to_wire(), Reason::StoreDenied),
+            (Code::FailedPrecondition, UNKNOWN, Reason::Other),
+            (Code::NotFound, UNKNOWN, Reason::NotFound),
+        ] {
+            let failure = Failure { code: code.into(), reason: number.into(), message: message.into() };
+            let from_response = FileError::check("write", "/f", Some(failure)).expect_err("a failure");
+            let from_status = Error::refused("write", "/f", &rpc::received_status(code, number.into(), message));
+            for error in [from_response, from_status.into()] {
+                assert_eq!(error.reason(), expected, "{code:?} {number}");
+                assert_eq!(error.to_string(), "cannot write /f: the store is full: no");
+            }
+        }
+    }
+
+    #[test]
+    fn a_name_does_not_make_a_missing_file_stale() {
+        let status = tonic::Status::not_found("/it was removed or rewritten");
+        assert!(Error::refused("read", "/f", &status).is_stale());
+        assert!(!Error::refused("read", "/f", &rpc::with_reason(status, Reason::Other)).is_stale());
     }
 }

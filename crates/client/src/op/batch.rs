@@ -5,6 +5,7 @@
 
 use super::make_directory::MakeDirectory;
 use super::remove::Remove;
+use crate::error::tag;
 use crate::{Error, FileSystem, Result};
 use futures::future::BoxFuture;
 use futures::stream::{self, Stream, StreamExt};
@@ -94,7 +95,8 @@ impl FileSystem {
             }
             outcomes => outcomes?,
         };
-        let status = outcomes.first().map(|outcome| Status::new(Code::from_i32(outcome.code), &outcome.message));
+        let status =
+            outcomes.first().map(|outcome| rpc::received_status(outcome.code.into(), outcome.reason, &outcome.message));
         match status.unwrap_or_else(|| Status::internal("the master returned no result for this item")) {
             status if status.code() == Code::Ok => Ok(()),
             status => Err(Error::refused("remove", path.as_str(), &status)),
@@ -182,6 +184,7 @@ impl FileSystem {
             }
             Err(error) => {
                 let kind = error.kind();
+                let verb = tag(verb, error.reason());
                 let message = format!("the outcome of its batch is unknown: {}", types::sentence(&error));
                 return BatchResults::fatal(paths, |subject| Error::Refused {
                     verb,
@@ -197,7 +200,11 @@ impl FileSystem {
                 Code::Ok => convert(&path, outcome),
                 // An under-store operation may have locked the name for a while. A single request waits for that.
                 Code::Unavailable if may_retry => single(self.clone(), path.clone(), operation.of_item(index)).await,
-                code => Err(Error::refused(verb, path.as_str(), &Status::new(code, outcome.message))),
+                code => Err(Error::refused(
+                    verb,
+                    path.as_str(),
+                    &rpc::received_status(code, outcome.reason, outcome.message),
+                )),
             };
             may_retry &= !result.as_ref().is_err_and(|error| error.kind().is_transient());
             results.push((path, result));
@@ -315,7 +322,11 @@ mod tests {
             if self.rejects_batches {
                 return Err(Status::unimplemented("a member does not know batches"));
             }
-            let refused = |code: Code, why: &str| BatchOutcome { code: code.into(), message: why.into(), file: None };
+            let refused = |code: Code, why: &str| BatchOutcome {
+                code: code.into(),
+                message: why.into(),
+                ..BatchOutcome::default()
+            };
             let outcomes = request.items.iter().map(|item| match item.path.rsplit('/').next() {
                 Some("refused") => refused(Code::NotFound, "no such file"),
                 Some("busy") => refused(Code::Unavailable, "covered"),

@@ -2,6 +2,7 @@
 
 use crate::cluster::link::kind_of;
 use crate::cluster::workers::LiveWorkers;
+use crate::error::tag;
 use crate::status::BlockStatus;
 use crate::{Error, FileStatus, FileSystem, Result, WorkerStatus, read, transport};
 use futures::future::BoxFuture;
@@ -236,5 +237,6 @@ impl FileSystem {
 
 fn load_failed(file: &FileStatus, block: BlockId, worker: &WorkerStatus, status: &Status) -> Error {
     let message = format!("worker {}:{}: {}", worker.host, worker.port, status.message());
-    Error::Refused { verb: "load", subject: format!("{} ({block})", file.path), kind: kind_of(status), message }
+    let verb = tag("load", rpc::reason_of(status));
+    Error::Refused { verb, subject: format!("{} ({block})", file.path), kind: kind_of(status), message }
 }

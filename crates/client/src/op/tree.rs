@@ -5,10 +5,8 @@ use proto::Unary;
 use proto::admin::{Leftover, ListLeftoversRequest, ListTreeOperationsRequest, TreeOperation};
 use proto::convert::operation_id;
 use std::time::Duration;
-use types::OperationId;
+use types::{OperationId, Reason};
 
-/// The start of the master's error message when a call has waited its limit and the operation continues.
-const IN_PROGRESS: &str = "In progress";
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl FileSystem {
@@ -34,8 +32,7 @@ impl FileSystem {
         let mut previous = Vec::new();
         loop {
             match self.shared.master.call(verb, subject, request.clone()).await {
-                Err(Error::Timeout { last: Some(message), .. } | Error::Refused { message, .. })
-                    if message.starts_with(IN_PROGRESS) => {}
+                Err(error) if error.reason() == Reason::InProgress => {}
                 Err(error @ (Error::Timeout { .. } | Error::Refused { .. })) if error.kind().is_transient() => {
                     let listed = tokio::time::timeout(PROGRESS_TIMEOUT, Box::pin(self.tree_operations())).await;
                     let Ok(Ok(mut running)) = listed else { return Err(error) };

@@ -2,8 +2,9 @@
 
 use crate::files::world::{Mount, World, assert_fails, commit, with_write_type};
 use crate::support::path;
-use client::files::{Begin, Change, Existing, Reason, XattrMode};
+use client::files::{Begin, Change, Existing, FileError, Reason, XattrMode};
 use client::{MakeDirectory, Remove};
+use futures::StreamExt;
 use testkit::proxy::{Fault, Rule};
 use types::WriteType;
 
@@ -109,4 +110,20 @@ async fn deleting_a_namespace_advises_a_persist_only_for_files() {
     for words in ["1 file exists only in the cache", "goosefs fs persist /s3", "1 symbolic link exists only"] {
         assert!(message.contains(words), "{message}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn single_and_batched_refusals_keep_their_reason_whatever_the_name() {
+    let world = World::start().await;
+    let mount = &world.s3;
+    let name = "the store is full: it was removed or rewritten";
+    mount.mkdir(name).await;
+    mount.write(&format!("{name}/file"), "data").await;
+    let directory = mount.at(name);
+
+    let single = mount.fs.remove(&directory, Remove::default()).await;
+    assert_fails(single.map_err(FileError::from), Reason::NotEmpty);
+    let batched = mount.fs.remove_many(futures::stream::iter([directory.clone(), directory]), Remove::default());
+    let reasons: Vec<_> = batched.map(|(_, result)| result.map_err(|error| error.reason())).collect().await;
+    assert_eq!(reasons, [Err(Reason::NotEmpty); 2]);
 }

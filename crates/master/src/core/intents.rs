@@ -9,7 +9,7 @@ use crate::error::Error;
 use meta::{BeginAttempt, CloseIntent, Done, Intent, IntentEnd, IntentKind, LEVEL_UFS_SAFETY, NativeOp, Op, Reject};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use types::{Attempt, Backoff, ErrorKind, IntentId, Monotonic};
+use types::{Attempt, Backoff, ErrorKind, IntentId, Monotonic, Reason};
 
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(60));
 
@@ -237,7 +237,11 @@ impl Core {
             IntentKind::DeleteFile { .. } | IntentKind::DeleteTree { .. } | IntentKind::DeleteAgain { .. } => {
                 let message = "a rename or delete was still running at the upgrade; it had not recorded its objects, \
                                so none of them was deleted";
-                return Err(TaskError { kind: ErrorKind::Precondition, message: message.to_owned() });
+                return Err(TaskError {
+                    kind: ErrorKind::Precondition,
+                    reason: Reason::Other,
+                    message: message.to_owned(),
+                });
             }
             IntentKind::RenameFile { from, to, fingerprint, .. } => UfsTask::MoveFile { mount, from, to, fingerprint },
             IntentKind::MoveTree { from, to, .. } if is_upgraded => UfsTask::FinishMove { mount, from, to },
@@ -247,7 +251,7 @@ impl Core {
             IntentKind::MakeDirectory { key, .. } => UfsTask::MakeDirectory { mount, key },
             IntentKind::SetAttributes { inode, change, .. } => {
                 let keys = meta::attribute_keys(&self.shared.state.latest(), inode, &change)
-                    .map_err(|error| TaskError { kind: error.kind, message: error.what })?;
+                    .map_err(|error| TaskError { kind: error.kind, reason: Reason::Other, message: error.what })?;
                 let attributes = ufs::Attributes { owner: change.owner, group: change.group, mode: change.mode };
                 UfsTask::SetAttributes { mount, keys, attributes }
             }

@@ -15,7 +15,7 @@ use meta::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
-use types::{GfsPath, InodeId, IntentId, LoadId, LogIndex, Monotonic, MountId, Name, PersistenceState};
+use types::{GfsPath, InodeId, IntentId, LoadId, LogIndex, Monotonic, MountId, Name, PersistenceState, Reason};
 
 /// Number of entries in one listing request, and in the log entry that inserts them.
 const PAGE_ENTRIES: usize = 1_000;
@@ -711,7 +711,10 @@ impl Core {
         }
         for ticket in timed_out {
             let message = "the under store did not respond in time; try again".to_owned();
-            self.reply(ticket, Err(Error::UnderStore { kind: types::ErrorKind::Unavailable, message }));
+            self.reply(
+                ticket,
+                Err(Error::UnderStore { kind: types::ErrorKind::Unavailable, reason: Reason::Other, message }),
+            );
         }
     }
 

@@ -346,7 +346,11 @@ impl World {
                         .expect("small");
                     let (id, task) = self.tasks.remove(index);
                     let result = if self.rng.below(4) == 0 {
-                        Err(TaskError { kind: types::ErrorKind::Unavailable, message: "the store is away".into() })
+                        Err(TaskError {
+                            kind: types::ErrorKind::Unavailable,
+                            reason: types::Reason::Other,
+                            message: "the store is away".into(),
+                        })
                     } else {
                         Ok(successful_output(&task))
                     };

@@ -10,7 +10,7 @@ use crate::error::Error;
 use meta::{AdvanceTree, AfterListing, FailureCause, Intent, Op, TreeFailure, TreeOperation, TreePhase, TreeStep};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use types::{ErrorKind, IntentId, Monotonic};
+use types::{ErrorKind, IntentId, Monotonic, Reason};
 
 /// How long an operation without a caller stays paused before it stops. A client's retry arrives sooner.
 const CALLER_GRACE: Duration = Duration::from_secs(10);
@@ -132,7 +132,11 @@ impl Core {
                 self.trees.tasks.insert(task, id);
                 self.trees.runs.entry(id).or_default().is_busy = true;
             }
-            Err(error) => self.tree_task_done(now, id, Err(TaskError { kind: error.kind, message: error.what })),
+            Err(error) => self.tree_task_done(
+                now,
+                id,
+                Err(TaskError { kind: error.kind, reason: Reason::Other, message: error.what }),
+            ),
         }
     }
 
@@ -147,6 +151,7 @@ impl Core {
 
     pub(super) fn tree_task_done(&mut self, now: Now, id: IntentId, result: Result<TaskOutput, TaskError>) {
         let has_caller = self.has_caller(id);
+        let level = self.namespace.counters().rules;
         let Some(run) = self.trees.runs.get_mut(&id) else { return };
         let failures = run.failures + 1;
         *run = Run::default();
@@ -156,7 +161,7 @@ impl Core {
             Ok(TaskOutput::Tree(TreeStep::Listed { .. }, _)) if !has_caller => {}
             Ok(TaskOutput::Tree(step, error)) => {
                 run.is_in_doubt = error.as_ref().is_some_and(TaskError::is_transient);
-                let failure = error.filter(|error| !error.is_transient()).map(failure_of);
+                let failure = error.filter(|error| !error.is_transient()).map(|error| failure_of(error, level));
                 self.journal_step(now, id, step, failure);
                 // In a long operation, a brief failure of the store must not fail the callers immediately.
                 for (_, deadline) in self.waiters.callers.get_mut(&id).into_iter().flatten() {
@@ -171,7 +176,7 @@ impl Core {
                 (run.failures, run.is_in_doubt) = (failures, true);
                 (run.not_before, run.last_error) = (now.mono + delay, Some(error));
             }
-            Err(error) => self.journal_step(now, id, TreeStep::Stop, Some(failure_of(error))),
+            Err(error) => self.journal_step(now, id, TreeStep::Stop, Some(failure_of(error, level))),
         }
     }
 
@@ -196,13 +201,13 @@ fn caller_disconnected() -> TreeFailure {
     TreeFailure { cause: FailureCause::Interrupted, message }
 }
 
-fn failure_of(error: TaskError) -> TreeFailure {
+fn failure_of(error: TaskError, level: u32) -> TreeFailure {
     let cause = if error.is_transient() {
         FailureCause::Interrupted
     } else if error.kind == ErrorKind::AlreadyExists {
         FailureCause::TargetExists
     } else {
-        FailureCause::Refused
+        FailureCause::refusal(level, error.reason)
     };
     TreeFailure { cause, message: error.message }
 }

@@ -1,7 +1,7 @@
 //! The tasks that the core issues to under stores, and their results.
 
 use meta::{ManifestPage, Renewed, TreeOperation, TreeStep, UfsEntry};
-use types::{ErrorKind, Fingerprint, MountId, Name};
+use types::{ErrorKind, Fingerprint, MountId, Name, Reason};
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub struct TaskId(pub u64);
@@ -117,6 +117,7 @@ pub enum TaskOutput {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TaskError {
     pub kind: ErrorKind,
+    pub reason: Reason,
     /// The complete message, including the store's own error text.
     pub message: String,
 }
@@ -149,6 +150,6 @@ impl From<TaskError> for crate::error::Error {
             ErrorKind::Denied | ErrorKind::Unauthenticated | ErrorKind::NotFound => ErrorKind::Precondition,
             kind => kind,
         };
-        crate::error::Error::UnderStore { kind, message: err.message }
+        crate::error::Error::UnderStore { kind, reason: err.reason, message: err.message }
     }
 }

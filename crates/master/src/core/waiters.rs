@@ -5,7 +5,7 @@ use super::{Core, Now, Origin, Proposal, Ticket};
 use crate::error::Error;
 use meta::{Done, NativeOp, Op, Reject};
 use std::collections::BTreeMap;
-use types::{ContainerId, ErrorKind, IntentId, Monotonic};
+use types::{ContainerId, ErrorKind, IntentId, Monotonic, Reason};
 
 #[derive(Default)]
 pub struct Waiters {
@@ -155,5 +155,5 @@ fn creates_name(op: &Op) -> bool {
 
 fn busy_error(id: IntentId) -> Error {
     let message = format!("Busy: an operation on the under store ({id}) is still running; try again");
-    Error::UnderStore { kind: ErrorKind::Busy, message }
+    Error::UnderStore { kind: ErrorKind::Busy, reason: Reason::Other, message }
 }

@@ -83,7 +83,9 @@ impl Comparison {
     /// Lists up to `limit` keys after the store key `after`.
     pub async fn list(reconciler: &Reconciler, scope: &Scope, after: &str, limit: usize) -> Result<Comparison, Error> {
         let (fs, store) = (&reconciler.fs, reconciler.store()?);
-        let invalid = |error| Error::Invalid(format!("{} is not a valid name in its store: {error}", scope.path));
+        let invalid = |error: ufs::KeyError| {
+            Error::invalid_key(error.reason(), format!("{} is not a valid name in its store: {error}", scope.path))
+        };
         let directory = Key::parse(&scope.key).map_err(invalid)?;
         let capabilities = store.detect_capabilities().await.map_err(store_error)?;
         let (requested_at, seen) = (fs.checks.now(fs.shared()), fs.shared().applied());

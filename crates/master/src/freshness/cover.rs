@@ -12,7 +12,7 @@ use crate::fs::{FileSystem, MAX_LIST_ATTEMPTS, POLL_INTERVAL, changes_too_fast};
 use futures::future::BoxFuture;
 use meta::{Reject, ReservedKeys, Status};
 use std::sync::atomic::Ordering;
-use types::{ErrorKind, GfsPath, LogIndex, MAX_NAME_BYTES};
+use types::{ErrorKind, GfsPath, LogIndex, MAX_NAME_BYTES, Reason};
 
 /// Options for listing a range, if a listing is needed.
 #[derive(Clone, Copy)]
@@ -161,7 +161,7 @@ impl FileSystem {
     /// Runs `work` with the request timeout, and reports an expiry as an unavailable under store.
     pub(super) async fn with_request_timeout<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
         let message = "the under store did not respond in time; try again".to_owned();
-        let timed_out = Error::UnderStore { kind: ErrorKind::Unavailable, message };
+        let timed_out = Error::UnderStore { kind: ErrorKind::Unavailable, reason: Reason::Other, message };
         self.shared().timeout(self.shared().config.request_timeout, work).await.ok_or(timed_out)
     }
 

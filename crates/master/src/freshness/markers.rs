@@ -92,7 +92,8 @@ impl FileSystem {
     }
 
     async fn look_up_marker(&self, store: &dyn UnderStore, directory: &Status) -> Result<Option<Headers>, Error> {
-        let key = Key::parse(&directory.spot.key).map_err(|error| Error::Invalid(error.to_string()))?;
+        let key =
+            Key::parse(&directory.spot.key).map_err(|error| Error::invalid_key(error.reason(), error.to_string()))?;
         let at = self.checks.now(self.shared());
         let headers = match store.headers(&key, None).await {
             Err(error) if error.is_not_found() => None,

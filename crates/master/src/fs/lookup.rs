@@ -43,17 +43,27 @@ impl FileSystem {
         else {
             return Ok(Some(known.cloned().unwrap_or_default()));
         };
-        let store =
-            stores.get(status.spot.mount).map_err(|it| Error::UnderStore { kind: it.kind, message: it.message })?;
+        let store = stores.get(status.spot.mount).map_err(|it| Error::UnderStore {
+            kind: it.kind,
+            reason: it.reason,
+            message: it.message,
+        })?;
         // A file system keeps no headers.
         if known.is_some() && !store.capabilities().etags {
             return Ok(known.cloned());
         }
-        let key = Key::parse(&status.spot.key).map_err(|error| Error::Invalid(error.to_string()))?;
+        let key =
+            Key::parse(&status.spot.key).map_err(|error| Error::invalid_key(error.reason(), error.to_string()))?;
         let mut headers = match store.headers(&key, file.fingerprint.as_ref()).await {
             Ok(headers) => headers,
             Err(error) if error.is_changed() || error.is_not_found() => return Ok(None),
-            Err(error) => return Err(Error::UnderStore { kind: error.kind(), message: error.to_string() }),
+            Err(error) => {
+                return Err(Error::UnderStore {
+                    kind: error.kind(),
+                    reason: error.reason(),
+                    message: error.to_string(),
+                });
+            }
         };
         // Older workers refuse to upload a generation whose headers include tags.
         headers.retain(|name, _| name != ufs::TAGS_HEADER || self.shared().has_objects());

@@ -57,5 +57,5 @@ pub(super) fn if_present<T>(result: Result<T, Error>) -> Result<Option<T>, Error
 }
 
 fn store_key(key: &str) -> Result<Key, Error> {
-    Key::parse(key).map_err(|error| Error::Invalid(format!("{key:?} is not a valid key: {error}")))
+    Key::parse(key).map_err(|error| Error::invalid_key(error.reason(), format!("{key:?} is not a valid key: {error}")))
 }

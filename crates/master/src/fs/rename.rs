@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::shared::expiry_guards::ExpiryGuard;
 use crate::ufs::tasks::is_commit_marker;
 use meta::{Done, NativeOp, Op, Reject, Rename, ResolvedInode, SchedulePersist};
-use types::{ContainerId, ErrorKind, GfsPath, OperationId, PersistenceState, Principal, WriteType};
+use types::{ContainerId, ErrorKind, GfsPath, OperationId, PersistenceState, Principal, Reason, WriteType};
 
 /// Name prefixes of the directories in which Hadoop, Spark and Hive stage the output of a job.
 const STAGING_PREFIXES: [&str; 3] = ["_temporary", ".spark-staging", ".hive-staging"];
@@ -151,7 +151,7 @@ impl FileSystem {
             if persist.is_parked() || (is_failing && shared.clock.monotonic() >= deadline) {
                 let kind = if persist.is_parked() { ErrorKind::Precondition } else { ErrorKind::Unavailable };
                 let message = format!("nothing was renamed, because {path} cannot be uploaded: {}", persist.last_error);
-                return Err(Error::UnderStore { kind, message });
+                return Err(Error::UnderStore { kind, reason: Reason::Other, message });
             }
             self.handle.pause(POLL_INTERVAL).await?;
         }
@@ -177,7 +177,7 @@ impl FileSystem {
                 && error.kind() != ErrorKind::NotFound
             {
                 let message = format!("the rename took effect, but a file was not scheduled for upload: {error}");
-                return Err(Error::UnderStore { kind: error.kind(), message });
+                return Err(Error::UnderStore { kind: error.kind(), reason: error.reason(), message });
             }
         }
         Ok(())

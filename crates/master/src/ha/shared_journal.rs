@@ -17,7 +17,7 @@ pub use supervisor::Supervisor;
 
 use crate::error::Error;
 use std::time::Duration;
-use types::Backoff;
+use types::{Backoff, Reason};
 
 pub const NO_OFFLINE_REPAIR: &str = "in ZooKeeper mode an offline repair would make this master diverge from the \
     journal. Run `goosefs fsadmin doctor metadata --repair` while the masters run; or, if only this metastore is damaged, \
@@ -38,7 +38,7 @@ pub enum Failure {
 
 impl From<sharedlog::Error> for Error {
     fn from(error: sharedlog::Error) -> Error {
-        Error::UnderStore { kind: error.kind(), message: types::sentence(&error) }
+        Error::UnderStore { kind: error.kind(), reason: Reason::Other, message: types::sentence(&error) }
     }
 }
 

@@ -243,10 +243,10 @@ fn lift_master_error<T>(err: Error) -> Result<Result<T, Error>, Error> {
 
 fn outcome(result: Result<Option<FileInfo>, Error>) -> Result<BatchOutcome, Status> {
     Ok(match result {
-        Ok(file) => BatchOutcome { code: 0, message: String::new(), file },
+        Ok(file) => BatchOutcome { file, ..BatchOutcome::default() },
         Err(err) => {
-            let status = Status::from(err);
-            BatchOutcome { code: status.code().into(), message: status.message().to_owned(), file: None }
+            let failure = super::responses::describe(err);
+            BatchOutcome { code: failure.code, reason: failure.reason, message: failure.message, file: None }
         }
     })
 }

@@ -3,12 +3,10 @@
 use super::file_info::file_info;
 use crate::error::Error;
 use crate::shared::Shared;
-use meta::{Reject, Status};
-use proto::admin::failure::Reason;
+use meta::Status;
 use proto::admin::{DoneResponse, Entry, EntryResponse, Failure, Headers};
 use proto::grpc::file::FileInfo;
 use tonic::Response;
-use types::PathError;
 
 pub type RpcResult<T> = Result<Response<T>, tonic::Status>;
 
@@ -51,37 +49,7 @@ pub fn failure(error: Error) -> Result<Option<Failure>, tonic::Status> {
 }
 
 pub fn describe(error: Error) -> Failure {
-    let reason = if let Error::Rejected(reject) = &error { reason(reject) } else { Reason::Other };
+    let reason = error.reason().to_wire();
     let status = tonic::Status::from(error);
     Failure { code: status.code().into(), reason: reason.into(), message: status.message().to_owned() }
-}
-
-/// Returns the reason for a rejection that its status code alone does not identify.
-fn reason(reject: &Reject) -> Reason {
-    match reject {
-        Reject::NotOwner { .. } | Reject::Sticky { .. } | Reject::NotSuperuser { .. } | Reject::NotMember { .. } => {
-            Reason::NotOwner
-        }
-        Reject::ReadOnly(_) => Reason::ReadOnly,
-        Reject::NotEmpty(_) => Reason::NotEmpty,
-        Reject::UnderStore(failure) if failure.is_not_empty() => Reason::NotEmpty,
-        Reject::IsDirectory(_) => Reason::IsDirectory,
-        Reject::IsSymlink(_) => Reason::IsSymlink,
-        Reject::Reserved(_) => Reason::Reserved,
-        Reject::WriteExpired(_) => Reason::WriteExpired,
-        Reject::NameTooLong(_) => Reason::NameTooLong,
-        Reject::ParentIsFile(_) => Reason::NotDirectory,
-        Reject::AcrossStores { .. } => Reason::CrossMount,
-        Reject::MountRoot { .. } => Reason::MountRoot,
-        Reject::IntoItself { .. } => Reason::IntoItself,
-        Reject::Incomplete(_) => Reason::Incomplete,
-        Reject::ConditionFailed(_) => Reason::ConditionFailed,
-        Reject::NoAttribute { .. } => Reason::NoAttribute,
-        Reject::Path(PathError::NameTooLong { .. } | PathError::TooLong { .. } | PathError::TooDeep { .. }) => {
-            Reason::NameTooLong
-        }
-        Reject::TooLarge(_) | Reject::TooManyBlocks { .. } => Reason::TooLarge,
-        Reject::SessionEnded => Reason::SessionEnded,
-        _ => Reason::Other,
-    }
 }

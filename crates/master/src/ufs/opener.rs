@@ -44,7 +44,7 @@ pub async fn probe_store(
             | types::ErrorKind::Timeout) => kind,
             _ => types::ErrorKind::Precondition,
         };
-        Error::UnderStore { kind, message: err.to_string() }
+        Error::UnderStore { kind, reason: err.reason(), message: err.to_string() }
     };
     let store = opener.open(uri, properties, secrets).map_err(to_error)?;
     store.check().await.map_err(to_error)?;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rpc::ClusterKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use types::{ErrorKind, MountId, Secret};
+use types::{ErrorKind, MountId, Reason, Secret};
 use ufs::{UfsError, UnderStore};
 
 /// Context under which a mount's secrets are sealed at rest.
@@ -44,6 +44,7 @@ impl Stores {
         let open = |(name, sealed): (&String, &Vec<u8>)| {
             let secret = self.key.open(sealed, SECRET_CONTEXT.as_bytes()).map_err(|err| TaskError {
                 kind: ErrorKind::Precondition,
+                reason: Reason::Other,
                 message: format!("cannot decrypt {name} of {}: {err}", mount.path),
             })?;
             Ok((name.clone(), secret))
@@ -61,8 +62,12 @@ impl Stores {
         let mount = self
             .shared
             .read_any(|read| meta::mount(read, id))
-            .map_err(|err| TaskError { kind: err.kind(), message: err.to_string() })?
-            .ok_or_else(|| TaskError { kind: ErrorKind::NotFound, message: format!("{id} is no longer mounted") })?;
+            .map_err(|err| TaskError { kind: err.kind(), reason: err.reason(), message: err.to_string() })?
+            .ok_or_else(|| TaskError {
+                kind: ErrorKind::NotFound,
+                reason: Reason::Other,
+                message: format!("{id} is no longer mounted"),
+            })?;
         let opener = Opener { clock: self.shared.clock.clone(), entropy: self.shared.entropy.clone() };
         let store = ufs::open(&mount.uri, &mount.properties, &self.unseal(&mount)?).map_err(store_error)?;
         let meter = self.ledger.meter(&self.shared, id);
@@ -74,5 +79,5 @@ impl Stores {
 
 /// Converts an under-store error to a task error.
 pub fn store_error(err: UfsError) -> TaskError {
-    TaskError { kind: err.kind(), message: err.to_string() }
+    TaskError { kind: err.kind(), reason: err.reason(), message: err.to_string() }
 }

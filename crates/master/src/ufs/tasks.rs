@@ -11,7 +11,7 @@ use super::stores::{Stores, store_error};
 use crate::core::{TaskError, TaskOutput, UfsTask};
 use lookup::{list, to_found};
 use std::time::Duration;
-use types::ErrorKind;
+use types::{ErrorKind, Reason};
 use ufs::{Key, Removal};
 
 const LEADERSHIP_POLL: Duration = Duration::from_millis(100);
@@ -72,7 +72,11 @@ impl Stores {
 }
 
 fn not_leader() -> TaskError {
-    TaskError { kind: ErrorKind::Unavailable, message: "this master is no longer the leader".to_owned() }
+    TaskError {
+        kind: ErrorKind::Unavailable,
+        reason: Reason::Other,
+        message: "this master is no longer the leader".to_owned(),
+    }
 }
 
 fn directory_key(key: &str) -> String {
@@ -80,6 +84,9 @@ fn directory_key(key: &str) -> String {
 }
 
 fn parse(key: &str) -> Result<Key, TaskError> {
-    Key::parse(key)
-        .map_err(|err| TaskError { kind: ErrorKind::Invalid, message: format!("invalid key {key:?}: {err}") })
+    Key::parse(key).map_err(|err| TaskError {
+        kind: ErrorKind::Invalid,
+        reason: err.reason(),
+        message: format!("invalid key {key:?}: {err}"),
+    })
 }

@@ -127,6 +127,7 @@ fn tree_failure(TreeFailure { cause, message: _ }: &TreeFailure) -> Feature {
     match cause {
         FailureCause::Refused | FailureCause::TargetExists | FailureCause::Interrupted => Feature::TREES,
         FailureCause::NotEmpty => Feature::NATIVE,
+        FailureCause::RefusedFor(_) => Feature::REASONS,
     }
 }
 

@@ -14,11 +14,11 @@ use crate::reject::Reject;
 use crate::step::{Outcome, Step};
 use crate::store::Family;
 use crate::tree::{
-    AfterListing, ManifestPage, ObjectRole, RecordedCopy, RecordedObject, TreeFailure, TreeKind, TreeOperation,
-    TreePhase, TreePlace, TreeStep,
+    AfterListing, FailureCause, ManifestPage, ObjectRole, RecordedCopy, RecordedObject, TreeFailure, TreeKind,
+    TreeOperation, TreePhase, TreePlace, TreeStep,
 };
 use crate::walk::{OpError, ResolvedInode};
-use types::{Attempt, GfsPath};
+use types::{Attempt, GfsPath, Reason};
 
 /// The maximum number of keys of undeleted objects that an error message lists.
 const KEPT_KEYS_MAX: usize = 5;
@@ -74,12 +74,18 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &AdvanceTree) -> Outcome {
 
 /// Ends an operation in its current phase, without any further request to the store.
 pub(crate) fn abandon(step: &mut Step<'_, '_>, intent: &Intent, tree: &TreeOperation, reason: &str) -> Outcome {
-    let tree = TreeOperation { failure: Some(TreeFailure::refused(reason.to_owned())), ..tree.clone() };
+    let failure = TreeFailure { cause: plain_refusal(step), message: reason.to_owned() };
+    let tree = TreeOperation { failure: Some(failure), ..tree.clone() };
     let mut run = TreeRun { step, intent, tree };
     if !matches!(run.tree.phase, TreePhase::Listing { .. }) {
         run.record_rest_as_kept();
     }
     run.end()
+}
+
+/// Returns the cause of a refusal that has no special reason.
+fn plain_refusal(step: &Step<'_, '_>) -> FailureCause {
+    FailureCause::refusal(step.counters.rules, Reason::Other)
 }
 
 /// A tree operation while one journal entry updates it.
@@ -150,7 +156,7 @@ impl TreeRun<'_, '_, '_> {
         }
         if self.is_persisted_file()? {
             let message = format!("{} is no longer in the store: another program deleted it", self.tree.source.path);
-            self.tree.failure = Some(TreeFailure::refused(message));
+            self.tree.failure = Some(TreeFailure { cause: plain_refusal(self.step), message });
             return Ok(None);
         }
         self.commit().map(|()| None)

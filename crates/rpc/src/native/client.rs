@@ -320,7 +320,8 @@ pub(super) async fn handshake(
 }
 
 pub(crate) fn decode_fault(frame: &Frame) -> Status {
-    Status::new(Code::from_i32(i32::from(frame.number)), String::from_utf8_lossy(&frame.body))
+    let [code, reason] = frame.number.to_le_bytes();
+    crate::received_status(Code::from_i32(code.into()), reason.into(), String::from_utf8_lossy(&frame.body))
 }
 
 impl Shared {

@@ -277,7 +277,7 @@ impl LeaseSession {
         let mut leases = match self.open_leases(blocks).await {
             Ok(leases) => leases,
             Err(error) => {
-                put_fault(&mut out, call, &error);
+                put_fault(&mut out, self.caller.version, call, &error);
                 return self.stream.write_all(&out).await;
             }
         };

@@ -115,7 +115,12 @@ pub(super) async fn serve(stream: Stream, input: BytesMut, service: Arc<NativeSe
         }
         // The request was corrupted in transit. The client retries it, and marks it as a retry.
         Err(ReadError::Frame(error)) => {
-            put_fault(&mut session.out, NO_CALL, &status(ErrorKind::Corrupt, error.to_string()));
+            put_fault(
+                &mut session.out,
+                session.caller.version,
+                NO_CALL,
+                &status(ErrorKind::Corrupt, error.to_string()),
+            );
         }
         Err(ReadError::Io(error)) => return tracing::debug!(%error, "block connection closed"),
     }
@@ -245,7 +250,7 @@ impl BlockSession {
 
     pub(super) async fn send_fault(&mut self, call: u32, error: &Status) -> io::Result<()> {
         self.out.clear();
-        put_fault(&mut self.out, call, error);
+        put_fault(&mut self.out, self.caller.version, call, error);
         self.send(&[]).await
     }
 

@@ -4,11 +4,12 @@ use super::lease_server::{FdLease, LeaseHandler, LeaseService, LeaseSocket};
 use super::read_server::{self, Parts, ReadHandler, ReadPriority};
 use super::wire::{Frame, FrameError, Kind, NO_CALL, put, take};
 use super::write_server::{WriteHandler, WriteSinkFuture};
-use super::{MAX_CALLS, NEWEST_VERSION, OLDEST_VERSION};
+use super::{MAX_CALLS, NEWEST_VERSION, OLDEST_VERSION, VERSION_REASONS};
 use crate::auth::assertion::Subject;
 use crate::auth::groups::GroupList;
 use crate::auth::identify::{Access, Identify};
 use crate::auth::sasl::{Impersonation, MAX_HANDSHAKE_BYTES, subject_of};
+use crate::reason::attached_reason;
 use crate::security::Authenticated;
 use crate::server::calls::ActiveCall;
 use crate::server::latencies::CallLatencies;
@@ -32,7 +33,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tonic::transport::server::TcpConnectInfo;
 use tonic::{Request, Response, Status};
-use types::{ErrorKind, Monotonic, Principal, Proof};
+use types::{ErrorKind, Monotonic, Principal, Proof, Reason};
 
 /// Maximum size of the hello frame.
 pub(super) const MAX_HELLO_BYTES: usize = MAX_HANDSHAKE_BYTES;
@@ -244,6 +245,8 @@ pub(super) struct Caller {
     cached: Option<(GroupList, Arc<Principal>)>,
     /// Whether this is a block connection, which carries reads and writes instead of calls.
     reads: bool,
+    /// The newest protocol version that both sides support.
+    pub(super) version: u32,
 }
 
 impl Caller {
@@ -309,13 +312,13 @@ pub(super) async fn accept_handshake(
         Err(error) => Err(status(ErrorKind::Invalid, error.to_string())),
     };
     match &admitted {
-        Ok(_) => {
+        Ok(caller) => {
             let (methods, reads, writes) = (service.paths.clone(), service.reads.is_some(), service.writes.is_some());
             let lease_address =
                 service.leases.as_ref().map(|leases| leases.socket.address().to_owned()).unwrap_or_default();
             let local_socket_id = service.leases.as_ref().filter(|_| reads).map_or(0, |leases| leases.socket.id);
             let welcome = FramesWelcome {
-                version: NEWEST_VERSION,
+                version: caller.version,
                 release: release(),
                 methods,
                 reads,
@@ -325,7 +328,7 @@ pub(super) async fn accept_handshake(
             };
             put(&mut out, Kind::Welcome, 0, 0, &welcome.encode_to_vec());
         }
-        Err(error) => put_fault(&mut out, NO_CALL, error),
+        Err(error) => put_fault(&mut out, OLDEST_VERSION, NO_CALL, error),
     }
     stream.write_all(&out).await?;
     stream.flush().await?;
@@ -353,28 +356,30 @@ async fn admit(frame: Frame, service: &NativeService, identity: Option<Arc<Authe
         );
         return Err(status(ErrorKind::Unimplemented, why));
     }
+    let version = hello.newest.min(NEWEST_VERSION);
     let reads = hello.reads && service.reads.is_some();
     let (None, Some(auth), Some(plain)) = (&identity, &service.auth, hello.plain) else {
         let subject = identity.as_ref().map(|identity| identity.subject.clone());
-        return Ok(Caller { subject, identity, cached: None, reads });
+        return Ok(Caller { subject, identity, cached: None, reads, version });
     };
     let groups = auth.identify.groups();
     let subject = subject_of(&plain, &auth.impersonation, groups).await?;
     // Warm the group cache, so that the first call does not wait for the lookup.
     groups.lookup(&subject.user).await;
-    Ok(Caller { subject: Some(subject), identity, cached: None, reads })
+    Ok(Caller { subject: Some(subject), identity, cached: None, reads, version })
 }
 
 /// Returns the frame that refuses a hello or a login.
 pub(crate) fn refusal_frame(why: &Status) -> BytesMut {
     let mut out = BytesMut::new();
-    put_fault(&mut out, NO_CALL, why);
+    put_fault(&mut out, OLDEST_VERSION, NO_CALL, why);
     out
 }
 
-pub(super) fn put_fault(out: &mut BytesMut, call: u32, error: &Status) {
-    let code = u16::try_from(i32::from(error.code())).expect("status codes are small");
-    put(out, Kind::Fault, code, call, error.message().as_bytes());
+pub(super) fn put_fault(out: &mut BytesMut, version: u32, call: u32, error: &Status) {
+    let code = u8::try_from(i32::from(error.code())).expect("status codes are small");
+    let reason = attached_reason(error).filter(|_| version >= VERSION_REASONS).map_or(0, Reason::to_wire);
+    put(out, Kind::Fault, u16::from_le_bytes([code, reason]), call, error.message().as_bytes());
 }
 
 /// A call that did not complete on its first poll.
@@ -533,11 +538,11 @@ impl CallSession {
         let arrived_after = *self.arrived_after.get_or_insert_with(|| self.overload_monitor.arrived_after());
         let is_exempt = || self.service.paths.get(usize::from(frame.number)).is_some_and(|path| is_never_shed(path));
         if frame.kind == Kind::Call && !self.overload_monitor.admits(arrived_after) && !is_exempt() {
-            return put_fault(&mut self.out, call, &self.overload_monitor.reject());
+            return put_fault(&mut self.out, self.caller.version, call, &self.overload_monitor.reject());
         }
         let mut future = match self.invoke_handler(frame.number, frame.body) {
             Ok(future) => future,
-            Err(error) => return put_fault(&mut self.out, call, &error),
+            Err(error) => return put_fault(&mut self.out, self.caller.version, call, &error),
         };
         // Buffered input is probably another call, so count it as active on this thread too.
         let (active, _next) = (ActiveCall::begin(), (!self.input.is_empty()).then(ActiveCall::begin));
@@ -626,7 +631,7 @@ impl CallSession {
         match result {
             Ok(_) if call == NO_CALL => {}
             Ok(response) => put(&mut self.out, Kind::Answer, 0, call, &response),
-            Err(error) => put_fault(&mut self.out, call, &error),
+            Err(error) => put_fault(&mut self.out, self.caller.version, call, &error),
         }
     }
 }

@@ -5,7 +5,7 @@
 //! | 0..4 | length of the body |
 //! | 4 | kind |
 //! | 5 | 0 |
-//! | 6..8 | method (call), status code (fault), flags [`LAST`] and [`BY_PIECE`] (data), otherwise 0 |
+//! | 6..8 | method (call), status code, then reason (fault), flags [`LAST`] and [`BY_PIECE`] (data), otherwise 0 |
 //! | 8..12 | call id, or 0 outside a call |
 //! | 12..16 | CRC32C of bytes 0..12 and the body; with [`BY_PIECE`], only the body's leading checksums are covered |
 
@@ -43,7 +43,7 @@ pub enum Kind {
     Call = 3,
     /// A successful response.
     Answer = 4,
-    /// An error response to a call or to `Hello`: a status code and a message.
+    /// An error response to a call or to `Hello`: a status code, a reason or 0, and a message.
     Fault = 5,
     /// Cancels a call for which the client no longer waits.
     Cancel = 6,

@@ -18,6 +18,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tonic::{Code, Response, Status};
+use types::Reason;
 
 fn ann() -> Identity {
     Identity { user: "ann".to_owned(), auth: AuthType::Simple, acting_as: None }
@@ -100,6 +101,31 @@ async fn calls_succeed_with_the_claimed_identity() {
     let unknown = native.call(&DeletePRequest::default(), deadline()).await.expect_err("the method is not implemented");
     assert_eq!(unknown.code(), Code::Unimplemented);
     assert!(!native.has::<DeletePRequest>() && native.has::<GetStatusPRequest>());
+}
+
+#[tokio::test]
+async fn a_fault_carries_its_reason_only_to_clients_that_support_it() {
+    let server = start_native(Setup { auth: AuthType::NoSasl, ..Setup::default() }, |native| {
+        native.with::<RenamePRequest, _>(|_| {
+            std::future::ready(Err(rpc::with_reason(Status::failed_precondition("no"), Reason::StoreDenied)))
+        })
+    });
+    let native = open(&server.address(), &anonymous()).await;
+    let error = native.call(&RenamePRequest::default(), deadline()).await.expect_err("the handler refuses");
+    assert_eq!(error.code(), Code::FailedPrecondition);
+    assert_eq!(rpc::reason_of(&error), Reason::StoreDenied);
+
+    let mut released = TcpStream::connect(server.address()).expect("connects");
+    released.write_all(rpc::wire::PREFACE).expect("sent");
+    released.write_all(&frame(1, 0, 0, &[8, 1, 16, 1])).expect("sent");
+    let welcome = FramesWelcome::decode(&read_frame(&mut released).1[..]).expect("a welcome frame");
+    assert_eq!(welcome.version, 1);
+    let method = welcome.methods.iter().position(|method| method == RenamePRequest::PATH).expect("it is offered");
+    released.write_all(&frame(3, method.try_into().expect("the count is small"), 1, &[])).expect("sent");
+    let expected = frame(5, 9, 1, b"no");
+    let mut received = vec![0; expected.len()];
+    released.read_exact(&mut received).expect("a fault");
+    assert_eq!(received, expected);
 }
 
 #[tokio::test]

@@ -109,7 +109,8 @@ async fn join_in_store(
     let is_first_attempt = upload.record_attempt(call).await?;
     let assembly = sink.draft().complete_upload(&upload.directory, &stored, is_first_attempt).await;
     let assembly = assembly.map_err(|error| map_missing_upload(to_s3(error)))?;
-    let committed = sink.commit(call, receipt).await.map_err(map_store_refusal);
+    // The store may have lost the upload to a lifecycle rule.
+    let committed = sink.commit(call, receipt).await.map_err(map_missing_upload);
     match &committed {
         Ok(_) => upload.remove_completed(call, Some(assembly)).await,
         Err(error) if *error.code() == S3ErrorCode::NoSuchUpload => upload.forget_attempt(call).await,
@@ -124,14 +125,6 @@ fn combine_checksums(algorithm: Option<Algorithm>, parts: &[Part]) -> S3Result<O
         s3_error!(InvalidRequest, "a {} checksum must be requested when the upload is created", algorithm.name())
     })?;
     Ok(Some(checksum))
-}
-
-/// The store may have lost the upload to a lifecycle rule, or have the other of two concurrent parts with one number.
-fn map_store_refusal(error: S3Error) -> S3Error {
-    match error.message().filter(|message| message.contains("InvalidPart")) {
-        Some(cause) => s3_error!(InvalidPart, "the store has another version of a part; upload it again: {cause}"),
-        None => map_missing_upload(error),
-    }
 }
 
 /// Returns the object if this completion has succeeded before, and the client only missed the response.

@@ -3,6 +3,7 @@
 use super::sign::UNSIGNED;
 use super::xml::Refusal;
 use crate::error::Failure;
+use crate::reason::{ARCHIVED, LOCKED};
 use opendal::ErrorKind;
 use std::error::Error;
 use types::Secret;
@@ -118,10 +119,10 @@ pub(super) fn classify_response(status: u16, refusal: &Refusal, redactor: &Redac
         _ if has_code(BUSY_CODES) || status == 429 => Failure::Busy { words: detail },
         _ if has_code(TRANSIENT_CODES) => Failure::Unreachable { words: detail },
         _ if has_code(ARCHIVED_CODES) => {
-            Failure::BadRequest { words: format!("the object is archived ({detail}); restore it in the store first") }
+            Failure::BadRequest { words: format!("{ARCHIVED} ({detail}); restore it in the store first") }
         }
         ("ObjectLocked", _) => {
-            Failure::BadRequest { words: format!("the object is locked ({detail}); wait until its retention ends") }
+            Failure::BadRequest { words: format!("{LOCKED} ({detail}); wait until its retention ends") }
         }
         ("PreconditionFailed" | "FileAlreadyExists", _) | (_, 304 | 412) => {
             Failure::Changed { expected: "the known version".into(), found: detail }
@@ -193,5 +194,20 @@ mod tests {
             failure_of(&error, &Redactor::default()),
             Failure::Refused { words: "HTTP status 403 without a reason".into() }
         );
+    }
+
+    #[test]
+    fn error_codes_keep_their_reasons_and_phrases() {
+        use types::Reason;
+        for (code, expected) in [
+            ("InvalidObjectState", Reason::StoreDenied),
+            ("ObjectLocked", Reason::StoreDenied),
+            ("KeyTooLongError", Reason::NameTooLong),
+            ("InvalidTag", Reason::InvalidTag),
+            ("InvalidPart", Reason::InvalidPart),
+        ] {
+            let refusal = Refusal { code: code.into(), message: "because".into(), ..Refusal::default() };
+            crate::reason::tests::check_reason(classify_response(400, &refusal, &Redactor::default()), expected);
+        }
     }
 }

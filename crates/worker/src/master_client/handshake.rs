@@ -96,7 +96,12 @@ impl MasterLink {
         let verb = "connect to the master";
         let to_error = |status: Status| {
             let kind = rpc::kind_of(&status);
-            WorkerError::Master { verb, kind, words: format!("{address} responded: {}", status.message()) }
+            WorkerError::Master {
+                verb,
+                kind,
+                reason: rpc::reason_of(&status),
+                words: format!("{address} responded: {}", status.message()),
+            }
         };
         let (by_certificate, certified) = (self.dial.uses_certificates(), WorkerToken::certified());
         let token = if by_certificate { &certified } else { &self.token };

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use types::{
-    BlockId, Clock, ContainerId, ErrorKind, Fingerprint, Mode, Monotonic, MountId, Principal, Proof, WriteType,
+    BlockId, Clock, ContainerId, ErrorKind, Fingerprint, Mode, Monotonic, MountId, Principal, Proof, Reason, WriteType,
 };
 use ufs::Condition;
 
@@ -397,6 +397,7 @@ fn user_of(caller: &Principal) -> Result<&str, WorkerError> {
         return Err(WorkerError::Master {
             verb: "read the caller's name",
             kind: ErrorKind::Unauthenticated,
+            reason: Reason::Other,
             words: "it is empty; connect with a user name".into(),
         });
     }

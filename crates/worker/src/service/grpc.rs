@@ -25,14 +25,14 @@ pub const WRITE_BLOCK: &str = "/com.qcloud.cos.goosefs.grpc.block.BlockWorker/Wr
 
 /// Converts an error to a gRPC status.
 pub(crate) fn status_of(error: &WorkerError) -> Status {
-    rpc::status(error.kind(), error.sentence())
+    rpc::with_reason(rpc::status(error.kind(), error.sentence()), error.reason())
 }
 
 /// Converts a read error to a gRPC status. Official clients interpret `NOT_FOUND` and `ALREADY_EXISTS` as being about
 /// files, so these become `INTERNAL`.
 pub(crate) fn read_status(error: &WorkerError) -> Status {
     if error.is_store_corruption() {
-        return rpc::invalidating_status(error.sentence());
+        return rpc::with_reason(rpc::invalidating_status(error.sentence()), error.reason());
     }
     let kind = match error.kind() {
         ErrorKind::NotFound | ErrorKind::AlreadyExists => ErrorKind::Internal,
@@ -48,7 +48,7 @@ pub(crate) fn read_status(error: &WorkerError) -> Status {
         | ErrorKind::Unimplemented
         | ErrorKind::Internal) => kind,
     };
-    rpc::status(kind, error.sentence())
+    rpc::with_reason(rpc::status(kind, error.sentence()), error.reason())
 }
 
 /// Parses a block id from the wire.

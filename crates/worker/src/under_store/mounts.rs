@@ -55,7 +55,7 @@ impl Mounted {
 
 /// Parses a key from a master or a sidecar.
 pub fn parse_key(text: &str) -> Result<Key, WorkerError> {
-    Key::parse(text).map_err(|error| WorkerError::Invalid(format!("{text:?} is not a valid under-store key: {error}")))
+    Key::parse(text).map_err(|source| WorkerError::InvalidKey { key: text.to_owned(), source })
 }
 
 /// The cache of open under stores, by mount.

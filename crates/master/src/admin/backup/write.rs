@@ -22,7 +22,7 @@ use tokio::fs::{DirBuilder, File, OpenOptions};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::mpsc;
 use tonic::Status;
-use types::{ClusterId, ErrorKind, LogIndex};
+use types::{ClusterId, ErrorKind, LogIndex, Reason};
 use ufs::{Condition, Key, WriteOptions};
 
 /// Capacity of the channels for encoded blocks and for progress reports.
@@ -55,7 +55,7 @@ fn io_error(verb: &str, path: &Path) -> impl Fn(io::Error) -> Error {
     let (verb, path) = (verb.to_owned(), path.to_owned());
     move |error| {
         let message = format!("cannot {verb} {}: {error}; {}", path.display(), types::remedy(&error));
-        Error::UnderStore { kind: ErrorKind::Unavailable, message }
+        Error::UnderStore { kind: ErrorKind::Unavailable, reason: Reason::Other, message }
     }
 }
 

@@ -113,7 +113,11 @@ fn interrupted_load(seed: u64, interruption: Interruption) -> World {
         }
         Interruption::Failure => {
             let (id, _) = world.tasks.pop().expect("the fifth listing");
-            let unavailable = TaskError { kind: types::ErrorKind::Unavailable, message: "the store is away".into() };
+            let unavailable = TaskError {
+                kind: types::ErrorKind::Unavailable,
+                reason: types::Reason::Other,
+                message: "the store is away".into(),
+            };
             world.step(Event::JobDone(id, Err(unavailable)));
             assert!(matches!(world.replies.get(&ticket), Some(Err(_))), "an error is not an empty directory");
         }
@@ -211,7 +215,11 @@ fn failed_listing_fails_its_callers_and_can_be_retried() {
     let first = world.request_load(root(false));
     world.sync();
     let (id, _) = world.tasks.pop().expect("a listing");
-    let unavailable = TaskError { kind: types::ErrorKind::Unavailable, message: "the store is away".into() };
+    let unavailable = TaskError {
+        kind: types::ErrorKind::Unavailable,
+        reason: types::Reason::Other,
+        message: "the store is away".into(),
+    };
     world.step(Event::JobDone(id, Err(unavailable)));
     assert!(matches!(world.replies.get(&first), Some(Err(_))), "an error is not an empty directory");
     let second = world.request_load(root(false));

@@ -16,7 +16,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::Status;
-use types::{ErrorKind, LogIndex, Monotonic, Term};
+use types::{ErrorKind, LogIndex, Monotonic, Reason, Term};
 
 /// Size of one streamed piece of a file.
 const PIECE_BYTES: usize = 256 << 10;
@@ -206,5 +206,5 @@ pub fn create_checkpoint(shared: &Shared, path: &Path) -> Result<(LogIndex, Term
 
 fn io_error(verb: &str, path: &str, error: &io::Error) -> Error {
     let message = format!("cannot {verb} {path}: {error}; {}", types::remedy(error));
-    Error::UnderStore { kind: ErrorKind::Unavailable, message }
+    Error::UnderStore { kind: ErrorKind::Unavailable, reason: Reason::Other, message }
 }

@@ -23,8 +23,7 @@ impl WorkerService {
         if request.container != 0 {
             let container = ContainerId(request.container);
             let status = self.handle.read(|read| meta::placed_generation(read, container)).await?;
-            return status
-                .ok_or_else(|| Error::NotFound(format!("no file owns {container}: it was removed or rewritten")));
+            return status.ok_or_else(|| Error::Replaced(format!("no file owns {container}: it")));
         }
         let mount = MountId(request.mount);
         let status = self.handle.read(|read| meta::by_key(read, mount, &request.key)).await?;
@@ -80,7 +79,7 @@ impl WorkerService {
         {
             return Ok(status);
         }
-        Err(Error::Refused(format!("the write of {} was aborted or has expired; write it again", status.spot.path)))
+        Err(Reject::write_expired(&status.spot.path).into())
     }
 
     /// Waits briefly while an upload by GooseFS replaces the file, so that its reader then finds the new generation.
@@ -147,7 +146,7 @@ impl WorkerService {
         match current {
             // The directory that protected a retired generation may have moved.
             Err(Reject::NotFound(_)) if resolved.inode.extension().retired.is_some() => {
-                Err(Error::NotFound(format!("{path} was removed or rewritten")))
+                Err(Error::Replaced(path.to_string()))
             }
             Ok(current) => Ok(caller.check(Right::READ, &current.spot.inode, path).and(caller.check(
                 Right::READ,

@@ -9,7 +9,11 @@ impl Stores {
     pub(super) async fn make_directory(&self, mount: MountId, key: &str) -> Result<TaskOutput, TaskError> {
         let store = self.get(mount)?;
         let status = self.shared.read_any(|read| meta::settled_at(read, mount, key));
-        let status = status.map_err(|error| TaskError { kind: error.kind(), message: error.to_string() })?;
+        let status = status.map_err(|error| TaskError {
+            kind: error.kind(),
+            reason: error.reason(),
+            message: error.to_string(),
+        })?;
         let inode = status.map(|status| status.spot.inode);
         let key = parse(key)?;
         self.check_lease()?;

@@ -5,7 +5,7 @@ use super::{Stores, directory_key, parse, store_error};
 use crate::core::{TaskError, TaskOutput};
 use futures::{StreamExt, stream};
 use meta::Renewed;
-use types::{ErrorKind, Fingerprint, MountId};
+use types::{ErrorKind, Fingerprint, MountId, Reason};
 use ufs::{ObjectKind, ObjectVersion, UnderStore};
 
 /// Objects in one page of a tree's listing. Each page is removed or moved before the next is listed.
@@ -124,6 +124,7 @@ impl Stores {
                 Some(info) if info.kind == ObjectKind::File => Ok(TaskOutput::Done(info.fingerprint)),
                 Some(_) | None => Err(TaskError {
                     kind: ErrorKind::Precondition,
+                    reason: Reason::Other,
                     message: format!("cannot move {}/{from}: it is no longer in the store", store.uri()),
                 }),
             };

@@ -17,7 +17,7 @@ use crate::ufs::lag::CONCURRENT_LOOKUPS;
 use futures::{StreamExt, TryStreamExt, stream};
 use meta::{ManifestPage, RecordedObject, RecordedVersion, TreeOperation, TreePhase};
 use std::collections::BTreeMap;
-use types::{ErrorKind, MountId, Term};
+use types::{ErrorKind, MountId, Reason, Term};
 use ufs::{ObjectVersion, UnderStore};
 
 /// Objects in one listing request, and so in one manifest page.
@@ -114,7 +114,7 @@ impl Step<'_> {
 
     fn target_exists(&self, key: &str) -> TaskError {
         let message = format!("{}/{key} already exists in the under store", self.store.uri());
-        TaskError { kind: ErrorKind::AlreadyExists, message }
+        TaskError { kind: ErrorKind::AlreadyExists, reason: Reason::Other, message }
     }
 }
 

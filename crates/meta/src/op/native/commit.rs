@@ -71,7 +71,7 @@ pub(super) fn publish_sealed(step: &mut Step<'_, '_>, open: &OpenDraft) -> Outco
 }
 
 fn expired(container: ContainerId) -> OpError {
-    Reject::WriteExpired(format!("the write of {} was aborted or has expired; write it again", container.file())).into()
+    Reject::write_expired(container.file()).into()
 }
 
 /// Runs all checks of a commit, and creates the missing parents.

@@ -1,6 +1,6 @@
 //! Ends a tree operation: releases its names, journals its outcome and reports the objects that it left in the store.
 
-use super::TreeRun;
+use super::{TreeRun, plain_refusal};
 use crate::effect::{Done, Effect};
 use crate::key::StateKey;
 use crate::op::close_intent::record_removal;
@@ -61,10 +61,12 @@ impl TreeRun<'_, '_, '_> {
             (cause, message)
         } else if self.tree.is_committed() {
             let state = format!("the rename took effect, but its sources remain in the store ({kept})");
-            (FailureCause::Refused, format!("{state}: {message}"))
+            let is_refusal = matches!(cause, FailureCause::Refused | FailureCause::RefusedFor(_));
+            let cause = if is_refusal { cause } else { plain_refusal(self.step) };
+            (cause, format!("{state}: {message}"))
         } else if self.tree.target().is_some() {
             // A retry would only find its target taken.
-            let cause = if cause == FailureCause::Interrupted { FailureCause::Refused } else { cause };
+            let cause = if cause == FailureCause::Interrupted { plain_refusal(self.step) } else { cause };
             let state = format!("nothing was renamed, and these objects remain at the target: {kept}");
             (cause, format!("{message}; {state}; check and remove them before you try again"))
         } else {

@@ -1,6 +1,6 @@
 //! Compares a manifest with the namespace, and applies a tree operation's results to the inodes.
 
-use super::TreeRun;
+use super::{TreeRun, plain_refusal};
 use crate::entry::UfsEntry;
 use crate::index::trim_slash;
 use crate::op::sync::begin_generation;
@@ -33,13 +33,16 @@ impl TreeRun<'_, '_, '_> {
             && objects.iter().any(|object| object.version.fingerprint.as_ref() != expected)
         {
             let message = format!("another program has overwritten {} in the under store; it was kept", source.path);
-            return Ok(Some(TreeFailure::refused(message)));
+            return Ok(Some(TreeFailure { cause: plain_refusal(self.step), message }));
         }
         if let DeleteScope::NotModifiedAfter(cutoff) = scope {
             let is_newer =
                 |object: &RecordedObject| object.version.mtime_ns.is_none_or(|ns| ns / 1_000_000 > cutoff.0.into());
             let reason = format!("{} has not expired: its object was written within the TTL", source.path);
-            return Ok(objects.iter().any(is_newer).then(|| TreeFailure::refused(reason)));
+            return Ok(objects
+                .iter()
+                .any(is_newer)
+                .then(|| TreeFailure { cause: plain_refusal(self.step), message: reason }));
         }
         let is_below = |object: &&RecordedObject| object.key != source.key && object.key.starts_with(&source.key);
         // An object with a directory's key is only a marker if it has no content.
@@ -76,7 +79,7 @@ impl TreeRun<'_, '_, '_> {
             self.step.mark_not_loaded(directory)?;
         }
         let is_not_empty = scope == DeleteScope::Empty && self.step.has_native_service();
-        let cause = if is_not_empty { FailureCause::NotEmpty } else { FailureCause::Refused };
+        let cause = if is_not_empty { FailureCause::NotEmpty } else { plain_refusal(self.step) };
         Ok(Some(TreeFailure { cause, message }))
     }
 

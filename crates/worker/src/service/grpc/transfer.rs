@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
-use types::{ErrorKind, Principal};
+use types::{ErrorKind, Principal, Reason};
 
 /// More than the requests that a client sends ahead.
 const QUEUED_RESPONSES: usize = 16;
@@ -59,7 +59,12 @@ async fn receive(
             }
             Step::Data(_) => {
                 let words = "the data was corrupted in transit; send it again".to_owned();
-                return Err(WorkerError::Master { verb: "receive a part", kind: ErrorKind::Corrupt, words });
+                return Err(WorkerError::Master {
+                    verb: "receive a part",
+                    kind: ErrorKind::Corrupt,
+                    reason: Reason::Other,
+                    words,
+                });
             }
             Step::Finish(finish) => return Ok((transfer, finish.md5)),
         }

@@ -113,5 +113,5 @@ impl<'a> StoredInodes<'a> {
 }
 
 fn unreadable(error: Error) -> TaskError {
-    TaskError { kind: error.kind(), message: error.to_string() }
+    TaskError { kind: error.kind(), reason: error.reason(), message: error.to_string() }
 }
