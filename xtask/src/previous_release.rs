@@ -17,7 +17,7 @@ pub struct Release {
 /// Release 0.3.0, the starting point of the upgrade tests.
 pub const PREVIOUS: Release = Release { commit: "256f532342de", variable: "GOOSEFS_OLD_BIN" };
 /// Release 0.2.0, for tests of the formats and requests that 0.3.0 replaced.
-pub(crate) const SECOND: Release = Release { commit: "db06b11b74ff", variable: "GOOSEFS_SECOND_BIN" };
+pub const SECOND: Release = Release { commit: "db06b11b74ff", variable: "GOOSEFS_SECOND_BIN" };
 /// Release 0.1.0. Its unfinished store operations take a separate upgrade path.
 pub(crate) const FIRST: Release = Release { commit: "b08809da23e0", variable: "GOOSEFS_FIRST_BIN" };
 

@@ -228,10 +228,10 @@ def test_a_block_stays_cached_when_its_original_holder_is_drained(start):
 
 
 @pytest.mark.full
-def test_a_worker_of_the_previous_release_gets_no_extra_copy(start, old_binary):
+def test_a_worker_of_release_0_2_gets_no_extra_copy(start, second_binary):
     cluster = start()
     cluster.cat(PATH)
-    current, cluster.binary = cluster.binary, old_binary
+    current, cluster.binary = cluster.binary, second_binary
     cluster.add_workers(1)
     cluster.binary = current
     cluster.heat()

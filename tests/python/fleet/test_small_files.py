@@ -53,7 +53,7 @@ def test_packed_files_stay_cached_across_a_restart_and_are_freed(cluster):
 
 
 @pytest.mark.full
-def test_a_cache_of_the_previous_release_is_packed_and_survives_a_rollback(tmp_path, old_binary):
+def test_a_cache_of_release_0_2_is_packed_and_survives_a_rollback(tmp_path, second_binary):
     def restart_worker(binary):
         cluster.kill_worker(0)
         cluster.binary = binary
@@ -67,7 +67,7 @@ def test_a_cache_of_the_previous_release_is_packed_and_survives_a_rollback(tmp_p
     with contextlib.closing(SplitCluster(tmp_path, {})) as cluster:
         current = cluster.start().binary
         files = store_files(cluster, "set", 300)
-        restart_worker(old_binary)
+        restart_worker(second_binary)
         cluster.cli("fs", "distributedLoad", "/set")
         eventually(lambda: sidecars() == len(files), SECONDS, "the sidecars to be written")
 
@@ -77,7 +77,7 @@ def test_a_cache_of_the_previous_release_is_packed_and_survives_a_rollback(tmp_p
         assert worker.metric("goosefs_worker_fetch_bytes_total") == 0
 
         # The old release leaves the packs alone, so they still have the version that is overwritten here.
-        restart_worker(old_binary)
+        restart_worker(second_binary)
         files["/set/0"] = b"newer"
         (cluster.store / "set/0").write_bytes(b"newer")
         cluster.cli("fs", "loadMetadata", "-R", "-F", "/set")

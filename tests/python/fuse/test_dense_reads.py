@@ -125,8 +125,8 @@ def test_the_prefetch_works_over_tls(model, bucket, start_secured, proxy):  # no
         check_parallel_load(mount, model, proxy)
 
 
-def test_servers_of_the_previous_release_serve_the_reader_on_demand(model, start_cluster, start_mount, old_binary):
-    cluster = start_cluster(CACHE, binary=old_binary)
+def test_servers_of_release_0_2_serve_the_reader_on_demand(model, start_cluster, start_mount, second_binary):
+    cluster = start_cluster(CACHE, binary=second_binary)
     cluster.binary = os.environ["GOOSEFS_BIN"]
     with open(start_mount(cluster) / "model", "rb") as file:
         read_tensors(file, model, [*FIRST, 10, 7, 15])

@@ -241,8 +241,8 @@ def test_a_completion_can_be_repeated_after_a_crash_hid_its_outcome(cluster, con
 
 
 @pytest.mark.full
-def test_an_upload_begun_by_the_previous_release_stays_in_the_cache(start_cluster, connect, bucket, old_binary):
-    cluster = start_cluster(binary=old_binary)
+def test_an_upload_begun_by_release_0_2_stays_in_the_cache(start_cluster, connect, bucket, second_binary):
+    cluster = start_cluster(binary=second_binary)
     gateway = connect(cluster)
     upload = Upload(gateway.client(), "k").put(1, PART)
     cluster.stop()

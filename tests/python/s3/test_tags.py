@@ -183,8 +183,8 @@ def test_tagging_waits_for_an_upload_in_progress(start_cluster, connect, bucket,
     assert stored(bucket) == TAGS
 
 
-def test_tags_of_the_previous_release_stay(start_cluster, connect, bucket, old_binary):
-    cluster = start_cluster(binary=old_binary)
+def test_tags_of_release_0_2_stay(start_cluster, connect, bucket, second_binary):
+    cluster = start_cluster(binary=second_binary)
     gateway = connect(cluster)
     s3 = gateway.client()
     s3.put_object(**AT, Tagging=ENCODED)

@@ -16,6 +16,12 @@ pytestmark = pytest.mark.full
 DELETES = ("DeleteObject", "DeleteObjects")
 
 
+@pytest.fixture(params=["second_binary", "old_binary"])
+def earlier_binary(request):
+    """The binary of each release that records the versions."""
+    return request.getfixturevalue(request.param)
+
+
 def parts(directory):
     return {f"{directory}/part-{index}": f"part {index}".encode() for index in range(6)}
 
@@ -68,9 +74,9 @@ def test_a_recursive_delete_of_the_first_release_deletes_nothing(bucket, proxy, 
     assert proxy.requests(DELETES) == []
 
 
-def test_a_rename_of_the_previous_release_finishes(bucket, proxy, start_cluster, old_binary):
+def test_a_rename_of_a_later_release_finishes(bucket, proxy, start_cluster, earlier_binary):
     bucket.put_many(parts("staging"))
-    cluster = start_cluster(binary=old_binary)
+    cluster = start_cluster(binary=earlier_binary)
     held = proxy.hold("CopyObject", "*/part-2")
     # The command keeps running, because a rename whose caller has gone may be rolled back.
     move = cluster.spawn("fs", "mv", "/data/staging", "/data/published")
@@ -88,9 +94,9 @@ def test_a_rename_of_the_previous_release_finishes(bucket, proxy, start_cluster,
     assert cluster.cli("fs", "cat", "/data/published/part-2") == "part 2"
 
 
-def test_a_recursive_delete_of_the_previous_release_finishes(bucket, proxy, start_cluster, old_binary):
+def test_a_recursive_delete_of_a_later_release_finishes(bucket, proxy, start_cluster, earlier_binary):
     bucket.put_many(parts("expired"))
-    cluster = start_cluster(binary=old_binary)
+    cluster = start_cluster(binary=earlier_binary)
     kill_during(cluster, proxy.hold(DELETES, "*/part-*"), "fs", "rm", "-R", "/data/expired")
     assert bucket.contents() == parts("expired")
     newer = dict.fromkeys(["expired/rerun", "expired/part-1"], b"written by another program")

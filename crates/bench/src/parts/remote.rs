@@ -34,7 +34,7 @@ enum Row {
     Rename,
     /// Cold read of 2,000 objects of 64 KiB by 32 readers, against direct reads
     Small,
-    /// Bytes fetched for random cold reads of 4 KiB, against the previous release
+    /// Bytes fetched for random cold reads of 4 KiB, against earlier releases
     Random,
 }
 

@@ -184,7 +184,16 @@ async fn a_rolling_restart_fails_no_call() {
 /// Upgrades from the previous release.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_upgrade_fails_no_call() {
-    let Some(old) = testkit::Release::Previous.binary() else { return };
+    rolling_upgrade(testkit::Release::Previous).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rolling_upgrade_fails_no_call_from_release_0_2() {
+    rolling_upgrade(testkit::Release::Second).await;
+}
+
+async fn rolling_upgrade(from: testkit::Release) {
+    let Some(old) = from.binary() else { return };
     let dir = tempfile::tempdir().expect("a directory");
     let mut group = Group::format_with_program(old, dir.path());
     group.start_all();
@@ -198,7 +207,7 @@ async fn a_rolling_upgrade_fails_no_call() {
     create_directories(&fs, "after", 10).await;
 }
 
-/// A log message in the wording of this release and of the previous one.
+/// A log message in the wording of this release and of release 0.2.0.
 const LEVEL_RAISED: [&str; 2] = ["raising the feature level", "every master can apply newer rules"];
 const TRANSFERRED: [&str; 2] = ["leadership transferred", "the lead was handed over"];
 

@@ -1,4 +1,4 @@
-//! Bytes fetched for random cold reads, against the previous release. Prefetching must not add to them.
+//! Bytes fetched for random cold reads, against earlier releases. Prefetching must not add to them.
 
 use super::AREA;
 use super::cluster::{Client, Cluster, path};
@@ -13,9 +13,15 @@ const READ_BYTES: u64 = 4 << 10;
 
 pub async fn measure(setup: &Setup, store: &Minio, mib: usize, count: usize) -> Result<Vec<Figure>> {
     let workload = format!("{count} random cold reads of 4 KiB in {mib} MiB");
-    let Some(old_binary) = previous_release::PREVIOUS.binary(&tree::root()?)? else {
-        return Ok(vec![Figure::new(AREA, workload, "skipped: this clone lacks the previous release")]);
-    };
+    let mut baselines = Vec::new();
+    for (name, release) in
+        [("release 0.2.0", previous_release::SECOND), ("the previous release", previous_release::PREVIOUS)]
+    {
+        let Some(binary) = release.binary(&tree::root()?)? else {
+            return Ok(vec![Figure::new(AREA, workload, format!("skipped: this clone lacks {name}"))]);
+        };
+        baselines.push((name, binary));
+    }
     store.seed("large", 1, mib << 20)?;
     let expected = content(0, mib << 20);
     let (mut rng, slots) = (TestRng::new(1), u64::try_from(expected.len())? / READ_BYTES);
@@ -33,12 +39,13 @@ pub async fn measure(setup: &Setup, store: &Minio, mib: usize, count: usize) -> 
     };
     let mut figures = Vec::new();
     for client in Client::ALL {
-        let old = Box::pin(fetched_bytes(&old_binary, client)).await?;
         let new = Box::pin(fetched_bytes(&setup.binary, client)).await?;
-        let measured = format!("{} KiB fetched; previous release: {} KiB", new >> 10, old >> 10);
-        figures.push(
-            Figure::new(AREA, format!("{workload}, {client}"), measured).with_target("≤ previous release", new <= old),
-        );
+        for (name, binary) in &baselines {
+            let old = Box::pin(fetched_bytes(binary, client)).await?;
+            let measured = format!("{} KiB fetched; baseline: {} KiB", new >> 10, old >> 10);
+            let figure = Figure::new(AREA, format!("{workload}, {client}, against {name}"), measured);
+            figures.push(figure.with_target("≤ baseline", new <= old));
+        }
     }
     Ok(figures)
 }
