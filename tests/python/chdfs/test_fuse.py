@@ -4,7 +4,7 @@ import pytest
 
 from chdfs.conftest import OFS, read_tree, write_tree
 from conftest import eventually
-from freshness.support import INTERVAL, known, start_sync, sync_point
+from freshness.support import INTERVAL, known, names, start_sync, sync_point
 from stores import conformance
 
 pytestmark = pytest.mark.full
@@ -13,6 +13,16 @@ pytestmark = pytest.mark.full
 def test_an_ofs_store_conforms(chdfs_fuse, files):
     assert conformance.capabilities(OFS, *chdfs_fuse.flags) == {"directories", "rename", "modes", "conditionalRead"}
     assert list(files.iterdir()) == []
+
+
+def test_a_file_that_is_deleted_while_open_is_not_listed(start_local, chdfs_fuse, files):
+    write_tree(files, {"deleted": b"1", ".fuse_hidden.txt": b"2"})
+    cluster = start_local()
+    with open(chdfs_fuse.path / "deleted"):
+        (chdfs_fuse.path / "deleted").unlink()
+        assert len(list(files.glob(".fuse_hidden*"))) == 2
+        cluster.cli("ns", "create", "data", OFS, *chdfs_fuse.flags)
+        assert names(cluster, "/data") == [".fuse_hidden.txt"]
 
 
 @pytest.mark.parametrize("fault", ["crash", "close"])

@@ -49,3 +49,8 @@ impl FuseMount {
         Ok(is_mounted)
     }
 }
+
+/// Returns whether libfuse gave `name` to a file that was deleted or replaced while open.
+pub(super) fn is_deleted_file(name: &str) -> bool {
+    name.strip_prefix(".fuse_hidden").is_some_and(|id| id.len() == 16 && id.bytes().all(|b| b.is_ascii_hexdigit()))
+}

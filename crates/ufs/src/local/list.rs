@@ -3,7 +3,7 @@
 //! Directories are unordered, so each scan keeps the [`WINDOW_NAMES`] smallest names after the start key. The unused
 //! part of that window serves later pages for as long as the directory's modification time is unchanged.
 
-use super::{BaseDir, mtime_ns};
+use super::{BaseDir, fuse, mtime_ns};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::{Key, RESERVED_PREFIX};
 use crate::store::{LIST_LIMIT_MAX, ObjectInfo, Page, PageToken};
@@ -159,7 +159,7 @@ fn classify_entry(dir: &BaseDir, key: &Key, entry: &DirEntry) -> Result<Option<C
         let kind = Kind::Skipped("its name is not UTF-8");
         return Ok(Some(Child { name: os_name.to_string_lossy().into_owned(), kind }));
     };
-    if name.starts_with(RESERVED_PREFIX) {
+    if name.starts_with(RESERVED_PREFIX) || (dir.fuse.is_some() && fuse::is_deleted_file(name)) {
         return Ok(None);
     }
     let kind = match entry.file_type() {

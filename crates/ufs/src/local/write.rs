@@ -25,12 +25,17 @@ const NAME_ATTEMPTS: usize = 16;
 
 /// A temporary file, which is removed on drop unless it was renamed into place.
 struct Staged {
+    // Declared first, so that it is closed first: libfuse and NFS only rename a file that is removed while it is open.
     file: File,
+    name: StagedName,
+}
+
+struct StagedName {
     path: PathBuf,
     is_published: bool,
 }
 
-impl Drop for Staged {
+impl Drop for StagedName {
     fn drop(&mut self) {
         if !self.is_published {
             let _ = fs::remove_file(&self.path); // the sweep removes any leftover
@@ -44,7 +49,7 @@ impl Staged {
         for _ in 0..NAME_ATTEMPTS {
             let path = base.join(format!("{RESERVED_PREFIX}{:032x}", rand::random::<u128>()));
             match OpenOptions::new().write(true).create_new(true).open(&path) {
-                Ok(file) => return Ok(Staged { file, path, is_published: false }),
+                Ok(file) => return Ok(Staged { file, name: StagedName { path, is_published: false } }),
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
                 Err(error) => return Err(dir.io_error(verb, key, &error)),
             }
@@ -85,12 +90,12 @@ impl Staged {
             self.file.sync_all().map_err(fail)?;
         }
         let metadata = self.file.metadata().map_err(fail)?;
-        rename_over(&self.path, &target, *condition == Condition::Absent).map_err(|error| {
+        rename_over(&self.name.path, &target, *condition == Condition::Absent).map_err(|error| {
             let target_exists = *condition == Condition::Absent && error.kind() == io::ErrorKind::AlreadyExists;
             let changed = Failure::Changed { expected: "nothing".into(), found: "something".into() };
             if target_exists { dir.error(verb, key, changed) } else { fail(error) }
         })?;
-        self.is_published = true;
+        self.name.is_published = true;
         mutate::sync_parent(&target).map_err(|error| {
             let message = format!("the directory could not be made durable: {}", super::message_of(&error));
             dir.error(verb, key, Failure::OutcomeUnknown { words: message })
