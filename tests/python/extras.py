@@ -1,12 +1,13 @@
 """Installs the heavy packages pinned in `requirements/NAME.txt` when a test or benchmark first needs them."""
 
+import contextlib
 import fcntl
 import importlib
 import subprocess
 import sys
 import venv
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 HERE = Path(__file__).parent
@@ -15,7 +16,12 @@ HERE = Path(__file__).parent
 def install(name: str) -> None:
     """Adds the packages to the running environment, without changing the versions in requirements.txt."""
     pins = HERE / "requirements" / f"{name}.txt"
-    once(pins, lambda _: _pip(Path(sys.executable), "-r", HERE / "requirements.txt", "-r", pins))
+
+    def add(directory: Path) -> None:
+        with locked(directory.with_name("pip")):
+            _pip(Path(sys.executable), "-r", HERE / "requirements.txt", "-r", pins)
+
+    once(pins, add)
     importlib.invalidate_caches()
 
 
@@ -38,13 +44,21 @@ def once(pins: Path, fill: Callable[[Path], object]) -> Path:
     complete = directory / "complete"
     if not complete.exists():
         directory.mkdir(parents=True, exist_ok=True)
-        with open(directory.parent / "lock", "w") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
+        with locked(directory):
             if not complete.exists():
                 print(f"installing {pins.name} for the first use", file=sys.stderr)
                 fill(directory)
                 complete.touch()
     return directory
+
+
+@contextlib.contextmanager
+def locked(path: Path) -> Iterator[None]:
+    """Keeps other processes from installing at `path` during the block."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with open(f"{path}.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
 
 
 def _pip(python: Path, *arguments: str | Path) -> None:

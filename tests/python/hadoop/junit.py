@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+import extras
 from stores.jvm import build, classpath, jar
 from stores.s3 import clean_environment
 
@@ -55,7 +56,9 @@ def secured_properties(cluster, directory):
 def java_of(version):
     """Returns the `java` of this OpenJDK release from conda-forge, which it installs at the first use."""
     prefix = Path(sys.prefix, "extras", f"openjdk-{version}")
-    if not (prefix / "complete").exists():
+    with extras.locked(prefix):
+        if (prefix / "complete").exists():
+            return prefix / "bin/java"
         installer = next(filter(shutil.which, ["micromamba", "mamba", "conda"]), None)
         if not installer:
             pytest.skip(f"needs micromamba to install OpenJDK {version}")
