@@ -27,12 +27,17 @@ def sent_bytes(proxy):
     return sum(request.request_bytes for request in proxy.requests())
 
 
-def wait_for_periodic_commits(writer, reader, count=2):
+def wait_for_periodic_commits(writer, reader, count=2, meanwhile=lambda: None):
     """Waits until the writer's mount has committed a new log `count` times, so any earlier change was due too."""
+
+    def committed_ticks():
+        meanwhile()
+        return len(reader.read_file("clock"))
+
     fd = writer.create("clock", APPEND)
     for ticks in range(1, count + 1):
         writer.write(fd, b".")
-        eventually(lambda ticks=ticks: len(reader.read_file("clock")) == ticks, what="a periodic commit")
+        eventually(lambda ticks=ticks: committed_ticks() == ticks, what="a periodic commit")
 
 
 @pytest.fixture
@@ -193,9 +198,16 @@ def test_a_file_is_committed_less_often_as_it_grows(start_pair):
     writer.fsync(fd)
     written = time.monotonic()
     writer.write(fd, b"line\n")
-    eventually(lambda: reader.stat("large").st_size > 256 * MIB, 120, "the periodic commit")
-    # This length doubles the interval. A slow machine only adds to the delay.
-    assert time.monotonic() - written > 14
+
+    def check_not_early():
+        # This length doubles the interval. A slow machine only adds to the delay.
+        assert reader.stat("large").st_size == 256 * MIB or time.monotonic() - written > 14
+
+    # Commits start early, so three of a small file take more than two intervals and, unless delayed, less than three.
+    wait_for_periodic_commits(writer, reader, 3, check_not_early)
+    # A write waits for a commit that has started.
+    writer.write(fd, b"line\n")
+    assert reader.stat("large").st_size > 256 * MIB
 
 
 def test_child_processes_do_not_commit_their_parents_file(cluster, bucket, proxy, start_mount, start_process):
