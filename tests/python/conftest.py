@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 from launcher import START_SECONDS as START_SECONDS
-from launcher import ServerProcess, command_line
+from launcher import SMALL_JOURNAL, ServerProcess, command_line
 from launcher import eventually as eventually
 from launcher import get as get
 from line import Line
@@ -117,6 +117,7 @@ class Local:
             "goosefs.worker.web.port": self.ports["worker_web"],
             "goosefs.master.hostname": "127.0.0.1",
             "goosefs.worker.hostname": "127.0.0.1",
+            **SMALL_JOURNAL,
         }
 
     def start(self):
@@ -185,6 +186,7 @@ class Group:
             "goosefs.master.mount.table.root.ufs": self.directory / "ufs",
             "goosefs.master.hostname": "127.0.0.1",
             "goosefs.worker.hostname": "127.0.0.1",
+            **SMALL_JOURNAL,
             "goosefs.master.rpc.addresses": self.addresses("rpc"),
             "goosefs.master.internal.rpc.addresses": self.addresses("internal"),
             "goosefs.master.embedded.journal.addresses": self.addresses("journal"),

@@ -1,6 +1,7 @@
 """Starts server processes for tests and benchmarks, waits for them, and reports how they ended."""
 
 import contextlib
+import os
 import signal
 import subprocess
 import sys
@@ -10,9 +11,14 @@ import urllib.request
 from pathlib import Path
 
 START_SECONDS = 60
+# Polling slows down as a wait goes on: most waits are short, and the long ones often run a command for each poll.
+POLL_SECONDS_MIN = 0.025
+POLL_SECONDS_MAX = 0.25
 LOG_TAIL_BYTES = 4000
 # A failure report covers the servers that died, and this many of the latest ones.
 REPORTED_SERVERS = 8
+# A new master writes and syncs a whole journal segment. Benchmarks keep the default of 64 MB.
+SMALL_JOURNAL = {"goosefs.master.journal.log.size.bytes.max": "8MB"} if "PYTEST_VERSION" in os.environ else {}
 
 # One list of (server, open log) for each active `report_failures` block.
 _watchers = []
@@ -20,14 +26,15 @@ _watchers = []
 
 def eventually(condition, seconds=30, what="the condition"):
     """Waits until `condition()` is true; the only place that waits for time to pass."""
-    deadline = time.monotonic() + seconds
+    began = time.monotonic()
     while True:
         value = condition()
         if value:
             return value
-        if time.monotonic() > deadline:
+        waited = time.monotonic() - began
+        if waited > seconds:
             raise AssertionError(f"{what} did not hold within {seconds} s")
-        time.sleep(0.05)
+        time.sleep(min(max(waited / 50, POLL_SECONDS_MIN), POLL_SECONDS_MAX))
 
 
 def get(port, path):

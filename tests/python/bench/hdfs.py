@@ -22,7 +22,7 @@ TARGET = 1.2
 
 
 def cold_read(run: Run) -> Iterator[Figure]:
-    dfs = run.cleanup.enter_context(MiniDfs(run.directory / "dfs"))
+    dfs = run.cleanup.enter_context(MiniDfs(run.directory / "dfs", java_options=()))
     length, names = run.scaled(FILE_BYTES), [f"part-{number}" for number in range(FILES)]
     content = random.Random(0).randbytes(length)
     for name in names:

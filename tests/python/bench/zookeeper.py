@@ -54,7 +54,7 @@ def mean_flush_ms(group: SharedGroup, client: Any, prefix: str, count: int) -> f
 
 def flush(run: Run) -> Iterable[Figure]:
     zookeeper = run.cleanup.enter_context(ZooKeeper(run.directory / "zookeeper", TICK_MS))
-    hdfs = run.cleanup.enter_context(MiniDfs(run.directory / "hdfs", datanodes=3))
+    hdfs = run.cleanup.enter_context(MiniDfs(run.directory / "hdfs", datanodes=3, java_options=()))
     folders = {
         "Raft, three masters": None,
         "ZooKeeper mode, HDFS with three DataNodes": f"{hdfs.uri.rstrip('/')}/journal",

@@ -19,6 +19,7 @@ from fleet.conftest import start_fleet  # noqa: F401
 from fuse.conftest import MIB, consistently, content, fails
 from fuse.mount import Mount
 from security.conftest import start_secured  # noqa: F401
+from stores.s3 import Bucket
 
 # moto is too slow for many ranges of a large object.
 pytestmark = pytest.mark.minio
@@ -46,11 +47,28 @@ print([zlib.crc32(table.read_row_group(group, ["c2"])[0].to_numpy()) for group i
 """
 
 
+@pytest.fixture(scope="module")
+def weights():
+    return content(TENSORS * TENSOR)
+
+
+@pytest.fixture(scope="module")
+def model_bucket(minio_server, weights):
+    bucket = Bucket(minio_server)
+    bucket.put("model", weights)
+    return bucket
+
+
 @pytest.fixture
-def model(bucket):
-    data = content(TENSORS * TENSOR)
-    bucket.put("model", data)
-    return data
+def model(weights, proxy):
+    """The content of /data/model. Tests share its bucket, so they cannot change it."""
+    proxy.refuse(where=lambda request: request.method not in ("GET", "HEAD"))
+    return weights
+
+
+@pytest.fixture
+def bucket(request, minio_server):
+    return request.getfixturevalue("model_bucket") if "model" in request.fixturenames else Bucket(minio_server)
 
 
 def read_tensors(file, model, numbers):
@@ -96,26 +114,25 @@ def test_shuffled_tensors_are_fetched_in_parallel_and_once(model, start_cluster,
     check_parallel_load(start_mount(start_cluster(CACHE)), model, proxy)
 
 
-def test_small_tensors_of_a_model_file_are_fetched_in_parallel(bucket, start_cluster, start_mount, proxy):
-    model = content(TENSORS * TENSOR)
-    bucket.put("model.safetensors", model)
-    starts = [start for start in range(MIB, len(model), 3 * MIB) if start not in GAP]
+def test_small_tensors_of_a_model_file_are_fetched_in_parallel(weights, bucket, start_cluster, start_mount, proxy):
+    bucket.put("model.safetensors", weights)
+    starts = [start for start in range(MIB, len(weights), 3 * MIB) if start not in GAP]
     mount = start_mount(start_cluster(CACHE))
     with open(mount / "model.safetensors", "rb") as file, proxy.hold("GetObject", where=is_in_gap) as held:
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
         for start in random.Random(0).sample(starts, 20):
-            assert zlib.crc32(os.pread(file.fileno(), MIB, start)) == zlib.crc32(model[start : start + MIB])
+            assert zlib.crc32(os.pread(file.fileno(), MIB, start)) == zlib.crc32(weights[start : start + MIB])
         held.wait(16)
 
 
-def test_each_worker_prefetches_its_own_blocks(start_fleet, start_mount, proxy, tmp_path):  # noqa: F811
-    fleet, model = start_fleet(3), content(TENSORS * TENSOR)
-    (tmp_path / "model").write_bytes(model)
+def test_each_worker_prefetches_its_own_blocks(weights, start_fleet, start_mount, proxy, tmp_path):  # noqa: F811
+    fleet = start_fleet(3)
+    (tmp_path / "model").write_bytes(weights)
     settings = {"goosefs.user.block.size.bytes.default": "8MB", "goosefs.user.file.writetype.default": "THROUGH"}
     fleet.run("fs", "copyFromLocal", tmp_path / "model", "/data/model", settings=settings)
-    check_parallel_load(start_mount(fleet), model, proxy)
+    check_parallel_load(start_mount(fleet), weights, proxy)
     counts = [len(fleet.blocks(worker)) for worker in range(3)]
-    assert max(counts) < sum(counts) == len(model) // (8 * MIB)
+    assert max(counts) < sum(counts) == len(weights) // (8 * MIB)
 
 
 def test_the_prefetch_works_over_tls(model, bucket, start_secured, proxy):  # noqa: F811
@@ -132,6 +149,7 @@ def test_servers_of_release_0_2_serve_the_reader_on_demand(model, start_cluster,
         read_tensors(file, model, [*FIRST, 10, 7, 15])
 
 
+@pytest.mark.full
 def test_safetensors_loads_tiny_and_huge_tensors_with_large_requests(bucket, start_cluster, start_mount, proxy):
     extras.install("safetensors")
     import numpy
@@ -159,15 +177,17 @@ def test_closing_the_file_cancels_the_prefetch(model, start_cluster, start_mount
     consistently(lambda: len(proxy.requests("GetObject", where=is_in_gap)) == 16)
 
 
-def test_an_overwrite_during_the_prefetch_never_mixes_versions(model, bucket, start_cluster, start_mount, proxy):
-    mount, newer = start_mount(start_cluster(CACHE)), model[::-1]
+def test_an_overwrite_during_the_prefetch_never_mixes_versions(weights, bucket, start_cluster, start_mount, proxy):
+    bucket.put("model", weights)
+    mount = start_mount(start_cluster(CACHE))
+    newer = weights[::-1]
     with open(mount / "model", "rb") as file:
         with proxy.hold("GetObject", where=is_in_gap) as held:
-            read_tensors(file, model, FIRST)
+            read_tensors(file, weights, FIRST)
             held.wait(16)
             bucket.put("model", newer)
         with fails(errno.ESTALE):
-            read_tensors(file, model, [10])
+            read_tensors(file, weights, [10])
     with open(mount / "model", "rb") as file:
         read_tensors(file, newer, [*FIRST, *range(TENSORS)])
 

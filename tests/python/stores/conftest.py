@@ -10,6 +10,9 @@ from stores.cluster import Cluster
 from stores.proxy import Proxy
 from stores.s3 import Bucket, Server
 
+# Objects stay in the page cache, and no scanner walks the buckets of earlier tests.
+LIGHT_MINIO = {"MINIO_API_ODIRECT": "off", "_MINIO_SCANNER": "off"}
+
 
 @pytest.fixture(scope="session")
 def moto_server(tmp_path_factory):
@@ -21,17 +24,16 @@ def moto_server(tmp_path_factory):
 def minio_server(tmp_path_factory):
     if not os.environ.get("GOOSEFS_TEST_MINIO"):
         pytest.skip("MinIO is not installed: put micromamba or minio on PATH")
-    with Server("minio", tmp_path_factory.mktemp("minio")) as server:
+    with Server("minio", tmp_path_factory.mktemp("minio"), LIGHT_MINIO) as server:
         yield server
     shutil.rmtree(server.directory / "data")
 
 
 @pytest.fixture
 def s3_server(request):
-    """moto in the default run, MinIO with --full if it is installed. A `moto` or `minio` mark overrides this."""
+    """MinIO if it is installed, and otherwise moto. A `moto` or `minio` mark overrides this."""
     marked = request.node.get_closest_marker
-    prefer_minio = request.config.getoption("--full") and os.environ.get("GOOSEFS_TEST_MINIO")
-    use_minio = marked("minio") or (prefer_minio and not marked("moto"))
+    use_minio = marked("minio") or (os.environ.get("GOOSEFS_TEST_MINIO") and not marked("moto"))
     return request.getfixturevalue("minio_server" if use_minio else "moto_server")
 
 

@@ -1,7 +1,7 @@
 """A real HDFS cluster on loopback, in one JVM, with Hadoop's own client to check its contents."""
 
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from xml.sax.saxutils import escape
 
@@ -25,12 +25,17 @@ class MiniDfs:
     """
 
     def __init__(
-        self, directory: Path, datanodes: int = 1, namenodes: int = 1, settings: Mapping[str, str] | None = None
+        self,
+        directory: Path,
+        datanodes: int = 1,
+        namenodes: int = 1,
+        settings: Mapping[str, str] | None = None,
+        java_options: Iterable[str] = ("-XX:TieredStopAtLevel=1",),
     ) -> None:
         self.directory = directory
         self.conf_directory = directory / "conf"
         self.uri = ""
-        self.java_options: list[str] = []
+        self.java_options = list(java_options)
         self._counts = [str(datanodes), str(namenodes)]
         self._settings = SETTINGS | {"dfs.replication": str(min(datanodes, 3))} | dict(settings or {})
 

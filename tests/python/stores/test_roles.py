@@ -34,7 +34,7 @@ def agent():
     """Responds with each of its `statuses` in turn, and then with its `status`."""
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Agent) as server:
         server.statuses, server.status = [], 200
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         yield server
         server.shutdown()
 

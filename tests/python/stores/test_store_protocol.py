@@ -26,14 +26,17 @@ def names(cluster, path):
 
 
 @pytest.mark.parametrize("size", [1, 41 * MIB])
-def test_rename_keeps_encryption_storage_class_and_headers(start_cluster, bucket, proxy, size):
+@pytest.mark.parametrize(
+    "store", [pytest.param("moto", marks=pytest.mark.moto), pytest.param("minio", marks=pytest.mark.minio)]
+)
+def test_rename_keeps_encryption_storage_class_and_headers(start_cluster, bucket, proxy, store, size):
     kept = {
         "StorageClass": "REDUCED_REDUNDANCY",
         "ContentType": "text/csv",
         "CacheControl": "no-store",
         "Metadata": {"origin": "etl"},
     }
-    if bucket.server.kind == "moto":  # MinIO runs without a KMS
+    if store == "moto":  # MinIO runs without a KMS
         kept |= {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "own-key"}
     content = os.urandom(size)
     bucket.client.put_object(Bucket=bucket.name, Key="a", Body=content, Tagging="team=data", **kept)
