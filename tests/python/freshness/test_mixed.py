@@ -74,6 +74,7 @@ def attempt(lake, operation, *arguments):
         return False
 
 
+@pytest.mark.full
 @pytest.mark.minio
 @pytest.mark.parametrize("seed", range(ROUNDS))
 def test_no_version_is_lost_and_no_read_is_too_old(start_cluster, bucket, connect, start_mount, tmp_path, seed):

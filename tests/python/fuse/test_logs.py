@@ -245,6 +245,7 @@ def test_an_append_sends_only_new_bytes_and_keeps_the_cached_prefix(cluster, buc
     assert bucket.get("log") == data
 
 
+@pytest.mark.full
 @pytest.mark.minio
 def test_an_append_to_a_gibibyte_log_sends_little(mount, bucket, proxy):
     part, client, log = content(64 * MIB), bucket.client, {"Bucket": bucket.name, "Key": "log"}

@@ -121,6 +121,7 @@ class Session:
         yield self.send("GET", key, upload)
 
 
+@pytest.mark.full
 @pytest.mark.minio
 @pytest.mark.parametrize("seed", range(rounds(3)))
 def test_responses_match_minio(gateway, bucket, minio_server, seed):

@@ -1,12 +1,18 @@
 """S3 servers on loopback (moto and MinIO), and direct access to their buckets."""
 
 import concurrent.futures
+import contextlib
+import http.client
 import os
 import sys
+import urllib.parse
 import uuid
 
 import boto3
+import botocore.auth
+import botocore.awsrequest
 import botocore.config
+import botocore.credentials
 
 from conftest import free_ports
 from launcher import ServerProcess
@@ -93,8 +99,20 @@ class Bucket:
 
     def put_many(self, objects):
         """Uploads a dictionary from key to content."""
+        signer = botocore.auth.S3SigV4Auth(botocore.credentials.Credentials(ACCESS_KEY, SECRET_KEY), "s3", REGION)
+
+        # boto3's client would take more CPU time than the server.
+        def put(key, data):
+            path = urllib.parse.quote(f"/{self.name}/{key}")
+            request = botocore.awsrequest.AWSRequest("PUT", self.server.endpoint + path, data=data)
+            signer.add_auth(request)
+            with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.server.port, 60)) as connection:
+                connection.request("PUT", path, data, dict(request.headers))
+                response = connection.getresponse()
+                assert response.status == 200, response.read()
+
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
-            list(pool.map(self.put, objects.keys(), objects.values()))
+            list(pool.map(put, objects.keys(), objects.values()))
 
     def get(self, key):
         return self.client.get_object(Bucket=self.name, Key=key)["Body"].read()

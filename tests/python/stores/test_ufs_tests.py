@@ -10,6 +10,7 @@ from stores.cluster import store_flags
 EXISTING = {"scratch/keep": b"the operator's data"}
 
 
+@pytest.mark.full
 @pytest.mark.minio
 def test_minio_conforms_except_for_conditional_copies(bucket):
     bucket.put_many(EXISTING)

@@ -168,6 +168,7 @@ def test_an_unmounted_journal_directory_loses_nothing(masters):
         lose_the_store(masters, load, unmounted())
 
 
+@pytest.mark.full
 @pytest.mark.minio
 def test_faults_lose_nothing_with_the_journal_on_an_object_store(new_group, bucket):
     with contextlib.ExitStack() as stack:
