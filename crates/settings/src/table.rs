@@ -3,6 +3,8 @@
 //! Lists each key's type, default, role and description, including keys of Tencent's GooseFS that have no effect here.
 
 use super::value::{COUNT, Kind, PORT};
+use std::collections::HashMap;
+use std::sync::LazyLock;
 
 /// The processes that read a setting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -87,8 +89,18 @@ fn matches_pattern(pattern: &str, key: &str) -> bool {
 
 /// Returns the row for `key`. Exact keys and aliases take precedence over patterns.
 pub fn find(key: &str) -> Option<&'static Setting> {
-    let exact = |row: &&Setting| row.key == key || row.aliases.contains(&key);
-    TABLE.iter().find(exact).or_else(|| TABLE.iter().find(|row| row.matches(key)))
+    static ROWS: LazyLock<HashMap<&str, &Setting>> = LazyLock::new(rows_by_key);
+    ROWS.get(key).copied().or_else(|| TABLE.iter().find(|row| row.matches(key)))
+}
+
+fn rows_by_key() -> HashMap<&'static str, &'static Setting> {
+    let mut rows = HashMap::with_capacity(TABLE.len());
+    for row in TABLE {
+        for key in std::iter::once(&row.key).chain(row.aliases) {
+            rows.entry(*key).or_insert(row);
+        }
+    }
+    rows
 }
 
 /// Returns whether the value of `key` must be hidden: its row is marked as secret, or it is an unknown or free-form key
