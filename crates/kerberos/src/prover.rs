@@ -43,6 +43,8 @@ impl BlockingProver {
                 has_ticket |= result.is_ok();
                 result.err().filter(|error| error.kind().is_transient())
             });
+            // Unlock first, or the caller's next login could find the lock held and blame the KDC.
+            drop(login);
             let _ = sender.send(outage.filter(|_| !has_ticket).map_or(Ok(()), Err));
         })?;
         receiver.recv_timeout(PREPARE_TIMEOUT).map_err(|_| silent_kdc())?
