@@ -3,19 +3,19 @@
 //! The simulator supplies an open log and metastore, advances time and executes the core's actions. Dropping the
 //! harness simulates a crash.
 
-use crate::background::Services;
-use crate::config::MasterConfig;
-use crate::core::{Action, Core, Event, Now, TaskError, TaskOutput, Ticket};
-use crate::driver::{Inbox, Message, Reply, channel};
-use crate::error::Error;
-use crate::service::batches::Batches;
-use crate::service::jobs::JobService;
-use crate::service::version::Version;
-use crate::service::worker_master::WorkerService;
-use crate::shared::Shared;
-use crate::ufs::stores::Stores;
-use crate::workers::locations::Cursor;
 use journal::{Boot, LogReader, MemberId, Membership, Node, Recovered};
+use master_core::{Action, Core, Event, Now, TaskError, TaskOutput, Ticket};
+use master_driver::{Inbox, Message, Reply, channel};
+use master_service::background::Services;
+use master_service::batches::Batches;
+use master_service::jobs::JobService;
+use master_service::version::Version;
+use master_service::worker_master::WorkerService;
+use master_shared::Shared;
+use master_shared::config::MasterConfig;
+use master_shared::error::Error;
+use master_shared::workers::locations::Cursor;
+use master_ufs::stores::Stores;
 use meta::{Family, MountSpec, ROOT_MOUNT, Read, StoreError};
 use proto::admin::{batches_calls, batches_server};
 use proto::grpc::file::file_system_master_client_service_calls;
@@ -35,11 +35,11 @@ use tower::Service as _;
 use types::{BlockId, Clock, ContainerId, Entropy, LogIndex, Term, WorkerId};
 use ufs::UnderStore;
 
-pub use crate::background::Services as Operations;
-pub use crate::core::{TaskId, UfsTask};
-pub use crate::ha::install::{Dirs, Files, INCOMING, InstallError, Installer, SENT, Snapshot};
-pub use crate::ha::peers::{Download, SnapshotSink, Source};
-pub use crate::workers::locations::{Locations, Session};
+pub use master_core::{TaskId, UfsTask};
+pub use master_ha::install::{Dirs, Files, INCOMING, InstallError, Installer, SENT, Snapshot};
+pub use master_ha::peers::{Download, SnapshotSink, Source};
+pub use master_service::background::Services as Operations;
+pub use master_shared::workers::locations::{Locations, Session};
 
 #[doc(hidden)]
 pub use crate::compat::harness_names::*;
@@ -77,7 +77,7 @@ impl Backup {
     /// Fills an empty metastore as a restore does. Returns the index after which the new log must begin.
     pub fn restore_into(&self, state: &dyn meta::Store, now: types::UnixMs) -> Result<LogIndex, StoreError> {
         state.commit(&self.records)?;
-        crate::admin::backup::close_pending_operations(state, now, &mut crate::admin::backup::Restored::default())
+        master_admin::backup::close_pending_operations(state, now, &mut master_admin::backup::Restored::default())
     }
 }
 
@@ -102,7 +102,8 @@ impl Harness {
         let applied = state.applied();
         let founders = || Membership::founding((1..).map(MemberId).zip(group_config.members.iter().cloned()));
         let members = crate::server::membership::load_membership_or(own_id, &*state, founders)?;
-        let (shared, namespace) = crate::storage::open_namespace(&config, state, clock.clone(), entropy.clone())?;
+        let (shared, namespace) =
+            master_shared::storage::open_namespace(&config, state, clock.clone(), entropy.clone())?;
         let boot = Boot { applied, now: clock.monotonic(), seed: entropy.next_u64() };
         let node_config = crate::server::membership::group_node_config(&group_config, own_id, members);
         let intent_rest = node_config.lease + crate::server::STORE_GRACE;
@@ -131,7 +132,7 @@ impl Harness {
 
     /// Returns the native file-system service.
     pub fn files(&self) -> Arc<dyn proto::admin::file_system_server::FileSystem> {
-        Arc::new(crate::service::files::Files::new(&self.services))
+        Arc::new(master_service::files::Files::new(&self.services))
     }
 
     pub fn backup(&self) -> Result<Backup, Error> {
@@ -139,7 +140,7 @@ impl Harness {
             let mut changes = Vec::new();
             for family in Family::ALL {
                 let records = read.scan(family, &[], meta::KEYS_END, usize::MAX)?.into_iter();
-                let kept = records.filter(|(key, _)| !crate::admin::backup::is_excluded(family, key));
+                let kept = records.filter(|(key, _)| !master_admin::backup::is_excluded(family, key));
                 changes.extend(kept.map(|(key, value)| meta::Change { family, key: key.into(), value: Some(value) }));
             }
             Ok(meta::Changes { changes, applied: self.applied() })
@@ -183,7 +184,7 @@ impl Harness {
 
     /// Receives an event notification, as the webhook does.
     pub fn notify(&self, body: &[u8]) -> Result<usize, String> {
-        Ok(self.services.active_sync.notify(&crate::active_sync::parse_events(body)?.objects))
+        Ok(self.services.active_sync.notify(&master_background::active_sync::parse_events(body)?.objects))
     }
 
     pub fn step(&mut self, now: Now, event: Event) {
@@ -242,7 +243,7 @@ impl Harness {
     /// Creates a checkpoint for another master, as the checkpoint server does. Returns the index and term of its last
     /// entry.
     pub fn checkpoint(&self, path: &Path) -> Result<(LogIndex, Term), Error> {
-        crate::ha::peers::create_checkpoint(&self.shared, path)
+        master_ha::peers::create_checkpoint(&self.shared, path)
     }
 
     /// Returns the membership as of the applied index.

@@ -6,29 +6,29 @@ pub mod membership;
 mod ports;
 pub mod state;
 
-use crate::admin::audits::Audits;
-use crate::admin::backup::Backups;
-use crate::admin::compaction::Compactions;
-use crate::audit_log;
-use crate::authentication::{Authenticator, gate};
-use crate::background::Services;
-use crate::config::MasterConfig;
-use crate::core::{Core, CoreConfig};
-use crate::driver::{Driver, Handle, Progress, channel};
-use crate::error::Error;
-use crate::fs::root_settings;
-use crate::ha::disk_space::DiskSpace;
-use crate::ha::install::Snapshot;
-use crate::ha::peers::{Peers, PeersConfig};
-use crate::ha::shared_journal::{self, Supervisor};
-use crate::ha::{Ended, REDIRECT_PERIOD};
-use crate::service::admin::AdminService;
-use crate::storage::open_namespace;
-use crate::ufs::opener::Opener;
-use crate::ui::Ui;
 use futures::future::BoxFuture;
 use journal::{Boot, Node};
 use leadership::wait_for_leadership;
+use master_admin::audits::Audits;
+use master_admin::backup::Backups;
+use master_admin::compaction::Compactions;
+use master_core::{Core, CoreConfig};
+use master_driver::{Driver, Handle, Progress, channel};
+use master_fs::root_settings;
+use master_ha::install::Snapshot;
+use master_ha::peers::{Peers, PeersConfig};
+use master_ha::shared_journal::{self, Supervisor};
+use master_ha::{Ended, REDIRECT_PERIOD};
+use master_service::admin::AdminService;
+use master_service::audit_log;
+use master_service::authentication::{Authenticator, gate};
+use master_service::background::Services;
+use master_shared::config::MasterConfig;
+use master_shared::disk_space::DiskSpace;
+use master_shared::error::Error;
+use master_shared::storage::open_namespace;
+use master_ufs::opener::Opener;
+use master_ui::Ui;
 use membership::{join_group, load_membership, node_config, reduce_to};
 use ports::{Ports, open_channels, serve_clients, serve_workers};
 use rpc::security::web::WebPort;
@@ -148,7 +148,7 @@ impl Master {
                 stores: services.stores.clone(),
                 disk_space: services.disk_space.clone(),
                 handle: handle.clone(),
-                peers,
+                peers: Box::new(peers),
                 runtime: tokio::runtime::Handle::current(),
                 fatal,
                 progress: Progress::default(),
@@ -195,10 +195,10 @@ impl Master {
             let disk_monitor =
                 monitor_disks(services.disk_space.clone(), config.journal_dir.clone(), config.metastore_dir.clone());
             let disk_monitor = tokio::spawn(disk_monitor);
-            let pages = crate::service::web::routes(services.clone(), ui.clone()).merge(crate::ui::routes(ui));
+            let pages = master_ui::endpoints::routes(services.clone(), ui.clone()).merge(master_ui::routes(ui));
             let web_port = WebPort::new(&config.security, Some(Arc::new(Authenticator::new(&services))));
             let web = tokio::spawn(web_port.serve(web, pages));
-            config.security.status().warn_if_exposed(&crate::monitoring::security::listen_addresses(&config));
+            config.security.status().warn_if_exposed(&master_service::monitoring::security::listen_addresses(&config));
             Ok(Master {
                 handle,
                 services,

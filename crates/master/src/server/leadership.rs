@@ -1,8 +1,8 @@
 //! Waits for leadership at startup, and transfers it before a clean shutdown.
 
 use super::Master;
-use crate::error::Error;
-use crate::shared::Shared;
+use master_shared::Shared;
+use master_shared::error::Error;
 use std::time::Duration;
 use tokio::sync::watch;
 use types::{LogIndex, Monotonic};

@@ -1,12 +1,12 @@
 //! The journal that a master starts on: local segment files, or the shared journal of ZooKeeper mode.
 
-use crate::config::MasterConfig;
-use crate::driver::{Handle, on_persisted};
-use crate::error::Error;
-use crate::ha::shared_journal::{Joined, NoReader, Supervisor};
-use crate::storage::{open_log, open_state};
 use journal::disk::RealDisk;
 use journal::{JournalLog, LogReader, LogWriter, Recovered, SegmentLog};
+use master_driver::{Handle, on_persisted};
+use master_ha::shared_journal::{Joined, NoReader, Supervisor};
+use master_shared::config::MasterConfig;
+use master_shared::error::Error;
+use master_shared::storage::{open_log, open_state};
 use rpc::ClusterKey;
 use std::sync::Arc;
 

@@ -2,11 +2,10 @@
 
 use super::ports::bind_journal;
 use super::start_error;
-use crate::config::{GroupConfig, MasterConfig};
-use crate::core;
-use crate::error::Error;
-use crate::ha::peers::{Group, wait_for_admission};
 use journal::{MemberId, Membership, NodeConfig};
+use master_ha::peers::{Group, wait_for_admission};
+use master_shared::config::{GroupConfig, MasterConfig};
+use master_shared::error::Error;
 use rpc::ClusterKey;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +62,7 @@ pub(crate) fn load_membership_or(
     state: &dyn meta::Store,
     founders: impl FnOnce() -> Membership,
 ) -> Result<Membership, Error> {
-    let members = core::members(state)?.unwrap_or_else(founders);
+    let members = master_core::members(state)?.unwrap_or_else(founders);
     if members.was_removed(own) {
         return Err(Error::Start(format!(
             "this master ({own}) was removed from the group; to rejoin, format it with `goosefs formatMaster --force \
@@ -82,7 +81,7 @@ pub(super) fn reduce_to(own: MemberId, members: &mut Membership, state: &dyn met
          without this master are lost, and they must never be started on their old disks");
     tracing::warn!("recent revocations of certificates, tokens and access keys may be lost too; repeat them");
     members.reduce_to(own);
-    state.commit(&meta::Changes { changes: vec![core::record(members)], applied: state.applied() })?;
+    state.commit(&meta::Changes { changes: vec![master_core::record(members)], applied: state.applied() })?;
     state.flush()?;
     Ok(())
 }

@@ -1,13 +1,13 @@
 //! Derives the root mount, the snapshot directories and the core's configuration from the master's configuration.
 
 use super::start_error;
-use crate::config::MasterConfig;
-use crate::core::CoreConfig;
-use crate::error::Error;
-use crate::fs::root_settings;
-use crate::ha::install::{Dirs, Installer};
-use crate::ufs::opener::{Opener, probe_store};
 use journal::SegmentOptions;
+use master_core::CoreConfig;
+use master_fs::root_settings;
+use master_ha::install::{Dirs, Installer};
+use master_shared::config::MasterConfig;
+use master_shared::error::Error;
+use master_ufs::opener::{Opener, probe_store};
 use meta::{Format, MountSpec};
 use rpc::ClusterKey;
 use std::time::Duration;
@@ -51,7 +51,7 @@ pub(super) async fn root_mount(
             recorded.uri
         )));
     }
-    let seal = |secret: &types::Secret| key.seal(secret.expose(), crate::ufs::stores::SECRET_CONTEXT.as_bytes());
+    let seal = |secret: &types::Secret| key.seal(secret.expose(), master_ufs::stores::SECRET_CONTEXT.as_bytes());
     Ok(MountSpec {
         uri,
         read_only: false,

@@ -1,13 +1,16 @@
 //! Tests of an in-process master with a real log, metastore and ports.
 
+mod audits;
+mod backup;
 mod damage;
+mod fsck;
 mod fuzz;
 mod official_rpcs;
 mod savings;
 
 use super::leadership::ReplayProgress;
 use super::*;
-use crate::config::Metastore;
+use master_shared::config::Metastore;
 use meta::{CompleteFile, CreateFile, Done, Op, Remove};
 use proto::internal::worker_master_client::WorkerMasterClient;
 use proto::internal::{
@@ -93,14 +96,14 @@ struct Reporter {
 /// Returns a worker's hello request, and the challenge in it.
 fn hello() -> (HelloRequest, rpc::Challenge) {
     let challenge = Transcript::challenge();
-    let version = crate::service::worker_master::VERSION;
+    let version = master_service::worker_master::VERSION;
     (HelloRequest { version, challenge: challenge.to_vec().into(), ..HelloRequest::default() }, challenge)
 }
 
 /// Returns the transcript that a worker signs for the master that answered its hello.
 fn transcript(challenge: rpc::Challenge, response: &HelloResponse) -> Transcript {
     Transcript {
-        versions: (crate::service::worker_master::VERSION, response.version),
+        versions: (master_service::worker_master::VERSION, response.version),
         cluster: response.cluster.to_vec(),
         incarnation: response.incarnation,
         worker: challenge,
@@ -130,7 +133,7 @@ impl Reporter {
             part: Some(register_request::Part::Blocks(RegisterBlocks { blocks: blocks.to_vec() })),
         }));
         let mut request = Request::new(tokio_stream::iter(parts));
-        request.metadata_mut().insert_bin(crate::service::worker_master::SESSION, session.clone());
+        request.metadata_mut().insert_bin(master_service::worker_master::SESSION, session.clone());
         let response = client.register(request).await.expect("a registration").into_inner();
         let (id, epoch) = (WorkerId(response.worker), SessionEpoch(response.epoch));
         Reporter { client, session, id, epoch, sequence: 0, freed: BTreeSet::new() }
@@ -143,7 +146,7 @@ impl Reporter {
         let heartbeat =
             HeartbeatRequest { worker, epoch, sequence, added: added.to_vec(), ..HeartbeatRequest::default() };
         let mut request = Request::new(heartbeat);
-        request.metadata_mut().insert_bin(crate::service::worker_master::SESSION, self.session.clone());
+        request.metadata_mut().insert_bin(master_service::worker_master::SESSION, self.session.clone());
         let response = self.client.heartbeat(request).await.expect("a heartbeat").into_inner();
         assert!(!response.register, "the session is current");
         self.freed.extend(response.free.iter().copied().map(ContainerId));
@@ -263,7 +266,7 @@ fn file_churn_leaks_no_block_locations() {
             let drift = bytes.abs_diff(start_bytes) * 100;
             assert!(drift <= start_bytes * 2, "round {round}: {start_bytes} bytes before, {bytes} after");
         }
-        let metrics = crate::monitoring::values(&master.services);
+        let metrics = master_service::monitoring::values(&master.services);
         assert_eq!(metrics["Master.BlockLocationDrift"], 0.0);
         master.stop(Duration::from_secs(10)).await.expect("a clean stop");
     });

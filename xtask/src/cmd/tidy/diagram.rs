@@ -1,9 +1,10 @@
 //! Generates the crate diagram in ARCHITECTURE.md from the manifests.
 
 use super::Problem;
-use super::layers::{Crate, DependencyKind, LAYERS};
+use super::layers::{Crate, DependencyKind, LAYERS, component_of};
 use crate::tree::Tree;
 use anyhow::{Context, Result};
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 const FILE: &str = "ARCHITECTURE.md";
@@ -49,9 +50,10 @@ fn draw(crates: &[Crate]) -> String {
     out.push('\n');
     for (_, layer) in product.iter().rev().chain([tools]) {
         for name in names(layer) {
-            let krate = crates.iter().find(|krate| krate.name == name).expect("the names are those of existing crates");
-            let uses = krate.dependencies.iter().filter(|(_, kind)| *kind == DependencyKind::Normal);
-            let uses: Vec<&str> = uses.map(|(used, _)| used.as_str()).collect();
+            let parts = crates.iter().filter(|krate| component_of(&krate.name) == name);
+            let uses = parts.flat_map(|krate| &krate.dependencies).filter(|(_, kind)| *kind == DependencyKind::Normal);
+            let uses: BTreeSet<&str> = uses.map(|(used, _)| component_of(used)).collect();
+            let uses: Vec<&str> = uses.into_iter().filter(|used| *used != name).collect();
             let arrow = if uses.is_empty() { String::new() } else { format!("→ {}", uses.join(" ")) };
             writeln!(out, "{}", format!(" {name:<10} {arrow}").trim_end()).expect("writing to a string cannot fail");
         }

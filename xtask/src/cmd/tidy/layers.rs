@@ -16,6 +16,18 @@ pub(super) const LAYERS: [(&str, &[&str]); 7] = [
     ("beside", &["sim", "testkit", "demo", "bench", "xtask"]),
 ];
 
+/// The layers inside the master, lowest first. The crates of one layer compile side by side.
+const MASTER_LAYERS: [&[&str]; 8] = [
+    &["master-shared"],
+    &["master-core", "master-ufs"],
+    &["master-driver"],
+    &["master-fs", "master-ha"],
+    &["master-background", "master-admin"],
+    &["master-service"],
+    &["master-ui"],
+    &["master"],
+];
+
 /// The allowed dependencies within one layer.
 const SAME_LAYER_EXCEPTIONS: [(&str, &str); 5] =
     [("proto", "types"), ("sharedlog", "ufs"), ("sharedlog", "journal"), ("settings", "client"), ("kerberos", "rpc")];
@@ -101,12 +113,29 @@ pub(super) fn check(crates: &[Crate]) -> Vec<Problem> {
 }
 
 fn layer_of(name: &str) -> Option<usize> {
-    LAYERS.iter().position(|(_, crates)| crates.contains(&name))
+    LAYERS.iter().position(|(_, crates)| crates.contains(&component_of(name)))
+}
+
+fn master_layer_of(name: &str) -> Option<usize> {
+    MASTER_LAYERS.iter().position(|crates| crates.contains(&name))
+}
+
+/// Returns the name under which [`LAYERS`] lists a crate. All crates of the master count as `master`.
+pub(super) fn component_of(name: &str) -> &str {
+    if master_layer_of(name).is_some() { "master" } else { name }
 }
 
 /// Returns the reason why `from` may not depend on `to`. Returns `None` if it may, or if `to` has no layer, which is
 /// reported separately.
 fn violation(from: &str, to: &str, kind: DependencyKind) -> Option<String> {
+    match (master_layer_of(from), master_layer_of(to)) {
+        (Some(from_layer), Some(to_layer)) => {
+            let is_allowed = to_layer < from_layer || (to_layer == from_layer && kind == DependencyKind::Dev);
+            return (!is_allowed).then(|| "a layer of the master may use only lower layers".into());
+        }
+        (None, Some(_)) if to != "master" => return Some("it is internal to the master".into()),
+        _ => {}
+    }
     let (to_layer, from_layer) = (layer_of(to)?, layer_of(from)?);
     let name = |layer: usize| LAYERS[layer].0;
     match (from, to) {
@@ -183,6 +212,21 @@ mod tests {
         let testkit_uses_meta = ("testkit", "[dependencies]\nmeta.workspace = true");
         let found = problems(&[uses_testkit, uses_xtask, testkit_uses_meta, ("xtask", "")]);
         assert_eq!(found.len(), 3, "{found:?}");
+    }
+
+    #[test]
+    fn the_layers_of_the_master_are_ordered_and_private() {
+        let found = problems(&[
+            ("master-ufs", ""),
+            ("master-core", "[dependencies]\nmaster-ufs.workspace = true"),
+            ("master-driver", "[dependencies]\nmaster-core.workspace = true"),
+            ("sim", "[dependencies]\nmaster-core.workspace = true"),
+        ]);
+        let expected = [
+            "master-core must not use master-ufs: a layer of the master may use only lower layers",
+            "sim must not use master-core: it is internal to the master",
+        ];
+        assert_eq!(found, expected);
     }
 
     #[test]

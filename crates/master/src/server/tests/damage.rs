@@ -2,8 +2,8 @@
 //! alter acknowledged records.
 
 use super::*;
-use crate::config::GroupConfig;
 use bytes::Bytes;
+use master_shared::config::GroupConfig;
 use meta::{CreateDirectory, Family, Rename, SetXattr};
 use std::collections::BTreeMap;
 use std::path::PathBuf;

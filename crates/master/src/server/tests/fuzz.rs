@@ -1,8 +1,8 @@
 //! Fuzzes a running master with mutated client and worker requests.
 
 use super::*;
-use crate::service::batches::Batches;
-use crate::service::worker_master::WorkerService;
+use master_service::batches::Batches;
+use master_service::worker_master::WorkerService;
 use prost::Message;
 use proto::admin::batch_item::Change;
 use proto::admin::batches_server::Batches as _;
@@ -113,7 +113,7 @@ impl WorkerSession {
 
     fn decode_request<M: Message + Default>(&self, bytes: &[u8]) -> Result<Request<M>, Status> {
         let mut request = decode_request(bytes)?;
-        request.metadata_mut().insert_bin(crate::service::worker_master::SESSION, self.session.clone());
+        request.metadata_mut().insert_bin(master_service::worker_master::SESSION, self.session.clone());
         Ok(request)
     }
 

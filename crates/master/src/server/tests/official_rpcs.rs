@@ -41,7 +41,7 @@ async fn active_sync_resolves_inconsistent_paths() {
     };
     let points =
         async || fs.get_sync_path_list(request(GetSyncPathListPRequest {})).await.unwrap().into_inner().sync_paths;
-    fs.list(&Principal::system(), &GfsPath::root(), crate::fs::Freshness::Once).await.unwrap();
+    fs.list(&Principal::system(), &GfsPath::root(), master_fs::Freshness::Once).await.unwrap();
     std::fs::write(dir.path().join("ufs/new"), "x").unwrap();
     assert_eq!(check().await, ["/new"]);
 
@@ -68,7 +68,7 @@ async fn park(fs: &Services, path: &str) {
     fs.complete_file(request(CompleteFilePRequest { path: Some(path.to_string()), ..Default::default() }))
         .await
         .expect("completed");
-    let container = fs.status(&caller, &path, crate::fs::Freshness::Never).await.expect("created").spot.inode.container;
+    let container = fs.status(&caller, &path, master_fs::Freshness::Never).await.expect("created").spot.inode.container;
     submit(Op::SchedulePersist(meta::SchedulePersist { path, after_ms: 3_600_000 })).await;
     let (attempt, retry_after_ms) = (types::Attempt(0), meta::FailPersist::PARK);
     submit(Op::FailPersist(meta::FailPersist { container, attempt, retry_after_ms, error: "conflict".into() })).await;
@@ -116,7 +116,7 @@ async fn manage_worker_changes_the_list_that_clients_get() {
     let services = master.services.clone();
     wait_until(&services, async || services.shared().check_feature(meta::Feature::WORKERS).is_ok()).await;
     let worker = Reporter::join(&master, &config.key_file, Vec::new()).await;
-    let manager = crate::service::worker_manager::WorkerManager::new(&services);
+    let manager = master_service::worker_manager::WorkerManager::new(&services);
     let manage = async |action: ManageWorkerAction, forbid_write, virtual_node_num| {
         let address = Some(WorkerNetAddress { host: Some("worker".into()), rpc_port: Some(1), ..Default::default() });
         let update_attribute_params = Some(UpdateAttributeParams { forbid_write, virtual_node_num });

@@ -1,8 +1,8 @@
 //! Clients' contributions to the savings report, and its time series.
 
 use super::*;
-use crate::savings::{PERIOD_MAX, Usage};
-use crate::service::metrics::ClientMetrics;
+use master_background::savings::{PERIOD_MAX, Usage};
+use master_service::metrics::ClientMetrics;
 use proto::grpc::metric::metrics_master_client_service_server::MetricsMasterClientService;
 use proto::grpc::{Metric, MetricType, metric};
 use types::{MountId, OperationId};

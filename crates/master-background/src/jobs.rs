@@ -1,0 +1,108 @@
+//! The job service, which runs work on whole trees. A job outlives the client that submitted it.
+//!
+//! The scheduler in this file picks the jobs to run. A [`runner`] walks one job's paths and journals its cursor. The
+//! [`Dispatcher`] hands block and file transfers to workers. Work after the cursor is repeated after a failover, so all
+//! of it is idempotent. See `docs/design/0031-jobs.md`.
+
+mod attributes;
+mod capacity;
+mod control;
+mod copy;
+mod departure;
+mod dispatcher;
+mod failure;
+mod hot_blocks;
+mod load;
+mod persist;
+mod pool;
+mod replication;
+mod runner;
+mod walk;
+
+pub use attributes::attribute_operations;
+
+use dispatcher::Dispatcher;
+use futures::future::{AbortHandle, abortable};
+use futures::stream::{FuturesUnordered, StreamExt};
+use hot_blocks::HotBlocks;
+use master_fs::FileSystem;
+use master_shared::error::Error;
+use meta::{Caller, JobId};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use types::{Principal, Proof};
+
+/// Maximum number of running jobs. A job of higher priority suspends the running job with the lowest priority.
+const RUNNING_MAX: usize = 16;
+/// Users may choose priorities from the negative of this value up to it.
+const PRIORITY_MAX: i32 = 100;
+const SCHEDULE_INTERVAL: Duration = Duration::from_millis(250);
+/// Delay before a job resumes from its cursor after a failed checkpoint.
+const RESTART_DELAY: Duration = Duration::from_millis(500);
+
+pub struct Jobs {
+    fs: FileSystem,
+    pub dispatcher: Dispatcher,
+    pub hot_blocks: HotBlocks,
+}
+
+impl Jobs {
+    pub fn new(fs: FileSystem) -> Jobs {
+        Jobs { fs, dispatcher: Dispatcher::default(), hot_blocks: HotBlocks::default() }
+    }
+
+    /// Runs jobs, the replication checker, the drains of workers and the copying of hot blocks for as long as it is polled.
+    pub async fn run(&self) {
+        futures::join!(schedule(self), replication::check_forever(self), departure::run(self), hot_blocks::run(self));
+    }
+}
+
+/// Returns the principal for work on behalf of a journaled caller.
+pub fn principal(caller: &Caller) -> Principal {
+    if *caller == Caller::system() {
+        return Principal::system();
+    }
+    let groups = caller.groups.iter().map(ToString::to_string).collect();
+    Principal { user: caller.user.to_string(), groups, proof: Proof::Claimed }
+}
+
+async fn schedule(jobs: &Jobs) {
+    let shared = jobs.fs.shared();
+    let mut running: BTreeMap<JobId, AbortHandle> = BTreeMap::new();
+    let mut runs = FuturesUnordered::new();
+    loop {
+        let chosen = choose(&jobs.fs).unwrap_or_default();
+        if !chosen.is_empty() {
+            jobs.dispatcher.refresh_pool(shared);
+        }
+        running.iter().filter(|(id, _)| !chosen.contains(id)).for_each(|(_, run)| run.abort());
+        for id in chosen {
+            running.entry(id).or_insert_with(|| {
+                let (run, handle) = abortable(run_job(jobs, id));
+                runs.push(async move { (id, run.await) });
+                handle
+            });
+        }
+        tokio::select! {
+            biased;
+            Some((id, _)) = runs.next() => drop(running.remove(&id)),
+            _ = shared.timeout(SCHEDULE_INTERVAL, jobs.dispatcher.queue_changed.notified()) => {}
+        }
+    }
+}
+
+/// Returns the jobs that should run, by priority and then in the order of arrival.
+fn choose(fs: &FileSystem) -> Result<Vec<JobId>, Error> {
+    let mut active = fs.shared().read_any(meta::job_table)?.active;
+    // At equal priority, automatic jobs run first, so that users' jobs of the highest priority cannot delay a repair.
+    active.sort_by_key(|row| Reverse((row.priority, row.automatic)));
+    Ok(active.iter().take(RUNNING_MAX).map(|row| row.id).collect())
+}
+
+async fn run_job(jobs: &Jobs, id: JobId) {
+    if let Err(error) = runner::run(jobs, id).await {
+        tracing::info!(job = id.0, %error, "job interrupted; it resumes from its cursor unless it was canceled");
+        jobs.fs.shared().sleep(RESTART_DELAY).await;
+    }
+}

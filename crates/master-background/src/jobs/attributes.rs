@@ -1,0 +1,83 @@
+//! Changes the mode, owner or group of a tree that is too large for one log entry.
+
+use super::Jobs;
+use super::PRIORITY_MAX;
+use super::failure::Failure;
+use super::runner::{Context, Outcome};
+use master_driver::LONG_CALL;
+use master_shared::error::Error;
+use meta::{AttributeChange, JobOp, JobSpec, JobState, JobWork, Op, SetAttribute, Status};
+use proto::admin::TreeOperation;
+use types::{OperationId, Principal};
+
+pub async fn change(context: &Context<'_>, status: &Status, change: &AttributeChange) -> Result<Outcome, Failure> {
+    let inode = &status.spot.inode;
+    context.submit(JobOp::SetAttributes { inode: inode.id, change: change.clone() }).await?;
+    Ok(if inode.is_directory() { Outcome::Uncounted } else { Outcome::Done })
+}
+
+impl Jobs {
+    /// Applies `op` in one log entry, or as a job if its tree is too large. The caller holds the path's expiry guard.
+    pub async fn set_owner_and_mode(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        op: SetAttribute,
+    ) -> Result<(), Error> {
+        if op.mode.is_some() || op.owner.is_some() || op.group.is_some() {
+            if op.recursive
+                && self.fs.load_tree(principal, &op.path).await?
+                && self.fs.shared().check_feature(meta::Feature::JOBS).is_ok()
+            {
+                return Box::pin(self.set_attributes_by_job(principal, operation, op)).await;
+            }
+            self.fs.submit(principal, operation, Op::SetAttribute(op)).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs a recursive change as a job and waits for it. A retry of the operation waits for the same job.
+    pub async fn set_attributes_by_job(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        op: SetAttribute,
+    ) -> Result<(), Error> {
+        let change = AttributeChange { mode: op.mode, owner: op.owner, group: op.group };
+        // A caller is waiting, so the job must not queue behind loads.
+        let spec = JobSpec { priority: PRIORITY_MAX, ..JobSpec::new(JobWork::SetAttributes(change)) };
+        let id = self.submit_job(principal, operation, spec, vec![op.path]).await?;
+        let job = self.await_job(principal, id, LONG_CALL).await?;
+        match job.state {
+            JobState::Completed => Ok(()),
+            JobState::Created | JobState::Running => Err(Error::InProgress),
+            JobState::Failed | JobState::Canceled => {
+                let cause = job.failures.first().map_or("the job was canceled", |failure| &failure.reason);
+                let (path, id) = (&job.first_path, id.0);
+                Err(Error::Refused(format!("not all of {path} was changed: {cause}; see `goosefs job stat {id}`")))
+            }
+        }
+    }
+}
+
+/// Lists the recursive changes in progress, so that their callers keep waiting.
+pub fn attribute_operations(
+    read: &dyn meta::Read,
+    caller: &meta::Caller,
+) -> Result<Vec<TreeOperation>, meta::StoreError> {
+    let mut operations = Vec::new();
+    for row in meta::job_table(read)?.active.iter().filter(|row| row.priority == PRIORITY_MAX) {
+        let job = meta::job(read, row.id)?.filter(|job| matches!(job.spec.work, JobWork::SetAttributes(_)));
+        operations.extend(job.filter(|job| caller.superuser || job.submitter.user == caller.user).map(|job| {
+            TreeOperation {
+                operation: Some(proto::convert::operation_id::to_admin(row.token)),
+                path: job.first_path.to_string(),
+                target: String::new(),
+                phase: "changing attributes".to_owned(),
+                objects: job.progress.total.files,
+                objects_done: job.progress.done.files + job.progress.failed.files,
+            }
+        }));
+    }
+    Ok(operations)
+}

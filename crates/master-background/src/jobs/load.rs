@@ -1,0 +1,207 @@
+//! Loads files into the cache, and frees them.
+
+use super::dispatcher::Dispatcher;
+use super::failure::{Cause, Failure};
+use super::pool::{Holders, Pool};
+use super::runner::{Context, Outcome, WINDOW_BLOCKS, is_persisted, length};
+use futures::future::join_all;
+use futures::stream::{FuturesUnordered, TryStreamExt};
+use master_shared::Shared;
+use master_shared::error::Error;
+use meta::{CommitLocation, JobWork, Op, Status};
+use proto::internal::{BlockSource, job_task::Action};
+use std::time::Duration;
+use types::{BlockId, MountId, Principal, ReadPolicy, Right, WorkerId};
+
+/// How long after its start a master waits for the workers that are recorded in the log.
+const REGISTRATION_WAIT: Duration = Duration::from_secs(10);
+/// How long a job waits for workers to catch up with frees and block reports.
+const REPORT_WAIT: Duration = Duration::from_secs(3);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Caches every block of a file on at least `replicas` workers.
+pub async fn file(context: &Context<'_>, status: &Status, replicas: u32) -> Result<Outcome, Failure> {
+    let (shared, resolved) = (context.fs.shared(), &status.spot);
+    context.fs.caller(&context.principal).check(Right::READ, &resolved.inode, &resolved.path)?;
+    if !is_cacheable(status) {
+        return Ok(Outcome::Skipped);
+    }
+    shared.access_tracker.record(resolved.inode.container);
+    let pool = context.dispatcher.pool();
+    let (replica_table, target_count) = (pool.replicas(shared, resolved.inode.container), pool.attainable(replicas));
+    let (mut loads, mut outcome) = (FuturesUnordered::new(), Outcome::Skipped);
+    for block in status.blocks() {
+        let holders = replica_table.of(block.id, block.length);
+        if holders.complete.len() >= target_count {
+            context.tasks.add_processed(block.length);
+            continue;
+        }
+        outcome = Outcome::Done;
+        loads.push(add_replicas(context, &pool, status, block, holders, target_count));
+        if loads.len() >= WINDOW_BLOCKS as usize {
+            loads.try_next().await?;
+        }
+    }
+    while loads.try_next().await?.is_some() {}
+    Ok(outcome)
+}
+
+async fn add_replicas(
+    context: &Context<'_>,
+    pool: &Pool,
+    status: &Status,
+    block: meta::Block<'_>,
+    holders: Holders,
+    target_count: usize,
+) -> Result<(), Failure> {
+    let (source, mut taken) = (source(pool, status, block.id, &holders)?, holders.complete);
+    while taken.len() < target_count {
+        // Readers try a worker that has part of a block before they follow the ring.
+        let demand = (block.id, status.spot.mount, block.length);
+        let worker = context.budget.lock().place(&pool.ring, demand, &holders.partial, &taken).ok_or_else(no_worker)?;
+        let reservation = Reservation { context, worker, mount: status.spot.mount, bytes: block.length };
+        copy_block(context, status, &block, source.clone(), worker).await?;
+        reservation.keep();
+        taken.push(worker);
+    }
+    context.tasks.add_processed(block.length);
+    Ok(())
+}
+
+/// Returns space to the load's budget if a copy fails or is cancelled.
+struct Reservation<'a, 'b> {
+    context: &'a Context<'b>,
+    worker: WorkerId,
+    mount: MountId,
+    bytes: u64,
+}
+
+impl Reservation<'_, '_> {
+    fn keep(mut self) {
+        self.bytes = 0;
+    }
+}
+
+impl Drop for Reservation<'_, '_> {
+    fn drop(&mut self) {
+        self.context.budget.lock().refund(self.worker, self.mount, self.bytes);
+    }
+}
+
+/// Makes `worker` cache a block.
+pub async fn copy_block(
+    context: &Context<'_>,
+    status: &Status,
+    block: &meta::Block<'_>,
+    source: BlockSource,
+    worker: WorkerId,
+) -> Result<(), Failure> {
+    context.on_worker(worker, Action::Cache(source), block.length).await?;
+    if !is_persisted(status) {
+        Box::pin(journal_location(context, status, block.id, worker)).await?;
+    }
+    Ok(())
+}
+
+async fn journal_location(
+    context: &Context<'_>,
+    status: &Status,
+    block: BlockId,
+    worker: WorkerId,
+) -> Result<(), Error> {
+    let (path, file) = (status.spot.path.clone(), Some(block.container().file()));
+    let op = CommitLocation { path, file, locations: vec![(block, vec![worker])] };
+    context.fs.submit(&Principal::system(), None, Op::CommitLocation(op)).await.map(drop)
+}
+
+/// Returns where a worker should read a block: from its holders if the file is not persisted, and otherwise from a
+/// departing worker or the store.
+pub fn source(pool: &Pool, status: &Status, block: BlockId, holders: &Holders) -> Result<BlockSource, Failure> {
+    let mut source = BlockSource { block: block.to_wire().cast_unsigned(), peers: Vec::new() };
+    source.peers.extend(holders.departing.iter().filter_map(|worker| pool.address(*worker)));
+    if !is_persisted(status) {
+        source.peers.extend(holders.complete.iter().filter_map(|worker| pool.address(*worker)));
+        if source.peers.is_empty() {
+            let reason = format!("{block} is in no under store and on no live worker; restart the worker that held it");
+            return Err(Failure::new(Cause::Transient, reason));
+        }
+    }
+    Ok(source)
+}
+
+pub fn no_worker() -> Failure {
+    Failure::new(Cause::Cluster, "no worker is available")
+}
+
+/// Returns whether a file has data that workers would cache.
+pub fn is_cacheable(status: &Status) -> bool {
+    let is_allowed =
+        status.mount.allows_caching(&status.spot.path) && status.mount.read_policy != Some(ReadPolicy::NoCache);
+    length(status) > 0 && (is_allowed || !is_persisted(status))
+}
+
+/// Drops the cached blocks of a file, unless they are pinned or its only copy.
+pub async fn free(context: &Context<'_>, status: &Status, forced: bool) -> Result<Outcome, Failure> {
+    let (fs, resolved) = (context.fs, &status.spot);
+    fs.caller(&context.principal).check(Right::READ, &resolved.inode, &resolved.path)?;
+    if !is_persisted(status)
+        || fs.shared().locations.holders(resolved.inode.container).is_empty()
+        || (!forced && fs.handle.read(|read| meta::pins(read)?.covers(read, resolved.inode.id)).await?)
+    {
+        return Ok(Outcome::Skipped);
+    }
+    fs.drop_blocks(resolved.inode.container);
+    Ok(Outcome::Done)
+}
+
+/// Returns whether this master has just started and still lacks the block reports of some workers.
+pub fn awaits_registrations(shared: &Shared, dispatcher: &Dispatcher) -> bool {
+    let is_starting = shared.clock.monotonic() - shared.started < REGISTRATION_WAIT;
+    is_starting && {
+        let available = dispatcher.refresh_pool(shared).members.len();
+        let registry = shared.registry.lock();
+        available < registry.live_count() + registry.expected_count()
+    }
+}
+
+/// Waits until the location table can be trusted, and until a load has a worker.
+pub async fn wait_for_workers(context: &Context<'_>) {
+    let (shared, spec) = (context.fs.shared(), &context.spec);
+    if matches!(spec.work, JobWork::SetAttributes(_) | JobWork::Persist) {
+        return;
+    }
+    let needs_worker = matches!(spec.work, JobWork::Load { .. }) && !spec.dry_run;
+    while awaits_registrations(shared, context.dispatcher)
+        || (needs_worker && !context.dispatcher.refresh_pool(shared).has_owners())
+    {
+        shared.sleep(CHECK_INTERVAL).await;
+    }
+    // A free that is still queued would drop the blocks that this job loads.
+    shared.timeout(REPORT_WAIT, frees_delivered(context)).await;
+}
+
+/// Waits until listings and reports show the job's effect on the cache.
+pub async fn wait_for_reports(context: &Context<'_>) {
+    let shared = context.fs.shared();
+    if matches!(context.spec.work, JobWork::Free { .. }) {
+        shared.timeout(REPORT_WAIT, frees_delivered(context)).await;
+    }
+    if matches!(context.spec.work, JobWork::Load { .. } | JobWork::Free { .. } | JobWork::Replicate) {
+        let workers: Vec<WorkerId> = context.dispatcher.pool().members.keys().copied().collect();
+        request_reports(context, &workers).await;
+    }
+}
+
+/// Waits briefly until the location table has the current blocks of `workers`. Returns whether all have reported.
+pub async fn request_reports(context: &Context<'_>, workers: &[WorkerId]) -> bool {
+    let reports = workers.iter().map(|worker| context.on_worker(*worker, Action::ReportBlocks(true), 0));
+    let results = context.fs.shared().timeout(REPORT_WAIT, join_all(reports)).await;
+    results.is_some_and(|results| results.iter().all(Result::is_ok))
+}
+
+async fn frees_delivered(context: &Context<'_>) {
+    let shared = context.fs.shared();
+    while context.dispatcher.pool().members.keys().any(|worker| shared.registry.lock().has_queued_frees(*worker)) {
+        shared.sleep(CHECK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,12 @@
+//! The leader's background services: jobs, active sync, TTLs and the savings report.
+//!
+//! Each service owns its state, and starts again from the replicated state in a new term.
+
+pub mod active_sync;
+pub mod jobs;
+pub mod savings;
+pub mod ttl;
+
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: testkit::fuzz::CountingAllocator = testkit::fuzz::CountingAllocator;

@@ -1,0 +1,95 @@
+//! Tells clients how long they may use an entry of a read-only namespace without another lookup.
+//!
+//! Such an entry changes only when the master compares it with the store. Until the next comparison is due, a lookup
+//! would return the same answer.
+
+use super::bound::{Demand, Freshness, RENEWAL_DIVISOR};
+use super::recheck::{is_backed_by_store, position_of};
+use crate::FileSystem;
+use meta::{Caller, Read, ResolvedInode, Status, StoreError, SyncPoint};
+use std::time::Duration;
+use types::{Fingerprint, Monotonic};
+
+/// The longest period that is promised. It bounds the delay with which a client sees a change of the namespace's
+/// options, or a sync that another client has requested.
+const STABLE_MAX: Duration = Duration::from_secs(60);
+
+/// Computes the periods for the entries of one response.
+pub struct Stability<'a> {
+    fs: &'a FileSystem,
+    fresh: Freshness,
+    is_key_listing: bool,
+    /// Read at the first entry that needs them.
+    sync_points: Option<Vec<SyncPoint>>,
+}
+
+impl<'a> Stability<'a> {
+    /// Starts a response to a lookup or to a listing of names.
+    pub fn new(fs: &'a FileSystem, fresh: Freshness) -> Stability<'a> {
+        Stability { fs, fresh, is_key_listing: false, sync_points: None }
+    }
+
+    /// Starts a response to a listing in key order.
+    pub fn of_keys(fs: &'a FileSystem, fresh: Freshness) -> Stability<'a> {
+        Stability { is_key_listing: true, ..Stability::new(fs, fresh) }
+    }
+
+    /// Returns the period for an entry in milliseconds. Costs nothing in a writable namespace.
+    pub fn stable_for_ms(&mut self, status: &Status) -> u32 {
+        if !status.mount.read_only {
+            return 0;
+        }
+        let period = self.until_recheck(status).min(STABLE_MAX);
+        let fs = self.fs;
+        // A check is recorded after its result is applied. Reading the entry again shows whether the check that
+        // `period` rests on has replaced it.
+        let holds = !period.is_zero() && fs.shared().read_any(|read| self.is_settled(read, status)).unwrap_or(false);
+        if holds { u32::try_from(period.as_millis()).expect("bounded by STABLE_MAX") } else { 0 }
+    }
+
+    /// Returns the time until a lookup of the entry would start a request to the store, even in the background.
+    fn until_recheck(&self, status: &Status) -> Duration {
+        let began = self.fs.checks.now(self.fs.shared());
+        let requested = Demand { fresh: self.fresh, began, is_key_listing: self.is_key_listing };
+        let age_max = self.fs.freshness_policy(&status.mount).max_age();
+        let is_changing =
+            |file: &meta::File| !file.complete || file.fingerprint.as_ref().is_some_and(Fingerprint::is_provisional);
+        if is_stricter(requested, age_max) || status.spot.inode.file().is_some_and(is_changing) {
+            return Duration::ZERO;
+        }
+        let Some(age_max) = age_max else { return STABLE_MAX };
+        let lifetime = age_max - age_max / RENEWAL_DIVISOR;
+        if !is_backed_by_store(&status.spot) {
+            return lifetime;
+        }
+        self.checked_at(&status.spot).map_or(Duration::ZERO, |at| lifetime.saturating_sub(began.max(at) - at))
+    }
+
+    /// Returns when a listing or a lookup last compared the entry with the store.
+    fn checked_at(&self, resolved: &ResolvedInode) -> Option<Monotonic> {
+        let checks = &self.fs.checks;
+        let listed = checks.ranges(resolved.parent, |ranges| Some(ranges.containing(position_of(resolved))?.1.at));
+        listed.max(checks.checked_at(resolved.inode.id))
+    }
+
+    /// Returns whether the entry is still current, and is not under active sync.
+    fn is_settled(&mut self, read: &dyn Read, status: &Status) -> Result<bool, StoreError> {
+        let ResolvedInode { inode, mount, path, .. } = &status.spot;
+        let points = match &self.sync_points {
+            Some(points) => points,
+            None => self.sync_points.insert(meta::sync_points(read)?),
+        };
+        Ok(!points.iter().any(|point| point.covers(*mount, path))
+            && meta::status(read, &Caller::system(), path)?.is_ok_and(|current| current.spot.inode == *inode))
+    }
+}
+
+/// Returns whether a call needs newer metadata than a policy with this maximum age provides.
+fn is_stricter(requested: Demand, age_max: Option<Duration>) -> bool {
+    let is_current_listing = requested.is_key_listing && age_max.is_some();
+    match requested.fresh {
+        Freshness::Always => true,
+        Freshness::Within(age) => is_current_listing || age_max.is_none_or(|age_max| age < age_max),
+        Freshness::Never | Freshness::Once => is_current_listing,
+    }
+}

@@ -1,0 +1,109 @@
+//! Creates and looks up namespaces, which are under stores mounted at top-level names.
+
+use super::{FileSystem, Freshness};
+use crate::unpersisted::{self, Unpersisted};
+use master_shared::error::Error;
+use master_ufs::opener::{Opener, probe_store, split_secrets};
+use master_ufs::stores::SECRET_CONTEXT;
+use meta::{CreateMount, Mount, MountSpec, Op};
+use std::collections::{BTreeMap, HashMap};
+use types::{GfsPath, Name, OperationId, Principal, ReadPolicy, Secret, WriteType};
+
+/// The settings of a new namespace.
+pub struct MountRequest {
+    pub name: String,
+    pub uri: String,
+    pub read_only: bool,
+    pub shared: bool,
+    pub properties: HashMap<String, String>,
+    pub write_policy: Option<WriteType>,
+    pub read_policy: Option<ReadPolicy>,
+}
+
+/// Parses a namespace name as users write it: `data` or `/data`.
+pub fn name(text: &str) -> Result<Name, Error> {
+    Name::new(text.trim_matches('/')).map_err(|err| Error::Rejected(err.into()))
+}
+
+impl FileSystem {
+    /// Checks that the store is reachable, encrypts its secrets and mounts it. Errors include the store's own message.
+    pub async fn create_mount(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        request: MountRequest,
+    ) -> Result<(), Error> {
+        self.require_superuser(principal, "create a namespace")?;
+        let name = name(&request.name)?;
+        let (properties, secrets) = split_secrets(request.properties);
+        let probed = match self.has_run(operation).await? {
+            true => Ok(request.uri.clone()),
+            false => probe_store(&self.opener(), &request.uri, &properties, &secrets).await,
+        };
+        let spec = MountSpec {
+            uri: probed.as_ref().unwrap_or(&request.uri).clone(),
+            read_only: request.read_only,
+            shared: request.shared,
+            properties,
+            secrets: self.seal(&secrets),
+            write_policy: request.write_policy,
+            read_policy: request.read_policy,
+        };
+        // On a secured cluster, a new namespace must not expose its store to every user.
+        let create = if self.shared().config.security.is_required() { Op::CreatePrivateMount } else { Op::CreateMount };
+        self.submit_after(probed, principal, operation, create(CreateMount { name, spec })).await.map(drop)
+    }
+
+    /// Fails unless the caller is a superuser. `action` is named in the error.
+    pub fn require_superuser(&self, principal: &Principal, action: &'static str) -> Result<(), Error> {
+        Ok(self.handle.shared.authority.caller(principal).check_superuser(action)?)
+    }
+
+    /// Fails if deleting the namespace would drop the only copy of a file, or a symbolic link.
+    pub async fn require_persisted(&self, principal: &Principal, name: &Name) -> Result<(), Error> {
+        let path = self.mount_named(name.as_str()).await?.path;
+        let root = self.status(principal, &path, Freshness::Never).await?.spot.inode.id;
+        let Unpersisted { files, links } = unpersisted::find(&self.handle, root).await?;
+        let files = files.example.map(|example| {
+            let subject = if files.count == 1 { "file exists" } else { "files exist" };
+            format!(
+                "{} {subject} only in the cache and would be lost, for example {example}; close open files and run \
+                 `goosefs fs persist {path}`",
+                files.count
+            )
+        });
+        let links = links.example.map(|example| {
+            let subject = if links.count == 1 { "link exists" } else { "links exist" };
+            format!(
+                "{} symbolic {subject} only in GooseFS and would be lost, for example {example}; links cannot be \
+                 persisted, so remove them",
+                links.count
+            )
+        });
+        let losses: Vec<String> = files.into_iter().chain(links).collect();
+        if losses.is_empty() {
+            return Ok(());
+        }
+        let losses = losses.join(". Also, ");
+        Err(Error::Refused(format!("{losses}, or discard the data with `goosefs ns delete --force {name}`")))
+    }
+
+    pub fn opener(&self) -> Opener {
+        Opener { clock: self.handle.shared.clock.clone(), entropy: self.handle.shared.entropy.clone() }
+    }
+
+    pub async fn mounts(&self) -> Result<Vec<Mount>, Error> {
+        self.handle.read(meta::mounts).await
+    }
+
+    pub async fn mount_named(&self, text: &str) -> Result<Mount, Error> {
+        let path = GfsPath::root().join(&name(text)?).map_err(|err| Error::Rejected(err.into()))?;
+        let found = self.mounts().await?.into_iter().find(|mount| mount.path == path);
+        found.ok_or_else(|| Error::Rejected(meta::Reject::NoNamespace(text.to_owned())))
+    }
+
+    pub fn seal(&self, secrets: &BTreeMap<String, Secret>) -> BTreeMap<String, Vec<u8>> {
+        let seal = |secret: &Secret| self.key.seal(secret.expose(), SECRET_CONTEXT.as_bytes());
+        secrets.iter().map(|(name, secret)| (name.clone(), seal(secret))).collect()
+    }
+}

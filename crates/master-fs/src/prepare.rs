@@ -1,0 +1,196 @@
+//! Loads a path from the under store before a mutation, and keeps it from expiring until the mutation is applied.
+
+use super::{FileSystem, Freshness, MAX_LOOKUP_ATTEMPTS, check_changeable, store_keys};
+use crate::freshness::{Absence, Demand};
+use master_shared::error::Error;
+use master_shared::expiry_guards::ExpiryGuard;
+use meta::{BeginGeneration, Caller, Condition, CreateDirectory, CreateFile, Reject, Resolved};
+use types::{GfsPath, MAX_DEPTH, OperationId, Principal, WriteType};
+
+/// The checks that a mutation needs for its path.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct MutationKind {
+    /// The mutation creates, renames or removes the name. The store is not queried for a caller that may not change the
+    /// parent.
+    changes_entry: bool,
+    /// The outcome depends on whether the name exists, so a known name is checked in the store too.
+    needs_existence: bool,
+    absence: Absence,
+    /// The mutation uploads unconditionally. The store is queried even if it lacked the parent directory.
+    overwrites: bool,
+}
+
+impl MutationKind {
+    /// Changing the attributes of an inode.
+    pub const FIND: MutationKind =
+        MutationKind { changes_entry: false, needs_existence: false, absence: Absence::Verified, overwrites: false };
+    /// Removing or replacing a name. The operation itself finds the current versions in the store.
+    pub const REMOVE: MutationKind = MutationKind { changes_entry: true, ..MutationKind::FIND };
+    /// Creating a name that must not exist.
+    pub const CREATE: MutationKind = MutationKind { needs_existence: true, ..MutationKind::REMOVE };
+
+    pub fn of_directory(op: &CreateDirectory) -> MutationKind {
+        MutationKind { changes_entry: !op.allow_exists, absence: Absence::Presumed, ..MutationKind::CREATE }
+    }
+
+    pub fn of_file(op: &CreateFile) -> MutationKind {
+        MutationKind { overwrites: op.write_type.is_some_and(WriteType::is_through), ..MutationKind::CREATE }
+    }
+
+    /// Returns the checks for a draft, whose upload either replaces any object or is conditional in the store.
+    pub fn of_draft(op: &BeginGeneration) -> MutationKind {
+        // A cache-only generation must know the object that it replaces, because it then has to write through.
+        let may_stay_cached = op.condition == Condition::Any && op.file.write_type.is_some_and(|it| !it.is_through());
+        let absence = if may_stay_cached { Absence::Verified } else { Absence::Presumed };
+        MutationKind { needs_existence: op.condition == Condition::Absent, absence, ..MutationKind::FIND }
+    }
+}
+
+impl FileSystem {
+    /// Loads a path and its ancestors, so that a mutation sees the state of the store. The loaded metadata does not
+    /// expire until the returned guard is dropped, which must be after the mutation. The store is not queried for an
+    /// operation that has already taken effect.
+    pub async fn prepare(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        path: &GfsPath,
+    ) -> Result<ExpiryGuard, Error> {
+        self.prepare_for(MutationKind::FIND, principal, operation, path).await
+    }
+
+    pub async fn prepare_for(
+        &self,
+        kind: MutationKind,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        path: &GfsPath,
+    ) -> Result<ExpiryGuard, Error> {
+        self.handle.admit_change()?;
+        let caller = self.caller(principal);
+        let demand = self.demand(Freshness::Once);
+        for _ in 0..MAX_LOOKUP_ATTEMPTS {
+            let expiry_count = self.shared().expiry_guards.expiry_count();
+            let mut resolved = self.handle.read(|read| meta::resolve(read, &caller, path)).await?;
+            let blocker = match &resolved {
+                Ok(current) if kind.needs_existence && current.missing.is_empty() => Some(path),
+                Err(Reject::ParentIsFile(file)) => Some(file),
+                Ok(_) | Err(_) => None,
+            };
+            if let Some(blocker) = blocker
+                && Box::pin(self.recheck_blocker(operation, blocker, demand)).await?
+            {
+                resolved = self.handle.read(|read| meta::resolve(read, &caller, path)).await?;
+            }
+            let Ok(resolved) = resolved else { return Ok(ExpiryGuard::none()) };
+            let is_known = resolved.missing.is_empty();
+            // If the parent is fully loaded, the state machine can distinguish a missing name from a missing
+            // permission.
+            let parent = resolved.last();
+            if kind.changes_entry
+                && resolved.missing.len() == 1
+                && let Err(denied) = check_changeable(&caller, parent)
+            {
+                let is_listed = parent.inode.directory().is_some_and(|parent| parent.loaded || !parent.persisted);
+                return if is_listed { Ok(ExpiryGuard::none()) } else { Err(denied) };
+            }
+            if !is_known {
+                self.load_missing(kind, operation, path, &resolved, demand).await?;
+            }
+            let guard = match self.shared().expiry_guards.is_enabled() {
+                true => self.guard_path(&caller, path, is_known).await?,
+                false => Some(ExpiryGuard::none()),
+            };
+            let has_expired = !is_known && self.shared().expiry_guards.expiry_count() != expiry_count;
+            if let Some(guard) = guard.filter(|_| !has_expired) {
+                return Ok(guard);
+            }
+        }
+        Err(Error::Moved)
+    }
+
+    /// Guards the known part of a path against expiry. Returns `None` if part of it has expired, after waiting for an
+    /// expiry that is in flight.
+    ///
+    /// `is_known` is whether the whole path was known before.
+    async fn guard_path(&self, caller: &Caller, path: &GfsPath, is_known: bool) -> Result<Option<ExpiryGuard>, Error> {
+        let shared = self.shared();
+        let expiry_finished = shared.expiry_guards.expiry_finished();
+        let resolve = || self.handle.read(|read| meta::resolve(read, caller, path));
+        let Ok(resolved) = resolve().await? else { return Ok(Some(ExpiryGuard::none())) };
+        let last = &resolved.last().inode;
+        let Some(guard) = ExpiryGuard::try_acquire(shared, last.container) else {
+            expiry_finished.await;
+            return Ok(None);
+        };
+        // The inode cannot expire from here on, but it may have expired just before the guard was acquired.
+        let Ok(again) = resolve().await? else { return Ok(Some(guard)) };
+        let is_same = again.last().inode.id == last.id && (again.missing.is_empty() || !is_known);
+        Ok(is_same.then_some(guard))
+    }
+
+    /// Checks that the store still has a known name that would make the mutation fail. Returns whether the name may be
+    /// gone.
+    async fn recheck_blocker(
+        &self,
+        operation: Option<OperationId>,
+        path: &GfsPath,
+        demand: Demand,
+    ) -> Result<bool, Error> {
+        let status = self.handle.read(|read| meta::status(read, &Caller::system(), path)).await?;
+        let is_stored =
+            status.is_ok_and(|status| status.spot.inode.is_in_store() && status.spot.path != status.mount.path);
+        if !is_stored || !self.loads_ranges() || self.has_run(operation).await? {
+            return Ok(false);
+        }
+        match self.recheck_path(path, Demand { fresh: Freshness::Always, ..demand }).await {
+            // Acting on the known name changes nothing in the store.
+            Err(Error::UnderStore { .. }) => Ok(false),
+            rechecked => rechecked,
+        }
+    }
+
+    /// Looks up the missing part of a path, and its missing ancestors, in the store.
+    async fn load_missing(
+        &self,
+        kind: MutationKind,
+        operation: Option<OperationId>,
+        path: &GfsPath,
+        resolved: &Resolved,
+        demand: Demand,
+    ) -> Result<(), Error> {
+        let (last, policy) = (resolved.last(), resolved.mount.effective_write_policy());
+        let writes_through = policy.is_some_and(WriteType::is_through);
+        let is_only_cached = !last.inode.is_in_store() && last.path != resolved.mount.path;
+        let needs_no_lookup = is_only_cached && !writes_through && !kind.overwrites;
+        // Unless the policy keeps files in the cache, the name reaches the store sooner or later.
+        if !needs_no_lookup || !store_keys::stays_in_cache(resolved) {
+            store_keys::check(path, resolved)?;
+        }
+        if needs_no_lookup || resolved.is_hidden() || self.has_run(operation).await? {
+            return Ok(());
+        }
+        // Under a policy that uploads later, wrongly presuming that the name is absent would park the upload.
+        let absence = if writes_through || kind.needs_existence { kind.absence } else { Absence::Verified };
+        let load_name = self.find_missing(path, resolved, demand, absence);
+        futures::try_join!(load_name, self.load_ancestors(path, demand, absence)).map(drop)
+    }
+
+    /// Loads the missing ancestors of `path` from the top down, until one is missing in the store too. A name that the
+    /// store lacks may belong in a directory that the store has.
+    async fn load_ancestors(&self, path: &GfsPath, demand: Demand, absence: Absence) -> Result<(), Error> {
+        let mut previous = None;
+        for _ in 0..MAX_DEPTH {
+            let resolved = self.handle.read(|read| meta::resolve(read, &Caller::system(), path)).await?;
+            let Some(mut resolved) = resolved.ok().filter(|resolved| resolved.missing.len() > 1) else { break };
+            resolved.missing.truncate(1);
+            let ancestor = resolved.last().path.child(&resolved.missing[0]);
+            if previous.as_ref() == Some(&ancestor) {
+                break;
+            }
+            self.find_missing(&ancestor, &resolved, demand, absence).await?;
+            previous = Some(ancestor);
+        }
+        Ok(())
+    }
+}

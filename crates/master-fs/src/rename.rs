@@ -1,0 +1,185 @@
+//! The work around a rename: waiting for pending uploads before it, and scheduling persists after it.
+
+use super::walk::Walk;
+use super::{FileSystem, Freshness, MAX_LOOKUP_ATTEMPTS, MutationKind, POLL_INTERVAL, check_changeable, persist_delay};
+use master_shared::error::Error;
+use master_shared::expiry_guards::ExpiryGuard;
+use master_ufs::tasks::is_commit_marker;
+use meta::{Done, NativeOp, Op, Reject, Rename, ResolvedInode, SchedulePersist};
+use types::{ContainerId, ErrorKind, GfsPath, OperationId, PersistenceState, Principal, Reason, WriteType};
+
+/// Name prefixes of the directories in which Hadoop, Spark and Hive stage the output of a job.
+const STAGING_PREFIXES: [&str; 3] = ["_temporary", ".spark-staging", ".hive-staging"];
+/// The rename of a job's output also waits for uploads that start this soon, which covers the master's default delay.
+const JOB_OUTPUT_DUE_MS: u64 = 2_000;
+
+impl FileSystem {
+    /// Renames a path. With `persist`, also uploads the renamed files that exist only in the cache.
+    pub async fn rename_path(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        op: Rename,
+        persist: bool,
+    ) -> Result<(), Error> {
+        for _ in 0..MAX_LOOKUP_ATTEMPTS {
+            let prepared = self.prepare_rename(principal, operation, &op, MutationKind::CREATE).await;
+            match self.submit_after(prepared, principal, operation, Op::Rename(op.clone())).await {
+                Err(Error::Moved) => {}
+                Ok(_) if persist => return Box::pin(self.schedule_persists(principal, &op.to)).await,
+                other => return other.map(drop),
+            }
+        }
+        Err(Error::Moved)
+    }
+
+    /// Renames over an existing target. A cache-only file that replaces a stored one is uploaded first.
+    pub async fn replace_path(
+        &self,
+        principal: &Principal,
+        mut operation: Option<OperationId>,
+        op: Rename,
+    ) -> Result<(), Error> {
+        for _ in 0..MAX_LOOKUP_ATTEMPTS {
+            let prepared = self.prepare_rename(principal, operation, &op, MutationKind::REMOVE).await;
+            match self.submit_after(prepared, principal, operation, Op::Native(NativeOp::Replace(op.clone()))).await {
+                Err(Error::Moved) => {}
+                Err(Error::Rejected(Reject::NotPersisted(path))) => self.persist_now(path).await?,
+                // This operation id has removed the target. A retry derives the same id for the rename itself.
+                Ok(Done::Nothing) => operation = operation.map(|operation| operation.of_item(1)),
+                other => return other.map(drop),
+            }
+        }
+        Err(Error::Moved)
+    }
+
+    async fn persist_now(&self, path: GfsPath) -> Result<(), Error> {
+        let system = Principal::system();
+        self.submit(&system, None, Op::SchedulePersist(SchedulePersist { path: path.clone(), after_ms: 0 })).await?;
+        let container = self.status(&system, &path, Freshness::Never).await?.spot.inode.container;
+        self.wait_for_persist(&path, container, true, 0).await
+    }
+
+    async fn prepare_rename(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        op: &Rename,
+        target: MutationKind,
+    ) -> Result<[ExpiryGuard; 2], Error> {
+        let source = self.prepare_for(MutationKind::REMOVE, principal, operation, &op.path).await?;
+        let caller = self.caller(principal);
+        let resolved = self.handle.read(|read| meta::resolve(read, &caller, &op.path)).await?;
+        if let Err(denied @ Reject::Denied { .. }) = resolved {
+            return Err(denied.into());
+        }
+        if let Ok(resolved) = resolved
+            && resolved.missing.is_empty()
+            && op.path != resolved.mount.path
+        {
+            check_changeable(&caller, resolved.parent())?;
+            if resolved.last().inode.file().is_none_or(|file| file.persistence == PersistenceState::ToBePersisted) {
+                Box::pin(self.wait_for_persists(operation, resolved.last().inode.id)).await?;
+            }
+        }
+        Ok([source, self.prepare_for(target, principal, operation, &op.to).await?])
+    }
+
+    /// Waits for the pending persists at and below `root`, if the write policy requires it.
+    ///
+    /// Compute jobs publish their output by rename, so under a write-through policy the output must be in the store
+    /// when the rename returns. Clients that specify no write type rely on the cluster to upload it.
+    async fn wait_for_persists(&self, operation: Option<OperationId>, root: types::InodeId) -> Result<(), Error> {
+        let Some(status) = self.handle.read(|read| meta::by_inode(read, root)).await? else { return Ok(()) };
+        let is_directory = status.spot.inode.is_directory();
+        let may_wait = |policy: WriteType| policy.is_through() || (is_directory && policy == WriteType::AsyncThrough);
+        if !status.write_type.is_some_and(may_wait)
+            || self.handle.read(|read| meta::persists(read, None, 1)).await?.is_empty()
+            || self.has_run(operation).await?
+        {
+            return Ok(());
+        }
+        // Under an asynchronous policy, the wait only serves to upload a job's commit marker after its data.
+        let writes_through = status.write_type.is_some_and(WriteType::is_through);
+        if !writes_through && !self.is_job_output(&status.spot).await? {
+            return Ok(());
+        }
+        let must_persist = is_directory && writes_through;
+        let due_within_ms = if writes_through { 0 } else { JOB_OUTPUT_DUE_MS };
+        let mut walk = Walk::new(&self.handle, status.spot);
+        while let Some((path, inode)) = walk.next().await? {
+            walk.enter(&path, &inode);
+            if inode.file().is_some_and(|file| file.persistence == PersistenceState::ToBePersisted) {
+                self.wait_for_persist(&path, inode.container, must_persist, due_within_ms).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a directory has a commit marker, or is staged by a job that writes one after the rename.
+    async fn is_job_output(&self, directory: &ResolvedInode) -> Result<bool, Error> {
+        if directory.path.names().any(|name| STAGING_PREFIXES.iter().any(|prefix| name.starts_with(prefix))) {
+            return Ok(true);
+        }
+        let mut walk = Walk::new(&self.handle, directory.clone());
+        while let Some((path, inode)) = walk.next().await? {
+            if is_commit_marker(path.as_str()) {
+                return Ok(true);
+            }
+            walk.enter(&path, &inode);
+        }
+        Ok(false)
+    }
+
+    /// Waits for one persist. Returns immediately unless it is due within `due_within_ms`. A failing persist is an
+    /// error if `must_persist` is set.
+    async fn wait_for_persist(
+        &self,
+        path: &GfsPath,
+        container: ContainerId,
+        must_persist: bool,
+        due_within_ms: u64,
+    ) -> Result<(), Error> {
+        let shared = self.shared();
+        let deadline = shared.clock.monotonic() + shared.config.intent_wait;
+        while let Some(persist) = self.handle.read(|read| meta::persist(read, container)).await? {
+            let is_delayed = shared.counters().is_some_and(|counters| persist.due.0 > counters.age.0 + due_within_ms);
+            let is_failing = persist.failures > 0;
+            if (is_delayed && !is_failing) || (is_failing && !must_persist) {
+                break;
+            }
+            if persist.is_parked() || (is_failing && shared.clock.monotonic() >= deadline) {
+                let kind = if persist.is_parked() { ErrorKind::Precondition } else { ErrorKind::Unavailable };
+                let message = format!("nothing was renamed, because {path} cannot be uploaded: {}", persist.last_error);
+                return Err(Error::UnderStore { kind, reason: Reason::Other, message });
+            }
+            self.handle.pause(POLL_INTERVAL).await?;
+        }
+        Ok(())
+    }
+
+    /// Schedules the upload of the files at and below `root` that exist only in the cache.
+    pub async fn schedule_persists(&self, principal: &Principal, root: &GfsPath) -> Result<(), Error> {
+        let caller = self.caller(principal);
+        let Ok(status) = self.handle.read(|read| meta::status(read, &caller, root)).await? else { return Ok(()) };
+        let after_ms = persist_delay(0, self.shared().config.persist_delay).unwrap_or_default();
+        let mut walk = Walk::new(&self.handle, status.spot);
+        while let Some((path, inode)) = walk.next().await? {
+            walk.enter(&path, &inode);
+            let is_only_cached = |file: &meta::File| {
+                file.complete
+                    && matches!(file.persistence, PersistenceState::NotPersisted | PersistenceState::ToBePersisted)
+            };
+            if inode.file().is_some_and(is_only_cached)
+                && inode.extension().symlink.is_none()
+                && let Err(error) =
+                    self.submit(principal, None, Op::SchedulePersist(SchedulePersist { path, after_ms })).await
+                && error.kind() != ErrorKind::NotFound
+            {
+                let message = format!("the rename took effect, but a file was not scheduled for upload: {error}");
+                return Err(Error::UnderStore { kind: error.kind(), reason: error.reason(), message });
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,63 @@
+//! Opens, renews and closes client sessions, and holds the generations that they open.
+
+use super::FileSystem;
+use master_shared::error::Error;
+use meta::{Op, Reject, SessionId, SessionOp};
+use types::{ContainerId, OperationId, Principal};
+
+impl FileSystem {
+    /// Opens a session, or restarts its timeout if it is already open.
+    pub async fn open_session(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        id: SessionId,
+        description: String,
+        timeout_ms: u64,
+    ) -> Result<(), Error> {
+        self.submit(principal, operation, Op::Session(id, SessionOp::Open { description, timeout_ms })).await?;
+        self.restart_timeout(id).await
+    }
+
+    /// Restarts a session's timeout, and replaces the list of its open generations.
+    pub async fn renew_session(&self, id: SessionId, mut open: Vec<ContainerId>) -> Result<(), Error> {
+        self.restart_timeout(id).await?;
+        open.sort_unstable();
+        open.dedup();
+        self.shared().sessions.lock().set_open(id, open);
+        Ok(())
+    }
+
+    pub async fn close_session(&self, principal: &Principal, id: SessionId) -> Result<(), Error> {
+        self.submit(principal, None, Op::Session(id, SessionOp::Close)).await.map(drop)
+    }
+
+    /// Holds a generation that a lookup has just returned. Returns false if the generation is no longer current, in
+    /// which case it may have been discarded before the hold.
+    pub async fn hold(&self, id: SessionId, container: ContainerId) -> Result<bool, Error> {
+        self.shared().sessions.lock().hold(id, container);
+        let status = self.handle.read(|read| meta::by_container(read, container)).await?;
+        Ok(status.is_some_and(|status| status.spot.inode.extension().retired.is_none()))
+    }
+
+    /// Fails unless the session is open.
+    pub(super) async fn check_session(&self, id: SessionId) -> Result<(), Error> {
+        if self.handle.read(|read| meta::session(read, id)).await?.is_some() {
+            return Ok(());
+        }
+        self.shared().check_feature(meta::Feature::SESSIONS)?;
+        Err(Reject::SessionEnded.into())
+    }
+
+    /// Guarantees that no master expires the session within its timeout from the start of this call.
+    async fn restart_timeout(&self, id: SessionId) -> Result<(), Error> {
+        let now = self.shared().clock.monotonic();
+        let is_renewed = self.shared().sessions.lock().renew(id, now);
+        // This read confirms the leadership. Any later leader therefore starts its own timeout after `now`.
+        self.check_session(id).await?;
+        if !is_renewed {
+            return Err(Reject::Busy("the session is expiring, or the leader has just changed".to_owned()).into());
+        }
+        Ok(())
+    }
+}

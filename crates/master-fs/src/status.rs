@@ -1,0 +1,110 @@
+//! Looks up a path or an inode, and loads its metadata from the under store when the requested freshness requires it.
+
+use super::{FileSystem, MAX_LOOKUP_ATTEMPTS, store_keys};
+use crate::freshness::{Absence, Bound, Demand, Freshness};
+use master_shared::error::Error;
+use meta::{Caller, Reject, Status};
+use types::{FileId, Fingerprint, GfsPath, InodeId, Principal, Right};
+
+impl FileSystem {
+    /// Returns the status of a path with the requested freshness.
+    pub async fn status(&self, principal: &Principal, path: &GfsPath, fresh: Freshness) -> Result<Status, Error> {
+        self.status_for(principal, path, self.demand(fresh)).await
+    }
+
+    pub async fn status_for(&self, principal: &Principal, path: &GfsPath, demand: Demand) -> Result<Status, Error> {
+        for _ in 0..MAX_LOOKUP_ATTEMPTS {
+            let expiry_count = self.shared().expiry_guards.expiry_count();
+            match self.status_once(&self.caller(principal), path, demand).await {
+                Err(Error::Rejected(Reject::NotFound(_)))
+                    if self.shared().expiry_guards.expiry_count() != expiry_count => {}
+                other => return other,
+            }
+        }
+        let message = format!("Busy: the metadata of {path} expires faster than it can be loaded; try again");
+        Err(Error::Rejected(Reject::Busy(message)))
+    }
+
+    async fn status_once(&self, caller: &Caller, path: &GfsPath, demand: Demand) -> Result<Status, Error> {
+        let read = async || self.handle.read(|read| meta::status(read, caller, path)).await;
+        let mut current = read().await?;
+        if demand.fresh == Freshness::Never {
+            return Ok(current?);
+        }
+        let has_rechecked = match &current {
+            Ok(status) if may_still_grow(status) => self.recheck(status, Bound::since(demand.began)).await?,
+            Ok(status) => self.recheck(status, self.bound(&status.mount, demand)).await?,
+            Err(Reject::ParentIsFile(file)) => self.recheck_path(file, demand).await?,
+            Err(_) => false,
+        };
+        if has_rechecked {
+            current = read().await?;
+        }
+        if let Err(Reject::NotFound(_)) = current
+            && let Ok(resolved) = self.handle.read(|read| meta::resolve(read, caller, path)).await?
+        {
+            match store_keys::check(path, &resolved) {
+                Err(Reject::Reserved(_)) => return Ok(current?),
+                Err(_) if store_keys::stays_in_cache(&resolved) => return Ok(current?),
+                checked => checked?,
+            }
+            // A recheck may have removed an entry that another kind of object has replaced.
+            let is_current = has_rechecked || self.bound(&resolved.mount, demand).since == Some(demand.began);
+            let absence = if is_current { Absence::Verified } else { Absence::ByPolicy };
+            self.find_missing(path, &resolved, demand, absence).await?;
+            current = read().await?;
+        }
+        Ok(current?)
+    }
+
+    /// Rechecks the inode at `path`, if there is one. Returns whether it may have changed.
+    pub(super) async fn recheck_path(&self, path: &GfsPath, demand: Demand) -> Result<bool, Error> {
+        match self.handle.read(|read| meta::status(read, &Caller::system(), path)).await? {
+            Ok(status) => self.recheck(&status, self.bound(&status.mount, demand)).await,
+            Err(_) => Ok(true),
+        }
+    }
+
+    /// Returns the status of an inode that an operation has just created or checked at `path`, and marks it as fresh.
+    pub async fn status_of(&self, principal: &Principal, path: &GfsPath, inode: InodeId) -> Result<Status, Error> {
+        let caller = self.caller(principal);
+        let find = |read: &dyn meta::Read| {
+            match meta::status(read, &caller, path)? {
+                // Resolving the path takes one lookup per level, of records that were just read. Resolving by id takes
+                // two.
+                Ok(status) if status.spot.inode.id == inode => Ok(Some(status)),
+                Ok(_) | Err(_) => meta::by_inode(read, inode),
+            }
+        };
+        let status = self.handle.read(find).await?;
+        if status.as_ref().is_some_and(|status| status.write_type.is_some()) {
+            self.checks.record_check(inode, self.checks.now(self.shared()));
+        }
+        status.ok_or_else(|| Error::NotFound("the file was removed meanwhile".to_owned()))
+    }
+
+    /// Returns the path of a file, or `None` if the caller may not list its directory.
+    pub async fn visible_path(&self, caller: &Caller, id: FileId) -> Result<Option<GfsPath>, Error> {
+        let status = self.handle.read(|read| meta::by_container(read, id.container())).await?;
+        let status = status.ok_or_else(|| Error::NotFound(format!("{id} does not exist")))?;
+        let parent = status.spot.path.parent().unwrap_or_else(GfsPath::root);
+        let may_see = |read: &dyn meta::Read| {
+            let needed = Right::READ.and(Right::EXECUTE);
+            Ok(meta::status(read, caller, &parent)?
+                .and_then(|it| caller.check(needed, &it.spot.inode, &parent))
+                .is_ok())
+        };
+        Ok(self.handle.read(may_see).await?.then_some(status.spot.path))
+    }
+
+    /// Fails unless the caller has the `needed` permissions on `path`.
+    pub async fn check_permission(&self, principal: &Principal, path: &GfsPath, needed: Right) -> Result<(), Error> {
+        let status = self.status(principal, path, Freshness::Once).await?;
+        Ok(self.caller(principal).check(needed, &status.spot.inode, path)?)
+    }
+}
+
+/// Returns whether another program may have had the file open for writing when its length was loaded.
+fn may_still_grow(status: &Status) -> bool {
+    status.spot.inode.file().and_then(|file| file.fingerprint.as_ref()).is_some_and(Fingerprint::is_provisional)
+}

@@ -1,0 +1,87 @@
+//! Verifies the credentials of connections against the cluster's state, and audits refusals.
+
+pub mod kerberos;
+pub mod tickets;
+pub mod token_text;
+pub mod tokens;
+
+use crate::audit_log::{AuditLog, Call, Failure, Interface};
+use crate::background::Services;
+use master_driver::Handle;
+use master_shared::error::Error;
+use rpc::ClusterKey;
+use rpc::security::{
+    Admits, ChannelBinding, Credential, CredentialKind, Gate, LoginProof, Refusal, Role, Verified, Verifier,
+    format_time,
+};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tonic::{Code, Status};
+use types::UnixMs;
+
+pub struct Authenticator {
+    handle: Handle,
+    key: Arc<ClusterKey>,
+    audit_log: Arc<AuditLog>,
+}
+
+/// Returns the gate of one of this master's ports.
+pub fn gate(services: &Services, admits: Admits) -> Gate {
+    Gate::new(&services.shared().config.security, admits, Some(Arc::new(Authenticator::new(services))))
+}
+
+impl Authenticator {
+    pub fn new(services: &Services) -> Authenticator {
+        Authenticator {
+            handle: services.handle.clone(),
+            key: services.key.clone(),
+            audit_log: services.audit_log.clone(),
+        }
+    }
+
+    /// Records a refusal by this master, or by the worker at `worker`.
+    pub fn audit_refusal(&self, refusal: &Refusal, worker: Option<SocketAddr>) {
+        let mut call = Call::new(&refusal.name, refusal.address, Interface::Rpc, "Authenticate");
+        call.paths([]).text("worker", &worker.map(|worker| worker.ip().to_string()).unwrap_or_default());
+        self.audit_log.record(&call, |_| Some(Failure { code: Code::Unauthenticated, message: &refusal.reason }));
+    }
+
+    /// Reads only the local state, because masters must admit each other before they can elect a leader.
+    fn check_certificate(&self, credential: &Credential) -> Result<(), Error> {
+        let shared = &self.handle.shared;
+        if let Some(record) = shared.read_any(|read| meta::revoked_certificate(read, &credential.id))? {
+            return Err(revoked(credential, record.revoked));
+        }
+        if credential.role == Role::Master {
+            shared.master_certificates.lock().record_use(&credential.id, shared.clock.monotonic());
+        }
+        Ok(())
+    }
+}
+
+#[tonic::async_trait]
+impl Verifier for Authenticator {
+    async fn verify(&self, proof: LoginProof, binding: ChannelBinding) -> Result<Verified, Status> {
+        match proof {
+            LoginProof::Token(text) => Ok(Verified::Credential(tokens::credential(&self.find_token(&text).await?))),
+            LoginProof::Kerberos(proof) => kerberos::verify(&self.handle.shared.config, proof, binding).await,
+            LoginProof::Ticket(_) => Err(Status::unauthenticated("a ticket is valid only at workers")),
+        }
+    }
+
+    async fn check(&self, credential: &Credential) -> Result<(), Status> {
+        match credential.kind {
+            CredentialKind::Certificate => Ok(self.check_certificate(credential)?),
+            CredentialKind::Token | CredentialKind::DelegationToken => Ok(self.check_token(credential).await?),
+            CredentialKind::Kerberos => Ok(()),
+        }
+    }
+
+    fn audit(&self, refusal: Refusal) {
+        self.audit_refusal(&refusal, None);
+    }
+}
+
+fn revoked(credential: &Credential, time: UnixMs) -> Error {
+    Error::Unauthenticated(format!("the {credential} was revoked at {}; obtain a new one", format_time(time)))
+}

@@ -1,0 +1,103 @@
+//! Assembles the master's long-lived services, such as the job scheduler, and runs them on the leader.
+//!
+//! The leader's services are one future, which a server spawns and the simulator polls. They therefore spawn no tasks,
+//! take time only from [`Shared::sleep`] and the master's clock, and use `biased` selects. They are dropped when the
+//! term ends, so each must be able to start again from the replicated state.
+
+use crate::audit_log::AuditLog;
+use master_background::active_sync::ActiveSync;
+use master_background::jobs::Jobs;
+use master_background::savings::Savings;
+use master_driver::Handle;
+use master_fs::FileSystem;
+use master_ha::shared_journal;
+use master_shared::Shared;
+use master_shared::disk_space::DiskSpace;
+use master_ufs::ledger::Ledger;
+use master_ufs::stores::Stores;
+use rpc::ClusterKey;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+use types::Term;
+
+const LEADERSHIP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The file system and the background services of one master, each with its own state. Cheap to clone.
+///
+/// Only the top layer holds this: the RPC handlers, the web UI and the metrics. A service receives just the parts that
+/// it needs, so the core and the file system can reach none of them.
+#[derive(Clone)]
+pub struct Services {
+    pub fs: FileSystem,
+    pub jobs: Arc<Jobs>,
+    pub active_sync: Arc<ActiveSync>,
+    pub savings: Arc<Savings>,
+    pub audit_log: Arc<AuditLog>,
+    pub disk_space: Arc<DiskSpace>,
+    /// Empty outside ZooKeeper mode.
+    pub shared_journal: Arc<shared_journal::Status>,
+}
+
+impl Services {
+    pub fn new(handle: Handle, key: Arc<ClusterKey>) -> Services {
+        let shared = handle.shared.clone();
+        let ledger = Arc::new(Ledger::default());
+        let stores = Arc::new(Stores::new(shared.clone(), key.clone(), ledger.clone()));
+        let fs = FileSystem { handle: handle.clone(), checks: Arc::default(), key, stores };
+        let jobs = Arc::new(Jobs::new(fs.clone()));
+        Services {
+            active_sync: Arc::new(ActiveSync::new(fs.clone(), jobs.clone())),
+            savings: Arc::new(Savings::new(handle, ledger)),
+            audit_log: Arc::new(AuditLog::new(shared.config.audit_log.is_some(), shared.clock.clone())),
+            disk_space: Arc::default(),
+            shared_journal: Arc::default(),
+            jobs,
+            fs,
+        }
+    }
+
+    /// Runs the leader's services whenever this master leads. Never returns.
+    pub async fn run(self) {
+        let shared = self.fs.shared();
+        loop {
+            let term = active_term(shared);
+            let changed = async {
+                while active_term(shared) == term {
+                    shared.sleep(LEADERSHIP_CHECK_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = changed => {}
+                () = self.lead(), if term.is_some() => {}
+            }
+        }
+    }
+
+    async fn lead(&self) {
+        futures::join!(
+            self.jobs.run(),
+            self.active_sync.run(),
+            master_fs::freshness::run(&self.fs),
+            master_background::ttl::run(&self.fs),
+            master_fs::store_uploads::run(&self.fs),
+            self.savings.run()
+        );
+    }
+}
+
+/// Most handlers need only the file system.
+impl Deref for Services {
+    type Target = FileSystem;
+
+    fn deref(&self) -> &FileSystem {
+        &self.fs
+    }
+}
+
+/// Returns the term that this master leads, once the cluster's feature level allows the services' log entries.
+fn active_term(shared: &Shared) -> Option<Term> {
+    let is_supported = shared.counters().is_some_and(|counters| counters.rules >= meta::LEVEL_JOBS);
+    (is_supported && shared.leads()).then(|| shared.term())
+}

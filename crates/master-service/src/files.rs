@@ -1,0 +1,343 @@
+//! goosefs.v1.FileSystem: translates the native protocol to and from [`FileSystem`] operations.
+
+use super::file_info::file_info_without_blocks;
+use super::objects::{self, object_key};
+use super::responses::{RpcResult, done_response, entry, entry_response, entry_with, failure};
+use super::{path, require_principal};
+use crate::background::Services;
+use master_driver::LONG_CALL;
+use master_fs::freshness::Stability;
+use master_fs::{EntryPage, FileSystem, Freshness, Order, PageQuery, SummaryStep};
+use master_shared::error::Error;
+use meta::{
+    CreateDirectory, Done, NativeOp, NewTime, Op, Reject, Remove, Rename, SetAttribute, SetXattr, Status, XattrMode,
+};
+use prost::Message;
+use proto::admin::{
+    self as wire, ChangeEntryRequest, ChangeXattrRequest, DoneResponse, Entry, EntryResponse, Headers,
+    ListEntriesRequest, ListEntriesResponse, LookupInodeRequest, LookupRequest, MakeDirectoryRequest,
+    MakeSymlinkRequest, RemoveEntryRequest, RemovePlaceholderRequest, RenameEntryRequest, StagingDirectoryRequest,
+    StagingDirectoryResponse, SummarizeRequest, SummarizeResponse, change_xattr_request, file_system_server,
+    list_entries_request, lookup_request::View,
+};
+use proto::convert::{self, operation_id::from_admin};
+use proto::grpc::file::FileSystemMasterCommonPOptions;
+use tonic::{Request, Response};
+use types::{ErrorKind, MAX_NAME_BYTES, PersistenceState, Principal, Right, UnixMs};
+
+const PAGE_ENTRIES_MAX: usize = 1000;
+/// A page ends early at this size, so that it fits into one message.
+const PAGE_BYTES_MAX: usize = 2 << 20;
+/// Longest prefix or cursor. Renames can make a key longer than the path limit.
+const KEY_BYTES_MAX: usize = 64 << 10;
+
+pub struct Files {
+    fs: FileSystem,
+}
+
+impl Files {
+    pub fn new(services: &Services) -> Files {
+        Files { fs: services.fs.clone() }
+    }
+}
+
+#[tonic::async_trait]
+impl file_system_server::FileSystem for Files {
+    async fn lookup(&self, request: Request<LookupRequest>) -> RpcResult<EntryResponse> {
+        let principal = require_principal(&request)?;
+        Ok(Response::new(match self.find(&principal, request.into_inner()).await {
+            Ok(entry) => EntryResponse { failure: None, entry: Some(entry) },
+            Err(error) => EntryResponse { failure: failure(error)?, entry: None },
+        }))
+    }
+
+    async fn lookup_inode(&self, request: Request<LookupInodeRequest>) -> RpcResult<EntryResponse> {
+        let (requester, number) = (self.fs.caller(&*require_principal(&request)?), request.get_ref().inode);
+        // A standby may not have applied the entry that changed the numbers.
+        self.fs.handle.read(|_| Ok(())).await?;
+        let Some(inode) = self.fs.shared().numbered_inode(number) else {
+            let message = format!("inode {number} dates from before the cluster was restored");
+            return entry_response(self.fs.shared(), Err(Error::NotFound(message)));
+        };
+        let Some(found) = self.fs.visible_inode(&requester, inode).await.transpose() else {
+            let message =
+                format!("{} may not list the directory that holds {inode}; look it up by path", requester.user);
+            return Err(rpc::status(ErrorKind::Denied, message));
+        };
+        let mut stability = Stability::new(&self.fs, Freshness::Once);
+        let stable_for_ms = found.as_ref().map_or(0, |status| stability.stable_for_ms(status));
+        let mut response = entry_response(self.fs.shared(), found)?;
+        response.get_mut().entry.iter_mut().for_each(|entry| entry.stable_for_ms = stable_for_ms);
+        Ok(response)
+    }
+
+    async fn list_entries(&self, request: Request<ListEntriesRequest>) -> RpcResult<ListEntriesResponse> {
+        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let page = async {
+            let (path, mut query) = (path(Some(&request.path))?, page_query(&request)?);
+            query.is_exact &= self.fs.shared().has_objects();
+            let stability = if query.order == Order::Names { Stability::new } else { Stability::of_keys };
+            Ok((self.fs.page(&principal, &path, &query).await?, stability(&self.fs, query.fresh)))
+        };
+        Ok(Response::new(match page.await {
+            Ok((page, stability)) => self.page_response(page, request.locations, stability).await,
+            Err(error) => ListEntriesResponse { failure: failure(error)?, ..Default::default() },
+        }))
+    }
+
+    async fn summarize(&self, request: Request<SummarizeRequest>) -> RpcResult<SummarizeResponse> {
+        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let step = async {
+            let (path, after) = (path(Some(&request.path))?, bounded_key(&request.after)?);
+            self.fs.summary_step(&principal, &path, after, freshness(request.freshness)?).await
+        };
+        Ok(Response::new(match step.await {
+            Ok(SummaryStep { files, directories, bytes, next }) => {
+                SummarizeResponse { failure: None, files, directories, bytes, next }
+            }
+            Err(error) => SummarizeResponse { failure: failure(error)?, ..Default::default() },
+        }))
+    }
+
+    async fn make_directory(&self, request: Request<MakeDirectoryRequest>) -> RpcResult<EntryResponse> {
+        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let created = async {
+            let (path, mode) = (path(Some(&request.path))?, convert::mode::from_number(request.mode.into())?);
+            let MakeDirectoryRequest { recursive, allow_exists, .. } = request;
+            let (op, operation) = (
+                CreateDirectory { path: path.clone(), recursive, allow_exists, mode },
+                request.operation.map(from_admin),
+            );
+            if let Some(marker) = request.marker.filter(|_| self.fs.shared().has_objects()) {
+                return Box::pin(self.fs.put_marker(&principal, operation, op, marker.values.into_iter().collect()))
+                    .await;
+            }
+            if let Done::Inode(inode) =
+                self.fs.submit_new(&principal, operation, &path, Op::CreateDirectory(op)).await?
+            {
+                return self.fs.status_of(&principal, &path, inode).await;
+            }
+            self.fs.status(&principal, &path, Freshness::Once).await
+        };
+        entry_response(self.fs.shared(), created.await)
+    }
+
+    async fn make_symlink(&self, request: Request<MakeSymlinkRequest>) -> RpcResult<EntryResponse> {
+        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let operation = request.operation.map(from_admin);
+        let created =
+            async { self.fs.make_symlink(&principal, operation, path(Some(&request.path))?, request.target).await };
+        entry_response(self.fs.shared(), created.await)
+    }
+
+    async fn remove_entry(&self, request: Request<RemoveEntryRequest>) -> RpcResult<DoneResponse> {
+        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let RemoveEntryRequest { operation, recursive, goosefs_only, unchecked, .. } = request;
+        let removed = async {
+            let op = Remove { path: path(Some(&request.path))?, recursive, goosefs_only };
+            self.fs.remove_path(&principal, operation.map(from_admin), op, unchecked).await
+        };
+        done_response(removed.await)
+    }
+
+    async fn remove_placeholder(&self, request: Request<RemovePlaceholderRequest>) -> RpcResult<DoneResponse> {
+        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let removed = async {
+            let (path, file) = (path(Some(&request.path))?, convert::id::file(request.file)?);
+            self.fs.submit(&principal, None, Op::Native(NativeOp::RemovePlaceholder(path, file.container()))).await
+        };
+        done_response(removed.await.map(drop))
+    }
+
+    async fn rename_entry(&self, request: Request<RenameEntryRequest>) -> RpcResult<DoneResponse> {
+        let principal = require_principal(&request)?;
+        let renamed = tokio::time::timeout(LONG_CALL, Box::pin(self.rename(&principal, request.into_inner())));
+        done_response(renamed.await.unwrap_or(Err(Error::InProgress)))
+    }
+
+    async fn change_entry(&self, request: Request<ChangeEntryRequest>) -> RpcResult<EntryResponse> {
+        let principal = require_principal(&request)?;
+        entry_response(self.fs.shared(), self.change(&principal, request.into_inner()).await)
+    }
+
+    async fn change_xattr(&self, request: Request<ChangeXattrRequest>) -> RpcResult<DoneResponse> {
+        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let changed = async {
+            let (path, operation) = (path(Some(&request.path))?, request.operation.map(from_admin));
+            let mode = match convert::known(request.mode, "the mode of an attribute change")? {
+                change_xattr_request::Mode::Any => XattrMode::Any,
+                change_xattr_request::Mode::Create => XattrMode::Create,
+                change_xattr_request::Mode::Replace => XattrMode::Replace,
+            };
+            let op = SetXattr { path, name: request.name, value: request.value.map(Vec::from) };
+            self.fs.change_xattr(&principal, operation, op, mode).await
+        };
+        done_response(changed.await)
+    }
+
+    async fn delete_objects(
+        &self,
+        request: Request<wire::DeleteObjectsRequest>,
+    ) -> RpcResult<wire::DeleteObjectsResponse> {
+        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        Ok(Response::new(match objects::delete(self.fs.clone(), principal, request).await {
+            Ok(outcomes) => wire::DeleteObjectsResponse { failure: None, outcomes },
+            Err(error) => wire::DeleteObjectsResponse { failure: failure(error)?, ..Default::default() },
+        }))
+    }
+
+    async fn get_tags(&self, request: Request<wire::GetTagsRequest>) -> RpcResult<wire::GetTagsResponse> {
+        let (principal, request) = (require_principal(&request)?, request.into_inner());
+        let tags =
+            async { self.fs.get_tags(&principal, &object_key(request.key.as_ref())?, request.if_readable).await };
+        Ok(Response::new(match tags.await {
+            Ok(tags) => wire::GetTagsResponse { failure: None, tags: tags.into_iter().collect() },
+            Err(error) => wire::GetTagsResponse { failure: failure(error)?, ..Default::default() },
+        }))
+    }
+
+    async fn set_tags(&self, request: Request<wire::SetTagsRequest>) -> RpcResult<DoneResponse> {
+        let (principal, wire::SetTagsRequest { key, tags }) = (require_principal(&request)?, request.into_inner());
+        let tags = tags.into_iter().collect();
+        done_response(async { self.fs.set_tags(&principal, &object_key(key.as_ref())?, &tags).await }.await)
+    }
+
+    async fn staging_directory(
+        &self,
+        request: Request<StagingDirectoryRequest>,
+    ) -> RpcResult<StagingDirectoryResponse> {
+        require_principal(&request)?;
+        Ok(Response::new(match self.fs.staging_directory().await {
+            Ok(path) => StagingDirectoryResponse { failure: None, path: path.to_string() },
+            Err(error) => StagingDirectoryResponse { failure: failure(error)?, path: String::new() },
+        }))
+    }
+}
+
+impl Files {
+    pub(super) async fn find(&self, principal: &Principal, request: LookupRequest) -> Result<Entry, Error> {
+        let (path, bits) = (path(Some(&request.path))?, request.access);
+        let access = u8::try_from(bits).ok().and_then(Right::from_bits);
+        let access = access.ok_or_else(|| Error::Invalid(format!("{bits} is not a set of rwx bits; pass 0 to 7")))?;
+        let view = if self.fs.shared().has_objects() { request.view() } else { View::Entry };
+        // The second iteration handles an object that changed before its headers were read.
+        for fresh in [freshness(request.freshness)?, Freshness::Always] {
+            let status = match view {
+                View::Object => Box::pin(self.fs.object_status(principal, &path, fresh)).await?,
+                View::Entry | View::Marker => self.fs.status(principal, &path, fresh).await?,
+            };
+            self.fs.caller(principal).check(access, &status.spot.inode, &path)?;
+            self.fs.shared().access_tracker.record(status.spot.inode.container);
+            let stable_for_ms = Stability::new(&self.fs, fresh).stable_for_ms(&status);
+            let entry = Entry { stable_for_ms, ..entry(self.fs.shared(), &status) };
+            if view == View::Marker && status.spot.inode.is_directory() {
+                let marker = Box::pin(self.fs.marker_object(&status, fresh, request.headers)).await?;
+                let headers = marker.as_ref().map(|it| Headers { values: it.clone().into_iter().collect() });
+                return Ok(Entry { implicit: marker.is_none(), headers: headers.filter(|_| request.headers), ..entry });
+            }
+            if !request.headers {
+                return Ok(entry);
+            }
+            if let Some(headers) = Box::pin(self.fs.headers(&self.fs.stores, &status, fresh)).await? {
+                return Ok(Entry { headers: Some(Headers { values: headers.into_iter().collect() }), ..entry });
+            }
+        }
+        Err(Reject::Busy(format!("{path} is being rewritten in the under store; try again")).into())
+    }
+
+    async fn page_response(
+        &self,
+        page: EntryPage,
+        locations: bool,
+        mut stability: Stability<'_>,
+    ) -> ListEntriesResponse {
+        let mut response = ListEntriesResponse { next: page.next, ..Default::default() };
+        let (mut bytes, mut since_yield) = (0, 0);
+        for listed in page.entries {
+            let status = &listed.status;
+            // Any worker can serve a persisted file. Other files can be read only where their blocks are.
+            let is_persisted = status.spot.inode.file().is_some_and(|it| it.persistence == PersistenceState::Persisted);
+            let mut entry = match is_persisted && !locations {
+                true => entry_with(self.fs.shared(), file_info_without_blocks(self.fs.shared(), status), status),
+                false => entry(self.fs.shared(), status),
+            };
+            entry.stable_for_ms = stability.stable_for_ms(status);
+            bytes += entry.encoded_len();
+            response.entries.push(entry);
+            if bytes >= PAGE_BYTES_MAX {
+                response.next = Some(listed.key);
+                break;
+            }
+            self.fs.shared().yield_queue.yield_after(1, &mut since_yield).await;
+        }
+        response
+    }
+
+    async fn rename(&self, principal: &Principal, request: RenameEntryRequest) -> Result<(), Error> {
+        let (operation, to) = (request.operation.map(from_admin), path(Some(&request.to))?);
+        let op = Rename { path: path(Some(&request.path))?, to: to.clone() };
+        if !request.replace {
+            return self.fs.rename_path(principal, operation, op, request.persist).await;
+        }
+        self.fs.replace_path(principal, operation, op).await?;
+        if request.persist { self.fs.schedule_persists(principal, &to).await } else { Ok(()) }
+    }
+
+    async fn change(&self, principal: &Principal, request: ChangeEntryRequest) -> Result<Status, Error> {
+        let (path, operation) = (path(Some(&request.path))?, request.operation.map(from_admin));
+        let op = SetAttribute {
+            path,
+            mode: request.mode.map(|bits| convert::mode::from_number(bits.into())).transpose()?,
+            owner: request.owner.map(account_name).transpose()?,
+            group: request.group.map(account_name).transpose()?,
+            recursive: false,
+        };
+        let times = (request.modified.map(new_time), request.accessed.map(new_time));
+        self.fs.change_attributes(principal, operation, op, times).await
+    }
+}
+
+fn freshness(requested: Option<wire::Freshness>) -> Result<Freshness, Error> {
+    let Some(wire::Freshness { load, sync_interval_ms }) = requested else { return Ok(Freshness::Once) };
+    let common = FileSystemMasterCommonPOptions { sync_interval_ms: Some(sync_interval_ms), operation_id: None };
+    super::file_system::freshness(Some(load), Some(&common))
+}
+
+fn page_query(request: &ListEntriesRequest) -> Result<PageQuery<'_>, Error> {
+    let order = match convert::known(request.order, "the order of a listing")? {
+        list_entries_request::Order::Names => Order::Names,
+        list_entries_request::Order::Keys => Order::Keys,
+        list_entries_request::Order::KeysRecursive => Order::KeysRecursive,
+    };
+    let limit = usize::try_from(request.limit).ok().filter(|limit| (1..PAGE_ENTRIES_MAX).contains(limit));
+    Ok(PageQuery {
+        order,
+        prefix: bounded_key(&request.prefix)?,
+        after: bounded_key(&request.after)?,
+        limit: limit.unwrap_or(PAGE_ENTRIES_MAX),
+        fresh: freshness(request.freshness)?,
+        is_exact: request.exact && order != Order::Names,
+    })
+}
+
+fn bounded_key(key: &str) -> Result<&str, Error> {
+    if key.len() > KEY_BYTES_MAX {
+        return Err(Error::Invalid(format!(
+            "a prefix or cursor has {} bytes; the limit is {KEY_BYTES_MAX}",
+            key.len()
+        )));
+    }
+    Ok(key)
+}
+
+fn account_name(name: String) -> Result<String, Error> {
+    if name.is_empty() || name.len() > MAX_NAME_BYTES || name.contains(char::is_control) {
+        let message = format!("an owner or group name must have 1 to {MAX_NAME_BYTES} bytes and no control characters");
+        return Err(Error::Invalid(message));
+    }
+    Ok(name)
+}
+
+fn new_time(time: wire::NewTime) -> NewTime {
+    time.unix_ms.map_or(NewTime::Now, |ms| NewTime::At(UnixMs(ms)))
+}

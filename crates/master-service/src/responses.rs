@@ -1,0 +1,55 @@
+//! Converts entries and errors to messages of the native file-system services.
+
+use super::file_info::file_info;
+use master_shared::Shared;
+use master_shared::error::Error;
+use meta::Status;
+use proto::admin::{DoneResponse, Entry, EntryResponse, Failure, Headers};
+use proto::grpc::file::FileInfo;
+use tonic::Response;
+
+pub type RpcResult<T> = Result<Response<T>, tonic::Status>;
+
+pub fn entry_response(shared: &Shared, result: Result<Status, Error>) -> RpcResult<EntryResponse> {
+    Ok(Response::new(match result {
+        Ok(status) => EntryResponse { failure: None, entry: Some(entry(shared, &status)) },
+        Err(error) => EntryResponse { failure: failure(error)?, entry: None },
+    }))
+}
+
+pub fn done_response(result: Result<(), Error>) -> RpcResult<DoneResponse> {
+    Ok(Response::new(DoneResponse { failure: result.map_or_else(failure, |()| Ok(None))? }))
+}
+
+pub fn entry(shared: &Shared, status: &Status) -> Entry {
+    entry_with(shared, file_info(shared, status), status)
+}
+
+pub fn entry_with(shared: &Shared, info: FileInfo, status: &Status) -> Entry {
+    let inode = &status.spot.inode;
+    let extension = inode.extension();
+    Entry {
+        info: Some(info),
+        inode: shared.inode_number(inode.id),
+        changed_unix_ms: extension.changed.unwrap_or(inode.modified).0,
+        etag: extension.etag.clone(),
+        headers: extension.headers.clone().map(|headers| Headers { values: headers.into_iter().collect() }),
+        implicit: extension.implicit,
+        origin: extension.origin.map_or(0, |origin| origin.file().to_wire()),
+        stable_for_ms: 0,
+    }
+}
+
+/// Returns the `failure` field for a final error. Any other error becomes a status, which the client may retry.
+pub fn failure(error: Error) -> Result<Option<Failure>, tonic::Status> {
+    if !error.is_final() {
+        return Err(error.into());
+    }
+    Ok(Some(describe(error)))
+}
+
+pub fn describe(error: Error) -> Failure {
+    let reason = error.reason().to_wire();
+    let status = tonic::Status::from(error);
+    Failure { code: status.code().into(), reason: reason.into(), message: status.message().to_owned() }
+}

@@ -1,0 +1,188 @@
+//! The state that the core shares with request handlers: the published metadata, the leader lease, the clock and the
+//! workers.
+//!
+//! This is the master's lowest layer, so it also defines the configuration and the error type. Most other modules hold
+//! the tables through which handlers and the core coordinate. Those are soft state: they are not replicated, and a new
+//! leader rebuilds them. Background services keep their own state.
+
+pub mod access_tracking;
+pub mod admission;
+mod authority;
+mod compat;
+pub mod config;
+pub mod damage;
+pub mod disk_space;
+pub mod error;
+pub mod expiry_guards;
+mod features;
+pub mod gateways;
+mod group;
+pub mod level;
+pub mod lock_waiters;
+mod master_certificates;
+pub mod metrics;
+pub mod open_generations;
+pub mod persist_backoff;
+pub mod sessions;
+pub mod skipped_keys;
+pub mod staging;
+pub mod statistics;
+pub mod storage;
+pub mod store_changes;
+mod streams;
+pub mod timers;
+pub mod ufs_task;
+pub mod uploads;
+pub mod workers;
+pub mod yielding;
+
+pub use group::{GroupView, Leadership, PeerStatus};
+pub use streams::STREAM_LIVE;
+
+use crate::config::MasterConfig;
+use crate::error::Error;
+use crate::metrics::Metrics;
+use crate::workers::locations::Locations;
+use crate::workers::registry::Registry;
+use access_tracking::AccessTracker;
+use admission::Admission;
+use authority::Authority;
+use expiry_guards::ExpiryGuards;
+use gateways::Gateways;
+use group::GroupStatus;
+use lock_waiters::LockWaiters;
+use master_certificates::MasterCertificates;
+use meta::{Read, StoreError};
+use parking_lot::{Mutex, RwLock};
+use persist_backoff::PersistBackoff;
+use sessions::SessionTable;
+use skipped_keys::SkippedKeys;
+use statistics::ScanStatus;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use store::Published;
+use store_changes::StoreChanges;
+use streams::Streams;
+use timers::Timers;
+use types::{Clock, Entropy, LogIndex, Monotonic};
+use uploads::Uploads;
+use yielding::YieldQueue;
+
+pub struct Shared {
+    pub config: MasterConfig,
+    pub authority: Authority,
+    pub metrics: Metrics,
+
+    // The replicated state, as far as this master has applied it.
+    pub state: Published<dyn meta::Store>,
+    counters: RwLock<Option<Arc<meta::Counters>>>,
+    applied: AtomicU64,
+    group: GroupStatus,
+    pub master_certificates: Mutex<MasterCertificates>,
+
+    // Time and scheduling.
+    pub clock: Arc<dyn Clock>,
+    pub entropy: Arc<dyn Entropy>,
+    pub started: Monotonic,
+    pub timers: Timers,
+    pub admission: Admission,
+    pub yield_queue: YieldQueue,
+
+    // The workers and their work in progress.
+    pub registry: Mutex<Registry>,
+    pub locations: Locations,
+    pub streams: Mutex<Streams>,
+    pub uploads: Mutex<Uploads>,
+    pub persist_backoff: Mutex<PersistBackoff>,
+
+    // The core's loads, scans and expiry.
+    pub skipped_keys: Mutex<SkippedKeys>,
+    pub store_changes: Mutex<StoreChanges>,
+    pub statistics: Mutex<ScanStatus>,
+    pub access_tracker: AccessTracker,
+    pub expiry_guards: ExpiryGuards,
+
+    // The sessions of clients.
+    pub sessions: Mutex<SessionTable>,
+    pub lock_waiters: LockWaiters,
+    pub gateways: Mutex<Gateways>,
+}
+
+impl Shared {
+    pub fn new(
+        config: MasterConfig,
+        state: Published<dyn meta::Store>,
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+    ) -> Shared {
+        let authority = Authority { superusers: config.superusers(), enabled: config.permission_enabled };
+        let applied = state.store().applied();
+        Shared {
+            authority,
+            metrics: Metrics::default(),
+            state,
+            counters: RwLock::default(),
+            applied: AtomicU64::new(applied.0),
+            group: GroupStatus::default(),
+            master_certificates: Mutex::default(),
+            started: clock.monotonic(),
+            clock,
+            entropy,
+            timers: Timers::default(),
+            admission: Admission::new(config.late),
+            yield_queue: YieldQueue::new(config.rpc_threads),
+            registry: Mutex::default(),
+            locations: Locations::default(),
+            streams: Mutex::default(),
+            uploads: Mutex::default(),
+            persist_backoff: Mutex::default(),
+            skipped_keys: Mutex::default(),
+            store_changes: Mutex::new(StoreChanges::new(applied)),
+            statistics: Mutex::default(),
+            access_tracker: AccessTracker::default(),
+            expiry_guards: ExpiryGuards::default(),
+            sessions: Mutex::default(),
+            lock_waiters: LockWaiters::default(),
+            gateways: Mutex::default(),
+            config,
+        }
+    }
+
+    /// Returns the index of the last entry that readers can see.
+    pub fn applied(&self) -> LogIndex {
+        LogIndex(self.applied.load(Ordering::Acquire))
+    }
+
+    pub fn set_applied(&self, index: LogIndex) {
+        self.applied.store(index.0, Ordering::Release);
+    }
+
+    /// Returns the namespace's counters, which are never newer than the published state. Returns `None` before the
+    /// state is opened.
+    pub fn counters(&self) -> Option<Arc<meta::Counters>> {
+        self.counters.read().clone()
+    }
+
+    pub fn set_counters(&self, counters: &meta::Counters) {
+        *self.counters.write() = Some(Arc::new(counters.clone()));
+    }
+
+    /// Returns the number that clients of this incarnation know an inode by.
+    pub fn inode_number(&self, inode: types::InodeId) -> u64 {
+        inode.0 + self.inode_offset()
+    }
+
+    /// Returns `None` for a number of an earlier incarnation.
+    pub fn numbered_inode(&self, number: u64) -> Option<types::InodeId> {
+        number.checked_sub(self.inode_offset()).map(types::InodeId)
+    }
+
+    fn inode_offset(&self) -> u64 {
+        self.counters.read().as_ref().map_or(0, |counters| counters.inode_offset)
+    }
+
+    /// Reads a consistent state without checking the lease, so the result may be stale. A standby reads this way.
+    pub fn read_any<R>(&self, mut read: impl FnMut(&dyn Read) -> Result<R, StoreError>) -> Result<R, Error> {
+        self.state.read(|view| read(view)).map_err(Error::from)
+    }
+}

@@ -1,0 +1,83 @@
+//! Creates and opens the journal and the metastore, for the server and for the offline tools.
+
+use crate::Shared;
+use crate::config::{MasterConfig, Metastore};
+use crate::error::Error;
+use journal::disk::RealDisk;
+use journal::{Recovered, SegmentLog, SegmentOptions};
+use meta::Namespace;
+use std::path::Path;
+use std::sync::Arc;
+use store::{DirDisk, HeapStore, Published, RocksConfig, RocksStore};
+use types::{Clock, ClusterId, Entropy};
+
+/// Opens the local journal. `bound_to` is the cluster id that the log must have, if it is known.
+pub fn open_log(
+    config: &MasterConfig,
+    bound_to: Option<ClusterId>,
+) -> Result<(SegmentLog<RealDisk>, Recovered), Error> {
+    let options = SegmentOptions { segment_bytes: config.segment_bytes };
+    let (log, recovered) = SegmentLog::open(RealDisk, &config.journal_dir, bound_to, options)
+        .map_err(|err| Error::Start(types::sentence(&err)))?;
+    if let Some(cut) = &recovered.cut {
+        tracing::warn!(file = %cut.path.display(), offset = cut.offset, "truncated a torn batch at the end of the log; it was never acknowledged");
+    }
+    Ok((log, recovered))
+}
+
+/// Opens the metastore, or a copy of one, in `dir`.
+pub fn open_state(config: &MasterConfig, dir: &Path, cluster: ClusterId) -> Result<Arc<dyn meta::Store>, Error> {
+    Ok(match config.metastore {
+        Metastore::Rocks => {
+            let cache = usize::try_from(config.memory_budget_bytes / 4).unwrap_or(usize::MAX);
+            let rocks = RocksConfig { block_cache_bytes: cache, ..RocksConfig::default() };
+            Arc::new(RocksStore::open(dir, &rocks, cluster)?)
+        }
+        Metastore::Heap => {
+            let disk =
+                DirDisk::open(dir).map_err(|err| Error::Start(format!("cannot open {}: {err}", dir.display())))?;
+            Arc::new(HeapStore::open(Arc::new(disk), cluster)?)
+        }
+    })
+}
+
+/// Creates the shared state and opens the namespace on top of an open metastore. Registers the recorded workers as
+/// expected.
+pub fn open_namespace(
+    config: &MasterConfig,
+    state: Arc<dyn meta::Store>,
+    clock: Arc<dyn Clock>,
+    entropy: Arc<dyn Entropy>,
+) -> Result<(Arc<Shared>, Namespace), Error> {
+    let published = Published::new(state, &config.cache, clock.clone(), entropy.next_u64())?;
+    let shared = Arc::new(Shared::new(config.clone(), published, clock, entropy));
+    let namespace = Namespace::open(&shared.state.latest())?;
+    let orders = shared.read_any(meta::worker_orders)?;
+    for worker in shared.read_any(meta::workers)? {
+        let mut registry = shared.registry.lock();
+        registry.add_expected(&worker, shared.started);
+        registry.set_orders(worker.id, orders.of(worker.id), shared.started);
+    }
+    Ok((shared, namespace))
+}
+
+/// Creates an empty metastore at `dir`.
+pub fn format_state(config: &MasterConfig, dir: &Path, cluster: ClusterId) -> Result<(), Error> {
+    let failed = |verb: &str, err: &dyn std::error::Error| {
+        Error::Start(format!("{verb} {}: {}", dir.display(), types::sentence(err)))
+    };
+    match config.metastore {
+        Metastore::Rocks => RocksStore::format(dir, cluster)?,
+        Metastore::Heap => {
+            std::fs::create_dir_all(dir).map_err(|err| failed("create", &err))?;
+            let disk = DirDisk::open(dir).map_err(|err| failed("open", &err))?;
+            HeapStore::format(&disk, cluster)?;
+        }
+    }
+    Ok(())
+}
+
+pub fn create_dir(dir: &Path) -> Result<(), Error> {
+    std::fs::create_dir_all(dir)
+        .map_err(|err| Error::Start(format!("cannot create {}: {err}; {}", dir.display(), types::remedy(&err))))
+}

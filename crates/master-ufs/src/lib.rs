@@ -1,0 +1,7 @@
+//! Access to under stores, and the soft state that the leader keeps about them.
+
+pub mod lag;
+pub mod ledger;
+pub mod opener;
+pub mod stores;
+pub mod tasks;

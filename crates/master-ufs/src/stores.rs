@@ -1,0 +1,83 @@
+//! The mounted under stores, opened on first use and cached until the mount table changes.
+
+use super::opener::Opener;
+use crate::ledger::Ledger;
+use hashbrown::HashMap;
+use master_shared::Shared;
+use master_shared::ufs_task::TaskError;
+use meta::Mount;
+use parking_lot::Mutex;
+use rpc::ClusterKey;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use types::{ErrorKind, MountId, Reason, Secret};
+use ufs::{UfsError, UnderStore};
+
+/// Context under which a mount's secrets are sealed at rest.
+pub const SECRET_CONTEXT: &str = "mount-secret";
+
+pub struct Stores {
+    pub(super) shared: Arc<Shared>,
+    key: Arc<ClusterKey>,
+    ledger: Arc<Ledger>,
+    open: Mutex<HashMap<MountId, Arc<dyn UnderStore>>>,
+}
+
+impl Stores {
+    pub fn new(shared: Arc<Shared>, key: Arc<ClusterKey>, ledger: Arc<Ledger>) -> Stores {
+        Stores { shared, key, ledger, open: Mutex::default() }
+    }
+
+    /// Clears the cache after the mounts have changed, so that the next task opens its store again.
+    pub fn forget(&self) {
+        self.open.lock().clear();
+    }
+
+    /// Sets the store of a mount, for tests.
+    #[cfg(any(test, feature = "test-support"))]
+    pub fn put(&self, id: MountId, store: Arc<dyn UnderStore>) {
+        self.open.lock().insert(id, store);
+    }
+
+    /// Decrypts the secrets of a mount. Fails if they were encrypted with another key file.
+    pub fn unseal(&self, mount: &Mount) -> Result<BTreeMap<String, Secret>, TaskError> {
+        let open = |(name, sealed): (&String, &Vec<u8>)| {
+            let secret = self.key.open(sealed, SECRET_CONTEXT.as_bytes()).map_err(|err| TaskError {
+                kind: ErrorKind::Precondition,
+                reason: Reason::Other,
+                message: format!("cannot decrypt {name} of {}: {err}", mount.path),
+            })?;
+            Ok((name.clone(), secret))
+        };
+        mount.secrets.iter().map(open).collect()
+    }
+
+    /// Returns the store of a mount, and opens it on first use.
+    pub fn get(&self, id: MountId) -> Result<Arc<dyn UnderStore>, TaskError> {
+        // The lock is held throughout, so that a store opened with old settings is not cached after `forget`.
+        let mut open = self.open.lock();
+        if let Some(store) = open.get(&id) {
+            return Ok(store.clone());
+        }
+        let mount = self
+            .shared
+            .read_any(|read| meta::mount(read, id))
+            .map_err(|err| TaskError { kind: err.kind(), reason: err.reason(), message: err.to_string() })?
+            .ok_or_else(|| TaskError {
+                kind: ErrorKind::NotFound,
+                reason: Reason::Other,
+                message: format!("{id} is no longer mounted"),
+            })?;
+        let opener = Opener { clock: self.shared.clock.clone(), entropy: self.shared.entropy.clone() };
+        let store = ufs::open(&mount.uri, &mount.properties, &self.unseal(&mount)?).map_err(store_error)?;
+        let meter = self.ledger.meter(&self.shared, id);
+        let store: Arc<dyn UnderStore> = Arc::new(opener.layered(store).metered(meter));
+        open.insert(id, store.clone());
+        Ok(store)
+    }
+}
+
+/// Converts an under-store error to a task error.
+pub fn store_error(err: UfsError) -> TaskError {
+    TaskError { kind: err.kind(), reason: err.reason(), message: err.to_string() }
+}

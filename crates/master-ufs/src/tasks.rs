@@ -1,0 +1,92 @@
+//! Executes the core's tasks against under stores. Mutations are sent only while this master holds the leader lease.
+
+mod attributes;
+mod legacy;
+pub mod lookup;
+mod tree;
+
+pub use tree::is_commit_marker;
+
+use super::stores::{Stores, store_error};
+use lookup::{list, to_found};
+use master_shared::ufs_task::{TaskError, TaskOutput, UfsTask};
+use std::time::Duration;
+use types::{ErrorKind, Reason};
+use ufs::{Key, Removal};
+
+const LEADERSHIP_POLL: Duration = Duration::from_millis(100);
+
+impl Stores {
+    /// Runs a task, and cancels it if this master stops leading. Otherwise its retries and multipart copies could reach
+    /// the store long after the next leader has taken over.
+    pub async fn execute_while_leading(&self, task: UfsTask) -> Result<TaskOutput, TaskError> {
+        let term = self.shared.term();
+        let deposed = async {
+            while self.shared.leads() && self.shared.term() == term {
+                tokio::time::sleep(LEADERSHIP_POLL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            result = self.execute(task) => result,
+            () = deposed => Err(not_leader()),
+        }
+    }
+
+    /// Executes one task. A mutation is sent only while this master holds its lease.
+    pub async fn execute(&self, task: UfsTask) -> Result<TaskOutput, TaskError> {
+        match task {
+            UfsTask::Stat { mount, key } => {
+                Ok(TaskOutput::Found(self.stat(mount, &parse(&key)?).await?.as_ref().and_then(to_found)))
+            }
+            UfsTask::Chain { mount, key } => self.chain(mount, &parse(&key)?).await.map(TaskOutput::Chain),
+            UfsTask::List { mount, key, from, limit } => list(&*self.get(mount)?, &key, from, limit).await,
+            UfsTask::DeleteFile { mount, key, fingerprint } => {
+                let store = self.get(mount)?;
+                self.check_lease()?;
+                match store.delete(&parse(&key)?, fingerprint.as_ref()).await {
+                    Ok(Removal::Deleted | Removal::Missing) => Ok(TaskOutput::Done(None)),
+                    // Another program has replaced the object, so it must not be deleted.
+                    Err(err) if err.is_changed() => Ok(TaskOutput::Done(None)),
+                    Err(err) if err.is_not_found() => Ok(TaskOutput::Done(None)),
+                    Err(err) => Err(store_error(err)),
+                }
+            }
+            UfsTask::DeleteTree { mount, key } => self.delete_tree(mount, &key).await,
+            UfsTask::MoveFile { mount, from, to, fingerprint } => self.move_file(mount, &from, &to, fingerprint).await,
+            UfsTask::MoveTree { mount, from, to, again } => self.move_tree(mount, &from, &to, again).await,
+            UfsTask::FinishMove { mount, from, to } => self.finish_move(mount, &from, &to).await,
+            UfsTask::MakeDirectory { mount, key } => self.make_directory(mount, &key).await,
+            UfsTask::SetAttributes { mount, keys, attributes } => self.set_attributes(mount, &keys, attributes).await,
+            UfsTask::Tree(task) => Box::pin(tree::run(self, &task)).await,
+        }
+    }
+
+    /// Fails unless this master holds the leader lease, which every change of a store needs.
+    pub fn check_lease(&self) -> Result<(), TaskError> {
+        if self.shared.has_lease() {
+            return Ok(());
+        }
+        Err(not_leader())
+    }
+}
+
+fn not_leader() -> TaskError {
+    TaskError {
+        kind: ErrorKind::Unavailable,
+        reason: Reason::Other,
+        message: "this master is no longer the leader".to_owned(),
+    }
+}
+
+fn directory_key(key: &str) -> String {
+    if key.is_empty() || key.ends_with('/') { key.to_owned() } else { format!("{key}/") }
+}
+
+fn parse(key: &str) -> Result<Key, TaskError> {
+    Key::parse(key).map_err(|err| TaskError {
+        kind: ErrorKind::Invalid,
+        reason: err.reason(),
+        message: format!("invalid key {key:?}: {err}"),
+    })
+}

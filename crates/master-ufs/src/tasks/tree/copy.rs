@@ -1,0 +1,109 @@
+//! Copies the objects of a manifest page in parallel. Replaces only a recorded version of the target.
+
+use super::{Side, Step, at_key, is_unchanged, recorded};
+use crate::tasks::store_error;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use master_shared::ufs_task::{TaskError, TaskOutput};
+use meta::{RecordedCopy, TreeKind, TreeStep};
+use ring::digest::{Context, Digest, SHA256};
+use std::time::Duration;
+use types::ErrorKind;
+use ufs::{Key, ObjectVersion, UfsError};
+
+/// A step starts new copies for this long, which bounds the work that a failover leaves unjournaled.
+const STEP_TIME: Duration = Duration::from_secs(3);
+
+impl Step<'_> {
+    pub(super) async fn copy(&self) -> Result<TaskOutput, TaskError> {
+        let targets = self.observe(Side::Target).await?;
+        let shared = &self.stores.shared;
+        let until = shared.clock.monotonic() + STEP_TIME;
+        let mut pending = self.page.objects.iter().zip(targets).zip(0..);
+        let (mut running, mut copies, mut error) = (FuturesUnordered::new(), Vec::new(), None::<TaskError>);
+        loop {
+            while running.len() < shared.config.rename_parallelism
+                && error.is_none()
+                && shared.clock.monotonic() < until
+                && let Some(((object, target), number)) = pending.next()
+            {
+                if object.copy.is_none() {
+                    let source = at_key(&object.key, &object.version);
+                    running.push(async move { (number, self.copy_object(&source, target).await) });
+                }
+            }
+            // Running copies finish even after an error, so that they are recorded for a rollback.
+            match running.next().await {
+                Some((number, Ok(copy))) => copies.push((number, copy)),
+                Some((_, Err(next))) => error = error.filter(|first| !first.is_transient()).or(Some(next)),
+                None => break,
+            }
+        }
+        match error {
+            Some(error) if copies.is_empty() => Err(error),
+            error => Ok(TaskOutput::Tree(TreeStep::Copied { copies }, error)),
+        }
+    }
+
+    /// Copies one object. An existing target is accepted if it has the source's content, because the response to an
+    /// earlier copy may have been lost.
+    async fn copy_object(
+        &self,
+        source: &ObjectVersion,
+        mut existing: Option<ObjectVersion>,
+    ) -> Result<RecordedCopy, TaskError> {
+        let target = self.key(Side::Target, &source.key);
+        if let TreeKind::Replace { replaced: Some(replaced), .. } = &self.tree.kind
+            && is_unchanged(existing.as_ref(), replaced)
+        {
+            self.check_lease()?;
+            match self.store.replace_version(source, &target, &at_key(&target, replaced)).await {
+                Ok(copy) => return Ok(RecordedCopy { version: recorded(copy), adopted: false }),
+                Err(error) if error.is_changed() => {
+                    existing = self.store.stat_version(&target).await.map_err(store_error)?;
+                }
+                Err(error) => return Err(store_error(error)),
+            }
+        }
+        if existing.is_none() {
+            self.check_lease()?;
+            match self.store.copy_version(source, &target).await {
+                Ok(copy) => return Ok(RecordedCopy { version: recorded(copy), adopted: false }),
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                    existing = self.store.stat_version(&target).await.map_err(store_error)?;
+                }
+                Err(error) => return Err(store_error(error)),
+            }
+        }
+        if let Some(existing) = existing
+            && self.have_same_content(source, &existing).await.map_err(store_error)?
+        {
+            return Ok(RecordedCopy { version: recorded(existing), adopted: true });
+        }
+        Err(self.target_exists(&target))
+    }
+
+    /// Compares the content of two objects. Reads both if their ETags differ, as they do for copies of encrypted and
+    /// multipart objects.
+    async fn have_same_content(&self, a: &ObjectVersion, b: &ObjectVersion) -> Result<bool, UfsError> {
+        if a.length != b.length {
+            return Ok(false);
+        }
+        if a.length == 0
+            || (self.store.capabilities().etags && a.fingerprint.is_some() && a.fingerprint == b.fingerprint)
+        {
+            return Ok(true);
+        }
+        let (Ok(a_key), Ok(b_key)) = (Key::parse(&a.key), Key::parse(&b.key)) else { return Ok(false) };
+        Ok(self.digest(&a_key, a).await?.as_ref() == self.digest(&b_key, b).await?.as_ref())
+    }
+
+    async fn digest(&self, key: &Key, object: &ObjectVersion) -> Result<Digest, UfsError> {
+        let mut body = self.store.read(key, 0..object.length, object.fingerprint.as_ref()).await?.body;
+        let mut digest = Context::new(&SHA256);
+        while let Some(chunk) = body.next().await {
+            digest.update(&chunk?);
+        }
+        Ok(digest.finish())
+    }
+}

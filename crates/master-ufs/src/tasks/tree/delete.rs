@@ -1,0 +1,73 @@
+//! Deletes the unchanged objects of a manifest page, or their copies, in parallel bulk requests.
+
+use super::{Side, Step, is_unchanged};
+use crate::tasks::store_error;
+use futures::future::{join_all, try_join};
+use master_shared::ufs_task::{TaskError, TaskOutput};
+use meta::{ObjectRole, TreeStep};
+use ufs::{Failure, ObjectVersion};
+
+/// Objects in one bulk request.
+const BULK_OBJECTS: usize = 250;
+
+impl Step<'_> {
+    pub(super) async fn delete_sources(&self) -> Result<TaskOutput, TaskError> {
+        let sources = self.observe(Side::Source).await?;
+        let may_delete = |number: usize, current: &ObjectVersion| {
+            let object = &self.page.objects[number];
+            object.role == ObjectRole::Temporary || is_unchanged(Some(current), &object.version)
+        };
+        self.delete(sources, may_delete).await
+    }
+
+    /// Deletes a copy only if this operation created it and its source still holds the same data.
+    pub(super) async fn delete_copies(&self) -> Result<TaskOutput, TaskError> {
+        let (sources, targets) = try_join(self.observe(Side::Source), self.observe(Side::Target)).await?;
+        let may_delete = |number: usize, current: &ObjectVersion| {
+            let object = &self.page.objects[number];
+            object.copy.as_ref().is_some_and(|copy| !copy.adopted && is_unchanged(Some(current), &copy.version))
+                && is_unchanged(sources[number].as_ref(), &object.version)
+        };
+        self.delete(targets, may_delete).await
+    }
+
+    async fn delete(
+        &self,
+        current: Vec<Option<ObjectVersion>>,
+        may_delete: impl Fn(usize, &ObjectVersion) -> bool,
+    ) -> Result<TaskOutput, TaskError> {
+        let (mut kept, mut numbers, mut objects) = (Vec::new(), Vec::new(), Vec::new());
+        // In reverse key order, a directory comes after its contents.
+        for (number, object) in current.into_iter().enumerate().rev() {
+            match object {
+                Some(object) if may_delete(number, &object) => {
+                    numbers.push(number);
+                    objects.push(object);
+                }
+                Some(_) => kept.push(number),
+                None => {}
+            }
+        }
+        // Real directories must be deleted in that order, so they go in one request.
+        let bulk = if self.store.capabilities().directories { usize::MAX } else { BULK_OBJECTS };
+        self.check_lease()?;
+        let responses = join_all(objects.chunks(bulk).map(|chunk| self.store.delete_versions(chunk))).await;
+        let mut refusal = None;
+        for (numbers, response) in numbers.chunks(bulk).zip(responses) {
+            let results = response.unwrap_or_else(|error| vec![Err(error); numbers.len()]);
+            for (number, result) in numbers.iter().zip(results) {
+                let Err(error) = result else { continue };
+                kept.push(*number);
+                if !matches!(error.failure(), Failure::Changed { .. } | Failure::NotEmpty) {
+                    match store_error(error) {
+                        error if error.is_transient() => return Err(error),
+                        error => refusal = Some(error),
+                    }
+                }
+            }
+        }
+        kept.sort_unstable();
+        let kept = kept.into_iter().map(|number| u32::try_from(number).expect("a page is small")).collect();
+        Ok(TaskOutput::Tree(TreeStep::Deleted { kept }, refusal))
+    }
+}

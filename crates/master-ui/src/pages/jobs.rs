@@ -1,0 +1,116 @@
+//! The list of jobs, and the progress and failures of one job.
+
+use crate::actions::Action;
+use crate::problem::Problem;
+use crate::visit::Visit;
+use crate::widgets::{self, Tone, badge, definition_list, notice};
+use crate::{layout, text};
+use maud::{Markup, html};
+use proto::admin::jobs_server::Jobs as _;
+use proto::admin::{GetJobRequest, JobState, JobStatus, JobTally, ListJobsRequest};
+use proto::convert::job::done_percent;
+use std::sync::Arc;
+
+pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
+    if let Some(id) = visit.query.job {
+        // Waiting a moment lets a small job finish before the page that follows its submission is shown.
+        let job = visit.ui.jobs.get_job(visit.request(GetJobRequest { id, wait: true })?).await?;
+        return Ok(details(&visit, job.get_ref()));
+    }
+    let jobs = visit.ui.jobs.list_jobs(visit.request(ListJobsRequest {})?).await?.into_inner().jobs;
+    let rows = html! {
+        @for job in jobs.iter().rev() {
+            tr {
+                th scope="row" { a href=(text::job_link(job.id)) { "Job " (job.id) } }
+                td data-label="State" { (state(job)) }
+                td data-label="Progress" { (progress(job)) }
+                td data-label="Type" { (kind(job)) }
+                td.muted data-label="Submitted" { (text::time(job.queued_unix_ms)) }
+                td.text.whole data-label="Path" { (paths(job)) }
+                td { (action(&visit, job)) }
+            }
+        }
+    };
+    Ok(html! {
+        h1 { "Jobs" }
+        @if jobs.is_empty() {
+            (widgets::empty("No jobs", "Choose Load on a directory in the file browser, or run:", Some("goosefs fs distributedLoad PATH")))
+        } @else {
+            @let headers = ["Job", "State", "Progress", "Type", "Submitted", "Path", "Action"];
+            div.stacked { (widgets::table("Jobs", &headers, &rows)) }
+        }
+    })
+}
+
+fn details(visit: &Visit, job: &JobStatus) -> Markup {
+    let tally = |tally: Option<JobTally>| {
+        let JobTally { files, bytes } = tally.unwrap_or_default();
+        html! { (text::counted(files, "file")) ", " (text::bytes(bytes)) }
+    };
+    let failures = html! {
+        @for failure in &job.failures {
+            tr { th scope="row" { (widgets::file_link(&failure.path)) } td.text.whole { (widgets::message(&failure.reason)) } }
+        }
+    };
+    html! {
+        div.heading {
+            h1 { a href=(layout::JOBS.path) { "Jobs" } span.muted { " / " } "Job " (job.id) }
+            div.actions { (action(visit, job)) }
+        }
+        @if !job.error.is_empty() { (notice(Tone::Bad, &widgets::message(&job.error))) }
+        section.card.wide {
+            (definition_list(&[
+                ("Type", html! { (kind(job)) }),
+                ("Path", paths(job)),
+                ("State", state(job)),
+                ("Progress", progress(job)),
+                ("Total", tally(job.total)),
+                ("Done", tally(job.done)),
+                ("Skipped", tally(job.skipped)),
+                ("Failed", tally(job.failed)),
+                ("User", widgets::name(if job.user.is_empty() { "(cluster)" } else { &job.user })),
+                ("Submitted", html! { (text::time(job.queued_unix_ms)) }),
+                ("Updated", html! { (text::time(job.updated_unix_ms)) }),
+            ]))
+        }
+        @if !job.failures.is_empty() { div.stacked { (widgets::table("Failures", &["File", "Error"], &failures)) } }
+    }
+}
+
+fn kind(job: &JobStatus) -> String {
+    let kind = text::label(job.kind().as_str_name().trim_start_matches("JOB_KIND_"));
+    if job.dry_run { format!("{kind} (dry run)") } else { kind }
+}
+
+fn paths(job: &JobStatus) -> Markup {
+    html! {
+        (widgets::file_link(&job.path))
+        @if job.path_count > 1 { " and " (text::count(job.path_count - 1)) " more" }
+        @if !job.target.is_empty() { " to " (widgets::file_link(&job.target)) }
+    }
+}
+
+fn state(job: &JobStatus) -> Markup {
+    match job.state() {
+        JobState::Created => badge(Tone::Plain, "Queued"),
+        JobState::Running if job.waits_for_worker => badge(Tone::Warning, "Waiting for a worker"),
+        JobState::Running => badge(Tone::Plain, if job.scanning { "Scanning" } else { "Running" }),
+        JobState::Completed => badge(Tone::Good, "Completed"),
+        JobState::Failed => badge(Tone::Bad, "Failed"),
+        JobState::Canceled => badge(Tone::Warning, "Canceled"),
+    }
+}
+
+fn progress(job: &JobStatus) -> Markup {
+    html! { span.share.bad[job.state() == JobState::Failed] { (widgets::percent_bar(done_percent(job))) } }
+}
+
+/// Renders the action that the job's state allows, if there is one.
+fn action(visit: &Visit, job: &JobStatus) -> Markup {
+    let (action, label) = match job.state() {
+        JobState::Created | JobState::Running => (Action::Cancel, "Cancel"),
+        JobState::Failed | JobState::Canceled => (Action::Retry, "Retry"),
+        JobState::Completed => return html! {},
+    };
+    action.form(visit, &job.id.to_string(), &html! { button aria-label={ (label) " job " (job.id) } { (label) } })
+}

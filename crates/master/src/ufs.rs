@@ -1,6 +1,0 @@
-//! Access to under stores, and the soft state that the leader keeps about them.
-
-pub mod lag;
-pub mod opener;
-pub mod stores;
-pub mod tasks;
