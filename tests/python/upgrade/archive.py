@@ -1,7 +1,8 @@
-"""The fixture archives: `crates/goosefs/tests/fixtures/<release>/features-<kind>.tar.gz`.
+"""The fixture archives: `crates/goosefs/tests/fixtures/<release>/<family>-<kind>.tar.gz`.
 
 An archive holds the directories of a cluster that was killed, its under stores, and the values that the release
-reported. Each of the two namespaces in `PARTS` has every feature.
+reported. The family `features` has the state of feature levels up to 12. The family `secured` has that of levels 13 to
+15, some of which needs TLS. Each of the two `PARTS` has all the state of its family.
 """
 
 import json
@@ -14,12 +15,14 @@ BYTES_MAX = 200_000
 
 # A single master with each metastore, a master in ZooKeeper mode, and a backup in place of the master's directories.
 KINDS = ("ROCKS", "HEAP", "SHARED", "BACKUP")
+SECURED_KINDS = ("ROCKS", "HEAP")
 # The first namespace was filled before the last checkpoint, and the second after it.
 PARTS = ("checkpoint", "journal")
 
 STORES = "stores"
 BACKUP = "metadata.bak"
 EXPECTED = "expected.json"
+EXCLUDED = ("./*.log", "logs", "./ufs", "./tls", "./*-site.properties")
 
 USER = "ann"
 # The smallest part that another may follow. It compresses to a few kilobytes.
@@ -29,12 +32,12 @@ CENTURY = "36500d"
 Json = dict[str, Any]
 
 
-def path(release: str, kind: str) -> Path:
-    return FIXTURES / release / f"features-{kind}.tar.gz"
+def path(release: str, kind: str, family: str = "features") -> Path:
+    return FIXTURES / release / f"{family}-{kind}.tar.gz"
 
 
-def releases() -> list[str]:
-    return sorted({archive.parent.name for archive in FIXTURES.glob("*/features-*.tar.gz")})
+def releases(family: str = "features") -> list[str]:
+    return sorted({archive.parent.name for archive in FIXTURES.glob(f"*/{family}-*.tar.gz")})
 
 
 def pack(directory: Path, expected: Json, archive: Path) -> None:
@@ -42,9 +45,7 @@ def pack(directory: Path, expected: Json, archive: Path) -> None:
     archive.parent.mkdir(parents=True, exist_ok=True)
     # The POSIX format keeps nanoseconds, which are part of a local file's fingerprint.
     options = ["--format=posix", "--owner=0", "--group=0", "--numeric-owner", "--sort=name", "--sparse"]
-    options += [
-        f"--exclude={pattern}" for pattern in ["output.log", "master0.log", "worker.log", "proxy.log", "logs", "./ufs"]
-    ]
+    options += ["--no-wildcards-match-slash", *(f"--exclude={pattern}" for pattern in EXCLUDED)]
     subprocess.run(["tar", *options, "-czf", archive, "-C", directory, "."], check=True)
     size = archive.stat().st_size
     assert size <= BYTES_MAX, f"{archive} has {size} bytes; the limit is {BYTES_MAX}"

@@ -9,6 +9,7 @@ import shutil
 
 import pytest
 
+from stores.conftest import *  # noqa: F403
 from upgrade import archive
 from upgrade.servers import find_program, local, restore, shared, start_gateway
 from zookeeper.conftest import zookeeper  # noqa: F401

@@ -11,13 +11,17 @@ import getpass
 import os
 import shutil
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 
 from conftest import eventually
 from fuse.mount import Mount, why_unavailable
 from s3.gateway import MIB, Upload, read
-from upgrade import archive
+from stores.s3 import Bucket, Server
+from upgrade import archive, mount_records
 from upgrade.archive import BACKUP, CENTURY, FIRST_PART, KINDS, PARTS, STORES, USER, Json
+from upgrade.secured_group import ACTIVE_WORKER, MovableGroup
+from upgrade.secured_part import SecuredPart
 from upgrade.servers import Servers, find_program, local, shared, start_gateway, store_uri
 from zookeeper.servers import ZooKeeper
 
@@ -188,10 +192,21 @@ def metastore_files(directory: Path) -> dict[Path, int]:
     return {file: file.stat().st_size for file in directory.glob("**/metastore/*")}
 
 
+def write_parts(directory: Path, cli: Callable[..., str], write_part: Callable[[str], Json]) -> Json:
+    """Writes one part on each side of a checkpoint, and returns their expected values."""
+    before, after = PARTS
+    expected = {before: write_part(before)}
+    cli("fsadmin", "journal", "checkpoint")
+    checkpointed = metastore_files(directory)
+    expected[after] = write_part(after)
+    assert metastore_files(directory) == checkpointed, "the second part must be only in the journal"
+    return expected
+
+
 def write(binary: str, kind: str, zookeeper_port: int, target: Path) -> None:
     # The worker records the path of its cache, so that path must say nothing about this machine.
     with tempfile.TemporaryDirectory(prefix="goosefs-fixture-", dir="/tmp") as name:
-        directory, expected = Path(name), {}
+        directory = Path(name)
         if kind == "SHARED":
             cluster = shared(binary, directory, SETTINGS, zookeeper_port)
         else:
@@ -201,12 +216,7 @@ def write(binary: str, kind: str, zookeeper_port: int, target: Path) -> None:
         # The master is killed first. Otherwise the gateway would abort the drafts.
         with contextlib.ExitStack() as connections, cluster as servers:
             start_gateway(servers, connections)
-            before, after = PARTS
-            expected[before] = Part(servers, before, connections).write()
-            servers.cli("fsadmin", "journal", "checkpoint")
-            checkpointed = metastore_files(directory)
-            expected[after] = Part(servers, after, connections).write()
-            assert metastore_files(directory) == checkpointed, "the second part must be only in the journal"
+            expected = write_parts(directory, servers.cli, lambda part: Part(servers, part, connections).write())
             # A backup flushes the metastore, so it needs an archive of its own.
             if kind == "BACKUP":
                 servers.back_up(directory / BACKUP)
@@ -216,9 +226,25 @@ def write(binary: str, kind: str, zookeeper_port: int, target: Path) -> None:
         archive.pack(directory, expected, target)
 
 
+def write_secured(kind: str, bucket: Bucket, target: Path) -> None:
+    with tempfile.TemporaryDirectory(prefix="goosefs-fixture-", dir="/tmp") as name:
+        directory = Path(name)
+        group = MovableGroup(directory, bucket.server.port, {"goosefs.master.metastore": kind}, masters=1)
+        # The master is killed first. Otherwise the mounts would release their locks.
+        with contextlib.ExitStack() as mounts, contextlib.ExitStack() as servers:
+            servers.callback(group.stop)
+            group.format(0)
+            group.start_masters()
+            group.start_workers(ACTIVE_WORKER)
+            group.start_gateway()
+            expected = write_parts(directory, group.run, lambda part: SecuredPart(group, part, bucket, mounts).write())
+            assert all(group.locks(f"/{part}-secured/short") for part in PARTS), "a session has expired too early"
+        archive.pack(directory, expected, target)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("release", help="the name of the fixtures' directory, such as 0.2.0")
+    parser.add_argument("release", help="the name of the fixtures' directory, such as 0.3.0")
     parser.add_argument("binary", type=find_program, help="the goosefs binary of that release")
     arguments = parser.parse_args()
     if reason := why_unavailable():
@@ -228,6 +254,11 @@ def main() -> None:
             target = archive.path(arguments.release, kind)
             write(arguments.binary, kind, zookeeper.port, target)
             print(f"{target}: {target.stat().st_size} bytes")
+    os.environ["GOOSEFS_BIN"] = arguments.binary
+    with tempfile.TemporaryDirectory() as directory, Server("moto", Path(directory)) as store:
+        for kind in archive.SECURED_KINDS:
+            write_secured(kind, Bucket(store), archive.path(arguments.release, kind, "secured"))
+    mount_records.write(arguments.binary, archive.FIXTURES / arguments.release / "mount-records.bin")
 
 
 if __name__ == "__main__":
