@@ -109,3 +109,6 @@ impl Records {
 pub(crate) fn random_id() -> u128 {
     SessionId::random().0
 }
+
+#[cfg(test)]
+mod tests;

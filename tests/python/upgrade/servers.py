@@ -127,7 +127,9 @@ def shared(binary: str, directory: Path, settings: Settings, zookeeper_port: int
 
 def start_gateway(servers: Servers, stack: contextlib.ExitStack) -> None:
     """Starts an S3 gateway that runs until `stack` is closed."""
-    _, servers.s3_port = stack.enter_context(proxy_process(servers, servers.address))
+    # An unfinished request holds a draft open for as long as the rest of an archive takes to write.
+    settings = {"goosefs.proxy.s3.idle.timeout": "1d"}
+    _, servers.s3_port = stack.enter_context(proxy_process(servers, servers.address, settings))
 
 
 def restore(binary: str, directory: Path, backup: Path) -> None:

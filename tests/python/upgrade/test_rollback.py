@@ -29,6 +29,8 @@ pytestmark = pytest.mark.full
 LEADER = 0
 UPGRADED = (LEADER, 1)
 NOT_UPGRADED = 2
+# A busy machine must not move the leadership to the previous release.
+WRITE_SETTINGS = write.SETTINGS | {"goosefs.master.embedded.journal.election.timeout": "5s"}
 
 
 def lead(group, stack):
@@ -113,7 +115,7 @@ def rolled_back(tmp_path_factory, moto_server, old_binary):
     if reason := why_unavailable():
         pytest.skip(reason)
     with Proxy(moto_server.port) as proxy, contextlib.ExitStack() as stack:
-        group = MovableGroup(tmp_path_factory.mktemp("rollback"), proxy.server_port, write.SETTINGS, mode="accept")
+        group = MovableGroup(tmp_path_factory.mktemp("rollback"), proxy.server_port, WRITE_SETTINGS, mode="accept")
         stack.callback(group.stop)
         level = upgrade_all_but_one_master(group, old_binary)
         expected = write_and_kill(group, level, Bucket(moto_server), proxy)

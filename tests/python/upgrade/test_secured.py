@@ -94,7 +94,7 @@ def test_packed_blocks_are_read_from_the_cache(secured, part):
 
     kept = PACKED_FILES.keys() - {"freed"}
     eventually(lambda: cached() & PACKED_FILES.keys() == kept, what="the worker's report")
-    assert secured.document("fs", "stat", f"{top}/pinned")["pinned"]
+    assert f"{top}/pinned" in secured.run("fs", "pin")
     for name in kept:
         # The file keeps its fingerprint, so only the pack has the expected bytes.
         file = secured.directory / STORES / top[1:] / name

@@ -217,6 +217,7 @@ def write(binary: str, kind: str, zookeeper_port: int, target: Path) -> None:
         with contextlib.ExitStack() as connections, cluster as servers:
             start_gateway(servers, connections)
             expected = write_parts(directory, servers.cli, lambda part: Part(servers, part, connections).write())
+            assert len(servers.documents("fs", "ls", DRAFTS)) == len(PARTS), "every draft must still be open"
             # A backup flushes the metastore, so it needs an archive of its own.
             if kind == "BACKUP":
                 servers.back_up(directory / BACKUP)
