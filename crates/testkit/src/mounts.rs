@@ -13,7 +13,7 @@ pub use crate::compat::mounts_names::*;
 const CHILD_MARKER: &str = "TESTKIT_OWN_MOUNTS";
 
 /// Runs the test `name` again in a child process that may mount tmpfs, and calls `body` only in that child. `name` must
-/// be the test's full path, as `--exact` takes it. Skips the test if user namespaces are unavailable.
+/// be a part of the test's path that no other test has. Skips the test if user namespaces are unavailable.
 pub fn isolated(name: &str, body: impl FnOnce() + Send) {
     run(&["--map-root-user", "--mount"], name, body);
 }
@@ -50,12 +50,12 @@ fn run(unshare_flags: &[&str], name: &str, body: impl FnOnce() + Send) {
     let output = Command::new("unshare")
         .args(unshare_flags)
         .arg(std::env::current_exe().expect("the test executable has a path"))
-        .args(["--exact", name, "--nocapture"])
+        .args([name, "--nocapture"])
         .env(CHILD_MARKER, "yes")
         .output()
         .expect("unshare starts");
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success() && out.contains("1 passed"), "{out}\n{err}");
+    assert!(output.status.success() && out.contains(" 1 passed"), "{out}\n{err}");
     print!("{out}");
     if let Some(reason) = crate::skip_reason(&err) {
         crate::skip(reason);
