@@ -79,9 +79,13 @@ impl Local {
     }
 }
 
+/// A new master writes and syncs a whole journal segment, which is 64 MB by default.
+pub const SMALL_JOURNAL: &str = "goosefs.master.journal.log.size.bytes.max=8MB";
+
 fn cluster(dir: &Path, settings: &[&str], workers: usize) -> Cluster {
     Cluster::new(env!("CARGO_BIN_EXE_goosefs"), dir, 1, workers)
         .expect("a directory and free ports")
+        .with_settings(&[SMALL_JOURNAL])
         .with_settings(settings)
 }
 

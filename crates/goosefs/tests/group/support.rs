@@ -72,7 +72,7 @@ impl Group {
 
     fn format_with(program: PathBuf, lan: Option<Lan>, dir: &Path, settings: &[&str]) -> Group {
         let cluster = Cluster::new(program, dir, MASTERS, WORKERS).expect("a directory and free ports");
-        let mut cluster = cluster.with_settings(settings);
+        let mut cluster = cluster.with_settings(&[crate::support::SMALL_JOURNAL]).with_settings(settings);
         // The hash ring identifies workers by host, so each needs its own.
         for (n, worker) in cluster.workers.iter_mut().enumerate() {
             worker.host = Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + u32::from(lan_node(n))).into();
