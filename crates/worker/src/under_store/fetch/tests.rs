@@ -77,10 +77,9 @@ async fn a_reader_gets_the_error_if_its_own_fetch_also_fails() {
 /// The store detects corruption at the end of an object, by its checksum.
 #[tokio::test]
 async fn an_object_corrupted_in_transit_fails_the_read_and_is_not_cached() {
-    let rule = Rule::nth(Verb::Read, 1, Fault::CutAfter(3 * MIB, Failure::Damaged));
-    let parts = Parts::new(move |under| Arc::new(Faulty::new(under, 1, vec![rule.clone()])));
+    // The fetch must wait for its reader, because a read that has returned no bytes yet may recover by a second fetch.
+    let parts = worker_with_corrupt_response(3 * MIB).await;
     let content = Data::new(1).bytes(0, usize::try_from(4 * MIB).expect("the size fits in memory"));
-    parts.object(1, &content, 4 * MIB).await;
     let reads = &parts.assembly.service.reads;
     let read = async || {
         let mut read = BlockRead::open(Arc::clone(reads), Principal::system(), ReadSpec::whole(block(1, 0))).await?;
@@ -100,9 +99,9 @@ async fn an_object_corrupted_in_transit_fails_the_read_and_is_not_cached() {
 /// A small cache lets a fetch run 8 pieces ahead of its reader, so it pauses after chunks of 1, 2, 4 and 4 pieces.
 const PAUSE_OFFSET: u64 = 11 * PIECE_BYTES;
 
-/// Returns a worker whose first fetch fails its checksum as soon as it continues beyond [`PAUSE_OFFSET`].
-async fn worker_with_corrupt_response() -> Parts {
-    let rule = Rule::nth(Verb::Read, 1, Fault::CutAfter(PAUSE_OFFSET, Failure::Damaged));
+/// Returns a worker whose first fetch fails its checksum as soon as it continues beyond `offset`.
+async fn worker_with_corrupt_response(offset: u64) -> Parts {
+    let rule = Rule::nth(Verb::Read, 1, Fault::CutAfter(offset, Failure::Damaged));
     let parts = Parts::with(
         |config| (config.directories[0].quota_bytes, config.memory_budget_bytes) = (16 * MIB, 128 * MIB),
         move |under| Arc::new(Faulty::new(under, 1, vec![rule.clone()])),
@@ -118,7 +117,7 @@ async fn open_at(parts: &Parts, offset: u64) -> Result<BlockRead, WorkerError> {
 
 #[tokio::test]
 async fn a_reader_of_pieces_that_another_readers_corrupt_fetch_cached_fails() -> Result<(), WorkerError> {
-    let parts = worker_with_corrupt_response().await;
+    let parts = worker_with_corrupt_response(PAUSE_OFFSET).await;
     let mut fetching = open_at(&parts, 0).await?;
     fetching.next().await?;
     eventually_async(TIMEOUT, || async { parts.store.resident_bytes(block(1, 0)) == Some(PAUSE_OFFSET) }).await;
@@ -133,7 +132,7 @@ async fn a_reader_of_pieces_that_another_readers_corrupt_fetch_cached_fails() ->
 
 #[tokio::test]
 async fn a_queued_reader_does_not_use_the_pieces_of_a_corrupt_fetch() -> Result<(), WorkerError> {
-    let parts = worker_with_corrupt_response().await;
+    let parts = worker_with_corrupt_response(PAUSE_OFFSET).await;
     let mut fetching = open_at(&parts, 0).await?;
     fetching.next().await?;
     eventually_async(TIMEOUT, || async { parts.store.resident_bytes(block(1, 0)) == Some(PAUSE_OFFSET) }).await;
@@ -149,7 +148,7 @@ async fn a_queued_reader_does_not_use_the_pieces_of_a_corrupt_fetch() -> Result<
 
 #[tokio::test]
 async fn a_reader_that_has_read_all_cached_pieces_of_a_corrupt_fetch_fails() {
-    let parts = worker_with_corrupt_response().await;
+    let parts = worker_with_corrupt_response(PAUSE_OFFSET).await;
     // Under memory pressure the fetch releases cached pieces at once, so the reader must take them from the disk.
     let _pressure = parts.store.budget().acquire(parts.store.budget().total_bytes() - 15 * MIB).await;
     let open = |offset| open_at(&parts, offset);
