@@ -12,12 +12,16 @@ fn main() {
     if let Some(commit) = git(&["rev-parse", "--short=12", "HEAD"]) {
         println!("cargo::rustc-env=BUILT_FROM_COMMIT={commit}");
     }
-    for name in ["HEAD", "refs/heads", "packed-refs", "reftable"] {
-        // Watching a missing file would make cargo run this script in every build.
-        if let Some(path) = git(&["rev-parse", "--git-path", name]).filter(|path| Path::new(path).exists()) {
-            println!("cargo::rerun-if-changed={path}");
-        }
+    // A commit to another branch must not cause a rebuild. A packed branch has no file until its next commit.
+    let branch = git(&["symbolic-ref", "HEAD"]).and_then(|name| git_path(&name).or_else(|| git_path("refs/heads")));
+    for path in ["HEAD", "packed-refs", "reftable"].into_iter().filter_map(git_path).chain(branch) {
+        println!("cargo::rerun-if-changed={path}");
     }
+}
+
+/// Returns `None` for a missing file, because watching it would make cargo run this script in every build.
+fn git_path(name: &str) -> Option<String> {
+    git(&["rev-parse", "--git-path", name]).filter(|path| Path::new(path).exists())
 }
 
 fn git(arguments: &[&str]) -> Option<String> {
