@@ -52,7 +52,7 @@ def fail_in_the_store(group, part, bucket, proxy):
         ("CopyObject", "mv", f"{top}/kept", f"{top}/refused"),
         ("CopyObject", "mv", f"{top}/kept/file", f"{top}/refused"),
         ("PutObject", "mkdir", f"{top}/refused"),
-        ("PutObject", "cp", f"/{part}/usage", f"{top}/refused"),
+        ("PutObject", "cp", f"/{part}-secured/byte", f"{top}/refused"),
         (("DeleteObject", "DeleteObjects"), "rm", f"{top}/kept/file"),
         (("DeleteObject", "DeleteObjects"), "rm", "-R", f"{top}/kept"),
         (("DeleteObject", "DeleteObjects"), "mv", f"{top}/left", f"{top}/moved"),
