@@ -13,7 +13,7 @@ pub(crate) const HDFS_NAME: &str =
     "HDFS does not allow a colon in a name, or the directory /.reserved; choose another name";
 const LONG_KEY: &str = "with the mount's prefix it has";
 
-const BEGINNINGS: [(&str, Reason); 8] = [
+const BEGINNINGS: [(&str, Reason); 9] = [
     (ARCHIVED, Reason::StoreDenied),
     (LOCKED, Reason::StoreDenied),
     (HDFS_NAME, Reason::Reserved),
@@ -21,6 +21,7 @@ const BEGINNINGS: [(&str, Reason); 8] = [
     // The operating system's text for ENAMETOOLONG.
     ("File name too long", Reason::NameTooLong),
     ("KeyTooLongError", Reason::NameTooLong),
+    ("PathComponentTooLongException", Reason::NameTooLong),
     ("InvalidTag", Reason::InvalidTag),
     ("InvalidPart", Reason::InvalidPart),
 ];

@@ -6,9 +6,9 @@ use super::failure::Failure;
 use super::runner::{Context, Outcome};
 use master_driver::LONG_CALL;
 use master_shared::error::Error;
-use meta::{AttributeChange, JobOp, JobSpec, JobState, JobWork, Op, SetAttribute, Status};
+use meta::{AttributeChange, JobId, JobOp, JobSpec, JobState, JobWork, Op, SetAttribute, Status};
 use proto::admin::TreeOperation;
-use types::{OperationId, Principal};
+use types::{ErrorKind, GfsPath, OperationId, Principal, Reason};
 
 pub async fn change(context: &Context<'_>, status: &Status, change: &AttributeChange) -> Result<Outcome, Failure> {
     let inode = &status.spot.inode;
@@ -53,11 +53,17 @@ impl Jobs {
             JobState::Created | JobState::Running => Err(Error::InProgress),
             JobState::Failed | JobState::Canceled => {
                 let cause = job.failures.first().map_or("the job was canceled", |failure| &failure.reason);
-                let (path, id) = (&job.first_path, id.0);
-                Err(Error::Refused(format!("not all of {path} was changed: {cause}; see `goosefs job stat {id}`")))
+                Err(partly_changed(&job.first_path, id, cause))
             }
         }
     }
+}
+
+/// A job journals only the text of a failure, so the reason is inferred from it.
+fn partly_changed(path: &GfsPath, JobId(id): JobId, cause: &str) -> Error {
+    let kind = ErrorKind::Precondition;
+    let message = format!("not all of {path} was changed: {cause}; see `goosefs job stat {id}`");
+    Error::UnderStore { kind, reason: Reason::from_refusal_message(kind, cause), message }
 }
 
 /// Lists the recursive changes in progress, so that their callers keep waiting.
@@ -80,4 +86,17 @@ pub fn attribute_operations(
         }));
     }
     Ok(operations)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_job_reports_the_denial_of_its_store() {
+        let path = GfsPath::parse("/the store is full: no").expect("a path");
+        let reason = |cause| partly_changed(&path, JobId(1), cause).reason();
+        assert_eq!(reason("the store denied access: not the owner"), Reason::StoreDenied);
+        assert_eq!(reason("the job was canceled"), Reason::Other);
+    }
 }

@@ -97,6 +97,13 @@ mod tests {
     }
 
     #[test]
+    fn a_name_beyond_the_limit_of_the_namenode_is_too_long() {
+        let failure = classify_exception("x.FSLimitException$PathComponentTooLongException", "limit=100 length=101");
+        let error = crate::UfsError::new(crate::Verb::Write, "hdfs://host", None, failure);
+        assert_eq!(error.reason(), types::Reason::NameTooLong);
+    }
+
+    #[test]
     fn uploads_recover_from_broken_pipelines_but_not_from_lack_of_space() {
         assert!(is_recoverable(&failure_of(HdfsError::IOError(ErrorKind::ConnectionRefused.into()))));
         assert!(is_recoverable(&classify_exception("x.NotReplicatedYetException", "Not replicated yet: /f")));
