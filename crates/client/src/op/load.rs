@@ -62,11 +62,10 @@ impl FileSystem {
     /// Errors: NoWorker. Cost: one call per worker for every 10,000 blocks.
     pub async fn cached_blocks(&self, blocks: &[BlockId]) -> Result<HashMap<BlockId, Vec<CachedBlock>>> {
         let live = self.shared.workers.live(&self.shared.master, "check", "blocks").await?;
-        let calls =
-            live.members.iter().flat_map(|worker| blocks.chunks(BLOCKS_PER_CHECK).map(move |page| (worker, page)));
-        let mut responses = stream::iter(calls)
-            .map(|(worker, page)| async move { self.cached_blocks_at(worker, page).await })
-            .buffer_unordered(PARALLEL_CHECKS);
+        let calls_to = |worker| blocks.chunks(BLOCKS_PER_CHECK).map(move |page| self.cached_blocks_at(worker, page));
+        // Without the box, the compiler cannot prove that a future which holds these closures is `Send`.
+        let mut responses =
+            stream::iter(live.members.iter().flat_map(calls_to)).buffer_unordered(PARALLEL_CHECKS).boxed();
         let mut cached: HashMap<BlockId, Vec<CachedBlock>> = HashMap::new();
         while let Some(response) = responses.next().await {
             for (block, part) in response {
