@@ -70,6 +70,7 @@ def test_boto3s_default_url_carries_metadata(gateway, s3, bucket):
     assert (bucket.head("k")["Metadata"], bucket.head("k")["ContentType"]) == ({"note": "a b"}, "a/b")
 
 
+@pytest.mark.moto  # MinIO does not keep these values.
 @pytest.mark.parametrize("expires", ["0", "-1", "Thu, 1 Dec 2044 16:00:00 +0000"])
 def test_expires_need_not_be_a_date(gateway, expires):
     headers = {"Expires": expires}
