@@ -89,8 +89,7 @@ class AcceleratedBucket(http.server.ThreadingHTTPServer):
             source.rename(existing(path.parent) / path.name)
         elif key.endswith("/"):
             path.mkdir(parents=True, exist_ok=True)
-        elif source := headers.get("x-cos-copy-source"):
-            source = existing(self.root / urllib.parse.unquote(source).lstrip("/").partition("/")[2])
+        elif source := self._copy_source(headers):
             self._store(path, source.read_bytes(), headers, self._metadata.get(source.stat().st_ino, {}))
             return 200, {}, document("CopyObjectResult", ETag=etag(path))
         else:
@@ -102,12 +101,20 @@ class AcceleratedBucket(http.server.ThreadingHTTPServer):
             raise Refusal(404, "NoSuchUpload")
         metadata, parts = self._uploads[query["uploadId"]]
         if method == "PUT":
+            if source := self._copy_source(headers):
+                conditions = {name: headers.get(f"x-cos-copy-source-{name}") for name in ("if-match", "range")}
+                _, _, body = self._get(source, {name: value for name, value in conditions.items() if value})
             parts[int(query["partNumber"])] = body
-            return 200, {"ETag": f'"{hashlib.md5(body).hexdigest()}"'}, b""
+            tag = f'"{hashlib.md5(body).hexdigest()}"'
+            return 200, {"ETag": tag}, document("CopyPartResult", ETag=tag) if source else b""
         if method == "POST":
             self._store(path, b"".join(parts[number] for number in sorted(parts)), headers, metadata)
         del self._uploads[query["uploadId"]]
         return 200, {}, document("CompleteMultipartUploadResult", ETag=etag(path)) if method == "POST" else b""
+
+    def _copy_source(self, headers):
+        source = headers.get("x-cos-copy-source")
+        return source and existing(self.root / urllib.parse.unquote(source).lstrip("/").partition("/")[2])
 
     def _store(self, path, content, headers, metadata):
         if path.is_dir() or (path.exists() and "x-cos-forbid-overwrite" in headers):
