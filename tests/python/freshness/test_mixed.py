@@ -7,6 +7,7 @@ import time
 import pytest
 
 from freshness.support import keys, read
+from s3.gateway import restart
 
 KEYS = [f"{directory}/{name}" for directory in ["a", "a.b", "a/c"] for name in ["x", "y"]]
 FRESHNESS_SECONDS = 1
@@ -108,6 +109,5 @@ def test_no_version_is_lost_and_no_read_is_too_old(start_cluster, bucket, connec
         effects += expected != objects
         objects = expected
         if step == STEPS // 2:
-            cluster.restart()
-            lake.s3 = connect(cluster).client()
+            lake.s3 = restart(cluster)
     assert effects > STEPS // 5
