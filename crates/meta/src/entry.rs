@@ -19,7 +19,7 @@ use types::{
 };
 
 /// The highest feature level that this release supports. A feature level is a version of the apply logic.
-pub const MAX_FEATURE_LEVEL: u32 = 16;
+pub const MAX_FEATURE_LEVEL: u32 = 17;
 /// The feature level of a new journal, regardless of the release that created it. [`RaiseRules`] raises it.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;
 /// From this level, requesting a persist that is waiting for a retry cancels the retry delay.
@@ -64,6 +64,8 @@ pub const LEVEL_OBJECTS: u32 = 14;
 pub const LEVEL_CREDENTIALS: u32 = 15;
 /// From this level, a refused rename or delete records its reason.
 pub const LEVEL_REASONS: u32 = 16;
+/// From this level, inodes follow the modification times of their under store.
+pub const LEVEL_STORE_TIMES: u32 = 17;
 
 /// The ids that the leader reserves for the inodes that an entry may create: `count` inode ids starting at `inode`, and
 /// `count` containers starting at `container`. A rejected entry consumes them too.
