@@ -9,7 +9,7 @@ use crate::message::{Request, Response};
 use crate::reader::Reader;
 use crate::refresh::{LOOKUPS_MAX, Refresh, within};
 use crate::{files, handles};
-use client::files::{FileError, List, Lookup, Reason};
+use client::files::{Entry, FileError, List, Lookup, Reason};
 use client::{FileStatus, Freshness};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ pub async fn file(master: Refresh<'_>, request: &mut Request, response: &mut Res
     }
     let lookup = Lookup { access: handle.map(|_| Right::READ), ..Lookup::default() };
     let found = async { unless_missing(master.fs.files().entry_with(&path, lookup).await) };
-    let Some(status) = within(master.store_timeout, found).await?.map(|entry| entry.status) else { return Ok(()) };
+    let Some(status) = within(master.store_timeout, found).await?.map(stored_status) else { return Ok(()) };
     let Some(tag) = stored_version(&status) else { return Ok(()) };
     files::write_status(response.bytes(tag), &status, UnixMs(0));
     files::write_blocks(master.fs, response, &[]).await;
@@ -104,7 +104,7 @@ impl Directory {
         loop {
             let page = async { unless_missing(master.fs.files().list(path, &options).await) };
             let page = within(master.master_timeout, page).await?.unwrap_or_default();
-            outdated.extend(page.entries.into_iter().map(|it| it.status).filter(is_outdated).map(|it| it.path));
+            outdated.extend(page.entries.into_iter().map(stored_status).filter(is_outdated).map(|it| it.path));
             match page.next {
                 Some(next) if self.is_complete || self.has_file_after(&next) => options.after = Some(next),
                 Some(_) | None => return Ok(outdated),
@@ -122,13 +122,21 @@ impl Listed {
         // Some listings lack the ETag. A store's lookups give the time only to the second.
         let is_incomparable = self.tag.starts_with("mtime:") && known_tag.starts_with("etag:");
         let is_same_second = self.modified.0 / 1000 == known.modified.0 / 1000;
-        self.length == known.length && (self.tag == known_tag || (is_incomparable && is_same_second))
+        let is_rewritten = self.modified.0 / 1000 > known.modified.0 / 1000;
+        self.length == known.length && !is_rewritten && (self.tag == known_tag || (is_incomparable && is_same_second))
     }
 }
 
 /// Returns a text that sorts shortly before `name`, for a listing that must include the name.
 pub fn before(name: &str) -> Option<String> {
     name.char_indices().next_back().filter(|(last, _)| *last > 0).map(|(last, _)| name[..last].to_owned())
+}
+
+/// Returns the status with the time that the connector would report, instead of one that was set in GooseFS.
+fn stored_status(entry: Entry) -> FileStatus {
+    let mut status = entry.status;
+    status.modified = entry.stored.unwrap_or(status.modified);
+    status
 }
 
 /// Returns the version of a regular file whose content is that of an object in the store.

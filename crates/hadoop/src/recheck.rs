@@ -91,7 +91,7 @@ pub async fn recheck_tree(fs: &FileSystem, root: GfsPath) -> Result<()> {
 /// Returns whether a directory without known entries once had some. If such a directory has no marker object, the store
 /// no longer shows it, and a comparison would drop it. Hadoop expects a directory to outlast its entries.
 fn was_emptied(directory: &Entry) -> bool {
-    directory.implicit || directory.status.modified != directory.status.created
+    directory.implicit || (directory.stored.is_none() && directory.status.modified != directory.status.created)
 }
 
 /// Returns whether the master knows an entry of a directory. Assumes none if the user may not list it.

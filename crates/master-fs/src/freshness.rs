@@ -7,6 +7,7 @@
 mod bound;
 mod compare;
 mod cover;
+mod directory_times;
 mod legacy;
 mod list_ahead;
 mod load;

@@ -82,7 +82,7 @@ impl RecentAccesses {
 pub fn is_unchanged_since_load(inode: &Inode) -> bool {
     // A load cannot restore these attributes. Also, a directory that was modified after its creation has had entries
     // added or removed locally, so the under store may no longer have it.
-    if !inode.xattrs.is_empty() || inode.store_key.is_some() || inode.created != inode.modified {
+    if !inode.xattrs.is_empty() || inode.store_key.is_some() || !inode.has_loaded_time() {
         return false;
     }
     if !inode.extension().is_reloadable() {

@@ -1,6 +1,6 @@
 //! Sync points, and the comparison of the namespace with observations of an under store.
 
-use crate::entry::{LEVEL_FRESHNESS, UfsEntry};
+use crate::entry::{LEVEL_FRESHNESS, LEVEL_STORE_TIMES, UfsEntry};
 use crate::index::reserved_keys;
 use crate::key::StateKey;
 use crate::lock::is_locked;
@@ -9,6 +9,7 @@ use crate::permission::Caller;
 use crate::read::{by_inode, intents, mount, pins};
 use crate::record::{Counters, Inode, Node, Record};
 use crate::store::{Family, Read, StoreError};
+use crate::store_time::TimeChange;
 use crate::system::SystemDirectory;
 use crate::ttl::own_ttl;
 use crate::txn::fetch;
@@ -71,7 +72,7 @@ pub enum Difference {
     NotLoaded,
     /// The entry is missing from a directory that is considered complete.
     Added,
-    /// The store has another version, or a file in place of a directory or the reverse.
+    /// The store has another version or a later write, or a file in place of a directory or the reverse.
     Changed,
     Deleted,
 }
@@ -149,7 +150,7 @@ pub fn may_differ(inode: &Inode, found: &UfsEntry) -> bool {
         Node::File(file) => !found.directory && is_same_version(inode, file, found),
         Node::Directory(_) => found.directory,
     };
-    !has_same_content || has_new_attributes(inode, found)
+    !has_same_content || has_new_attributes(inode, found) || inode.time_change(found).is_some()
 }
 
 /// Compares one path. An unpersisted file never differs, a locked inode is never deleted, and a directory is deleted
@@ -173,16 +174,22 @@ pub(crate) fn difference(
         return Ok((found.is_some() && !is_reserved).then_some(difference));
     }
     let has_other_attributes = |found| feature_level >= LEVEL_FRESHNESS && has_new_attributes(inode, found);
+    let time_change =
+        found.as_ref().filter(|_| feature_level >= LEVEL_STORE_TIMES).and_then(|it| inode.time_change(it));
     let differs = match (&inode.node, found) {
+        (Node::File(file), _) if !is_fully_persisted(file) => false,
         (Node::File(file), Some(found)) => {
-            is_fully_persisted(file)
-                && (found.directory || !is_same_version(inode, file, found) || has_other_attributes(found))
+            let has_changed = found.directory || !is_same_version(inode, file, found) || has_other_attributes(found);
+            if !has_changed && time_change == Some(TimeChange::Corrected) {
+                return Ok(Some(Difference::NotLoaded));
+            }
+            has_changed || time_change.is_some()
         }
-        (Node::File(file), None) => is_fully_persisted(file),
+        (Node::File(_), None) => true,
         (Node::Directory(directory), _) if directory.mount.is_some() => false,
         (Node::Directory(_), Some(found)) if found.directory && has_other_attributes(found) => true,
         (Node::Directory(directory), Some(found)) if found.directory => {
-            return Ok((!directory.persisted).then_some(Difference::NotLoaded));
+            return Ok((!directory.persisted || time_change.is_some()).then_some(Difference::NotLoaded));
         }
         (Node::Directory(directory), _) => {
             directory.persisted && directory.children == 0 && (found.is_some() || !outlives_store(read, &resolved)?)

@@ -3,6 +3,7 @@
 use crate::native::{Draft, Placement};
 use crate::record::Inode;
 use crate::retention::Retention;
+use crate::store_time::StoreTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -51,6 +52,11 @@ pub struct Extension {
     pub origin: Option<ContainerId>,
     /// An append has retired this generation of that file.
     pub extended_in: Option<InodeId>,
+    /// The time in a bucket. A file that was only loaded needs none, because that is its modification time. This field
+    /// and the next are set from [`crate::LEVEL_STORE_TIMES`] on.
+    pub store_time: Option<StoreTime>,
+    /// The modification time differs from the creation time only because it has followed the store.
+    pub follows_time: bool,
 }
 
 /// The former location of a replaced generation, and the cluster age at which it was replaced.
@@ -78,6 +84,8 @@ pub(crate) enum Field {
     Retention(Retention),
     Origin(ContainerId),
     ExtendedIn(InodeId),
+    StoreTime(StoreTime),
+    FollowsTime,
 }
 
 impl Extension {
@@ -88,7 +96,8 @@ impl Extension {
 
     /// Returns whether a user loses nothing if the inode is dropped and loaded from the under store again.
     pub(crate) fn is_reloadable(&self) -> bool {
-        Extension { changed: None, headers: None, dropped_name: None, follows_store: false, ..self.clone() } == *UNSET
+        let without_times = Extension { changed: None, store_time: None, follows_time: false, ..self.clone() };
+        Extension { headers: None, dropped_name: None, follows_store: false, ..without_times } == *UNSET
     }
 
     pub(crate) fn into_fields(self) -> Vec<Field> {
@@ -108,6 +117,8 @@ impl Extension {
             self.retention.map(Field::Retention),
             self.origin.map(Field::Origin),
             self.extended_in.map(Field::ExtendedIn),
+            self.store_time.map(Field::StoreTime),
+            self.follows_time.then_some(Field::FollowsTime),
         ];
         fields.into_iter().flatten().collect()
     }
@@ -129,6 +140,8 @@ impl Extension {
             Field::Retention(retention) => self.retention = Some(retention),
             Field::Origin(container) => self.origin = Some(container),
             Field::ExtendedIn(inode) => self.extended_in = Some(inode),
+            Field::StoreTime(time) => self.store_time = Some(time),
+            Field::FollowsTime => self.follows_time = true,
         }
     }
 }
@@ -156,7 +169,10 @@ impl Inode {
     pub(crate) fn touch(&mut self, modified: UnixMs) {
         self.modified = modified;
         if self.extension.is_some() {
-            self.extend(|extension| extension.changed = None);
+            self.extend(|extension| {
+                extension.changed = None;
+                extension.follows_time = false;
+            });
         }
     }
 }

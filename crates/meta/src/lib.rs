@@ -40,6 +40,7 @@ mod seek;
 mod session;
 mod step;
 mod store;
+mod store_time;
 mod suspended;
 mod system;
 mod tree;
@@ -92,6 +93,7 @@ pub use savings::{RecordUsage, Resolution, USAGE_NAMESPACES_MAX, UsageBucket, us
 pub use seek::entries_from;
 pub use session::{Session, SessionId, SessionOp, session};
 pub use store::{Change, Changes, Family, FamilyUsage, MemoryStore, Read, Store, StoreError, Usage};
+pub use store_time::StoreTime;
 pub use suspended::{
     count_suspended, is_access_key_suspended, is_token_suspended, is_ttl_suspended, suspended_access_keys,
     suspended_tokens,

@@ -27,5 +27,6 @@ mod redaction;
 mod samples;
 mod savings;
 mod sessions;
+mod store_times;
 mod workers;
 mod world;

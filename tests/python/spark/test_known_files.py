@@ -64,6 +64,19 @@ def test_an_overwrite_is_seen_when_the_freshness_has_passed(job, bucket):
     eventually(lambda: job.read(KEY) == NEW, what="the new version")
 
 
+def test_a_rewrite_of_the_same_bytes_has_the_time_of_the_store(job, bucket):
+    first = bucket.head(KEY)["LastModified"]
+
+    def is_rewritten():
+        bucket.put(KEY, OLD)
+        return bucket.head(KEY)["LastModified"] > first
+
+    eventually(is_rewritten)
+    job.fs.listStatus(job.path("table"))
+    expected_ms = bucket.head(KEY)["LastModified"].timestamp() * 1000
+    assert job.fs.getFileStatus(job.path(KEY)).getModificationTime() == expected_ms
+
+
 def test_missing_names_and_directories_use_the_connector(job, servers, bucket, behind):
     servers.cli("fs", "ls", "/data/table")
     behind.clear()

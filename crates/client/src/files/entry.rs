@@ -31,6 +31,10 @@ pub struct Entry {
     /// How long after the request the entry may be used without another lookup, at most a minute. The master would not
     /// recheck the under store in that time. Zero except for lookups and listings in a read-only namespace.
     pub stable_for: Duration,
+    /// The modification time in the under store, which [`Files::change`] does not affect. It may be two seconds late
+    /// for an object that GooseFS wrote. `None` for an unpersisted file, for a directory that has lost entries or was
+    /// modified through GooseFS, and from masters before 0.4.0.
+    pub stored: Option<UnixMs>,
 }
 
 /// Options for [`Files::entry_with`].
@@ -92,6 +96,7 @@ impl Entry {
             headers: entry.headers.map(|headers| headers.values.into_iter().collect()),
             implicit: entry.implicit,
             stable_for: Duration::from_millis(entry.stable_for_ms.into()),
+            stored: entry.stored_unix_ms.map(UnixMs),
         })
     }
 }

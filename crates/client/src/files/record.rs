@@ -16,7 +16,7 @@ impl Entry {
     /// Encodes the entry for [`Entry::from_bytes`] of this or a later release. Nothing is lost, except the block
     /// locations of a persisted file that has more than 64 blocks.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let Entry { status, inode, changed, accessed, etag, headers, implicit, origin, stable_for } = self;
+        let Entry { status, inode, changed, accessed, etag, headers, implicit, origin, stable_for, stored } = self;
         let message = wire::Entry {
             origin: origin.to_wire(),
             info: Some(file_info(status, *accessed)),
@@ -26,6 +26,7 @@ impl Entry {
             headers: headers.clone().map(|headers| wire::Headers { values: headers.into_iter().collect() }),
             implicit: *implicit,
             stable_for_ms: u32::try_from(stable_for.as_millis()).unwrap_or(u32::MAX),
+            stored_unix_ms: stored.map(|time| time.0),
         };
         [&[VERSION], &message.encode_length_delimited_to_vec()[..]].concat()
     }
@@ -141,6 +142,7 @@ mod tests {
         fn entry()(
             status in status(),
             (inode, changed, accessed, implicit, stable_ms) in any::<(u64, i64, i64, bool, u16)>(),
+            stored in option::of(any::<i64>()),
             etag in option::of(".{0,6}"),
             headers in option::of(btree_map(".{1,4}", ".{0,4}", 0..3)),
         ) -> Entry {
@@ -149,6 +151,7 @@ mod tests {
                 changed: UnixMs(changed),
                 accessed: UnixMs(accessed),
                 stable_for: Duration::from_millis(stable_ms.into()),
+                stored: stored.map(UnixMs),
                 origin: status.file,
                 status, etag, headers, implicit,
             }

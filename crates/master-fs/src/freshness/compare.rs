@@ -290,7 +290,9 @@ impl Comparison {
                 false => self.add_contradiction(status.spot.path, Some(found), true),
             }
         } else if meta::may_differ(&inode, &found) {
-            self.add_contradiction(status.spot.path, Some(found), is_recent || self.is_recent(&inode));
+            // A marker can differ only in its time, which a lookup of the directory does not report.
+            let is_marker = found.directory && self.markers.is_some();
+            self.add_contradiction(status.spot.path, Some(found), !is_marker && (is_recent || self.is_recent(&inode)));
         }
         Ok(())
     }

@@ -122,6 +122,13 @@ impl FileSystem {
                 Err(Error::Rejected(Reject::Stale(_))) => None,
                 loaded => Some(loaded?),
             };
+            if plan.may_list_ahead
+                && !scope.is_recursive
+                && let Some(page) = &page
+                && let Err(error) = page.date_new_directories(&scope).await
+            {
+                tracing::debug!(%path, %error, "cannot find the times of new subdirectories");
+            }
             let directory = reconciler.directory(path).await?.ok_or_else(|| Reject::NotFound(path.clone()))?;
             // The caller handles names that were dropped meanwhile, so that constant deletes cannot starve a listing.
             let listed =

@@ -63,6 +63,7 @@ pub(super) fn complete(step: &mut Step<'_, '_>, resolved: &Resolved, op: &Comple
         inode.xattrs.remove(PERSIST_ON_CLOSE);
     })?;
     step.edit_file(target, |file| *file = completed)?;
+    step.record_store_time(target, None)?;
     match persistence {
         PersistenceState::Persisted => {
             step.mark_persisted(&resolved.spots[..resolved.spots.len() - 1])?;

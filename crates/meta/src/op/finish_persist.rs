@@ -29,6 +29,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &FinishPersist) -> Outcome {
         file.fingerprint.clone_from(&op.fingerprint);
         file.locations.clear();
     })?;
+    step.record_store_time(target, None)?;
     step.edit(target, Inode::drop_uploaded_tags)?;
     step.effects.push(Effect::Evictable(op.container));
     Ok(Done::Inode(target.inode.id))

@@ -7,12 +7,13 @@ use crate::record::{Directory, File, Inode, Load, LoadCursor, Node, Record};
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
 use crate::store::{Family, Read, StoreError};
+use crate::store_time::StoreTime;
 use crate::txn::after;
 use crate::walk::{OpError, Resolved, ResolvedInode, child};
 use bytes::Bytes;
 use smol_str::SmolStr;
 use std::collections::BTreeMap;
-use types::{InodeId, LoadId, LogIndex, Mode, Name, PersistenceState, WriteType};
+use types::{InodeId, LoadId, LogIndex, Mode, Name, PersistenceState, UnixMs, WriteType};
 
 /// The block size of files that are loaded from an under store.
 pub(crate) const BLOCK_BYTES: u64 = 64 << 20;
@@ -57,18 +58,21 @@ pub(super) fn insert(
     let (parent, owner) = (resolved.last(), DefaultOwner::of(resolved));
     let mut existing = ExistingEntries::read(step, parent, items)?;
     let mut inserted = 0;
+    let mut newest: Option<UnixMs> = None;
     for item in items {
         if existing.should_insert(step, parent, item, has_tombstones)? {
             let inode = owner.new_inode(step, item)?;
             step.link(parent, &item.name, inode);
             existing.record_inserted(step, parent, &item.name)?;
             inserted += 1;
+            newest = newest.max(item.modified);
         }
     }
     step.edit_directory(parent, |directory| {
         directory.add_entries(inserted, items.iter().any(|item| item.directory));
         directory.loaded |= completes;
     })?;
+    step.date_directories(resolved, newest)?;
     if !items.is_empty() {
         step.mark_persisted(&resolved.spots)?;
     }
@@ -186,6 +190,10 @@ impl DefaultOwner {
         let mut inode = step.build_inode(ids, (ownership.0, ownership.1), found.mode.unwrap_or(mode), node);
         if found.mode.is_some() && step.has_freshness() {
             inode.extend(|extension| extension.follows_store = true);
+        }
+        if found.directory && found.mode.is_none() && step.has_store_times() {
+            let time = found.modified.map_or(StoreTime::estimated(step.wall), StoreTime::reported);
+            inode.extend(|extension| extension.store_time = Some(time));
         }
         Ok(Inode { created: modified, modified, ..inode })
     }

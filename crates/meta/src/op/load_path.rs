@@ -47,5 +47,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &LoadPath) -> Outcome {
         step.edit_directory(&current, |directory| directory.add_entries(1, found.directory))?;
         current = created;
     }
+    let loaded = step.walk_unchecked(&op.path)?;
+    step.date_directories(&loaded, new.last().and_then(|found| found.modified))?;
     Ok(Done::Inode(current.inode.id))
 }

@@ -11,6 +11,7 @@ use crate::reject::Reject;
 use crate::retention::Readers;
 use crate::step::{Outcome, Removal, Step};
 use crate::store::{Family, Read};
+use crate::store_time::TimeChange;
 use crate::walk::{OpError, Resolved, ResolvedInode};
 use types::{LogIndex, Mode, PersistenceState};
 
@@ -58,10 +59,12 @@ pub(super) fn sync_file(
             if file.fingerprint.is_none() && found.fingerprint.is_some() {
                 step.edit_file(target, |file| file.fingerprint.clone_from(&found.fingerprint))?;
             }
+            adopt_time(step, resolved, found)?;
             adopt_attributes(step, target, found)?;
         }
         Some(found) => {
             begin_generation(step, resolved, found)?;
+            step.date_directories(resolved, found.modified)?;
             adopt_attributes(step, target, found)?;
         }
     }
@@ -99,6 +102,17 @@ fn attributes_after<'a>(inode: &'a Inode, found: &'a UfsEntry) -> (Mode, &'a str
     (Mode::new(inode.mode.bits() & mask), &inode.owner, &inode.group)
 }
 
+fn adopt_time(step: &mut Step<'_, '_>, resolved: &Resolved, found: &UfsEntry) -> Result<(), OpError> {
+    let target = resolved.last();
+    let Some(time) = found.modified.filter(|_| step.has_store_times()) else { return Ok(()) };
+    let Some(change) = target.inode.time_change(found) else { return Ok(()) };
+    step.edit(target, |inode| inode.follow_time(time))?;
+    if change == TimeChange::Written {
+        step.date_directories(resolved, Some(time))?;
+    }
+    Ok(())
+}
+
 fn adopt_attributes(step: &mut Step<'_, '_>, target: &ResolvedInode, found: &UfsEntry) -> Result<(), OpError> {
     if !step.has_freshness() || !has_new_attributes(&target.inode, found) {
         return Ok(());
@@ -125,6 +139,7 @@ pub(super) fn begin_generation(step: &mut Step<'_, '_>, resolved: &Resolved, fou
         inode.changed = log_index;
         inode.node = Node::File(load_page::loaded_file(found));
     })?;
+    step.record_store_time(target, found.modified)?;
     if !step.retain(&target.inode, step.former_place(target)?.as_ref(), Readers::Sessions)? {
         step.effects.push(Effect::FreeContainer(old));
     }
@@ -136,6 +151,7 @@ fn sync_directory(step: &mut Step<'_, '_>, resolved: &Resolved, directory: &Dire
     match &op.found {
         Some(found) if found.directory => {
             step.mark_persisted(&resolved.spots)?;
+            adopt_time(step, resolved, found)?;
             adopt_attributes(step, target, found)?;
         }
         None if !directory.persisted => {}

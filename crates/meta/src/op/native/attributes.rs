@@ -5,6 +5,7 @@ use crate::entry::SetXattr;
 use crate::extension::Headers;
 use crate::native::{NewTime, XattrMode};
 use crate::op::set_xattr;
+use crate::record::Inode;
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
 use types::{ContainerId, GfsPath};
@@ -24,6 +25,9 @@ pub(super) fn set_times(
     }
     step.check_writer(target)?;
 
+    if modified.is_some() && step.has_store_times() {
+        step.edit(target, Inode::detach_time)?;
+    }
     let now = step.wall;
     let resolve = |time| if let NewTime::At(time) = time { time } else { now };
     step.edit_attributes(target, |inode| {

@@ -7,6 +7,7 @@ use crate::op::sync::begin_generation;
 use crate::record::Node;
 use crate::reject::Reject;
 use crate::step::Removal;
+use crate::store_time::{StoreTime, from_nanoseconds};
 use crate::tree::{DeleteScope, FailureCause, ObjectRole, RecordedObject, RecordedVersion, TreeFailure, TreeKind};
 use crate::walk::{OpError, Resolved, ResolvedInode, child};
 use types::{Name, PersistenceState};
@@ -110,7 +111,8 @@ impl TreeRun<'_, '_, '_> {
         Ok(())
     }
 
-    /// Gives renamed files the fingerprints of their copies, so that their cached blocks stay valid.
+    /// Gives renamed files the fingerprints and store times of their copies, so that their cached blocks and
+    /// modification times stay.
     pub(super) fn adopt_fingerprints(&mut self, objects: &[RecordedObject]) -> Result<(), OpError> {
         let Some(top) = self.top()? else { return Ok(()) };
         for object in objects {
@@ -122,13 +124,35 @@ impl TreeRun<'_, '_, '_> {
                 return self.refresh_overwritten(&top, &copy.version);
             }
             if let (Some(source_version), Some(copy_version)) = (source_version, copy_version)
-                && source_version != copy_version
+                && (source_version != copy_version || self.step.has_store_times())
                 && let Lookup::Found { entry, .. } = self.look_up(&top, &object.key)?
             {
                 self.step.edit_file(&entry, |file| file.replace_fingerprint(source_version, copy_version))?;
+                self.adopt_store_time(&entry, &object.version, &copy.version)?;
             }
         }
         Ok(())
+    }
+
+    fn adopt_store_time(
+        &mut self,
+        entry: &ResolvedInode,
+        source: &RecordedVersion,
+        copy: &RecordedVersion,
+    ) -> Result<(), OpError> {
+        if !self.step.has_store_times() || entry.inode.file().is_none_or(|file| file.fingerprint != source.fingerprint)
+        {
+            return Ok(());
+        }
+        // The response to a copy need not have exactly the time that lookups will report.
+        let copied = StoreTime::estimated(copy.mtime_ns.and_then(from_nanoseconds).unwrap_or(self.step.wall));
+        Ok(self.step.edit(entry, |inode| {
+            // Another program may have written the source again since its last recheck.
+            if let Some(time) = source.mtime_ns.and_then(from_nanoseconds) {
+                inode.follow_time(time);
+            }
+            inode.set_store_time(copied);
+        })?)
     }
 
     /// Starts a new generation for a renamed file that had been overwritten in the store, because its cached blocks are
