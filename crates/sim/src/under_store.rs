@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use types::{Clock, Fingerprint, Mode, UnixMs};
 use ufs::{
-    Attributes, Capabilities, Failure, Key, MemoryStore, ObjectInfo, ObjectVersion, Page, PageToken, ReadStream,
-    Removal, UfsError, UnderStore, Verb, VersionPage, WriteOptions, Writer,
+    Attributes, Capabilities, Condition, Failure, Key, MemoryStore, ObjectInfo, ObjectVersion, Page, PageToken,
+    ReadStream, Removal, UfsError, UnderStore, Verb, VersionPage, WriteOptions, Writer,
 };
 
 pub const URI: &str = "mem://root";
@@ -480,6 +480,10 @@ impl Writer for Upload {
     async fn write(&mut self, bytes: Bytes) -> Result<(), UfsError> {
         self.content.extend_from_slice(&bytes);
         Ok(())
+    }
+
+    fn set_condition(&mut self, condition: Condition) {
+        self.options.condition = condition;
     }
 
     async fn finish(&mut self) -> Result<ObjectInfo, UfsError> {

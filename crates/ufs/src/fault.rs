@@ -5,7 +5,9 @@
 use crate::capability::Capabilities;
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
-use crate::store::{Attributes, ObjectInfo, Page, PageToken, ReadStream, Removal, UnderStore, WriteOptions, Writer};
+use crate::store::{
+    Attributes, Condition, ObjectInfo, Page, PageToken, ReadStream, Removal, UnderStore, WriteOptions, Writer,
+};
 use crate::tags::Tags;
 use crate::version::{ObjectVersion, VersionPage, first_key};
 use async_trait::async_trait;
@@ -314,6 +316,10 @@ impl Writer for FaultyWriter {
     async fn write(&mut self, bytes: Bytes) -> Result<(), UfsError> {
         self.inner.write(bytes).await
     }
+    fn set_condition(&mut self, condition: Condition) {
+        self.inner.set_condition(condition);
+    }
+
     async fn finish(&mut self) -> Result<ObjectInfo, UfsError> {
         self.shared.apply(Verb::Write, &self.key, self.inner.finish()).await.map(|(response, _)| response)
     }

@@ -393,6 +393,10 @@ impl Writer for MemoryWriter {
         Ok(())
     }
 
+    fn set_condition(&mut self, condition: Condition) {
+        self.condition = condition;
+    }
+
     async fn finish(&mut self) -> Result<ObjectInfo, UfsError> {
         let content = self.content.as_ref().ok_or_else(|| self.closed_error())?;
         let mut state = self.store.state.lock();

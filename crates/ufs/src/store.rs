@@ -236,6 +236,9 @@ pub trait Writer: Send {
         Ok(())
     }
 
+    /// Replaces the condition that [`Writer::finish`] applies. Do not call it after a prefix has been copied.
+    fn set_condition(&mut self, condition: Condition);
+
     /// Atomically and durably publishes the object, and returns its metadata. This is the only externally visible step,
     /// so a caller that needs permission to complete should obtain it immediately before.
     ///

@@ -444,13 +444,25 @@ impl StoreWrite {
         tracing::warn!(key = %self.key, error = %error.sentence(), "cannot cache a block; writing it to the under store only");
     }
 
+    /// Adopts the condition of a sealed draft, if the master could not name it when the upload began.
+    fn update_condition(&mut self, current: &ResolvedFile) {
+        if let (Some(opened), Some(sealed)) = (&self.file.draft, &current.draft)
+            && opened.condition != sealed.condition
+        {
+            self.writer.set_condition(sealed.condition.clone());
+        }
+    }
+
     /// Completes the upload and reports it to the master. An empty stream creates an empty object.
     async fn commit(mut self) -> Result<u64, WorkerError> {
         let completion = self.writes.completing.begin(self.file.container, self.mount, self.key.as_str());
         // Fencing: check that no other file has taken over this key.
         let resolved = self.writes.resolver.for_completion(&self.renewal.caller, &self.file, self.key.as_str()).await;
         let is_owner = match resolved {
-            Ok(current) => current.container == self.file.container && !current.complete,
+            Ok(current) => {
+                self.update_condition(&current);
+                current.container == self.file.container && !current.complete
+            }
             Err(error) => {
                 completion.settle();
                 self.abort().await;

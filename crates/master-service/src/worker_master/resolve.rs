@@ -4,7 +4,8 @@
 use super::WorkerService;
 use master_shared::error::Error;
 use meta::{
-    AnnounceStream, Family, File, Inode, Intent, IntentKind, Op, Record, Reject, ResolvedInode, Status as FileStatus,
+    AnnounceStream, Condition, Draft, Family, File, Inode, Intent, IntentKind, Op, Record, Reject, ResolvedInode,
+    Status as FileStatus,
 };
 use proto::convert;
 use proto::internal::{
@@ -198,7 +199,29 @@ impl WorkerService {
         }
         let mut response = self.describe(&status, file, request.access());
         self.add_append_details(&resolved.inode, &mut response).await?;
+        if request.completing
+            && let (Some(draft), Some(upload)) = (draft, response.upload.as_mut())
+        {
+            self.add_deferred_condition(draft, upload).await?;
+        }
         Ok(response)
+    }
+
+    /// Adds the store's condition for a sealed draft that began while the generation it replaces awaited its upload.
+    ///
+    /// That upload may finish at any time before the seal, so the condition cannot be chosen earlier.
+    async fn add_deferred_condition(&self, draft: &Draft, upload: &mut UploadOptions) -> Result<(), Error> {
+        let Condition::Generation(container) = draft.condition else { return Ok(()) };
+        if draft.if_absent || draft.replaces.is_some() {
+            return Ok(());
+        }
+        let replaced = self.handle.read(|read| meta::by_container(read, container)).await?;
+        let file = replaced.as_ref().and_then(|status| status.spot.inode.file());
+        match file.filter(|file| file.persistence == PersistenceState::Persisted) {
+            Some(file) => upload.if_fingerprint = convert::fingerprint::to_wire(file.fingerprint.as_ref()),
+            None => upload.if_absent = true,
+        }
+        Ok(())
     }
 
     /// Adds the base of an append's draft, or the successor of a generation that appends have extended.

@@ -190,6 +190,10 @@ impl Writer for HdfsWriter {
         appended.map_err(|failure| self.staged.hdfs.error(Verb::Write, &self.key, failure))
     }
 
+    fn set_condition(&mut self, condition: Condition) {
+        self.options.condition = condition;
+    }
+
     async fn finish(&mut self) -> Result<ObjectInfo, UfsError> {
         let completed = self.complete().await;
         completed.map_err(|failure| self.staged.hdfs.error(Verb::Write, &self.key, failure))

@@ -3,7 +3,7 @@
 use super::{Attempts, Core, mark_unknown_if_no_response, timed_out};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
-use crate::store::{ObjectInfo, UnderStore, WriteOptions, Writer};
+use crate::store::{Condition, ObjectInfo, UnderStore, WriteOptions, Writer};
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -90,6 +90,12 @@ impl Writer for LayeredWriter {
         outcome
             .unwrap_or_else(|_| Err(self.timeout_error()))
             .inspect_err(|_| self.core.metrics.record_error(Verb::Write))
+    }
+
+    fn set_condition(&mut self, condition: Condition) {
+        if let Some(writer) = &mut self.inner {
+            writer.set_condition(condition);
+        }
     }
 
     async fn finish(&mut self) -> Result<ObjectInfo, UfsError> {

@@ -290,6 +290,10 @@ impl Writer for LocalWriter {
         Ok(())
     }
 
+    fn set_condition(&mut self, condition: Condition) {
+        self.options.condition = condition;
+    }
+
     async fn finish(&mut self) -> Result<ObjectInfo, UfsError> {
         let (mut staged, buffered) = self.take_state()?;
         let (key, options, length) = (self.key.clone(), self.options.clone(), self.length);

@@ -355,6 +355,10 @@ impl Writer for ObjectWriter {
         Ok(())
     }
 
+    fn set_condition(&mut self, condition: Condition) {
+        self.options.condition = condition;
+    }
+
     async fn finish(&mut self) -> Result<ObjectInfo, UfsError> {
         self.begin_call()?;
         if self.upload.is_some() { self.finish_multipart().await } else { self.finish_single().await }

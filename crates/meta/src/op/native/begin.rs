@@ -23,6 +23,7 @@ pub(super) fn apply(step: &mut Step<'_, '_>, op: &BeginGeneration) -> Outcome {
         placement: Placement { path: new.path.clone(), mount: target.mount.id, key: target.missing_key().to_string() },
         recursive: new.recursive,
         condition: *condition,
+        // A file that awaits its upload sets neither of these. The leader chooses the condition after the seal.
         if_absent: *condition != Condition::Any && !old_file.is_some_and(is_stored),
         replaces: old_file.and_then(|old| old.fingerprint.clone()).filter(|_| *condition != Condition::Any),
         owner: existing.map_or(&step.caller.user, |old| &old.owner).clone(),

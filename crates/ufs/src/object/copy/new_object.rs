@@ -116,6 +116,10 @@ impl Writer for SingleCopy {
         Err(self.store.bucket.error(Verb::Copy, &self.to, Failure::BadRequest { words }))
     }
 
+    fn set_condition(&mut self, condition: Condition) {
+        self.condition = condition;
+    }
+
     async fn finish(&mut self) -> Result<ObjectInfo, UfsError> {
         let SingleCopy { store, source, to, headers, condition } = &*self;
         let call = with_source(store.bucket.call(Verb::Copy, Method::PUT, to).headers(headers), source);
