@@ -19,6 +19,8 @@ mod config;
 mod error;
 mod file_system;
 pub mod files;
+#[doc(hidden)]
+pub mod guard;
 pub mod jobs;
 mod op;
 mod options;

@@ -43,6 +43,7 @@ use crate::spool::Spool;
 use crate::users::{NOBODY, Users};
 use client::FileSystem;
 use client::files::{Entry, Files};
+use client::guard::Guard;
 use fuser::{Errno, InitFlags};
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -71,7 +72,7 @@ pub(crate) struct Vfs {
     recent_names: cache::RecentNames,
     open_predictor: cache::OpenPredictor,
     reopens: reopen::Reopens,
-    opened_versions: outdated::OpenedVersions,
+    guard: Guard,
     /// The sources of renames in progress.
     moving: watch::Sender<Vec<GfsPath>>,
 }
@@ -100,7 +101,7 @@ impl Vfs {
             recent_names: cache::RecentNames::default(),
             open_predictor: cache::OpenPredictor::default(),
             reopens: reopen::Reopens::default(),
-            opened_versions: outdated::OpenedVersions::default(),
+            guard: Guard::default(),
             moving: watch::Sender::default(),
             config,
             budget,

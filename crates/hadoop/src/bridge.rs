@@ -103,6 +103,7 @@ async fn dispatch(handle: Arc<Handle>, operation: String, mut request: Request) 
     let mut response = Response::default();
     let (input, output) = (&mut request, &mut response);
     let fs = || handle.expect::<session::Session>().fs();
+    let guard = || &handle.expect::<session::Session>().guard;
     if let Some(session) = handle.object::<session::Session>()
         && !matches!(operation.as_str(), "settings" | "lookUp")
     {
@@ -133,19 +134,19 @@ async fn dispatch(handle: Arc<Handle>, operation: String, mut request: Request) 
         "list" => files::list(fs(), input, output).await?,
         "summary" => files::summary(fs(), input, output).await?,
         "capacity" => files::capacity(fs(), output).await?,
-        "open" => files::open(fs(), input, output).await?,
+        "open" => files::open(fs(), guard(), input, output).await?,
         "recheckTree" => recheck_tree(fs(), input.path()?).await?,
         "recheck" => recheck(fs(), &input.path()?, Needs::Type).await?,
         "mkdirs" => files::make_directories(fs(), input).await?,
-        "delete" => files::delete(fs(), input).await?,
-        "rename" => files::rename(fs(), input).await?,
+        "delete" => files::delete(fs(), guard(), input).await?,
+        "rename" => files::rename(fs(), guard(), input).await?,
         "change" => files::change(fs(), input).await?,
         "xattrs" => files::xattrs(fs(), input, output).await?,
         "setXattr" => files::set_xattr(fs(), input).await?,
         "removeXattr" => fs().files().remove_xattr(&input.path()?, &input.text()).await?,
 
         "unbuffer" => handle.expect::<Reader>().unbuffer(),
-        "create" => writer::create(fs(), input).await?,
+        "create" => writer::create(fs(), guard(), input).await?,
         "write" => handle.expect::<Writer>().write(input.bytes()).await?,
         "flush" => handle.expect::<Writer>().flush().await?,
         "commit" => handle.expect::<Writer>().commit().await?,

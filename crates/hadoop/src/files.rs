@@ -7,8 +7,10 @@ use crate::message::{Request, Response};
 use crate::reader::Reader;
 use crate::recheck::{Needs, listing_freshness, recheck};
 use client::files::{Change, Entry, Existing, List, Lookup, Reason, Time, XattrMode};
+use client::guard::{Action, Guard};
 use client::{BlockStatus, FileStatus, FileSystem, Freshness, MakeDirectory, Remove};
 use futures::{StreamExt, TryStreamExt, stream};
+use std::sync::Arc;
 use types::{GfsPath, Mode, Right, UnixMs};
 
 const PAGE_ENTRIES: usize = 1000;
@@ -49,14 +51,18 @@ pub async fn capacity(fs: &FileSystem, response: &mut Response) -> Result<()> {
     Ok(())
 }
 
-pub async fn open(fs: &FileSystem, request: &mut Request, response: &mut Response) -> Result<()> {
+pub async fn open(fs: &FileSystem, guard: &Arc<Guard>, request: &mut Request, response: &mut Response) -> Result<()> {
     let (handle, path, is_pinned) = (handles::get(request.signed())?, request.path()?, request.flag());
     let lookup = Lookup { access: Some(Right::READ), ..Lookup::default() };
-    let status = fs.files().entry_with(&path, lookup).await?.status;
+    let entry = fs.files().entry_with(&path, lookup).await?;
+    if !is_pinned && !entry.status.folder {
+        guard.record_open(None, &entry);
+    }
+    let status = entry.status;
     response.bytes(version_tag(&status).unwrap_or_default()).number(status.length);
     handle.fill(match is_pinned {
         true => Reader::new(fs, fs.open_pinned(status)?),
-        false => Reader::with_retries(fs, fs.open_status(status)?, fs.config().polling_timeout),
+        false => Reader::with_retries(fs, fs.open_status(status)?, fs.config().polling_timeout).with_guard(guard),
     });
     Ok(())
 }
@@ -68,9 +74,11 @@ pub async fn make_directories(fs: &FileSystem, request: &mut Request) -> Result<
     Ok(())
 }
 
-pub async fn delete(fs: &FileSystem, request: &mut Request) -> Result<()> {
+pub async fn delete(fs: &FileSystem, guard: &Guard, request: &mut Request) -> Result<()> {
     let (path, recursive) = (request.path()?, request.flag());
     recheck(fs, &path, if recursive { Needs::Tree } else { Needs::Emptiness }).await?;
+    // `FileUtil.copy` sets `recursive` for single files too. The files below a directory are not checked.
+    guard.check(fs, &path, Action::Remove { process: None }, Freshness::KNOWN).await?;
     let options = Remove { recursive, unchecked: recursive, goosefs_only: false };
     match fs.files().remove(&path, options).await {
         Err(error) if error.reason() == Reason::MountRoot && !path.is_root() => empty_root(fs, &path, options).await,
@@ -100,13 +108,17 @@ async fn empty_root(fs: &FileSystem, root: &GfsPath, options: Remove) -> Result<
     }
 }
 
-pub async fn rename(fs: &FileSystem, request: &mut Request) -> Result<()> {
+pub async fn rename(fs: &FileSystem, guard: &Guard, request: &mut Request) -> Result<()> {
     let (from, to) = (request.path()?, request.path()?);
     let (existing, needs) =
         if request.flag() { (Existing::Replace, Needs::Emptiness) } else { (Existing::Refuse, Needs::Type) };
     // The master lists the source in the store by itself.
     recheck(fs, &to, needs).await?;
-    Ok(fs.files().rename(&from, &to, existing).await?)
+    let action = if matches!(existing, Existing::Refuse) { Action::Create } else { Action::Remove { process: None } };
+    guard.check_rename(fs, &from, &to, action, Freshness::KNOWN).await?;
+    fs.files().rename(&from, &to, existing).await?;
+    guard.record_rename(&from, &to);
+    Ok(())
 }
 
 pub async fn change(fs: &FileSystem, request: &mut Request) -> Result<()> {

@@ -7,6 +7,7 @@ use crate::handles;
 use crate::runtime;
 use bytes::Bytes;
 use client::FileSystem;
+use client::guard::Guard;
 use client::read_ahead::{ChunkPolicy, ChunkReadAhead};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
-use types::{BlockId, ErrorKind};
+use types::{BlockId, ErrorKind, FileId};
 
 const READ_AHEAD: ChunkPolicy = ChunkPolicy {
     // A worker fetches this much for a miss, so each chunk is one request to the store.
@@ -41,6 +42,10 @@ pub struct Reader {
     chunks: ChunkReadAhead<Exception>,
     /// For each block read so far, its cached bytes at the first read, minus those read since.
     unread_cached_bytes: Mutex<HashMap<BlockId, u64>>,
+    /// The version at the open. The first read switches to a newer one if this one is neither cached nor stored.
+    opened: FileId,
+    /// The guard that is yet to be told of such a switch.
+    guard: Mutex<Option<Arc<Guard>>>,
 }
 
 /// The result of a read.
@@ -65,7 +70,13 @@ impl Reader {
             let file = source.clone();
             runtime::spawn(move || read_with_retries(file, range, retry_time))
         });
-        Reader { fs: fs.clone(), file, chunks, unread_cached_bytes: Mutex::default() }
+        let opened = file.status().file;
+        Reader { fs: fs.clone(), file, chunks, unread_cached_bytes: Mutex::default(), opened, guard: Mutex::default() }
+    }
+
+    /// Makes the reader tell `guard` if it serves a newer version than it was opened with.
+    pub fn with_guard(self, guard: &Arc<Guard>) -> Reader {
+        Reader { guard: Mutex::new(Some(Arc::clone(guard))), ..self }
     }
 
     /// Reads `range`, which lies within the file and has at most 8 MiB. Cancel-safe.
@@ -79,6 +90,12 @@ impl Reader {
         } else {
             self.chunks.read_exactly(&range).await?
         };
+        let served = self.file.status();
+        if served.file != self.opened
+            && let Some(guard) = self.guard.lock().take()
+        {
+            guard.record_verified_open(None, &served.path);
+        }
         Ok(Data { parts, cached_bytes, _memory: memory })
     }
 

@@ -3,6 +3,7 @@
 use crate::error::{Exception, Result};
 use crate::message::{Request, Response};
 use crate::{handles, login};
+use client::guard::Guard;
 use client::{FileSystem, Security};
 use kerberos::BlockingProver;
 use rpc::security::Role;
@@ -17,6 +18,7 @@ use tokio::sync::OnceCell;
 const ADDRESSES: &str = "goosefs.master.rpc.addresses";
 
 pub struct Session {
+    pub guard: Arc<Guard>,
     fs: FileSystem,
     /// Replaces `fs` while TLS is on, if the credential may belong to another user than the session.
     impersonating: Option<FileSystem>,
@@ -61,7 +63,7 @@ impl Session {
         } else {
             (options.lazy(&security), None)
         };
-        Ok(Session { fs, impersonating, prover, prepared: OnceCell::new(), inputs })
+        Ok(Session { guard: Arc::default(), fs, impersonating, prover, prepared: OnceCell::new(), inputs })
     }
 
     pub fn fs(&self) -> &FileSystem {

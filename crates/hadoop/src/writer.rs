@@ -6,7 +6,8 @@ use crate::message::Request;
 use crate::recheck::{Needs, recheck};
 use bytes::Bytes;
 use client::files::{Begin, Commit, Condition, Draft};
-use client::{FileSystem, WriteOptions};
+use client::guard::{Action, Guard};
+use client::{FileSystem, Freshness, WriteOptions};
 use parking_lot::Mutex;
 use types::{GfsPath, Mode, WriteType};
 
@@ -16,7 +17,7 @@ pub struct Writer {
     draft: Mutex<Option<Draft>>,
 }
 
-pub async fn create(fs: &FileSystem, request: &mut Request) -> Result<()> {
+pub async fn create(fs: &FileSystem, guard: &Guard, request: &mut Request) -> Result<()> {
     let (handle, path) = (handles::get(request.signed())?, request.path()?);
     let condition = if request.flag() { Condition::Any } else { Condition::Absent };
     let write = WriteOptions {
@@ -29,6 +30,8 @@ pub async fn create(fs: &FileSystem, request: &mut Request) -> Result<()> {
         recheck(fs, &parent, Needs::Type).await?;
     }
     recheck(fs, &path, Needs::Type).await?;
+    let action = if condition == Condition::Absent { Action::Create } else { Action::Overwrite };
+    guard.check(fs, &path, action, Freshness::KNOWN).await?;
     // As with the stores' own connectors, an overwrite does not keep the old object's headers.
     let draft = fs.files().begin(&path, Begin { write, condition, headers: Some(Default::default()) }).await?;
     handle.fill(Writer { path, draft: Mutex::new(Some(draft)) });

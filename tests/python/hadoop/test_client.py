@@ -53,6 +53,10 @@ def test_gfs_ofs_and_jvm_safety(start_local):
     run(start_local(), OWN_TESTS)
 
 
+def test_an_outdated_read_does_not_destroy_the_current_version(start_local):
+    run(start_local(), ["GuardTest"])
+
+
 def test_outside_writers_and_restarts(start_local):
     run(start_local(), ["OutsideChangesTest"])
 

@@ -58,6 +58,9 @@ impl Vfs {
 
     pub async fn setattr(&self, caller: Caller, id: INodeNo, set: SetAttributes) -> Result<Attributes> {
         let node = self.node(caller, id).await?;
+        if set.size.is_some() {
+            self.guard_content(caller, &node).await?;
+        }
         let mut content = node.content.write().await;
         match (set.size, set.handle) {
             (Some(size), Some(handle)) => {

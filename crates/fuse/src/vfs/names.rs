@@ -7,6 +7,7 @@ use crate::handle::Handle;
 use crate::node::{Content, Link, Node};
 use crate::process::Caller;
 use client::files::{Begin, Change, Commit, Condition, Entry, Lookup};
+use client::guard::Action;
 use client::{FileSystem, MakeDirectory, Remove, WriteOptions};
 use fuser::{Errno, FileType, INodeNo};
 use std::ffi::OsStr;
@@ -85,7 +86,7 @@ impl Vfs {
         if entry.status.folder != (kind == FileType::Directory) {
             return Err(if entry.status.folder { Errno::EISDIR } else { Errno::ENOTDIR });
         }
-        Box::pin(self.verify_for_removal(caller, &path)).await?;
+        self.guard_name(caller, &path, self.removal_by(caller)).await?;
         let open = self.open_nodes(|handle| handle.node.inode == entry.inode);
         let mut contents = Vec::new();
         for handle in &open {
@@ -146,6 +147,7 @@ impl Vfs {
     ) -> Result<Arc<Node>> {
         let parent = self.node(caller, parent).await?;
         let path = self.child_path(caller, &parent, name).await?;
+        self.guard_name(caller, &path, Action::Create).await?;
         let write = WriteOptions { write_type: Some(WriteType::MustCache), mode, recursive: false, block_bytes: None };
         let begin = Begin { write, condition: Condition::Absent, ..Begin::default() };
         let draft = self.files_for_change(caller).begin(&path, begin).await.map_err(errno)?;

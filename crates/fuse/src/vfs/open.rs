@@ -53,6 +53,10 @@ impl Vfs {
             OpenAccMode::O_RDONLY | OpenAccMode::O_RDWR => Right::READ.and(Right::WRITE),
         };
         let is_writable = right != Right::READ;
+        // vim opens without O_TRUNC, and ignores a failure of the `ftruncate` that follows.
+        if truncates || (right == Right::WRITE && flags.0 & libc::O_APPEND == 0) {
+            self.guard_content(caller, &node).await?;
+        }
         if is_writable || !self.is_fresh_for_reading(caller, &node) {
             self.check_current(caller, &node, right).await?;
         }
@@ -63,7 +67,13 @@ impl Vfs {
             return self.open_for_reading(caller, node, flags).await;
         }
         if !truncates {
+            let requested = Instant::now();
             Box::pin(self.verify_for_writing(caller, &node)).await?;
+            // The verification gives up on a slow store.
+            let is_verified = node.state.lock().fetched >= requested;
+            if is_verified && flags.acc_mode() == OpenAccMode::O_RDWR {
+                self.guard.record_verified_open(Some(self.process_of(caller)), &node.path());
+            }
         } else if flags.acc_mode() == OpenAccMode::O_RDONLY && self.is_running(node.id) {
             // For O_RDONLY | O_TRUNC, the kernel checks for a running program only after the truncation.
             return Err(Errno::ETXTBSY);
@@ -87,7 +97,9 @@ impl Vfs {
     async fn open_for_reading(&self, caller: Caller, node: Arc<Node>, flags: OpenFlags) -> Result<Opened> {
         let preread = Box::pin(self.verify_for_reading(caller, &node)).await?;
         let entry = node.entry();
-        self.opened_versions.record(caller, &entry);
+        if node.dirty().is_none() {
+            self.guard.record_open(Some(self.process_of(caller)), &entry);
+        }
         self.open_predictor.note_open(caller, &entry.status.path);
         if !self.config.options.passthrough {
             let handle = self.add_handle(caller, node, flags, false);

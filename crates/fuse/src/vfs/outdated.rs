@@ -1,76 +1,50 @@
-//! Keeps a process that was served an outdated version of a file from destroying the newer object.
-//!
-//! `mv` between file systems reads a file and unlinks it, and `sed -i` renames its output over the file that it read.
-//! The mount sees only separate calls, so it remembers which version each process opened, and checks that one in the
-//! store before the same process removes the name.
+//! Applies [`client::guard`] to the mount's calls, so that a read of an outdated version does not lead to the loss of
+//! the current one. A refusal is `ESTALE`.
 
 use super::Vfs;
-use super::attributes::now;
-use crate::error::Result;
+use crate::error::{Result, errno};
+use crate::node::{Link, Node};
 use crate::process::Caller;
-use client::files::Entry;
-use fuser::Errno;
-use parking_lot::Mutex;
-use std::hash::{BuildHasher, RandomState};
-use types::{GfsPath, InodeId, PersistenceState, RecentMap, UnixMs};
-
-/// At least this many opens are remembered, and at most twice as many.
-const REMEMBERED_OPENS: usize = 100_000;
-/// How far the store's clock may be ahead of this host's.
-const CLOCK_SKEW_MS: i64 = 5_000;
-
-/// The versions that processes opened for reading. Paths and fingerprints are kept as hashes.
-pub(super) struct OpenedVersions {
-    hasher: RandomState,
-    versions: Mutex<RecentMap<u64, Version>>,
-}
-
-impl Default for OpenedVersions {
-    fn default() -> OpenedVersions {
-        OpenedVersions { hasher: RandomState::new(), versions: Mutex::new(RecentMap::new(REMEMBERED_OPENS)) }
-    }
-}
-
-#[derive(Clone, Copy)]
-struct Version {
-    inode: InodeId,
-    fingerprint: u64,
-    opened: UnixMs,
-}
-
-impl OpenedVersions {
-    pub fn record(&self, caller: Caller, Entry { inode, status, .. }: &Entry) {
-        if status.persistence != PersistenceState::Persisted {
-            return;
-        }
-        let version = Version { inode: *inode, fingerprint: self.hasher.hash_one(&status.fingerprint), opened: now() };
-        self.versions.lock().insert(self.key(caller, &status.path), version);
-    }
-
-    fn get(&self, caller: Caller, path: &GfsPath) -> Option<Version> {
-        self.versions.lock().peek(&self.key(caller, path)).copied()
-    }
-
-    fn key(&self, caller: Caller, path: &GfsPath) -> u64 {
-        self.hasher.hash_one((caller.pid, path.as_str()))
-    }
-}
+use client::Freshness;
+use client::files::Existing;
+use client::guard::Action;
+use types::GfsPath;
 
 impl Vfs {
-    /// Checks that the caller may remove or replace `path`. Errors: `ESTALE` if another program had already replaced
-    /// the object when the caller last opened `path`.
-    pub(super) async fn verify_for_removal(&self, caller: Caller, path: &GfsPath) -> Result<()> {
-        let Some(read) = self.opened_versions.get(caller, path) else { return Ok(()) };
-        let Ok(Entry { inode, status: current, .. }) = self.current_entry(caller, path).await else { return Ok(()) };
-        // No `open` can have missed a change through GooseFS: a rename changes the inode, and a write sets a checksum.
-        let is_unseen = inode == read.inode
-            && self.opened_versions.hasher.hash_one(&current.fingerprint) != read.fingerprint
-            && current.crc32c().is_none()
-            && current.modified.0 <= read.opened.0 + CLOCK_SKEW_MS;
-        if is_unseen {
-            tracing::warn!(%path, "keeping a file that was replaced in the store; the caller has read an older version");
-            return Err(Errno::ESTALE);
+    /// Checks that the caller may apply `action` to `path`.
+    pub(super) async fn guard_name(&self, caller: Caller, path: &GfsPath, action: Action) -> Result<()> {
+        Box::pin(self.guard.check(&self.client(caller), path, action, Freshness::CURRENT)).await.map_err(errno)
+    }
+
+    /// Checks that the caller may overwrite or truncate a file. A file with changes was checked before the first one.
+    pub(super) async fn guard_content(&self, caller: Caller, node: &Node) -> Result<()> {
+        if node.link() == Link::Unlinked || node.dirty().is_some() {
+            return Ok(());
         }
-        Ok(())
+        self.guard_name(caller, &node.path(), Action::Overwrite).await
+    }
+
+    pub(super) async fn guard_rename(
+        &self,
+        caller: Caller,
+        from: &GfsPath,
+        to: &GfsPath,
+        existing: Existing,
+    ) -> Result<()> {
+        let action = if matches!(existing, Existing::Refuse) { Action::Create } else { self.removal_by(caller) };
+        let fs = self.client(caller);
+        Box::pin(self.guard.check_rename(&fs, from, to, action, Freshness::CURRENT)).await.map_err(errno)
+    }
+
+    pub(super) fn removal_by(&self, caller: Caller) -> Action {
+        Action::Remove { process: Some(self.process_of(caller)) }
+    }
+
+    /// Returns the id of the caller's process, or that of its thread if `/proc` does not show it.
+    pub(super) fn process_of(&self, caller: Caller) -> u32 {
+        match self.processes.status(caller).process {
+            0 => caller.pid,
+            process => process,
+        }
     }
 }

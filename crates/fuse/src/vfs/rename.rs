@@ -37,7 +37,7 @@ impl Vfs {
             }
             source => source?,
         };
-        Box::pin(self.verify_for_removal(caller, &to)).await?;
+        self.guard_rename(caller, &from, &to, existing).await?;
 
         // The path of an open file may be out of date, so the target is identified by its inode.
         let may_be_target = |handle: &Handle| handle.node.state.lock().is_path_unverified || handle.node.path() == to;
@@ -69,6 +69,7 @@ impl Vfs {
         let was_done = caller.is_resent && files.entry(&to).await.is_ok_and(|entry| entry.inode != source.inode);
         if renamed.is_ok() && !was_done {
             replaced.into_iter().for_each(|node| self.mark_unlinked(node));
+            self.guard.record_rename(&from, &to);
             self.record_move(caller, &source, new_parent.id, &to).await;
         }
         self.moving.send_modify(|moving| moving.retain(|path| *path != from));

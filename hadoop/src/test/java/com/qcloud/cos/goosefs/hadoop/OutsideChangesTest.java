@@ -57,7 +57,7 @@ public class OutsideChangesTest extends Fixture {
     }
   }
 
-  private static java.nio.file.Path inStore(Path path) {
+  static java.nio.file.Path inStore(Path path) {
     return Paths.get(System.getProperty("test.store"), path.toUri().getPath());
   }
 }

@@ -1,0 +1,209 @@
+//! Decides which changes the guard refuses, without I/O and in bounded memory.
+//!
+//! - A client that opened an already replaced version may not delete or replace that name until it opens the file
+//!   again, or until [`REFUSAL_PERIOD`] after its first refusal.
+//! - The process that opened it may not unlink the file or rename over it until that process opens it again.
+
+use std::hash::{BuildHasher, RandomState};
+use std::ops::Range;
+use std::time::Duration;
+use types::{FileId, GfsPath, InodeId, Monotonic, RecentMap, UnixMs};
+
+/// At least this many opens are remembered, and at most twice as many.
+const REMEMBERED_OPENS: usize = 100_000;
+/// Linux repeats a call after `ESTALE` by itself, so a single refusal would go unnoticed.
+const REFUSAL_PERIOD: Duration = Duration::from_secs(2);
+/// How far the store's clock may be ahead of this host's. Only the rule for a process allows for that.
+const CLOCK_SKEW_MS: i64 = 5_000;
+
+/// A change of a name.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Action {
+    /// Deletes the file, or renames another one over it.
+    Remove { process: Option<u32> },
+    /// Replaces or truncates the content.
+    Overwrite,
+    /// Takes the name only if it is free.
+    Create,
+    /// Renames the file. This destroys nothing and is never refused: vim would make its backup by copying instead,
+    /// and thereby open the current version without showing it.
+    Move,
+}
+
+/// One generation of a file.
+#[derive(Clone, Copy)]
+pub(super) struct Version {
+    pub inode: InodeId,
+    pub file: FileId,
+    /// The store's time of another program's write. `None` for a write through GooseFS, which no open can miss.
+    pub written_outside: Option<UnixMs>,
+}
+
+/// The state of a guard. The keys are hashes of a path, and for `process_opens` also of a process id.
+pub(super) struct ServedVersions {
+    hasher: RandomState,
+    /// The last open of each name, until it has been checked.
+    opens: RecentMap<u64, Open>,
+    process_opens: RecentMap<u64, Open>,
+    unseen: RecentMap<u64, Unseen>,
+}
+
+#[derive(Clone, Copy)]
+struct Open {
+    inode: InodeId,
+    file: FileId,
+    time: UnixMs,
+}
+
+/// A version that an open has missed.
+#[derive(Clone, Copy)]
+struct Unseen {
+    file: FileId,
+    first_refusal: Option<Monotonic>,
+    /// The key of the file's new name. The old name stays guarded, because editors rename a file and then create it.
+    moved_to: Option<u64>,
+}
+
+impl Default for ServedVersions {
+    fn default() -> ServedVersions {
+        ServedVersions::new(REMEMBERED_OPENS)
+    }
+}
+
+impl ServedVersions {
+    fn new(capacity: usize) -> ServedVersions {
+        ServedVersions {
+            hasher: RandomState::new(),
+            opens: RecentMap::new(capacity),
+            process_opens: RecentMap::new(capacity),
+            unseen: RecentMap::new(capacity),
+        }
+    }
+
+    pub fn record_open(&mut self, process: Option<u32>, path: &GfsPath, version: Version, time: UnixMs) {
+        let key = self.key(path);
+        let open = Open { inode: version.inode, file: version.file, time };
+        self.unseen.remove(&key);
+        self.opens.insert(key, open);
+        if let Some(key) = self.process_key(process, path) {
+            self.process_opens.insert(key, open);
+        }
+    }
+
+    /// Stops guarding a name, except against other processes that have opened it.
+    pub fn forget(&mut self, process: Option<u32>, path: &GfsPath) {
+        let key = self.key(path);
+        self.unseen.remove(&key);
+        self.opens.remove(&key);
+        if let Some(key) = self.process_key(process, path) {
+            self.process_opens.remove(&key);
+        }
+    }
+
+    /// Extends the protection of an unseen version to its new name.
+    pub fn record_rename(&mut self, from: &GfsPath, to: &GfsPath) {
+        let old_key = self.key(from);
+        let new_key = self.key(to);
+        let Some(unseen) = self.unseen.remove(&old_key) else { return };
+        if self.was_moved(to, from) {
+            let first_refusal = self.unseen.peek(&new_key).and_then(|original| original.first_refusal);
+            self.unseen.insert(new_key, Unseen { first_refusal, ..unseen });
+        } else {
+            self.unseen.insert(old_key, Unseen { moved_to: Some(new_key), ..unseen });
+            self.unseen.insert(new_key, unseen);
+        }
+    }
+
+    /// Returns whether an unseen version was renamed in this way. Renaming it back needs no check.
+    pub fn was_moved(&self, from: &GfsPath, to: &GfsPath) -> bool {
+        self.unseen.peek(&self.key(from)).is_some_and(|unseen| unseen.moved_to == Some(self.key(to)))
+    }
+
+    /// Returns whether the action depends on the current version of `path`.
+    pub fn needs_check(&self, path: &GfsPath, action: Action) -> bool {
+        let key = self.key(path);
+        self.unseen.peek(&key).is_some()
+            || (action != Action::Create && self.opens.peek(&key).is_some())
+            || self.process_open(path, action).is_some()
+    }
+
+    /// Decides an action. `current` is the result of a lookup in the store, which ran during `lookup`.
+    pub fn allows(
+        &mut self,
+        path: &GfsPath,
+        action: Action,
+        current: Option<Version>,
+        lookup: Range<Monotonic>,
+    ) -> bool {
+        let key = self.key(path);
+        self.observe(key, current);
+        if action == Action::Move || (action == Action::Create && current.is_some()) {
+            return true;
+        }
+        if let Some(mut unseen) = self.unseen.remove(&key) {
+            // The lookups do not count towards the period, or a slow store would let the kernel's retry through.
+            let first_refusal = *unseen.first_refusal.get_or_insert(lookup.end);
+            if lookup.start < first_refusal + REFUSAL_PERIOD {
+                self.unseen.insert(key, unseen);
+                return false;
+            }
+        }
+        if let (Some(open), Some(current)) = (self.process_open(path, action), current)
+            && open.has_missed(current, CLOCK_SKEW_MS)
+        {
+            return false;
+        }
+        self.forget(action.process(), path);
+        true
+    }
+
+    /// Compares the last open of a name with its current version, and drops a finding that no longer applies.
+    fn observe(&mut self, key: u64, current: Option<Version>) {
+        if let (Some(open), Some(current)) = (self.opens.remove(&key), current)
+            && open.has_missed(current, 0)
+        {
+            self.unseen.insert(key, Unseen { file: current.file, first_refusal: None, moved_to: None });
+        }
+        let applies = self.unseen.peek(&key).is_some_and(|unseen| match current {
+            Some(current) => current.file == unseen.file,
+            None => unseen.moved_to.is_some_and(|new_key| self.unseen.peek(&new_key).is_some()),
+        });
+        if !applies {
+            self.unseen.remove(&key);
+        }
+    }
+
+    fn process_open(&self, path: &GfsPath, action: Action) -> Option<Open> {
+        self.process_opens.peek(&self.process_key(action.process(), path)?).copied()
+    }
+
+    fn key(&self, path: &GfsPath) -> u64 {
+        self.hasher.hash_one(path.as_str())
+    }
+
+    fn process_key(&self, process: Option<u32>, path: &GfsPath) -> Option<u64> {
+        process.map(|process| self.hasher.hash_one((process, path.as_str())))
+    }
+}
+
+impl Action {
+    fn process(self) -> Option<u32> {
+        match self {
+            Action::Remove { process } => process,
+            Action::Overwrite | Action::Create | Action::Move => None,
+        }
+    }
+}
+
+impl Open {
+    /// Returns whether `current` had replaced the opened version by then. A different inode means a rename or a delete
+    /// that the master has seen since.
+    fn has_missed(self, current: Version, skew_ms: i64) -> bool {
+        current.inode == self.inode
+            && current.file != self.file
+            && current.written_outside.is_some_and(|written| written.0 <= self.time.0 + skew_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests;
