@@ -11,6 +11,7 @@ mod copy;
 mod departure;
 mod dispatcher;
 mod failure;
+mod headers;
 mod hot_blocks;
 mod load;
 mod persist;

@@ -1,11 +1,10 @@
-//! Lookups by inode and by under-store URI, and the headers of objects.
+//! Lookups by inode and by under-store URI.
 
 use super::{FileSystem, Freshness};
 use master_shared::error::Error;
-use master_ufs::stores::Stores;
-use meta::{Caller, Headers, Mount, Reject, Status};
-use types::{GfsPath, InodeId, PersistenceState, Principal, Right};
-use ufs::{Key, StoreUri};
+use meta::{Caller, Mount, Reject, Status};
+use types::{GfsPath, InodeId, Principal, Right};
+use ufs::StoreUri;
 
 impl FileSystem {
     /// Returns the status of an inode, or `None` unless the caller can reach it and either owns it or may list its
@@ -29,53 +28,6 @@ impl FileSystem {
         }
         let (status, is_visible) = found.ok_or_else(|| Error::NotFound(format!("{inode} does not exist")))?;
         Ok(is_visible.then_some(status))
-    }
-
-    /// Returns an entry's headers, and reads them from the under store if they are unknown. Returns `None` if the
-    /// object was replaced or removed there.
-    ///
-    /// [`Freshness::Always`] also reads known headers again, because they can change while the ETag stays the same.
-    pub async fn headers(&self, stores: &Stores, status: &Status, fresh: Freshness) -> Result<Option<Headers>, Error> {
-        let inode = &status.spot.inode;
-        let known = inode.extension().headers.as_ref();
-        let asks_store = known.is_none() || (fresh == Freshness::Always && !status.is_stand_in());
-        let Some(file) = inode.file().filter(|file| asks_store && file.persistence == PersistenceState::Persisted)
-        else {
-            return Ok(Some(known.cloned().unwrap_or_default()));
-        };
-        let store = stores.get(status.spot.mount).map_err(|it| Error::UnderStore {
-            kind: it.kind,
-            reason: it.reason,
-            message: it.message,
-        })?;
-        // A file system keeps no headers.
-        if known.is_some() && !store.capabilities().etags {
-            return Ok(known.cloned());
-        }
-        let key =
-            Key::parse(&status.spot.key).map_err(|error| Error::invalid_key(error.reason(), error.to_string()))?;
-        let mut headers = match store.headers(&key, file.fingerprint.as_ref()).await {
-            Ok(headers) => headers,
-            Err(error) if error.is_changed() || error.is_not_found() => return Ok(None),
-            Err(error) => {
-                return Err(Error::UnderStore {
-                    kind: error.kind(),
-                    reason: error.reason(),
-                    message: error.to_string(),
-                });
-            }
-        };
-        // Older workers refuse to upload a generation whose headers include tags.
-        headers.retain(|name, _| name != ufs::TAGS_HEADER || self.shared().has_objects());
-        // Record only the headers of object stores. A file system returns them without IO, which is cheaper than a log
-        // entry.
-        if store.capabilities().etags
-            && known != Some(&headers)
-            && let Err(error) = self.record_headers(inode.container, headers.clone()).await
-        {
-            tracing::debug!(path = %status.spot.path, %error, "cannot record the headers of an object");
-        }
-        Ok(Some(headers))
     }
 
     /// Returns the mount that contains `path`, which need not exist.

@@ -64,6 +64,8 @@ pub const LEVEL_OBJECTS: u32 = 14;
 pub const LEVEL_CREDENTIALS: u32 = 15;
 /// From this level, a refused rename or delete records its reason.
 pub const LEVEL_REASONS: u32 = 16;
+/// From this level, load jobs record the headers of objects.
+pub const LEVEL_LOADED_HEADERS: u32 = 17;
 /// From this level, inodes follow the modification times of their under store.
 pub const LEVEL_STORE_TIMES: u32 = 17;
 

@@ -48,6 +48,17 @@ pub enum NativeOp {
     RemovePlaceholder(GfsPath, ContainerId),
     /// Records the results of deletes by key, in order. Proposed only from [`crate::LEVEL_OBJECTS`] on.
     ChangeObjects(Vec<crate::ObjectChange>),
+    /// Records the headers of files that have none. Proposed only from [`crate::LEVEL_LOADED_HEADERS`] on.
+    LoadHeaders(Vec<LoadedHeaders>),
+}
+
+/// The headers of one generation, as read from the under store.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LoadedHeaders {
+    pub container: ContainerId,
+    /// The file's modification time before the read. If it has changed since, the headers may be outdated.
+    pub modified: UnixMs,
+    pub headers: Headers,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -536,7 +536,7 @@ impl UnderStore for StaleReadStore {
             (end <= previous_content.len()).then(|| previous_content.slice(start..end))
         });
         Ok(match old {
-            Some(old) => ReadStream { fingerprint: opened.fingerprint, body: futures::stream::iter([Ok(old)]).boxed() },
+            Some(old) => ReadStream { body: futures::stream::iter([Ok(old)]).boxed(), ..opened },
             None => opened,
         })
     }

@@ -469,7 +469,7 @@ impl UnderStore for ObjectStore {
             return Err(self.bucket.changed_error(Verb::Stat, key, expected, found));
         }
         let mut headers = headers::from_response(&head.headers, self.bucket.dialect);
-        if self.bucket.has_tags(&head) {
+        if self.bucket.has_tags(&head.headers) {
             match self.tags(key).await {
                 Err(error) if matches!(error.failure(), Failure::Refused { .. } | Failure::Unsupported { .. }) => {}
                 tags => set_tags_header(&mut headers, &tags?),

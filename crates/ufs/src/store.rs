@@ -192,6 +192,8 @@ pub enum Removal {
 pub struct ReadStream {
     /// The version that the bytes belong to, as reported in the store's response.
     pub fingerprint: Option<Fingerprint>,
+    /// The result of [`UnderStore::headers`], if the response contains all of it.
+    pub headers: Option<BTreeMap<String, String>>,
     pub body: BoxStream<'static, Result<Bytes, UfsError>>,
 }
 

@@ -23,8 +23,8 @@ use types::ErrorKind;
 const YIELD_FOR: Duration = Duration::from_secs(1);
 const YIELD_DIVISOR: usize = 4;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// Maximum number of results in one report.
-const RESULTS_MAX: usize = 1_024;
+/// Maximum number of results in one report. With 32 KiB of object headers each, it stays below 4 MiB.
+const RESULTS_MAX: usize = 100;
 
 pub struct TaskRunner {
     service: Arc<Service>,
@@ -88,14 +88,14 @@ impl TaskRunner {
     async fn run_task(self: Arc<Self>, task: JobTask, results: mpsc::Sender<TaskResult>) {
         let id = task.id;
         let result = match task::execute(&self, task).await {
-            Ok(crc32c) => TaskResult { id, crc32c, ..TaskResult::default() },
+            Ok(result) => result,
             Err(error) => {
                 // The source or the destination may have been replaced: the leader looks them up again.
                 let kind = error.kind();
                 let transient = kind.is_transient()
                     || matches!(kind, ErrorKind::NotFound | ErrorKind::AlreadyExists)
                     || error.is_transient_cluster_error();
-                TaskResult { id, error: error.sentence(), transient, crc32c: 0 }
+                TaskResult { id, error: error.sentence(), transient, ..TaskResult::default() }
             }
         };
         results.send(result).await.ok();

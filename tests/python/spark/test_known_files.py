@@ -49,6 +49,13 @@ def test_a_known_file_needs_no_store_request(job, start_job, direct, behind):
     assert direct.requests() == behind.requests() == []
 
 
+@pytest.mark.parametrize("freshness", ["100ms", "never"])
+def test_a_known_file_is_read_while_the_store_is_down(job, direct, behind):
+    with direct.refuse(), behind.hold():
+        assert job.fs.getFileStatus(job.path(KEY)).getLen() == len(OLD)
+        assert sources(job, KEY, OLD) == {"cached": len(OLD)}
+
+
 @pytest.mark.parametrize("freshness", ["default", "strict"])
 def test_other_policies_ask_the_connector(job, bucket, direct):
     bucket.put(KEY, NEW[:10])

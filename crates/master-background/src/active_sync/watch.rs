@@ -169,10 +169,10 @@ impl SyncPointWatcher {
         count(&totals.changes, applied.len());
         self.status.lock().changes += applied.len() as u64;
         if self.point.prefetch {
-            let is_new_data = |it: &Observation| {
-                it.found.as_ref().is_some_and(|found| found.length > 0 && found.modified >= new_from)
+            let is_new_file = |it: &Observation| {
+                it.found.as_ref().is_some_and(|found| !found.directory && found.modified >= new_from)
             };
-            self.new_files.push(applied.into_iter().filter(is_new_data).map(|it| it.path), totals);
+            self.new_files.push(applied.into_iter().filter(is_new_file).map(|it| it.path), totals);
         }
     }
 

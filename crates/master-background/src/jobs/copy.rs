@@ -264,7 +264,7 @@ impl Copier<'_> {
         let sources =
             file.blocks().map(|block| load::source(&pool, file, block.id, &replicas.of(block.id, block.length)));
         let task = ReadFileTask { blocks: sources.collect::<Result<_, _>>()?, length: length(file), target };
-        self.context.on_worker(worker, Action::ReadFile(task), length(file)).await
+        self.context.on_worker(worker, Action::ReadFile(task), length(file)).await.map(|result| result.crc32c)
     }
 
     async fn remove_source(&self, source: &Status, copy: &Status) -> Result<Outcome, Failure> {

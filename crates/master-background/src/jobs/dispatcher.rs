@@ -290,8 +290,8 @@ impl Budget {
 }
 
 impl TaskSubmitter<'_> {
-    /// Runs a task that transfers `bytes` on a worker, and returns its checksum if it has one. Cancel-safe.
-    pub async fn run(&self, worker: WorkerId, message: JobTask, bytes: u64) -> Result<u32, Failure> {
+    /// Runs a task that transfers `bytes` on a worker, and returns its result if it succeeds. Cancel-safe.
+    pub async fn run(&self, worker: WorkerId, message: JobTask, bytes: u64) -> Result<TaskResult, Failure> {
         if prost::Message::encoded_len(&message) > TASK_BYTES_MAX {
             return Err(Failure::new(
                 Cause::Permanent,
@@ -305,7 +305,7 @@ impl TaskSubmitter<'_> {
             .enqueue(worker, Task { job: self.job, priority: self.priority, message, bytes, result })
             .ok_or_else(unresponsive)?;
         match finished.await.map_err(|_| unresponsive())? {
-            TaskResult { error, crc32c, .. } if error.is_empty() => Ok(crc32c),
+            result if result.error.is_empty() => Ok(result),
             TaskResult { error, transient, .. } => {
                 let cause = if transient { Cause::Transient } else { Cause::Permanent };
                 Err(Failure::new(cause, format!("{}: {error}", name())))

@@ -9,7 +9,7 @@ use futures::stream::{FuturesUnordered, TryStreamExt};
 use master_shared::Shared;
 use master_shared::error::Error;
 use meta::{CommitLocation, JobWork, Op, Status};
-use proto::internal::{BlockSource, job_task::Action};
+use proto::internal::{BlockSource, ObjectHeaders, job_task::Action};
 use std::time::Duration;
 use types::{BlockId, MountId, Principal, ReadPolicy, Right, WorkerId};
 
@@ -19,17 +19,19 @@ const REGISTRATION_WAIT: Duration = Duration::from_secs(10);
 const REPORT_WAIT: Duration = Duration::from_secs(3);
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Caches every block of a file on at least `replicas` workers.
+/// Caches every block of a file on at least `replicas` workers. A load job also records the headers.
 pub async fn file(context: &Context<'_>, status: &Status, replicas: u32) -> Result<Outcome, Failure> {
     let (shared, resolved) = (context.fs.shared(), &status.spot);
     context.fs.caller(&context.principal).check(Right::READ, &resolved.inode, &resolved.path)?;
     if !is_cacheable(status) {
+        record_headers(context, status, None).await?;
         return Ok(Outcome::Skipped);
     }
     shared.access_tracker.record(resolved.inode.container);
     let pool = context.dispatcher.pool();
     let (replica_table, target_count) = (pool.replicas(shared, resolved.inode.container), pool.attainable(replicas));
     let (mut loads, mut outcome) = (FuturesUnordered::new(), Outcome::Skipped);
+    let mut headers = None;
     for block in status.blocks() {
         let holders = replica_table.of(block.id, block.length);
         if holders.complete.len() >= target_count {
@@ -39,13 +41,24 @@ pub async fn file(context: &Context<'_>, status: &Status, replicas: u32) -> Resu
         outcome = Outcome::Done;
         loads.push(add_replicas(context, &pool, status, block, holders, target_count));
         if loads.len() >= WINDOW_BLOCKS as usize {
-            loads.try_next().await?;
+            headers = loads.try_next().await?.flatten().or(headers);
         }
     }
-    while loads.try_next().await?.is_some() {}
+    while let Some(reported) = loads.try_next().await? {
+        headers = reported.or(headers);
+    }
+    record_headers(context, status, headers).await?;
     Ok(outcome)
 }
 
+async fn record_headers(context: &Context<'_>, status: &Status, reported: Option<ObjectHeaders>) -> Result<(), Error> {
+    if matches!(context.spec.work, JobWork::Load { .. }) && allows_caching(status) {
+        context.headers.add(status, reported).await?;
+    }
+    Ok(())
+}
+
+/// Copies a block until it has `target_count` replicas. Returns the object's headers if a worker has reported them.
 async fn add_replicas(
     context: &Context<'_>,
     pool: &Pool,
@@ -53,19 +66,20 @@ async fn add_replicas(
     block: meta::Block<'_>,
     holders: Holders,
     target_count: usize,
-) -> Result<(), Failure> {
+) -> Result<Option<ObjectHeaders>, Failure> {
     let (source, mut taken) = (source(pool, status, block.id, &holders)?, holders.complete);
+    let mut headers = None;
     while taken.len() < target_count {
         // Readers try a worker that has part of a block before they follow the ring.
         let demand = (block.id, status.spot.mount, block.length);
         let worker = context.budget.lock().place(&pool.ring, demand, &holders.partial, &taken).ok_or_else(no_worker)?;
         let reservation = Reservation { context, worker, mount: status.spot.mount, bytes: block.length };
-        copy_block(context, status, &block, source.clone(), worker).await?;
+        headers = copy_block(context, status, &block, source.clone(), worker).await?.or(headers);
         reservation.keep();
         taken.push(worker);
     }
     context.tasks.add_processed(block.length);
-    Ok(())
+    Ok(headers)
 }
 
 /// Returns space to the load's budget if a copy fails or is cancelled.
@@ -88,19 +102,19 @@ impl Drop for Reservation<'_, '_> {
     }
 }
 
-/// Makes `worker` cache a block.
+/// Makes `worker` cache a block. Returns the object's headers if they arrived with the data.
 pub async fn copy_block(
     context: &Context<'_>,
     status: &Status,
     block: &meta::Block<'_>,
     source: BlockSource,
     worker: WorkerId,
-) -> Result<(), Failure> {
-    context.on_worker(worker, Action::Cache(source), block.length).await?;
+) -> Result<Option<ObjectHeaders>, Failure> {
+    let result = context.on_worker(worker, Action::Cache(source), block.length).await?;
     if !is_persisted(status) {
         Box::pin(journal_location(context, status, block.id, worker)).await?;
     }
-    Ok(())
+    Ok(result.headers)
 }
 
 async fn journal_location(
@@ -135,9 +149,11 @@ pub fn no_worker() -> Failure {
 
 /// Returns whether a file has data that workers would cache.
 pub fn is_cacheable(status: &Status) -> bool {
-    let is_allowed =
-        status.mount.allows_caching(&status.spot.path) && status.mount.read_policy != Some(ReadPolicy::NoCache);
-    length(status) > 0 && (is_allowed || !is_persisted(status))
+    length(status) > 0 && (allows_caching(status) || !is_persisted(status))
+}
+
+fn allows_caching(status: &Status) -> bool {
+    status.mount.allows_caching(&status.spot.path) && status.mount.read_policy != Some(ReadPolicy::NoCache)
 }
 
 /// Drops the cached blocks of a file, unless they are pinned or its only copy.

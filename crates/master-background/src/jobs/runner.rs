@@ -4,6 +4,7 @@
 
 use super::dispatcher::{Dispatcher, TaskSubmitter};
 use super::failure::{Cause, Failure, retrying};
+use super::headers::HeaderBatch;
 use super::walk::{Visit, Walker};
 use super::{Jobs, attributes, capacity, copy, load, persist, principal, replication};
 use futures::future::BoxFuture;
@@ -15,7 +16,7 @@ use master_shared::yielding::ENTRIES_PER_STEP;
 use meta::{JOB_FAILURES_MAX, Job, JobEnd, JobFailure, JobId, JobOp, JobPhase, JobSpec, JobState, JobWork, Op, Status};
 use parking_lot::Mutex;
 use placement::Budget;
-use proto::internal::{JobTask, job_task::Action};
+use proto::internal::{JobTask, TaskResult, job_task::Action};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use types::{GfsPath, Principal, WorkerId};
@@ -38,6 +39,7 @@ pub struct Context<'a> {
     pub tasks: TaskSubmitter<'a>,
     /// The cache space that a load has used on each worker. Other jobs have no limits.
     pub budget: Mutex<Budget>,
+    pub headers: HeaderBatch<'a>,
 }
 
 /// How an entry is counted.
@@ -156,19 +158,22 @@ impl Runner<'_> {
         let mut timer = context.fs.shared().sleep(CHECKPOINT_INTERVAL).boxed();
         loop {
             tokio::select! {
-                biased;
-                () = &mut timer => {
-                    if self.is_dirty {
-                        self.checkpoint(None).await?;
-                    }
-                    timer = context.fs.shared().sleep(CHECKPOINT_INTERVAL).boxed();
-                }
-                chunk = results.next() => {
-                    let Some(chunk) = chunk else { return Ok(()) };
-                    chunk.into_iter().for_each(|(visit, result)| self.count(visit, result));
-                    yield_now().await;
-                }
+                            biased;
+                            () = &mut timer => {
+                                if self.is_dirty {
+                                    self.checkpoint(None).await?;
+                                }
+                                timer = context.fs.shared().sleep(CHECKPOINT_INTERVAL).boxed();
+                            }
+                            chunk = results.next() => {
+                                let Some(chunk) = chunk else { return Ok(()) };
+                                chunk.into_iter().for_each(|(visit, result)| self.count(visit, result));
+                                if context.headers.is_full() {
+            context.headers.flush().await?;
             }
+                                yield_now().await;
+                            }
+                        }
         }
     }
 
@@ -196,6 +201,8 @@ impl Runner<'_> {
     }
 
     async fn checkpoint(&mut self, end: Option<JobEnd>) -> Result<(), Error> {
+        // A resumed job does not return to the files before its cursor.
+        self.context.headers.flush().await?;
         let job = &mut self.job;
         let (progress, failures) = (job.progress.clone(), job.failures.clone());
         let op = JobOp::Checkpoint { job: job.id, version: job.version, progress, failures, end };
@@ -210,13 +217,22 @@ impl Runner<'_> {
 impl<'a> Context<'a> {
     pub fn new(jobs: &'a Jobs, id: JobId, spec: JobSpec, principal: Principal, roots: Vec<GfsPath>) -> Context<'a> {
         let (Jobs { fs, dispatcher, .. }, tasks) = (jobs, jobs.dispatcher.open(id, &spec));
-        Context { fs, dispatcher, spec, principal, roots, tasks, budget: Mutex::default() }
+        Context {
+            fs,
+            dispatcher,
+            spec,
+            principal,
+            roots,
+            tasks,
+            budget: Mutex::default(),
+            headers: HeaderBatch::new(fs),
+        }
     }
 }
 
 impl Context<'_> {
     /// Runs a task on a worker, with the permissions of the user who submitted the job.
-    pub async fn on_worker(&self, worker: WorkerId, action: Action, bytes: u64) -> Result<u32, Failure> {
+    pub async fn on_worker(&self, worker: WorkerId, action: Action, bytes: u64) -> Result<TaskResult, Failure> {
         let task = JobTask {
             // Random, so that a result meant for an earlier leader matches no task.
             id: self.fs.shared().entropy.next_u64(),

@@ -91,6 +91,7 @@ impl NativeOp {
             | NativeOp::Replace(_)
             | NativeOp::SetTimes { .. }
             | NativeOp::SetXattr(..)
+            | NativeOp::LoadHeaders(_)
             | NativeOp::RecordHeaders(..) => 0,
         }
     }

@@ -148,6 +148,7 @@ fn native(op: &NativeOp) -> Feature {
         NativeOp::BeginAppend(_) => Feature::APPENDS,
         NativeOp::SettleInDoubt(_, _) => Feature::UPLOADS_IN_DOUBT,
         NativeOp::RemovePlaceholder(_, _) => Feature::PLACEHOLDERS,
+        NativeOp::LoadHeaders(_) => Feature::LOADED_HEADERS,
         NativeOp::ChangeObjects(changes) => changes.iter().map(object_change).fold(Feature::OBJECTS, Feature::newer),
     }
 }

@@ -145,6 +145,7 @@ fn native(op: &mut NativeOp) {
         | NativeOp::Symlink { .. }
         | NativeOp::SetTimes { .. }
         | NativeOp::SetXattr(_, _)
+        | NativeOp::LoadHeaders(_)
         | NativeOp::RecordHeaders(_, _)
         | NativeOp::CreateStaging
         | NativeOp::BeginAppend(_)

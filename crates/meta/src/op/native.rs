@@ -32,6 +32,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &NativeOp) -> Outcome {
         NativeOp::Symlink { path, target } => symlink::apply(step, path, target),
         NativeOp::SetTimes { path, modified, accessed } => attributes::set_times(step, path, *modified, *accessed),
         NativeOp::SetXattr(op, mode) => attributes::set_xattr(step, op, *mode),
+        NativeOp::LoadHeaders(batch) => attributes::load_headers(step, batch),
         NativeOp::RecordHeaders(container, headers) => attributes::record_headers(step, *container, headers),
         NativeOp::CreateStaging => Ok(Done::Inode(step.system_directory(SystemDirectory::Staging)?.inode.id)),
         NativeOp::BeginAppend(op) => append::begin(step, op),

@@ -100,3 +100,19 @@ fn staged_files_are_hidden_and_never_reach_the_root_store() {
     assert_eq!(outcome_name(&world.command(&format!("mv /a {part}2"))), "Reserved");
     assert_eq!(outcome_name(&world.command("rm -r /.goosefs.system")), "Reserved");
 }
+
+#[test]
+fn a_load_records_no_headers_that_may_be_outdated() {
+    let mut world = World::native("/f!");
+    world.run(Op::RaiseRules(RaiseRules { version: LEVEL_LOADED_HEADERS })).outcome.unwrap();
+    let container = world.container("/f");
+    let modified = world.status("/f").spot.inode.modified;
+    let of_type = |value: &str| Headers::from([("content-type".to_owned(), value.to_owned())]);
+    let batch = vec![
+        LoadedHeaders { container, modified: UnixMs(modified.0 - 1), headers: of_type("outdated") },
+        LoadedHeaders { container, modified, headers: of_type("first") },
+        LoadedHeaders { container, modified, headers: of_type("second") },
+    ];
+    assert_eq!(world.run(Op::Native(NativeOp::LoadHeaders(batch))).outcome, Ok(Done::Nothing));
+    assert_eq!(world.status("/f").spot.inode.extension().headers, Some(of_type("first")));
+}

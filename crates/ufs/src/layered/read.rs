@@ -45,7 +45,11 @@ pub(super) async fn open(
         body: opened.body,
         _permit: permit,
     };
-    Ok(ReadStream { fingerprint, body: stream::try_unfold(state, ResumableRead::next).boxed() })
+    Ok(ReadStream {
+        fingerprint,
+        headers: opened.headers,
+        body: stream::try_unfold(state, ResumableRead::next).boxed(),
+    })
 }
 
 impl ResumableRead {

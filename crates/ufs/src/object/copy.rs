@@ -197,7 +197,7 @@ impl CopyJob<'_> {
     }
 
     fn reports_tags(&self) -> bool {
-        self.store.bucket.has_tags(&self.source)
+        self.store.bucket.has_tags(&self.source.headers)
     }
 
     /// Reads the source's tags, and returns the header that sets them.

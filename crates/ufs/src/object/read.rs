@@ -2,6 +2,8 @@
 
 use super::checksum::CHECKSUM_MISMATCH;
 use super::fail::is_range_not_satisfiable;
+use super::headers::from_response;
+use super::transport::capture_headers;
 use super::{Bucket, fingerprint, header_tag, raw_path};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
@@ -32,15 +34,15 @@ pub(super) async fn open(
     condition: Option<&Fingerprint>,
 ) -> Result<ReadStream, UfsError> {
     if range.is_empty() {
-        return Ok(ReadStream { fingerprint: None, body: stream::empty().boxed() });
+        return Ok(ReadStream { fingerprint: None, headers: None, body: stream::empty().boxed() });
     }
     let expected_bytes = range.end - range.start;
     let if_match = condition.and_then(header_tag);
     let options = ReadOptions { if_match, ..Default::default() };
     let (_, args, _): (BytesRange, OpRead, OpReader) = options.into();
-    let opened = match bucket.service.read_dyn(&bucket.context, raw_path(key), args) {
-        Ok(reader) => reader.open_dyn(BytesRange::new(range.start, Some(expected_bytes))).await,
-        Err(error) => Err(error),
+    let (opened, raw_headers) = match bucket.service.read_dyn(&bucket.context, raw_path(key), args) {
+        Ok(reader) => capture_headers(reader.open_dyn(BytesRange::new(range.start, Some(expected_bytes)))).await,
+        Err(error) => (Err(error), None),
     };
     let (response, stream) = match opened {
         Ok(opened) => opened,
@@ -52,6 +54,8 @@ pub(super) async fn open(
     if let Some(condition) = condition.filter(|condition| found.as_ref() != Some(condition)) {
         return Err(bucket.changed_error(Verb::Read, key, condition, found.as_ref()));
     }
+    // A response gives only the number of tags.
+    let headers = raw_headers.filter(|raw| !bucket.has_tags(raw)).map(|raw| from_response(&raw, bucket.dialect));
     let range_reader = RangeReader {
         bucket: bucket.clone(),
         key: key.clone(),
@@ -60,7 +64,7 @@ pub(super) async fn open(
         expected_bytes,
         got_bytes: 0,
     };
-    Ok(ReadStream { fingerprint: found, body: stream::try_unfold(range_reader, RangeReader::next).boxed() })
+    Ok(ReadStream { fingerprint: found, headers, body: stream::try_unfold(range_reader, RangeReader::next).boxed() })
 }
 
 /// Converts the error of a read that failed to open.

@@ -1,6 +1,6 @@
 //! Reads and replaces the tags of an object or directory marker.
 
-use super::request::{Call, Head};
+use super::request::Call;
 use super::transport::text;
 use super::{Bucket, xml};
 use crate::error::{Failure, UfsError, Verb};
@@ -26,8 +26,8 @@ impl Bucket {
         self.tagging_call(Verb::SetAttributes, Method::PUT, key)?.xml(document).send().await.map(drop)
     }
 
-    pub(super) fn has_tags(&self, head: &Head) -> bool {
-        text(&head.headers, &self.dialect.header("tagging-count")).is_some_and(|count| count != "0")
+    pub(super) fn has_tags(&self, headers: &http::HeaderMap) -> bool {
+        text(headers, &self.dialect.header("tagging-count")).is_some_and(|count| count != "0")
     }
 
     fn tagging_call<'a>(&'a self, verb: Verb, method: Method, key: &'a Key) -> Result<Call<'a>, UfsError> {

@@ -7,6 +7,7 @@ use http::header::{CONTENT_LENGTH, CONTENT_RANGE, RANGE};
 use http::uri::Scheme;
 use http::{HeaderMap, HeaderName, Request, Response, StatusCode, response};
 use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport, Result};
+use std::cell::Cell;
 use std::sync::Arc;
 
 /// The CRC-64/XZ of the whole object, in decimal. COS includes it in every response about an object, even over the S3
@@ -15,6 +16,19 @@ pub(super) const CRC64: HeaderName = HeaderName::from_static("x-cos-hash-crc64ec
 /// A whole object up to this size is buffered and verified before any of it is delivered. A larger one is hashed as it
 /// streams, and its last chunk is withheld until the checksum matches.
 const BUFFERED_BYTES_MAX: u64 = 1 << 20;
+
+tokio::task_local! {
+    static RESPONSE_HEADERS: Cell<Option<HeaderMap>>;
+}
+
+/// Opens a read, and also returns the headers of its response. OpenDAL passes on only some of them.
+pub(super) async fn capture_headers<F: Future>(open: F) -> (F::Output, Option<HeaderMap>) {
+    let capture = async move {
+        let opened = open.await;
+        (opened, RESPONSE_HEADERS.with(Cell::take))
+    };
+    RESPONSE_HEADERS.scope(Cell::new(None), capture).await
+}
 
 /// A transport that rejects responses with the wrong range or checksum.
 pub(super) struct ValidatingTransport<T> {
@@ -75,6 +89,7 @@ impl<T: HttpTransport> HttpTransport for ValidatingTransport<T> {
             return Ok(response);
         }
         if let Some((start, end)) = requested_range {
+            RESPONSE_HEADERS.try_with(|captured| captured.set(Some(response.headers().clone()))).ok();
             keep_ascii(response.headers_mut());
             check_range(start, end, response.status(), response.headers())?;
             let is_whole_object = is_whole_object(response.status(), response.headers());
@@ -99,7 +114,7 @@ impl<T: HttpTransport> HttpTransport for ValidatingTransport<T> {
 }
 
 /// Removes headers that are not ASCII, such as a file name in Content-Disposition, because OpenDAL would fail the read.
-/// Reads do not use them, and HEAD requests still return them.
+/// [`capture_headers`] and HEAD requests still return them.
 fn keep_ascii(headers: &mut HeaderMap) {
     let non_ascii = headers.iter().filter(|(_, value)| value.to_str().is_err());
     for name in non_ascii.map(|(name, _)| name.clone()).collect::<Vec<_>>() {

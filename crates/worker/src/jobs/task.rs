@@ -11,7 +11,9 @@ use crate::under_store::fetch::RANGE_BYTES;
 use crate::write::{Target, Write};
 use bytes::Bytes;
 use futures::stream::{StreamExt, TryStreamExt, try_unfold};
-use proto::internal::{BlockSource, JobTask, ReadFileTask, SealCopyRequest, job_task::Action};
+use proto::internal::{
+    BlockSource, JobTask, ObjectHeaders, ReadFileTask, SealCopyRequest, TaskResult, job_task::Action,
+};
 use rpc::Checksums;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,24 +31,35 @@ struct Task<'a> {
     bytes_per_second: Option<u64>,
 }
 
-/// Returns the checksum of a [`ReadFileTask`], and 0 for other tasks.
-pub async fn execute(runner: &TaskRunner, task: JobTask) -> Result<u32, WorkerError> {
+/// Runs a task, and returns the result to report if it succeeds.
+pub async fn execute(runner: &TaskRunner, task: JobTask) -> Result<TaskResult, WorkerError> {
     let JobTask { id, user, bytes_per_second, action } = task;
     let proof = if user.is_empty() { Proof::System } else { Proof::Claimed };
     let caller = Principal { user, groups: Vec::new(), proof };
     let task = Task { runner, reads: &runner.service.reads, id, caller, bytes_per_second };
+    let mut result = TaskResult { id, ..TaskResult::default() };
     match action {
-        Some(Action::ReadFile(file)) => return Box::pin(task.read_file(&file)).await,
-        Some(Action::Cache(source)) => task.cache(&source).await?,
+        Some(Action::ReadFile(file)) => result.crc32c = Box::pin(task.read_file(&file)).await?,
+        Some(Action::Cache(source)) => result.headers = task.cache_with_headers(&source).await?,
         Some(Action::CacheExtra(source)) => Box::pin(task.cache_extra(&source)).await?,
         Some(Action::Evict(block)) => task.evict(block_id(block)?).await?,
         Some(Action::ReportBlocks(_)) => runner.service.report_waiters.wait_until_reported(REPORT_TIMEOUT).await,
         None => return Err(WorkerError::Refused("this worker does not know the task; upgrade it".to_owned())),
     }
-    Ok(0)
+    Ok(result)
 }
 
 impl Task<'_> {
+    /// Caches a block, and returns the headers of its object if they arrived with the data.
+    async fn cache_with_headers(&self, source: &BlockSource) -> Result<Option<ObjectHeaders>, WorkerError> {
+        let block = block_id(source.block)?;
+        // The headers from an earlier load may be outdated.
+        self.reads.fetcher.take_headers(block);
+        self.cache(source).await?;
+        let headers = self.reads.fetcher.take_headers(block);
+        Ok(headers.map(|headers| ObjectHeaders { values: headers.into_iter().collect() }))
+    }
+
     async fn cache(&self, source: &BlockSource) -> Result<(), WorkerError> {
         let (store, block) = (&self.reads.store, block_id(source.block)?);
         let file = self.reads.resolver.for_read(&self.caller, block.container()).await?;

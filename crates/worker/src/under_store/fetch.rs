@@ -23,10 +23,12 @@ use crate::budget::Budget;
 use crate::error::WorkerError;
 use crate::master_client::resolve::{ResolvedFile, Resolver};
 use crate::metrics::Metrics;
+use crate::recent::Recent;
 use crate::under_store::mounts::{Mounts, parse_key};
 use hashbrown::HashMap;
 use parking_lot::{Mutex, MutexGuard};
 use shared::{AHEAD_PIECES, FetchPlan, SharedFetch};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use tier::PIECE_BYTES;
@@ -38,6 +40,8 @@ use window::Reservation;
 
 /// Maximum concurrent prefetches of predicted reads. The limit leaves most connections for demand reads.
 const PREDICTED_FETCHES_MAX: usize = 16;
+/// Number of loads whose object headers are remembered. The master requests lost ones from the store.
+const REMEMBERED_HEADERS: usize = 1_024;
 
 /// The pieces that a reader needs after a miss. Piece indexes are within the block, and ends are exclusive.
 pub struct FetchRequest {
@@ -84,6 +88,8 @@ struct Inner {
     windows: Arc<Windows>,
     store: BlockStore,
     predicted_slots: Arc<Semaphore>,
+    /// The headers of recently loaded objects, by their first block.
+    loaded_headers: Mutex<Recent<BlockId, BTreeMap<String, String>>>,
 }
 
 /// The running fetches that fill the cache, by block.
@@ -134,8 +140,14 @@ impl Fetcher {
             windows: Arc::new(windows),
             store: store.clone(),
             predicted_slots: Arc::new(Semaphore::new(PREDICTED_FETCHES_MAX)),
+            loaded_headers: Mutex::new(Recent::new(REMEMBERED_HEADERS)),
         };
         Fetcher { inner: Arc::new(inner) }
+    }
+
+    /// Removes and returns the object headers that a load of `block` has received. Only a file's first block has any.
+    pub fn take_headers(&self, block: BlockId) -> Option<BTreeMap<String, String>> {
+        self.inner.loaded_headers.lock().remove(&block)
     }
 
     /// Subscribes to the fetch that covers the request's first piece, or starts one. Never waits.

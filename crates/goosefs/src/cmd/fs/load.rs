@@ -4,14 +4,15 @@ use super::{many, walk, wildcard};
 use crate::cmd::{CommandResult, Context, PathArg};
 use crate::{output, progress};
 use anyhow::bail;
-use client::{CacheReport, FileStatus, FileSystem, Namespace, WorkerStatus};
+use client::files::Lookup;
+use client::{CacheReport, FileStatus, FileSystem, Freshness, Namespace, WorkerStatus};
 use futures::{StreamExt, TryStreamExt};
 use placement::{Budget, Room, Shortfall};
 use serde_json::json;
 use std::pin::pin;
 use std::process::ExitCode;
 use tokio::sync::Mutex;
-use types::{GfsPath, MountId, PersistenceState};
+use types::{ErrorKind, GfsPath, MountId, PersistenceState};
 
 /// The number of files that are loaded concurrently. Small files need the concurrency because each takes a round trip;
 /// large files keep the workers busy by themselves.
@@ -180,8 +181,8 @@ async fn plan_load(fs: &FileSystem, roots: &[GfsPath], budget: Budget) -> client
     Ok(plan)
 }
 
-/// Loads the files that are not fully cached. Returns the totals of the loaded files, and each failed path with its
-/// error message.
+/// Loads the files that are not fully cached, and the headers of all files. Returns the totals of the loaded files, and
+/// each failed path with its error message.
 ///
 /// Errors: the tree can no longer be listed.
 async fn load(
@@ -191,20 +192,35 @@ async fn load(
 ) -> client::Result<(FileTotals, Vec<(GfsPath, String)>)> {
     let (mut loaded, mut failed) = (FileTotals::default(), Vec::new());
     let (bar, budget) = (progress::bytes(plan.missing.bytes, "load"), Mutex::new(plan.used.clone()));
-    let missing = loadable_files(fs, roots).try_filter(|file| std::future::ready(is_missing(file)));
-    let loads = missing.map(|file| async {
+    let loads = loadable_files(fs, roots).map(|file| async {
         let file = file?;
-        let workers = fs.place_load(&file, &mut *budget.lock().await).await?;
-        let outcome = fs.load_onto(&file, &workers, |block| bar.inc(block.bytes)).await;
+        if is_missing(&file) {
+            let workers = fs.place_load(&file, &mut *budget.lock().await).await?;
+            if let Err(error) = fs.load_onto(&file, &workers, |block| bar.inc(block.bytes)).await {
+                return Ok((file, Err(types::sentence(&error))));
+            }
+        }
+        let outcome = load_headers(fs, &file).await.map_err(|error| types::sentence(&error));
         Ok::<_, client::Error>((file, outcome))
     });
     let mut loads = pin!(loads.buffer_unordered(MAX_CONCURRENT_FILES));
     while let Some((file, outcome)) = loads.try_next().await? {
         match outcome {
-            Ok(()) => loaded.add(&file),
-            Err(error) => failed.push((file.path, types::sentence(&error))),
+            Ok(()) if is_missing(&file) => loaded.add(&file),
+            Ok(()) => {}
+            Err(reason) => failed.push((file.path, reason)),
         }
     }
     bar.finish_and_clear();
     Ok((loaded, failed))
+}
+
+/// Makes the master record a file's headers, so that the S3 gateway can serve the file without the store.
+async fn load_headers(fs: &FileSystem, file: &FileStatus) -> client::files::Result<()> {
+    let lookup = Lookup { freshness: Some(Freshness::KNOWN), headers: true, access: None };
+    match fs.files().entry_with(&file.path, lookup).await {
+        // The file is gone, or the master runs a release that keeps no headers.
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Unimplemented) => Ok(()),
+        found => found.map(drop),
+    }
 }

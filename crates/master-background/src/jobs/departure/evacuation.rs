@@ -221,7 +221,7 @@ async fn copy(context: &Context<'_>, from: WorkerId, block: BlockId) -> Result<O
         && let Some(target) = next_target(&tried)
     {
         match copy_block(context, &status, &block, source.clone(), target).await {
-            Ok(()) => return Ok(Some(target)),
+            Ok(_) => return Ok(Some(target)),
             Err(error) => failure = error,
         }
         tried.push(target);

@@ -16,7 +16,7 @@ fn spec() -> JobSpec {
 }
 
 /// Queues a task of 1,000 bytes.
-fn queue<'a>(job: &'a TaskSubmitter<'_>, id: u64) -> BoxFuture<'a, Result<u32, Failure>> {
+fn queue<'a>(job: &'a TaskSubmitter<'_>, id: u64) -> BoxFuture<'a, Result<TaskResult, Failure>> {
     let mut task = job.run(WORKER, JobTask { id, ..JobTask::default() }, 1_000).boxed();
     assert!((&mut task).now_or_never().is_none());
     task

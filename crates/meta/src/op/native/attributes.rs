@@ -3,7 +3,7 @@
 use crate::effect::Done;
 use crate::entry::SetXattr;
 use crate::extension::Headers;
-use crate::native::{NewTime, XattrMode};
+use crate::native::{LoadedHeaders, NewTime, XattrMode};
 use crate::op::set_xattr;
 use crate::record::Inode;
 use crate::reject::Reject;
@@ -53,6 +53,17 @@ pub(super) fn set_xattr(step: &mut Step<'_, '_>, op: &SetXattr, mode: XattrMode)
 pub(super) fn record_headers(step: &mut Step<'_, '_>, container: ContainerId, headers: &Headers) -> Outcome {
     if let Some(file) = step.locate_container(container)? {
         step.edit(file.last(), |inode| inode.extend(|extension| extension.headers = Some(headers.clone())))?;
+    }
+    Ok(Done::Nothing)
+}
+
+pub(super) fn load_headers(step: &mut Step<'_, '_>, batch: &[LoadedHeaders]) -> Outcome {
+    for LoadedHeaders { container, modified, headers } in batch {
+        let Some(resolved) = step.locate_container(*container)? else { continue };
+        let file = resolved.last();
+        if file.inode.modified == *modified && file.inode.extension().headers.is_none() {
+            step.edit(file, |inode| inode.extend(|extension| extension.headers = Some(headers.clone())))?;
+        }
     }
     Ok(Done::Nothing)
 }

@@ -96,3 +96,11 @@ fn object_changes_are_pinned() {
     let text = line("entry", &entry(Op::Native(NativeOp::ChangeObjects(changes))));
     expect_file!["../../../golden/objects.txt"].assert_eq(&text);
 }
+
+#[test]
+fn loaded_headers_are_pinned() {
+    let headers = [("a".to_owned(), "b".to_owned())].into();
+    let batch = vec![LoadedHeaders { container: ContainerId(5), modified: UnixMs(6), headers }];
+    let text = line("entry", &entry(Op::Native(NativeOp::LoadHeaders(batch))));
+    expect_file!["../../../golden/loaded_headers.txt"].assert_eq(&text);
+}

@@ -119,10 +119,14 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
     let started = Instant::now();
     let response = mounted.store.read(&plan.key, range, plan.origin.fingerprint.as_ref()).await;
     inner.metrics.fetch_seconds.record(started.elapsed());
-    let mut body = match response {
-        Ok(response) => ResponseBody { stream: response.body, leftover: Bytes::new() },
+    let response = match response {
+        Ok(response) => response,
         Err(error) => return Err(handle_store_error(inner, plan, error).await),
     };
+    if let Some(headers) = response.headers.filter(|_| plan.is_load && plan.block.index() == 0) {
+        inner.loaded_headers.lock().insert(plan.block, headers);
+    }
+    let mut body = ResponseBody { stream: response.body, leftover: Bytes::new() };
     let mut cache_writer = CacheWriter::new(fetch, plan);
     let mut chunk_pieces = 1;
     loop {
