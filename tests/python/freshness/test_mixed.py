@@ -1,113 +1,166 @@
-"""Random operations through the gateway, a mount and the native client, beside direct calls on one MinIO bucket."""
+"""Random operations on every access path, beside direct calls on one MinIO bucket. `checker.Rule` has the rules.
 
+Single random operations rarely line up into the sequences that endanger a rule, so such sequences are shuffled in.
+"""
+
+import contextlib
 import os
 import random
 import time
+from functools import partial
 
 import pytest
 
-from freshness.support import keys, read
-from s3.gateway import restart
+from conftest import rounds
+from freshness.checker import Rule
+from freshness.lake import Lake
+from freshness.paths import CachingMount, Gfs, Mounted, Native
+from spark.connectors import accelerated
+from spark.gateway import Job, Jvm
 
-KEYS = [f"{directory}/{name}" for directory in ["a", "a.b", "a/c"] for name in ["x", "y"]]
-FRESHNESS_SECONDS = 1
-STEPS = 150
-ROUNDS = int(os.environ.get("GOOSEFS_TEST_ROUNDS", 2))
+pytestmark = pytest.mark.minio
+
+DIRECTORIES = ["a", "a.b", "a/c"]
+KEYS = [f"{directory}/{name}" for directory in DIRECTORIES for name in ["x", "y"]]
+# These keep their bytes, and keep their directories from becoming empty.
+PERMANENT_KEYS = [f"{directory}/keep" for directory in DIRECTORIES]
+CHANGES = ["write", "delete", "copy", "move", "append"]
+ACTIONS = [*CHANGES, "write", "status", "list", "list_bucket", "delete_outside"] + ["read", "put_outside"] * 4
+OUTDATED_READ_ATTEMPTS = 5
 
 
-class Lake:
-    """Each operation returns whether it took effect. One that names a stale or missing file may be refused."""
+class Workload:
+    def __init__(self, lake, start_mount, seed, extra_paths=()):
+        self.lake = lake
+        self.checker = lake.checker
+        self.seed = seed
+        self.rng = random.Random(seed)
+        self.mount = Mounted(start_mount(lake.cluster))
+        self.paths = [lake.gateway, self.mount, Native(lake.cluster), lake.official, *extra_paths]
+        self.listers = [*self.paths, CachingMount(start_mount(lake.cluster, ""))]
+        self.guarded = [(path, action) for path in self.paths for action in path.guarded_changes]
+        self.effects = 0
 
-    def __init__(self, cluster, bucket, s3, mount, directory):
-        self.cluster, self.bucket, self.s3, self.mount, self.directory = cluster, bucket, s3, mount, directory
-
-    def write(self, path, key, content):
-        if path == "direct":
-            return self.bucket.put(key, content)
-        if path == "gateway":
-            return self.s3.put_object(Bucket="data", Key=key, Body=content)
-        if path == "mount":
-            return (self.mount / key).write_bytes(content)
-        (self.directory / "upload").write_bytes(content)
-        return self.command("copyFromLocal", self.directory / "upload", f"/data/{key}")
-
-    def read(self, path, key):
-        if path == "native":
-            done = self.cluster.run("fs", "cat", f"/data/{key}")
-            assert done.returncode == 0 or "not exist" in done.stderr, done.stderr
-            return done.stdout.encode() if done.returncode == 0 else None
+    def run(self, policies, steps):
+        """Runs `steps` random operations under each freshness policy in turn, with a restart halfway."""
         try:
-            return read(self.s3, key) if path == "gateway" else (self.mount / key).read_bytes()
-        except (self.s3.exceptions.NoSuchKey, FileNotFoundError):
-            return None
+            for key in PERMANENT_KEYS:
+                self.lake.put_outside(key)
+                self.lake.status(self.lake.gateway, key)
+            for index, policy in enumerate(policies):
+                if index == len(policies) // 2:
+                    self.lake.restart()
+                self.mix(policy, steps)
+                self.compare_everything()
+            assert self.effects > len(policies) * steps // 5
+            self.check_coverage()
+        except Exception as error:
+            history = "\n".join(self.checker.history)
+            raise AssertionError(f"seed {self.seed}: {error}\n\nHistory:\n{history}") from error
 
-    def delete(self, path, key):
-        if path == "direct":
-            return self.bucket.delete(key) or True
-        if path == "gateway":
-            return self.s3.delete_object(Bucket="data", Key=key)
-        return (self.mount / key).unlink() or True if path == "mount" else self.command("rm", f"/data/{key}")
+    def mix(self, policy, steps):
+        self.lake.set_freshness(policy)
+        tasks = [self.random_operation] * steps
+        tasks += [partial(self.lake.rewrite_outside, self.rng.choice(keys)) for keys in [KEYS, PERMANENT_KEYS]]
+        tasks += [partial(self.watch_outside_job, path) for path in self.listers]
+        tasks += [partial(self.change_after_outdated_read, path, action) for path, action in self.guarded]
+        self.run_shuffled(tasks)
 
-    def copy(self, path, source, target):
-        if path == "native":
-            return self.command("cp", f"/data/{source}", f"/data/{target}")
-        return self.s3.copy_object(Bucket="data", Key=target, CopySource=f"data/{source}")
+    def compare_everything(self):
+        """Waits out a short bound. The first call on a name refreshes it for all paths, so the order is random."""
+        self.lake.set_freshness("1s")
+        time.sleep(self.checker.bound_seconds)
+        tasks = [partial(self.lake.status, path, key) for path in self.paths for key in KEYS + PERMANENT_KEYS]
+        tasks += [partial(self.lake.list, path, directory) for path in self.paths for directory in DIRECTORIES]
+        self.run_shuffled(tasks)
+        self.checker.check_bucket(self.checker.contents())
 
-    def move(self, path, source, target):
-        if path == "native":
-            return self.command("mv", f"/data/{source}", f"/data/{target}")
-        if path == "mount":
-            return (self.mount / source).rename(self.mount / target)
-        return self.copy(path, source, target) and self.delete(path, source)
+    def run_shuffled(self, tasks):
+        self.rng.shuffle(tasks)
+        for task in tasks:
+            self.mount.reader = self.rng.choice(Mounted.READERS)
+            task()
 
-    def append(self, key, content):
-        with open(self.mount / key, "ab") as file:
-            return file.write(content)
+    def random_operation(self):
+        action = self.rng.choice(ACTIONS)
+        key, source = self.rng.sample(KEYS, 2)
+        before = self.checker.contents()
+        if action in CHANGES:
+            self.lake.change(self.rng.choice([it for it in self.paths if hasattr(it, action)]), action, key, source)
+        elif action in ["put_outside", "delete_outside"]:
+            getattr(self.lake, action)(key)
+        else:
+            self.query(action, self.rng.choice(self.paths), key)
+        self.effects += self.checker.contents() != before
 
-    def command(self, *arguments):
-        return self.cluster.run("fs", *arguments).returncode == 0
+    def query(self, action, path, key):
+        if action == "list_bucket":
+            self.lake.list_bucket()
+        else:
+            getattr(self.lake, action)(path, os.path.dirname(key) if action == "list" else key)
+        self.checker.check_bucket(self.checker.contents())
+
+    def watch_outside_job(self, path):
+        """Lists a directory before an outside job changes it, and again after a lookup of the job's marker."""
+        key = self.rng.choice(KEYS)
+        directory = os.path.dirname(key)
+        job = self.rng.getrandbits(32)
+        part = f"{directory}/part-{job}"
+        marker = f"{directory}/done-{job}"
+        self.lake.list(path, directory)
+        self.rng.choice([self.lake.put_outside, self.lake.delete_outside])(key)
+        self.lake.put_outside(part)
+        self.lake.put_outside(marker)
+        self.rng.choice([self.lake.read, self.lake.status])(path, marker)
+        self.lake.list(path, directory)
+        self.lake.delete_outside(part)
+        self.lake.delete_outside(marker)
+
+    def change_after_outdated_read(self, path, action):
+        key, source = self.rng.sample(KEYS, 2)
+        self.lake.put_outside(source)
+        self.lake.put_outside(key)
+        # The second read is current if the bound happens to end before it.
+        for _ in range(OUTDATED_READ_ATTEMPTS):
+            self.lake.list_bucket()
+            self.lake.read(path, key)
+            self.lake.put_outside(key)
+            self.lake.read(path, key)
+            if self.checker.is_guarded(path, key):
+                break
+        if self.rng.choice([True, False]):
+            # The guard must also hold if the master has learned of the new version.
+            self.lake.list_bucket()
+        # One refusal is not enough, because programs retry.
+        for _ in range(2):
+            self.lake.change(path, action, key, source)
+
+    def check_coverage(self):
+        cases = [(Rule.CONVERGENCE, path) for path in self.paths]
+        cases += [(Rule.ORDER, path) for path in self.listers]
+        cases += [(Rule.GUARD, path, action) for path, action in self.guarded]
+        for case in cases:
+            assert self.checker.exercised[case] > 0, f"the run did not exercise {case}"
 
 
-def attempt(lake, operation, *arguments):
-    try:
-        return bool(operation(*arguments))
-    except (lake.s3.exceptions.NoSuchKey, OSError):
-        return False
+@pytest.fixture
+def lake(cluster, bucket, s3):
+    return Lake(cluster, bucket, s3)
+
+
+@pytest.fixture(scope="module")
+def jvm(tmp_path_factory):
+    with contextlib.closing(Jvm(tmp_path_factory.mktemp("jvm"), [])) as jvm:
+        yield jvm
+
+
+@pytest.mark.parametrize("seed", range(rounds(2)))
+def test_no_version_is_lost_and_no_read_is_too_old(lake, start_mount, seed):
+    Workload(lake, start_mount, seed).run(["default", "1s"], steps=50)
 
 
 @pytest.mark.full
-@pytest.mark.minio
-@pytest.mark.parametrize("seed", range(ROUNDS))
-def test_no_version_is_lost_and_no_read_is_too_old(start_cluster, bucket, connect, start_mount, tmp_path, seed):
-    cluster = start_cluster(flags=["--freshness", f"{FRESHNESS_SECONDS}s"])
-    bucket.put_many({f"{os.path.dirname(key)}/keep": b"keep" for key in KEYS})
-    lake = Lake(cluster, bucket, connect(cluster).client(), start_mount(cluster), tmp_path)
-    rng, objects, effects = random.Random(seed), bucket.contents(), 0
-    # The earlier states of each key, with a time by which they had ended.
-    past = {key: [] for key in KEYS}
-    for step in range(STEPS):
-        action = rng.choice(["write"] * 4 + ["read"] * 4 + ["delete", "copy", "move", "append", "list"])
-        path = rng.choice(["gateway", "mount", "native"] + ["direct"] * 3 * (action in ["write", "delete"]))
-        (key, other), content, expected = rng.sample(KEYS, 2), f"<{step}>".encode(), dict(objects)
-        what, began = f"step {step}: {action} {key} ({other}) by {path}", time.monotonic()
-        if action == "read":
-            allowed = [objects.get(key)] + [state for state, ended in past[key] if ended >= began - FRESHNESS_SECONDS]
-            assert lake.read(path, key) in allowed, what
-        elif action == "list":
-            assert keys(lake.s3) == sorted(objects), what
-        elif action == "write" and attempt(lake, lake.write, path, key, content):
-            expected[key] = content
-        elif action == "append" and attempt(lake, lake.append, key, content):
-            expected[key] = objects.get(key, b"") + content
-        elif action == "delete" and attempt(lake, lake.delete, path, key):
-            expected.pop(key, None)
-        elif action in ["copy", "move"] and attempt(lake, getattr(lake, action), path, key, other):
-            expected[other] = expected.pop(key) if action == "move" else expected[key]
-        assert bucket.contents() == expected, what
-        for changed in (key for key in KEYS if expected.get(key) != objects.get(key)):
-            past[changed].append((objects.get(changed), time.monotonic()))
-        effects += expected != objects
-        objects = expected
-        if step == STEPS // 2:
-            lake.s3 = restart(cluster)
-    assert effects > STEPS // 5
+@pytest.mark.parametrize("seed", range(rounds(2)))
+def test_a_longer_mix_that_includes_gfs_keeps_the_same_rules(lake, cluster, start_mount, jvm, seed):
+    with contextlib.closing(Job(jvm, f"gfs://{cluster.address}/data", accelerated(cluster.address))) as job:
+        Workload(lake, start_mount, seed, [Gfs(job)]).run(["default", "1s", "1s", "default"], steps=75)
