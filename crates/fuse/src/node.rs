@@ -68,7 +68,7 @@ pub(crate) struct State {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Link {
     Current,
-    /// Another client replaced the file's content.
+    /// Another client replaced the file's content, or renamed the file while it was closed.
     Superseded,
     /// This mount removed the file. Writes through open handles stay in the spool.
     Unlinked,

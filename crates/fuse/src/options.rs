@@ -114,7 +114,16 @@ impl Options {
 
     /// Returns how long the name of an entry is cached.
     pub(crate) fn entry_timeout(&self, entry: &Entry) -> Duration {
-        self.entry_timeout.unwrap_or(DEFAULT_TIMEOUT.max(entry.stable_for))
+        let timeout = self.entry_timeout.unwrap_or(DEFAULT_TIMEOUT.max(entry.stable_for));
+        if entry.is_in_table_log && !entry.status.folder {
+            // Each lookup also renews the attributes.
+            Duration::ZERO
+        } else if entry.status.symlink.is_some() && !self.nocto {
+            // The kernel follows a cached link by itself, and `open` can check only the file at the end of the path.
+            timeout.min(entry.stable_for)
+        } else {
+            timeout
+        }
     }
 
     /// Returns whether all callers act as the mount's own user.

@@ -6,6 +6,7 @@ mod identity;
 mod list;
 mod locks;
 mod maintenance;
+mod moved;
 mod names;
 mod open;
 mod outdated;

@@ -66,8 +66,12 @@ impl file_system_server::FileSystem for Files {
         };
         let mut stability = Stability::new(&self.fs, Freshness::Once);
         let stable_for_ms = found.as_ref().map_or(0, |status| stability.stable_for_ms(status));
+        let is_in_table_log = found.as_ref().is_ok_and(|status| self.fs.is_strict_by_convention(status));
         let mut response = entry_response(self.fs.shared(), found)?;
-        response.get_mut().entry.iter_mut().for_each(|entry| entry.stable_for_ms = stable_for_ms);
+        if let Some(entry) = &mut response.get_mut().entry {
+            entry.stable_for_ms = stable_for_ms;
+            entry.is_in_table_log = is_in_table_log;
+        }
         Ok(response)
     }
 
@@ -229,7 +233,8 @@ impl Files {
             self.fs.caller(principal).check(access, &status.spot.inode, &path)?;
             self.fs.shared().access_tracker.record(status.spot.inode.container);
             let stable_for_ms = Stability::new(&self.fs, fresh).stable_for_ms(&status);
-            let entry = Entry { stable_for_ms, ..entry(self.fs.shared(), &status) };
+            let is_in_table_log = self.fs.is_strict_by_convention(&status);
+            let entry = Entry { stable_for_ms, is_in_table_log, ..entry(self.fs.shared(), &status) };
             if view == View::Marker && status.spot.inode.is_directory() {
                 let marker = Box::pin(self.fs.marker_object(&status, fresh, request.headers)).await?;
                 let headers = marker.as_ref().map(|it| Headers { values: it.clone().into_iter().collect() });
@@ -271,6 +276,7 @@ impl Files {
                 false => entry(self.fs.shared(), status),
             };
             entry.stable_for_ms = stability.stable_for_ms(status);
+            entry.is_in_table_log = self.fs.is_strict_by_convention(status);
             bytes += entry.encoded_len();
             response.entries.push(entry);
             if bytes >= PAGE_BYTES_MAX {

@@ -31,6 +31,7 @@ pub fn entry_with(shared: &Shared, info: FileInfo, status: &Status) -> Entry {
     Entry {
         info: Some(info),
         inode: shared.inode_number(inode.id),
+        parent: Some(shared.inode_number(status.spot.parent)),
         changed_unix_ms: extension.changed.unwrap_or(inode.modified).0,
         etag: extension.etag.clone(),
         headers: extension.headers.clone().map(|headers| Headers { values: headers.into_iter().collect() }),
@@ -38,6 +39,7 @@ pub fn entry_with(shared: &Shared, info: FileInfo, status: &Status) -> Entry {
         origin: extension.origin.map_or(0, |origin| origin.file().to_wire()),
         stable_for_ms: 0,
         stored_unix_ms: inode.modified_in_store().map(|time| time.0),
+        is_in_table_log: false,
     }
 }
 

@@ -15,6 +15,8 @@ pub struct Entry {
     pub status: FileStatus,
     /// An id that stays the same across renames and overwrites.
     pub inode: InodeId,
+    /// The directory that holds the entry. Masters up to release 0.3.0 do not report it.
+    pub parent: Option<InodeId>,
     /// Time of the last change of content or attributes.
     pub changed: UnixMs,
     /// The access time. Only [`Files::change`] sets it; reads do not.
@@ -35,6 +37,9 @@ pub struct Entry {
     /// for an object that GooseFS wrote. `None` for an unpersisted file, for a directory that has lost entries or was
     /// modified through GooseFS, and from masters before 0.4.0.
     pub stored: Option<UnixMs>,
+    /// Whether this is a table's log directory or an entry of it, which each lookup checks in the under store. Do not
+    /// cache such an entry. Only lookups and listings set it.
+    pub is_in_table_log: bool,
 }
 
 /// Options for [`Files::entry_with`].
@@ -90,6 +95,7 @@ impl Entry {
             origin: FileId::from_wire(entry.origin).unwrap_or(status.file),
             status,
             inode: InodeId(entry.inode),
+            parent: entry.parent.map(InodeId),
             changed: UnixMs(entry.changed_unix_ms),
             accessed,
             etag: entry.etag,
@@ -97,6 +103,7 @@ impl Entry {
             implicit: entry.implicit,
             stable_for: Duration::from_millis(entry.stable_for_ms.into()),
             stored: entry.stored_unix_ms.map(UnixMs),
+            is_in_table_log: entry.is_in_table_log,
         })
     }
 }

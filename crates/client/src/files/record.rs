@@ -16,17 +16,32 @@ impl Entry {
     /// Encodes the entry for [`Entry::from_bytes`] of this or a later release. Nothing is lost, except the block
     /// locations of a persisted file that has more than 64 blocks.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let Entry { status, inode, changed, accessed, etag, headers, implicit, origin, stable_for, stored } = self;
+        let Entry {
+            status,
+            inode,
+            parent,
+            changed,
+            accessed,
+            etag,
+            headers,
+            implicit,
+            origin,
+            stable_for,
+            stored,
+            is_in_table_log,
+        } = self;
         let message = wire::Entry {
             origin: origin.to_wire(),
             info: Some(file_info(status, *accessed)),
             inode: inode.0,
+            parent: parent.map(|parent| parent.0),
             changed_unix_ms: changed.0,
             etag: etag.clone(),
             headers: headers.clone().map(|headers| wire::Headers { values: headers.into_iter().collect() }),
             implicit: *implicit,
             stable_for_ms: u32::try_from(stable_for.as_millis()).unwrap_or(u32::MAX),
             stored_unix_ms: stored.map(|time| time.0),
+            is_in_table_log: *is_in_table_log,
         };
         [&[VERSION], &message.encode_length_delimited_to_vec()[..]].concat()
     }
@@ -143,17 +158,20 @@ mod tests {
             status in status(),
             (inode, changed, accessed, implicit, stable_ms) in any::<(u64, i64, i64, bool, u16)>(),
             stored in option::of(any::<i64>()),
+            is_in_table_log in any::<bool>(),
+            parent in any::<Option<u64>>(),
             etag in option::of(".{0,6}"),
             headers in option::of(btree_map(".{1,4}", ".{0,4}", 0..3)),
         ) -> Entry {
             Entry {
                 inode: InodeId(inode),
+                parent: parent.map(InodeId),
                 changed: UnixMs(changed),
                 accessed: UnixMs(accessed),
                 stable_for: Duration::from_millis(stable_ms.into()),
                 stored: stored.map(UnixMs),
                 origin: status.file,
-                status, etag, headers, implicit,
+                status, etag, headers, implicit, is_in_table_log,
             }
         }
     }

@@ -87,8 +87,8 @@ impl Vfs {
             {
                 copy_missing_locations(&known.entry(), entry);
             }
-            let (name, node) =
-                (entry.status.path.file_name(), self.nodes.remember(directory.id, entry.clone(), page.requested));
+            let name = entry.status.path.file_name();
+            let node = self.remember_found(directory.id, entry.clone(), page.requested);
             offset += 1;
             if add(offset, name, &self.entry_attributes(&node)) {
                 node.state.lock().announced = None;

@@ -19,14 +19,21 @@ const SETGID: u16 = 0o2000;
 
 impl Vfs {
     pub async fn lookup(&self, caller: Caller, parent: INodeNo, name: &OsStr) -> Result<Attributes> {
-        let path = self.cached_child_path(caller, &*self.node(caller, parent).await?, name).await?;
+        let directory = self.node(caller, parent).await?;
+        let path = self.cached_child_path(caller, &directory, name).await?;
         let expects_open = !self.config.options.nocto && self.open_predictor.expects_open(caller, &path);
         let requested = Instant::now();
         let entry = self.entry_at(caller, &path, Lookup::default(), expects_open).await.map_err(errno);
+        // Another client has replaced a cached directory, perhaps by a link. The kernel's retry walks the path again.
+        let entry = entry.map_err(|error| if error == Errno::ENOTDIR { Errno::ESTALE } else { error });
         let entry = Arc::new(entry.inspect_err(|_| _ = self.end_reopen(caller))?);
-        let node = self.nodes.remember(parent, entry.clone(), requested);
+        let node = self.remember_found(parent, entry.clone(), requested);
         let is_repeated = node.state.lock().opener == Some(caller.pid);
         let mut attributes = self.entry_attributes(&node);
+        // Another directory has taken the path. A cached name would follow the old directory to its new path.
+        if entry.parent.is_some_and(|inode| inode != directory.entry().inode) {
+            attributes.entry_ttl = Duration::ZERO;
+        }
         if !entry.status.folder && entry.status.symlink.is_none() {
             self.prepare_reopen(caller, &path, &node);
             self.open_predictor.note_lookup(caller, is_repeated);
@@ -179,6 +186,8 @@ impl Vfs {
                 Err(error) => tracing::debug!(%error, "a new entry keeps the group that the master chose"),
             }
         }
+        // Only lookups and listings report this.
+        entry.is_in_table_log = directory.is_in_table_log;
         parent.invalidate();
         self.nodes.remember(parent.id, Arc::new(entry), Instant::now())
     }

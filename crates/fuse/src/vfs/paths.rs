@@ -47,6 +47,7 @@ impl Vfs {
         if entry.status.created != node.created || !entry.status.path.is_within(&self.config.root) {
             return Err(Errno::ESTALE);
         }
+        self.expire_old_name(node, &entry, requested).await;
         node.update(&entry, requested);
         Ok(entry)
     }
