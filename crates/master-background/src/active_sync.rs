@@ -25,10 +25,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
-use types::{GfsPath, OperationId, Principal};
+use types::{GfsPath, MountId, OperationId, Principal};
 use watch::SyncPointWatcher;
 
-/// Maximum number of sync points that are polled at the same time.
+/// Maximum number of sync points of one store that are polled at the same time.
 const CONCURRENT_POLLS: usize = 8;
 /// Interval for reloading the sync points. It catches changes that raise no notification, such as an unmount.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
@@ -58,17 +58,21 @@ impl ActiveSync {
 
     /// Runs the loops of all sync points. Never returns.
     pub async fn run(&self) {
-        let (shared, polls) = (self.fs.shared(), Semaphore::new(CONCURRENT_POLLS));
+        let shared = self.fs.shared();
+        let mut poll_slots = BTreeMap::<MountId, Arc<Semaphore>>::new();
         let (mut watches, mut running) = (BTreeMap::<GfsPath, Arc<SyncPointWatcher>>::new(), FuturesUnordered::new());
         loop {
             if let Ok(points) = shared.read_any(meta::sync_points) {
                 watches.extract_if(.., |_, watch| !points.contains(&watch.point)).for_each(|(_, watch)| watch.stop());
+                poll_slots.retain(|mount, _| points.iter().any(|point| point.mount == *mount));
                 for point in points {
                     if !watches.contains_key(&point.path)
                         && let Ok(Some(mount)) = shared.read_any(|read| meta::mount(read, point.mount))
                     {
+                        let polls =
+                            poll_slots.entry(point.mount).or_insert_with(|| Arc::new(Semaphore::new(CONCURRENT_POLLS)));
                         let watch = Arc::new(SyncPointWatcher::new(point, mount, shared.clock.monotonic()));
-                        running.push(watch.clone().run(self, &polls));
+                        running.push(watch.clone().run(self, Arc::clone(polls)));
                         watches.insert(watch.point.path.clone(), watch);
                     }
                 }

@@ -1,49 +1,97 @@
 //! Enforces TTL rules: walks the loaded files below each rule and applies its action to the expired ones.
 
 use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt};
 use master_fs::FileSystem;
 use master_fs::walk::{Page, TreeWalk};
 use master_shared::error::Error;
 use master_shared::timers::yield_now;
 use master_shared::yielding::ENTRIES_PER_STEP;
 use meta::{Inode, Op, Read, ResolvedInode, StoreError, SyncPoint, TtlAction, TtlOp, TtlRule};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use types::{GfsPath, InodeId, MountId, Principal};
 
-/// Maximum number of files that are expired concurrently.
+/// Maximum number of files of one store that are expired concurrently.
 const CONCURRENCY: usize = 32;
 /// A new leader runs its first check within this time, so that frequent restarts do not postpone expiry forever.
 const FIRST_CHECK: Duration = Duration::from_secs(300);
+
+type RootsByMount = BTreeMap<MountId, Vec<InodeId>>;
+
+/// The work in progress, which a later round must not repeat.
+#[derive(Default)]
+struct Progress {
+    rule_scan: tokio::sync::Mutex<()>,
+    busy_mounts: Mutex<BTreeSet<MountId>>,
+}
 
 /// Checks all rules at the configured interval. Returns only if the check is turned off.
 pub async fn run(fs: &FileSystem) {
     let Some(interval) = fs.shared().config.ttl_check_interval else { return };
     fs.shared().sleep(interval.min(FIRST_CHECK)).await;
+    let progress = Progress::default();
+    let mut rounds = FuturesUnordered::new();
     loop {
-        match check_all(fs).await {
-            Ok(()) => _ = fs.shared().metrics.ttl_checks.fetch_add(1, Ordering::Relaxed),
-            Err(error) => tracing::warn!(%error, "the TTL check failed and will run again"),
+        rounds.push(check_all(fs, &progress));
+        let finish = async {
+            while let Some(result) = rounds.next().await {
+                if let Err(error) = result {
+                    tracing::warn!(%error, "the TTL check failed and will run again");
+                }
+            }
+        };
+        // If a store holds up its check, the next round starts without that store.
+        if fs.shared().timeout(interval, finish).await.is_some() {
+            fs.shared().sleep(interval).await;
         }
-        fs.shared().sleep(interval).await;
     }
 }
 
-async fn check_all(fs: &FileSystem) -> Result<(), Error> {
+/// Checks the mounts concurrently, except those that an earlier round is still checking.
+async fn check_all(fs: &FileSystem, progress: &Progress) -> Result<(), Error> {
+    let roots = {
+        let Ok(_scan) = progress.rule_scan.try_lock() else { return Ok(()) };
+        find_roots(fs).await?
+    };
+    let mut checks = Vec::new();
+    let mut is_complete = true;
+    for (mount, roots) in roots {
+        if !progress.busy_mounts.lock().insert(mount) {
+            is_complete = false;
+            continue;
+        }
+        checks.push(async move {
+            let result = check_rules(fs, roots).await;
+            progress.busy_mounts.lock().remove(&mount);
+            result
+        });
+    }
+    for result in join_all(checks).await {
+        result?;
+    }
+    if is_complete {
+        fs.shared().metrics.ttl_checks.fetch_add(1, Ordering::Relaxed);
+    }
+    Ok(())
+}
+
+/// Returns the inodes that have a rule, and forgets the rules of removed inodes.
+async fn find_roots(fs: &FileSystem) -> Result<RootsByMount, Error> {
+    let mut roots = RootsByMount::new();
     let mut last = InodeId(0);
     loop {
         let rules = fs.handle.read(|read| meta::ttl_rules(read, last, ENTRIES_PER_STEP)).await?;
         if rules.is_empty() {
-            return Ok(());
+            return Ok(roots);
         }
-        let (mut removed, sync_points) = (Vec::new(), fs.handle.read(meta::sync_points).await?);
-        for (inode, rule) in rules {
+        let mut removed = Vec::new();
+        for (inode, _) in rules {
             last = inode;
             match fs.handle.read(|read| meta::by_inode(read, inode)).await? {
-                Some(_) if fs.handle.read(|read| meta::is_ttl_suspended(read, inode)).await? => {}
-                Some(root) => {
-                    Check { fs, rule, mount: root.spot.mount, sync_points: &sync_points }.run(root.spot).await?
-                }
+                Some(root) => roots.entry(root.spot.mount).or_default().push(inode),
                 None => removed.push(inode),
             }
             yield_now().await;
@@ -52,6 +100,20 @@ async fn check_all(fs: &FileSystem) -> Result<(), Error> {
             fs.submit(&Principal::system(), None, Op::Ttl(TtlOp::Forget { inodes: removed })).await?;
         }
     }
+}
+
+async fn check_rules(fs: &FileSystem, roots: Vec<InodeId>) -> Result<(), Error> {
+    let sync_points = fs.handle.read(meta::sync_points).await?;
+    for inode in roots {
+        if let Some(rule) = fs.handle.read(|read| meta::own_ttl(read, inode)).await?
+            && let Some(root) = fs.handle.read(|read| meta::by_inode(read, inode)).await?
+            && !fs.handle.read(|read| meta::is_ttl_suspended(read, inode)).await?
+        {
+            Check { fs, rule, mount: root.spot.mount, sync_points: &sync_points }.run(root.spot).await?;
+        }
+        yield_now().await;
+    }
+    Ok(())
 }
 
 /// The check of one rule.

@@ -87,12 +87,12 @@ impl SyncPointWatcher {
     }
 
     /// Runs the three loops until [`SyncPointWatcher::stop`] is called.
-    pub async fn run(self: Arc<Self>, sync: &ActiveSync, polls: &Semaphore) {
+    pub async fn run(self: Arc<Self>, sync: &ActiveSync, polls: Arc<Semaphore>) {
         let reconciler = Reconciler::new(sync.fs.clone(), self.mount.clone());
         tokio::select! {
             biased;
             () = self.stopped.notified() => {}
-            _ = join3(self.poll_regularly(sync, &reconciler, polls), self.follow_hints(sync, &reconciler), self.prefetch_new_files(sync)) => {}
+            _ = join3(self.poll_regularly(sync, &reconciler, &polls), self.follow_hints(sync, &reconciler), self.prefetch_new_files(sync)) => {}
         }
     }
 
