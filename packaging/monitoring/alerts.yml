@@ -59,6 +59,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Sync points are failing, so metadata may be stale. Run goosefs fs getSyncPathList."
+      - alert: GooseFSServingStaleMetadata
+        expr: rate(Master_FreshnessStaleAnswers[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A store is slow or failing, so readers get the last known metadata. Run goosefs fsadmin doctor stores."
       - alert: GooseFSAuditRecordsLost
         expr: increase(Master_AuditLogLostRecords[10m]) > 0
         labels: {severity: warning}

@@ -293,7 +293,9 @@ impl Admin for AdminService {
 
     async fn check_stores(&self, request: Request<CheckStoresRequest>) -> RpcResult<CheckStoresResponse> {
         self.services.require_superuser(&*require_principal(&request)?, "check the under stores")?;
-        let failures = doctor::check_stores(&self.services.stores, self.services.mounts().await?).await;
+        let mounts = self.services.mounts().await?;
+        let mut failures = doctor::check_stores(&self.services.stores, mounts.clone()).await;
+        doctor::add_stale_stores(&mut failures, mounts, &self.services.stale_stores());
         Ok(Response::new(CheckStoresResponse { failures }))
     }
 

@@ -9,8 +9,9 @@ use master_shared::yielding::ENTRIES_PER_STEP;
 use master_ufs::stores::Stores;
 use meta::{Mount, Persist};
 use proto::admin::{FailedPersist, FailedPersistsResponse, SettingWarning, StoreFailure};
+use std::collections::BTreeMap;
 use std::time::Duration;
-use types::GfsPath;
+use types::{GfsPath, MountId};
 
 /// A persist is reported after this many failures. Fewer are normal during a failover.
 const REPEATED_FAILURES: u32 = 3;
@@ -63,6 +64,20 @@ async fn check_store(stores: &Stores, mount: &Mount) -> Result<(), String> {
     let store = stores.get(mount.id).map_err(|error| error.message)?;
     let checked = tokio::time::timeout(CHECK_TIMEOUT, store.check()).await;
     checked.map_err(|_| format!("no successful response within {CHECK_TIMEOUT:?}"))?.map_err(|error| error.to_string())
+}
+
+/// Adds the stores whose metadata is served stale, with one entry per store. A store can be listable and still be slow
+/// or refuse some paths.
+pub fn add_stale_stores(failures: &mut Vec<StoreFailure>, mounts: Vec<Mount>, causes: &BTreeMap<MountId, String>) {
+    const NOTE: &str = "serving stale metadata";
+    for mount in mounts {
+        let Some(cause) = causes.get(&mount.id) else { continue };
+        let path = mount.path.to_string();
+        match failures.iter_mut().find(|failure| failure.path == path) {
+            Some(failure) => failure.error = format!("{}; {NOTE}", failure.error),
+            None => failures.push(StoreFailure { path, ufs_uri: mount.uri, error: format!("{cause}; {NOTE}") }),
+        }
+    }
 }
 
 /// Returns the start-up warnings of this master and of the live workers.

@@ -111,7 +111,9 @@ fn background(services: &Services) -> Vec<Sample> {
     let (low, free) = (services.disk_space.local(), &services.disk_space.free_bytes);
     let (journal_free, metastore_free) = (free.journal.load(Relaxed), free.metastore.load(Relaxed));
     let lost_records = services.audit_log.lost();
+    let stale_stores = services.stale_stores().len() as u64;
     vec![
+        Sample::gauge("Master.FreshnessStaleStores", "Stores whose metadata is being served stale", stale_stores),
         Sample::gauge("Master.ActiveSyncPoints", "Sync points that this master watches", points.len() as u64),
         Sample::gauge("Master.ActiveSyncFailingPoints", "Sync points whose last poll failed", failing),
         Sample::gauge("Master.ActiveSyncLagMs", "Largest lag of a sync point, in milliseconds", nanos(lag) / 1_000_000),

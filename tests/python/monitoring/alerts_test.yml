@@ -30,6 +30,17 @@ tests:
           - {labels: '{alertname="GooseFSWorkerLost", cluster="x", instance="a"}', value: 1}
           - {labels: '{alertname="GooseFSMasterLagging", cluster="x", instance="b"}', value: 1}
 
+  - name: stale answers that continue raise an alert, and a short outage does not
+    interval: 1m
+    input_series:
+      - {series: 'Master_FreshnessStaleAnswers{instance="a"}', values: 0+1x30}
+      - {series: 'Master_FreshnessStaleAnswers{instance="b"}', values: 0x27 500x2}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="GooseFSServingStaleMetadata", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{instance="a"}', value: 1}
+
   - name: failures that last raise alerts, and a single failed upload does not
     interval: 1m
     input_series:

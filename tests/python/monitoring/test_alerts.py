@@ -160,6 +160,16 @@ def test_a_store_that_refuses_reads(fleet, tmp_path):
         fires("StoreReadsFailing", lambda: fleet.attempt("fs", "cat", "/data/refused"))
 
 
+@stages("ServingStaleMetadata")
+def test_a_store_that_refuses_rechecks(fleet, tmp_path):
+    fleet.bucket.put("stale", b"x")
+    fleet.run("fs", "stat", "/data/stale")
+    fleet.run("ns", "setPolicy", "--freshness", "100ms", "data")
+    with watching(fleet, tmp_path) as fires, fleet.proxy.refuse():
+        fires("ServingStaleMetadata", lambda: fleet.run("fs", "stat", "/data/stale"))
+    fleet.run("ns", "unsetPolicy", "data")
+
+
 @stages("GatewayErrors")
 def test_a_gateway_that_cannot_read(fleet, tmp_path):
     corrupt(fleet, "/data/for-s3", "MUST_CACHE")

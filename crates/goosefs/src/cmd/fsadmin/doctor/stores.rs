@@ -1,4 +1,4 @@
-//! Under stores that are unreachable or reject their credential.
+//! Under stores that are unreachable, reject their credential, or cause stale answers.
 
 use super::Finding;
 use client::StoreFailure;
@@ -11,7 +11,7 @@ pub fn finding(failures: Vec<StoreFailure>) -> Finding {
         documents.push(json!({ "mount": path, "ufsUri": ufs_uri, "error": error }));
     }
     if !text.is_empty() {
-        text.insert_str(0, "Under stores that the master cannot list:\n");
+        text.insert_str(0, "Under stores that the master cannot list or recheck:\n");
         text.push_str("Restore access to the store, or set a new credential or endpoint with goosefs ns update.\n");
     }
     Finding::new("every under store is accessible", text, documents.into())
