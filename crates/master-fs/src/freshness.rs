@@ -26,7 +26,6 @@ mod sync_times;
 pub use bound::{Bound, Demand, Freshness};
 pub use compare::{Comparison, PAGE_KEYS, Scope};
 pub use cover::{Covered, ListPlan};
-pub use headers::ServedHeaders;
 pub use omitted::Omitted;
 pub use ranges::just_before;
 pub use recheck::Absence;

@@ -6,7 +6,7 @@ use super::responses::{RpcResult, done_response, entry, entry_response, entry_wi
 use super::{path, require_principal};
 use crate::background::Services;
 use master_driver::LONG_CALL;
-use master_fs::freshness::{ServedHeaders, Stability};
+use master_fs::freshness::Stability;
 use master_fs::{EntryPage, FileSystem, Freshness, Order, PageQuery, SummaryStep};
 use master_shared::error::Error;
 use meta::{
@@ -243,17 +243,8 @@ impl Files {
             if !request.headers {
                 return Ok(entry);
             }
-            let headers = if view == View::Object {
-                Box::pin(self.fs.served_headers(&status, fresh)).await?
-            } else {
-                Box::pin(self.fs.headers(&self.fs.stores, &status, fresh)).await?.map(ServedHeaders::Known)
-            };
-            match headers {
-                Some(ServedHeaders::Known(headers)) => {
-                    return Ok(Entry { headers: Some(Headers { values: headers.into_iter().collect() }), ..entry });
-                }
-                Some(ServedHeaders::Unknown) => return Ok(entry),
-                None => {}
+            if let Some(headers) = Box::pin(self.fs.headers(&self.fs.stores, &status, fresh)).await? {
+                return Ok(Entry { headers: Some(Headers { values: headers.into_iter().collect() }), ..entry });
             }
         }
         Err(Reject::Busy(format!("{path} is being rewritten in the under store; try again")).into())

@@ -117,14 +117,10 @@ def test_a_job_takes_headers_from_its_downloads_and_journals_them_in_batches(sta
     assert proxy.requests("HeadObject", where=lambda request: request.key in objects) == []
 
 
-@pytest.mark.parametrize("outage", ["refuse", "hold"])
-def test_a_cached_file_with_unknown_headers_is_served_as_uncacheable(cluster, s3, bucket, proxy, outage):
+def test_a_cached_file_is_not_served_without_its_headers(cluster, s3, bucket, proxy):
     bucket.put("file", b"data", **HEADERS)
     cluster.cli("fs", "cat", "/data/file")
     eventually(lambda: is_cached(cluster, "/data/file"))
-    with getattr(proxy, outage)():
-        response = s3.get_object(Bucket="data", Key="file")
-        assert response["Body"].read() == b"data"
-        assert response["CacheControl"] == "no-store"
-        assert metric(cluster, "FreshnessStaleAnswers") > 0
+    with proxy.refuse(), pytest.raises(s3.exceptions.ClientError):
+        s3.get_object(Bucket="data", Key="file")
     eventually(lambda: headers_of(s3.head_object(Bucket="data", Key="file")) == HEADERS)

@@ -30,8 +30,6 @@ impl ObjectKey {
 impl Files {
     /// Like [`Files::entry_with`]. For the key of a marker, a directory is [implicit](Entry::implicit) unless it has a
     /// marker, and has the marker's headers. The entry need not be of the kind that the key names.
-    ///
-    /// While the under store is failing, a cached file is returned even if its [`Entry::headers`] cannot be loaded.
     pub async fn object(&self, key: &ObjectKey, options: Lookup) -> Result<Entry> {
         let view = if key.is_marker { View::Marker } else { View::Object };
         let request = LookupRequest { view: view.into(), ..self.lookup_request(&key.path, options) };

@@ -1,20 +1,12 @@
 //! Loads the headers of objects, which listings do not include.
 
 use super::bound::Freshness;
-use super::renew::Renewal;
 use crate::FileSystem;
 use master_shared::error::Error;
 use master_ufs::stores::Stores;
 use meta::{Headers, Status};
 use types::PersistenceState;
 use ufs::{Key, UnderStore};
-
-/// The headers with which an object is served.
-pub enum ServedHeaders {
-    Known(Headers),
-    /// The store is failing, and the headers were not loaded before.
-    Unknown,
-}
 
 impl FileSystem {
     /// Returns an entry's headers, and reads them from the under store if they are unknown. Returns `None` if the
@@ -49,31 +41,11 @@ impl FileSystem {
         Ok(Some(headers))
     }
 
-    /// Like [`FileSystem::headers`], but a failing store neither fails nor blocks the reader of a cached file. The
-    /// result must not be written to a store.
-    pub async fn served_headers(&self, status: &Status, fresh: Freshness) -> Result<Option<ServedHeaders>, Error> {
-        let lookup = async { self.headers(&self.stores, status, fresh).await.map(|it| it.map(ServedHeaders::Known)) };
-        if !self.lacks_headers(status) || !self.may_omit_headers(status, fresh) {
-            return lookup.await;
-        }
-        let renewal = Renewal::Inode(status.spot.inode.id);
-        let found = self.recheck_or_serve_stale(status.spot.mount, renewal, lookup).await?;
-        Ok(found.unwrap_or(Some(ServedHeaders::Unknown)))
-    }
-
     /// Returns whether the headers of a file are known only to its store.
     pub fn lacks_headers(&self, status: &Status) -> bool {
         let inode = &status.spot.inode;
         let is_persisted = inode.file().is_some_and(|file| file.persistence == PersistenceState::Persisted);
         is_persisted && inode.extension().headers.is_none() && !status.mount.has_modes()
-    }
-
-    fn may_omit_headers(&self, status: &Status, fresh: Freshness) -> bool {
-        let inode = &status.spot.inode;
-        let bound = self.bound(&status.mount, self.demand(fresh));
-        let is_empty = inode.file().is_some_and(|file| file.length == 0);
-        let is_cached = is_empty || !self.shared().locations.holders(inode.container).is_empty();
-        is_cached && (bound.since.is_none() || bound.tolerates_failure())
     }
 
     /// Reads a file's headers without recording them. Returns `None` if the object was replaced or removed.

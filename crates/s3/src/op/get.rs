@@ -75,10 +75,6 @@ impl Selection {
         set("accept-ranges", "bytes");
         set("content-length", &(end - start).to_string());
         set("content-type", if entry.status.folder { "application/x-directory" } else { "binary/octet-stream" });
-        if entry.headers.is_none() && !entry.status.folder {
-            // The store could not supply the object's headers. The ETag would revalidate this response indefinitely.
-            set("cache-control", "no-store");
-        }
         headers.into_iter().chain(self.overrides).for_each(|(name, value)| set(&name, &value));
         if !tags.0.is_empty() {
             set("x-amz-tagging-count", &tags.0.len().to_string());
