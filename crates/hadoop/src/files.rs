@@ -5,7 +5,7 @@ use crate::error::{Exception, Result};
 use crate::handles;
 use crate::message::{Request, Response};
 use crate::reader::Reader;
-use crate::recheck::{Needs, listing_freshness, recheck};
+use crate::recheck::{Needs, recheck};
 use client::files::{Change, Entry, Existing, List, Lookup, Reason, Time, XattrMode};
 use client::guard::{Action, Guard};
 use client::{BlockStatus, FileStatus, FileSystem, Freshness, MakeDirectory, Remove};
@@ -28,8 +28,7 @@ pub async fn status(fs: &FileSystem, request: &mut Request, response: &mut Respo
 
 pub async fn list(fs: &FileSystem, request: &mut Request, response: &mut Response) -> Result<()> {
     let (path, after, locations) = (request.path()?, request.optional_text(), request.flag());
-    let freshness = listing_freshness(fs, &path).await?;
-    let options = List { after, limit: PAGE_ENTRIES, locations, freshness, ..List::default() };
+    let options = List { after, limit: PAGE_ENTRIES, locations, ..List::default() };
     let page = fs.files().list(&path, &options).await?;
     response.bytes(page.next.unwrap_or_default());
     for entry in &page.entries {

@@ -6,10 +6,7 @@ use crate::error::Result;
 use client::files::{Entry, FileError, List, Lookup, Reason};
 use client::{FileSystem, Freshness};
 use std::collections::BTreeMap;
-use std::iter::successors;
 use types::{ErrorKind, FreshnessPolicy, GfsPath, PersistenceState};
-
-const DELTA_LOG: &str = "_delta_log";
 
 /// The facts about a path that a change depends on.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -54,20 +51,6 @@ pub async fn freshness_policies(fs: &FileSystem) -> Result<BTreeMap<String, Fres
         Err(error) if error.kind() == ErrorKind::Unimplemented => Ok(BTreeMap::new()),
         policies => Ok(policies?),
     }
-}
-
-/// Returns the freshness for a listing of `directory`, or `None` for the configured one.
-///
-/// Delta Lake numbers its next commit by listing its log. If another program has recreated the table, an old listing
-/// leads to a gap that makes the table unreadable. An explicit policy still applies, because it would hide the data
-/// files that a current log names.
-pub async fn listing_freshness(fs: &FileSystem, directory: &GfsPath) -> Result<Option<Freshness>> {
-    if directory.file_name() != DELTA_LOG {
-        return Ok(None);
-    }
-    let policies = freshness_policies(fs).await?;
-    let policy = successors(Some(directory.clone()), GfsPath::parent).find_map(|path| policies.get(path.as_str()));
-    Ok((policy == Some(&FreshnessPolicy::Unset)).then_some(Freshness::CURRENT))
 }
 
 /// Brings the master's knowledge of `root`, and of everything below it, up to date.

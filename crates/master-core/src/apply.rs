@@ -68,7 +68,10 @@ impl Core {
             }
             changes.applied = last;
             changes.changes.extend(members.as_ref().map(group::record));
+            let oldest_intent = self.namespace.intents().next().map_or(u64::MAX, |intent| intent.id.0);
+            self.shared.oldest_intent.fetch_min(oldest_intent, Ordering::SeqCst);
             self.shared.state.publish(changes).map_err(|err| err.to_string())?;
+            self.shared.oldest_intent.store(oldest_intent, Ordering::SeqCst);
             self.shared.set_counters(self.namespace.counters());
             self.shared.set_applied(last);
             self.node.advance_applied(last);
@@ -144,7 +147,7 @@ impl Core {
             Effect::Collect(inode) => self.housekeeping.queue_collection(inode),
             Effect::Persist(container) => self.persists.reschedule(container),
             Effect::CancelPersist(container) => self.cancel_persist(container),
-            Effect::StoreChanged { .. } | Effect::ObjectDeleted { .. } => {}
+            Effect::StoreChanged { .. } | Effect::ObjectDeleted { .. } | Effect::Renamed { .. } => {}
             Effect::MountsChanged => self.actions.push(Action::MountsChanged),
             Effect::SessionOpened(id) => self.session_opened(now, id),
             Effect::SessionEnded(id) => self.session_ended(id),

@@ -1,8 +1,8 @@
 //! Loads a directory, a path or a known inode from an under store. Concurrent requests for the same item share one
 //! load.
 //!
-//! Directories are loaded here only below [`meta::LEVEL_FRESHNESS`]. From that level on, [`master_fs::freshness`] loads
-//! them by key range.
+//! This serves only upgrades: it runs while some master is older than [`meta::LEVEL_FRESHNESS`]. From that level on,
+//! `master_fs::freshness` does all loads and rechecks.
 
 use super::{Core, ListFrom, Now, Origin, TaskError, TaskId, TaskOutput, Ticket, UfsTask};
 use crate::neighbours::Neighbours;

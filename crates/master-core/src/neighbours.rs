@@ -3,9 +3,6 @@
 //! Two lookups in quick succession load the first page. Each further page requires several single lookups that found
 //! an object. That number doubles whenever a page serves none of the lookups waiting for it, so sparse reads and new
 //! files do not load a huge directory.
-//!
-//! Known names are rechecked by listing from the second recheck on. A directory of many pages first needs some
-//! rechecks for each of them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,14 +17,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Bounds for the number of successful single lookups that a further page requires.
 const THRESHOLD_MIN: u32 = 8;
 const THRESHOLD_MAX: u32 = 1_024;
-/// The number of single rechecks that cost about as much as listing one page.
-const RECHECKS_PER_PAGE: u64 = 4;
 
 #[derive(Default)]
 pub struct Neighbours {
     unknown: BTreeMap<InodeId, History>,
-    /// The time of the last recheck, and the number of rechecks in its burst.
-    known: BTreeMap<InodeId, (Monotonic, u64)>,
 }
 
 struct History {
@@ -52,17 +45,6 @@ impl Neighbours {
         };
         let previous = std::mem::replace(&mut history.last_miss, now);
         now - previous < BURST_WINDOW && history.hits >= history.threshold
-    }
-
-    /// Records the recheck of a known name in a directory with this many full pages, and returns whether to list a
-    /// page.
-    pub fn record_recheck(&mut self, directory: InodeId, now: Monotonic, pages: u64) -> bool {
-        if self.known.len() >= MAX_DIRECTORIES {
-            self.known.clear();
-        }
-        let (last, count) = self.known.entry(directory).or_insert((now, 0));
-        *count = if now - std::mem::replace(last, now) < BURST_WINDOW { *count + 1 } else { 1 };
-        *count > 1 + pages * RECHECKS_PER_PAGE
     }
 
     /// Records that a single lookup found an object.

@@ -6,14 +6,16 @@ use meta::{Applied, Effect, FreshnessOp, Op, Reject};
 use types::{LogIndex, Monotonic};
 
 impl Core {
-    /// Records the under-store changes of an applied entry. This must run before the entry is published, so that no
-    /// reader sees a closed intent that is not on record.
+    /// Records the under-store changes and renames of an applied entry. This must run before the entry is published,
+    /// so that no reader sees a closed intent that is not on record.
     pub(super) fn record_store_changes(&self, index: LogIndex, applied: &Applied, now: Monotonic) {
         for effect in &applied.effects {
             if let Effect::StoreChanged { mount, key, is_vacated } = effect {
                 self.shared.store_changes.lock().record(*mount, key, *is_vacated, index, now);
             } else if let Effect::ObjectDeleted { mount, key } = effect {
                 self.shared.store_changes.lock().record_delete(*mount, key, index, now);
+            } else if let Effect::Renamed { from, to } = effect {
+                self.shared.renames.lock().record(index, from.clone(), to.clone());
             }
         }
     }

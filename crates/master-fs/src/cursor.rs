@@ -295,7 +295,7 @@ impl<'a> Cursor<'a> {
     /// Returns the freshness bound for a directory. A later page of a listing in name order accepts the store listing
     /// that its previous page was read from. Otherwise every small page would list the store again.
     fn bound(&self, directory: &Status, after: &str) -> Bound {
-        let bound = self.fs.bound(&directory.mount, self.demand);
+        let bound = self.fs.listing_bound(directory, self.demand);
         let is_continued = (self.order == Order::Names || !self.fs.loads_ranges()) && !bound.tolerates_failure();
         let previous =
             self.fs.listed_at(directory, after).filter(|at| is_continued && *at + RESUME_WINDOW >= self.demand.began);

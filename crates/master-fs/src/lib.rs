@@ -21,6 +21,7 @@ mod restricted;
 pub mod root_settings;
 mod sessions;
 mod status;
+mod steady;
 mod store_keys;
 pub mod store_uploads;
 mod unpersisted;

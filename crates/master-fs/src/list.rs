@@ -24,17 +24,19 @@ impl FileSystem {
         demand: Demand,
         may_list_ahead: bool,
     ) -> Result<(), Error> {
-        for _ in 0..MAX_LIST_ATTEMPTS {
+        for attempt in 0..MAX_LIST_ATTEMPTS {
             let directory = self.directory_status(principal, path, demand).await?;
             if demand.fresh == Freshness::Never || !directory.spot.inode.is_directory() {
                 return Ok(());
             }
-            let bound = self.bound(&directory.mount, demand);
+            let bound = self.listing_bound(&directory, demand);
             let is_strict = demand.fresh == Freshness::Once && bound.since == Some(demand.began);
             let plan = ListPlan { may_list_ahead: may_list_ahead && !is_strict, ..ListPlan::plain(bound) };
             match self.cover_all(principal, directory, plan).await {
                 // The directory is gone. The next attempt resolves the path again.
                 Err(Error::Rejected(Reject::NotFound(_) | Reject::ParentIsFile(_))) => {}
+                // A lookup has overtaken the listing, which would otherwise show its result without the earlier writes.
+                Ok(()) if attempt == 0 && self.contradicted_at(path) > Some(demand.began) => {}
                 other => return other,
             }
         }

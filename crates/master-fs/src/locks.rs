@@ -114,7 +114,7 @@ impl FileSystem {
         if let Some(status) = self.handle.read(|read| named_status(read, inode)).await?
             && !status.spot.inode.is_directory()
         {
-            self.recheck(&status, self.bound(&status.mount, self.demand(Freshness::Once))).await?;
+            self.recheck(&status, self.entry_bound(&status, self.demand(Freshness::Once))).await?;
         }
         Ok(())
     }

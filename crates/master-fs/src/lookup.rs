@@ -22,7 +22,7 @@ impl FileSystem {
         };
         let mut found = self.handle.read(find).await?;
         if let Some((file, true)) = found.as_ref().filter(|(status, _)| !status.spot.inode.is_directory())
-            && self.recheck(file, self.bound(&file.mount, self.demand(Freshness::Once))).await?
+            && self.recheck(file, self.entry_bound(file, self.demand(Freshness::Once))).await?
         {
             found = self.handle.read(find).await?;
         }

@@ -1,6 +1,7 @@
 //! Paged listings and content summaries. Each request does bounded work, and returns the key to continue after.
 
 use super::cursor::Cursor;
+use super::steady::{PageAttempts, PageRange};
 use super::{FileSystem, Freshness};
 use crate::freshness::{Demand, PAGE_KEYS};
 use master_shared::error::Error;
@@ -43,7 +44,20 @@ pub struct SummaryStep {
 impl FileSystem {
     /// Reads one page of the entries below `root`.
     pub async fn page(&self, principal: &Principal, root: &GfsPath, query: &PageQuery<'_>) -> Result<EntryPage, Error> {
-        let page = self.walk_page(principal, root, query).await?;
+        let demand = Demand { is_key_listing: query.order != Order::Names, ..self.demand(query.fresh) };
+        let range = PageRange {
+            root: root.clone(),
+            prefix: query.prefix.to_owned(),
+            after: query.after.to_owned(),
+            is_recursive: query.order == Order::KeysRecursive,
+        };
+        let mut attempts = PageAttempts::begin(self, range, demand);
+        let page = loop {
+            let page = self.walk_page(principal, root, query, demand).await?;
+            if attempts.finish(page.next.as_deref()).await? {
+                break page;
+            }
+        };
         if query.is_exact {
             Box::pin(self.check_start(principal, root, query)).await?;
         }
@@ -55,8 +69,8 @@ impl FileSystem {
         principal: &Principal,
         root: &GfsPath,
         query: &PageQuery<'_>,
+        demand: Demand,
     ) -> Result<EntryPage, Error> {
-        let demand = Demand { is_key_listing: query.order != Order::Names, ..self.demand(query.fresh) };
         // Programs refresh a directory by requesting its first name.
         if query.order == Order::Names
             && query.fresh == Freshness::Always
@@ -121,7 +135,26 @@ impl FileSystem {
         after: &str,
         fresh: Freshness,
     ) -> Result<SummaryStep, Error> {
-        let (mut step, demand) = (SummaryStep::default(), self.demand(fresh));
+        let demand = self.demand(fresh);
+        let range =
+            PageRange { root: path.clone(), prefix: String::new(), after: after.to_owned(), is_recursive: true };
+        let mut attempts = PageAttempts::begin(self, range, demand);
+        loop {
+            let step = self.walk_summary(principal, path, after, demand).await?;
+            if attempts.finish(step.next.as_deref()).await? {
+                return Ok(step);
+            }
+        }
+    }
+
+    async fn walk_summary(
+        &self,
+        principal: &Principal,
+        path: &GfsPath,
+        after: &str,
+        demand: Demand,
+    ) -> Result<SummaryStep, Error> {
+        let mut step = SummaryStep::default();
         if after.is_empty() {
             let root = self.status_for(principal, path, demand).await?.spot.inode;
             step.add(&root);

@@ -2,14 +2,12 @@
 
 use super::walk::Walk;
 use super::{FileSystem, Freshness, MAX_LOOKUP_ATTEMPTS, MutationKind, POLL_INTERVAL, check_changeable, persist_delay};
+use master_shared::conventions::{is_commit_marker, is_staged};
 use master_shared::error::Error;
 use master_shared::expiry_guards::ExpiryGuard;
-use master_ufs::tasks::is_commit_marker;
 use meta::{Done, NativeOp, Op, Reject, Rename, ResolvedInode, SchedulePersist};
 use types::{ContainerId, ErrorKind, GfsPath, OperationId, PersistenceState, Principal, Reason, WriteType};
 
-/// Name prefixes of the directories in which Hadoop, Spark and Hive stage the output of a job.
-const STAGING_PREFIXES: [&str; 3] = ["_temporary", ".spark-staging", ".hive-staging"];
 /// The rename of a job's output also waits for uploads that start this soon, which covers the master's default delay.
 const JOB_OUTPUT_DUE_MS: u64 = 2_000;
 
@@ -82,7 +80,9 @@ impl FileSystem {
                 Box::pin(self.wait_for_persists(operation, resolved.last().inode.id)).await?;
             }
         }
-        Ok([source, self.prepare_for(target, principal, operation, &op.to).await?])
+        let target = self.prepare_for(target, principal, operation, &op.to).await?;
+        self.yield_to_listings(op).await?;
+        Ok([source, target])
     }
 
     /// Waits for the pending persists at and below `root`, if the write policy requires it.
@@ -118,7 +118,7 @@ impl FileSystem {
 
     /// Returns whether a directory has a commit marker, or is staged by a job that writes one after the rename.
     async fn is_job_output(&self, directory: &ResolvedInode) -> Result<bool, Error> {
-        if directory.path.names().any(|name| STAGING_PREFIXES.iter().any(|prefix| name.starts_with(prefix))) {
+        if is_staged(&directory.path) {
             return Ok(true);
         }
         let mut walk = Walk::new(&self.handle, directory.clone());

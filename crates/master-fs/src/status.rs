@@ -33,7 +33,7 @@ impl FileSystem {
         }
         let has_rechecked = match &current {
             Ok(status) if may_still_grow(status) => self.recheck(status, Bound::since(demand.began)).await?,
-            Ok(status) => self.recheck(status, self.bound(&status.mount, demand)).await?,
+            Ok(status) => self.recheck(status, self.entry_bound(status, demand)).await?,
             Err(Reject::ParentIsFile(file)) => self.recheck_path(file, demand).await?,
             Err(_) => false,
         };
@@ -49,7 +49,7 @@ impl FileSystem {
                 checked => checked?,
             }
             // A recheck may have removed an entry that another kind of object has replaced.
-            let is_current = has_rechecked || self.bound(&resolved.mount, demand).since == Some(demand.began);
+            let is_current = has_rechecked || self.needs_current_absence(&Status::of(resolved.clone()), path, demand);
             let absence = if is_current { Absence::Verified } else { Absence::ByPolicy };
             self.find_missing(path, &resolved, demand, absence).await?;
             current = read().await?;
@@ -60,7 +60,7 @@ impl FileSystem {
     /// Rechecks the inode at `path`, if there is one. Returns whether it may have changed.
     pub(super) async fn recheck_path(&self, path: &GfsPath, demand: Demand) -> Result<bool, Error> {
         match self.handle.read(|read| meta::status(read, &Caller::system(), path)).await? {
-            Ok(status) => self.recheck(&status, self.bound(&status.mount, demand)).await,
+            Ok(status) => self.recheck(&status, self.entry_bound(&status, demand)).await,
             Err(_) => Ok(true),
         }
     }

@@ -9,9 +9,9 @@ mod shutdown;
 use crate::authentication::Authenticator;
 use crate::background::Services;
 use master_background::jobs::Jobs;
-use master_core::{LoadRequest, RETRY_MS};
+use master_core::RETRY_MS;
 use master_driver::Handle;
-use master_fs::FileSystem;
+use master_fs::{FileSystem, Freshness};
 use master_ha::sessions::Sessions;
 use master_shared::error::Error;
 use master_ufs::ledger::Ledger;
@@ -394,15 +394,8 @@ impl WorkerMaster for WorkerService {
         if let Some(status) = self.handle.read(|read| meta::by_container(read, container)).await?
             && status.spot.inode.extension().retired.is_none()
         {
-            let resolved = status.spot;
-            self.wait_for_commit(&resolved).await?;
-            self.handle
-                .load(LoadRequest::Inode {
-                    inode: resolved.inode.id,
-                    mount: resolved.mount,
-                    key: resolved.key.to_string(),
-                })
-                .await?;
+            self.wait_for_commit(&status.spot).await?;
+            self.fs.recheck(&status, self.fs.bound(&status.mount, self.fs.demand(Freshness::Always))).await?;
         }
         Ok(Response::new(ReportChangedResponse {}))
     }

@@ -10,6 +10,7 @@ pub mod admission;
 mod authority;
 mod compat;
 pub mod config;
+pub mod conventions;
 pub mod damage;
 pub mod disk_space;
 pub mod error;
@@ -23,6 +24,7 @@ mod master_certificates;
 pub mod metrics;
 pub mod open_generations;
 pub mod persist_backoff;
+pub mod renames;
 pub mod sessions;
 pub mod skipped_keys;
 pub mod staging;
@@ -55,6 +57,7 @@ use master_certificates::MasterCertificates;
 use meta::{Read, StoreError};
 use parking_lot::{Mutex, RwLock};
 use persist_backoff::PersistBackoff;
+use renames::RecentRenames;
 use sessions::SessionTable;
 use skipped_keys::SkippedKeys;
 use statistics::ScanStatus;
@@ -98,6 +101,9 @@ pub struct Shared {
     // The core's loads, scans and expiry.
     pub skipped_keys: Mutex<SkippedKeys>,
     pub store_changes: Mutex<StoreChanges>,
+    pub renames: Mutex<RecentRenames>,
+    /// No open intent has a lower id. It is `u64::MAX` while none is open.
+    pub oldest_intent: AtomicU64,
     pub statistics: Mutex<ScanStatus>,
     pub access_tracker: AccessTracker,
     pub expiry_guards: ExpiryGuards,
@@ -137,6 +143,8 @@ impl Shared {
             uploads: Mutex::default(),
             persist_backoff: Mutex::default(),
             skipped_keys: Mutex::default(),
+            renames: Mutex::default(),
+            oldest_intent: AtomicU64::new(0),
             store_changes: Mutex::new(StoreChanges::new(applied)),
             statistics: Mutex::default(),
             access_tracker: AccessTracker::default(),
@@ -161,6 +169,14 @@ impl Shared {
     /// state is opened.
     pub fn counters(&self) -> Option<Arc<meta::Counters>> {
         self.counters.read().clone()
+    }
+
+    /// Returns the open intents. Unlike [`meta::intents`], it does not scan the tombstones of the older ones.
+    pub fn intents(&self, read: &dyn Read) -> Result<Vec<meta::Intent>, StoreError> {
+        match self.oldest_intent.load(Ordering::SeqCst) {
+            u64::MAX => Ok(Vec::new()),
+            oldest => meta::intents_from(read, types::IntentId(oldest)),
+        }
     }
 
     pub fn set_counters(&self, counters: &meta::Counters) {

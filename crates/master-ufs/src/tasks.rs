@@ -5,8 +5,6 @@ mod legacy;
 pub mod lookup;
 mod tree;
 
-pub use tree::is_commit_marker;
-
 use super::stores::{Stores, store_error};
 use lookup::{list, to_found};
 use master_shared::ufs_task::{TaskError, TaskOutput, UfsTask};

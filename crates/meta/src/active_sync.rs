@@ -7,7 +7,7 @@ use crate::lock::is_locked;
 use crate::op::sync::{has_new_attributes, is_fully_persisted, is_same_version};
 use crate::permission::Caller;
 use crate::read::{by_inode, intents, mount, pins};
-use crate::record::{Counters, Inode, Node, Record};
+use crate::record::{Counters, Inode, Intent, Node, Record};
 use crate::store::{Family, Read, StoreError};
 use crate::store_time::TimeChange;
 use crate::system::SystemDirectory;
@@ -110,9 +110,13 @@ pub struct ReservedKeys(BTreeSet<String>);
 impl ReservedKeys {
     /// Collects the keys that the open intents of `mount` reserve. Cost: a scan of the open intents.
     pub fn of(read: &dyn Read, mount: MountId) -> Result<ReservedKeys, StoreError> {
-        let keys =
-            intents(read)?.into_iter().filter(|intent| intent.mount == mount).flat_map(|intent| reserved_keys(&intent));
-        Ok(ReservedKeys(keys.map(|(_, key)| key).collect()))
+        Ok(ReservedKeys::among(&intents(read)?, mount))
+    }
+
+    /// Collects the keys that those of `intents` reserve which belong to `mount`.
+    pub fn among(intents: &[Intent], mount: MountId) -> ReservedKeys {
+        let keys = intents.iter().filter(|intent| intent.mount == mount).flat_map(reserved_keys);
+        ReservedKeys(keys.map(|(_, key)| key).collect())
     }
 
     /// Returns whether `key` or a directory above it is reserved.
@@ -130,8 +134,17 @@ pub fn differences(
     id: MountId,
     observations: &[Observation],
 ) -> Result<Vec<(Observation, Difference)>, StoreError> {
+    differences_outside(read, id, observations, &ReservedKeys::of(read, id)?)
+}
+
+/// Like [`differences`], for a caller that has the reserved keys already.
+pub fn differences_outside(
+    read: &dyn Read,
+    id: MountId,
+    observations: &[Observation],
+    reserved: &ReservedKeys,
+) -> Result<Vec<(Observation, Difference)>, StoreError> {
     let Some(mount) = mount(read, id)? else { return Ok(Vec::new()) };
-    let reserved = ReservedKeys::of(read, id)?;
     let level = fetch::<Counters>(read, Family::State, StateKey::Counters)?.map_or(0, |counters| counters.rules);
     let mut differences = Vec::new();
     for observation in observations {

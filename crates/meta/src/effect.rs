@@ -2,7 +2,7 @@
 
 use crate::reject::Reject;
 use crate::session::SessionId;
-use types::{ContainerId, InodeId, IntentId, LoadId, MountId, SessionEpoch, WorkerId};
+use types::{ContainerId, GfsPath, InodeId, IntentId, LoadId, MountId, SessionEpoch, WorkerId};
 
 /// A side effect requested by an applied entry. Effects are plain data, so tests can compare them. Unless noted
 /// otherwise, only the leader executes them. An effect may run twice or be lost in a failover, so work that must not be
@@ -30,6 +30,11 @@ pub enum Effect {
     ObjectDeleted {
         mount: MountId,
         key: String,
+    },
+    /// An entry has a new path. Every master records that before the entry becomes visible.
+    Renamed {
+        from: GfsPath,
+        to: GfsPath,
     },
     /// A directory awaits garbage collection.
     Collect(InodeId),

@@ -292,6 +292,22 @@ pub fn intents(read: &dyn Read) -> Result<Vec<Intent>, StoreError> {
     all_records(read, Family::Intents)
 }
 
+/// Returns the open intents whose id is at least `first`.
+pub fn intents_from(read: &dyn Read, first: types::IntentId) -> Result<Vec<Intent>, StoreError> {
+    const STEP: usize = 256;
+    let mut intents: Vec<Intent> = Vec::new();
+    loop {
+        let after = intents.last().map_or(first.0.checked_sub(1), |last| Some(last.id.0));
+        let records = read.scan(Family::Intents, &start_after(after), &IDS_END, STEP)?;
+        for (_, value) in &records {
+            intents.push(Intent::decode(value)?);
+        }
+        if records.len() < STEP {
+            return Ok(intents);
+        }
+    }
+}
+
 fn all_records<R: Record>(read: &dyn Read, family: Family) -> Result<Vec<R>, StoreError> {
     let mut records = Vec::new();
     for_each(read, family, |_, value| {

@@ -469,6 +469,9 @@ impl<'r> Step<'_, 'r> {
         self.txn.put(Family::Inodes, inode_key(inode.id), &place);
         let (is_directory, container) = (inode.is_directory(), inode.container);
         put_inode(self.txn, &edge_key(to.inode.id, name), inode);
+        if self.has_freshness() && !crate::SystemDirectory::contains(&entry.path) {
+            self.effects.push(Effect::Renamed { from: entry.path.clone(), to: to.path.child(name) });
+        }
         let pins = pins(self.txn)?;
         if pins.covers(self.txn, from.inode.id)? != pins.covers(self.txn, to.inode.id)? {
             self.effects.push(if is_directory { Effect::PinsChanged } else { Effect::Repinned(container) });

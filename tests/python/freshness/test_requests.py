@@ -184,4 +184,4 @@ def test_lookups_in_a_directory_share_its_listing(start_cluster, proxy):
     fs = cluster.client()
     proxy.clear()
     assert all(fs.exists(f"/data/d/{number:03}") for number in range(200))
-    assert requests(proxy) == "1H 1L"
+    assert requests(proxy) == "13H 1L"

@@ -7,8 +7,8 @@ use super::failure::{Cause, Failure};
 use super::runner::{Context, Outcome, Pass, length};
 use super::{Jobs, load, principal};
 use master_fs::{FileSystem, Freshness};
+use master_shared::conventions::is_commit_marker;
 use master_shared::error::Error;
-use master_ufs::tasks::is_commit_marker;
 use meta::{
     BeginGeneration, Checksum, Completion, Condition, CopyWork, CreateDirectory, CreateFile, JobOp, JobPhase, JobWork,
     NativeOp, Op, Reject, Remove, Status,

@@ -1,9 +1,12 @@
-//! Combines the freshness that a call requests with the policy of the namespace.
+//! Combines the freshness that a call requests with the policy of the namespace, the conventions of table formats,
+//! and the changes that have made older knowledge due.
 
+use super::due::directory_of;
 use crate::FileSystem;
-use meta::Mount;
+use master_shared::conventions::{holds_log, may_hold_log, table_of};
+use meta::{Mount, Status};
 use std::time::Duration;
-use types::{FreshnessPolicy, Monotonic};
+use types::{FreshnessPolicy, GfsPath, Monotonic};
 
 /// A hit in the last tenth of an entry's lifetime renews the entry in the background.
 pub(super) const RENEWAL_DIVISOR: u32 = 10;
@@ -58,6 +61,10 @@ impl Bound {
         self.renew_before.is_some()
     }
 
+    fn not_before(self, due: Option<Monotonic>) -> Bound {
+        Bound { since: self.since.max(due), renew_before: self.renew_before.and(self.renew_before.max(due)), ..self }
+    }
+
     pub fn wants_renewal(self, checked: Monotonic) -> bool {
         self.renew_before.is_some_and(|before| checked < before)
     }
@@ -86,11 +93,72 @@ impl FileSystem {
         Demand { fresh, began: self.checks.now(self.shared()), is_key_listing: false }
     }
 
+    /// Returns the bound that holds everywhere in a mount.
     pub fn bound(&self, mount: &Mount, demand: Demand) -> Bound {
-        let policy = self.freshness_policy(mount);
-        // Rechecks by policy need loads by key range.
-        let is_in_force = policy == FreshnessPolicy::Strict || self.loads_ranges();
-        demand.bound(if is_in_force { policy } else { FreshnessPolicy::Never })
+        self.bound_in(mount, demand, || false)
+    }
+
+    /// Returns the bound for the status of a known entry.
+    pub fn entry_bound(&self, entry: &Status, demand: Demand) -> Bound {
+        let bound = self.bound_in(&entry.mount, demand, || self.is_in_log(entry));
+        match bound.since {
+            Some(since) if since < demand.began => bound.not_before(self.entry_due(&entry.spot.path)),
+            Some(_) | None => bound,
+        }
+    }
+
+    /// Returns the bound for the listing of a directory.
+    pub fn listing_bound(&self, directory: &Status, demand: Demand) -> Bound {
+        let bound = self.bound_in(&directory.mount, demand, || self.is_in_log(directory));
+        if demand.fresh == Freshness::Never || !self.loads_ranges() {
+            return bound;
+        }
+        let due = self.checks.due.read().of(directory.spot.path.as_str());
+        match bound.since {
+            Some(since) if since < demand.began => bound.not_before(due.listing),
+            Some(_) | None => bound.not_before(due.contradicted),
+        }
+    }
+
+    /// Returns whether only a new store request can show that `path`, which lies below `directory`, is missing.
+    pub(crate) fn needs_current_absence(&self, directory: &Status, path: &GfsPath, demand: Demand) -> bool {
+        let is_log = || table_of(path).is_some() || self.is_in_log(directory);
+        self.bound_in(&directory.mount, demand, is_log).since == Some(demand.began)
+    }
+
+    /// Returns when a lookup last contradicted the listing of a directory.
+    pub(crate) fn contradicted_at(&self, directory: &GfsPath) -> Option<Monotonic> {
+        self.checks.due.read().of(directory.as_str()).contradicted
+    }
+
+    pub(super) fn entry_due(&self, path: &GfsPath) -> Option<Monotonic> {
+        self.checks.due.read().of(directory_of(path)).entries
+    }
+
+    /// Returns whether an entry is checked on each call because it belongs to the log of a table.
+    pub fn is_strict_by_convention(&self, status: &Status) -> bool {
+        self.freshness_policy(&status.mount) != FreshnessPolicy::Never && self.is_in_log(status)
+    }
+
+    fn bound_in(&self, mount: &Mount, demand: Demand, is_log: impl FnOnce() -> bool) -> Bound {
+        demand.bound(match self.freshness_policy(mount) {
+            policy @ (FreshnessPolicy::Strict | FreshnessPolicy::Never) => policy,
+            // Rechecks by policy need loads by key range.
+            _ if !self.loads_ranges() => FreshnessPolicy::Never,
+            _ if is_log() => FreshnessPolicy::Strict,
+            policy => policy,
+        })
+    }
+
+    fn is_in_log(&self, Status { spot: entry, .. }: &Status) -> bool {
+        let is_log = |name: &str, directory| {
+            may_hold_log(name) && self.shared().read_any(|read| holds_log(read, name, directory)).unwrap_or(true)
+        };
+        table_of(&entry.path).is_some()
+            || match entry.inode.is_directory() {
+                true => is_log(entry.path.file_name(), entry.inode.id),
+                false => directory_of(&entry.path).rsplit('/').next().is_some_and(|name| is_log(name, entry.parent)),
+            }
     }
 
     /// Returns the policy in effect for a mount. A consistent read policy means strict.

@@ -3,6 +3,7 @@
 //! A listing may add names, but is only a hint where it contradicts a known inode: it may lag behind a write, and it
 //! cannot see a conflicting name on another page. Such paths are looked up before they are reported.
 
+use super::due::Evidence;
 use super::outline::{ListedRange, outline};
 use super::reconcile::{OBSERVATIONS_PER_ENTRY, Reconciler};
 use master_shared::error::Error;
@@ -123,7 +124,8 @@ impl Comparison {
         });
         let settled = if capabilities.lagging_listings { fs.checks.settled_index(fs.shared()) } else { seen };
         let (vacant, walk, conflicts, certain, unconfirmed, directories) = Default::default();
-        let (reconciler, next) = (reconciler.clone(), next.map(|next| next.key().to_owned()));
+        let reconciler = reconciler.clone().with_evidence(Evidence::Page(requested_at));
+        let next = next.map(|next| next.key().to_owned());
         let next_range = 0;
         Ok(Comparison {
             reconciler,

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use master_shared::error::Error;
 use meta::{Reject, ReservedKeys, Status};
 use std::sync::atomic::Ordering;
-use types::{ErrorKind, GfsPath, LogIndex, MAX_NAME_BYTES, Reason};
+use types::{ErrorKind, GfsPath, LogIndex, MAX_NAME_BYTES, MountId, Reason};
 
 /// Options for listing a range, if a listing is needed.
 #[derive(Clone, Copy)]
@@ -68,7 +68,13 @@ impl FileSystem {
                 return Ok(cached.clone());
             }
             let load = self.load_range(directory, position, plan);
-            let Some(cached) = cached.filter(|_| plan.bound.tolerates_failure()) else { return load.await };
+            let is_consistent = || {
+                let since = self.contradicted_at(&directory.spot.path);
+                self.covered(directory, position, Bound { since, ..Bound::ANY_AGE }).is_some()
+            };
+            let Some(cached) = cached.filter(|_| plan.bound.tolerates_failure() && is_consistent()) else {
+                return load.await;
+            };
             let renewal = Renewal::Range(directory.spot.inode.id, position.to_owned());
             Ok(self.recheck_or_serve_stale(directory.spot.mount, renewal, load).await?.unwrap_or(cached))
         })
@@ -85,7 +91,7 @@ impl FileSystem {
             let (after, listed) = ranges.following(position)?;
             (bound.accepts(listed.at) && listed.is_valid_for(inode)).then(|| {
                 if bound.wants_renewal(listed.at) {
-                    self.checks.renewals.push(Renewal::Range(inode.id, after.to_owned()));
+                    self.checks.renewals.push(directory.spot.mount, Renewal::Range(inode.id, after.to_owned()));
                 }
                 Covered { until: listed.until.clone(), seen, is_new: false }
             })
@@ -173,7 +179,11 @@ impl FileSystem {
     }
 
     pub(crate) async fn is_reserved(&self, Status { spot: resolved, .. }: &Status) -> Result<bool, Error> {
-        Ok(self.handle.read(|read| ReservedKeys::of(read, resolved.mount)).await?.covers(&resolved.key))
+        Ok(self.reserved_keys(resolved.mount).await?.covers(&resolved.key))
+    }
+
+    pub(crate) async fn reserved_keys(&self, mount: MountId) -> Result<ReservedKeys, Error> {
+        Ok(ReservedKeys::among(&self.handle.read(|read| self.shared().intents(read)).await?, mount))
     }
 
     async fn wait_until_unreserved(&self, reconciler: &Reconciler, path: &GfsPath) -> Result<Status, Error> {

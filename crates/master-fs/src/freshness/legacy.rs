@@ -1,4 +1,4 @@
-//! Loads a directory while some master of the group is older than [`meta::LEVEL_FRESHNESS`].
+//! Passes loads to the core while some master of the group is older than [`meta::LEVEL_FRESHNESS`].
 //!
 //! Those masters support only load sessions, which list a whole directory and journal every page.
 
@@ -8,9 +8,21 @@ use super::ranges::Listed;
 use crate::{FileSystem, MAX_LIST_ATTEMPTS, POLL_INTERVAL, changes_too_fast};
 use master_core::LoadRequest;
 use master_shared::error::Error;
-use meta::{Reject, Status};
+use meta::{Reject, Resolved, ResolvedInode, Status};
 
 impl FileSystem {
+    pub(super) async fn recheck_in_core(&self, known: &ResolvedInode) -> Result<(), Error> {
+        let key = known.key.to_string();
+        self.handle.load(LoadRequest::Inode { inode: known.inode.id, mount: known.mount, key }).await
+    }
+
+    pub(super) async fn find_in_core(&self, path: &types::GfsPath, resolved: &Resolved) -> Result<(), Error> {
+        match LoadRequest::path(path, resolved) {
+            Some(request) => self.handle.load(request).await,
+            None => Ok(()),
+        }
+    }
+
     pub(super) async fn load_whole(&self, directory: &Status, bound: Bound) -> Result<Covered, Error> {
         let (clock, path) = (&self.shared().clock, &directory.spot.path);
         let (deadline, mut attempts) = (clock.monotonic() + self.shared().config.intent_wait, 0);
@@ -28,7 +40,7 @@ impl FileSystem {
                     }
                 }
                 loaded => {
-                    self.checks.record_range(loaded?, "", Listed { until: None, at: requested_at, seen: None });
+                    self.checks.record_range(loaded?, "", Listed::new(None, requested_at, None));
                     return Ok(Covered { until: None, seen, is_new: true });
                 }
             }

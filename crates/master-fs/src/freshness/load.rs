@@ -1,14 +1,16 @@
 //! Applies a comparison to the namespace, and records the ranges that it covered.
 
 use super::compare::Comparison;
+use super::due::Due;
 use super::outline::ListedRange;
 use super::ranges::Listed;
 use super::reconcile::ReconcileOutcome;
 use crate::FileSystem;
+use master_shared::conventions::{is_commit_marker, table_of};
 use master_shared::error::Error;
 use master_shared::timers::yield_now;
 use master_shared::yielding::ENTRIES_PER_STEP;
-use meta::{FreshnessOp, LoadRange, NewNames, Observation, Op, ReservedKeys, Status, UfsEntry};
+use meta::{FreshnessOp, LoadRange, NewNames, Observation, Op, Status, UfsEntry};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use types::{InodeId, LogIndex, Principal};
@@ -53,6 +55,7 @@ impl Comparison {
             {
                 continue;
             }
+            self.make_due(range, &items).await?;
             bytes += range.path.as_str().len() + items.iter().map(|item| item.name.as_str().len()).sum::<usize>();
             directories.push(NewNames { directory: range.path.clone(), items, completes });
             if bytes >= ENTRY_BYTES {
@@ -61,6 +64,27 @@ impl Comparison {
             }
         }
         if directories.is_empty() { Ok(()) } else { self.submit(self.seen, directories).await }
+    }
+
+    /// Records the names that are about to be added to a range.
+    async fn make_due(&self, range: &ListedRange, items: &[UfsEntry]) -> Result<(), Error> {
+        let fs = &self.reconciler.fs;
+        // Nothing can be known about the tree of a new directory, but it may be the log of a known table.
+        let directory = self.reconciler.directory(&range.path).await?;
+        for item in items {
+            let path = range.path.child(&item.name);
+            if (directory.is_some() && is_commit_marker(path.as_str())) || table_of(&path).is_some() {
+                fs.checks.due.write().add_commit(&path, self.requested_at, None);
+            }
+        }
+        let was_absent = |directory: &Status| {
+            items.iter().any(|item| is_loaded(directory) || fs.listed_at(directory, item.name.as_str()).is_some())
+        };
+        if directory.as_ref().is_some_and(was_absent) {
+            let due = Due { listing: Some(self.requested_at), ..Due::default() };
+            fs.checks.due.write().add_directory(range.path.as_str(), due);
+        }
+        Ok(())
     }
 
     async fn submit(&self, seen: LogIndex, directories: Vec<NewNames>) -> Result<(), Error> {
@@ -78,7 +102,7 @@ impl Comparison {
                 yield_now().await;
             }
         }
-        let reserved = fs.handle.read(|read| ReservedKeys::of(read, mount)).await?;
+        let reserved = fs.reserved_keys(mount).await?;
         directories.retain(|(range, _)| {
             !reserved.covers(&range.key) && !fs.shared().store_changes.lock().has_changed(mount, &range.key, self.seen)
         });
@@ -92,7 +116,7 @@ impl Comparison {
             fs.checks.record_range(
                 id,
                 &range.after,
-                Listed { until: range.until.clone(), at: self.requested_at, seen: Some(self.seen) },
+                Listed::new(range.until.clone(), self.requested_at, Some(self.seen)),
             );
             // A file system's directory has attributes, which only its parent's listing shows.
             if range.exists && !directory.spot.inode.extension().follows_store {

@@ -3,12 +3,13 @@
 //! A position is a key relative to the directory: a name, with a slash if it is a subdirectory. The empty position
 //! precedes all keys. A range excludes its start and includes its end, like a page of a listing.
 
+use super::price::Served;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use types::{LogIndex, Monotonic};
 
 /// One listed range. Its start is its key in [`Ranges`].
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct Listed {
     /// The inclusive end of the range, or `None` for the end of the directory.
     pub until: Option<String>,
@@ -16,6 +17,13 @@ pub struct Listed {
     pub at: Monotonic,
     /// The applied index at that time. If `None`, the range is valid only while the directory is marked as loaded.
     pub seen: Option<LogIndex>,
+    pub served: Served,
+}
+
+impl Listed {
+    pub fn new(until: Option<String>, at: Monotonic, seen: Option<LogIndex>) -> Listed {
+        Listed { until, at, seen, served: Served::default() }
+    }
 }
 
 /// Disjoint ranges, keyed by their start.
@@ -99,7 +107,7 @@ mod tests {
             let (mut ranges, mut model) = (Ranges::default(), [None; KEYS.len() + 1]);
             for ((after, until), second) in inserted.into_iter().zip(0..) {
                 let at = Monotonic(Duration::from_secs(second));
-                ranges.insert(KEYS[after], Listed { until: KEYS.get(until).map(|&key| key.into()), at, seen: None });
+                ranges.insert(KEYS[after], Listed::new(KEYS.get(until).map(|&key| key.into()), at, None));
                 (after + 1..=until).for_each(|key| model[key] = Some(at));
             }
             for (number, key) in KEYS.into_iter().enumerate() {

@@ -1,38 +1,29 @@
-//! Checks single names in the under store: known names whose metadata is stale, and missing names.
-//!
-//! A page of the directory's listing replaces the lookups once it is likely to cost less.
+//! Checks known names whose metadata is due in the under store, by a lookup or by a page of their directory's listing.
 
-use super::bound::{Bound, Demand};
+use super::bound::Bound;
 use super::compare::PAGE_KEYS;
 use super::cover::ListPlan;
+use super::due::Evidence;
 use super::load::is_loaded;
-use super::ranges::{Listed, just_before};
+use super::price::Page;
+use super::ranges::just_before;
 use super::reconcile::Reconciler;
 use super::renew::Renewal;
 use super::request_locks::RequestKey;
 use crate::FileSystem;
 use futures::future::BoxFuture;
-use master_core::LoadRequest;
 use master_shared::error::Error;
-use meta::{Caller, Node, Reject, Resolved, ResolvedInode, Status};
+use meta::{Caller, Mount, Node, Read, Reject, ResolvedInode, Status, StoreError};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use types::{GfsPath, Monotonic, PersistenceState};
 
-/// How long the result of a lookup stays valid for the operation that follows it, such as a mount's `create`.
-const SAME_OPERATION_WINDOW: Duration = Duration::from_secs(1);
-
-/// The evidence that a caller accepts for a name being absent from the store.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Absence {
-    /// Only a current store request.
-    Verified,
-    /// Also a listing, if the namespace's policy trusts it.
-    ByPolicy,
-    /// Also the lookup that has just preceded the call. Used for changes that harm no object if the presumption is
-    /// wrong.
-    Presumed,
-}
+/// A bound below this age leaves no time for other calls to profit from a store request.
+const SHARED_AGE_MIN: Duration = Duration::from_millis(500);
+/// Limits of the search for a file that shows that its directory exists.
+const WITNESS_DEPTH: usize = 16;
+const WITNESS_CANDIDATES: usize = 8;
 
 impl FileSystem {
     /// Compares a known inode with the store unless that was done within the bound. Returns whether it may have
@@ -44,28 +35,42 @@ impl FileSystem {
         self.recheck_stale(status, bound).await.map(|()| true)
     }
 
+    /// Returns whether an inode was checked within the bound. If that check is about to expire, queues its renewal.
     fn is_fresh(&self, resolved: &ResolvedInode, bound: Bound) -> bool {
-        let listed = self.checks.ranges(resolved.parent, |ranges| {
-            let (after, listed) = ranges.containing(position_of(resolved))?;
-            let renewal = || bound.wants_renewal(listed.at).then(|| Renewal::Range(resolved.parent, after.to_owned()));
-            bound.accepts(listed.at).then(renewal)
+        let id = resolved.inode.id;
+        let listed_at = self.checks.ranges(resolved.parent, |ranges| {
+            let (after, listed) = ranges.containing(position_of(resolved)).filter(|(_, it)| bound.accepts(it.at))?;
+            if listed.served.add(id) {
+                self.checks.bets.lock().record_saved_lookup(resolved.mount);
+            }
+            if bound.wants_renewal(listed.at) && listed.served.has_paid_off() {
+                self.checks.renewals.push(resolved.mount, Renewal::Range(resolved.parent, after.to_owned()));
+                return bound.renew_before;
+            }
+            Some(listed.at)
         });
-        let renewal = listed.or_else(|| {
-            let checked_at =
-                self.checks.checked_at(resolved.inode.id).filter(|checked_at| bound.accepts(*checked_at))?;
-            Some(bound.wants_renewal(checked_at).then_some(Renewal::Inode(resolved.inode.id)))
-        });
-        renewal.map(|renewal| renewal.into_iter().for_each(|renewal| self.checks.renewals.push(renewal))).is_some()
+        if listed_at.is_some_and(|at| !bound.wants_renewal(at)) {
+            return true;
+        }
+        let checked_at = listed_at.max(self.checks.checked_at(id)).filter(|at| bound.accepts(*at));
+        if checked_at.is_some_and(|at| bound.wants_renewal(at)) {
+            self.checks.renewals.push(resolved.mount, Renewal::Inode(id));
+        }
+        checked_at.is_some()
     }
 
     fn recheck_stale<'a>(&'a self, status: &'a Status, bound: Bound) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let check = async {
                 let exact = Bound { renew_before: None, ..bound };
-                if !self.recheck_by_page(status, exact).await? {
-                    self.look_up_known(status, exact).await?;
+                let key = RequestKey::Lookup(status.spot.path.clone());
+                let is_shared = bound.tolerates_failure()
+                    || bound.since.is_some_and(|since| since + SHARED_AGE_MIN <= self.shared().clock.monotonic());
+                let _permit = self.with_request_timeout(self.checks.request_locks.acquire(key)).await?;
+                if is_shared && self.loads_ranges() && !self.is_fresh(&status.spot, exact) {
+                    self.recheck_with_others(status, exact).await?;
                 }
-                Ok(())
+                if self.is_fresh(&status.spot, exact) { Ok(()) } else { self.look_up_known(status).await }
             };
             if !bound.tolerates_failure() {
                 return check.await;
@@ -74,64 +79,93 @@ impl FileSystem {
         })
     }
 
-    /// Lists the page that contains the inode, if other entries of its directory are being rechecked too. Returns
-    /// whether that listing made the inode fresh.
-    async fn recheck_by_page(&self, status: &Status, bound: Bound) -> Result<bool, Error> {
-        let age = bound.since.map_or(Duration::ZERO, |since| self.shared().clock.monotonic().max(since) - since);
-        // A page that could serve only this call costs more than a lookup.
-        if age < SAME_OPERATION_WINDOW || !self.loads_ranges() {
-            return Ok(false);
+    /// Tries to renew an inode by a request that renews other inodes too.
+    async fn recheck_with_others(&self, status: &Status, bound: Bound) -> Result<(), Error> {
+        if let Some(parent) = self.handle.read(|read| meta::by_inode(read, status.spot.parent)).await?
+            && self.relist(&parent, position_of(&status.spot), bound, false).await?
+        {
+            return Ok(());
         }
-        let Some(parent) = self.handle.read(|read| meta::by_inode(read, status.spot.parent)).await? else {
-            return Ok(false);
-        };
-        Ok(self.relist(&parent, position_of(&status.spot), bound, false).await? && self.is_fresh(&status.spot, bound))
+        // In a bucket, the lookup of a directory is a listing. Any object below it proves as much, for far less.
+        if status.spot.inode.is_directory()
+            && !status.mount.has_modes()
+            && let Some(witness) = self.handle.read(|read| witness(read, status)).await?
+        {
+            ignore_refusal(self.look_up_known(&witness).await)?;
+        }
+        Ok(())
     }
 
-    /// Lists the page that includes `key` again, if it was listed before and a listing is cheaper than lookups. Returns
-    /// whether it listed the page.
-    async fn relist(&self, directory: &Status, key: &str, bound: Bound, is_eager: bool) -> Result<bool, Error> {
+    /// Lists the page that includes `key` again, if it was listed before and a listing is likely to cost less than
+    /// lookups. Returns whether it listed the page.
+    pub(super) async fn relist(
+        &self,
+        directory: &Status,
+        key: &str,
+        bound: Bound,
+        is_cheaper: bool,
+    ) -> Result<bool, Error> {
         let id = directory.spot.inode.id;
-        let pages = directory.spot.inode.directory().map_or(0, |directory| directory.children) / PAGE_KEYS as u64;
-        let earlier = self.checks.ranges(id, |ranges| Some(ranges.containing(key)?.0.to_owned()));
-        let start = || if pages == 0 { String::new() } else { just_before(key) };
-        let Some(position) = earlier.or_else(|| is_loaded(directory).then(start)) else { return Ok(false) };
-        let is_cheaper = self.checks.neighbours.lock().record_recheck(id, self.shared().clock.monotonic(), pages);
-        if !(is_cheaper || (is_eager && pages == 0)) {
+        let entries = directory.spot.inode.directory().map_or(0, |directory| directory.children);
+        let after = self.checks.ranges(id, |ranges| Some(ranges.containing(key)?.0.to_owned()));
+        let start = || if entries < PAGE_KEYS as u64 { String::new() } else { just_before(key) };
+        let Some(position) = after.clone().or_else(|| is_loaded(directory).then(start)) else { return Ok(false) };
+        let page = Page { mount: directory.spot.mount, directory: id, after };
+        let now = self.shared().clock.monotonic();
+        let is_worthwhile = is_cheaper
+            || self.checks.request_locks.is_held(&RequestKey::Page(directory.spot.path.clone(), position.clone()))
+            || self.checks.bets.lock().record_recheck(&page, entries, bound.since.unwrap_or_default(), now);
+        if !is_worthwhile {
             return Ok(false);
         }
         ignore_refusal(self.cover(directory, &position, ListPlan::plain(bound)).await).map(|it| it.is_some())
     }
 
-    async fn look_up_known(&self, status: &Status, bound: Bound) -> Result<(), Error> {
+    async fn look_up_known(&self, status: &Status) -> Result<(), Error> {
         let resolved = &status.spot;
-        let _permit = self
-            .with_request_timeout(self.checks.request_locks.acquire(RequestKey::Lookup(resolved.path.clone())))
-            .await?;
-        if self.is_fresh(resolved, bound) {
-            return Ok(());
-        }
         let requested_at = self.checks.now(self.shared());
         self.shared().metrics.rechecked_names.fetch_add(1, Ordering::Relaxed);
-        if resolved.inode.is_directory() && self.loads_ranges() {
+        if !self.loads_ranges() {
+            self.recheck_in_core(resolved).await?;
+        } else if resolved.inode.is_directory() {
             self.look_up_directory(status, requested_at).await?;
         } else {
-            self.handle
-                .load(LoadRequest::Inode {
-                    inode: resolved.inode.id,
-                    mount: resolved.mount,
-                    key: resolved.key.to_string(),
-                })
-                .await?;
+            self.look_up(&status.mount, &resolved.path, requested_at).await?;
         }
         self.checks.record_check(resolved.inode.id, requested_at);
         self.checks.renewals.record_success(resolved.mount);
         Ok(())
     }
 
+    /// Makes one path agree with the store. An object that exists also renews the directories of a bucket above it.
+    pub(super) async fn look_up(
+        &self,
+        mount: &Arc<Mount>,
+        path: &GfsPath,
+        requested_at: Monotonic,
+    ) -> Result<(), Error> {
+        // While GooseFS changes a key, the namespace is the authority. The store may still show the old state.
+        let reserved = self.reserved_keys(mount.id).await?;
+        if path.below(&mount.path).is_some_and(|key| reserved.covers(key)) {
+            return Ok(());
+        }
+        let reconciler = Reconciler::new(self.clone(), mount.clone()).with_evidence(Evidence::Lookup(requested_at));
+        self.with_request_timeout(Box::pin(reconciler.refresh(vec![path.clone()]))).await??;
+        if !mount.has_modes()
+            && let Ok(found) = self.handle.read(|read| meta::resolve(read, &Caller::system(), path)).await?
+            && found.missing.is_empty()
+            && is_backed_by_store(found.last())
+        {
+            let ancestors = found.spots.iter().rev().skip(1).take_while(|it| it.path != mount.path);
+            ancestors.for_each(|ancestor| self.checks.record_check(ancestor.inode.id, requested_at));
+        }
+        Ok(())
+    }
+
     /// Looks up a directory. If the store lacks it, lists it, which removes its entries and then the directory itself.
     async fn look_up_directory(&self, directory: &Status, requested_at: Monotonic) -> Result<(), Error> {
-        let reconciler = Reconciler::new(self.clone(), directory.mount.clone());
+        let reconciler =
+            Reconciler::new(self.clone(), directory.mount.clone()).with_evidence(Evidence::Lookup(requested_at));
         let Some(key) = reconciler.key(&directory.spot.path) else { return Ok(()) };
         let seen = self.shared().applied();
         if let Some(found) = self.with_request_timeout(self.stores.stat(directory.spot.mount, &key.to_dir())).await?? {
@@ -152,127 +186,22 @@ impl FileSystem {
         }
         Ok(())
     }
+}
 
-    /// Loads a path that the namespace lacks, if the store has it. `resolved` is the known part of the path.
-    pub fn find_missing<'a>(
-        &'a self,
-        path: &'a GfsPath,
-        resolved: &'a Resolved,
-        demand: Demand,
-        absence: Absence,
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            let Some(LoadRequest::Path { mount, key, directory, .. }) = LoadRequest::path(path, resolved) else {
-                return Ok(());
-            };
-            let max_age = match absence {
-                Absence::Verified => Duration::ZERO,
-                Absence::ByPolicy => self.shared().config.negative_cache,
-                Absence::Presumed => self.shared().config.negative_cache.max(SAME_OPERATION_WINDOW),
-            };
-            let is_known_missing =
-                || self.checks.missing_at(path).is_some_and(|requested_at| requested_at + max_age >= demand.began);
-            let loads_ranges = self.loads_ranges();
-            if is_known_missing() || (loads_ranges && self.find_by_page(resolved, demand, absence).await?) {
-                return Ok(());
-            }
-            let _permit =
-                self.with_request_timeout(self.checks.request_locks.acquire(RequestKey::Lookup(path.clone()))).await?;
-            if is_known_missing() || self.is_known(path).await? {
-                return Ok(());
-            }
-            let requested_at = self.checks.now(self.shared());
-            let directory = directory.filter(|_| !loads_ranges);
-            self.handle.load(LoadRequest::Path { path: path.clone(), mount, key, directory }).await?;
-            match self.handle.read(|read| meta::resolve(read, &Caller::system(), path)).await? {
-                Ok(found) if found.missing.is_empty() => {
-                    let mut loaded = found.spots.iter().skip(resolved.spots.len());
-                    loaded
-                        .by_ref()
-                        .for_each(|loaded_inode| self.checks.record_check(loaded_inode.inode.id, requested_at));
-                    self.checks.neighbours.lock().record_hit(resolved.last().inode.id);
-                }
-                // Record the absence only if the directory dropped no name meanwhile. The store is not queried for a
-                // name that GooseFS is changing there, and a loaded entry may already have expired.
-                Ok(missing)
-                    if missing.last().inode.extension().dropped_name
-                        == resolved.last().inode.extension().dropped_name =>
-                {
-                    self.checks.record_missing(path, requested_at);
-                }
-                Ok(_) | Err(_) => {}
-            }
-            Ok(())
-        })
-    }
-
-    /// Returns whether a listing of the deepest known directory has made a lookup unnecessary.
-    async fn find_by_page(&self, resolved: &Resolved, demand: Demand, absence: Absence) -> Result<bool, Error> {
-        let (name, path) = (&resolved.missing[0], resolved.last().path.child(&resolved.missing[0]));
-        let directory = Status::of(resolved.clone());
-        let bound = self.bound(&directory.mount, demand);
-        let trusts_listing = bound.trusts_absence && absence != Absence::Verified;
-        if trusts_listing && self.is_unlisted(&directory.spot, name.as_str(), bound) {
-            return Ok(true);
+/// Returns one of the first stored files below a directory. It is not empty, because such a lookup needs a listing too.
+fn witness(read: &dyn Read, directory: &Status) -> Result<Option<Status>, StoreError> {
+    let mut directory = directory.clone();
+    for _ in 0..WITNESS_DEPTH {
+        let mut entries = meta::entries_from(read, &directory, "", WITNESS_CANDIDATES)?;
+        entries.retain(|entry| is_backed_by_store(&entry.spot));
+        if let Some(file) = entries.iter().find(|entry| entry.spot.inode.file().is_some_and(|file| file.length > 0)) {
+            return Ok(Some(file.clone()));
         }
-        let is_stored = directory.spot.inode.is_in_store() || directory.spot.path == directory.mount.path;
-        let has_listed = if is_loaded(&directory) {
-            trusts_listing && self.relist(&directory, name.as_str(), bound, true).await?
-        } else {
-            is_stored && resolved.missing.len() == 1 && self.list_neighbours(&directory, &path, bound).await?
-        };
-        if !has_listed {
-            return Ok(false);
-        }
-        // The directory may have dropped a name, and may have gained the first of several missing ones.
-        let Ok(current) = self.handle.read(|read| meta::resolve(read, &Caller::system(), &path)).await? else {
-            return Ok(false);
-        };
-        let is_missing =
-            current.missing.len() == 1 && trusts_listing && self.is_unlisted(current.last(), name.as_str(), bound);
-        Ok(is_missing || (current.missing.is_empty() && resolved.missing.len() == 1))
+        let has_entries = |entry: &Status| entry.spot.inode.directory().is_some_and(|it| it.children > 0);
+        let Some(inner) = entries.into_iter().find(has_entries) else { break };
+        directory = inner;
     }
-
-    /// Loads the first unknown page of a directory in which several names were looked up. Returns whether it did.
-    async fn list_neighbours(&self, directory: &Status, path: &GfsPath, bound: Bound) -> Result<bool, Error> {
-        let (inode, now) = (&directory.spot.inode, self.shared().clock.monotonic());
-        let gap =
-            self.checks.ranges(inode.id, |ranges| Some(ranges.first_gap(|it| it.is_valid_for(inode))?.to_owned()));
-        let gap = gap.unwrap_or_default();
-        if !self.checks.neighbours.lock().record_miss(inode.id, now, !gap.is_empty())
-            || self.is_reserved(directory).await?
-        {
-            return Ok(false);
-        }
-        let covered = ignore_refusal(self.cover(directory, &gap, ListPlan::plain(Bound::ANY_AGE)).await)?;
-        if covered.as_ref().is_none_or(|covered| covered.is_new && covered.until.is_some()) {
-            let was_useful = self.is_known(path).await?;
-            self.checks.neighbours.lock().record_page(inode.id, was_useful);
-        }
-        // Under a strict bound, the page may have been requested before this call.
-        let is_recent = |listed: &Listed| bound.accepts(listed.at);
-        Ok(self.checks.ranges(inode.id, |ranges| ranges.following(&gap).map(|(_, it)| is_recent(it))) == Some(true))
-    }
-
-    /// Returns whether listings within the bound lack `name`, both as a file and as a directory.
-    fn is_unlisted(&self, directory: &ResolvedInode, name: &str, bound: Bound) -> bool {
-        let inode = &directory.inode;
-        let lacks = |key: &str| {
-            self.checks.ranges(inode.id, |ranges| {
-                let (after, listed) =
-                    ranges.containing(key).filter(|(_, it)| bound.accepts(it.at) && it.is_valid_for(inode))?;
-                if bound.wants_renewal(listed.at) {
-                    self.checks.renewals.push(Renewal::Range(inode.id, after.to_owned()));
-                }
-                Some(())
-            })
-        };
-        lacks(name).and_then(|()| lacks(&format!("{name}/"))).is_some()
-    }
-
-    async fn is_known(&self, path: &GfsPath) -> Result<bool, Error> {
-        Ok(self.handle.read(|read| meta::status(read, &Caller::system(), path)).await?.is_ok())
-    }
+    Ok(None)
 }
 
 /// Returns whether an inode represents something that can change in the store. The root of a mount always exists, and
@@ -296,7 +225,7 @@ pub(super) fn position_of(resolved: &ResolvedInode) -> &str {
 
 /// Converts a refused listing to `None`, so that the caller falls back to a lookup. A credential may allow lookups but
 /// no listing, and the directory may be gone or busy.
-fn ignore_refusal<T>(listed: Result<T, Error>) -> Result<Option<T>, Error> {
+pub(super) fn ignore_refusal<T>(listed: Result<T, Error>) -> Result<Option<T>, Error> {
     match listed {
         Err(error) if error.is_final() || matches!(error, Error::Rejected(_)) => Ok(None),
         other => other.map(Some),

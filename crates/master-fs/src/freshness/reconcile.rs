@@ -1,5 +1,8 @@
 //! Looks up paths in the under store, and journals the observations that differ from the namespace.
 
+use super::cover::ListPlan;
+use super::due::Evidence;
+use super::ranges::just_before;
 use crate::{FileSystem, Freshness};
 use futures::future::try_join_all;
 use master_core::TaskError;
@@ -8,7 +11,8 @@ use master_shared::timers::yield_now;
 use master_shared::yielding::ENTRIES_PER_STEP;
 use master_ufs::lag::CONCURRENT_LOOKUPS;
 use master_ufs::stores::store_error;
-use meta::{ActiveSyncOp, Caller, Difference, Mount, Observation, Op, Reject, Status, UfsEntry};
+use master_ufs::tasks::lookup::to_found;
+use meta::{ActiveSyncOp, Caller, Difference, Mount, Observation, Op, Reject, ReservedKeys, Status, UfsEntry};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::{GfsPath, LogIndex, Principal};
@@ -25,6 +29,7 @@ pub struct Reconciler {
     pub fs: FileSystem,
     pub concurrency: usize,
     pub mount: Arc<Mount>,
+    pub(super) evidence: Evidence,
 }
 
 #[derive(Default)]
@@ -36,7 +41,11 @@ pub struct ReconcileOutcome {
 
 impl Reconciler {
     pub fn new(fs: FileSystem, mount: Arc<Mount>) -> Reconciler {
-        Reconciler { fs, concurrency: CONCURRENT_LOOKUPS, mount }
+        Reconciler { fs, concurrency: CONCURRENT_LOOKUPS, mount, evidence: Evidence::Background }
+    }
+
+    pub(super) fn with_evidence(self, evidence: Evidence) -> Reconciler {
+        Reconciler { evidence, ..self }
     }
 
     pub fn store(&self) -> Result<Arc<dyn UnderStore>, TaskError> {
@@ -74,7 +83,11 @@ impl Reconciler {
     pub async fn differences(&self, observations: &[Observation]) -> Result<Vec<(Observation, Difference)>, Error> {
         let mut differences = Vec::new();
         for chunk in observations.chunks(ENTRIES_PER_STEP) {
-            differences.extend(self.fs.handle.read(|read| meta::differences(read, self.mount.id, chunk)).await?);
+            let compare = |read: &dyn meta::Read| {
+                let reserved = ReservedKeys::among(&self.fs.shared().intents(read)?, self.mount.id);
+                meta::differences_outside(read, self.mount.id, chunk, &reserved)
+            };
+            differences.extend(self.fs.handle.read(compare).await?);
             yield_now().await;
         }
         Ok(differences)
@@ -82,11 +95,12 @@ impl Reconciler {
 
     /// Journals the observations that differ. Directories must precede their entries.
     pub async fn apply(&self, observations: &[Observation]) -> Result<ReconcileOutcome, Error> {
-        let mut applied: Vec<Observation> =
-            self.differences(observations).await?.into_iter().map(|(it, _)| it).collect();
-        if applied.is_empty() {
+        let differences = self.differences(observations).await?;
+        if differences.is_empty() {
             return Ok(ReconcileOutcome::default());
         }
+        self.make_due(&differences).await?;
+        let mut applied: Vec<Observation> = differences.into_iter().map(|(it, _)| it).collect();
         // Apply removals last. A removal would invalidate the insertions into its directory that follow it.
         applied.sort_by_key(|observation| observation.found.is_none());
         for batch in applied.chunks(OBSERVATIONS_PER_ENTRY) {
@@ -111,22 +125,26 @@ impl Reconciler {
             applied.extend(outcome.applied);
             paths = outcome.superseded;
             if round == LOOKUP_ROUNDS - 1 {
-                Box::pin(self.reload_parents(&observations)).await?;
+                Box::pin(self.list_missing(&observations)).await?;
             }
         }
         Ok(ReconcileOutcome { applied, superseded: paths })
     }
 
-    /// Lists the parents of names that could not be added. Any delete in a directory invalidates all lookups of new
+    /// Lists the pages of names that could not be added. Any delete in a directory invalidates all lookups of new
     /// names in it, so constant deletes would starve them. A listing is not affected, because it omits only the deleted
     /// names.
-    async fn reload_parents(&self, observations: &[Observation]) -> Result<(), Error> {
+    async fn list_missing(&self, observations: &[Observation]) -> Result<(), Error> {
         let mut added = self.differences(observations).await?;
-        added.retain(|(_, difference)| *difference == Difference::Added);
-        let parents: BTreeSet<GfsPath> = added.iter().filter_map(|(it, _)| it.path.parent()).collect();
-        for parent in parents {
-            // If the listing fails, the paths remain for the last round and the next poll.
-            self.fs.list(&Principal::system(), &parent, Freshness::Always).await.ok();
+        added.retain(|(_, difference)| matches!(difference, Difference::Added | Difference::NotLoaded));
+        let plan = ListPlan::plain(self.fs.bound(&self.mount, self.fs.demand(Freshness::Always)));
+        for (Observation { path, .. }, _) in added {
+            if let Some(parent) = path.parent()
+                && let Some(parent) = self.directory(&parent).await?
+            {
+                // If the listing fails, the path remains for the last round and the next poll.
+                self.fs.cover(&parent, &just_before(path.file_name()), plan).await.ok();
+            }
         }
         Ok(())
     }
@@ -193,7 +211,10 @@ impl Reconciler {
                 Err(reject) => return Err(reject.into()),
             };
         let Some(key) = self.key(&path).filter(|key| !key.is_root()) else { return Ok(Vec::new()) };
-        let chain = self.fs.stores.chain(self.mount.id, &key).await?;
+        let chain = match levels {
+            1 => self.fs.stores.stat(self.mount.id, &key).await?.iter().filter_map(to_found).collect(),
+            _ => self.fs.stores.chain(self.mount.id, &key).await?,
+        };
         if chain.is_empty() && may_be_removed {
             return Ok(vec![Observation { path, found: None, seen }]);
         }

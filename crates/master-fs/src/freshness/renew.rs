@@ -76,6 +76,7 @@ impl Renewals {
 pub async fn run(fs: &FileSystem) {
     let renewals = &fs.checks.renewals;
     renewals.stores.lock().clear();
+    fs.checks.begin_term(fs.shared());
     let mut started = BTreeSet::new();
     let mut loops = FuturesUnordered::new();
     loop {
@@ -197,7 +198,12 @@ impl FileSystem {
     async fn renew(&self, renewal: &Renewal) -> Result<(), Error> {
         let (Renewal::Range(inode, _) | Renewal::Inode(inode)) = renewal;
         let Some(status) = self.handle.read(|read| meta::by_inode(read, *inode)).await? else { return Ok(()) };
-        let Some(due) = self.bound(&status.mount, self.demand(Freshness::Once)).renew_before else { return Ok(()) };
+        let demand = self.demand(Freshness::Once);
+        let bound = match renewal {
+            Renewal::Range(..) => self.listing_bound(&status, demand),
+            Renewal::Inode(_) => self.entry_bound(&status, demand),
+        };
+        let Some(due) = bound.renew_before else { return Ok(()) };
         match renewal {
             Renewal::Range(_, position) => {
                 self.cover(&status, position, ListPlan::plain(Bound::since(due))).await.map(drop)

@@ -34,6 +34,11 @@ pub struct RequestPermit<'a> {
 }
 
 impl RequestLocks {
+    /// Returns whether some caller is sending the request for `key`.
+    pub fn is_held(&self, key: &RequestKey) -> bool {
+        self.0.lock().contains_key(key)
+    }
+
     /// Waits until the earlier callers for `key` have finished. Cancel-safe.
     pub async fn acquire(&self, key: RequestKey) -> RequestPermit<'_> {
         let lock = {

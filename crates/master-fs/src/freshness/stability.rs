@@ -54,7 +54,10 @@ impl<'a> Stability<'a> {
         let age_max = self.fs.freshness_policy(&status.mount).max_age();
         let is_changing =
             |file: &meta::File| !file.complete || file.fingerprint.as_ref().is_some_and(Fingerprint::is_provisional);
-        if is_stricter(requested, age_max) || status.spot.inode.file().is_some_and(is_changing) {
+        if is_stricter(requested, age_max)
+            || self.fs.is_strict_by_convention(status)
+            || status.spot.inode.file().is_some_and(is_changing)
+        {
             return Duration::ZERO;
         }
         let Some(age_max) = age_max else { return STABLE_MAX };
@@ -65,11 +68,11 @@ impl<'a> Stability<'a> {
         self.checked_at(&status.spot).map_or(Duration::ZERO, |at| lifetime.saturating_sub(began.max(at) - at))
     }
 
-    /// Returns when a listing or a lookup last compared the entry with the store.
+    /// Returns when a listing or a lookup last compared the entry with the store, unless that check is due.
     fn checked_at(&self, resolved: &ResolvedInode) -> Option<Monotonic> {
         let checks = &self.fs.checks;
         let listed = checks.ranges(resolved.parent, |ranges| Some(ranges.containing(position_of(resolved))?.1.at));
-        listed.max(checks.checked_at(resolved.inode.id))
+        listed.max(checks.checked_at(resolved.inode.id)).filter(|at| Some(*at) >= self.fs.entry_due(&resolved.path))
     }
 
     /// Returns whether the entry is still current, and is not under active sync.

@@ -2,12 +2,15 @@
 //!
 //! The record is bounded, and losing any of it only causes a recheck.
 
+use super::due::{Due, DueTimes};
 use super::list_ahead::Walks;
 use super::markers::Marker;
 use super::omitted::Omitted;
+use super::price::Bets;
 use super::ranges::{Listed, Ranges};
 use super::renew::Renewals;
 use super::request_locks::RequestLocks;
+use crate::steady::HeldRanges;
 use hashbrown::HashMap;
 use master_core::neighbours::Neighbours;
 use master_shared::Shared;
@@ -15,7 +18,7 @@ use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hash;
 use std::ops::Bound::{Excluded, Included, Unbounded};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use types::{GfsPath, InodeId, LogIndex, Monotonic};
 
@@ -38,6 +41,10 @@ pub struct SyncTimes {
     omitted: RwLock<GenerationalMap<InodeId, BTreeMap<String, Omitted>>>,
     /// The applied index at earlier times, oldest first.
     samples: Mutex<VecDeque<(Monotonic, LogIndex)>>,
+    has_led: AtomicBool,
+    pub(super) due: RwLock<DueTimes>,
+    pub(super) bets: Mutex<Bets>,
+    pub(crate) held_ranges: HeldRanges,
     pub(super) neighbours: Mutex<Neighbours>,
     pub(super) walks: Mutex<Walks>,
     pub(super) request_locks: RequestLocks,
@@ -52,9 +59,19 @@ impl SyncTimes {
         Monotonic(Duration::from_nanos(self.last_ns.fetch_add(1, Ordering::SeqCst)))
     }
 
+    /// Makes everything due that this master checked in an earlier term. Another leader may have contradicted it.
+    pub(super) fn begin_term(&self, shared: &Shared) {
+        if self.has_led.swap(true, Ordering::Relaxed) {
+            let now = Some(self.now(shared));
+            self.due.write().add_tree("/", Due { entries: now, listing: now, contradicted: None });
+        }
+    }
+
     /// Records that an inode matched the store at time `at`.
     pub fn record_check(&self, inode: InodeId, at: Monotonic) {
-        *self.lookups.write().entry(inode, |_| 1) = at;
+        let mut table = self.lookups.write();
+        let checked_at = table.entry(inode, |_| 1);
+        *checked_at = at.max(*checked_at);
     }
 
     pub(super) fn checked_at(&self, inode: InodeId) -> Option<Monotonic> {

@@ -48,7 +48,7 @@ impl FileSystem {
         let Some(directory) = if_present(self.known_directory(&parent).await)? else { return status };
         let find = || self.checks.omitted_at(directory.spot.inode.id, path.file_name())?.entry;
         if find().is_some() {
-            let plan = ListPlan::plain(self.bound(&directory.mount, self.demand(fresh)));
+            let plan = ListPlan::plain(self.listing_bound(&directory, self.demand(fresh)));
             self.cover(&directory, &just_before(path.file_name()), plan).await?;
         }
         find().map_or(status, |entry| Ok(directory.stand_in(&entry)))

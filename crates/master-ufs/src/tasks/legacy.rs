@@ -1,8 +1,8 @@
 //! Renames and deletes whose intents were opened below [`meta::LEVEL_UFS_SAFETY`] and recorded no object versions.
 
-use super::tree::is_commit_marker;
 use super::{Stores, directory_key, parse, store_error};
 use futures::{StreamExt, stream};
+use master_shared::conventions::is_commit_marker;
 use master_shared::ufs_task::{TaskError, TaskOutput};
 use meta::Renewed;
 use types::{ErrorKind, Fingerprint, MountId, Reason};

@@ -9,8 +9,6 @@ mod list;
 mod native;
 mod omitted;
 
-pub use list::is_commit_marker;
-
 use super::{Stores, not_leader, parse, store_error};
 use crate::lag::CONCURRENT_LOOKUPS;
 use futures::{StreamExt, TryStreamExt, stream};

@@ -3,6 +3,7 @@
 use super::{PAGE_OBJECTS, Step, recorded};
 use crate::tasks::{parse, store_error};
 use futures::future::try_join3;
+use master_shared::conventions::is_commit_marker;
 use master_shared::ufs_task::{TaskError, TaskOutput};
 use meta::{AfterListing, ObjectRole, RecordedObject, TreeStep};
 use ufs::{FOLDER_SUFFIX, Key, KeyError, ObjectVersion, VersionPage};
@@ -98,10 +99,4 @@ fn record(object: ObjectVersion) -> RecordedObject {
         Ok(_) => ObjectRole::Data,
     };
     RecordedObject { key: object.key.clone(), role, version: recorded(object), copy: None }
-}
-
-/// Returns whether readers treat this object as proof that its directory is complete.
-pub fn is_commit_marker(key: &str) -> bool {
-    let name = key.rsplit('/').next().unwrap_or(key);
-    name.starts_with("_SUCCESS") || name.starts_with("_committed_")
 }
