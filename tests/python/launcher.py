@@ -59,10 +59,15 @@ class ServerProcess(subprocess.Popen):
         self.name = " ".join([Path(command[0]).name, *map(str, command[1:2])])
         self._was_stopped = False
         with open(log, "ab") as output:
+            self._log_start = output.tell()
             super().__init__(command, stdout=output, stderr=output, **options)
         for watched in _watchers:
             # The open file stays readable after the server's directory is deleted.
             watched.append((self, open(log, "rb")))
+
+    def output(self) -> str:
+        """Returns the log without the output of earlier processes."""
+        return self.log.read_bytes()[self._log_start :].decode(errors="replace")
 
     def wait_until(self, is_ready):
         """Waits until `is_ready()` is true. If that fails, kills the server and raises an error with its log."""

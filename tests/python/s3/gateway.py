@@ -106,9 +106,9 @@ class Endpoint:
 
 
 def local_port(cluster):
-    """Returns the S3 port that `goosefs local` printed."""
+    """Returns the S3 port that the current `goosefs local` process printed."""
     pattern = re.compile(r"S3 +https?://127.0.0.1:(\d+)\n")
-    return int(eventually(lambda: pattern.findall(cluster.output()), START_SECONDS, "the S3 address")[-1])
+    return int(eventually(lambda: pattern.search(cluster.process.output()), START_SECONDS, "the S3 address")[1])
 
 
 def restart(cluster):
@@ -116,7 +116,7 @@ def restart(cluster):
     (port,) = free_ports(1)
     cluster.overrides["goosefs.proxy.web.port"] = port
     cluster.restart()
-    eventually(lambda: local_port(cluster) == port, START_SECONDS, "the new S3 address")
+    assert local_port(cluster) == port
     return Endpoint.create_key(cluster.cli, port, getpass.getuser()).client()
 
 
