@@ -134,4 +134,10 @@ class Bucket:
 
     def open_uploads(self):
         """Returns the keys of multipart uploads that were neither completed nor aborted."""
-        return [upload["Key"] for upload in self.client.list_multipart_uploads(Bucket=self.name).get("Uploads", [])]
+
+        def listed(**arguments):
+            response = self.client.list_multipart_uploads(Bucket=self.name, **arguments)
+            return [upload["Key"] for upload in response.get("Uploads", [])]
+
+        # Without a key as the prefix, MinIO lists the uploads of all its buckets.
+        return [key for key in sorted(set(listed())) for found in listed(Prefix=key) if found == key]
