@@ -10,6 +10,8 @@ import pytest
 from conftest import eventually, free_ports
 from fuse.conftest import APPEND, MIB, NO_PERIODIC_COMMITS, REWRITE, SMALL_SPOOL, consistently, content, fails
 
+pytestmark = pytest.mark.shared_cluster
+
 
 def test_reads_survive_a_failover_and_the_loss_of_a_worker(group, mount_group):
     group.start_worker("second", *free_ports(2))
@@ -23,6 +25,7 @@ def test_reads_survive_a_failover_and_the_loss_of_a_worker(group, mount_group):
         assert head + file.read() == data
 
 
+@pytest.mark.own_cluster
 def test_a_read_waits_for_the_only_worker_to_restart(cluster, bucket, mount):
     bucket.put("f", content(8 * MIB))
     with open(mount / "f", "rb", buffering=0) as file, concurrent.futures.ThreadPoolExecutor() as pool:
@@ -49,6 +52,7 @@ def test_without_a_master_open_files_stay_readable_and_other_calls_time_out(grou
     eventually(lambda: os.access(mount / "f", os.R_OK))
 
 
+@pytest.mark.own_cluster
 @pytest.mark.parametrize("stop", ["stop", "kill"])
 def test_open_writers_survive_a_restart_of_the_cluster(cluster, bucket, mount, start_process, stop):
     writer, data = start_process(mount), content(6 * MIB)
@@ -75,6 +79,7 @@ def test_a_stream_survives_the_failure_of_its_worker(group, mount_group, start_p
     assert (group.directory / "ufs/f").read_bytes() == data * 2
 
 
+@pytest.mark.own_cluster
 def test_a_stream_without_a_copy_fails_loudly_after_a_restart(cluster, bucket, start_mount, start_process):
     writer = start_process(start_mount(cluster, options=SMALL_SPOOL))
     writer.write_file("f", b"old")

@@ -20,6 +20,8 @@ from fuse.conftest import (
 )
 from fuse.process import together
 
+pytestmark = pytest.mark.shared_cluster
+
 SHORT_INTERVAL = "goosefs.fuse.commit.interval=500ms"
 
 
@@ -245,6 +247,7 @@ def test_an_append_sends_only_new_bytes_and_keeps_the_cached_prefix(cluster, buc
     assert bucket.get("log") == data
 
 
+@pytest.mark.own_cluster
 @pytest.mark.full
 @pytest.mark.minio
 def test_an_append_to_a_gibibyte_log_sends_little(mount, bucket, proxy):

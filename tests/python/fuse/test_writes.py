@@ -14,6 +14,8 @@ from conftest import eventually
 from fuse.conftest import MIB, NO_TIMEOUTS, NOBODY, REWRITE, SMALL_SPOOL, UPDATE, content, fails, needs_root
 from s3.gateway import Endpoint, local_port
 
+pytestmark = pytest.mark.shared_cluster
+
 
 def test_close_and_fsync_upload_the_file(mount, bucket, proxy):
     with open(mount / "f", "wb", buffering=0) as file:

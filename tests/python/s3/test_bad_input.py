@@ -10,6 +10,8 @@ from conftest import eventually
 from s3.chunks import signed_chunks
 from s3.gateway import MIB, Response, listed, read
 
+pytestmark = pytest.mark.shared_cluster
+
 DELETE = b"<Delete><Object><Key>d/k</Key></Object></Delete>"
 WRONG_MD5 = {"Content-MD5": "A" * 22 + "=="}
 
@@ -80,6 +82,7 @@ def test_refused_operations_and_documents(gateway, intact):
         assert gateway.request(*request).code == code, request[:2]
 
 
+@pytest.mark.own_cluster
 def test_short_body_and_dropped_connection(gateway, bucket, intact):
     request = gateway.sign("PUT", "/data/d/k", bytes(10 * MIB), payload="UNSIGNED-PAYLOAD")[:-1]
     gateway.connect(request).close()

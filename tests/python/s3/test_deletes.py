@@ -6,6 +6,8 @@ import pytest
 
 from s3.gateway import Endpoint, fails, listed, proxy_process, read, restart
 
+pytestmark = pytest.mark.shared_cluster
+
 LAYOUTS = {
     "one directory": lambda n: f"t/{n:04}",
     "100 directories": lambda n: f"t/p={n % 100:02}/{n:04}",
@@ -130,6 +132,7 @@ def test_an_earlier_listing_does_not_bring_a_key_back(s3, bucket, proxy):
         s3.head_object(Bucket="data", Key="k")
 
 
+@pytest.mark.own_cluster
 def test_a_delete_survives_a_restart_of_the_master(cluster, gateway, s3, bucket, proxy):
     keys = ["d/a", "d/b"]
     for key in keys:

@@ -12,7 +12,7 @@ from s3.gateway import MIB, Endpoint
 from s3.test_differential import BODIES, KEYS, Session
 from stores.s3 import ACCESS_KEY, SECRET_KEY, Bucket
 
-pytestmark = pytest.mark.minio
+pytestmark = [pytest.mark.minio, pytest.mark.shared_cluster]
 
 TAGGING = {"tagging": ""}
 TAGS = b"<Tagging><TagSet><Tag><Key>k</Key><Value>v w</Value></Tag></TagSet></Tagging>"

@@ -19,6 +19,8 @@ from conftest import eventually, free_ports
 from s3.gateway import MIB, Endpoint, Upload, fails, listed, proxy_process, read
 from stores.cluster import store_flags
 
+pytestmark = pytest.mark.shared_cluster
+
 PART = random.Random(1).randbytes(5 * MIB)
 SMALL_CACHE = {"goosefs.worker.tieredstore.level0.dirs.quota": "16MB"}
 
@@ -32,6 +34,7 @@ def open_uploads(bucket):
     return len(bucket.client.list_multipart_uploads(Bucket=bucket.name, Prefix="k").get("Uploads", []))
 
 
+@pytest.mark.own_cluster
 def test_managed_transfers(s3, bucket):
     s3.upload_fileobj(io.BytesIO(PART * 2), "data", "k", {"Metadata": {"a": "1"}})
     s3.copy({"Bucket": "data", "Key": "k"}, "data", "copy")
@@ -114,6 +117,7 @@ def test_the_completed_object_is_cached_from_the_chosen_parts(start_cluster, con
     eventually(lambda: used_bytes(cluster) == len(content), 60, "only the object to be cached")
 
 
+@pytest.mark.own_cluster
 def test_only_the_gaps_between_cached_parts_are_fetched(s3, bucket, proxy):
     bucket.put("source", PART[::-1] + b"odd")
     upload = Upload(s3, "k").put(1, PART + b"1").put(3, PART)
@@ -124,6 +128,7 @@ def test_only_the_gaps_between_cached_parts_are_fetched(s3, bucket, proxy):
     assert 5 * MIB < sum(request.response_bytes for request in proxy.requests("GetObject")) < 10 * MIB
 
 
+@pytest.mark.own_cluster
 @pytest.mark.parametrize("rule", ["policy", "restriction"])
 def test_parts_obey_the_rules_of_the_cache(cluster, s3, bucket, proxy, tmp_path, rule):
     if rule == "policy":
@@ -167,6 +172,7 @@ def test_the_worker_repeats_a_part_that_the_store_did_not_confirm(s3, bucket, pr
     assert bucket.get("k") == PART and len(proxy.requests("UploadPart")) == 2
 
 
+@pytest.mark.own_cluster
 def test_refusals_by_the_store_leave_the_upload_open(s3, bucket, proxy):
     with proxy.refuse("CreateMultipartUpload"), fails("AccessDenied"):
         Upload(s3, "k")
@@ -226,6 +232,7 @@ def test_full_object_checksums_equal_those_of_a_single_put(s3, gateway, algorith
     assert upload.complete()[f"Checksum{algorithm}"] == expected
 
 
+@pytest.mark.own_cluster
 @pytest.mark.minio
 def test_a_completion_can_be_repeated_after_a_crash_hid_its_outcome(cluster, connect, bucket, proxy):
     gateway = connect(cluster)
@@ -256,6 +263,7 @@ def test_an_upload_begun_by_release_0_2_stays_in_the_cache(start_cluster, connec
     assert bucket.get("k") == PART + b"end"
 
 
+@pytest.mark.own_cluster
 def test_uploads_are_listed_in_key_order(s3):
     uploads = [Upload(s3, key).at for key in ["z", "d/1", "a", "d/2", "a"]]
     pages = s3.get_paginator("list_multipart_uploads").paginate(Bucket="data", Delimiter="/", MaxUploads=1)
@@ -267,6 +275,7 @@ def test_uploads_are_listed_in_key_order(s3):
             s3.abort_multipart_upload(**uploads[0] | wrong)
 
 
+@pytest.mark.own_cluster
 @pytest.mark.parametrize("end", ["abort", pytest.param("expiry", marks=pytest.mark.full)])
 def test_unfinished_uploads_free_their_space(cluster, connect, bucket, end):
     gateway = connect(cluster)

@@ -9,6 +9,8 @@ import pytest
 from conftest import eventually
 from s3.gateway import MIB, Upload, fails, listed, read
 
+pytestmark = pytest.mark.shared_cluster
+
 AT = {"Bucket": "data", "Key": "d/k"}
 HEADERS = {
     "CacheControl": "max-age=5",

@@ -11,6 +11,8 @@ import pytest
 from s3.gateway import Upload, read
 from stores.s3 import REGION
 
+pytestmark = pytest.mark.shared_cluster
+
 AT = {"Bucket": "data", "Key": "k"}
 
 

@@ -12,6 +12,8 @@ import pytest
 from s3.gateway import MIB, Upload, fails, read
 from stores.s3 import Bucket
 
+pytestmark = pytest.mark.shared_cluster
+
 DATA = random.Random(2).randbytes(6 * MIB)
 SOURCE = {"Bucket": "data", "Key": "source"}
 SMALL_CACHE = {"goosefs.worker.tieredstore.level0.dirs.quota": "8MB"}

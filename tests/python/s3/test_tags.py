@@ -8,6 +8,8 @@ import pytest
 from conftest import eventually
 from s3.gateway import Endpoint, Upload, fails, proxy_process, restart
 
+pytestmark = pytest.mark.shared_cluster
+
 AT = {"Bucket": "data", "Key": "d/k"}
 TAGS = {"tier": "cold storage", "a@b": "a+b=c/d", "empty": ""}
 ENCODED = "tier=cold+storage&a%40b=a%2Bb%3Dc%2Fd&empty="
@@ -30,6 +32,7 @@ def is_tagging(request):
     return "tagging" in request.query
 
 
+@pytest.mark.own_cluster
 @pytest.mark.parametrize("key", ["d/k", "d/"])
 def test_tags_reach_the_store_and_come_from_it(s3, cluster, bucket, key):
     at = {"Bucket": "data", "Key": key}

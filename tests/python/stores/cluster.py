@@ -69,14 +69,24 @@ class Cluster(Local):
         self._clients.append(goosefs.Goosefs(goosefs.Config(self.address, properties=properties)))
         return self._clients[-1]
 
-    def close(self):
+    def close_clients(self) -> None:
+        """Closes the Python clients, and kills the commands that are still running."""
         try:
-            for client in self._clients:
-                client.close()
+            while self._clients:
+                self._clients.pop().close()
         finally:
-            for process in filter(None, [*self._commands, self.process]):
+            for process in self._commands:
                 process.kill()
                 process.wait()
+            self._commands.clear()
+
+    def close(self):
+        try:
+            self.close_clients()
+        finally:
+            if self.process:
+                self.process.kill()
+                self.process.wait()
 
 
 def store_flags(endpoint):

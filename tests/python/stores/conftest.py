@@ -1,5 +1,6 @@
 """Fixtures: `cluster` serves `bucket` at /data, and reaches it through `proxy`."""
 
+import contextlib
 import os
 import shutil
 
@@ -64,12 +65,38 @@ def start_local(tmp_path):
         print(cluster.output()[-4000:])
 
 
+@pytest.fixture(scope="module")
+def module_cluster(tmp_path_factory):
+    with contextlib.closing(Cluster(tmp_path_factory.mktemp("cluster"))) as cluster:
+        yield cluster.start()
+    shutil.rmtree(cluster.directory)
+
+
 @pytest.fixture
-def start_cluster(bucket, proxy, start_local):
-    """Like `start_local`, and mounts the bucket at /data with the given extra `flags` of `ns create`."""
+def reused_cluster(module_cluster):
+    """The module's cluster, whose namespace /data is deleted after the test."""
+    process = module_cluster.process
+    yield module_cluster
+    print(module_cluster.output()[-4000:])
+    module_cluster.close_clients()
+    module_cluster.cli("ns", "delete", "--force", "data")
+    assert module_cluster.process is process, "a test that restarts its cluster needs the mark own_cluster"
+
+
+@pytest.fixture
+def start_cluster(request, bucket, proxy, start_local):
+    """Like `start_local`, and mounts the bucket at /data with the given extra `flags` of `ns create`.
+
+    Under the mark `shared_cluster`, a call without settings or options uses the module's cluster.
+    """
+    marked = request.node.get_closest_marker
+    may_share = marked("shared_cluster") and not marked("own_cluster")
 
     def start(settings=(), flags=(), prefix="", **options):
-        cluster = start_local(settings, **options)
+        if may_share and not settings and not options:
+            cluster = request.getfixturevalue("reused_cluster")
+        else:
+            cluster = start_local(settings, **options)
         cluster.mount("data", f"s3://{bucket.name}/{prefix}", proxy.endpoint, *flags)
         proxy.clear()
         return cluster

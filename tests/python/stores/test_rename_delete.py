@@ -11,6 +11,8 @@ from goosefs import WriteType
 
 from conftest import eventually
 
+pytestmark = pytest.mark.shared_cluster
+
 DELETES = ("DeleteObject", "DeleteObjects")
 
 
@@ -45,6 +47,7 @@ def test_a_rename_copies_in_parallel_and_publishes_the_marker_last(bucket, proxy
     assert bucket.contents() == job_output("out", 200)
 
 
+@pytest.mark.own_cluster
 def test_a_delete_is_done_when_it_returns_and_spares_later_objects(bucket, proxy, cluster, fs):
     bucket.put_many(job_output("t", 1200))
     fs.delete("/data/t", recursive=True)
@@ -56,6 +59,7 @@ def test_a_delete_is_done_when_it_returns_and_spares_later_objects(bucket, proxy
     assert bucket.contents() == {"t/result": b"new"}
 
 
+@pytest.mark.own_cluster
 def test_a_resumed_delete_spares_objects_written_during_the_outage(bucket, proxy, cluster):
     bucket.put_many(job_output("t", 5))
     held = proxy.hold(DELETES, "t/part-*")
@@ -78,6 +82,7 @@ def test_a_resumed_delete_spares_objects_written_during_the_outage(bucket, proxy
     assert "t/part-0002" in cluster.run("fsadmin", "doctor").stdout
 
 
+@pytest.mark.own_cluster
 def test_a_rename_rides_over_a_restart_without_starting_over(bucket, proxy, cluster):
     bucket.put_many(job_output("d", 40))
     held = proxy.hold("CopyObject", "e/part-0039")
@@ -94,6 +99,7 @@ def test_a_rename_rides_over_a_restart_without_starting_over(bucket, proxy, clus
     assert bucket.contents() == job_output("e", 40) | {"d/new": b"new"}
 
 
+@pytest.mark.own_cluster
 def test_a_resumed_rename_never_replaces_a_newer_target(bucket, proxy, cluster):
     bucket.put_many(job_output("d", 3))
     held = proxy.hold("CopyObject")
@@ -131,6 +137,7 @@ def test_one_refused_object_fails_the_rename_and_leaves_the_source_whole(bucket,
     assert bucket.contents() == job_output("e", 5)
 
 
+@pytest.mark.own_cluster
 def test_refused_deletes_are_errors_and_the_objects_stay_visible(bucket, proxy, cluster):
     bucket.put_many(job_output("d", 2))
     with proxy.refuse(DELETES):
