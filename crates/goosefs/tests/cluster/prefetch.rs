@@ -52,5 +52,8 @@ async fn reading_a_directory_in_order_prefetches_the_next_files() {
     }
     let used = || pair.worker_metric("ahead_used_bytes_total").expect("the metric exists");
     let prefetched_bytes: usize = (4..FILES).map(|number| content(number).len()).sum();
-    assert_eq!(used(), i64::try_from(prefetched_bytes).expect("the number fits"));
+    let prefetched_bytes = i64::try_from(prefetched_bytes).expect("the number fits");
+    // The worker counts a read when it ends, which can be after the client has its bytes.
+    eventually_async(TIMEOUT, || async { used() >= prefetched_bytes }).await;
+    assert_eq!(used(), prefetched_bytes);
 }
