@@ -47,9 +47,12 @@ class Driver(Py4jServer):
             with contextlib.closing(builder.getOrCreate()) as session:
                 yield Application(self.gateway, session)
         finally:
-            # Both caches would carry this application's settings into the next.
-            self.java.org.apache.spark.sql.delta.DeltaLog.clearCache()
-            self.java.org.apache.hadoop.fs.FileSystem.closeAll()
+            self.clear_caches()
+
+    def clear_caches(self) -> None:
+        """Drops Delta's logs and Hadoop's file systems, which keep the settings that they were created with."""
+        self.java.org.apache.spark.sql.delta.DeltaLog.clearCache()
+        self.java.org.apache.hadoop.fs.FileSystem.closeAll()
 
 
 class Application:

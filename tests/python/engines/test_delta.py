@@ -1,7 +1,6 @@
 """Delta Lake tables. Their logs hold relative paths, so both routes can use one table."""
 
 import pytest
-from py4j.protocol import Py4JJavaError
 
 from engines.manual import documented
 from engines.rows import MORE, ROWS, select, stored_ids
@@ -30,9 +29,7 @@ def test_a_table_is_changed_on_one_route_and_read_on_both(start_spark, root, oth
         assert spark.sql(f"SELECT * FROM {other}") == expected
 
 
-def test_a_commit_does_not_replace_one_made_without_goosefs(
-    start_spark, freshness, servers, route, root, bucket, cached
-):
+def test_a_commit_does_not_replace_one_made_without_goosefs(start_spark, freshness, root, bucket, cached):
     table, outside = f"delta.`{root}/t`", f"delta.`s3n://{bucket.name}/t`"
     with start_spark(documented("Delta Lake") | {"spark.hadoop.fs.s3n.impl": BARE["fs.s3a.impl"]}) as spark:
         spark.sql(f"CREATE TABLE {table} USING delta AS {select(ROWS)}")
@@ -40,9 +37,4 @@ def test_a_commit_does_not_replace_one_made_without_goosefs(
         spark.sql(f"INSERT INTO {outside} {select(MORE[:1])}")
         spark.sql(f"INSERT INTO {table} {select(MORE[1:])}")
         assert spark.sql(f"SELECT * FROM {outside}") == ROWS + MORE
-        if (route, freshness) == ("gfs", "1h"):
-            # The conflict revealed the other commit, but its data file is missing from a listing that is still trusted.
-            with pytest.raises(Py4JJavaError, match="does not exist"):
-                spark.sql(f"SELECT * FROM {table}")
-            servers.cli("fs", "loadMetadata", "-R", "-F", "/lake/t")
         assert cached(spark, f"SELECT * FROM {table}") == ROWS + MORE

@@ -1,0 +1,1 @@
+"""Tests of table formats whose tables are also changed directly in the bucket."""
