@@ -1,7 +1,8 @@
 """Listings of cold trees, the cost of rechecks, and small writes, on the standard remote store.
 
 Each round has a new cluster. The baseline of a listing is one flat listing of the same keys with boto3. The `memory`
-row lists computed keys without delay. The `warm` row reads cached files for five minutes, once.
+row lists computed keys without delay. The `warm` row reads cached files for five minutes, once. The `sparse` row
+reads each file of many small directories once, after the default freshness has run out.
 """
 
 import contextlib
@@ -17,7 +18,7 @@ from typing import Any
 
 from bench import harness
 from bench.driver import peak_bytes
-from bench.harness import Figure, Run, timed
+from bench.harness import Figure, Run, Traffic, timed
 from fuse.mount import Mount
 from s3.gateway import MIB, Endpoint, local_port
 from stores.cluster import Cluster
@@ -29,6 +30,9 @@ WARM_SECONDS = 300
 WARM_DIRECTORIES = 20
 # Reads alternate between the two namespaces in turns of this length, so that both see the same machine.
 TURN_SECONDS = 0.25
+DEFAULT_FRESHNESS_SECONDS = 60
+# The price of a LIST on S3, in GETs. A HEAD costs as much as a GET.
+LIST_PRICE = 12.5
 
 
 def count_keys(client: Any, bucket: str, prefix: str) -> int:
@@ -48,6 +52,15 @@ def ratio_figure(what: str, pairs: list[tuple[float, float]], requests: int, lim
     ours, direct = (statistics.median(times) for times in zip(*pairs, strict=True))
     measured = f"{ours:.2f} s against {direct:.2f} s: {ours / direct:.2f} times, {requests} store requests"
     return Figure(what, measured, f"{limit} times a direct, flat listing", ours <= limit * direct)
+
+
+def price_figure(what: str, traffic: Traffic, reads: int) -> Figure:
+    """Compares the store requests of warm reads with one GET per read. The data is cached, so all but HEADs list."""
+    heads = traffic.requests.get("HEAD", 0)
+    lists = traffic.total_requests - heads
+    price = heads + LIST_PRICE * lists
+    measured = f"{heads:,} HEAD and {lists:,} LIST for {reads:,} reads: {price / reads:.3f} times"
+    return Figure(what, measured, "the price of direct reads", price <= reads)
 
 
 def gateway(run: Run) -> Iterator[Figure]:
@@ -115,8 +128,27 @@ def warm(run: Run) -> Iterator[Figure]:
     measured = f"{1000 * default:.2f} ms against {1000 * never:.2f} ms: {default / never:.2f} times"
     what = f"p99 of warm reads of {len(keys):,} files for {seconds} s, default freshness"
     yield Figure(what, measured, "1.2 times that of never", default <= 1.2 * never)
-    rate = run.remote.take_traffic().total_requests / WARM_DIRECTORIES / (seconds / 60)
+    traffic = run.remote.take_traffic()
+    rate = traffic.total_requests / WARM_DIRECTORIES / (seconds / 60)
     yield Figure("store requests meanwhile", f"{rate:.2f} per directory and minute", "1", rate <= 1)
+    yield price_figure("price of those requests", traffic, len(latencies["data"]))
+
+
+def sparse(run: Run) -> Iterator[Figure]:
+    directories = run.scaled(30)
+    keys = [f"d{number:02}/{file}" for number in range(directories) for file in range(2)]
+    run.bucket.put_many(dict.fromkeys(keys, bytes(1000)))
+    cluster = run.cluster()
+    cluster.cli("fs", "distributedLoad", "/data")
+    fs = cluster.client({"goosefs.user.metadata.cache.enabled": "false"})
+    run.remote.take_traffic()
+    time.sleep(DEFAULT_FRESHNESS_SECONDS + 1)
+    for key in keys:
+        fs.read_file(f"/data/{key}")
+    # Include the requests that the last reads started in the background.
+    time.sleep(1)
+    what = f"price of reading {directories} warm directories of two files after a minute"
+    yield price_figure(what, run.remote.take_traffic(), len(keys))
 
 
 def memory(run: Run) -> Iterator[Figure]:
@@ -134,4 +166,4 @@ def memory(run: Run) -> Iterator[Figure]:
 
 
 if __name__ == "__main__":
-    harness.main({"gateway": gateway, "walk": walk, "tar": tar, "warm": warm, "memory": memory})
+    harness.main({"gateway": gateway, "walk": walk, "tar": tar, "warm": warm, "sparse": sparse, "memory": memory})
