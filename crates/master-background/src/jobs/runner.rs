@@ -158,22 +158,22 @@ impl Runner<'_> {
         let mut timer = context.fs.shared().sleep(CHECKPOINT_INTERVAL).boxed();
         loop {
             tokio::select! {
-                            biased;
-                            () = &mut timer => {
-                                if self.is_dirty {
-                                    self.checkpoint(None).await?;
-                                }
-                                timer = context.fs.shared().sleep(CHECKPOINT_INTERVAL).boxed();
-                            }
-                            chunk = results.next() => {
-                                let Some(chunk) = chunk else { return Ok(()) };
-                                chunk.into_iter().for_each(|(visit, result)| self.count(visit, result));
-                                if context.headers.is_full() {
-            context.headers.flush().await?;
+                biased;
+                () = &mut timer => {
+                    if self.is_dirty {
+                        self.checkpoint(None).await?;
+                    }
+                    timer = context.fs.shared().sleep(CHECKPOINT_INTERVAL).boxed();
+                }
+                chunk = results.next() => {
+                    let Some(chunk) = chunk else { return Ok(()) };
+                    chunk.into_iter().for_each(|(visit, result)| self.count(visit, result));
+                    if context.headers.is_full() {
+                        context.headers.flush().await?;
+                    }
+                    yield_now().await;
+                }
             }
-                                yield_now().await;
-                            }
-                        }
         }
     }
 
