@@ -8,7 +8,7 @@ use master_shared::error::Error;
 use master_shared::level::{KeyedEntry, Order};
 use meta::{Inode, Node, Reject, Status};
 use std::time::Duration;
-use types::{GfsPath, Monotonic, Principal};
+use types::{GfsPath, LogIndex, Monotonic, Principal};
 
 /// Maximum entries that one request visits, including those that it skips.
 const VISITS_MAX: usize = 10_000;
@@ -51,10 +51,14 @@ impl FileSystem {
             after: query.after.to_owned(),
             is_recursive: query.order == Order::KeysRecursive,
         };
+        let seen = self.shared().applied();
         let mut attempts = PageAttempts::begin(self, range, demand);
+        let mut was_overtaken = false;
         let page = loop {
             let page = self.walk_page(principal, root, query, demand).await?;
-            if attempts.finish(page.next.as_deref()).await? {
+            if !was_overtaken && self.is_overtaken(&page, seen, demand) {
+                was_overtaken = true;
+            } else if attempts.finish(page.next.as_deref()).await? {
                 break page;
             }
         };
@@ -62,6 +66,12 @@ impl FileSystem {
             Box::pin(self.check_start(principal, root, query)).await?;
         }
         Ok(page)
+    }
+
+    /// Returns whether a page may show the result of a concurrent lookup without the writes that preceded it.
+    fn is_overtaken(&self, page: &EntryPage, seen: LogIndex, demand: Demand) -> bool {
+        let changed = page.entries.iter().map(|entry| &entry.status.spot).filter(|entry| entry.inode.changed > seen);
+        changed.filter_map(|entry| entry.path.parent()).any(|it| self.contradicted_at(&it) > Some(demand.began))
     }
 
     async fn walk_page(
@@ -136,24 +146,6 @@ impl FileSystem {
         fresh: Freshness,
     ) -> Result<SummaryStep, Error> {
         let demand = self.demand(fresh);
-        let range =
-            PageRange { root: path.clone(), prefix: String::new(), after: after.to_owned(), is_recursive: true };
-        let mut attempts = PageAttempts::begin(self, range, demand);
-        loop {
-            let step = self.walk_summary(principal, path, after, demand).await?;
-            if attempts.finish(step.next.as_deref()).await? {
-                return Ok(step);
-            }
-        }
-    }
-
-    async fn walk_summary(
-        &self,
-        principal: &Principal,
-        path: &GfsPath,
-        after: &str,
-        demand: Demand,
-    ) -> Result<SummaryStep, Error> {
         let mut step = SummaryStep::default();
         if after.is_empty() {
             let root = self.status_for(principal, path, demand).await?.spot.inode;

@@ -33,12 +33,6 @@ impl PageRange {
         self.lies_in(from) || (self.includes(from, last) && self.includes(to, last))
     }
 
-    /// Returns the deepest directory that holds all keys.
-    fn directory(&self) -> GfsPath {
-        let inner = self.prefix.rsplit_once('/').map(|(inner, _)| format!("{}/{inner}", self.root));
-        inner.and_then(|path| GfsPath::parse(&path).ok()).unwrap_or_else(|| self.root.clone())
-    }
-
     fn lies_in(&self, directory: &GfsPath) -> bool {
         let rest_of_prefix = || self.prefix.strip_prefix(directory.below(&self.root)?);
         self.root.is_within(directory) || rest_of_prefix().is_some_and(|rest| rest.starts_with('/'))
@@ -55,7 +49,12 @@ impl PageRange {
 
 /// The ranges in which renames have to wait.
 #[derive(Default)]
-pub(super) struct HeldRanges(Mutex<Vec<Arc<PageRange>>>);
+pub(super) struct HeldRanges(Mutex<Vec<HeldRange>>);
+
+struct HeldRange {
+    range: Arc<PageRange>,
+    last: Option<String>,
+}
 
 /// The attempts to read one page.
 pub(super) struct PageAttempts<'a> {
@@ -75,16 +74,13 @@ impl<'a> PageAttempts<'a> {
     /// Ends an attempt whose page reaches up to `last`, or else to the end. Returns whether the page is valid.
     pub async fn finish(&mut self, last: Option<&str>) -> Result<bool, Error> {
         let shared = self.fs.shared();
-        let is_disturbed =
-            shared.renames.lock().any_after(self.seen, |from, to| self.range.is_disturbed(from, to, last));
-        // The page must not show the result of a concurrent lookup without the writes that preceded it.
-        let is_overtaken = self.failures == 0 && self.fs.contradicted_at(&self.range.directory()) > Some(self.began);
-        if !is_disturbed && !is_overtaken {
+        if !shared.renames.lock().any_after(self.seen, |from, to| self.range.is_disturbed(from, to, last)) {
             return Ok(true);
         }
         self.failures += 1;
         if self.failures == OPTIMISTIC_ATTEMPTS {
-            self.fs.checks.held_ranges.0.lock().push(self.range.clone());
+            let held = HeldRange { range: self.range.clone(), last: last.map(str::to_owned) };
+            self.fs.checks.held_ranges.0.lock().push(held);
         }
         if self.failures >= MAX_LIST_ATTEMPTS && shared.clock.monotonic() >= self.began + RETRY_TIME {
             let root = &self.range.root;
@@ -103,7 +99,7 @@ impl<'a> PageAttempts<'a> {
 impl Drop for PageAttempts<'_> {
     fn drop(&mut self) {
         if self.failures >= OPTIMISTIC_ATTEMPTS {
-            self.fs.checks.held_ranges.0.lock().retain(|range| !Arc::ptr_eq(range, &self.range));
+            self.fs.checks.held_ranges.0.lock().retain(|held| !Arc::ptr_eq(&held.range, &self.range));
         }
     }
 }
@@ -113,7 +109,8 @@ impl FileSystem {
     pub(super) async fn yield_to_listings(&self, op: &Rename) -> Result<(), Error> {
         let clock = &self.shared().clock;
         let deadline = clock.monotonic() + RENAME_DELAY_MAX;
-        let is_held = || self.checks.held_ranges.0.lock().iter().any(|it| it.is_disturbed(&op.path, &op.to, None));
+        let is_disturbed = |held: &HeldRange| held.range.is_disturbed(&op.path, &op.to, held.last.as_deref());
+        let is_held = || self.checks.held_ranges.0.lock().iter().any(is_disturbed);
         while is_held() && clock.monotonic() < deadline {
             self.handle.pause(POLL_INTERVAL).await?;
         }

@@ -71,8 +71,9 @@ def test_a_hanging_store_does_not_keep_another_stale(cluster, length, proxy, oth
 
 
 def test_a_hanging_store_does_not_stop_the_polls_of_another(cluster, bucket, proxy, other_bucket):
+    bucket.put_many({f"synced{number}/file": b"x" for number in range(8)})
+    cluster.cli("fs", "ls", "-f", "/data")
     for number in range(8):
-        bucket.put(f"synced{number}/file", b"x")
         cluster.cli("fs", "startSync", f"/data/synced{number}")
     with proxy.hold("ListObjects") as held:
         held.wait(8)

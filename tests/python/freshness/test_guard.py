@@ -27,11 +27,12 @@ def cluster(start_cluster):
 
 
 @pytest.fixture
-def outdate(bucket, mount):
+def outdate(cluster, bucket, mount):
     """Caches a file, and replaces it in the bucket."""
 
     def outdate(name):
         bucket.put(name, b"old\n")
+        cluster.cli("fs", "ls", "-f", "/data")
         assert (mount / name).read_bytes() == b"old\n"
         bucket.put(name, b"current\n")
 

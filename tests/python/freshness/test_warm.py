@@ -51,6 +51,7 @@ def test_loaded_objects_keep_their_headers_without_the_store(start_cluster, buck
     eventually(lambda: is_cached(cluster, "/data/t/cached"))
     cluster.client().write_file("/data/t/written", b"written")
     cluster.cli("fs", command, "/data/t")
+    cluster.cli("fs", "persist", "/data/t/written")
     with proxy.refuse() as outage:
         check_gateway(s3)
         assert read(s3, "t/written") == b"written"

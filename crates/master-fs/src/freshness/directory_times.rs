@@ -33,6 +33,10 @@ impl Comparison {
         let page = self.reconciler.fs.with_request_timeout(listing).await?.map_err(store_error)?;
         let mut observations = Vec::new();
         for NewDirectory { path, key } in directories {
+            // The newest objects of this directory may be on the next page.
+            if page.next.as_ref().is_some_and(|next| next.key().starts_with(key.as_str())) {
+                break;
+            }
             let mtime_ns = newest_below(&page.entries, &key);
             if let Some(found) = to_found(&ObjectInfo { mtime_ns, ..ObjectInfo::dir(key) }) {
                 observations.push(Observation { path, found: Some(found), seen });

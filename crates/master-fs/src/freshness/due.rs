@@ -7,11 +7,14 @@ use super::reconcile::Reconciler;
 use hashbrown::HashMap;
 use master_shared::conventions::{is_commit_marker, table_of};
 use master_shared::error::Error;
-use meta::{Difference, Observation, Status};
-use types::{GfsPath, Monotonic};
+use meta::{Difference, Inode, Observation, UfsEntry};
+use std::time::Duration;
+use types::{Fingerprint, GfsPath, Monotonic};
 
 /// Maximum number of directories on record. At this limit, the older half is merged into the record of `/`.
 const DIRECTORIES_MAX: usize = 100_000;
+/// How far the store's clock may be behind the master's.
+const CLOCK_SKEW: Duration = Duration::from_secs(5);
 
 /// How the master learned of a change.
 #[derive(Clone, Copy)]
@@ -31,7 +34,7 @@ pub struct Due {
     pub entries: Option<Monotonic>,
     /// Applies to its listing, and to the absence of names.
     pub listing: Option<Monotonic>,
-    /// A listing from before this time contradicts a client's lookup. It is not served even if the store fails.
+    /// A listing from before this time contradicts a lookup or a commit marker. It is never served.
     pub contradicted: Option<Monotonic>,
 }
 
@@ -63,13 +66,12 @@ impl DueTimes {
     }
 
     /// Records what follows from the name of a new or changed file, apart from the effect on its own directory.
-    pub fn add_commit(&mut self, path: &GfsPath, requested_at: Monotonic, contradicted: Option<Monotonic>) {
-        let listing = contradicted.or(Some(requested_at));
+    pub fn add_commit(&mut self, path: &GfsPath, due: Due) {
         if let Some(table) = table_of(path) {
             // A table never rewrites a data file, and its readers do not depend on listings of them.
-            self.add_tree(table, Due { listing, ..Due::default() });
+            self.add_tree(table, Due { listing: due.listing, ..Due::default() });
         } else if is_commit_marker(path.as_str()) {
-            self.add_tree(directory_of(path), Due { entries: Some(requested_at), listing, contradicted });
+            self.add_tree(directory_of(path), due);
         }
     }
 
@@ -104,30 +106,49 @@ impl DueTimes {
 impl Reconciler {
     /// Records the differences that are about to be journaled.
     pub(super) async fn make_due(&self, differences: &[(Observation, Difference)]) -> Result<(), Error> {
-        let now = self.fs.checks.now(self.fs.shared());
         for (Observation { path, found, .. }, difference) in differences {
-            // The attributes of a directory, or the exact time of our own write, say nothing about its neighbours.
-            let is_detail = |known: Status| {
-                *difference == Difference::NotLoaded
-                    || (known.spot.inode.is_directory() && found.as_ref().is_some_and(|found| found.directory))
-            };
-            if self.status(path).await?.is_some_and(is_detail) {
+            if self.status(path).await?.is_some_and(|known| is_detail(&known.spot.inode, found.as_ref(), *difference)) {
                 continue;
             }
-            let requested_at = match self.evidence {
-                Evidence::Lookup(at) | Evidence::Page(at) => at,
-                Evidence::Background => now,
+            let unlisted = found.as_ref().filter(|_| *difference == Difference::NotLoaded);
+            let due = self.due_for(unlisted);
+            let in_directory = match self.evidence {
+                Evidence::Lookup(_) => Due { entries: due.entries.filter(|_| unlisted.is_none()), ..due },
+                Evidence::Page(_) | Evidence::Background => Due { listing: due.listing, ..Due::default() },
             };
-            let contradicted = matches!(self.evidence, Evidence::Lookup(_)).then_some(now);
-            // A name in a range that was never listed may be older than the entries that are known.
-            let entries = contradicted.and((*difference != Difference::NotLoaded).then_some(requested_at));
-            let listing = contradicted.or(Some(requested_at));
-            let mut due = self.fs.checks.due.write();
-            due.add_directory(directory_of(path), Due { entries, listing, contradicted });
-            due.add_commit(path, requested_at, contradicted);
+            let mut times = self.fs.checks.due.write();
+            times.add_directory(directory_of(path), in_directory);
+            times.add_commit(path, due);
         }
         Ok(())
     }
+
+    /// Returns all that a change can make due. An `unlisted` entry lies in a range that was never listed. It may be
+    /// old, and contradicts only the listings from before its own time.
+    pub(super) fn due_for(&self, unlisted: Option<&UfsEntry>) -> Due {
+        let shared = self.fs.shared();
+        let now = self.fs.checks.now(shared);
+        let requested_at = match self.evidence {
+            Evidence::Lookup(at) | Evidence::Page(at) => at,
+            Evidence::Background => now,
+        };
+        // A page must not make itself due.
+        let listing = if matches!(self.evidence, Evidence::Page(_)) { requested_at } else { now };
+        let age_ms = unlisted.and_then(|it| it.modified).map_or(0, |it| shared.clock.unix().0.saturating_sub(it.0));
+        let age = Duration::from_millis(u64::try_from(age_ms).unwrap_or(0)).saturating_sub(CLOCK_SKEW);
+        let written_at = now.0.checked_sub(age).map(Monotonic);
+        Due { entries: Some(requested_at), listing: Some(listing), contradicted: written_at.min(Some(listing)) }
+    }
+}
+
+/// Returns whether a difference says nothing about other entries. That holds for the attributes of a directory, the
+/// exact time of our own write, and the growth of a file that is still open.
+fn is_detail(known: &Inode, found: Option<&UfsEntry>, difference: Difference) -> bool {
+    difference == Difference::NotLoaded
+        || found.is_some_and(|found| {
+            (known.is_directory() && found.directory)
+                || found.fingerprint.as_ref().is_some_and(Fingerprint::is_provisional)
+        })
 }
 
 /// Returns the path of the directory that holds `path`.
@@ -138,7 +159,6 @@ pub(super) fn directory_of(path: &GfsPath) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     fn at(second: u64) -> Monotonic {
         Monotonic(Duration::from_secs(second))
@@ -147,11 +167,12 @@ mod tests {
     #[test]
     fn a_marker_concerns_its_tree_and_a_log_entry_its_table() {
         let mut times = DueTimes::default();
-        for path in ["/out/_SUCCESS", "/table/_delta_log/1.json", "/plain/file"] {
-            times.add_commit(&GfsPath::parse(path).expect("a path"), at(1), Some(at(2)));
-        }
         let listing = Some(at(2));
-        assert_eq!(times.of("/out/day=1"), Due { entries: Some(at(1)), listing, contradicted: listing });
+        let due = Due { entries: Some(at(1)), listing, contradicted: listing };
+        for path in ["/out/_SUCCESS", "/table/_delta_log/1.json", "/plain/file"] {
+            times.add_commit(&GfsPath::parse(path).expect("a path"), due);
+        }
+        assert_eq!(times.of("/out/day=1"), due);
         assert_eq!(times.of("/table/day=1"), Due { listing, ..Due::default() });
         for unrelated in ["/", "/output", "/plain/day=1"] {
             assert_eq!(times.of(unrelated), Due::default(), "{unrelated}");

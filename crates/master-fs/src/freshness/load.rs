@@ -74,7 +74,8 @@ impl Comparison {
         for item in items {
             let path = range.path.child(&item.name);
             if (directory.is_some() && is_commit_marker(path.as_str())) || table_of(&path).is_some() {
-                fs.checks.due.write().add_commit(&path, self.requested_at, None);
+                let due = self.reconciler.due_for((!directory.as_ref().is_some_and(is_loaded)).then_some(item));
+                fs.checks.due.write().add_commit(&path, due);
             }
         }
         let was_absent = |directory: &Status| {

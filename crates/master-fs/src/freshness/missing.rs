@@ -48,8 +48,9 @@ impl FileSystem {
                 Absence::ByPolicy => self.shared().config.negative_cache,
                 Absence::Presumed => self.shared().config.negative_cache.max(SAME_OPERATION_WINDOW),
             };
+            let due = self.checks.due.read().of(resolved.last().path.as_str()).listing;
             let is_known_missing =
-                || self.checks.missing_at(path).is_some_and(|requested_at| requested_at + max_age >= demand.began);
+                || self.checks.missing_at(path).is_some_and(|at| at + max_age >= demand.began && Some(at) >= due);
             let loads_ranges = self.loads_ranges();
             if is_known_missing() || (loads_ranges && self.find_by_page(resolved, demand, absence).await?) {
                 return Ok(());

@@ -1,6 +1,6 @@
 //! Checks known names whose metadata is due in the under store, by a lookup or by a page of their directory's listing.
 
-use super::bound::Bound;
+use super::bound::{Bound, Freshness};
 use super::compare::PAGE_KEYS;
 use super::cover::ListPlan;
 use super::due::Evidence;
@@ -112,9 +112,11 @@ impl FileSystem {
         let Some(position) = after.clone().or_else(|| is_loaded(directory).then(start)) else { return Ok(false) };
         let page = Page { mount: directory.spot.mount, directory: id, after };
         let now = self.shared().clock.monotonic();
+        // Each change that a lookup finds raises the bound, which must not restart the count.
+        let since = bound.since.min(self.bound(&directory.mount, self.demand(Freshness::Once)).since);
         let is_worthwhile = is_cheaper
             || self.checks.request_locks.is_held(&RequestKey::Page(directory.spot.path.clone(), position.clone()))
-            || self.checks.bets.lock().record_recheck(&page, entries, bound.since.unwrap_or_default(), now);
+            || self.checks.bets.lock().record_recheck(&page, entries, since.unwrap_or_default(), now);
         if !is_worthwhile {
             return Ok(false);
         }

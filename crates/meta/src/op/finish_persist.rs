@@ -1,7 +1,7 @@
 //! Marks a file as persisted.
 
 use crate::effect::{Done, Effect};
-use crate::entry::FinishPersist;
+use crate::entry::{FinishPersist, LEVEL_LOADED_HEADERS};
 use crate::key::container_key;
 use crate::op::begin_persist::{find, stale};
 use crate::record::Inode;
@@ -30,6 +30,10 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &FinishPersist) -> Outcome {
         file.locations.clear();
     })?;
     step.record_store_time(target, None)?;
+    if step.counters.rules >= LEVEL_LOADED_HEADERS && !resolved.mount.has_modes() {
+        // The upload sent the recorded headers, or none, so no reader has to ask the store for them.
+        step.edit(target, |inode| inode.extend(|extension| _ = extension.headers.get_or_insert_default()))?;
+    }
     step.edit(target, Inode::drop_uploaded_tags)?;
     step.effects.push(Effect::Evictable(op.container));
     Ok(Done::Inode(target.inode.id))

@@ -1,0 +1,67 @@
+"""What a change in the bucket makes due, and what it leaves alone."""
+
+import time
+
+import pytest
+
+from freshness.support import names
+from stores.listings import Listed, serve
+
+CURRENT = "-Dgoosefs.user.file.metadata.sync.interval=0"
+
+
+def exists(cluster, key, *options):
+    return cluster.run("fs", "stat", f"/data/{key}", *options).returncode == 0
+
+
+@pytest.mark.parametrize("policy", ["default", "never"])
+@pytest.mark.parametrize("look", [("ls", "/data/out"), ("stat", "/data/out/_SUCCESS")], ids=lambda it: it[0])
+def test_a_listing_from_before_the_marker_is_not_served(start_cluster, bucket, proxy, policy, look):
+    cluster = start_cluster(flags=["--freshness", policy])
+    bucket.put("out/day=1/a", b"x")
+    assert names(cluster, "/data/out/day=1") == ["a"]
+    bucket.put("out/day=1/b", b"x")
+    bucket.put("out/_SUCCESS", b"")
+    assert "_SUCCESS" in cluster.cli("fs", *look)
+    with proxy.refuse():
+        assert "403" in cluster.run("fs", "ls", "/data/out/day=1").stderr
+    assert names(cluster, "/data/out/day=1") == ["a", "b"]
+
+
+def test_an_old_marker_leaves_a_partition_available(cluster, proxy):
+    with serve(proxy, [Listed("out/_SUCCESS"), Listed("out/day=1/a")]):
+        assert names(cluster, "/data/out/day=1") == ["a"]
+        assert names(cluster, "/data/out") == ["_SUCCESS", "day=1"]
+    with proxy.refuse():
+        assert names(cluster, "/data/out/day=1") == ["a"]
+
+
+def test_a_marker_ends_the_remembered_absence_of_a_part(start_cluster, bucket):
+    cluster = start_cluster({"goosefs.master.metadata.negative.cache.lifetime": "1h"})
+    bucket.put("out/a", b"x")
+    assert names(cluster, "/data/out") == ["a"]
+    assert not exists(cluster, "out/b")
+    bucket.put_many({"out/b": b"x", "out/_SUCCESS": b""})
+    assert exists(cluster, "out/_SUCCESS")
+    assert exists(cluster, "out/b")
+
+
+def test_rewritten_files_are_rechecked_by_a_listing(start_cluster, bucket, proxy):
+    cluster = start_cluster(flags=["--freshness", "1h"])
+    keys = [f"d/{number:02}" for number in range(60)]
+    bucket.put_many(dict.fromkeys(keys, b"old"))
+    assert len(names(cluster, "/data/d")) == len(keys)
+    bucket.put_many(dict.fromkeys(keys, b"newer"))
+    assert exists(cluster, keys[0], CURRENT)
+    proxy.clear()
+    fs = cluster.client()
+    assert {fs.get_status(f"/data/{key}").length for key in keys} == {len(b"newer")}
+    assert len(proxy.requests("HeadObject")) == 13
+    assert len(proxy.requests("ListObjects")) == 1
+
+
+def test_a_directory_is_not_dated_by_its_first_page(proxy, mount):
+    began = int(time.time())
+    serve(proxy, [Listed("top/a/0"), *(Listed(f"top/logs/{number:04}") for number in range(1500))])
+    is_old = {path.name: path.stat().st_mtime < began for path in (mount / "top").iterdir()}
+    assert is_old == {"a": True, "logs": False}
