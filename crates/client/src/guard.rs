@@ -84,7 +84,8 @@ fn version_of(entry: &Entry) -> Version {
     // A write through GooseFS sets a checksum, or is an append.
     let is_loaded =
         status.persistence == PersistenceState::Persisted && status.crc32c().is_none() && entry.origin == status.file;
-    Version { inode: entry.inode, file: status.file, written_outside: is_loaded.then_some(status.modified) }
+    let written_outside = is_loaded.then_some(entry.stored.unwrap_or(status.modified));
+    Version { inode: entry.inode, file: status.file, written_outside }
 }
 
 fn refusal(path: &GfsPath) -> FileError {

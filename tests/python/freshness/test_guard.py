@@ -116,3 +116,12 @@ def test_a_read_adds_one_lookup_to_a_delete(bucket, proxy, mount):
     bucket.put_many(dict.fromkeys(["read", "unread", "kept"], b"x"))
     mount.sh("ls; cat read")
     assert requests_of("rm read") == sorted([*requests_of("rm unread"), "HeadObject"])
+
+
+def test_setting_the_time_does_not_lift_the_refusal(cluster, bucket, mount, start_mount, outdate):
+    outdate("f")
+    assert mount.sh("cat f") == "old\n"
+    cluster.cli("fs", "ls", "-f", "/data")
+    start_mount(cluster).sh("touch -c -d tomorrow f")
+    assert "Stale file handle" in run(mount, "rm f").stderr
+    assert bucket.get("f") == b"current\n"
