@@ -13,6 +13,7 @@ use crate::files::{Entry, FileError, Lookup, Reason, Result};
 use crate::{Error, FileSystem, Freshness};
 use parking_lot::Mutex;
 use rpc::SystemClock;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use types::{Clock, ErrorKind, GfsPath, PersistenceState};
 use versions::{ServedVersions, Version};
 
@@ -85,7 +86,8 @@ fn version_of(entry: &Entry) -> Version {
     let is_loaded =
         status.persistence == PersistenceState::Persisted && status.crc32c().is_none() && entry.origin == status.file;
     let written_outside = is_loaded.then_some(entry.stored.unwrap_or(status.modified));
-    Version { inode: entry.inode, file: status.file, written_outside }
+    let fingerprint = BuildHasherDefault::<DefaultHasher>::default().hash_one(&status.fingerprint);
+    Version { inode: entry.inode, file: status.file, fingerprint, written_outside }
 }
 
 fn refusal(path: &GfsPath) -> FileError {

@@ -125,3 +125,15 @@ def test_setting_the_time_does_not_lift_the_refusal(cluster, bucket, mount, star
     start_mount(cluster).sh("touch -c -d tomorrow f")
     assert "Stale file handle" in run(mount, "rm f").stderr
     assert bucket.get("f") == b"current\n"
+
+
+def test_a_forgotten_file_is_guarded_only_if_it_has_changed(cluster, bucket, mount, outdate):
+    bucket.put("same", b"old\n")
+    outdate("f")
+    for name in ["f", "same"]:
+        assert mount.sh("cat $1", name) == "old\n"
+        cluster.cli("fs", "rm", "--goosefsOnly", f"/data/{name}")
+    cluster.cli("fs", "ls", "-f", "/data")
+    mount.sh("rm same")
+    assert "Stale file handle" in run(mount, "rm f").stderr
+    assert bucket.contents() == {"f": b"current\n"}

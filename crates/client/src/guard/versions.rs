@@ -35,6 +35,8 @@ pub enum Action {
 pub(super) struct Version {
     pub inode: InodeId,
     pub file: FileId,
+    /// A hash of the object's fingerprint.
+    pub fingerprint: u64,
     /// The store's time of another program's write. `None` for a write through GooseFS, which no open can miss.
     pub written_outside: Option<UnixMs>,
 }
@@ -52,6 +54,7 @@ pub(super) struct ServedVersions {
 struct Open {
     inode: InodeId,
     file: FileId,
+    fingerprint: u64,
     time: UnixMs,
 }
 
@@ -82,7 +85,7 @@ impl ServedVersions {
 
     pub fn record_open(&mut self, process: Option<u32>, path: &GfsPath, version: Version, time: UnixMs) {
         let key = self.key(path);
-        let open = Open { inode: version.inode, file: version.file, time };
+        let open = Open { inode: version.inode, file: version.file, fingerprint: version.fingerprint, time };
         self.unseen.remove(&key);
         self.opens.insert(key, open);
         if let Some(key) = self.process_key(process, path) {
@@ -196,10 +199,11 @@ impl Action {
 }
 
 impl Open {
-    /// Returns whether `current` had replaced the opened version by then. A different inode means a rename or a delete
-    /// that the master has seen since.
+    /// Returns whether `current` had replaced the opened version by then. An older inode was renamed to this name. A
+    /// newer one may be the same key, which the master has forgotten and loaded again.
     fn has_missed(self, current: Version, skew_ms: i64) -> bool {
-        current.inode == self.inode
+        let is_reloaded_with_changes = current.inode.0 > self.inode.0 && current.fingerprint != self.fingerprint;
+        (current.inode == self.inode || is_reloaded_with_changes)
             && current.file != self.file
             && current.written_outside.is_some_and(|written| written.0 <= self.time.0 + skew_ms)
     }
