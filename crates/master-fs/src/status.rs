@@ -31,6 +31,13 @@ impl FileSystem {
         if demand.fresh == Freshness::Never {
             return Ok(current?);
         }
+        let depends_on_modes = match &current {
+            Ok(status) => !caller.superuser && status.mount.has_modes(),
+            Err(reject) => !caller.superuser && matches!(reject, Reject::Denied { .. } | Reject::NotFound(_)),
+        };
+        if depends_on_modes && Box::pin(self.recheck_ancestors(path, demand)).await? {
+            current = read().await?;
+        }
         let has_rechecked = match &current {
             Ok(status) if may_still_grow(status) => self.recheck(status, Bound::since(demand.began)).await?,
             Ok(status) => self.recheck(status, self.entry_bound(status, demand)).await?,
@@ -55,6 +62,19 @@ impl FileSystem {
             current = read().await?;
         }
         Ok(current?)
+    }
+
+    /// Rechecks the ancestors of `path` whose owner and mode follow the store. Returns whether any may have changed.
+    async fn recheck_ancestors(&self, path: &GfsPath, demand: Demand) -> Result<bool, Error> {
+        let resolved = self.handle.read(|read| meta::resolve(read, &Caller::system(), path)).await?;
+        let Ok(resolved) = resolved else { return Ok(false) };
+        let mut has_rechecked = false;
+        for ancestor in &resolved.spots {
+            if ancestor.path != *path && ancestor.inode.extension().follows_store {
+                has_rechecked |= self.recheck_path(&ancestor.path, demand).await?;
+            }
+        }
+        Ok(has_rechecked)
     }
 
     /// Rechecks the inode at `path`, if there is one. Returns whether it may have changed.
