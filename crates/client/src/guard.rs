@@ -44,7 +44,7 @@ impl Guard {
     /// Checks that the client may change `path`. The `freshness` is [`Freshness::CURRENT`], unless the caller has just
     /// had the path compared with the store. Cancel-safe.
     ///
-    /// Errors: `Stale` for a refusal, and the transient errors of the lookup.
+    /// Errors: `Stale` for a refusal, and the lookup's error if the master or the store fails.
     pub async fn check(&self, fs: &FileSystem, path: &GfsPath, action: Action, freshness: Freshness) -> Result<()> {
         if !self.versions.lock().needs_check(path, action) {
             return Ok(());
@@ -55,9 +55,9 @@ impl Guard {
         let current = match Box::pin(files.entry_with(path, lookup)).await {
             Ok(entry) => Some(version_of(&entry)),
             Err(error) if error.reason() == Reason::NotFound => None,
-            Err(error) if error.kind().is_transient() => return Err(error),
             // The change itself reports a denial or an invalid path.
-            Err(_) => return Ok(()),
+            Err(error) if matches!(error.reason(), Reason::Denied | Reason::NotDirectory) => return Ok(()),
+            Err(error) => return Err(error),
         };
         let is_allowed = self.versions.lock().allows(path, action, current, began..SystemClock.monotonic());
         if is_allowed { Ok(()) } else { Err(refusal(path)) }

@@ -137,3 +137,12 @@ def test_a_forgotten_file_is_guarded_only_if_it_has_changed(cluster, bucket, mou
     mount.sh("rm same")
     assert "Stale file handle" in run(mount, "rm f").stderr
     assert bucket.contents() == {"f": b"current\n"}
+
+
+def test_a_check_that_the_store_refuses_allows_no_overwrite(bucket, proxy, mount, outdate):
+    outdate("f")
+    assert mount.sh("cat f") == "old\n"
+    with proxy.refuse(("HeadObject", "ListObjects")):
+        done = run(mount, "echo edited | tee f")
+    assert bucket.get("f") == b"current\n"
+    assert done.returncode != 0
