@@ -316,7 +316,7 @@ fn late_delete_of_a_reused_name_is_detected() {
 
 #[test]
 fn stale_cache_entry_is_detected() {
-    let kinds = [Kind::Diverged, Kind::NotLinearisable, Kind::Panic, Kind::Answer];
+    let kinds = [Kind::Diverged, Kind::NotLinearisable, Kind::Panic, Kind::Answer, Kind::Recount];
     assert_detected(Bug::OldCache, 30, &kinds, Plan::schedule);
 }
 
