@@ -68,6 +68,8 @@ pub const LEVEL_REASONS: u32 = 16;
 pub const LEVEL_LOADED_HEADERS: u32 = 17;
 /// From this level, inodes follow the modification times of their under store.
 pub const LEVEL_STORE_TIMES: u32 = 17;
+/// From this level, a conflict at a key that a file has left does not park its upload.
+pub const LEVEL_RENAMED_UPLOADS: u32 = 17;
 
 /// The ids that the leader reserves for the inodes that an entry may create: `count` inode ids starting at `inode`, and
 /// `count` containers starting at `container`. A rejected entry consumes them too.

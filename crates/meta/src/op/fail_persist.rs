@@ -1,7 +1,7 @@
 //! Records a failed persist attempt, and schedules the next one or parks the file.
 
 use crate::effect::{Done, Effect};
-use crate::entry::{FailPersist, LEVEL_UFS_SAFETY};
+use crate::entry::{FailPersist, LEVEL_RENAMED_UPLOADS, LEVEL_UFS_SAFETY};
 use crate::op::begin_persist::{find, stale};
 use crate::record::Persist;
 use crate::step::{Outcome, Step};
@@ -35,6 +35,10 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &FailPersist) -> Outcome {
     if persist.is_parked() && step.counters.rules >= LEVEL_UFS_SAFETY {
         // The object at the key belongs to another writer, so removing or renaming the file must not touch it.
         persist.uncertain = false;
+    }
+    if persist.is_parked() && step.counters.rules >= LEVEL_RENAMED_UPLOADS && resolved.last().key != persist.key {
+        // The file was renamed during the attempt, and another one has taken its old name.
+        persist.due = step.age;
     }
     persist.last_error = op.error.chars().take(MAX_ERROR_CHARS).collect();
     step.put_persist(op.container, &persist);

@@ -26,6 +26,24 @@ fn run(world: &mut World, op: Op, outcome: &str) {
 }
 
 #[test]
+fn a_conflict_parks_an_upload_only_at_its_current_key() {
+    let mut world = World::with("/a/f~");
+    run(&mut world, Op::RaiseRules(RaiseRules { version: LEVEL_RENAMED_UPLOADS }), "ok");
+    let container = world.container("/a/f");
+    let is_parked_by_conflict = |world: &mut World, attempt| {
+        let error = "conflict".to_owned();
+        let op = FailPersist { container, attempt: Attempt(attempt), retry_after_ms: FailPersist::PARK, error };
+        run(world, Op::FailPersist(op), "ok");
+        persist(&world.store, container).expect("read").expect("a record").is_parked()
+    };
+    run(&mut world, begin(container, 1), "ok");
+    run(&mut world, Op::Rename(Rename { path: path("/a/f"), to: path("/a/g") }), "ok");
+    assert!(!is_parked_by_conflict(&mut world, 1));
+    run(&mut world, begin(container, 2), "ok");
+    assert!(is_parked_by_conflict(&mut world, 2));
+}
+
+#[test]
 fn persist_runs_to_completion() {
     let mut world = World::with("/a/f~");
     let container = world.container("/a/f");
