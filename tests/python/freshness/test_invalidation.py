@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from freshness.support import names
+from freshness.support import metric, names
 from stores.listings import Listed, serve
 
 CURRENT = "-Dgoosefs.user.file.metadata.sync.interval=0"
@@ -24,7 +24,7 @@ def test_a_listing_from_before_the_marker_is_not_served(start_cluster, bucket, p
     bucket.put("out/_SUCCESS", b"")
     assert "_SUCCESS" in cluster.cli("fs", *look)
     with proxy.refuse():
-        assert "403" in cluster.run("fs", "ls", "/data/out/day=1").stderr
+        assert "denied access" in cluster.run("fs", "ls", "/data/out/day=1").stderr
     assert names(cluster, "/data/out/day=1") == ["a", "b"]
 
 
@@ -54,9 +54,10 @@ def test_rewritten_files_are_rechecked_by_a_listing(start_cluster, bucket, proxy
     bucket.put_many(dict.fromkeys(keys, b"newer"))
     assert exists(cluster, keys[0], CURRENT)
     proxy.clear()
+    rechecked = metric(cluster, "FreshnessRecheckedNames")
     fs = cluster.client()
     assert {fs.get_status(f"/data/{key}").length for key in keys} == {len(b"newer")}
-    assert len(proxy.requests("HeadObject")) == 13
+    assert metric(cluster, "FreshnessRecheckedNames") == rechecked + 13
     assert len(proxy.requests("ListObjects")) == 1
 
 

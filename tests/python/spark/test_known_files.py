@@ -169,17 +169,18 @@ def test_changes_are_decided_by_the_store(job, jvm, bucket):
 
 
 def test_an_uncached_file_that_was_replaced_is_never_mixed_up(job, servers, bucket):
-    bucket.put_many({"table/whole": OLD, "table/part": OLD, "table/deleted": OLD})
-    servers.cli("fs", "ls", "/data/table")
-    bucket.put_many({"table/whole": NEW + NEW, "table/part": NEW + NEW})
-    bucket.delete("table/deleted")
-    assert job.read("table/whole") == NEW + NEW
-    with raises("java.io.IOException", "open it again"), job.open("table/part") as stream:
+    # In one directory, the first change would have the other files rechecked.
+    bucket.put_many({"table/whole/f": OLD, "table/part/f": OLD, "table/deleted/f": OLD})
+    servers.cli("fs", "ls", "-R", "/data/table")
+    bucket.put_many({"table/whole/f": NEW + NEW, "table/part/f": NEW + NEW})
+    bucket.delete("table/deleted/f")
+    assert job.read("table/whole/f") == NEW + NEW
+    with raises("java.io.IOException", "open it again"), job.open("table/part/f") as stream:
         job.java.Reads.positioned(stream, len(OLD) - 8, 8)
-    assert job.fs.getFileStatus(job.path("table/part")).getLen() == 2 * len(NEW)
+    assert job.fs.getFileStatus(job.path("table/part/f")).getLen() == 2 * len(NEW)
     with raises("java.io.FileNotFoundException"):
-        job.read("table/deleted")
-    assert not job.fs.exists(job.path("table/deleted"))
+        job.read("table/deleted/f")
+    assert not job.fs.exists(job.path("table/deleted/f"))
 
 
 def test_goosefs_permissions_replace_those_of_the_store(job, start_job, servers, direct):
