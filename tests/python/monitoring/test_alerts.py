@@ -104,13 +104,16 @@ def test_a_standby_that_the_leader_cannot_reach(fleet, tmp_path):
         fleet.kill(n)
         misbound = fleet.master(n) | {"goosefs.master.embedded.journal.bind.host": "127.0.0.2"}
         fleet.spawn(f"master{n}", fleet.command(["master"], f"master{n}", misbound))
-        mkdir(fleet)
-        fires("MasterLagging")
-        assert get(fleet.ports[n]["web"], "/readyz") is None
-        unavailable = fleet.document("doctor", "servers")["servers"]["unavailableMasters"]
-        assert unavailable == [f"127.0.0.1:{fleet.ports[n]['journal']}"]
-        fleet.kill(n)
-        fleet.start_master(n)
+        try:
+            mkdir(fleet)
+            fires("MasterLagging")
+            # The shortened alert can fire before the leader has missed the standby for an election timeout.
+            unavailable = eventually(lambda: fleet.document("doctor", "servers")["servers"]["unavailableMasters"])
+            assert unavailable == [f"127.0.0.1:{fleet.ports[n]['journal']}"]
+            assert get(fleet.ports[n]["web"], "/readyz") is None
+        finally:
+            fleet.kill(n)
+            fleet.start_master(n)
 
 
 @stages("CommitsSlow")
