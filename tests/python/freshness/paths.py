@@ -255,7 +255,13 @@ class Gfs(AccessPath):
 
     @unless(Py4JJavaError, "FileNotFoundException")
     def read(self, key):
-        return self.job.read(key)
+        try:
+            return self.job.read(key)
+        except Py4JJavaError as error:
+            # A stream knows its length, so it fails once if an uncached object was replaced (READ-8).
+            if "VersionMismatchException" not in str(error):
+                raise
+            return self.job.read(key)
 
     @unless(Py4JJavaError, "FileNotFoundException")
     def status(self, key):

@@ -40,7 +40,8 @@ impl FileSystem {
         let id = resolved.inode.id;
         let listed_at = self.checks.ranges(resolved.parent, |ranges| {
             let (after, listed) = ranges.containing(position_of(resolved)).filter(|(_, it)| bound.accepts(it.at))?;
-            if listed.served.add(id) {
+            // A directory on the way to a file saves no request, because the file's lookup would renew it.
+            if resolved.inode.directory().is_none_or(|it| it.children == 0) && listed.served.add(id) {
                 self.checks.bets.lock().record_saved_lookup(resolved.mount);
             }
             if bound.wants_renewal(listed.at) && listed.served.has_paid_off() {
@@ -81,17 +82,14 @@ impl FileSystem {
 
     /// Tries to renew an inode by a request that renews other inodes too.
     async fn recheck_with_others(&self, status: &Status, bound: Bound) -> Result<(), Error> {
-        if let Some(parent) = self.handle.read(|read| meta::by_inode(read, status.spot.parent)).await?
-            && self.relist(&parent, position_of(&status.spot), bound, false).await?
-        {
-            return Ok(());
-        }
         // In a bucket, the lookup of a directory is a listing. Any object below it proves as much, for far less.
         if status.spot.inode.is_directory()
             && !status.mount.has_modes()
             && let Some(witness) = self.handle.read(|read| witness(read, status)).await?
         {
             ignore_refusal(self.look_up_known(&witness).await)?;
+        } else if let Some(parent) = self.handle.read(|read| meta::by_inode(read, status.spot.parent)).await? {
+            self.relist(&parent, position_of(&status.spot), bound, false).await?;
         }
         Ok(())
     }
