@@ -36,7 +36,8 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &FailPersist) -> Outcome {
         // The object at the key belongs to another writer, so removing or renaming the file must not touch it.
         persist.uncertain = false;
     }
-    if persist.is_parked() && step.counters.rules >= LEVEL_RENAMED_UPLOADS && resolved.last().key != persist.key {
+    let has_left_key = !persist.key.is_empty() && resolved.last().key != persist.key;
+    if persist.is_parked() && step.counters.rules >= LEVEL_RENAMED_UPLOADS && has_left_key {
         // The file was renamed during the attempt, and another one has taken its old name.
         persist.due = step.age;
     }
