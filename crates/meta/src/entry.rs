@@ -19,7 +19,7 @@ use types::{
 };
 
 /// The highest feature level that this release supports. A feature level is a version of the apply logic.
-pub const MAX_FEATURE_LEVEL: u32 = 17;
+pub const MAX_FEATURE_LEVEL: u32 = 18;
 /// The feature level of a new journal, regardless of the release that created it. [`RaiseRules`] raises it.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;
 /// From this level, requesting a persist that is waiting for a retry cancels the retry delay.
@@ -70,6 +70,8 @@ pub const LEVEL_LOADED_HEADERS: u32 = 17;
 pub const LEVEL_STORE_TIMES: u32 = 17;
 /// From this level, a conflict at a key that a file has left does not park its upload.
 pub const LEVEL_RENAMED_UPLOADS: u32 = 17;
+/// From this level, rights are inherited and remembered, and the journal holds ACLs, groups, disabled users and limits.
+pub const LEVEL_TEAMS: u32 = 18;
 
 /// The ids that the leader reserves for the inodes that an entry may create: `count` inode ids starting at `inode`, and
 /// `count` containers starting at `container`. A rejected entry consumes them too.
