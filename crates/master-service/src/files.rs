@@ -66,7 +66,7 @@ impl file_system_server::FileSystem for Files {
         };
         let mut stability = Stability::new(&self.fs, Freshness::Once);
         let stable_for_ms = found.as_ref().map_or(0, |status| stability.stable_for_ms(status));
-        let is_in_table_log = found.as_ref().is_ok_and(|status| self.fs.is_strict_by_convention(status));
+        let is_in_table_log = found.as_ref().is_ok_and(|status| stability.is_in_table_log(status));
         let mut response = entry_response(self.fs.shared(), found)?;
         if let Some(entry) = &mut response.get_mut().entry {
             entry.stable_for_ms = stable_for_ms;
@@ -232,8 +232,9 @@ impl Files {
             };
             self.fs.caller(principal).check(access, &status.spot.inode, &path)?;
             self.fs.shared().access_tracker.record(status.spot.inode.container);
-            let stable_for_ms = Stability::new(&self.fs, fresh).stable_for_ms(&status);
-            let is_in_table_log = self.fs.is_strict_by_convention(&status);
+            let mut stability = Stability::new(&self.fs, fresh);
+            let stable_for_ms = stability.stable_for_ms(&status);
+            let is_in_table_log = stability.is_in_table_log(&status);
             let entry = Entry { stable_for_ms, is_in_table_log, ..entry(self.fs.shared(), &status) };
             if view == View::Marker && status.spot.inode.is_directory() {
                 let marker = Box::pin(self.fs.marker_object(&status, fresh, request.headers)).await?;
@@ -267,7 +268,7 @@ impl Files {
                 false => entry(self.fs.shared(), status),
             };
             entry.stable_for_ms = stability.stable_for_ms(status);
-            entry.is_in_table_log = self.fs.is_strict_by_convention(status);
+            entry.is_in_table_log = stability.is_in_table_log(status);
             bytes += entry.encoded_len();
             response.entries.push(entry);
             if bytes >= PAGE_BYTES_MAX {

@@ -136,7 +136,7 @@ impl FileSystem {
     }
 
     /// Returns whether an entry is checked on each call because it belongs to the log of a table.
-    pub fn is_strict_by_convention(&self, status: &Status) -> bool {
+    pub(super) fn is_strict_by_convention(&self, status: &Status) -> bool {
         self.freshness_policy(&status.mount) != FreshnessPolicy::Never && self.is_in_log(status)
     }
 

@@ -125,29 +125,33 @@ impl FileSystem {
         let resolved = &status.spot;
         let requested_at = self.checks.now(self.shared());
         self.shared().metrics.rechecked_names.fetch_add(1, Ordering::Relaxed);
+        let mut has_answered = true;
         if !self.loads_ranges() {
             self.recheck_in_core(resolved).await?;
         } else if resolved.inode.is_directory() {
             self.look_up_directory(status, requested_at).await?;
         } else {
-            self.look_up(&status.mount, &resolved.path, requested_at).await?;
+            has_answered = self.look_up(&status.mount, &resolved.path, requested_at).await?;
         }
         self.checks.record_check(resolved.inode.id, requested_at);
-        self.checks.renewals.record_success(resolved.mount);
+        if has_answered {
+            self.checks.renewals.record_success(resolved.mount);
+        }
         Ok(())
     }
 
     /// Makes one path agree with the store. An object that exists also renews the directories of a bucket above it.
+    /// Returns whether the store was asked.
     pub(super) async fn look_up(
         &self,
         mount: &Arc<Mount>,
         path: &GfsPath,
         requested_at: Monotonic,
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         // While GooseFS changes a key, the namespace is the authority. The store may still show the old state.
         let reserved = self.reserved_keys(mount.id).await?;
         if path.below(&mount.path).is_some_and(|key| reserved.covers(key)) {
-            return Ok(());
+            return Ok(false);
         }
         let reconciler = Reconciler::new(self.clone(), mount.clone()).with_evidence(Evidence::Lookup(requested_at));
         self.with_request_timeout(Box::pin(reconciler.refresh(vec![path.clone()]))).await??;
@@ -159,7 +163,7 @@ impl FileSystem {
             let ancestors = found.spots.iter().rev().skip(1).take_while(|it| it.path != mount.path);
             ancestors.for_each(|ancestor| self.checks.record_check(ancestor.inode.id, requested_at));
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Looks up a directory. If the store lacks it, lists it, which removes its entries and then the directory itself.

@@ -6,9 +6,11 @@
 use super::bound::{Demand, Freshness, RENEWAL_DIVISOR};
 use super::recheck::{is_backed_by_store, position_of};
 use crate::FileSystem;
+use master_shared::conventions::{may_hold_log, table_of};
 use meta::{Caller, Read, ResolvedInode, Status, StoreError, SyncPoint};
+use std::collections::BTreeMap;
 use std::time::Duration;
-use types::{Fingerprint, Monotonic};
+use types::{Fingerprint, InodeId, Monotonic};
 
 /// The longest period that is promised. It bounds the delay with which a client sees a change of the namespace's
 /// options, or a sync that another client has requested.
@@ -21,12 +23,14 @@ pub struct Stability<'a> {
     is_key_listing: bool,
     /// Read at the first entry that needs them.
     sync_points: Option<Vec<SyncPoint>>,
+    /// Whether the files of a directory belong to a table's log. Finding that out may scan the directory.
+    log_directories: BTreeMap<InodeId, bool>,
 }
 
 impl<'a> Stability<'a> {
     /// Starts a response to a lookup or to a listing of names.
     pub fn new(fs: &'a FileSystem, fresh: Freshness) -> Stability<'a> {
-        Stability { fs, fresh, is_key_listing: false, sync_points: None }
+        Stability { fs, fresh, is_key_listing: false, sync_points: None, log_directories: BTreeMap::new() }
     }
 
     /// Starts a response to a listing in key order.
@@ -47,15 +51,28 @@ impl<'a> Stability<'a> {
         if holds { u32::try_from(period.as_millis()).expect("bounded by STABLE_MAX") } else { 0 }
     }
 
+    /// Returns whether an entry is checked on each call because it belongs to the log of a table.
+    pub fn is_in_table_log(&mut self, status: &Status) -> bool {
+        let is_strict = || self.fs.is_strict_by_convention(status);
+        let parent_name = status.spot.path.as_str().rsplit('/').nth(1);
+        if status.spot.inode.is_directory()
+            || !parent_name.is_some_and(may_hold_log)
+            || table_of(&status.spot.path).is_some()
+        {
+            return is_strict();
+        }
+        *self.log_directories.entry(status.spot.parent).or_insert_with(is_strict)
+    }
+
     /// Returns the time until a lookup of the entry would start a request to the store, even in the background.
-    fn until_recheck(&self, status: &Status) -> Duration {
+    fn until_recheck(&mut self, status: &Status) -> Duration {
         let began = self.fs.checks.now(self.fs.shared());
         let requested = Demand { fresh: self.fresh, began, is_key_listing: self.is_key_listing };
         let age_max = self.fs.freshness_policy(&status.mount).max_age();
         let is_changing =
             |file: &meta::File| !file.complete || file.fingerprint.as_ref().is_some_and(Fingerprint::is_provisional);
         if is_stricter(requested, age_max)
-            || self.fs.is_strict_by_convention(status)
+            || self.is_in_table_log(status)
             || status.spot.inode.file().is_some_and(is_changing)
         {
             return Duration::ZERO;

@@ -107,7 +107,7 @@ impl FileSystem {
             let bulk = match bulks.remove(&mount.id) {
                 Some(bulk) => bulk,
                 None => {
-                    let reserved = self.handle.read(|read| ReservedKeys::of(read, mount.id)).await?;
+                    let reserved = self.reserved_keys(mount.id).await?;
                     self.bucket(&mount).await?.map(|store| Bulk {
                         mount: mount.clone(),
                         store,
@@ -170,7 +170,7 @@ impl FileSystem {
         let deadline = self.shared().clock.monotonic() + self.shared().config.intent_wait;
         let mut rewritten = Vec::new();
         loop {
-            let reserved = self.handle.read(|read| ReservedKeys::of(read, mount.id)).await?;
+            let reserved = self.reserved_keys(mount.id).await?;
             let settled: Vec<_> = files.extract_if(.., |(_, key)| !reserved.covers(key.as_str())).collect();
             for (path, _) in settled {
                 let is_stored_file = |it: meta::Status| !it.spot.inode.is_directory() && it.spot.inode.is_in_store();
