@@ -7,7 +7,7 @@ use crate::store_time::StoreTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
-use types::{AgeMs, ContainerId, InodeId, LogIndex, UnixMs};
+use types::{Acl, AgeMs, ContainerId, InodeId, LogIndex, UnixMs};
 
 /// Content headers and user metadata, by lower-case name.
 pub type Headers = BTreeMap<String, String>;
@@ -57,6 +57,8 @@ pub struct Extension {
     pub store_time: Option<StoreTime>,
     /// The modification time differs from the creation time only because it has followed the store.
     pub follows_time: bool,
+    /// Empty below [`crate::LEVEL_TEAMS`].
+    pub acl: Acl,
 }
 
 /// The former location of a replaced generation, and the cluster age at which it was replaced.
@@ -86,6 +88,7 @@ pub(crate) enum Field {
     ExtendedIn(InodeId),
     StoreTime(StoreTime),
     FollowsTime,
+    Acl(Acl),
 }
 
 impl Extension {
@@ -119,6 +122,7 @@ impl Extension {
             self.extended_in.map(Field::ExtendedIn),
             self.store_time.map(Field::StoreTime),
             self.follows_time.then_some(Field::FollowsTime),
+            (!self.acl.is_empty()).then_some(Field::Acl(self.acl)),
         ];
         fields.into_iter().flatten().collect()
     }
@@ -142,6 +146,7 @@ impl Extension {
             Field::ExtendedIn(inode) => self.extended_in = Some(inode),
             Field::StoreTime(time) => self.store_time = Some(time),
             Field::FollowsTime => self.follows_time = true,
+            Field::Acl(acl) => self.acl = acl,
         }
     }
 }

@@ -6,6 +6,7 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
+mod access;
 mod access_keys;
 mod access_tracking;
 mod active_sync;
@@ -56,6 +57,7 @@ mod tests;
 #[global_allocator]
 static ALLOCATOR: testkit::fuzz::CountingAllocator = testkit::fuzz::CountingAllocator;
 
+pub use access::Access;
 pub use access_keys::{AccessKey, AccessKeyOp, access_key, access_keys};
 pub use access_tracking::{ACCESS_BITMAP_WORDS, AccessBit, RecentAccesses, is_unchanged_since_load, tracking_periods};
 pub use active_sync::*;

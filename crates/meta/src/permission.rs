@@ -26,7 +26,7 @@ impl Caller {
 
     /// Fails unless the caller has all permissions in `right` on `inode`. `path` is used in the error message.
     pub fn check(&self, right: Right, inode: &Inode, path: &GfsPath) -> Result<(), Reject> {
-        if self.is_allowed(right, (&inode.owner, &inode.group), inode.mode) {
+        if inode.allows(self, right) {
             return Ok(());
         }
         Err(Reject::Denied { user: self.user.to_string(), right, path: path.clone() })

@@ -90,6 +90,11 @@ impl<'r> Step<'_, 'r> {
         self.counters.rules >= LEVEL_FRESHNESS
     }
 
+    /// Returns whether the feature level is at least [`crate::LEVEL_TEAMS`].
+    pub fn has_teams(&self) -> bool {
+        self.counters.rules >= crate::LEVEL_TEAMS
+    }
+
     // ---- lookups and checks
 
     pub fn walk(&self, path: &GfsPath) -> Result<Resolved, OpError> {

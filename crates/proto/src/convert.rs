@@ -4,6 +4,7 @@
 //! Unknown values are errors. An absent field has the same meaning as on the official servers.
 
 pub mod access;
+pub mod acl;
 pub mod cache_share;
 pub mod checksum;
 pub mod cluster;

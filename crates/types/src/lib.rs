@@ -4,6 +4,7 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
+mod acl;
 mod backoff;
 mod clock;
 mod error;
@@ -31,6 +32,7 @@ mod usage;
 #[global_allocator]
 static ALLOCATOR: testkit::fuzz::CountingAllocator = testkit::fuzz::CountingAllocator;
 
+pub use acl::{Acl, AclAction, AclChange, AclEntry, AclError, AclScope, AclTag};
 pub use backoff::Backoff;
 pub use clock::{Clock, Entropy};
 pub use error::{ErrorKind, remedy, sentence};

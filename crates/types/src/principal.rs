@@ -41,10 +41,11 @@ impl Principal {
 }
 
 /// A set of POSIX permissions on an inode: read, write and execute.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Right(u8);
 
 impl Right {
+    pub const NONE: Right = Right(0);
     pub const EXECUTE: Right = Right(1);
     pub const WRITE: Right = Right(2);
     pub const READ: Right = Right(4);
@@ -57,6 +58,17 @@ impl Right {
     }
     pub fn from_bits(bits: u8) -> Option<Right> {
         (bits <= 7).then_some(Right(bits))
+    }
+    /// Returns the permissions in the lowest three bits.
+    pub const fn truncate(bits: u8) -> Right {
+        Right(bits & 7)
+    }
+    pub const fn contains(self, other: Right) -> bool {
+        self.0 & other.0 == other.0
+    }
+    /// Returns the permissions as in `r-x`.
+    pub fn letters(self) -> &'static str {
+        ["---", "--x", "-w-", "-wx", "r--", "r-x", "rw-", "rwx"][usize::from(self.0 & 7)]
     }
 }
 
