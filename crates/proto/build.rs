@@ -31,6 +31,7 @@ const FILES: &[&str] = &[
     "goosefs/identity.proto",
     "goosefs/internal.proto",
     "goosefs/jobs.proto",
+    "goosefs/limits.proto",
     "goosefs/login.proto",
     "goosefs/members.proto",
     "goosefs/peers.proto",

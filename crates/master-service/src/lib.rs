@@ -21,6 +21,7 @@ mod generations;
 pub mod health;
 pub mod identity;
 pub mod jobs;
+pub mod limits;
 pub mod members;
 mod metadata;
 pub mod metrics;

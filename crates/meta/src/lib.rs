@@ -25,6 +25,7 @@ mod index;
 mod invariants;
 mod job;
 mod key;
+mod limits;
 mod lock;
 mod namespace;
 mod native;
@@ -79,6 +80,7 @@ pub use job::*;
 pub use key::{
     Key, ROOT, ROOT_MOUNT, StateKey, container_key, edge_key, edge_range, inode_key, intent_key, mount_key, worker_key,
 };
+pub use limits::{Limit, LimitScope, Limits, SetLimits, limits};
 pub use lock::{HeldLock, InodeLocks, Lock, LockKind, LockOwner, LockRange, check_lockable, locks, next_locks};
 pub use namespace::{Namespace, RepairOutcome};
 pub use native::*;

@@ -45,6 +45,7 @@ mod restrict_cache;
 pub(crate) mod schedule_persist;
 mod session;
 pub(crate) mod set_attribute;
+mod set_limits;
 mod set_replication;
 pub(crate) mod set_xattr;
 mod share_cache;
@@ -116,6 +117,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Op) -> Outcome {
         Op::Session(id, op) => session::apply(step, *id, op),
         Op::Job(op) => job::apply(step, op),
         Op::RestrictCache(op) => restrict_cache::apply(step, op),
+        Op::SetLimits(op) => set_limits::apply(step, op),
         Op::ShareCache(op) => share_cache::apply(step, op),
         // `Namespace` applies the items of a batch one by one, so that each sees the changes of the earlier ones.
         Op::Batch(_) => Err(Reject::Refused("batches cannot be nested; this is a bug in the leader".to_owned()).into()),

@@ -180,6 +180,16 @@ requests! { |it, call|
     native::SetFreshnessRequest, native::SetPolicyRequest => call.namespace(&it.name);
     native::CreateAccessKeyRequest => call.paths(NO_PATHS).text("accessKeyId", &it.id).text("owner", &it.user);
     native::RevokeAccessKeyRequest => call.paths(NO_PATHS).text("accessKeyId", &it.id);
+    native::SetLimitsRequest => {
+        let scope = it.scope().as_str_name().trim_start_matches("LIMIT_SCOPE_KIND_");
+        let describe = |change: &native::LimitChange| match change.value {
+            Some(value) => format!("{}={value}", change.limit),
+            None => format!("{}=none", change.limit),
+        };
+        let changes: Vec<String> = it.changes.iter().take(BATCH_OPERATIONS_MAX).map(describe).collect();
+        call.paths(NO_PATHS).text("scope", scope).text("name", &it.name).text("limits", &changes.join(","))
+    };
+    native::ListLimitsRequest => call.paths(NO_PATHS);
     native::BackupRequest => call.paths(NO_PATHS).text("target", &it.directory);
     native::ForgetWorkerRequest => call.paths(NO_PATHS).text("worker", &it.worker).flag("force", it.force);
     native::DrainWorkerRequest => call.paths(NO_PATHS).text("worker", &it.worker).flag("handOver", it.hand_over);

@@ -54,6 +54,7 @@ impl Op {
             | Op::Expire(_)
             | Op::RestrictCache(_)
             | Op::ShareCache(_)
+            | Op::SetLimits(_)
             | Op::Pin(_)
             | Op::UpdateRootMount(_)
             | Op::RemoveListed(_)

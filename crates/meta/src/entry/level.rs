@@ -86,6 +86,7 @@ impl Op {
                 | CredentialOp::RevokeCertificate(_),
             )
             | Op::CreatePrivateMount(_) => Feature::CREDENTIALS,
+            Op::SetLimits(_) => Feature::TEAMS,
         }
     }
 }

@@ -65,6 +65,7 @@ impl Op {
             | Op::Expire(_)
             | Op::RestrictCache(_)
             | Op::ShareCache(_)
+            | Op::SetLimits(_)
             | Op::Pin(_)
             | Op::AdvanceTree(_)
             | Op::RemoveListed(_)

@@ -216,6 +216,7 @@ fn ops() -> Vec<(&'static str, Op)> {
         Op::Worker(crate::WorkerOp::Change(WorkerId(7), crate::OrderChange::Drain { hand_over: true })),
         Op::Credential(CredentialOp::RevokeToken(TokenId(7))),
         Op::CreatePrivateMount(CreateMount { name: name(), spec: MountSpec::plain("s3://b") }),
+        Op::SetLimits(SetLimits { scope: LimitScope::User("u".into()), changes: vec![(Limit::Jobs, Some(7))] }),
     ];
     ops.into_iter().map(|op| (op_name(&op), op)).collect()
 }
@@ -304,6 +305,7 @@ fn op_name(op: &Op) -> &'static str {
         Op::NoteUse(_) => "NoteUse",
         Op::Expire(_) => "Expire",
         Op::RestrictCache(_) => "RestrictCache",
+        Op::SetLimits(_) => "SetLimits",
         Op::ShareCache(_) => "ShareCache",
         Op::Pin(_) => "Pin",
         Op::AccessKey(_) => "AccessKey",

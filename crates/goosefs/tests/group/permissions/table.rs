@@ -105,6 +105,7 @@ fn open_to_all(table: &mut Table) {
     open("/goosefs.v1.Identity", "WhoAmI");
     open("/goosefs.v1.Members", "ListMasters");
     open("/goosefs.v1.Workers", "ListWorkers");
+    open("/goosefs.v1.Limits", "ListLimits");
     open("/goosefs.v1.Savings", "GetSavings ReportFallback");
     // `ListTreeOperations` lists only the caller's own operations.
     open("/goosefs.v1.TreeOperations", "ListTreeOperations");
@@ -218,6 +219,7 @@ fn namespaces(table: &mut Table, store: &NewNamespace) {
     let options = message!(SetNamespaceAttributePOptions { write_p_type: 1 });
     table.denied(message!(SetNamespaceAttributePRequest { namespace: "lake", options: options }));
     table.denied(message!(admin::SetPolicyRequest { name: "lake", write_policy: 1 }));
+    table.denied(message!(admin::SetLimitsRequest { name: "lake" }));
     table.denied(message!(admin::SetCacheShareRequest { name: "lake" }));
     table.denied(message!(admin::RestrictCacheRequest { paths: ["/lake/public".to_owned()] }));
 }
