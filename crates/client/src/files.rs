@@ -5,8 +5,10 @@
 //! `NotFound`, `NotDirectory` or `Denied` while its path is resolved. A change whose future is dropped may still
 //! take effect.
 
+mod acl;
 mod append;
 mod attributes;
+mod creation;
 mod draft;
 mod entry;
 mod error;
@@ -33,7 +35,7 @@ pub use objects::ObjectKey;
 pub use session::{Session, SessionId};
 pub use store_copy::CopyDirectives;
 pub use store_upload::{PartWriter, StoredPart};
-pub use types::Reason;
+pub use types::{Acl, AclAction, AclChange, AclEntry, AclScope, AclTag, Reason};
 
 use crate::{FileSystem, Freshness};
 use proto::admin::{self as wire, DoneResponse, EntryResponse};
@@ -48,12 +50,13 @@ pub struct Files {
     fs: FileSystem,
     /// The id from which the ids of changes are derived. With `None`, they are random.
     operation: Option<types::OperationId>,
+    creation: creation::Creation,
 }
 
 impl FileSystem {
     /// Returns the native file-system API. It shares this client's connections and user.
     pub fn files(&self) -> Files {
-        Files { fs: self.clone(), operation: None }
+        Files { fs: self.clone(), operation: None, creation: creation::Creation::default() }
     }
 }
 

@@ -6,7 +6,7 @@ use proto::grpc::WorkerStatus as WireState;
 use proto::grpc::block::WorkerInfo;
 use proto::grpc::file::FileInfo;
 use std::collections::BTreeMap;
-use types::{BlockId, FileId, GfsPath, Mode, PersistenceState, UnixMs, WorkerId, WriteType};
+use types::{Acl, BlockId, FileId, GfsPath, Mode, PersistenceState, UnixMs, WorkerId, WriteType};
 
 /// The protocol's number for CRC32C, which is the default checksum.
 const CRC32C: u8 = 2;
@@ -154,6 +154,16 @@ impl FileStatus {
             symlink: info.symlink.filter(|target| !target.is_empty()),
         })
     }
+}
+
+/// Converts a status together with its ACLs, for which the released [`FileStatus`] has no field.
+pub(crate) fn from_wire_with_acl(info: FileInfo) -> Result<(FileStatus, Acl), Error> {
+    let acl = convert::acl::from_info(&info).map_err(|error| Error::Message {
+        verb: "read the ACL of",
+        subject: info.path().to_owned(),
+        what: error.to_string(),
+    })?;
+    Ok((FileStatus::from_wire(info)?, acl))
 }
 
 fn location_from_wire(location: proto::grpc::BlockLocation) -> Option<Location> {

@@ -105,7 +105,8 @@ impl Files {
             path: path.to_string(),
             block_bytes: write.block_bytes.unwrap_or(config.block_bytes),
             recursive: write.recursive,
-            mode: write.mode.bits().into(),
+            mode: self.creation.masked(write.mode),
+            creation: self.creation.to_wire(write.mode),
             write_type: write.write_type.or(config.write_type).map(WriteType::number),
             condition: match condition {
                 Condition::Any => None,

@@ -1,11 +1,12 @@
 //! Looks up one entry by path or by inode.
 
 use super::{Files, Result};
+use crate::status::from_wire_with_acl;
 use crate::{BlockStatus, FileStatus, Freshness};
 use proto::admin::{self as wire, LookupInodeRequest, LookupRequest};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use types::{FileId, GfsPath, InodeId, Right, UnixMs};
+use types::{Acl, FileId, GfsPath, InodeId, Right, UnixMs};
 
 /// The metadata of a file, directory or symbolic link.
 #[derive(Clone, PartialEq, Debug)]
@@ -40,6 +41,8 @@ pub struct Entry {
     /// Whether this is a table's log directory or an entry of it, which each lookup checks in the under store. Do not
     /// cache such an entry. Only lookups and listings set it.
     pub is_in_table_log: bool,
+    /// The access ACL and the default ACL. With an access ACL, the group bits of `status.mode` are its mask.
+    pub acl: Acl,
 }
 
 /// Options for [`Files::entry_with`].
@@ -87,7 +90,7 @@ impl Entry {
     pub(crate) fn from_wire(entry: wire::Entry) -> Result<Entry> {
         let info = entry.info.unwrap_or_default();
         let accessed = UnixMs(info.last_access_time_ms());
-        let mut status = FileStatus::from_wire(info)?;
+        let (mut status, acl) = from_wire_with_acl(info)?;
         if status.blocks.is_empty() && status.completed && !status.folder && status.block_bytes > 0 {
             status.blocks = blocks_without_locations(&status);
         }
@@ -104,6 +107,7 @@ impl Entry {
             stable_for: Duration::from_millis(entry.stable_for_ms.into()),
             stored: entry.stored_unix_ms.map(UnixMs),
             is_in_table_log: entry.is_in_table_log,
+            acl,
         })
     }
 }

@@ -31,7 +31,8 @@ impl Files {
             path: path.to_string(),
             recursive: options.recursive,
             allow_exists: options.allow_exists,
-            mode: options.mode.bits().into(),
+            mode: self.creation.masked(options.mode),
+            creation: self.creation.to_wire(options.mode),
             marker: None,
         }
     }

@@ -16,6 +16,7 @@ pub(super) enum Request {
     Change = 5,
     Xattr = 6,
     Begin = 7,
+    Acl = 8,
 }
 
 impl Files {
@@ -23,13 +24,13 @@ impl Files {
     /// the same id within 15 minutes, the change is not applied again, and the call succeeds if the first one did.
     ///
     /// This covers [`Files::make_directory`], [`Files::symlink`], [`Files::remove`], [`Files::rename`],
-    /// [`Files::change`], the changes of extended attributes, and [`Files::begin`] with its commit if the draft is
-    /// empty, `MustCache` and has [`super::Condition::Absent`]. A repeated call returns the entry as it is now, or
-    /// `NotFound` if it has been removed since.
+    /// [`Files::change`], the changes of ACLs and extended attributes, and [`Files::begin`] with its commit if the
+    /// draft is empty, `MustCache` and has [`super::Condition::Absent`]. A repeated call returns the entry as it is
+    /// now, or `NotFound` if it has been removed since.
     ///
     /// One id serves at most one call of each kind. Ids must be unique in the cluster, but may be consecutive.
     pub fn with_operation(&self, id: OperationId) -> Files {
-        Files { fs: self.fs.clone(), operation: Some(id) }
+        Files { operation: Some(id), ..self.clone() }
     }
 
     /// Returns the operation id for a request. Masters use the ids that directly follow it for further steps.

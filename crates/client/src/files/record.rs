@@ -29,10 +29,13 @@ impl Entry {
             stable_for,
             stored,
             is_in_table_log,
+            acl,
         } = self;
+        let mut info = file_info(status, *accessed);
+        proto::convert::acl::add_to_info(&mut info, status.mode, acl);
         let message = wire::Entry {
             origin: origin.to_wire(),
-            info: Some(file_info(status, *accessed)),
+            info: Some(info),
             inode: inode.0,
             parent: parent.map(|parent| parent.0),
             changed_unix_ms: changed.0,
@@ -111,7 +114,7 @@ mod tests {
     use proptest::option;
     use proptest::prelude::*;
     use std::time::Duration;
-    use types::{ContainerId, GfsPath, InodeId, Mode, WorkerId};
+    use types::{Acl, AclEntry, ContainerId, GfsPath, InodeId, Mode, WorkerId};
 
     fn location() -> impl Strategy<Value = Location> {
         (1..1_u64 << 62, "[a-z.]{1,9}", any::<u16>()).prop_map(|(worker, host, port)| Location {
@@ -159,11 +162,14 @@ mod tests {
             (inode, changed, accessed, implicit, stable_ms) in any::<(u64, i64, i64, bool, u16)>(),
             stored in option::of(any::<i64>()),
             is_in_table_log in any::<bool>(),
+            acl in option::of("u:[a-z]{1,4}:[0-7],g::[0-7],m::7(,d:u::7,d:g::[0-7],d:o::0)?"),
             parent in any::<Option<u64>>(),
             etag in option::of(".{0,6}"),
             headers in option::of(btree_map(".{1,4}", ".{0,4}", 0..3)),
         ) -> Entry {
+            let entries = acl.map(|spec| AclEntry::parse_list(&spec).expect("a valid ACL"));
             Entry {
+                acl: Acl::from_entries(entries.unwrap_or_default()),
                 inode: InodeId(inode),
                 parent: parent.map(InodeId),
                 changed: UnixMs(changed),

@@ -2,12 +2,15 @@
 
 use super::status::Freshness;
 use crate::cluster::link::{MAX_MESSAGE_BYTES, Service};
+use crate::status::from_wire_with_acl;
 use crate::{Error, FileStatus, FileSystem, Result};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use proto::grpc::file::file_system_master_client_service_client::FileSystemMasterClientServiceClient;
 use proto::grpc::file::{ListStatusPOptions, ListStatusPRequest};
-use types::GfsPath;
+use types::{Acl, GfsPath};
+
+type Listing = BoxStream<'static, Result<(FileStatus, Acl)>>;
 
 fn stub(service: Service) -> FileSystemMasterClientServiceClient<Service> {
     FileSystemMasterClientServiceClient::new(service).max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -35,14 +38,16 @@ impl FileSystem {
         path: &GfsPath,
         freshness: Freshness,
     ) -> Result<impl Stream<Item = Result<FileStatus>> + Send + use<>> {
-        self.open_listing(path, freshness).await
+        Ok(self.open_listing(path, freshness).await?.map_ok(|(status, _)| status))
     }
 
-    fn open_listing<'a>(
-        &'a self,
-        path: &'a GfsPath,
-        freshness: Freshness,
-    ) -> BoxFuture<'a, Result<BoxStream<'static, Result<FileStatus>>>> {
+    /// Like [`FileSystem::list_with`], with the ACLs of each entry. `None` uses the configured freshness.
+    #[doc(hidden)]
+    pub async fn list_with_acls(&self, path: &GfsPath, freshness: Option<Freshness>) -> Result<Listing> {
+        self.open_listing(path, freshness.unwrap_or_else(|| Freshness::configured(self.config()))).await
+    }
+
+    fn open_listing<'a>(&'a self, path: &'a GfsPath, freshness: Freshness) -> BoxFuture<'a, Result<Listing>> {
         Box::pin(async move {
             const VERB: &str = "list";
             let request = ListStatusPRequest {
@@ -64,9 +69,9 @@ impl FileSystem {
             let messages = stream::iter(first.map(Ok)).chain(rest);
             let entries = messages
                 .map_err(move |status| Error::refused(VERB, &subject, &status))
-                .map_ok(|message| stream::iter(message.file_infos).map(FileStatus::from_wire))
+                .map_ok(|message| stream::iter(message.file_infos).map(from_wire_with_acl))
                 .try_flatten()
-                .inspect_ok(move |entry| shared.next_files.record_entry(&directory, entry));
+                .inspect_ok(move |(entry, _)| shared.next_files.record_entry(&directory, entry));
             Ok(entries.boxed())
         })
     }

@@ -1,11 +1,12 @@
 //! Looks up the status of one path.
 
+use crate::status::from_wire_with_acl;
 use crate::units::signed_ms;
 use crate::{ClientConfig, FileStatus, FileSystem, Result};
 use proto::convert;
-use proto::grpc::file::{FileSystemMasterCommonPOptions, GetStatusPOptions, GetStatusPRequest};
+use proto::grpc::file::{FileInfo, FileSystemMasterCommonPOptions, GetStatusPOptions, GetStatusPRequest};
 use std::time::Duration;
-use types::{ErrorKind, GfsPath, LoadMetadata};
+use types::{Acl, ErrorKind, GfsPath, LoadMetadata};
 
 /// How fresh metadata must be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -57,13 +58,24 @@ impl FileSystem {
 
     /// Like [`FileSystem::status`], with explicit freshness.
     pub async fn status_with(&self, path: &GfsPath, freshness: Freshness) -> Result<FileStatus> {
+        FileStatus::from_response("read the status of", path, self.file_info(path, freshness).await?)
+    }
+
+    /// Like [`FileSystem::status_with`], with the entry's ACLs. `None` uses the configured freshness.
+    #[doc(hidden)]
+    pub async fn status_with_acl(&self, path: &GfsPath, freshness: Option<Freshness>) -> Result<(FileStatus, Acl)> {
+        let freshness = freshness.unwrap_or_else(|| Freshness::configured(self.config()));
+        from_wire_with_acl(self.file_info(path, freshness).await?.unwrap_or_default())
+    }
+
+    async fn file_info(&self, path: &GfsPath, freshness: Freshness) -> Result<Option<FileInfo>> {
         let request = GetStatusPRequest {
             path: Some(path.to_string()),
             options: Some(freshness.status_options()),
             request_id: None,
         };
         let response = self.shared.master.call("read the status of", path.as_str(), request).await?;
-        FileStatus::from_response("read the status of", path, response.file_info)
+        Ok(response.file_info)
     }
 
     /// Returns the status of `path`, or `None` if it does not exist.
