@@ -53,6 +53,7 @@ pub use op::identity::CallerIdentity;
 pub use op::load::{CachedBlock, Loaded};
 pub use op::make_directory::MakeDirectory;
 pub use op::namespace::{NamespaceChange, NewNamespace};
+pub use op::rates::RateStatus;
 pub use op::remove::Remove;
 pub use op::set_attributes::SetAttributes;
 pub use op::status::Freshness;

@@ -17,6 +17,7 @@ pub(crate) mod make_directory;
 pub(crate) mod namespace;
 mod persist;
 mod quarantine;
+pub(crate) mod rates;
 pub(crate) mod remove;
 mod rename;
 mod savings;

@@ -88,6 +88,11 @@ impl FileStatus {
         self.xattr.get("innerWriteType").and_then(|name| WriteType::from_name(std::str::from_utf8(name).ok()?))
     }
 
+    /// Returns whether workers may delay reads of the file on purpose. Slowness then says nothing about a worker.
+    pub(crate) fn is_rate_limited(&self) -> bool {
+        self.xattr.contains_key(types::RateKind::XATTR)
+    }
+
     /// Returns the CRC32C of the content. `None` if the writer reported none or the file was loaded from an under
     /// store.
     pub fn crc32c(&self) -> Option<u32> {

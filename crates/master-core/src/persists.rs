@@ -1,6 +1,7 @@
 //! Schedules uploads of cache-only files. Each attempt is assigned to one worker, and its result is logged.
 
 mod schedule;
+mod throttled;
 
 use super::{Core, Now, Origin};
 use meta::{BeginPersist, Done, FailPersist, Op, Persist, Reject};
@@ -8,7 +9,8 @@ use proto::internal::{BlockPlace, PersistTask};
 use schedule::Schedule;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use types::{AgeMs, Attempt, ContainerId, Monotonic, WorkerId};
+use throttled::ThrottledUploads;
+use types::{AgeMs, Attempt, ContainerId, Monotonic, MountId, WorkerId};
 
 /// Maximum number of scheduled persists in memory. The next scan finds the rest.
 const MAX_SCHEDULED: usize = 100_000;
@@ -51,6 +53,7 @@ pub struct Persists {
     /// Containers that an effect has named and whose persist record has not been read yet.
     unread: BTreeSet<ContainerId>,
     runs: BTreeMap<ContainerId, Run>,
+    throttled: BTreeMap<MountId, ThrottledUploads>,
     /// Whether all persist records must be scanned again.
     needs_rescan: bool,
     next_rename_check: Monotonic,
@@ -114,6 +117,7 @@ impl Core {
         self.fail_lost_persists(now);
         self.restart_renamed_persists(now);
         self.resend_persists(now);
+        self.resume_throttled_persists();
         if std::mem::take(&mut self.persists.needs_rescan) {
             self.scan_persists(now);
         }
@@ -126,7 +130,7 @@ impl Core {
         while self.persists.runs.len() < self.config.persist_concurrency {
             let Some(container) = self.persists.schedule.pop_due(age) else { break };
             let Some(record) = self.persist_record(container) else { continue };
-            if record.is_parked() || self.persists.runs.contains_key(&container) {
+            if record.is_parked() || self.persists.runs.contains_key(&container) || self.defer_if_throttled(container) {
                 continue;
             }
             self.track_unfinished_upload(now, container, &record);

@@ -77,6 +77,7 @@ impl Services {
 
     async fn lead(&self) {
         futures::join!(
+            crate::rates::run(self.fs.shared()),
             self.jobs.run(),
             self.active_sync.run(),
             master_fs::freshness::run(&self.fs),

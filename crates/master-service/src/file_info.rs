@@ -10,7 +10,7 @@ use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
-use types::{PersistenceState, WorkerId};
+use types::{PersistenceState, RateKind, WorkerId};
 
 /// Block size shown for directories.
 const NO_BLOCKS: i64 = 0;
@@ -79,6 +79,9 @@ pub fn file_info_without_blocks(shared: &Shared, status: &Status) -> FileInfo {
             info.persisted = Some(file.persistence == PersistenceState::Persisted);
             info.persistence_state = Some(file.persistence.name().to_owned());
             info.ufs_fingerprint = file.fingerprint.as_ref().map(ToString::to_string);
+            if shared.rates.limits.applies(status.mount.id, &RateKind::ALL) {
+                info.xattr.insert(RateKind::XATTR.to_owned(), b"true".to_vec().into());
+            }
         }
     }
     info

@@ -30,6 +30,7 @@ pub mod namespace;
 mod objects;
 mod persistence;
 pub mod quarantine;
+pub mod rates;
 mod responses;
 pub mod savings;
 pub mod sessions;

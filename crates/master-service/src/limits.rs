@@ -25,6 +25,7 @@ impl Limits for LimitService {
         let changes = request.changes.iter().map(parse_change).collect::<Result<_, Error>>()?;
         let operation = request.operation.map(operation_id::from_admin);
         self.0.handle.submit(&principal, operation, Op::SetLimits(SetLimits { scope, changes })).await?;
+        self.0.shared().load_rates()?;
         Ok(Response::new(SetLimitsResponse {}))
     }
 }

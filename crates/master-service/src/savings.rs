@@ -1,4 +1,4 @@
-//! goosefs.v1.Savings: the savings report, and clients' reports of their fallback reads.
+//! goosefs.v1.Savings: the savings report, the usage of rate limits, and clients' reports of their fallback reads.
 
 use super::require_principal;
 use crate::background::Services;
@@ -7,8 +7,8 @@ use master_shared::config::prices::{FORMULA, Prices};
 use master_shared::error::Error;
 use proto::admin::savings_server::Savings;
 use proto::admin::{
-    ExpectedHitRatios, ReportFallbackRequest, ReportFallbackResponse, SavingsPrices, SavingsRequest, SavingsResponse,
-    SavingsRow,
+    ExpectedHitRatios, GetRatesRequest, GetRatesResponse, ReportFallbackRequest, ReportFallbackResponse, SavingsPrices,
+    SavingsRequest, SavingsResponse, SavingsRow,
 };
 use proto::convert::{operation_id, usage};
 use std::time::Duration;
@@ -45,6 +45,12 @@ impl Savings for SavingsService {
             formula: FORMULA.map(str::to_owned).to_vec(),
             expected: advice.map(|it| ExpectedHitRatios { half: it.half, current: it.current, twice: it.double }),
         }))
+    }
+
+    async fn get_rates(&self, request: Request<GetRatesRequest>) -> RpcResult<GetRatesResponse> {
+        require_principal(&request)?;
+        self.0.shared().must_lead()?;
+        Ok(Response::new(GetRatesResponse { rates: self.0.shared().rates.report() }))
     }
 
     async fn report_fallback(&self, request: Request<ReportFallbackRequest>) -> RpcResult<ReportFallbackResponse> {

@@ -7,6 +7,7 @@ use super::require_principal;
 use super::workers::WorkersService;
 use crate::audit_log::{Audited, Auditor, Call, Interface};
 use crate::background::Services;
+use crate::rates;
 use master_shared::Shared;
 use master_shared::error::Error;
 use master_shared::workers::registry::{Listed, State, Worker};
@@ -30,7 +31,7 @@ type RpcResult<T> = Result<Response<T>, Status>;
 
 pub struct WorkerManager {
     shared: Arc<Shared>,
-    /// Serves `ManageWorker`, the only call here that is audited.
+    /// Serves the calls that change something, which are audited.
     admin: Arc<Observed<WorkersService, Auditor>>,
 }
 
@@ -64,7 +65,7 @@ impl WorkerManager {
         }
     }
 
-    fn info(&self, worker: &Worker, virtual_nodes: u32) -> WorkerInfo {
+    fn info(&self, worker: &Worker, virtual_nodes: u32, rate_share: Option<f64>) -> WorkerInfo {
         let silence = self.shared.clock.monotonic() - worker.last_contact;
         let live = worker.state == State::Live;
         let is_isolated = worker.is_departing() && virtual_nodes == 0;
@@ -81,7 +82,7 @@ impl WorkerManager {
             virtual_node_num: i32::try_from(virtual_nodes).ok(),
             alive: Some(live),
             forbid_write: Some(worker.orders.forbid_write || is_isolated),
-            ..WorkerInfo::default()
+            sync_cache_rate_limit: rate_share.filter(|_| live),
         }
     }
 
@@ -91,9 +92,12 @@ impl WorkerManager {
         let listed = registry.listed(self.shared.config.virtual_nodes).into_iter();
         let weights: BTreeMap<_, _> =
             listed.map(|Listed { worker, virtual_nodes }| (worker.id, virtual_nodes)).collect();
+        let rate_share = rates::worker_share(&self.shared, registry.live_count());
         let selected = registry.list().filter(|worker| filter(worker, weights.contains_key(&worker.id)));
         GetWorkerInfoListPResponse {
-            worker_infos: selected.map(|it| self.info(it, weights.get(&it.id).copied().unwrap_or(0))).collect(),
+            worker_infos: selected
+                .map(|it| self.info(it, weights.get(&it.id).copied().unwrap_or(0), rate_share))
+                .collect(),
             last_updated_timestamp: Some(self.shared.clock.unix().0),
         }
     }
@@ -123,6 +127,24 @@ impl WorkerManagerMasterClientService for WorkerManager {
     async fn manage_worker(&self, request: Request<ManageWorkerPRequest>) -> RpcResult<ManageWorkerPResponse> {
         let Observed { service, observer } = &*self.admin;
         observer.observe("ManageWorker", request, |request| Box::pin(service.manage(request))).await
+    }
+
+    async fn update_cluster_rate_limit(
+        &self,
+        request: Request<UpdateClusterRateLimitPRequest>,
+    ) -> RpcResult<UpdateClusterRateLimitPResponse> {
+        let Observed { service, observer } = &*self.admin;
+        let method = "UpdateClusterRateLimit";
+        observer.observe(method, request, |request| Box::pin(rates::update_cluster_limit(&service.0, request))).await
+    }
+
+    async fn get_cluster_rate_limit(
+        &self,
+        request: Request<GetClusterRateLimitPRequest>,
+    ) -> RpcResult<GetClusterRateLimitPResponse> {
+        require_principal(&request)?;
+        let rate_limit = Some(rates::cluster_limit(&self.admin.service.0).await?);
+        Ok(Response::new(GetClusterRateLimitPResponse { rate_limit }))
     }
 
     async fn get_worker_report(

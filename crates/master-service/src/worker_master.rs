@@ -238,6 +238,12 @@ impl WorkerMaster for WorkerService {
         Ok(Response::new(self.jobs.dispatcher.poll(shared, request.get_ref()).await?))
     }
 
+    async fn reserve_rate(&self, request: Request<ReserveRateRequest>) -> RpcResult<ReserveRateResponse> {
+        self.require_session(&request)?;
+        self.handle.shared.must_lead()?;
+        Ok(Response::new(self.handle.shared.rates.reserve(request.get_ref())))
+    }
+
     async fn report_tasks(&self, request: Request<ReportTasksRequest>) -> RpcResult<ReportTasksResponse> {
         self.require_session(&request)?;
         self.handle.shared.must_lead()?;

@@ -24,6 +24,7 @@ mod master_certificates;
 pub mod metrics;
 pub mod open_generations;
 pub mod persist_backoff;
+pub mod rates;
 pub mod renames;
 pub mod sessions;
 pub mod skipped_keys;
@@ -57,6 +58,7 @@ use master_certificates::MasterCertificates;
 use meta::{Read, StoreError};
 use parking_lot::{Mutex, RwLock};
 use persist_backoff::PersistBackoff;
+use rates::Rates;
 use renames::RecentRenames;
 use sessions::SessionTable;
 use skipped_keys::SkippedKeys;
@@ -89,6 +91,7 @@ pub struct Shared {
     pub started: Monotonic,
     pub timers: Timers,
     pub admission: Admission,
+    pub rates: Rates,
     pub yield_queue: YieldQueue,
 
     // The workers and their work in progress.
@@ -136,6 +139,7 @@ impl Shared {
             entropy,
             timers: Timers::default(),
             admission: Admission::new(config.late),
+            rates: Rates::default(),
             yield_queue: YieldQueue::new(config.rpc_threads),
             registry: Mutex::default(),
             locations: Locations::default(),

@@ -71,7 +71,8 @@ impl Stores {
         let opener = Opener { clock: self.shared.clock.clone(), entropy: self.shared.entropy.clone() };
         let store = ufs::open(&mount.uri, &mount.properties, &self.unseal(&mount)?).map_err(store_error)?;
         let meter = self.ledger.meter(&self.shared, id);
-        let store: Arc<dyn UnderStore> = Arc::new(opener.layered(store).metered(meter));
+        let layered = opener.layered(store).metered(meter).rate_limited(self.shared.rates.limits.clone(), id);
+        let store: Arc<dyn UnderStore> = Arc::new(layered);
         open.insert(id, store.clone());
         Ok(store)
     }

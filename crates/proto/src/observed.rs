@@ -16,7 +16,7 @@ pub struct Observed<T, O> {
 
 /// Wraps the calls of the method with request `Q` and response `R`.
 pub trait Observer<Q, R> {
-    /// Observes one call. An implementation must pass `request` to `call` and return the result unchanged.
+    /// Observes one call. An implementation may delay or refuse it, but changes neither request nor result.
     fn observe<'a>(
         &'a self,
         method: &'static str,

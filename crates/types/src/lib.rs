@@ -17,6 +17,7 @@ mod id;
 mod path;
 mod policy;
 mod principal;
+mod rate;
 mod reason;
 mod recent;
 mod rng;
@@ -46,6 +47,7 @@ pub use id::{
 pub use path::{GfsPath, MAX_DEPTH, MAX_NAME_BYTES, MAX_PATH_BYTES, Name, PathError};
 pub use policy::{CachePolicy, CacheShare, ChecksumKind, LoadMetadata, PersistenceState, ReadPolicy, WriteType};
 pub use principal::{Mode, Principal, Proof, Right};
+pub use rate::{Pacer, RateKind};
 pub use reason::Reason;
 pub use recent::RecentMap;
 pub use rng::SeededRng;

@@ -12,6 +12,7 @@ mod write;
 use crate::capability::Capabilities;
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
+use crate::rates::RateLimits;
 use crate::store::{Attributes, ObjectInfo, Page, PageToken, ReadStream, Removal, UnderStore, WriteOptions, Writer};
 use crate::tags::Tags;
 use crate::version::{ObjectVersion, VersionPage, first_key};
@@ -23,12 +24,12 @@ pub use policy::RequestPolicy;
 use retry::{Backoff, RetryBudget, RetryLimit};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
-use types::{Clock, Entropy, Fingerprint, Mode, UnixMs};
+use types::{Clock, Entropy, Fingerprint, Mode, MountId, RateKind, UnixMs};
 
 /// Timeouts, retry limits and concurrency limits for one store.
 #[derive(Clone, Debug)]
@@ -101,6 +102,12 @@ struct Core {
     read_budget: RetryBudget,
     backoff: Backoff,
     clock: Arc<dyn Clock>,
+    rates: OnceLock<MountRates>,
+}
+
+struct MountRates {
+    limits: Arc<RateLimits>,
+    mount: MountId,
 }
 
 /// The attempts made so far at one operation.
@@ -135,6 +142,7 @@ impl Layered {
             backoff: Backoff { first: options.backoff_first, max: options.backoff_max, entropy },
             options,
             clock,
+            rates: OnceLock::new(),
         };
         let core = Arc::new(core);
         Layered { transfers: inner.with_request_policy(RequestPolicy(Some(core.clone()))), inner, core }
@@ -145,6 +153,14 @@ impl Layered {
         if !self.inner.attach_meter(&meter) {
             self.core.metrics.attach_meter(meter);
         }
+        self
+    }
+
+    /// Delays requests and written bytes to the limits of `mount`. A delay counts towards no timeout of an attempt.
+    ///
+    /// Readers acquire the bandwidth for their bytes themselves, so that they can wait before they allocate a buffer.
+    pub fn rate_limited(self, limits: Arc<RateLimits>, mount: MountId) -> Layered {
+        self.core.rates.get_or_init(|| MountRates { limits, mount });
         self
     }
 
@@ -209,6 +225,19 @@ impl Core {
         if verb == Verb::Read { &self.read_budget } else { &self.budget }
     }
 
+    async fn throttle(&self, kind: RateKind, amount: usize) {
+        if let Some(rates) = self.rates.get() {
+            rates.limits.acquire(rates.mount, kind, amount as u64).await;
+        }
+    }
+
+    /// Returns how long a new read waits for a permit. While the store is failing, open reads keep their permits and
+    /// retry, so it waits just as long. Under a rate limit, they may be slow for any length of time.
+    fn stream_wait(&self) -> Duration {
+        let is_limited = self.rates.get().is_some_and(|rates| rates.limits.applies(rates.mount, &RateKind::ALL));
+        if is_limited { Duration::MAX } else { self.options.read_timeout }
+    }
+
     /// Acquires a permit from `pool`, or fails with `Busy` after `limit`.
     async fn permit(
         &self,
@@ -239,6 +268,7 @@ impl Core {
         limit: Duration,
         operation: impl Future<Output = Result<T, UfsError>>,
     ) -> Result<T, UfsError> {
+        self.throttle(RateKind::StoreRequests, 1).await;
         let _permit = self.permit(&self.calls, self.options.attempt_timeout, verb, key).await?;
         self.timed(verb, key, limit, operation).await
     }

@@ -20,6 +20,7 @@ mod memory;
 mod object;
 mod open;
 mod property;
+mod rates;
 mod read_only;
 mod reason;
 mod store;
@@ -46,6 +47,7 @@ pub use object::{
 };
 pub use open::open;
 pub use property::{Property, PropertyUse, classify_property, is_secret, known_properties, property_prefixes};
+pub use rates::{RateCoordinator, RateKey, RateLimiter, RateLimits, RateUsage};
 pub use read_only::ReadOnly;
 pub use store::{
     Attributes, COPIED_PREFIX_BYTES_MIN, Condition, LIST_LIMIT_MAX, ObjectInfo, ObjectKind, Page, PageToken,

@@ -10,6 +10,7 @@ pub(crate) mod discovery;
 mod handshake;
 mod lookups;
 mod members;
+pub(crate) mod rates;
 pub(crate) mod registration;
 pub(crate) mod report_waiters;
 pub(crate) mod resolve;

@@ -9,15 +9,16 @@
 //! - `bypass` avoids a disk that hangs.
 //! - `refresh` resolves the file again when its metadata turns out to be stale.
 //! - `stats` counts hits and misses.
+//! - `throttle` applies the rate limits.
 
 mod bypass;
 mod lookup;
 mod prefetch;
 mod refresh;
 mod stats;
+mod throttle;
 
 use crate::block_store::{BlockStore, CorruptionFlag, Lease};
-use crate::budget::BUFFER_BYTES;
 use crate::error::WorkerError;
 use crate::hot::HotBlocks;
 use crate::hot::extra::IncomingCopies;
@@ -35,10 +36,12 @@ use smallvec::SmallVec;
 use stats::{CacheOutcome, ReadStats};
 use std::ops::Range;
 use std::sync::Arc;
+use throttle::Allowance;
 use tier::{Admission, PIECE_BYTES};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
-use types::{BlockId, Principal, WriteType};
+use types::{BlockId, Principal, RateKind, WriteType};
+use ufs::RateLimits;
 
 /// Queued reads may use 1/N of the memory budget.
 const QUEUED_SHARE: u64 = 4;
@@ -56,6 +59,7 @@ pub struct Reads {
     pub incoming_copies: IncomingCopies,
     pub admission: Mutex<Admission>,
     pub metrics: Arc<Metrics>,
+    pub rates: Arc<RateLimits>,
     /// Limits the memory, in pieces, that is fetched for reads queued behind another read. Without a limit they could
     /// use up the budget and deadlock the active read.
     pub queued_pieces: Arc<Semaphore>,
@@ -87,6 +91,8 @@ pub struct ReadSpec {
     pub unchecked: bool,
     /// The load follows a client's hint that it will read the block later. It is charged to the prefetch budget.
     pub is_hinted: bool,
+    /// Another worker reads the block, so the limits on clients do not apply.
+    pub is_for_peer: bool,
 }
 
 impl ReadSpec {
@@ -101,6 +107,7 @@ impl ReadSpec {
             is_load: false,
             unchecked: false,
             is_hinted: false,
+            is_for_peer: false,
         }
     }
 }
@@ -130,6 +137,7 @@ pub struct BlockRead {
     disk: DiskState,
     refreshes: Refreshes,
     stats: ReadStats,
+    allowance: Allowance,
     phase: Phase,
 }
 
@@ -201,6 +209,7 @@ impl BlockRead {
             disk: DiskState::Responsive,
             refreshes: Refreshes::default(),
             stats: ReadStats::start(&reads.metrics, file.mount, opened_at),
+            allowance: Allowance::default(),
             phase: Phase::Starting,
             reads,
             caller,
@@ -220,7 +229,7 @@ impl BlockRead {
         spec: ReadSpec,
     ) -> Result<BlockRead, WorkerError> {
         let mut read = BlockRead::open(reads, caller, spec).await?;
-        if read.is_finished() {
+        if read.is_finished() || !read.may_fetch_early() {
             return Ok(read);
         }
         let pieces = (read.block_length() - read.next_offset).div_ceil(PIECE_BYTES) + 1;
@@ -231,6 +240,13 @@ impl BlockRead {
             read.phase = Phase::Queued { _memory: memory };
         }
         Ok(read)
+    }
+
+    /// Returns false if a read that rate limits may delay would take from the last half of [`Reads::queued_pieces`].
+    fn may_fetch_early(&self) -> bool {
+        let reads = &self.reads;
+        let half = reads.store.budget().total_bytes() / QUEUED_SHARE / PIECE_BYTES / 2;
+        !reads.rates.has_own(self.file.mount, &RateKind::ALL) || reads.queued_pieces.available_permits() as u64 > half
     }
 
     /// Returns the next 1 byte to 1 MiB, or `None` at the end. An error ends the read. Cancel-safe.
@@ -254,6 +270,7 @@ impl BlockRead {
         } else {
             self.phase = Phase::Starting;
         }
+        self.throttle().await;
         for _ in 0..CHUNK_ATTEMPTS_MAX {
             self.fill_window().await;
             match self.try_next_chunk().await {
@@ -289,7 +306,7 @@ impl BlockRead {
     /// Makes one attempt to get the next chunk. `None` means that the state has changed and the caller should retry.
     async fn try_next_chunk(&mut self) -> Result<Option<Chunk>, WorkerError> {
         if let Source::Fetch(subscription) = &self.source {
-            let max_bytes = (self.end_offset - self.next_offset).min(BUFFER_BYTES);
+            let max_bytes = (self.end_offset - self.next_offset).min(self.allowance.chunk_bytes);
             match subscription.receive(self.next_offset, max_bytes).await {
                 Received::Bytes(bytes) => {
                     self.count_chunk(bytes.len(), CacheOutcome::Miss);

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tier::Class;
 use tokio::time::sleep;
-use types::{BlockId, Clock, ErrorKind, Monotonic, MountId, Principal, WriteType};
+use types::{BlockId, Clock, ErrorKind, Monotonic, MountId, Principal, RateKind, WriteType};
 use ufs::{Key, UploadBuffers, WriteOptions, Writer};
 
 /// Interval at which a stream renews its incomplete file, so that the master does not expire it.
@@ -72,6 +72,9 @@ impl fmt::Display for Target {
 pub struct Write {
     destination: Destination,
     metrics_guard: MetricsGuard,
+    /// The namespace whose bandwidth limit the data counts towards.
+    limited_mount: Option<MountId>,
+    mounts: Arc<Mounts>,
 }
 
 enum Destination {
@@ -83,6 +86,7 @@ impl Write {
     /// Opens a stream. Fails if the master does not allow the write, there is no space or the under store fails.
     pub async fn open(writes: &Arc<Writes>, caller: Principal, target: &Target) -> Result<Write, WorkerError> {
         let metrics_guard = MetricsGuard::new(writes);
+        let mounts = Arc::clone(&writes.mounts);
         let writes = Arc::clone(writes);
         let destination = match target {
             Target::Block(block) => Destination::Block(Box::new(BlockWrite::open(writes, caller, *block).await?)),
@@ -90,11 +94,35 @@ impl Write {
                 Destination::Store(Box::new(StoreWrite::open(writes, caller, *mount, path).await?))
             }
         };
-        Ok(Write { destination, metrics_guard })
+        Ok(Write { destination, metrics_guard, limited_mount: None, mounts })
+    }
+
+    /// Works like [`Write::open`], for a stream that the rate limits on clients apply to.
+    pub async fn open_for_client(
+        writes: &Arc<Writes>,
+        caller: Principal,
+        target: &Target,
+    ) -> Result<Write, WorkerError> {
+        let mut write = Write::open(writes, caller, target).await?;
+        write.limited_mount = match &write.destination {
+            // The same bytes are counted in the file's stream to the under store.
+            Destination::Block(block) if block.file.write_type.is_through() => None,
+            Destination::Block(block) => Some(block.file.mount),
+            Destination::Store(store) => Some(store.mount),
+        };
+        write.throttle(RateKind::Requests, 1).await;
+        Ok(write)
+    }
+
+    async fn throttle(&mut self, kind: RateKind, amount: u64) {
+        if let Some(mount) = self.limited_mount {
+            self.mounts.rates.acquire(mount, kind, amount).await;
+        }
     }
 
     /// Appends `data`. `checksums` are its verified checksums, or empty if the sender computed none.
     pub async fn append(&mut self, data: Bytes, checksums: Checksums) -> Result<(), WorkerError> {
+        self.throttle(RateKind::Bandwidth, data.len() as u64).await;
         match &mut self.destination {
             Destination::Block(write) => write.append(data, checksums).await,
             Destination::Store(write) => write.append(data, checksums).await,

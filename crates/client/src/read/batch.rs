@@ -46,6 +46,7 @@ pub(super) async fn read_parts(fs: &FileSystem, parts: &[Part<'_>]) -> Vec<Resul
         let (activity, last_activity) = watch::channel(Instant::now());
         for item in &request.items {
             let (sender, data) = oneshot::channel();
+            let silence_timeout = if item.is_rate_limited { fs.config().data_timeout } else { silence_timeout };
             batch.senders.lock()[item.index] = Some(sender);
             pending_parts[item.index] =
                 Some(PendingPart { data, last_activity: last_activity.clone(), silence_timeout });
@@ -72,14 +73,17 @@ struct Item {
     index: usize,
     spec: ReadSpec,
     mount: i64,
+    is_rate_limited: bool,
     /// Another worker that caches the block.
     replica: Option<WorkerStatus>,
 }
 
+/// A worker answers the parts of a request in order, so each rate-limited namespace gets a request of its own.
 fn group_by_worker(items: impl IntoIterator<Item = (WorkerStatus, Item)>) -> Vec<Request> {
-    let mut requests: BTreeMap<WorkerId, Request> = BTreeMap::new();
+    let mut requests: BTreeMap<(WorkerId, Option<i64>), Request> = BTreeMap::new();
     for (worker, item) in items {
-        requests.entry(worker.worker).or_insert_with(|| Request { worker, items: Vec::new() }).items.push(item);
+        let key = (worker.worker, item.is_rate_limited.then_some(item.mount));
+        requests.entry(key).or_insert_with(|| Request { worker, items: Vec::new() }).items.push(item);
     }
     requests.into_values().collect()
 }
@@ -100,8 +104,9 @@ async fn plan_requests(fs: &FileSystem, parts: &[Part<'_>]) -> Vec<Request> {
         }
         let Some((_, worker, replica)) = &chosen else { continue };
         let status = &part.file.status;
+        let is_rate_limited = status.is_rate_limited();
         // An individual read compares a slow worker with the under store. One is enough, since the worker may be fine.
-        let class = ReadClass::of(status.mount_id, range.length);
+        let class = ReadClass::of(status.mount_id, range.length).filter(|_| !is_rate_limited);
         if !has_trial && class.is_some_and(|class| fs.shared.fallbacks.latency.needs_trial(worker.worker, class)) {
             has_trial = true;
             continue;
@@ -109,7 +114,8 @@ async fn plan_requests(fs: &FileSystem, parts: &[Part<'_>]) -> Vec<Request> {
         // A reader of a whole block is likely to continue with the next one.
         let is_whole_block = range.length == status.blocks[range.index].length;
         let spec = part.file.read_spec(range, is_whole_block);
-        items.push((worker.clone(), Item { index, spec, mount: status.mount_id, replica: replica.clone() }));
+        let replica = replica.clone().filter(|_| !is_rate_limited);
+        items.push((worker.clone(), Item { index, spec, mount: status.mount_id, is_rate_limited, replica }));
     }
     group_by_worker(items)
 }
@@ -171,7 +177,7 @@ impl Batch<'_> {
                 slow.inspect(|slow| workers.record_busy(slow));
                 workers.record_success(worker);
             }
-            if slow.is_none() {
+            if slow.is_none() && !item.is_rate_limited {
                 self.fs.record_latency(item.mount, worker, item.spec.length, waited);
             }
             // The receiver is gone if an individual read was faster.

@@ -96,7 +96,7 @@ impl Generation {
             }
             if let Ok(source) = source {
                 source.stream.lease().inspect(|lease| self.retain_lease(lease));
-                if Some(source.worker.worker) == first_worker {
+                if Some(source.worker.worker) == first_worker && !self.status.is_rate_limited() {
                     self.fs.record_latency(self.status.mount_id, &source.worker, part.length, started.elapsed());
                 }
             }

@@ -142,7 +142,7 @@ impl<'a> Selector<'a> {
         part: BlockRange,
     ) -> Option<StoreSource> {
         let shared = &self.file.fs.shared;
-        let delay = shared.fallbacks.delay()?;
+        let delay = shared.fallbacks.delay().filter(|_| !self.file.status.is_rate_limited())?;
         let fallback =
             shared.fallbacks.for_file(&self.file.status).filter(|_| shared.workers.claim_comparison(worker))?;
         match timeout(delay, fallback.open(self.file_range(part))).await {

@@ -104,7 +104,9 @@ impl Generation {
             if cursor.position == 0 { Some(waited) } else { cursor.total_wait.map(|total| total + waited) };
         cursor.position += length;
         cursor.delivered_end = cursor.position;
-        if let Some(total) = cursor.total_wait.filter(|_| cursor.position == self.status.length) {
+        if let Some(total) = cursor.total_wait.filter(|_| cursor.position == self.status.length)
+            && !self.status.is_rate_limited()
+        {
             self.fs.record_latency(self.status.mount_id, &source.worker, cursor.position, total);
         }
         cursor.throughput.record(length, waited);

@@ -7,6 +7,7 @@ mod delete;
 mod freshness;
 mod ls;
 mod policy;
+mod rates;
 mod secret_file;
 mod stat;
 mod ttl;

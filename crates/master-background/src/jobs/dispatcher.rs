@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
-use types::{Monotonic, WorkerId};
+use types::{GfsPath, Monotonic, Pacer, WorkerId};
 
 /// How long a poll waits for a task. It also bounds the delay of a cancellation.
 const POLL_WAIT: Duration = Duration::from_millis(250);
@@ -78,8 +78,11 @@ struct Task {
 struct Budget {
     free_slots: u32,
     bytes_per_second: Option<u64>,
-    /// The bandwidth is used up until this time.
-    spent_until: Monotonic,
+    pacer: Pacer,
+    /// The top-level directories that the job works in.
+    tops: Vec<GfsPath>,
+    /// Whether one of them has a rate limit towards its store. Such jobs leave half of the slots to the others.
+    is_throttled: bool,
     processed_bytes: u64,
 }
 
@@ -103,12 +106,23 @@ impl Dispatcher {
         let budget = Budget {
             free_slots: spec.tasks_max.unwrap_or(u32::MAX),
             bytes_per_second: spec.bytes_per_second,
-            spent_until: Monotonic::default(),
+            pacer: Pacer::default(),
+            tops: Vec::new(),
+            is_throttled: false,
             processed_bytes: 0,
         };
         self.state.lock().jobs.insert(job, budget);
         self.idle_ended.notify_waiters();
         TaskSubmitter { dispatcher: self, job, priority: spec.priority }
+    }
+
+    /// Records the paths of an open job, whose namespaces may have rate limits.
+    pub fn set_paths<'a>(&self, job: JobId, paths: impl Iterator<Item = &'a GfsPath>) {
+        let mut tops: Vec<GfsPath> =
+            paths.map(|path| path.levels().next().map_or_else(GfsPath::root, |(_, top)| top)).collect();
+        tops.sort_by(|a, b| a.as_str().cmp(b.as_str()));
+        tops.dedup();
+        self.state.lock().jobs.entry(job).and_modify(|budget| budget.tops = tops);
     }
 
     /// Stops holding idle polls, so that a shutdown does not wait for them.
@@ -166,6 +180,9 @@ impl Dispatcher {
         shared.must_lead()?;
         if request.held.is_empty() {
             shared.timeout(IDLE_WAIT, self.wait_for_job()).await;
+        }
+        for budget in self.state.lock().jobs.values_mut() {
+            budget.is_throttled = shared.rates.limits_store_of(&budget.tops);
         }
         let deadline = shared.clock.monotonic() + POLL_WAIT;
         let changed = self.state.lock().workers.get(&WorkerId(request.worker)).map(|queue| queue.changed.clone());
@@ -231,7 +248,10 @@ impl State {
             if !self.jobs.values().any(|budget| budget.allows(now)) {
                 break;
             }
-            let is_allowed = |task: &Task| self.jobs.get(&task.job).is_some_and(|budget| budget.allows(now));
+            let is_throttled = |task: &&Task| self.jobs.get(&task.job).is_some_and(|budget| budget.is_throttled);
+            let has_throttled_slot = queue.running.values().filter(is_throttled).count() < slots.div_ceil(2);
+            let may_start = |budget: &Budget| budget.allows(now) && (has_throttled_slot || !budget.is_throttled);
+            let is_allowed = |task: &Task| self.jobs.get(&task.job).is_some_and(may_start);
             let rank = queue.waiting.iter().find(|(_, task)| is_allowed(task)).map(|(rank, _)| *rank);
             let has_slot = |(Reverse(priority), _): &Rank| {
                 queue.running.values().filter(|task| task.priority >= *priority).count() < slots
@@ -278,13 +298,12 @@ impl State {
 
 impl Budget {
     fn allows(&self, now: Monotonic) -> bool {
-        self.free_slots > 0 && self.spent_until <= now + BURST
+        self.free_slots > 0 && self.pacer.backlog(now) <= BURST
     }
 
     fn spend(&mut self, bytes: u64, now: Monotonic) {
         if let Some(rate) = self.bytes_per_second {
-            let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(rate.max(1));
-            self.spent_until = self.spent_until.max(now) + Duration::from_nanos(nanos.try_into().unwrap_or(u64::MAX));
+            self.pacer.spend(bytes, rate, now);
         }
     }
 }

@@ -217,6 +217,8 @@ impl Runner<'_> {
 impl<'a> Context<'a> {
     pub fn new(jobs: &'a Jobs, id: JobId, spec: JobSpec, principal: Principal, roots: Vec<GfsPath>) -> Context<'a> {
         let (Jobs { fs, dispatcher, .. }, tasks) = (jobs, jobs.dispatcher.open(id, &spec));
+        let target = if let JobWork::Copy(copy) | JobWork::Move(copy) = &spec.work { Some(&copy.target) } else { None };
+        dispatcher.set_paths(id, roots.iter().chain(target));
         Context {
             fs,
             dispatcher,

@@ -16,7 +16,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::Status;
-use types::{ErrorKind, LogIndex, Monotonic, Reason, Term};
+use types::{ErrorKind, LogIndex, Monotonic, Pacer, Reason, Term};
 
 /// Size of one streamed piece of a file.
 const PIECE_BYTES: usize = 256 << 10;
@@ -47,8 +47,7 @@ pub struct CheckpointServer {
     checkpoints: Mutex<VecDeque<Checkpoint>>,
     /// Serializes the creation of checkpoints.
     creation_lock: tokio::sync::Mutex<()>,
-    /// The time at which all reserved bytes will have been sent at the allowed rate.
-    reserved_until: Mutex<Monotonic>,
+    pacer: Mutex<Pacer>,
 }
 
 impl CheckpointServer {
@@ -65,7 +64,7 @@ impl CheckpointServer {
             bytes_per_second,
             checkpoints: Mutex::default(),
             creation_lock: tokio::sync::Mutex::default(),
-            reserved_until: Mutex::default(),
+            pacer: Mutex::default(),
         })
     }
 
@@ -179,11 +178,10 @@ impl CheckpointServer {
     fn reserve_bandwidth(&self, bytes: usize) -> Duration {
         let Some(rate) = self.bytes_per_second else { return Duration::ZERO };
         let now = self.shared.clock.monotonic();
-        let mut reserved_until = self.reserved_until.lock();
-        let starts_at = (*reserved_until).max(now);
-        let nanos = u128::try_from(bytes).expect("usize is at most 64 bits") * 1_000_000_000 / u128::from(rate.max(1));
-        *reserved_until = starts_at + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
-        starts_at - now
+        let mut pacer = self.pacer.lock();
+        let delay = pacer.backlog(now);
+        pacer.spend(bytes as u64, rate, now);
+        delay
     }
 }
 

@@ -36,6 +36,8 @@ pub struct Call {
     text: Vec<u8>,
     caller_bytes: usize,
     operations: usize,
+    /// If this is set, operations are not formatted, and only the first path of each is collected.
+    first_paths: Option<Vec<String>>,
 }
 
 impl Call {
@@ -49,7 +51,14 @@ impl Call {
         if interface == Interface::Web {
             text.extend_from_slice(b",\"web\":true");
         }
-        Call { method, caller_bytes: text.len(), text, operations: 0 }
+        Call { method, caller_bytes: text.len(), text, operations: 0, first_paths: None }
+    }
+
+    /// Returns the first path of each operation on files that `describe` adds.
+    pub fn first_paths(method: &'static str, describe: impl FnOnce(&mut Call)) -> Vec<String> {
+        let mut call = Call { method, text: Vec::new(), caller_bytes: 0, operations: 0, first_paths: Some(Vec::new()) };
+        describe(&mut call);
+        call.first_paths.unwrap_or_default()
     }
 
     /// Begins an operation that is named after the method.
@@ -59,11 +68,18 @@ impl Call {
 
     /// Begins an operation on a namespace, whose name is also a path.
     pub fn namespace(&mut self, name: &str) -> &mut Call {
+        if self.first_paths.is_some() {
+            return self;
+        }
         self.paths([format!("/{}", truncate(name.trim_matches('/'))).as_str()])
     }
 
     /// Begins an operation. `name` must need no escaping.
     pub fn operation<'a>(&mut self, name: &'static str, paths: impl IntoIterator<Item = &'a str>) -> &mut Call {
+        if let Some(first_paths) = &mut self.first_paths {
+            first_paths.extend(paths.into_iter().next().map(str::to_owned));
+            return self;
+        }
         if self.operations > 0 {
             self.text.push(b'\n');
         }

@@ -32,6 +32,7 @@ pub fn prometheus(services: &Services) -> String {
         page.add(name, kind, sample.help, Vec::new(), Value::Number(sample.value));
     }
     page.add_latencies(shared);
+    page.add_rates(shared);
     for (path, usage) in services.savings.ledger.totals() {
         page.add_usage(&path, &usage, &shared.config.prices.estimate(&usage));
     }
@@ -82,6 +83,24 @@ impl Page {
     fn add(&mut self, name: String, kind: MetricType, help: &'static str, labels: Labels, value: Value) {
         let family = self.0.entry(name).or_insert_with(|| Family { kind, help, samples: BTreeMap::new() });
         family.samples.entry(labels).or_insert(value);
+    }
+
+    fn add_rates(&mut self, shared: &Shared) {
+        for rate in shared.rates.report() {
+            let labels = vec![("namespace", rate.path.unwrap_or_else(|| "cluster".to_owned())), ("kind", rate.kind)];
+            let mut add = |name: &str, kind, help, value| {
+                self.add(format!("goosefs_rate_{name}"), kind, help, labels.clone(), Value::Number(value));
+            };
+            let throttled = rate.throttled_ms as f64 / 1e3;
+            add("limit", MetricType::Gauge, "Allowed bytes or requests per second", rate.limit_per_second as f64);
+            add("used_total", MetricType::Counter, "Bytes or requests that a rate limit admitted", rate.total as f64);
+            add(
+                "throttled_seconds_total",
+                MetricType::Counter,
+                "Time in which a rate limit delayed callers",
+                throttled,
+            );
+        }
     }
 
     fn add_latencies(&mut self, shared: &Shared) {

@@ -157,6 +157,7 @@ impl WorkerService {
             term: term.0,
             masters: shared.master_list(),
             report_uploads,
+            rates: shared.rate_table(),
             mounts_version,
             has_jobs,
             usage_recorded,

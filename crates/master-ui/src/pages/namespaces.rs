@@ -1,5 +1,7 @@
 //! The namespaces: their stores, policies and savings.
 
+mod rates;
+
 use crate::cached_share;
 use crate::problem::Problem;
 use crate::visit::Visit;
@@ -50,6 +52,7 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
         div.heading { h1 { "Namespaces" } (period.selector(layout::NAMESPACES.path)) }
         div.stacked { (widgets::table("Namespaces", &headers, &rows)) }
         (cached_share::footnote(&shares))
+        (rates::render(&fs.shared().rates.report()))
         @if mounts.len() == 1 {
             (widgets::empty("Only the root store is mounted", "To mount a bucket, run:", Some("goosefs ns create NAME s3://BUCKET/")))
         }

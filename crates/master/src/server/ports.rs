@@ -17,6 +17,7 @@ use master_service::limits::LimitService;
 use master_service::members::MembersService;
 use master_service::metrics::ClientMetrics;
 use master_service::quarantine::QuarantineService;
+use master_service::rates::Throttle;
 use master_service::savings::SavingsService;
 use master_service::sessions::SessionService;
 use master_service::trees::Trees;
@@ -137,6 +138,7 @@ pub(super) fn serve_clients(
     };
     let impersonation = config.impersonation.clone().for_users(&config.superuser, "*");
     let auditor = Auditor { log: services.audit_log.clone(), interface: Interface::Rpc };
+    let throttle = Throttle::new(shared.clone());
 
     let mut native = NativeService::new(identify.clone(), impersonation.clone()).timed(shared.metrics.calls.clone());
     let mut routes = Routes::new().timed(shared.metrics.calls.clone());
@@ -157,7 +159,7 @@ pub(super) fn serve_clients(
         ServiceVersionClientServiceServer
     );
     register!(
-        auditor.wrap(Arc::new(services.clone())),
+        auditor.wrap(throttle.wrap(services.clone())),
         grpc::file::file_system_master_client_service_calls,
         FileSystemMasterClientServiceServer,
         request: MAX_MESSAGE_BYTES,
@@ -175,7 +177,7 @@ pub(super) fn serve_clients(
         request: MAX_MESSAGE_BYTES
     );
     register!(
-        auditor.wrap(Arc::new(Batches(fs.clone()))),
+        auditor.wrap(throttle.wrap(Batches(fs.clone()))),
         admin::batches_calls,
         BatchesServer,
         request: MAX_MESSAGE_BYTES,
@@ -190,9 +192,9 @@ pub(super) fn serve_clients(
     register!(auditor.wrap(Arc::new(trees)), admin::tree_operations_calls, TreeOperationsServer);
     register!(auditor.wrap(Arc::new(LimitService(services.clone()))), admin::limits_calls, LimitsServer);
     register!(Arc::new(SavingsService(services.clone())), admin::savings_calls, SavingsServer);
-    register!(auditor.wrap(Arc::new(Files::new(&services))), admin::file_system_calls, FileSystemServer);
-    register!(auditor.wrap(Arc::new(services.clone())), admin::generations_calls, GenerationsServer);
-    register!(auditor.wrap(Arc::new(SessionService::new(&services))), admin::sessions_calls, SessionsServer);
+    register!(auditor.wrap(throttle.wrap(Files::new(&services))), admin::file_system_calls, FileSystemServer);
+    register!(auditor.wrap(throttle.wrap(services.clone())), admin::generations_calls, GenerationsServer);
+    register!(auditor.wrap(throttle.wrap(SessionService::new(&services))), admin::sessions_calls, SessionsServer);
     register!(auditor.wrap(Arc::new(WorkersService(services.clone()))), admin::workers_calls, WorkersServer);
     register!(auditor.wrap(Arc::new(QuarantineService(services.clone()))), admin::quarantine_calls, QuarantineServer);
     register!(Arc::new(HealthService(services.clone())), admin::health_calls, HealthServer);

@@ -231,8 +231,10 @@ impl BlockSession {
     }
 
     async fn start_read(&mut self, body: Bytes, priority: ReadPriority) -> Result<Parts, Status> {
-        let request = ReadBlock::decode(body)
+        let mut request = ReadBlock::decode(body)
             .map_err(|error| status(ErrorKind::Invalid, format!("cannot decode the read request: {error}")))?;
+        // Reads between workers are exempt from rate limits.
+        request.from_worker &= self.caller.may_be_worker();
         let caller = self.caller().await?;
         let handler = self.service.reads.as_ref();
         let handler =

@@ -10,7 +10,7 @@ use crate::auth::groups::GroupList;
 use crate::auth::identify::{Access, Identify};
 use crate::auth::sasl::{Impersonation, MAX_HANDSHAKE_BYTES, subject_of};
 use crate::reason::attached_reason;
-use crate::security::Authenticated;
+use crate::security::{Authenticated, Role};
 use crate::server::calls::ActiveCall;
 use crate::server::latencies::CallLatencies;
 use crate::server::{Core, MAX_RESPONSE_BYTES, Opened, OverloadMonitor, is_never_shed, send_and_close};
@@ -250,6 +250,11 @@ pub(super) struct Caller {
 }
 
 impl Caller {
+    /// Returns false if the connection's credential shows that the caller is not a worker.
+    pub(super) fn may_be_worker(&self) -> bool {
+        self.identity.as_ref().is_none_or(|identity| identity.credential.role == Role::Worker)
+    }
+
     /// Returns the effective user for a method with this `access`, and how the identity was established. Errors: the
     /// caller must authenticate.
     fn user<'a>(&'a self, identify: &'a Identify, access: Access) -> Result<(&'a str, Proof), Status> {

@@ -9,6 +9,7 @@ use crate::key::Key;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use types::RateKind;
 
 /// A request's timeout is one `transfer_timeout` per this many bytes.
 const BYTES_PER_TIMEOUT: u64 = 128 << 20;
@@ -48,6 +49,13 @@ impl RequestPolicy {
         }
     }
 
+    /// Waits until the store's rate limit allows `amount`.
+    pub(crate) async fn throttle(&self, kind: RateKind, amount: usize) {
+        if let Some(core) = &self.0 {
+            core.throttle(kind, amount).await;
+        }
+    }
+
     /// Sends a metadata request without retrying it.
     pub(crate) async fn once<T>(
         &self,
@@ -78,6 +86,7 @@ impl RequestPolicy {
         // The retry period starts at the first failure, so a request that timed out is retried too.
         let mut attempts = None;
         loop {
+            core.throttle(RateKind::StoreRequests, 1).await;
             let permit = core.write_permit().await;
             let outcome = core.timed(verb, key, cost.timeout(&core.options), Box::pin(request())).await;
             drop(permit);

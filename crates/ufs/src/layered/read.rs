@@ -32,8 +32,7 @@ pub(super) async fn open(
     range: Range<u64>,
     condition: Option<&Fingerprint>,
 ) -> Result<ReadStream, UfsError> {
-    // While the store is failing, open reads keep their permits and retry. A new read waits just as long for a permit.
-    let permit = core.permit(&core.streams, core.options.read_timeout, Verb::Read, key).await?;
+    let permit = core.permit(&core.streams, core.stream_wait(), Verb::Read, key).await?;
     let opened = core.call(Verb::Read, key, || inner.read(key, range.clone(), condition)).await?;
     let fingerprint = opened.fingerprint.clone();
     let state = ResumableRead {

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::time::timeout;
+use types::RateKind;
 
 /// The copy of a prefix gets one more transfer timeout for each of these.
 const COPY_BYTES_PER_TIMEOUT: u64 = 256 << 20;
@@ -55,6 +56,7 @@ impl Writer for LayeredWriter {
     }
 
     async fn write(&mut self, bytes: Bytes) -> Result<(), UfsError> {
+        self.core.throttle(RateKind::StoreBandwidth, bytes.len()).await;
         let mut writer = self.take_writer()?;
         let mut attempts = Attempts::begin();
         loop {

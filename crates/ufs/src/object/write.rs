@@ -334,6 +334,7 @@ impl Writer for ObjectWriter {
     async fn write(&mut self, mut bytes: Bytes) -> Result<(), UfsError> {
         self.begin_call()?;
         let count = bytes.len();
+        self.store.policy.throttle(types::RateKind::StoreBandwidth, count).await;
         while !bytes.is_empty() {
             // A full part is sent only when more bytes follow, so the last part is never empty.
             if self.free_bytes() == 0 {

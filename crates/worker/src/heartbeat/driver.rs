@@ -10,6 +10,7 @@ use crate::error::WorkerError;
 use crate::hot::HotBlocks;
 use crate::jobs::TaskRunner;
 use crate::master_client::MasterLink;
+use crate::master_client::rates::apply_table;
 use crate::master_client::registration::{
     Registered, ResumePoint, WorkerInfo, block_to_wire, corrupt_block_to_wire, directory_to_wire,
 };
@@ -368,6 +369,9 @@ impl Driver {
             components.metrics.heartbeat_seconds.record(components.clock.monotonic() - started);
             if let Some(receipt) = receipt.filter(|_| response.usage_recorded) {
                 usage.lock().mark_recorded(receipt);
+            }
+            if let Some(table) = &response.rates {
+                apply_table(&components.mounts.rates, table);
             }
             if let Some(list) = &response.masters {
                 link.update_members(list);

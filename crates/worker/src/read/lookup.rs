@@ -3,7 +3,6 @@
 use super::stats::CacheOutcome;
 use super::{BlockRead, Chunk, Source, piece_of};
 use crate::block_store::{Lease, Origin, ReadOutcome};
-use crate::budget::BUFFER_BYTES;
 use crate::error::WorkerError;
 use crate::under_store::fetch::{Attached, FetchRequest, Subscription};
 use std::sync::Arc;
@@ -42,7 +41,7 @@ impl BlockRead {
     /// Reads the next chunk from the cached block. Returns `None` if its first piece has disappeared.
     pub(super) async fn read_cached(&mut self, lease: &Lease) -> Result<Option<Chunk>, WorkerError> {
         let first_piece = piece_of(self.next_offset);
-        let max_bytes = self.reads.store.budget().chunk_bytes(BUFFER_BYTES);
+        let max_bytes = self.reads.store.budget().chunk_bytes(self.allowance.chunk_bytes);
         let max_pieces = u32::try_from(max_bytes / PIECE_BYTES).unwrap_or(1).max(1);
         let end_piece = lease.present_until(first_piece, first_piece + max_pieces);
         let start = self.next_offset;

@@ -7,7 +7,7 @@ use crate::metrics::namespaces::{Backing, NamespaceStats};
 use std::sync::Arc;
 use tier::AccessKind;
 use tokio::time::Instant;
-use types::MountId;
+use types::{MountId, RateKind};
 
 /// Whether data came from the cache. It counts as a hit only if it was cached independently of this reader.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -82,7 +82,9 @@ impl BlockRead {
 
     /// Counts a cached chunk towards the detection of hot blocks, if another worker could hold a copy.
     fn record_demand(&mut self, bytes: u64) {
-        if self.file.sole_worker || !self.file.is_persisted {
+        // More copies do not help readers that wait for a rate limit.
+        let is_limited = self.reads.rates.applies(self.file.mount, &RateKind::CLIENT);
+        if self.file.sole_worker || !self.file.is_persisted || is_limited {
             return;
         }
         let now = Instant::now();

@@ -75,10 +75,10 @@ async fn next_relayed(mut relay: Box<Relay>) -> Result<Option<(Part, ReadState)>
 }
 
 fn spec_of(request: &ReadBlock) -> Result<ReadSpec, WorkerError> {
-    let ReadBlock { block, offset, length, positioned, passes, checked, from_worker: _ } = *request;
+    let ReadBlock { block, offset, length, positioned, passes, checked, from_worker } = *request;
     let block = block_of(Some(i64::try_from(block).unwrap_or(-1)))?;
     let (length, no_cache, unchecked) = (Some(length), passes, !checked);
-    Ok(ReadSpec { offset, length, positioned, no_cache, unchecked, ..ReadSpec::whole(block) })
+    Ok(ReadSpec { offset, length, positioned, no_cache, unchecked, is_for_peer: from_worker, ..ReadSpec::whole(block) })
 }
 
 /// Opens the sink for one write.
@@ -90,7 +90,7 @@ pub fn write(service: &Service, request: WriteBytes, caller: &Principal) -> Writ
                 0 => Target::StoreFile { mount: MountId(request.mount), path: request.store_path },
                 block => Target::Block(block_of(Some(block.cast_signed()))?),
             };
-            Write::open(&writes, caller, &target).await
+            Write::open_for_client(&writes, caller, &target).await
         };
         let write = opened.await.map_err(write_status)?;
         Ok(Box::new(NativeWrite { write, tasks }) as Box<dyn WriteSink>)

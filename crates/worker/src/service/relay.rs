@@ -3,6 +3,7 @@
 //! That happens when the client's worker list or block locations are out of date: the holder has just joined, or is
 //! about to leave. The data is not cached here.
 
+use crate::budget::BUFFER_BYTES;
 use crate::error::WorkerError;
 use crate::peers::{ChunkStream, read_with_budget};
 use crate::read::{ReadSpec, Reads};
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 use tracing::debug;
-use types::{BlockId, Principal};
+use types::{BlockId, MountId, Principal, RateKind};
 
 /// How long a read of a persisted block waits for the master or the holder, before it turns to the store.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -21,6 +22,9 @@ const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Relay {
     reads: Arc<Reads>,
     user: String,
+    mount: MountId,
+    /// Offset up to which bandwidth has been acquired.
+    allowed_end: u64,
     pub block: BlockId,
     /// The bytes that have not been returned yet.
     pub remaining: Range<u64>,
@@ -54,13 +58,22 @@ impl Relay {
             }
         };
         let (reads, user) = (Arc::clone(reads), caller.user.clone());
-        Ok((!holders.is_empty()).then_some(Relay { reads, user, block, remaining, holders, stream: None, patience }))
+        if holders.is_empty() {
+            return Ok(None);
+        }
+        let mount = file.mount;
+        reads.rates.acquire(mount, RateKind::Requests, 1).await;
+        let allowed_end = remaining.start;
+        Ok(Some(Relay { reads, user, mount, allowed_end, block, remaining, holders, stream: None, patience }))
     }
 
     /// Returns the next chunk. Returns `None` at the end, and when all holders have failed.
     pub async fn next(&mut self) -> Option<Bytes> {
         while !self.remaining.is_empty() {
             let holder = self.holders.last()?.clone();
+            let chunk_end = (self.remaining.start + BUFFER_BYTES).min(self.remaining.end);
+            self.reads.rates.acquire(self.mount, RateKind::Bandwidth, chunk_end - self.allowed_end).await;
+            self.allowed_end = chunk_end;
             match timeout(self.patience, self.next_from(&holder)).await {
                 Ok(Ok(Some(data))) => {
                     self.remaining.start += data.len() as u64;

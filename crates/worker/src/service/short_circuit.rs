@@ -13,7 +13,7 @@ use rpc::{FdLease, LeaseHolder, LeaseUse};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tier::{AccessKind, Class};
-use types::{BlockId, Principal, Usage};
+use types::{BlockId, Principal, RateKind, Usage};
 
 /// At most 1/N of the worker's capacity may be leased at once, which leaves the rest for new blocks.
 const LEASED_DIVISOR: u64 = 4;
@@ -79,7 +79,9 @@ impl ShortCircuit {
     async fn resolve(&self, raw: u64, caller: &Principal) -> Option<(BlockId, Arc<ResolvedFile>)> {
         let block = block_of(i64::try_from(raw).ok()).ok()?;
         let file = self.reads.resolver.for_read(caller, block.container()).await.ok()?;
-        (file.complete && !file.range_of(block).is_empty()).then_some((block, file))
+        // The worker cannot delay reads through a descriptor.
+        let is_limited = self.reads.rates.applies(file.mount, &RateKind::CLIENT);
+        (!is_limited && file.complete && !file.range_of(block).is_empty()).then_some((block, file))
     }
 
     fn lease_block(&self, lease: Lease, resolved: &ResolvedFile, max_bytes: u64) -> Option<FdLease> {

@@ -232,6 +232,12 @@ impl Fetcher {
         subscription
     }
 
+    /// Returns whether rate limits may keep the fetches of a namespace waiting while those of others proceed. Its
+    /// prefetch then leaves half of every shared pool to the others.
+    fn is_throttled(&self, file: &ResolvedFile) -> bool {
+        self.inner.mounts.rates.has_own(file.mount, &types::RateKind::ALL)
+    }
+
     pub fn windows(&self) -> &Arc<Windows> {
         &self.inner.windows
     }
@@ -256,6 +262,9 @@ impl Fetcher {
             offset = end;
             if self.inner.store.resident_bytes(block) == Some(block_range.end - block_range.start) {
                 continue;
+            }
+            if self.is_throttled(file) && self.inner.predicted_slots.available_permits() <= PREDICTED_FETCHES_MAX / 2 {
+                return;
             }
             let Ok(slot) = Arc::clone(&self.inner.predicted_slots).try_acquire_owned() else { return };
             let fetcher = self.clone();

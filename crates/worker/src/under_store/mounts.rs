@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use types::{Clock, Entropy, Monotonic, MountId};
-use ufs::{Key, LayerOptions, Layered, UfsError, UnderStore};
+use ufs::{Key, LayerOptions, Layered, RateLimits, UfsError, UnderStore};
 
 /// How long a mount's settings are cached if no master announces a change.
 const SETTINGS_TTL: Duration = Duration::from_secs(30);
@@ -60,6 +60,8 @@ pub fn parse_key(text: &str) -> Result<Key, WorkerError> {
 
 /// The cache of open under stores, by mount.
 pub struct Mounts {
+    /// The rate limits that the leader announced last.
+    pub rates: Arc<RateLimits>,
     link: Arc<MasterLink>,
     opener: Arc<OpenStore>,
     clock: Arc<dyn Clock>,
@@ -80,7 +82,18 @@ impl Mounts {
         options: LayerOptions,
         metrics: Arc<Metrics>,
     ) -> Mounts {
-        Mounts { link, opener, clock, entropy, options, metrics, open: Mutex::default(), generation: AtomicU64::new(0) }
+        let rates = Arc::new(RateLimits::with_coordinator(link.clone()));
+        Mounts {
+            rates,
+            link,
+            opener,
+            clock,
+            entropy,
+            options,
+            metrics,
+            open: Mutex::default(),
+            generation: AtomicU64::new(0),
+        }
     }
 
     /// Makes the next use of each mount fetch its settings from the master.
@@ -117,6 +130,7 @@ impl Mounts {
         let store = (self.opener)(&info).map_err(|source| WorkerError::StoreOpen { mount: mount.0, source })?;
         let layered = Layered::new(store, self.options.clone(), Arc::clone(&self.clock), Arc::clone(&self.entropy));
         let layered = layered.metered(Arc::clone(&self.metrics.spaces.stats_of_mount(mount).usage));
+        let layered = layered.rate_limited(Arc::clone(&self.rates), mount);
         let mounted = Mounted { store: Arc::new(layered), info: Arc::new(info), fetched_at: now, generation };
         open.insert(mount, mounted.clone());
         Ok(mounted)

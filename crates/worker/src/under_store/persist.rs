@@ -98,7 +98,9 @@ impl Persister {
     /// Uploads one file and reports the outcome to the master. Stops without a report when `cancelled` becomes true. A
     /// cancellation before the grant leaves nothing in the store.
     pub async fn run(&self, task: Task, mut cancelled: watch::Receiver<bool>) {
-        let Ok(_slot) = self.slots.acquire().await else { return };
+        // An upload that waits for a rate limit must not occupy a slot. The leader bounds the number of such uploads.
+        let is_throttled = self.mounts.rates.has_own(task.mount, &types::RateKind::STORE);
+        let _slot = if is_throttled { None } else { self.slots.acquire().await.ok() };
         if *cancelled.borrow() {
             return;
         }

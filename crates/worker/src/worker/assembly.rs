@@ -126,6 +126,7 @@ impl Assembly {
             incoming_copies: IncomingCopies::default(),
             admission: Mutex::new(Admission::new(config.admission)),
             metrics: Arc::clone(&metrics),
+            rates: Arc::clone(&mounts.rates),
             queued_pieces: Reads::queued_pieces_limit(&store),
         });
         let writes = Arc::new(Writes {

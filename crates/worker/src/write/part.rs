@@ -12,11 +12,12 @@ use proto::admin::WritePart;
 use rpc::Checksums;
 use std::sync::Arc;
 use tier::Class;
-use types::Principal;
+use types::{MountId, Principal, RateKind};
 use ufs::{Key, PartWriter, UfsError};
 
 pub(super) struct PartWrite {
     writes: Arc<Writes>,
+    mount: MountId,
     key: Key,
     writer: PartWriter,
     /// `None` if the part is not cached, or no longer.
@@ -43,11 +44,12 @@ impl PartWrite {
         let file = Arc::new(ResolvedFile { mount: upload.mount, ..draft.clone() });
         let cache = upload.cacheable.then(|| CachedPart { caller: caller.clone(), file, next_index: 0, block: None });
         writes.metrics.store_write_streams.inc();
-        PartWrite { writes: Arc::clone(writes), key: upload.key, writer, cache }
+        PartWrite { writes: Arc::clone(writes), mount: upload.mount, key: upload.key, writer, cache }
     }
 
     pub async fn append(&mut self, data: Bytes) -> Result<(), WorkerError> {
         let bytes = u64::try_from(data.len()).expect("a message is smaller than 2^64");
+        self.writes.mounts.rates.acquire(self.mount, RateKind::Bandwidth, bytes).await;
         self.writer.write(data.clone()).await.map_err(|error| store_error(&self.key, error))?;
         self.writes.metrics.store_write_bytes.inc_by(bytes);
         if let Some(cache) = &mut self.cache

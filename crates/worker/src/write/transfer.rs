@@ -60,7 +60,9 @@ impl Transfer {
         Ok(Transfer(match kind {
             Kind::WritePart(part) => {
                 check_part(part.number, part.length)?;
-                State::Part(Box::new(PartWrite::open(writes, caller, &draft, upload.await?, part)))
+                let upload = upload.await?;
+                writes.mounts.rates.acquire(upload.mount, types::RateKind::Requests, 1).await;
+                State::Part(Box::new(PartWrite::open(writes, caller, &draft, upload, part)))
             }
             Kind::CopyPart(part) => State::CopiedPart { etag: copy_part(writes, caller, upload, part).await? },
             Kind::Complete(completion) => {

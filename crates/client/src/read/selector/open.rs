@@ -105,7 +105,7 @@ impl Selector<'_> {
     /// Returns the hedging policy if it applies, which is when the first of `alternatives` also caches the block.
     pub(super) fn hedges(&self, alternatives: &VecDeque<WorkerStatus>, part: BlockRange) -> Option<&Hedges> {
         let can_hedge = alternatives.front().is_some_and(|next| self.file.is_cached_on(next, part));
-        can_hedge.then_some(&self.file.fs.shared.hedges)
+        (can_hedge && !self.file.status.is_rate_limited()).then_some(&self.file.fs.shared.hedges)
     }
 
     pub(super) async fn open_stream(

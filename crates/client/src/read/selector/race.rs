@@ -85,7 +85,9 @@ impl Selector<'_> {
             }
             Winner::Worker(next)
         };
-        let Some(delay) = fallbacks.delay() else { return in_time(stream.next().await) };
+        let Some(delay) = fallbacks.delay().filter(|_| !self.file.status.is_rate_limited()) else {
+            return in_time(stream.next().await);
+        };
         let range = self.file_range(part);
         let class = ReadClass::of(self.file.status.mount_id, range.end - range.start).filter(|_| !stream.has_begun());
         let trial = class.filter(|class| fallbacks.latency.needs_trial(worker.worker, *class));
@@ -139,6 +141,11 @@ impl Selector<'_> {
     ) -> Option<(Bytes, ReadStream, WorkerStatus)> {
         let workers = &self.file.fs.shared.workers;
         let mut has_waited = false;
+        if self.file.status.is_rate_limited() {
+            // Every worker would wait for the same limit.
+            workers.detect_hang(slow, PROBE_TIMEOUT).await;
+            has_waited = true;
+        }
         for other in alternatives {
             if !has_waited && !self.file.is_cached_on(other, part) {
                 timeout(SILENCE_TIMEOUT, workers.detect_hang(slow, PROBE_TIMEOUT)).await.ok();

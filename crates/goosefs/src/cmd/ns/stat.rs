@@ -3,7 +3,7 @@
 use super::freshness::Policies;
 use super::ls::to_json;
 use super::ttl::DisplayTtl;
-use super::{find, read_policy_name, write_policy_name};
+use super::{find, rates, read_policy_name, write_policy_name};
 use crate::cmd::{CommandResult, Context};
 use crate::settings::HIDDEN;
 use client::Namespace;
@@ -28,10 +28,18 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let namespace = find(&fs, &args.name).await?;
     let ttl = DisplayTtl::fetch(&fs, &namespace).await?;
     let freshness = Policies::read(&fs).await?.for_namespace(&namespace);
+    let rates = rates::fetch(&fs, &namespace).await?;
     if args.json {
-        println!("{}", to_json(&namespace, ttl, freshness));
+        let mut document = to_json(&namespace, ttl, freshness);
+        if !rates.is_empty() {
+            document["rates"] = rates.iter().map(rates::to_json).collect();
+        }
+        println!("{document}");
     } else {
         println!("{}", format_text(&namespace, ttl, freshness));
+        for rate in &rates {
+            println!("{}", rates::format_text(rate));
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

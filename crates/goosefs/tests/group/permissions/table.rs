@@ -97,7 +97,7 @@ fn open_to_all(table: &mut Table) {
     open("/com.qcloud.cos.goosefs.grpc.version.ServiceVersionClientService", "getServiceVersion");
     open("/com.qcloud.cos.goosefs.grpc.metric.MetricsMasterClientService", "MetricsHeartbeat GetMetrics");
     open(FILE_SYSTEM, "ListNamespace GetMountTable");
-    open(WORKER_MANAGER, "GetWorkerManagerMasterInfo GetCapacityBytes GetUsedBytes");
+    open(WORKER_MANAGER, "GetWorkerManagerMasterInfo GetCapacityBytes GetUsedBytes GetClusterRateLimit");
     open(WORKER_MANAGER, "GetWorkerInfoList GetWorkerReport GetWorkerLostStorage");
     open(ADMIN, "MasterInfo ListNamespaces");
     open("/goosefs.v1.DataFreshness", "ListFreshness");
@@ -106,7 +106,7 @@ fn open_to_all(table: &mut Table) {
     open("/goosefs.v1.Members", "ListMasters");
     open("/goosefs.v1.Workers", "ListWorkers");
     open("/goosefs.v1.Limits", "ListLimits");
-    open("/goosefs.v1.Savings", "GetSavings ReportFallback");
+    open("/goosefs.v1.Savings", "GetSavings ReportFallback GetRates");
     // `ListTreeOperations` lists only the caller's own operations.
     open("/goosefs.v1.TreeOperations", "ListTreeOperations");
     open(BLOCK_WORKER, "CheckBlocks");
@@ -129,7 +129,7 @@ fn unimplemented(table: &mut Table) {
     );
     absent(
         WORKER_MANAGER,
-        "UpdateClusterRateLimit GetClusterRateLimit BlockApplyRate StartMigration PauseMigration
+        "BlockApplyRate StartMigration PauseMigration
          CancelMigration GetMigrationProgress ActivateWarmingUpWorkers",
     );
     absent(BLOCK_WORKER, "OpenLocalBlock CreateLocalBlock ClearMetrics AvoidBlockDeadLock MigrateBlock");
@@ -165,7 +165,7 @@ fn freshness(table: &mut Table) {
 fn cluster_key_only(table: &mut Table) {
     table.empty(Unauthenticated, WORKER_MASTER, "Prove Register Heartbeat FindCopies Resolve ResolveMany Mount");
     table.empty(Unauthenticated, WORKER_MASTER, "CloseStream AbortStream GrantPersist EndPersist ReportChanged");
-    table.empty(Unauthenticated, WORKER_MASTER, "PollTasks ReportTasks SealCopy ResolveUpload");
+    table.empty(Unauthenticated, WORKER_MASTER, "PollTasks ReserveRate ReportTasks SealCopy ResolveUpload");
     table.empty(Unauthenticated, WORKER_MASTER, "StopWorker ReportUploads VerifyClient ReportRefusal");
     table.denied(admin::GatewayHeartbeatRequest::default());
     table.empty(Unauthenticated, PEERS, "Deliver Fetch");
@@ -186,6 +186,7 @@ fn superuser_only(table: &mut Table, ports: &Ports) {
     table.denied(admin::DrainWorkerRequest::default());
     table.denied(admin::ForgetWorkerRequest::default());
     table.denied(proto::grpc::block::ManageWorkerPRequest::default());
+    table.denied(proto::grpc::block::UpdateClusterRateLimitPRequest { rate_limit: Some(1e9) });
     table.denied(admin::ListLeftoversRequest {});
     table.denied(admin::ListLocksRequest::default());
     table.denied(admin::ListPinsRequest {});

@@ -90,6 +90,11 @@ impl PartWriter {
         if self.written_bytes > self.length {
             return Err(self.length_error());
         }
+        if self.live.is_some() && self.written_bytes == to_u64(bytes.len()) {
+            // The live request is counted with its first bytes, where the wait is not taken for a stall.
+            self.target.store.policy.throttle(types::RateKind::StoreRequests, 1).await;
+        }
+        self.target.store.policy.throttle(types::RateKind::StoreBandwidth, bytes.len()).await;
         self.target.store.policy.count_written(bytes.len());
         if let Some(live) = self.live.as_mut().filter(|_| !bytes.is_empty()) {
             let mut chunk = bytes.clone();

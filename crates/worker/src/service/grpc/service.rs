@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status};
-use types::{BlockId, ErrorKind, Principal};
+use types::{BlockId, ErrorKind, Principal, RateKind};
 
 /// Maximum number of blocks in one request.
 const CHECK_BLOCKS_MAX: usize = 100_000;
@@ -172,8 +172,12 @@ impl BlockWorker for Service {
     async fn async_cache(&self, request: Request<AsyncCacheRequest>) -> Result<Response<AsyncCacheResponse>, Status> {
         let caller = Principal::clone(rpc::caller(request.extensions())?);
         let block = block_of(request.get_ref().block_id).map_err(|error| status_of(&error))?;
-        self.reads.resolver.for_read(&caller, block.container()).await.map_err(|error| super::read_status(&error))?;
+        let file = self.reads.resolver.for_read(&caller, block.container()).await;
+        let mount = file.map_err(|error| super::read_status(&error))?.mount;
         let busy = WorkerError::Busy { what: "background block loads", limit: ASYNC_CACHES_MAX };
+        if self.reads.rates.has_own(mount, &RateKind::STORE) && self.loads.available_permits() <= ASYNC_CACHES_MAX / 2 {
+            return Err(status_of(&busy));
+        }
         let permit = Arc::clone(&self.loads).try_acquire_owned().map_err(|_| status_of(&busy))?;
         let reads = Arc::clone(&self.reads);
         let AsyncCacheRequest { source_host, source_port, length, open_ufs_block_options, .. } = request.into_inner();

@@ -69,7 +69,7 @@ where
     }
     let target = target_of(command)?;
     let context = format!("while writing {target}");
-    let mut write = Write::open(&service.writes, caller, &target).await?;
+    let mut write = Write::open_for_client(&service.writes, caller, &target).await?;
     if let Err(error) = receive_data(&mut write, &mut messages, replies, &context).await {
         write.abort().await;
         return Err(error);

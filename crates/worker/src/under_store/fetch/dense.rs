@@ -7,7 +7,7 @@ use super::Fetcher;
 use crate::master_client::resolve::ResolvedFile;
 use std::ops::Range;
 use std::sync::Arc;
-use types::BlockId;
+use types::{BlockId, RateKind};
 
 impl Fetcher {
     /// Caches those of `pieces` that are neither cached nor being fetched. Returns false if the prefetch budget or the
@@ -20,7 +20,8 @@ impl Fetcher {
         }
         // Without a version, separate requests could return bytes of different objects.
         let Some(origin) = file.origin().filter(|origin| origin.fingerprint.is_some()) else { return false };
-        if !windows.is_enabled() {
+        // A range that waits for a rate limit would keep the ranges of other namespaces queued.
+        if !windows.is_enabled() || self.inner.mounts.rates.has_own(file.mount, &RateKind::STORE) {
             return false;
         }
         let _slot = windows.dense_slot().await;

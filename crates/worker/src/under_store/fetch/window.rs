@@ -47,6 +47,8 @@ pub struct Windows {
     parallelism: usize,
     requests: Arc<Semaphore>,
     memory_pieces: Arc<Semaphore>,
+    requests_max: usize,
+    memory_pieces_max: u64,
     /// Keeps dense prefetch, which waits for `requests`, from taking all of them.
     dense_slots: Semaphore,
     parked: Mutex<Recent<(ContainerId, u64), Parked>>,
@@ -94,6 +96,8 @@ impl Windows {
             requests: Arc::new(Semaphore::new(requests)),
             dense_slots: Semaphore::new(requests - requests / 4),
             memory_pieces: Arc::new(Semaphore::new(usize::try_from(pieces).expect("a budget is below a TiB"))),
+            requests_max: requests,
+            memory_pieces_max: pieces,
             parked: Mutex::new(Recent::new(PARKED_MAX)),
             closed: CancellationToken::new(),
         }
@@ -142,6 +146,11 @@ impl Windows {
             _request: Arc::clone(&self.requests).acquire_owned().await.expect("the semaphore stays open"),
             _memory: memory.await.expect("the semaphore stays open"),
         }
+    }
+
+    fn is_half_used(&self) -> bool {
+        self.requests.available_permits() <= self.requests_max / 2
+            || (self.memory_pieces.available_permits() as u64) <= self.memory_pieces_max / 2
     }
 
     fn try_reserve(&self, bytes: u64) -> Option<Reservation> {
@@ -217,6 +226,9 @@ impl Window {
             if self.store.resident_bytes(block) == Some(length) {
                 self.frontier = block_range.end;
                 continue;
+            }
+            if fetcher.is_throttled(&self.file) && windows.is_half_used() {
+                return;
             }
             let end = (start + 1).next_multiple_of(RANGE_BYTES).min(length).min(limit - block_range.start);
             let lease = match should_cache(block) {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tier::PIECE_BYTES;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};
-use types::BlockId;
+use types::{BlockId, RateKind};
 use ufs::{Failure, Key, UfsError, Verb};
 
 /// Maximum concurrent cache writes of one fetch.
@@ -129,6 +129,7 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
     let mut body = ResponseBody { stream: response.body, leftover: Bytes::new() };
     let mut cache_writer = CacheWriter::new(fetch, plan);
     let mut chunk_pieces = 1;
+    let mut allowed_bytes = 0;
     loop {
         cache_writer.collect_finished();
         let pending = fetch.release_memory(&inner.budget);
@@ -145,11 +146,17 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
         let remaining_bytes = plan.block_range.end - plan.object_offset(pending.start);
         let chunk_bytes = inner.budget.chunk_bytes(wanted_bytes).min(remaining_bytes);
         chunk_pieces = (chunk_pieces * 2).min(CHUNK_PIECES_MAX);
+        // The wait for the rate limit comes first, so that it holds no buffer.
+        if allowed_bytes < chunk_bytes {
+            inner.mounts.rates.acquire(plan.origin.mount, RateKind::StoreBandwidth, chunk_bytes - allowed_bytes).await;
+            allowed_bytes = chunk_bytes;
+        }
         let mut buffer = tokio::select! {
             biased;
             buffer = inner.budget.buffer(chunk_bytes) => buffer,
             Some(()) = cache_writer.collect_next() => continue,
         };
+        allowed_bytes -= chunk_bytes;
         let filled = match body.fill(buffer.bytes_mut()).await {
             Ok(filled) => filled,
             Err(error) => return Err(handle_store_error(inner, plan, error).await),
