@@ -36,6 +36,8 @@ pub enum Part {
     Sync,
     /// Listings of cold trees, the cost of rechecks, and memory on ten million keys; about 15 minutes
     Freshness,
+    /// A namespace with a bandwidth limit, and another one beside it; about a minute and a half
+    Shares,
     /// File-browser pages by directory size; about 2 minutes
     Web,
     /// Metadata throughput with and without the audit log
@@ -116,6 +118,7 @@ macro_rules! script_parts {
             | Part::S3
             | Part::Savings
             | Part::Security
+            | Part::Shares
             | Part::SmallFiles
             | Part::Soak
             | Part::Spark

@@ -102,6 +102,7 @@ metrics! {
         active_writes "active_writes" "Write streams open now";
         active_fetches "active_fetches" "Ranged reads of an under store running now";
         active_persists "active_persists" "Files being persisted now";
+        rate_limits "rate_limits" "Rate limits that this worker has received from the leader";
         budget_bytes "budget_bytes" "Memory limit for block data in flight";
         budget_held_bytes "budget_held_bytes" "Memory used by block data in flight";
         capacity_bytes "capacity_bytes" "Total quota of the healthy storage directories";

@@ -372,6 +372,7 @@ impl Driver {
             }
             if let Some(table) = &response.rates {
                 apply_table(&components.mounts.rates, table);
+                components.metrics.rate_limits.set(i64::try_from(table.limits.len()).unwrap_or(i64::MAX));
             }
             if let Some(list) = &response.masters {
                 link.update_members(list);

@@ -85,3 +85,15 @@ fn a_silent_worker_fails_its_tasks_and_returns_their_slots() {
     let _again = queue(&job, 3);
     assert_eq!(poll(&dispatcher, &[1], 0), (vec![3], vec![1]));
 }
+
+#[test]
+fn a_job_in_a_rate_limited_namespace_leaves_slots_to_other_jobs() {
+    let dispatcher = dispatcher();
+    let limited = dispatcher.open(JobId(1), &spec());
+    dispatcher.state.lock().jobs.entry(JobId(1)).and_modify(|budget| budget.is_throttled = true);
+    let _slow = [queue(&limited, 1), queue(&limited, 2)];
+    assert_eq!(poll(&dispatcher, &[], 0).0, [1]);
+    let other = dispatcher.open(JobId(2), &spec());
+    let _fast = queue(&other, 3);
+    assert_eq!(poll(&dispatcher, &[1], 0).0, [3]);
+}
