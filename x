@@ -77,6 +77,7 @@ missing_packages() {
   if [ "$1" = fuse ]; then
     command -v fusermount3 >/dev/null || echo fuse3
     command -v rsync >/dev/null || echo rsync
+    command -v setfacl >/dev/null || echo acl
   fi
   [ "$1" != chromium ] || command -v chromium >/dev/null || echo chromium fonts-dejavu-core
   [ "$1" != fio ] || command -v fio >/dev/null || echo fio

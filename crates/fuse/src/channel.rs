@@ -49,6 +49,12 @@ pub(crate) struct Protocol {
     pub capabilities: u64,
 }
 
+impl Protocol {
+    /// A bit of `capabilities` that the kernel does not use. Handshakes set it since release 0.4.0: the kernel leaves
+    /// the umask to the daemon, and its permission checks include ACLs.
+    pub const ACLS: u64 = 1 << 63;
+}
+
 pub(crate) struct Channel(OwnedFd);
 
 impl Channel {

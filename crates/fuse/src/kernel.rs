@@ -97,7 +97,8 @@ impl Kernel {
         let operation = Box::pin(operation(vfs.clone(), caller));
         let task = self.requests.unfinished.track_future(async move {
             let (error, duration) = (answer(&vfs, caller, name, reply, operation).await, started.elapsed());
-            vfs.metrics.record(name, duration, error);
+            // Permission checks and `ls -l` ask for ACLs that most files lack.
+            vfs.metrics.record(name, duration, error.filter(|errno| name != "getxattr" || *errno != Errno::NO_XATTR));
             if name != "wait_for_lock" && vfs.config.slow_request.is_some_and(|threshold| duration > threshold) {
                 tracing::warn!(operation = name, ?duration, "slow request");
             }
@@ -152,7 +153,10 @@ pub(crate) fn negotiate(options: &Options, config: &mut KernelConfig) -> io::Res
     let mut optional = InitFlags::FUSE_PARALLEL_DIROPS
         | InitFlags::FUSE_ASYNC_DIO
         | InitFlags::FUSE_CACHE_SYMLINKS
-        | InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP;
+        | InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP
+        | InitFlags::FUSE_DONT_MASK;
+    // This flag would turn the kernel's permission checks on. Without it, ACLs pass as plain extended attributes.
+    optional.set(InitFlags::FUSE_POSIX_ACL, options.default_permissions);
     if options.passthrough && config.capabilities().contains(InitFlags::FUSE_PASSTHROUGH) {
         optional |= InitFlags::FUSE_PASSTHROUGH;
         config.set_max_stack_depth(1).expect("1 is a valid depth");

@@ -210,6 +210,7 @@ impl Table {
 /// Estimates the memory of a node, with its share of the table.
 fn estimate_bytes(entry: &Entry) -> usize {
     const BLOCK_BYTES: usize = 256;
+    const ACL_ENTRY_BYTES: usize = 64;
     const ATTRIBUTE_BYTES: usize = 256;
     let status = &entry.status;
     let link = status.symlink.as_deref().unwrap_or_default();
@@ -219,5 +220,6 @@ fn estimate_bytes(entry: &Entry) -> usize {
     size_of::<(Node, Entry, [Slot; 3])>()
         + text.map(str::len).iter().sum::<usize>()
         + xattrs.chain(headers).map(|bytes| bytes + ATTRIBUTE_BYTES).sum::<usize>()
+        + entry.acl.extended().len() * ACL_ENTRY_BYTES
         + status.blocks.len() * BLOCK_BYTES
 }

@@ -38,14 +38,15 @@ impl Records {
         channel: Arc<Channel>,
         kept: &mut HashMap<String, OwnedFd>,
         root: Option<Entry>,
+        mount_kind: Kind,
     ) -> io::Result<(Records, Entry)> {
         let log = Log::open(channel, kept)?;
-        let mount = match (log.values::<MountRecord>(Kind::Mount)?.pop(), root) {
+        let mount = match (log.values::<MountRecord>(mount_kind)?.pop(), root) {
             (Some((_, mount)), _) => MountRecord { epoch: mount.epoch + 1, ..mount },
             (None, Some(root)) => MountRecord { id: Some(random_id().into()), epoch: 0, root: root.to_bytes() },
             (None, None) => return Err(io::Error::other("the supervisor has no records of this mount")),
         };
-        log.write([Change::put(Kind::Mount, 0, &mount)]);
+        log.write([Change::put(mount_kind, 0, &mount)]);
         let last_request = log.values::<NumberRecord>(Kind::LastRequest)?.pop().map_or(0, |(_, it)| it.low).into();
         let records = Records { epoch: mount.epoch, mount_id: mount.id.unwrap_or_default().into(), last_request, log };
         Ok((records, Entry::from_bytes(&mount.root).map_err(io::Error::other)?))
@@ -81,6 +82,14 @@ impl Records {
         }
         if !changes.is_empty() {
             self.log.write(changes);
+        }
+    }
+
+    /// Records a change of an open node's attributes, because the next daemon does not refresh a file that has changes.
+    pub fn save_attributes(&self, node: &Node) {
+        let state = node.state.lock();
+        if state.recorded == Some((state.entry.status.file, state.link, state.backing_id)) {
+            self.log.write([Change::put(Kind::Node, node.id.0, &NodeRecord::of(&state))]);
         }
     }
 

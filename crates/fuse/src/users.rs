@@ -1,6 +1,8 @@
 //! Translates between GooseFS's user and group names and this host's numeric ids.
 //!
-//! An id without a name is stored as a decimal number. A name without an id appears as `nobody`.
+//! An id without a name is stored as a decimal number. An owner without an id appears as `nobody`.
+
+mod acl;
 
 use crate::recovery::record::Identity;
 use nix::unistd::{Group, User, getegid, geteuid};
@@ -24,6 +26,7 @@ pub(crate) struct Users {
     gids: Cache<String, u32>,
     user_names: Cache<u32, String>,
     group_names: Cache<u32, String>,
+    placeholders: acl::Placeholders,
 }
 
 impl Users {

@@ -1,5 +1,6 @@
 //! The file-system operations, and the state that they share.
 
+mod acl;
 mod attributes;
 mod cache;
 mod identity;
@@ -12,6 +13,7 @@ mod open;
 mod outdated;
 mod passthrough;
 mod paths;
+mod permissions;
 mod read;
 mod rename;
 mod reopen;
@@ -24,6 +26,7 @@ mod xattr;
 pub(crate) use attributes::{Attributes, SetAttributes, now};
 pub(crate) use list::{Batch, Listing};
 pub(crate) use locks::Actor;
+pub(crate) use names::NewMode;
 pub(crate) use open::Opened;
 pub(crate) use passthrough::{Backing, Passthrough};
 pub(crate) use read::Reading;
@@ -41,7 +44,7 @@ use crate::process::{Caller, Processes};
 use crate::recovery::Records;
 use crate::recovery::record::Identity;
 use crate::spool::Spool;
-use crate::users::{NOBODY, Users};
+use crate::users::Users;
 use client::FileSystem;
 use client::files::{Entry, Files};
 use client::guard::Guard;
@@ -70,6 +73,7 @@ pub(crate) struct Vfs {
     supervisor_pid: u32,
     users: Users,
     processes: Processes,
+    memberships: permissions::Memberships,
     recent_names: cache::RecentNames,
     open_predictor: cache::OpenPredictor,
     reopens: reopen::Reopens,
@@ -99,6 +103,7 @@ impl Vfs {
             supervisor_pid: std::os::unix::process::parent_id(),
             users: Users::new(Identity::claimed(&fs)),
             processes: Processes::default(),
+            memberships: permissions::Memberships::default(),
             recent_names: cache::RecentNames::default(),
             open_predictor: cache::OpenPredictor::default(),
             reopens: reopen::Reopens::default(),
@@ -147,17 +152,6 @@ impl Vfs {
         let status = self.processes.status(caller);
         let supplementary = status.groups.iter().copied().filter(|gid| *gid != caller.gid);
         std::iter::once(caller.gid).chain(supplementary).filter(|_| status.process != 0).collect()
-    }
-
-    /// Returns whether the kernel's permission check is enough. It takes `nobody` for any owner that this host lacks,
-    /// and grants root everything, which a credential need not.
-    fn kernel_checks_access(&self, caller: Caller, entry: &Entry) -> bool {
-        let (status, users) = (&entry.status, &self.users);
-        let passes_for_owner = || caller.uid == NOBODY && users.uid(&status.owner) == NOBODY;
-        let passes_for_member = || users.gid(&status.group) == NOBODY && self.gids(caller).contains(&NOBODY);
-        self.config.options.default_permissions
-            && (caller.uid != 0 || users.own.read().role.is_none())
-            && (self.is_own_user(caller.uid) || !(passes_for_owner() || passes_for_member()))
     }
 
     fn is_own_user(&self, uid: u32) -> bool {

@@ -45,6 +45,7 @@ impl Editor<'_> {
             true => edit.end > *length,
             false => is_expected && *length > 0,
         });
+        self.vfs.hold_if_write_only(&self.fs, &current).await;
         let (draft, from, at) = match appends_from {
             Some(from) => (files.begin_append(&status.path, &current, begin).await?, from, status.length),
             None => (files.begin(&status.path, begin).await?, 0, 0),
@@ -66,6 +67,7 @@ impl Editor<'_> {
     /// Copies the first `length` bytes of a generation.
     pub(super) async fn download(&self, entry: &Entry, length: u64, copy: &mut SpoolFile) -> Result<()> {
         let _memory = self.vfs.budget.copies.reserve(length.min(2 * CHUNK_BYTES)).await;
+        self.vfs.hold_if_write_only(&self.fs, entry).await;
         let mut reader = self.fs.open_pinned(entry.status.clone()).map_err(inode_errno)?;
         while reader.position() < length {
             let offset = reader.position();

@@ -67,7 +67,7 @@ pub(super) fn thread_count(config: &Config) -> usize {
 
 /// Encodes `fuse_in_header` and `fuse_init_in`.
 fn init_request(Protocol { minor_version, capabilities }: Protocol) -> Vec<u8> {
-    let flags = capabilities | InitFlags::FUSE_INIT_EXT.bits();
+    let flags = (capabilities & !Protocol::ACLS) | InitFlags::FUSE_INIT_EXT.bits();
     let header = [INIT_BYTES as u32, FUSE_INIT, 0, 0, 0, 0, 0, 0, 0, 0];
     let body = [7, minor_version, u32::MAX, flags as u32, (flags >> 32) as u32];
     let mut request: Vec<u8> = header.into_iter().chain(body).flat_map(u32::to_ne_bytes).collect();
@@ -82,6 +82,11 @@ impl Connection {
 
     pub fn offers(&self, capability: InitFlags) -> bool {
         self.protocol.capabilities & capability.bits() != 0
+    }
+
+    /// Returns false if an earlier release has mounted. See [`Protocol::ACLS`].
+    pub fn has_acls(&self) -> bool {
+        self.protocol.capabilities & Protocol::ACLS != 0 && self.offers(InitFlags::FUSE_POSIX_ACL)
     }
 
     pub fn can_resend(&self) -> bool {

@@ -3,7 +3,7 @@
 use super::{Kernel, RESENT, negotiate};
 use crate::budget::length_of;
 use crate::error::Result;
-use crate::vfs::SetAttributes;
+use crate::vfs::{NewMode, SetAttributes};
 use client::files::{Existing, Lock, LockKind, XattrMode};
 use fuser::{
     AccessFlags, BsdFileFlags, Errno, FileHandle, FileType, Filesystem, INodeNo, IoctlFlags, KernelConfig, LockOwner,
@@ -82,7 +82,7 @@ impl Filesystem for Kernel {
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
-        _: u32,
+        umask: u32,
         _: u32,
         _: Owner,
         reply: ReplyEntry,
@@ -92,14 +92,23 @@ impl Filesystem for Kernel {
         }
         let name = name.to_owned();
         self.serve(request, "mknod", reply, |vfs, caller| async move {
-            vfs.mknod(caller, parent, &name, permissions(mode)).await
+            vfs.mknod(caller, parent, &name, new_mode(mode, umask)).await
         });
     }
 
-    fn mkdir(&self, request: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, _: Owner, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        _: Owner,
+        reply: ReplyEntry,
+    ) {
         let name = name.to_owned();
         self.serve(request, "mkdir", reply, |vfs, caller| async move {
-            vfs.mkdir(caller, parent, &name, permissions(mode)).await
+            vfs.mkdir(caller, parent, &name, new_mode(mode, umask)).await
         });
     }
 
@@ -159,13 +168,13 @@ impl Filesystem for Kernel {
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
-        _: u32,
+        umask: u32,
         flags: i32,
         _: bool,
         _: Owner,
         reply: ReplyCreate,
     ) {
-        let (name, mode, flags) = (name.to_owned(), permissions(mode), OpenFlags(flags));
+        let (name, mode, flags) = (name.to_owned(), new_mode(mode, umask), OpenFlags(flags));
         self.serve(request, "create", reply, |vfs, caller| async move {
             vfs.create(caller, (parent, &name), mode, flags).await
         });
@@ -397,6 +406,10 @@ fn lock(kind: LockKind, owner: LockOwner, range: RangeInclusive<u64>, mode: i32,
     // The kernel ends a range that has no end at the largest offset.
     let range = if *range.end() >= i64::MAX.unsigned_abs() { *range.start()..=u64::MAX } else { range };
     Lock { owner: client::files::LockOwner { kind, id: owner.0 }, is_exclusive: mode == libc::F_WRLCK, range, pid }
+}
+
+fn new_mode(mode: u32, umask: u32) -> NewMode {
+    NewMode { requested: permissions(mode), umask: permissions(umask).bits() }
 }
 
 fn permissions(mode: u32) -> Mode {

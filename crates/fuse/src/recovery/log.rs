@@ -37,6 +37,9 @@ pub(crate) enum Kind {
     Identity = 9,
     /// By thread id.
     Reopen = 10,
+    /// Replaces `Mount` if the kernel leaves the umask to the daemon. A daemon of release 0.3.0 would create files
+    /// that everybody can write, and now refuses to start instead.
+    MountWithAcls = 11,
 }
 
 #[derive(Message)]

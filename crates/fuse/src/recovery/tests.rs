@@ -19,7 +19,7 @@ struct OpenFile {
 fn recover() -> Records {
     let (channel, _supervisor) = Channel::pair().unwrap();
     let mut kept = HashMap::from([(RECORDS.to_owned(), File::open(LOG).unwrap().into())]);
-    let (records, root) = Records::open(Arc::new(channel), &mut kept, None).unwrap();
+    let (records, root) = Records::open(Arc::new(channel), &mut kept, None, Kind::Mount).unwrap();
     assert!(root.status.folder && root.status.path.is_root());
     records
 }

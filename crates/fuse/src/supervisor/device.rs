@@ -32,7 +32,8 @@ struct Handshake {
 
 impl Filesystem for Handshake {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        let offered = Protocol { minor_version: config.kernel_abi().1, capabilities: config.capabilities().bits() };
+        let capabilities = config.capabilities().bits() | Protocol::ACLS;
+        let offered = Protocol { minor_version: config.kernel_abi().1, capabilities };
         self.protocol.get_or_init(|| offered);
         negotiate(&self.options, config)
     }

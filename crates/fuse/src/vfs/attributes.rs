@@ -11,7 +11,7 @@ use client::files::{Change, Entry, Lookup, Time};
 use fuser::{Errno, FileAttr, FileHandle, FileType, INodeNo, TimeOrNow};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use types::{GfsPath, Mode, Right, UnixMs};
+use types::{AclScope, GfsPath, Mode, Right, UnixMs};
 
 const DIRECTORY_BYTES: u64 = 4096;
 const SETUID_AND_SETGID: u16 = 0o6000;
@@ -19,7 +19,7 @@ const SETUID_AND_SETGID: u16 = 0o6000;
 const PREFERRED_IO_BYTES: u32 = 128 << 10;
 
 /// How long `getattr` on an open file waits for the master.
-const OPEN_FILE_WAIT: Duration = Duration::from_secs(1);
+pub(super) const OPEN_FILE_WAIT: Duration = Duration::from_secs(1);
 
 /// Attributes, and how long the kernel may cache them and the name.
 pub(crate) struct Attributes {
@@ -41,12 +41,18 @@ pub(crate) struct SetAttributes {
 impl Vfs {
     pub async fn getattr(&self, caller: Caller, id: INodeNo) -> Result<Attributes> {
         let node = self.node(caller, id).await?;
-        if node.state.lock().handles > 0 && !node.entry().status.folder {
-            self.follow_appends(&self.client(caller), &node).await;
-        } else {
-            self.refresh(&self.client(caller), &node).await?;
-        }
+        self.renew_attributes(caller, &node).await?;
+        self.learn_groups(caller, id, &node.entry()).await;
         Ok(self.announce(&node))
+    }
+
+    /// Fetches expired attributes. An open file keeps its last ones if no master responds.
+    pub(super) async fn renew_attributes(&self, caller: Caller, node: &Node) -> Result<()> {
+        if node.state.lock().handles > 0 && !node.entry().status.folder {
+            self.follow_appends(&self.client(caller), node).await;
+            return Ok(());
+        }
+        self.refresh(&self.client(caller), node).await
     }
 
     /// Looks for appends by other clients to an open file. Reads do this too, so it must not depend on a master.
@@ -107,8 +113,13 @@ impl Vfs {
 
     /// Returns the entry that is now at the node's path, if the caller has the permission `right` on it.
     pub(super) async fn fetch(&self, caller: Caller, node: &Node, right: Right, holds: bool) -> Result<Arc<Entry>> {
-        // The kernel's check is better, if there is one: it knows the capabilities of the process.
-        let access = Some(right).filter(|_| !self.kernel_checks_access(caller, &node.entry()));
+        // The kernel's check is better, if there is one: it knows the capabilities of the process. However, its
+        // ACL may be older than the node's, and it does not know that changing a file needs read permission.
+        let known = node.entry();
+        let is_checked = self.kernel_checks_access(caller, &known)
+            && !known.acl.has(AclScope::Access)
+            && !(self.is_own_user(caller.uid) && right == Right::READ.and(Right::WRITE));
+        let access = Some(right).filter(|_| !is_checked);
         let (path, lookup) = (self.settled_path(node).await, Lookup { access, ..Lookup::default() });
         self.entry_at(caller, &path, lookup, holds).await.map(Arc::new).map_err(inode_errno)
     }
@@ -158,6 +169,13 @@ impl Vfs {
         let mut attributes = self.announce(node);
         if attributes.attr.ino != node.id {
             (attributes.attr.ino, attributes.attr_ttl) = (node.id, Duration::ZERO);
+        }
+        if self.config.options.default_permissions {
+            // The master checks the search permission at each lookup.
+            let parent = node.state.lock().parent;
+            if self.nodes.get(parent).is_ok_and(|parent| self.kernel_may_overgrant(&parent.entry())) {
+                attributes.entry_ttl = Duration::ZERO;
+            }
         }
         attributes
     }
@@ -226,6 +244,7 @@ impl Vfs {
                     if !node.update(&Arc::new(changed?), Instant::now()) {
                         node.invalidate();
                     }
+                    self.records.save_attributes(node);
                 }
             }
         }

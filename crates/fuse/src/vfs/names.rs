@@ -17,6 +17,13 @@ use types::{GfsPath, Mode, WriteType};
 
 const SETGID: u16 = 0o2000;
 
+/// The mode of a new entry. The master applies the umask, unless the directory has a default ACL.
+#[derive(Clone, Copy)]
+pub(crate) struct NewMode {
+    pub requested: Mode,
+    pub umask: u16,
+}
+
 impl Vfs {
     pub async fn lookup(&self, caller: Caller, parent: INodeNo, name: &OsStr) -> Result<Attributes> {
         let directory = self.node(caller, parent).await?;
@@ -49,12 +56,14 @@ impl Vfs {
         self.node(caller, id).await?.entry().status.symlink.clone().ok_or(Errno::EINVAL)
     }
 
-    pub async fn mkdir(&self, caller: Caller, parent: INodeNo, name: &OsStr, mode: Mode) -> Result<Attributes> {
+    pub async fn mkdir(&self, caller: Caller, parent: INodeNo, name: &OsStr, mode: NewMode) -> Result<Attributes> {
         let parent = self.node(caller, parent).await?;
         let path = self.child_path(caller, &parent, name).await?;
-        let mode = Mode::new(mode.bits() | (parent.entry().status.mode.bits() & SETGID));
+        let files = self.files_for_change(caller).with_umask(mode.umask);
+        // Masters pass the setgid bit on only from feature level 18.
+        let mode = Mode::new(mode.requested.bits() | (parent.entry().status.mode.bits() & SETGID));
         let options = MakeDirectory { recursive: false, allow_exists: false, mode };
-        let entry = self.files_for_change(caller).make_directory(&path, options).await.map_err(errno)?;
+        let entry = files.make_directory(&path, options).await.map_err(errno)?;
         Ok(self.entry_attributes(&*self.adopt(caller, &parent, entry).await))
     }
 
@@ -65,7 +74,7 @@ impl Vfs {
         Ok(self.entry_attributes(&*self.adopt(caller, &parent, entry).await))
     }
 
-    pub async fn mknod(&self, caller: Caller, parent: INodeNo, name: &OsStr, mode: Mode) -> Result<Attributes> {
+    pub async fn mknod(&self, caller: Caller, parent: INodeNo, name: &OsStr, mode: NewMode) -> Result<Attributes> {
         let (node, fs) = (self.create_placeholder(caller, parent, name, mode).await?, self.client(caller));
         let mut content = node.content.write().await;
         let mut editor = Editor::new(self, &fs, Actor::of(caller), &node, &mut content);
@@ -150,14 +159,19 @@ impl Vfs {
         caller: Caller,
         parent: INodeNo,
         name: &OsStr,
-        mode: Mode,
+        mode: NewMode,
     ) -> Result<Arc<Node>> {
         let parent = self.node(caller, parent).await?;
         let path = self.child_path(caller, &parent, name).await?;
         self.guard_name(caller, &path, Action::Create).await?;
-        let write = WriteOptions { write_type: Some(WriteType::MustCache), mode, recursive: false, block_bytes: None };
+        let write = WriteOptions {
+            write_type: Some(WriteType::MustCache),
+            mode: mode.requested,
+            recursive: false,
+            block_bytes: None,
+        };
         let begin = Begin { write, condition: Condition::Absent, ..Begin::default() };
-        let draft = self.files_for_change(caller).begin(&path, begin).await.map_err(errno)?;
+        let draft = self.files_for_change(caller).with_umask(mode.umask).begin(&path, begin).await.map_err(errno)?;
         let entry = Box::pin(draft.commit(Commit::default())).await.map_err(errno)?;
         Ok(self.adopt(caller, &parent, entry).await)
     }

@@ -1,7 +1,7 @@
 //! `open`, `create` and `release`, and the revalidation that gives close-to-open consistency.
 
 use super::passthrough::Backing;
-use super::{Attributes, Vfs};
+use super::{Attributes, NewMode, Vfs};
 use crate::edit::Editor;
 use crate::error::Result;
 use crate::handle::Handle;
@@ -14,7 +14,7 @@ use std::ffi::OsStr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
-use types::{Mode, Right};
+use types::Right;
 
 /// The open flag with which the kernel loads a program.
 const FMODE_EXEC: i32 = 0x20;
@@ -58,7 +58,8 @@ impl Vfs {
             self.guard_content(caller, &node).await?;
         }
         if is_writable || !self.is_fresh_for_reading(caller, &node) {
-            self.check_current(caller, &node, right).await?;
+            let must_read = !truncates && self.needs_read_permission_to_change(caller, &node.entry());
+            self.check_current(caller, &node, if must_read { right.and(Right::READ) } else { right }).await?;
         }
         if !node.entry().status.completed {
             return Err(Errno::EBUSY);
@@ -94,6 +95,12 @@ impl Vfs {
         Ok(self.opened(&handle, flags))
     }
 
+    /// Returns whether a commit, which reads the old content, would have neither a substitute user nor the owner's
+    /// exemption. Refusing the `open` is better than losing the data at `close`.
+    fn needs_read_permission_to_change(&self, caller: Caller, entry: &Entry) -> bool {
+        self.is_own_user(caller.uid) && entry.status.length > 0 && entry.status.owner != self.users.own.read().user
+    }
+
     async fn open_for_reading(&self, caller: Caller, node: Arc<Node>, flags: OpenFlags) -> Result<Opened> {
         let preread = Box::pin(self.verify_for_reading(caller, &node)).await?;
         let entry = node.entry();
@@ -117,7 +124,7 @@ impl Vfs {
         &self,
         caller: Caller,
         (parent, name): (INodeNo, &OsStr),
-        mode: Mode,
+        mode: NewMode,
         flags: OpenFlags,
     ) -> Result<(Attributes, Opened)> {
         self.close_duplicate(caller).await;
@@ -204,7 +211,7 @@ impl Vfs {
         }
         let (is_retry, known, requested) = (self.is_reopen(caller, node), node.entry(), Instant::now());
         let is_current = match self.fetch(caller, node, right, true).await {
-            Ok(entry) => node.update(&entry, requested) && permissions(&entry) == permissions(&known),
+            Ok(entry) => node.update(&entry, requested) && has_same_rights(&entry, &known),
             Err(Errno::ESTALE) => false,
             Err(errno) => return Err(errno),
         };
@@ -228,9 +235,7 @@ impl Vfs {
             return true;
         }
         let trusted_for = if is_same_call { SAME_CALL_WITHIN } else { state.entry.stable_for.min(cached_for) };
-        let status = &state.entry.status;
-        let read_bits = if status.owner == self.users.own.read().user { 0o400 } else { 0o444 };
-        let is_permitted = options.default_permissions || status.mode.bits() & read_bits == read_bits;
+        let is_permitted = options.default_permissions || self.is_certainly_readable(&state.entry);
         is_permitted && !state.valid_for(trusted_for).is_zero()
     }
 
@@ -294,6 +299,9 @@ impl Vfs {
     }
 }
 
-fn permissions(entry: &Entry) -> (Mode, &str, &str) {
-    (entry.status.mode, &entry.status.owner, &entry.status.group)
+fn has_same_rights(new: &Entry, old: &Entry) -> bool {
+    new.status.mode == old.status.mode
+        && new.status.owner == old.status.owner
+        && new.status.group == old.status.group
+        && new.acl == old.acl
 }

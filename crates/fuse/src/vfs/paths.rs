@@ -7,8 +7,8 @@ use super::{Vfs, utf8};
 use crate::error::{Result, errno, inode_errno};
 use crate::node::{Link, Node};
 use crate::process::Caller;
-use client::FileSystem;
-use client::files::{Entry, Reason};
+use client::files::{Entry, Lookup, Reason};
+use client::{FileSystem, Freshness};
 use fuser::{Errno, INodeNo};
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ impl Vfs {
             return Ok(node.entry());
         }
         let requested = Instant::now();
-        let entry = match fs.files().entry_by_inode(node.inode).await {
+        let entry = match find_inode(fs, node).await {
             Ok(entry) => Arc::new(entry),
             Err(error) => {
                 if error.reason() == Reason::NotFound {
@@ -87,6 +87,19 @@ impl Vfs {
         } else {
             self.child_path(caller, parent, name).await
         }
+    }
+}
+
+/// Looks a node up by its inode, or else at its last known path, which needs no permission to list its directory.
+async fn find_inode(fs: &FileSystem, node: &Node) -> client::files::Result<Entry> {
+    let files = fs.files();
+    match files.entry_by_inode(node.inode).await {
+        Err(error) if error.reason() == Reason::Denied => {
+            let lookup = Lookup { freshness: Some(Freshness::KNOWN), ..Lookup::default() };
+            let found = Box::pin(files.entry_with(&node.path(), lookup)).await;
+            found.ok().filter(|entry| entry.inode == node.inode).ok_or(error)
+        }
+        found => found,
     }
 }
 

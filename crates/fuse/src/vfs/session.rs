@@ -2,14 +2,15 @@
 
 use super::Vfs;
 use crate::error::{Result, errno};
-use client::files::{FileError, Reason, SessionId};
+use client::FileSystem;
+use client::files::{Entry, FileError, Lookup, Reason, SessionId};
 use fuser::Errno;
 use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::HashSet;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-use types::{ErrorKind, FileId};
+use types::{ErrorKind, FileId, Right};
 
 /// The session is renewed this many times within its timeout.
 const RENEWALS: u32 = 6;
@@ -83,6 +84,17 @@ impl Vfs {
     /// Returns false while a renewal is overdue, which means that no master responds.
     pub(super) fn is_master_responding(&self) -> bool {
         self.session.id().is_none() || self.session.renewed_within(2 * self.renewal_interval()).is_some()
+    }
+
+    /// Lets the owner of a write-only file read it for a commit, which the master allows while a session holds the file.
+    pub async fn hold_if_write_only(&self, fs: &FileSystem, entry: &Entry) {
+        let status = &entry.status;
+        if status.length > 0
+            && !Right::truncate(status.mode.owner()).contains(Right::READ)
+            && let Some(id) = self.session.id()
+        {
+            Box::pin(fs.files().session(id).hold_entry(&status.path, Lookup::default())).await.ok();
+        }
     }
 
     /// Releases the locks now instead of at the session's timeout.

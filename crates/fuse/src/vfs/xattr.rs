@@ -1,6 +1,6 @@
-//! Extended attributes. Only the `user.` namespace is supported, which also hides GooseFS's own attributes.
+//! Extended attributes. Only ACLs and the `user.` namespace are supported, which also hides GooseFS's own attributes.
 
-use super::{Vfs, utf8};
+use super::{Vfs, acl, utf8};
 use crate::daemon::CONTROL_VARIABLE;
 use crate::error::{Result, inode_errno};
 use crate::mount_table::{DAEMON_XATTR, SUPERVISOR_XATTR};
@@ -22,6 +22,9 @@ impl Vfs {
             let control = std::env::var(CONTROL_VARIABLE).ok().filter(|_| parent_id() == self.supervisor_pid);
             return Ok(format!("{} {}", self.supervisor_pid, control.ok_or(Errno::NO_XATTR)?).into_bytes());
         }
+        if let Some(scope) = acl::scope_of(name) {
+            return self.get_acl(caller, id, scope).await;
+        }
         let (name, node) = (supported(name)?, self.node(caller, id).await?);
         self.refresh(&self.client(caller), &node).await?;
         node.entry().status.xattr.get(name).cloned().ok_or(Errno::NO_XATTR)
@@ -33,6 +36,7 @@ impl Vfs {
         self.refresh(&self.client(caller), &node).await?;
         let entry = node.entry();
         let names = entry.status.xattr.keys().filter(|name| name.starts_with(NAMESPACE) && !name.contains('\0'));
+        let names = names.map(String::as_str).chain(acl::xattr_names(&entry));
         Ok(names.flat_map(|name| name.bytes().chain([0])).collect())
     }
 
@@ -44,6 +48,10 @@ impl Vfs {
         name: &OsStr,
         value: Option<(&[u8], XattrMode)>,
     ) -> Result<()> {
+        if let Some(scope) = acl::scope_of(name) {
+            let value = value.map(|(value, _)| value).unwrap_or_default();
+            return Box::pin(self.set_acl(caller, id, scope, value)).await;
+        }
         let (name, node) = (supported(name)?, self.node(caller, id).await?);
         let _content = node.content.write().await;
         if node.link() != Link::Current {

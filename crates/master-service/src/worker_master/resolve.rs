@@ -149,6 +149,7 @@ impl WorkerService {
             Err(Reject::NotFound(_)) if resolved.inode.extension().retired.is_some() => {
                 Err(Error::Replaced(path.to_string()))
             }
+            Ok(current) if self.is_owners_open_file(&caller, &current.spot, resolved) => Ok(()),
             Ok(current) => Ok(caller.check(Right::READ, &current.spot.inode, path).and(caller.check(
                 Right::READ,
                 &resolved.inode,
@@ -156,6 +157,17 @@ impl WorkerService {
             ))?),
             Err(reject) => Err(reject.into()),
         }
+    }
+
+    /// Returns whether `generation` is the caller's own write-only file, and open on a mount. Appending to it means
+    /// reading it. As in NFS, the exemption gives the owner nothing that `chmod` would not.
+    fn is_owners_open_file(&self, caller: &meta::Caller, current: &ResolvedInode, generation: &ResolvedInode) -> bool {
+        let inode = &current.inode;
+        caller.user == inode.owner
+            && inode.container == generation.inode.container
+            && !inode.allows(caller, Right::READ)
+            && inode.allows(caller, Right::WRITE)
+            && self.handle.shared.sessions.lock().may_hold(inode.container)
     }
 
     /// Returns the metadata that a worker needs for a file, if the requesting user may access it.
