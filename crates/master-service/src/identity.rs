@@ -27,6 +27,6 @@ impl Identity for IdentityService {
     async fn get_ticket(&self, request: Request<GetTicketRequest>) -> Result<Response<GetTicketResponse>, Status> {
         let identity = authenticated(request.extensions())
             .ok_or_else(|| Status::permission_denied("a ticket is issued only over an authenticated TLS connection"))?;
-        Ok(Response::new(Authenticator::new(&self.0).issue_ticket(identity)))
+        Ok(Response::new(Authenticator::new(&self.0).issue_ticket(identity)?))
     }
 }

@@ -11,6 +11,7 @@ mod gate;
 mod handshakes;
 mod login;
 mod reload;
+mod revocation;
 mod superusers;
 mod supervision;
 mod tls;
@@ -57,6 +58,7 @@ struct Shared {
     reload_error: Mutex<Option<String>>,
     plaintext_connections: AtomicU64,
     refusals: AtomicU64,
+    revocations: Mutex<revocation::Revocations>,
 }
 
 /// One version of the settings, with the keys that they name.
@@ -170,6 +172,14 @@ impl fmt::Debug for Security {
 }
 
 impl Shared {
+    /// Describes the expiry of this server's certificate or CA, once that makes clients refuse it.
+    fn expiry_problem(&self) -> Option<String> {
+        let state = self.state.load();
+        let role = state.sources.config.role?;
+        let why = state.tls.as_ref()?.check_own_expiry().err()?;
+        Some(format!("clients cannot trust this {role}: {why}"))
+    }
+
     fn apply(&self, sources: Sources) -> Result<(), ConfigError> {
         let tls = (sources.config.mode != TlsMode::Off).then(|| Tls::new(&sources).map(Arc::new)).transpose()?;
         // The channel's lock orders concurrent updates.

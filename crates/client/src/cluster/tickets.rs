@@ -63,6 +63,7 @@ impl Tickets {
         let requested = Instant::now();
         let response = self.master.call("obtain", "a ticket for workers", GetTicketRequest {}).await;
         let response = response.map_err(|error| rpc::status(error.kind(), error.to_string()))?;
+        self.master.login().security().set_revoked_serials(response.revoked_serials);
         let valid = Duration::from_millis(response.valid_ms);
         Ok(Ticket {
             sealed: response.ticket,

@@ -12,7 +12,7 @@ const LIFETIME_MS: i64 = TICKET_LIFETIME.as_secs().cast_signed() * 1000;
 
 impl Authenticator {
     /// Issues a ticket for the user that a connection acts as. It expires no later than the connection's credential.
-    pub fn issue_ticket(&self, identity: &Authenticated) -> GetTicketResponse {
+    pub fn issue_ticket(&self, identity: &Authenticated) -> Result<GetTicketResponse, Status> {
         let now = self.handle.shared.clock.unix().0;
         let ticket = Ticket {
             credential: Some(identity.credential.to_wire()),
@@ -21,7 +21,12 @@ impl Authenticator {
             expires_unix_ms: identity.credential.expires.0.min(now + LIFETIME_MS),
         };
         let valid_ms = u64::try_from(ticket.expires_unix_ms - now).unwrap_or(0);
-        GetTicketResponse { ticket: self.key.seal(&ticket.encode_to_vec(), TICKET_CONTEXT).into(), valid_ms }
+        let revoked = self.handle.shared.read_any(meta::revoked_certificates)?;
+        Ok(GetTicketResponse {
+            ticket: self.key.seal(&ticket.encode_to_vec(), TICKET_CONTEXT).into(),
+            valid_ms,
+            revoked_serials: revoked.into_iter().map(|certificate| certificate.serial).collect(),
+        })
     }
 
     /// Verifies a ticket and the credential behind it.

@@ -1,5 +1,6 @@
 //! Opens connections, with TLS and a login if the mode asks for them. It never falls back to plaintext.
 
+use super::gate::peer_certificates;
 use super::login::{self, BOOT_ID, ChannelBinding, LoginProof};
 use super::tls::{SEND_BUFFER_BYTES, explain};
 use super::{Security, TlsMode};
@@ -164,6 +165,10 @@ impl Dialer {
                 Some(prover) => Some(prover.prove(address, login::channel_binding(&stream)?).await.map_err(refused)?),
                 None => token.map(|token| LoginProof::Token(token.expose().to_vec().into())),
             };
+            // This follows the proof, because a new ticket comes with the latest revocations.
+            let chain = peer_certificates(&stream);
+            let checked = self.security.check_server(&chain, self.server).await;
+            checked.map_err(|why| status(ErrorKind::Unavailable, format!("cannot trust {address}: {why}")))?;
             let boot_id = if transport == Transport::Unix { BOOT_ID.clone() } else { String::new() };
             let response =
                 login::request(&mut stream, &LoginRequest { proof, plain: self.plain.clone(), boot_id }).await;

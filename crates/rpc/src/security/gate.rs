@@ -64,6 +64,9 @@ pub struct Gate {
 
 impl Gate {
     pub fn new(security: &Security, admits: Admits, verifier: Option<Arc<dyn Verifier>>) -> Gate {
+        if let Some(verifier) = &verifier {
+            security.check_peers_with(verifier);
+        }
         Gate {
             security: security.clone(),
             admits,
@@ -96,9 +99,9 @@ impl Gate {
             Err(error) => error,
         };
         let why = match error.get_ref()?.downcast_ref()? {
-            rustls::Error::AlertReceived(alert) => {
-                format!("the client does not trust this server ({alert:?}); it may belong to another cluster")
-            }
+            rustls::Error::AlertReceived(alert) => self.security.shared.expiry_problem().unwrap_or_else(|| {
+                format!("the client does not trust this server ({alert:?}); the client's error names the cause")
+            }),
             other => format!("the TLS handshake failed: {}", explain(other)),
         };
         self.record(peer, "", &unauthenticated(why));

@@ -17,6 +17,7 @@ type Loader = Box<dyn FnMut(TlsMode) -> Result<SecurityConfig, ConfigError> + Se
 struct Watched {
     shared: Weak<Shared>,
     load: Loader,
+    has_logged_expiry: bool,
 }
 
 static RELOADER: LazyLock<mpsc::Sender<Watched>> = LazyLock::new(|| {
@@ -27,7 +28,7 @@ static RELOADER: LazyLock<mpsc::Sender<Watched>> = LazyLock::new(|| {
 });
 
 pub(super) fn register(shared: Weak<Shared>, load: Loader) {
-    if RELOADER.send(Watched { shared, load }).is_err() {
+    if RELOADER.send(Watched { shared, load, has_logged_expiry: false }).is_err() {
         tracing::error!("cannot start the thread that reloads certificates; restart this process to apply new ones");
     }
 }
@@ -41,6 +42,7 @@ fn run(registered: &mpsc::Receiver<Watched>) {
         thread::sleep(POLL_INTERVAL);
         all.extend(registered.try_iter());
         all.retain(|watched| watched.shared.strong_count() > 0);
+        all.iter_mut().for_each(Watched::log_expiry);
         let changes: Vec<_> = all.iter_mut().filter_map(|watched| Some((watched.changed()?, watched))).collect();
         if !changes.is_empty() {
             thread::sleep(SETTLE_TIME);
@@ -54,6 +56,14 @@ fn run(registered: &mpsc::Receiver<Watched>) {
 }
 
 impl Watched {
+    fn log_expiry(&mut self) {
+        let problem = self.shared.upgrade().and_then(|shared| shared.expiry_problem());
+        if let Some(why) = problem.as_ref().filter(|_| !self.has_logged_expiry) {
+            tracing::error!("{why}");
+        }
+        self.has_logged_expiry = problem.is_some();
+    }
+
     /// Reads the settings and files. Returns `None` if they are the ones in effect.
     fn changed(&mut self) -> Option<Result<Sources, ConfigError>> {
         let shared = self.shared.upgrade()?;

@@ -3,7 +3,9 @@
 mod verify;
 
 use super::config::Sources;
+use super::revocation::listed_serials;
 use super::{CertificateFiles, ConfigError, Credential};
+use crate::clock::SystemClock;
 use pki::{Certificate, Role};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
@@ -14,7 +16,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, InconsistentKeys, ServerConfig};
 use std::sync::{Arc, LazyLock};
-use types::{Secret, UnixMs};
+use types::{Clock, Secret, UnixMs};
 use verify::{DeferredClientVerifier, RoleVerifier, Trust};
 
 pub(super) use verify::explain;
@@ -36,6 +38,7 @@ pub(super) static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
 pub(super) struct Tls {
     trust: Arc<Trust>,
     own: Option<Arc<SingleCertAndKey>>,
+    own_chain: Vec<CertificateDer<'static>>,
     pub certificate_expires: Option<UnixMs>,
     pub authority_expires: Option<UnixMs>,
 }
@@ -46,13 +49,14 @@ impl Tls {
         pki::check_cluster_name(&config.cluster).map_err(ConfigError::new)?;
         let bad_bundle = |why: String| ConfigError::in_file("CA bundle", &config.ca_file, why);
         let authorities = parse_certificates(&sources.authorities).map_err(bad_bundle)?;
-        let trust = Arc::new(Trust::new(&authorities, &config.cluster).map_err(bad_bundle)?);
+        let revoked = listed_serials(sources.authorities.expose()).map_err(bad_bundle)?;
+        let trust = Arc::new(Trust::new(&authorities, revoked, &config.cluster).map_err(bad_bundle)?);
         let Some(files) = &config.certificate else {
             if let Some(role) = config.role {
                 return Err(ConfigError::new(format!("a {role} needs a certificate for TLS")));
             }
             let authority_expires = authorities.iter().filter_map(expiry).max();
-            return Ok(Tls { trust, own: None, certificate_expires: None, authority_expires });
+            return Ok(Tls { trust, own: None, own_chain: Vec::new(), certificate_expires: None, authority_expires });
         };
         let own = certified_key(files, &sources.certificate, &sources.key)?;
         // A server refuses a certificate that its peers would refuse. A client leaves that to the server, which audits it.
@@ -60,16 +64,22 @@ impl Tls {
             let verified = trust.verify_client(&own.cert).and_then(|_| trust.verify_server(&own.cert, role));
             verified.map_err(|why| ConfigError::in_file("certificate", &files.certificate, why))?;
         }
-        let is_issuer = |authority: &&CertificateDer<'static>| {
-            let trust = Trust::new(std::slice::from_ref(authority), &config.cluster);
-            trust.is_ok_and(|trust| trust.verify_client(&own.cert).is_ok())
-        };
         Ok(Tls {
             certificate_expires: own.cert.iter().filter_map(expiry).min(),
-            authority_expires: authorities.iter().filter(is_issuer).filter_map(expiry).max(),
+            authority_expires: trust.verify_client_chain(&own.cert).ok(),
+            own_chain: own.cert.clone(),
             own: Some(Arc::new(own.into())),
             trust,
         })
+    }
+
+    /// Fails if an expiry has made this process's own certificate invalid. An unused part of its chain may expire.
+    pub(super) fn check_own_expiry(&self) -> Result<(), String> {
+        let now = SystemClock.unix();
+        if self.certificate_expires.into_iter().chain(self.authority_expires).any(|expires| expires < now) {
+            self.trust.verify_client_chain(&self.own_chain)?;
+        }
+        Ok(())
     }
 
     /// Returns the configuration for a connection to a server with this role.

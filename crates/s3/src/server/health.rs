@@ -24,11 +24,9 @@ pub(super) async fn respond(shared: &Shared, request: &Parts) -> Option<HttpResp
     let visitor = Visitor::of(&request.extensions);
     let (status, content_type, text) = match request.uri.path() {
         "/healthz" => (StatusCode::OK, TEXT, "ok\n".to_owned()),
-        "/readyz" => match tokio::time::timeout(PROBE_TIMEOUT, Box::pin(shared.keys.probe())).await {
-            Ok(Ok(())) => (StatusCode::OK, TEXT, "ready\n".to_owned()),
-            _ if !visitor.may_see_causes().await => (StatusCode::SERVICE_UNAVAILABLE, TEXT, "not ready\n".to_owned()),
-            Ok(Err(error)) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, types::sentence(&error) + "\n"),
-            Err(_) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, "no leading master answers\n".to_owned()),
+        "/readyz" => match check_ready(shared, &visitor).await {
+            Ok(()) => (StatusCode::OK, TEXT, "ready\n".to_owned()),
+            Err(why) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, why + "\n"),
         },
         "/metrics" | "/metrics/prometheus" | "/metrics/prometheus/" => {
             let checked = match visitor.check_https() {
@@ -44,4 +42,16 @@ pub(super) async fn respond(shared: &Shared, request: &Parts) -> Option<HttpResp
         _ => return None,
     };
     Response::builder().status(status).header("content-type", content_type).body(text.into()).ok()
+}
+
+async fn check_ready(shared: &Shared, visitor: &Visitor) -> Result<(), String> {
+    if let Some(why) = visitor.expiry_problem() {
+        return Err(format!("not ready: {why}"));
+    }
+    match tokio::time::timeout(PROBE_TIMEOUT, Box::pin(shared.keys.probe())).await {
+        Ok(Ok(())) => Ok(()),
+        _ if !visitor.may_see_causes().await => Err("not ready".to_owned()),
+        Ok(Err(error)) => Err(types::sentence(&error)),
+        Err(_) => Err("no leading master answers".to_owned()),
+    }
 }

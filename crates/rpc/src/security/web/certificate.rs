@@ -60,6 +60,11 @@ impl HttpsCertificate {
         }
     }
 
+    pub(super) fn expiry_problem(&self, now: UnixMs) -> Option<String> {
+        let expired = self.loaded.lock().expires.filter(|expires| *expires < now)?;
+        Some(format!("the HTTPS certificate expired at {}; issue a new one", crate::security::format_time(expired)))
+    }
+
     pub(super) async fn handshake(&self, socket: TcpStream, security: &Security) -> Option<Stream> {
         let mut config = self.loaded.lock().config.clone();
         if security.is_required() {

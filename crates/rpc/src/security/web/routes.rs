@@ -44,6 +44,11 @@ async fn respond(routes: Router, request: Request) -> Response {
     if !is_probe && let Err(why) = visitor.check_https() {
         return visitor.refusal(&why);
     }
+    if request.uri().path() == "/readyz"
+        && let Some(why) = visitor.expiry_problem()
+    {
+        return (http::StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}\n")).into_response();
+    }
     let Ok(response) = routes.oneshot(request).await;
     let status = response.status();
     if is_probe && status.is_server_error() && !visitor.may_see_causes().await {

@@ -95,6 +95,12 @@ impl Visitor {
         Ok(())
     }
 
+    /// Describes an expired certificate, which makes this server unready. Every TLS client can see that cause anyway.
+    pub fn expiry_problem(&self) -> Option<String> {
+        let own = self.port.gate.security.shared.expiry_problem();
+        own.or_else(|| self.port.certificate.as_ref()?.expiry_problem(SystemClock.unix()))
+    }
+
     /// Returns whether a failed health probe may name its cause, which can include addresses and paths.
     pub async fn may_see_causes(&self) -> bool {
         !self.must_authenticate() || (!self.chain.is_empty() && self.authenticate().await.is_ok())
