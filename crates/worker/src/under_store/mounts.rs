@@ -39,9 +39,10 @@ impl Mounted {
     /// Converts an under-store path as shown to clients (the store's URI, a slash and the key) to its key.
     pub fn key_of(&self, store_path: &str) -> Result<Key, WorkerError> {
         let base = self.info.uri.trim_end_matches('/');
+        // The caller's permissions are not checked yet, so the error must not name the store.
         let outside = || {
             WorkerError::Invalid(format!(
-                "{store_path:?} is outside the under store {base}; a client must use the under-store path of its own file"
+                "{store_path:?} is outside the under store; a client must use the under-store path of its own file"
             ))
         };
         let relative = store_path.strip_prefix(base).and_then(|rest| rest.strip_prefix('/')).ok_or_else(outside)?;

@@ -104,7 +104,10 @@ impl WorkerAdmin for Admin {
         export::read(&self.service.reads, block, offset).await.map(Response::new).map_err(|error| status_of(&error))
     }
 
-    async fn cache_report(&self, _: Request<CacheReportRequest>) -> Result<Response<CacheReportResponse>, Status> {
+    async fn cache_report(
+        &self,
+        request: Request<CacheReportRequest>,
+    ) -> Result<Response<CacheReportResponse>, Status> {
         let report = self.service.reads.store.hit_ratio_estimates().await.map_err(|error| status_of(&error))?;
         let estimate = |estimate: tier::Estimate| CacheEstimate {
             policy: estimate.eviction.name().to_owned(),
@@ -121,13 +124,20 @@ impl WorkerAdmin for Admin {
             day_bytes: directory.recent_usage.day_bytes,
         };
         let store = &self.service.reads.store;
+        let superusers = &self.service.operators.0;
+        let is_superuser = rpc::caller(request.extensions()).is_ok_and(|it| superusers.contains(&it.user, &it.groups));
+        let mut namespaces = store.namespaces();
+        // Only the master knows which users may see a store's URI.
+        if superusers.security.is_required() && !is_superuser {
+            namespaces.iter_mut().for_each(|namespace| namespace.ufs_uri.clear());
+        }
         Ok(Response::new(CacheReportResponse {
             capacity_bytes: report.capacity_bytes,
             reads: report.reads,
             hits: report.hits,
             sampled_reads: report.sampled,
             estimates: report.estimates.into_iter().map(estimate).collect(),
-            namespaces: store.namespaces(),
+            namespaces,
             directories: store.directories().into_iter().map(directory).collect(),
             cached_room_bytes: Some(store.evictable_capacity_bytes()),
             fills_up: report.fills_up,

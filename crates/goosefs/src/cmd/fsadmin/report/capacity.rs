@@ -65,9 +65,17 @@ pub async fn run(fs: &FileSystem, args: &Args) -> anyhow::Result<()> {
     let reports =
         if workers.iter().any(|worker| worker.status.alive) { fetch_cache_reports(fs).await? } else { Vec::new() };
     if args.json {
+        let mut namespaces = namespace_stats::namespaces(&reports);
+        // Workers of a secured cluster show store URIs only to superusers.
+        let shown = fs.namespaces().await?;
+        for namespace in &mut namespaces {
+            if let Some(shown) = shown.iter().find(|shown| shown.path == namespace.path) {
+                namespace.ufs_uri.clone_from(&shown.ufs_uri);
+            }
+        }
         let document = json!({
             "workers": workers.iter().map(to_json).collect::<Vec<_>>(),
-            "namespaces": namespace_stats::namespaces(&reports).iter().map(namespace_stats::to_json).collect::<Vec<_>>(),
+            "namespaces": namespaces.iter().map(namespace_stats::to_json).collect::<Vec<_>>(),
             "directories": reports.iter().flat_map(namespace_stats::directories).collect::<Vec<_>>(),
         });
         println!("{document}");
