@@ -15,6 +15,7 @@ mod native;
 mod objects;
 mod pages;
 mod prepare;
+mod protected;
 mod remove;
 mod rename;
 mod restricted;

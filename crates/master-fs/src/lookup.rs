@@ -52,7 +52,7 @@ impl FileSystem {
 }
 
 /// Returns the key of `uri` relative to `store`, if it lies there.
-fn key_in<'a>(store: &StoreUri, uri: &'a StoreUri) -> Option<&'a str> {
+pub(super) fn key_in<'a>(store: &StoreUri, uri: &'a StoreUri) -> Option<&'a str> {
     let base = store.base.trim_end_matches('/');
     let rest = uri.base.strip_prefix(base).filter(|_| store.scheme == uri.scheme && store.bucket == uri.bucket)?;
     (base.is_empty() || rest.is_empty() || rest.starts_with('/')).then(|| rest.trim_start_matches('/'))

@@ -83,6 +83,10 @@ impl FileSystem {
                 resolved = self.handle.read(|read| meta::resolve(read, &caller, path)).await?;
             }
             let Ok(resolved) = resolved else { return Ok(ExpiryGuard::none()) };
+            self.check_unprotected(&caller, &resolved.mount, path)?;
+            if kind == MutationKind::REMOVE {
+                self.check_holds_no_journal(&caller, &resolved.mount, path)?;
+            }
             let is_known = resolved.missing.is_empty();
             // If the parent is fully loaded, the state machine can distinguish a missing name from a missing
             // permission.

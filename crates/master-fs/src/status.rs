@@ -35,8 +35,16 @@ impl FileSystem {
             Ok(status) => !caller.superuser && status.mount.has_modes(),
             Err(reject) => !caller.superuser && matches!(reject, Reject::Denied { .. } | Reject::NotFound(_)),
         };
-        if depends_on_modes && Box::pin(self.recheck_ancestors(path, demand)).await? {
-            current = read().await?;
+        if depends_on_modes {
+            let hides_store =
+                matches!(current, Err(Reject::Denied { .. })) && self.shared().config.security.is_required();
+            match Box::pin(self.recheck_ancestors(path, demand)).await {
+                Ok(true) => current = read().await?,
+                Ok(false) => {}
+                // The store's error would show its address to a caller who may not enter it.
+                Err(Error::UnderStore { .. }) if hides_store => return Ok(current?),
+                Err(error) => return Err(error),
+            }
         }
         let has_rechecked = match &current {
             Ok(status) if may_still_grow(status) => self.recheck(status, Bound::since(demand.began)).await?,
@@ -120,7 +128,7 @@ impl FileSystem {
     /// Fails unless the caller has the `needed` permissions on `path`.
     pub async fn check_permission(&self, principal: &Principal, path: &GfsPath, needed: Right) -> Result<(), Error> {
         let status = self.status(principal, path, Freshness::Once).await?;
-        Ok(self.caller(principal).check(needed, &status.spot.inode, path)?)
+        Ok(self.check_entry(&self.caller(principal), needed, &status)?)
     }
 }
 

@@ -230,7 +230,7 @@ impl Files {
                 View::Object => Box::pin(self.fs.object_status(principal, &path, fresh)).await?,
                 View::Entry | View::Marker => self.fs.status(principal, &path, fresh).await?,
             };
-            self.fs.caller(principal).check(access, &status.spot.inode, &path)?;
+            self.fs.check_entry(&self.fs.caller(principal), access, &status)?;
             self.fs.shared().access_tracker.record(status.spot.inode.container);
             let mut stability = Stability::new(&self.fs, fresh);
             let stable_for_ms = stability.stable_for_ms(&status);

@@ -12,6 +12,7 @@ mod access_tracking;
 mod active_sync;
 mod appends;
 mod audit;
+mod backup_name;
 mod commits;
 mod compat;
 mod credentials;
@@ -66,6 +67,7 @@ pub use appends::{base_of, successor};
 #[cfg(any(test, feature = "test-support"))]
 pub use audit::inject;
 pub use audit::{Audit, Fault, Place};
+pub use backup_name::{BACKUP_MODE, is_backup_name};
 pub use commits::commit_operation;
 pub use credentials::{
     CredentialOp, Delegation, Revocable, RevokedCertificate, Token, TokenId, revoked_certificate, revoked_certificates,

@@ -183,7 +183,11 @@ impl Sink {
                 let uri = format!("{}/{key}", store.uri().trim_end_matches('/'));
                 let key = Key::parse(&key)
                     .map_err(|reason| Error::Invalid(format!("{key} is not a valid backup location: {reason}")))?;
-                let options = WriteOptions { condition: Condition::Absent, ..WriteOptions::default() };
+                let options = WriteOptions {
+                    condition: Condition::Absent,
+                    mode: Some(meta::BACKUP_MODE),
+                    ..WriteOptions::default()
+                };
                 let writer = store.write(&key, options).await.map_err(master_ufs::stores::store_error)?;
                 Ok(Sink::Store { writer, uri })
             }
@@ -226,7 +230,8 @@ impl Sink {
     }
 }
 
-/// Returns the backup's file name, which sorts by time and shows the last log index.
+/// Returns the backup's file name, which sorts by time and shows the last log index. It must satisfy
+/// [`meta::is_backup_name`].
 fn file_name(header: &Header) -> Result<String, Error> {
     let written = jiff::Timestamp::from_millisecond(header.written.0)
         .map_err(|error| Error::Refused(format!("the system clock is out of range: {error}")))?;

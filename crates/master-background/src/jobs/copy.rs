@@ -140,7 +140,7 @@ impl Copier<'_> {
         let current = self.fs.status(self.principal, &source.spot.path, Freshness::Always).await?;
         let source = &current;
         let (resolved, path) = (&source.spot, self.target_of(&source.spot.path)?);
-        self.fs.caller(self.principal).check(Right::READ, &resolved.inode, &resolved.path)?;
+        self.fs.check_entry(&self.fs.caller(self.principal), Right::READ, source)?;
         let file = resolved
             .inode
             .file()

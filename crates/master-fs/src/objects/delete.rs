@@ -99,7 +99,9 @@ impl FileSystem {
         let mut since_yield = 0;
         for (number, key) in keys.iter().enumerate() {
             self.shared().yield_queue.yield_after(1, &mut since_yield).await;
-            let Some(item) = self.handle.read(|read| bulk_item(read, caller, number, key)).await? else {
+            let item = self.handle.read(|read| bulk_item(read, caller, number, key)).await?;
+            let Some(item) = item.filter(|it| self.check_unprotected(caller, &it.resolved.mount, &key.path).is_ok())
+            else {
                 singles.push(number);
                 continue;
             };

@@ -130,6 +130,7 @@ impl WorkerService {
         }
         let caller = self.fs.caller(&self.principal_of(&request.user, request.groups.as_ref()).await);
         let resolved = &status.spot;
+        self.fs.check_unprotected(&caller, &status.mount, &resolved.path)?;
         // The writer of an incomplete file may write it regardless of its mode, as with an open descriptor.
         if request.access() == Access::Write || resolved.inode.extension().draft.is_some() {
             return caller.check_owner("content", &resolved.inode, &resolved.path).map_err(Error::from);

@@ -1,0 +1,48 @@
+//! Keeps ordinary users away from the cluster's own metadata in under stores: backups and the shared journal.
+//!
+//! Both are recognised by their location at each request, so no owner, mode or reload can open them.
+
+use super::FileSystem;
+use super::lookup::key_in;
+use meta::{Caller, Mount, Reject, Status};
+use types::{GfsPath, Right};
+use ufs::StoreUri;
+
+impl FileSystem {
+    /// Fails unless the caller has the `needed` permissions on an entry, and the entry is not protected from it.
+    pub fn check_entry(&self, caller: &Caller, needed: Right, status: &Status) -> Result<(), Reject> {
+        if needed.bits() != 0 {
+            self.check_unprotected(caller, &status.mount, &status.spot.path)?;
+        }
+        caller.check(needed, &status.spot.inode, &status.spot.path)
+    }
+
+    /// Fails if `path` in `mount` is a backup or a part of the shared journal, unless the caller is a superuser.
+    pub fn check_unprotected(&self, caller: &Caller, mount: &Mount, path: &GfsPath) -> Result<(), Reject> {
+        if meta::is_backup_name(path.file_name()) {
+            caller.check_superuser("read or change a metadata backup")?;
+        }
+        if self.journal_path(mount).is_some_and(|journal| path.is_within(&journal)) {
+            caller.check_superuser("read or change the shared journal")?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the shared journal is below `path`, unless the caller is a superuser.
+    pub(super) fn check_holds_no_journal(&self, caller: &Caller, mount: &Mount, path: &GfsPath) -> Result<(), Reject> {
+        if self.journal_path(mount).is_some_and(|journal| journal.is_within(path)) {
+            caller.check_superuser("rename or delete a directory that holds the shared journal")?;
+        }
+        Ok(())
+    }
+
+    /// Returns the directory of `mount` that shows the shared journal or a part of it.
+    fn journal_path(&self, mount: &Mount) -> Option<GfsPath> {
+        let journal = StoreUri::parse(&self.shared().config.zookeeper.as_ref()?.journal.uri).ok()?;
+        let store = StoreUri::parse(&mount.uri).ok()?;
+        if key_in(&journal, &store).is_some() {
+            return Some(mount.path.clone());
+        }
+        GfsPath::parse(&format!("{}/{}", mount.path, key_in(&store, &journal)?)).ok()
+    }
+}
