@@ -3,6 +3,10 @@
 //! [`write()`] and [`replace`] do all four steps. Callers that open the temporary file themselves, or that inject disk
 //! faults, use [`commit`]. All functions block. This is separate from `types` so that the pure crates have no file IO.
 
+mod private;
+
+pub use private::{make_private, open_private_log};
+
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

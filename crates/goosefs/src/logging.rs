@@ -3,7 +3,6 @@
 //! `RUST_LOG` sets the filter. The default is INFO for servers and WARN for commands.
 
 use anyhow::anyhow;
-use std::fs::OpenOptions;
 use std::io::IsTerminal;
 use std::path::Path;
 use std::sync::Arc;
@@ -23,9 +22,9 @@ pub fn start(default_filter: &str, directory: Option<&Path>, role: &str) -> anyh
     let (writer, colours) = match directory {
         None => (BoxMakeWriter::new(std::io::stderr), std::io::stderr().is_terminal()),
         Some(directory) => {
-            let path = directory.join(format!("{role}.log"));
-            std::fs::create_dir_all(directory)
-                .and_then(|()| OpenOptions::new().create(true).append(true).open(&path))
+            let name = format!("{role}.log");
+            let path = directory.join(&name);
+            durable::open_private_log(directory, &name)
                 .map(|file| (BoxMakeWriter::new(std::io::stderr.and(Arc::new(file))), false))
                 .map_err(|error| anyhow!("cannot write the log {}: {error}; {}", path.display(), remedy(&error)))?
         }

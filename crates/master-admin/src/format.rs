@@ -6,7 +6,7 @@ use master_ha::install;
 use master_ha::peers::{Founders, Group};
 use master_shared::config::MasterConfig;
 use master_shared::error::Error;
-use master_shared::storage::{create_dir, format_state};
+use master_shared::storage::{create_dir, format_state, make_directories_private};
 use rpc::ClusterKey;
 use std::path::Path;
 use types::{ClusterId, Entropy};
@@ -121,5 +121,7 @@ pub fn format_log(config: &MasterConfig, cluster: ClusterId, force: bool) -> Res
 }
 
 pub fn make_work_dir(config: &MasterConfig) -> Result<(), Error> {
-    create_dir(&config.work_dir)
+    create_dir(&config.work_dir)?;
+    make_directories_private(config);
+    Ok(())
 }

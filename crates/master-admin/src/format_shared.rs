@@ -4,8 +4,8 @@ use super::backup::{Restored, format_from_backup};
 use master_ha::shared_journal::{LocalMetastore, open_folder, with_timeout};
 use master_shared::config::{JournalStore, MasterConfig};
 use master_shared::error::Error;
-use master_shared::storage::create_dir;
 use master_shared::storage::open_log;
+use master_shared::storage::{create_dir, make_directories_private};
 use rpc::ClusterKey;
 use sharedlog::{Checkpoint, Folder, Log, Manifest, Position};
 use std::path::Path;
@@ -94,6 +94,14 @@ impl<'a> SharedFormat<'a> {
             return Err(Error::Start(format!(
                 "cannot format {uri} (goosefs.master.journal.folder): it contains {name:?}; choose an empty folder"
             )));
+        }
+        make_directories_private(self.config);
+        if uri.starts_with("hdfs://") {
+            let private = ufs::Attributes { mode: Some(types::Mode::new(0o700)), ..ufs::Attributes::default() };
+            let change = async { Ok(self.folder.0.set_attributes(&ufs::Key::root(), &private).await?) };
+            if let Err(error) = with_timeout(uri, change).await {
+                tracing::warn!(%error, "cannot close the shared journal to other accounts");
+            }
         }
         with_timeout(uri, self.folder.probe(self.entropy.next_u64())).await?;
         self.config.key_file.parent().map_or(Ok(()), create_dir)

@@ -74,7 +74,19 @@ pub fn format_state(config: &MasterConfig, dir: &Path, cluster: ClusterId) -> Re
             HeapStore::format(&disk, cluster)?;
         }
     }
+    make_directories_private(config);
     Ok(())
+}
+
+/// Closes those of this master's directories that exist to other accounts.
+pub fn make_directories_private(config: &MasterConfig) {
+    for dir in [&config.journal_dir, &config.metastore_dir, &config.work_dir] {
+        durable::make_private(dir);
+    }
+    let shared_journal = config.zookeeper.as_ref().and_then(|mode| ufs::StoreUri::parse(&mode.journal.uri).ok());
+    if let Some(folder) = shared_journal.filter(|uri| uri.scheme == ufs::Scheme::Local) {
+        durable::make_private(Path::new(&folder.base));
+    }
 }
 
 pub fn create_dir(dir: &Path) -> Result<(), Error> {

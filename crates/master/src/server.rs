@@ -89,6 +89,7 @@ impl Master {
                 tracing::info!(index = %snapshot.index, term = %snapshot.term, "snapshot installed");
             }
             let (log, recovered, state) = log::open(&config, &key, joined)?;
+            master_shared::storage::make_directories_private(&config);
             snapshot_installer.sweep().map_err(start_error)?;
             let opener = Opener { clock: clock.clone(), entropy: entropy.clone() };
             let root = root_mount(&config, &*state, recovered.last(), &key, &opener).await?;

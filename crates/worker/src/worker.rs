@@ -107,6 +107,10 @@ impl Worker {
             };
             std::fs::create_dir_all(&config.work_dir)
                 .map_err(|error| with_remedy(WorkerError::disk("make", &config.work_dir, error)))?;
+            // Other accounts must reach a socket. The files in this directory that hold names are private themselves.
+            if config.domain_socket.as_ref().is_none_or(|socket| !socket.starts_with(&config.work_dir)) {
+                durable::make_private(&config.work_dir);
+            }
             let channels = Channels::open(&config.work_dir.join("channels")).map_err(setup)?;
             let server_config = ServerConfig {
                 name: "GooseFS worker RPC".to_owned(),

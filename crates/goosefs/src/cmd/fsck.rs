@@ -172,6 +172,7 @@ impl RepairLog {
         let dir = &config.work_dir;
         let error_context = || format!("cannot keep a record of repairs in {}; set goosefs.work.dir", dir.display());
         fs::create_dir_all(dir).with_context(error_context)?;
+        durable::make_private(dir);
         let path = dir.join(format!("fsck-{}.jsonl", SystemClock.unix().0));
         let file = File::options().write(true).create_new(true).open(&path).with_context(error_context)?;
         File::open(dir).and_then(|dir| dir.sync_all()).with_context(error_context)?;

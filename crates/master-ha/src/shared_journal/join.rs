@@ -69,6 +69,7 @@ async fn try_join(
     with_timeout(log.uri(), folder.probe(entropy.next_u64())).await?;
     let local = LocalMetastore::lock(&config.metastore_dir)?;
     let marker = local.bind(log.manifest().journal, entropy.next_u64())?;
+    master_shared::storage::make_directories_private(config);
     let (state, reader) = seek(config, folder, &log, &local, key).await?;
     Ok(Joined { reader, state, election: mode.election.clone(), folder: folder.clone(), log, marker, local })
 }

@@ -48,6 +48,8 @@ pub type DirectoryLock = Box<dyn Send + Sync>;
 pub trait BlockIo: Send + Sync + 'static {
     /// Creates a directory and its parents. Succeeds if it exists.
     fn make_dir(&self, path: &Path) -> io::Result<()>;
+    /// Closes a directory to other accounts, if it exists and the file system has any.
+    fn make_private(&self, _dir: &Path) {}
     /// Lists a directory, in no particular order.
     fn list(&self, dir: &Path) -> io::Result<Vec<ListedEntry>>;
     /// Creates an empty file. Fails with `AlreadyExists` if it exists.

@@ -219,6 +219,9 @@ fn lock_directories(io: &Arc<dyn BlockIo>, dirs: &[Dir]) -> Vec<Result<Directory
 /// Creates the directory and locks it for this process.
 pub(super) fn lock_directory(io: &dyn BlockIo, dir: &Dir) -> Result<DirectoryLock, WorkerError> {
     io.make_dir(&dir.blocks()).map_err(|error| WorkerError::disk("create", &dir.blocks(), error))?;
+    // The root may be shared, like /dev/shm. Short-circuit readers receive descriptors, and open no path.
+    io.make_private(&dir.blocks());
+    io.make_private(&dir.damaged());
     io.lock(&dir.lock()).map_err(|error| match error.kind() {
         IoKind::WouldBlock => WorkerError::Layout {
             why: format!(

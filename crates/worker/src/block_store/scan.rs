@@ -149,7 +149,9 @@ pub fn quarantine(io: &dyn BlockIo, dir: &Dir, copy: BlockCopy, why: &str) {
     warn!(block = %copy.block, to = %damaged_dir.display(), why, "moved a block with an unreadable sidecar to the damaged directory");
     for path in [dir.data(copy), dir.meta(copy)] {
         let to = damaged_dir.join(path.file_name().expect("a block file has a name"));
-        if let Err(error) = io.make_dir(&damaged_dir).and_then(|()| io.rename(&path, &to)) {
+        let created = io.make_dir(&damaged_dir);
+        io.make_private(&damaged_dir);
+        if let Err(error) = created.and_then(|()| io.rename(&path, &to)) {
             warn!(file = %path.display(), %error, "cannot move a block to the damaged directory");
         }
     }

@@ -7,13 +7,14 @@ use crate::cmd::CommandResult;
 use anyhow::{Context, anyhow, bail};
 use nix::unistd::{dup2_stderr, dup2_stdout, setsid};
 use std::env;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
 /// The environment variable that identifies the detached process.
 const MARKER: &str = "_GOOSEFS_FUSE_DAEMON";
+const LOG_NAME: &str = "fuse.log";
 const READY: &str = "ready\n";
 
 pub fn is_this_process() -> bool {
@@ -41,9 +42,8 @@ pub fn spawn() -> CommandResult {
 }
 
 pub fn open_log(directory: &Path) -> anyhow::Result<File> {
-    let path = directory.join("fuse.log");
-    fs::create_dir_all(directory)
-        .and_then(|()| File::options().create(true).append(true).open(&path))
+    let path = directory.join(LOG_NAME);
+    durable::open_private_log(directory, LOG_NAME)
         .map_err(|error| anyhow!("cannot write the log {}: {error}; set goosefs.logs.dir", path.display()))
 }
 

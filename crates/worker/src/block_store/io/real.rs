@@ -102,6 +102,10 @@ impl BlockIo for RealIo {
         fs::create_dir_all(path)
     }
 
+    fn make_private(&self, dir: &Path) {
+        durable::make_private(dir);
+    }
+
     fn list(&self, dir: &Path) -> io::Result<Vec<ListedEntry>> {
         let mut entries = Vec::new();
         for entry in fs::read_dir(dir)? {
