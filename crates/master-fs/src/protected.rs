@@ -4,8 +4,9 @@
 
 use super::FileSystem;
 use super::lookup::key_in;
-use meta::{Caller, Mount, Reject, Status};
-use types::{GfsPath, Right};
+use master_shared::error::Error;
+use meta::{Caller, Mount, Op, Reject, Resolved, SetAttribute, Status};
+use types::{GfsPath, Principal, Right};
 use ufs::StoreUri;
 
 impl FileSystem {
@@ -34,6 +35,22 @@ impl FileSystem {
             caller.check_superuser("rename or delete a directory that holds the shared journal")?;
         }
         Ok(())
+    }
+
+    /// Gives a backup private rights of its own, before a superuser's rename takes away the name that protects it.
+    pub(super) async fn make_backup_private(&self, principal: &Principal, backup: &Resolved) -> Result<(), Error> {
+        if backup.last().inode.is_directory() {
+            return Ok(());
+        }
+        let op = SetAttribute {
+            path: backup.last().path.clone(),
+            mode: Some(meta::BACKUP_MODE),
+            // In a bucket, the backup has inherited the owner of its directory.
+            owner: (!backup.mount.has_modes()).then(|| principal.user.clone()),
+            group: None,
+            recursive: false,
+        };
+        self.submit(principal, None, Op::SetAttribute(op)).await.map(drop)
     }
 
     /// Returns the directory of `mount` that shows the shared journal or a part of it.

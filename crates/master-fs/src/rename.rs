@@ -76,6 +76,9 @@ impl FileSystem {
             && op.path != resolved.mount.path
         {
             check_changeable(&caller, resolved.parent())?;
+            if meta::is_backup_name(op.path.file_name()) && !meta::is_backup_name(op.to.file_name()) {
+                Box::pin(self.make_backup_private(principal, &resolved)).await?;
+            }
             if resolved.last().inode.file().is_none_or(|file| file.persistence == PersistenceState::ToBePersisted) {
                 Box::pin(self.wait_for_persists(operation, resolved.last().inode.id)).await?;
             }

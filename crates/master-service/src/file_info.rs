@@ -52,7 +52,7 @@ pub fn file_info_without_blocks(shared: &Shared, status: &Status) -> FileInfo {
         symlink: inode.extension().symlink.clone(),
         owner: Some(inode.owner.to_string()),
         group: Some(inode.group.to_string()),
-        mode: Some(i32::from(inode.mode.bits())),
+        mode: Some(i32::from(status.spot.shown_mode().bits())),
         mount_id: Some(status.mount.id.0.cast_signed()),
         mount_point: Some(status.mount.path == *path),
         cacheable: Some(true),

@@ -166,7 +166,7 @@ impl Copier<'_> {
             }
         };
         // Set-id bits do not survive a change of owner.
-        let (mode, write_type) = (Mode::new(resolved.inode.mode.bits() & 0o777), Some(WriteType::Through));
+        let (mode, write_type) = (Mode::new(resolved.shown_mode().bits() & 0o777), Some(WriteType::Through));
         let create = CreateFile { path, block_bytes: file.block_bytes, recursive: true, mode, write_type };
         let (copy, crc32c) = self.upload(source, create, condition).await?;
         if !self.moves {

@@ -216,6 +216,20 @@ async fn a_client_refuses_a_plaintext_server_and_one_with_another_role() {
 }
 
 #[tokio::test]
+async fn a_server_does_not_connect_to_a_revoked_peer() {
+    let ca = Ca::new();
+    let mut config = ca.config_at(Role::Worker, "own", SystemClock.unix());
+    config.role = Some(Role::Worker);
+    let security = Security::load(config).expect("valid files");
+    let own = serve(&security, Role::Worker);
+    let peer = serve(&ca.security(Role::Worker, "peer"), Role::Worker);
+    let dialer = Dialer::to_workers(&security, Some(Arc::new(AnnsTicket)));
+    assert_eq!(peer.user_of(login(dialer.clone(), None)).await.as_deref(), Ok("ann"));
+    own.registry.revoked.lock().push("peer".to_owned());
+    peer.assert_refuses(dialer, "was revoked").await;
+}
+
+#[tokio::test]
 async fn a_ticket_is_valid_only_at_workers_and_only_for_its_user() {
     let ca = Ca::new();
     let (worker, admin) = (serve(&ca.security(Role::Worker, "worker"), Role::Worker), ca.security(Role::User, "admin"));
