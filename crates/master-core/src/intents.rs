@@ -253,7 +253,13 @@ impl Core {
                 let keys = meta::attribute_keys(&self.shared.state.latest(), inode, &change)
                     .map_err(|error| TaskError { kind: error.kind, reason: Reason::Other, message: error.what })?;
                 let attributes = ufs::Attributes { owner: change.owner, group: change.group, mode: change.mode };
-                UfsTask::SetAttributes { mount, keys, attributes }
+                UfsTask::SetAttributes { mount, keys, attributes, modes: Default::default() }
+            }
+            IntentKind::ChangeAccess { inode, caller, change, .. } => {
+                let stored = meta::store_change(&self.shared.state.latest(), inode, &caller, &change)
+                    .map_err(|error| TaskError { kind: error.kind, reason: Reason::Other, message: error.what })?;
+                let attributes = ufs::Attributes { owner: stored.owner, group: stored.group, mode: None };
+                UfsTask::SetAttributes { mount, keys: stored.keys, attributes, modes: stored.modes }
             }
             IntentKind::Publish { key, .. } => UfsTask::Stat { mount, key },
             IntentKind::Tree(_) => unreachable!("tree operations have their own driver"),
@@ -278,6 +284,7 @@ fn unversioned_key(intent: &Intent) -> Option<&str> {
         | IntentKind::RenameFile { .. }
         | IntentKind::MakeDirectory { .. }
         | IntentKind::SetAttributes { .. }
+        | IntentKind::ChangeAccess { .. }
         | IntentKind::Tree(_) => None,
     }
 }
@@ -287,6 +294,7 @@ fn success_outcome(intent: &Intent) -> Done {
         IntentKind::RenameFile { inode, .. }
         | IntentKind::MoveTree { inode, .. }
         | IntentKind::SetAttributes { inode, .. }
+        | IntentKind::ChangeAccess { inode, .. }
         | IntentKind::MakeDirectory { inode, .. } => Done::Inode(*inode),
         IntentKind::DeleteFile { .. }
         | IntentKind::DeleteTree { .. }

@@ -310,7 +310,7 @@ impl Core {
             owner: status.spot.inode.owner.to_string(),
             group: status.spot.inode.group.to_string(),
             headers: status.spot.inode.extension().headers.clone().into_iter().flatten().collect(),
-            mode: u32::from(status.spot.inode.mode.bits()),
+            mode: u32::from(status.spot.inode.store_mode().bits()),
         };
         Ok((chosen, task))
     }

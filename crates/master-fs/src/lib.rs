@@ -23,6 +23,7 @@ pub mod root_settings;
 mod sessions;
 mod status;
 mod steady;
+mod sticky;
 mod store_keys;
 pub mod store_uploads;
 mod unpersisted;
@@ -107,7 +108,9 @@ impl FileSystem {
         op: Op,
     ) -> Result<Done, Error> {
         let kind = match &op {
-            Op::CreateDirectory(op) => MutationKind::of_directory(op),
+            Op::CreateDirectory(op) | Op::Native(meta::NativeOp::CreateDirectoryWith(op, _)) => {
+                MutationKind::of_directory(op)
+            }
             Op::CreateFile(op) => MutationKind::of_file(op),
             _ => MutationKind::CREATE,
         };

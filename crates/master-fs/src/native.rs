@@ -3,8 +3,8 @@
 use super::{FileSystem, Freshness, MutationKind};
 use master_shared::error::Error;
 use meta::{
-    BeginGeneration, Caller, Completion, Done, Headers, NativeOp, NewTime, Op, SessionId, SessionOp, SetAttribute,
-    SetXattr, Status, SystemDirectory, XattrMode,
+    BeginGeneration, Caller, Completion, CreateDirectory, Creation, Done, Headers, NativeOp, NewTime, Op, SessionId,
+    SessionOp, SetAttribute, SetXattr, Status, SystemDirectory, XattrMode,
 };
 use types::{ContainerId, GfsPath, InodeId, OperationId, Principal};
 
@@ -20,10 +20,36 @@ impl FileSystem {
         &self,
         principal: &Principal,
         operation: Option<OperationId>,
+        op: BeginGeneration,
+    ) -> Result<(Status, InodeId), Error> {
+        self.begin_draft_with(principal, operation, op, Creation::default()).await
+    }
+
+    /// Like [`FileSystem::begin_draft`], with options for the rights of a new file.
+    pub async fn begin_draft_with(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
         mut op: BeginGeneration,
+        creation: Creation,
     ) -> Result<(Status, InodeId), Error> {
         Box::pin(self.keep_tags(principal, &mut op, false)).await?;
-        self.begin_as(NativeOp::Begin, principal, operation, op).await
+        let is_journaled = self.journals(creation);
+        let entry = move |op| if is_journaled { NativeOp::BeginWith(op, creation) } else { NativeOp::Begin(op) };
+        self.begin_as(entry, principal, operation, op).await
+    }
+
+    /// Chooses the log entry that creates a directory.
+    pub fn directory_creation(&self, op: CreateDirectory, creation: Creation) -> Op {
+        if self.journals(creation) {
+            Op::Native(NativeOp::CreateDirectoryWith(op, creation))
+        } else {
+            Op::CreateDirectory(op)
+        }
+    }
+
+    fn journals(&self, creation: Creation) -> bool {
+        creation != Creation::default() && self.shared().feature_level() >= meta::LEVEL_TEAMS
     }
 
     /// Like [`FileSystem::begin_draft`], for a draft that extends the generation in its condition. Below the feature
@@ -41,7 +67,7 @@ impl FileSystem {
 
     async fn begin_as(
         &self,
-        entry: fn(BeginGeneration) -> NativeOp,
+        entry: impl FnOnce(BeginGeneration) -> NativeOp,
         principal: &Principal,
         operation: Option<OperationId>,
         op: BeginGeneration,

@@ -40,6 +40,8 @@ impl FileSystem {
         let guard = self.load_for_remove(principal, operation, op, unchecked).await?;
         if op.recursive && self.is_restricted(principal) {
             Box::pin(self.check_tree_removable(principal, op)).await?;
+        } else if op.recursive && !self.caller(principal).superuser {
+            Box::pin(self.check_sticky_tree(principal, op)).await?;
         }
         Ok(guard)
     }

@@ -87,7 +87,7 @@ impl FileSystem {
         }
         let Some(directory) = inode.directory().filter(|directory| directory.children > 0) else { return Ok(None) };
         caller.check(Right::READ.and(Right::WRITE).and(Right::EXECUTE), &inode, path)?;
-        Ok((!directory.flat || inode.mode.is_sticky()).then_some(inode))
+        Ok((!directory.flat || inode.access().is_sticky_for(&caller)).then_some(inode))
     }
 
     async fn inode_at(&self, caller: &Caller, path: &GfsPath) -> Result<Result<Arc<Inode>, Reject>, Error> {

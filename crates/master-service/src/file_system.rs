@@ -276,6 +276,16 @@ impl FileSystemMasterClientService for Services {
         Ok(Response::new(SetAttributePResponse {}))
     }
 
+    async fn set_acl(&self, request: Request<SetAclPRequest>) -> RpcResult<SetAclPResponse> {
+        let principal = require_principal(&request)?;
+        let request = request.into_inner();
+        let change = convert::acl::change_from_official(&request).map_err(Error::from)?;
+        let options = request.options.unwrap_or_default();
+        let op = meta::SetAcl { path: path(request.path.as_deref())?, change, recursive: options.recursive() };
+        Box::pin(self.jobs.set_acl(&principal, operation(options.common_options.as_ref())?, op)).await?;
+        Ok(Response::new(SetAclPResponse {}))
+    }
+
     async fn remove_blocks(&self, request: Request<RemoveBlocksPRequest>) -> RpcResult<RemoveBlocksPResponse> {
         let principal = require_principal(&request)?;
         let blocks = request.into_inner().block_ids.into_iter().filter_map(BlockId::from_wire);

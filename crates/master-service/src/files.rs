@@ -5,12 +5,14 @@ use super::objects::{self, object_key};
 use super::responses::{RpcResult, done_response, entry, entry_response, entry_with, failure};
 use super::{path, require_principal};
 use crate::background::Services;
+use master_background::jobs::Jobs;
 use master_driver::LONG_CALL;
 use master_fs::freshness::Stability;
 use master_fs::{EntryPage, FileSystem, Freshness, Order, PageQuery, SummaryStep};
 use master_shared::error::Error;
 use meta::{
-    CreateDirectory, Done, NativeOp, NewTime, Op, Reject, Remove, Rename, SetAttribute, SetXattr, Status, XattrMode,
+    CreateDirectory, Creation, Done, NativeOp, NewTime, Op, Reject, Remove, Rename, SetAcl, SetAttribute, SetXattr,
+    Status, XattrMode,
 };
 use prost::Message;
 use proto::admin::{
@@ -22,6 +24,7 @@ use proto::admin::{
 };
 use proto::convert::{self, operation_id::from_admin};
 use proto::grpc::file::FileSystemMasterCommonPOptions;
+use std::sync::Arc;
 use tonic::{Request, Response};
 use types::{ErrorKind, MAX_NAME_BYTES, PersistenceState, Principal, Right, UnixMs};
 
@@ -33,11 +36,12 @@ const KEY_BYTES_MAX: usize = 64 << 10;
 
 pub struct Files {
     fs: FileSystem,
+    jobs: Arc<Jobs>,
 }
 
 impl Files {
     pub fn new(services: &Services) -> Files {
-        Files { fs: services.fs.clone() }
+        Files { fs: services.fs.clone(), jobs: services.jobs.clone() }
     }
 }
 
@@ -112,12 +116,19 @@ impl file_system_server::FileSystem for Files {
                 CreateDirectory { path: path.clone(), recursive, allow_exists, mode },
                 request.operation.map(from_admin),
             );
+            let creation = parse_creation(request.creation)?;
             if let Some(marker) = request.marker.filter(|_| self.fs.shared().has_objects()) {
-                return Box::pin(self.fs.put_marker(&principal, operation, op, marker.values.into_iter().collect()))
-                    .await;
+                return Box::pin(self.fs.put_marker(
+                    &principal,
+                    operation,
+                    op,
+                    creation,
+                    marker.values.into_iter().collect(),
+                ))
+                .await;
             }
             if let Done::Inode(inode) =
-                self.fs.submit_new(&principal, operation, &path, Op::CreateDirectory(op)).await?
+                self.fs.submit_new(&principal, operation, &path, self.fs.directory_creation(op, creation)).await?
             {
                 return self.fs.status_of(&principal, &path, inode).await;
             }
@@ -162,6 +173,11 @@ impl file_system_server::FileSystem for Files {
     async fn change_entry(&self, request: Request<ChangeEntryRequest>) -> RpcResult<EntryResponse> {
         let principal = require_principal(&request)?;
         entry_response(self.fs.shared(), self.change(&principal, request.into_inner()).await)
+    }
+
+    async fn change_acl(&self, request: Request<wire::ChangeAclRequest>) -> RpcResult<EntryResponse> {
+        let principal = require_principal(&request)?;
+        entry_response(self.fs.shared(), Box::pin(self.set_acl(&principal, request.into_inner())).await)
     }
 
     async fn change_xattr(&self, request: Request<ChangeXattrRequest>) -> RpcResult<DoneResponse> {
@@ -290,6 +306,14 @@ impl Files {
         if request.persist { self.fs.schedule_persists(principal, &to).await } else { Ok(()) }
     }
 
+    async fn set_acl(&self, principal: &Principal, request: wire::ChangeAclRequest) -> Result<Status, Error> {
+        let path = path(Some(&request.path))?;
+        let change = convert::acl::change_from_wire(convert::needed(request.change.as_ref(), "the change")?)?;
+        let op = SetAcl { path: path.clone(), change, recursive: request.recursive };
+        self.jobs.set_acl(principal, request.operation.map(from_admin), op).await?;
+        self.fs.status(principal, &path, Freshness::Never).await
+    }
+
     async fn change(&self, principal: &Principal, request: ChangeEntryRequest) -> Result<Status, Error> {
         let (path, operation) = (path(Some(&request.path))?, request.operation.map(from_admin));
         let op = SetAttribute {
@@ -302,6 +326,12 @@ impl Files {
         let times = (request.modified.map(new_time), request.accessed.map(new_time));
         self.fs.change_attributes(principal, operation, op, times).await
     }
+}
+
+pub(crate) fn parse_creation(requested: Option<wire::Creation>) -> Result<Creation, Error> {
+    let wire::Creation { unmasked_mode, takes_directory_group } = requested.unwrap_or_default();
+    let unmasked_mode = unmasked_mode.map(|bits| convert::mode::from_number(bits.into())).transpose()?;
+    Ok(Creation { unmasked_mode, takes_directory_group })
 }
 
 fn freshness(requested: Option<wire::Freshness>) -> Result<Freshness, Error> {

@@ -38,9 +38,10 @@ impl Generations for Services {
         let (principal, request) = (require_principal(&request)?, request.into_inner());
         let operation = request.operation.map(convert::operation_id::from_admin);
         let begun = async {
+            let creation = super::files::parse_creation(request.creation)?;
             match request.append {
                 true => self.begin_append(&principal, operation, parse_begin(request)?).await,
-                false => self.begin_draft(&principal, operation, parse_begin(request)?).await,
+                false => self.begin_draft_with(&principal, operation, parse_begin(request)?, creation).await,
             }
         };
         Ok(Response::new(match begun.await {

@@ -145,7 +145,7 @@ fn kind_and_target(work: &JobWork) -> (JobKind, String) {
         JobWork::Copy(work) => (JobKind::Copy, work.target.to_string()),
         JobWork::Move(work) => (JobKind::Move, work.target.to_string()),
         JobWork::Replicate => (JobKind::Replicate, String::new()),
-        JobWork::SetAttributes(_) => (JobKind::SetAttributes, String::new()),
+        JobWork::SetAttributes(_) | JobWork::SetAcl(_) => (JobKind::SetAttributes, String::new()),
     }
 }
 

@@ -65,6 +65,8 @@ pub enum UfsTask {
         mount: MountId,
         keys: Vec<String>,
         attributes: ufs::Attributes,
+        /// The keys that get a mode of their own instead of the one in `attributes`.
+        modes: std::collections::BTreeMap<String, types::Mode>,
     },
     Tree(Box<TreeTask>),
 }

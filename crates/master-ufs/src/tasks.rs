@@ -55,7 +55,9 @@ impl Stores {
             UfsTask::MoveTree { mount, from, to, again } => self.move_tree(mount, &from, &to, again).await,
             UfsTask::FinishMove { mount, from, to } => self.finish_move(mount, &from, &to).await,
             UfsTask::MakeDirectory { mount, key } => self.make_directory(mount, &key).await,
-            UfsTask::SetAttributes { mount, keys, attributes } => self.set_attributes(mount, &keys, attributes).await,
+            UfsTask::SetAttributes { mount, keys, attributes, modes } => {
+                self.set_attributes(mount, &keys, attributes, &modes).await
+            }
             UfsTask::Tree(task) => Box::pin(tree::run(self, &task)).await,
         }
     }

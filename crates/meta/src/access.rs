@@ -1,12 +1,21 @@
 //! The rights of an entry: its owner, group, mode and ACL. Only this module interprets permission bits.
 
+mod change;
+mod creation;
+
+pub use change::{AccessChange, SetAcl, invalid_acl};
+pub use creation::Creation;
+pub(crate) use creation::Requested;
+
 use crate::permission::Caller;
 use crate::record::Inode;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use types::{Acl, AclScope, AclTag, Mode, Right};
 
+const SETUID: u16 = 0o4000;
 const SETGID: u16 = 0o2000;
+const GROUP_EXECUTE: u16 = 0o010;
 
 /// The owner, group, mode and ACL of an entry. A clone allocates nothing.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -29,6 +38,34 @@ impl Access {
         let classes = Right::truncate(self.mode.owner() & self.mode.group() & self.mode.other());
         classes.contains(right)
             && self.acl.extended_in(AclScope::Access).iter().all(|entry| entry.right.contains(right))
+    }
+
+    /// Returns whether this directory lets the caller remove and rename only the caller's own entries.
+    pub fn is_sticky_for(&self, caller: &Caller) -> bool {
+        self.mode.is_sticky() && !caller.superuser && caller.user != self.owner
+    }
+
+    /// Returns the mode for a copy without the ACL. It grants no class more than a named user or group had.
+    pub fn mode_of_copy(&self) -> Mode {
+        let named = self.acl.extended_in(AclScope::Access).iter().filter(|entry| entry.tag.name().is_some());
+        let least = u16::from(named.fold(7_u8, |least, entry| least & entry.right.bits() & self.mode.group()));
+        Mode::new(self.acl.plain_mode(self.mode).bits() & (0o7700 | (least << 3) | least))
+    }
+
+    /// Returns whether this has a set-id bit that `old` lacks.
+    pub(crate) fn adds_set_id(&self, old: &Access) -> bool {
+        self.mode.bits() & !old.mode.bits() & (SETUID | SETGID) != 0
+    }
+
+    fn permits_setgid(&self, caller: &Caller) -> bool {
+        caller.superuser || caller.groups.contains(&self.group)
+    }
+
+    /// Clears the setgid bit unless the caller is in the group.
+    fn clear_foreign_setgid(&mut self, caller: &Caller) {
+        if !self.permits_setgid(caller) {
+            self.mode = Mode::new(self.mode.bits() & !SETGID);
+        }
     }
 
     /// Returns the rights of an entry that is loaded from a bucket into this directory: the same owner and group, and
@@ -114,5 +151,13 @@ impl Inode {
     /// Returns the mode for an under store, which gets no ACL. The mask must not become the group's permissions there.
     pub fn store_mode(&self) -> Mode {
         self.acl().plain_mode(self.mode)
+    }
+
+    /// Reverses [`Inode::store_mode`]: the mask stays unless another program has changed the group's bits.
+    pub(crate) fn mode_from_store(&self, stored: Mode) -> Mode {
+        if stored.group() != self.store_mode().group() {
+            return stored;
+        }
+        Mode::new((stored.bits() & 0o7707) | (self.mode.bits() & 0o070))
     }
 }

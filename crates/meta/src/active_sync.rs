@@ -16,7 +16,7 @@ use crate::txn::fetch;
 use crate::walk::{Resolved, resolve};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use types::{GfsPath, InodeId, LogIndex, MountId, UnixMs};
+use types::{GfsPath, InodeId, LogIndex, MountId, Right, UnixMs};
 
 /// Proposed only from [`crate::LEVEL_JOBS`] on.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -219,7 +219,7 @@ pub(crate) fn difference(
 /// and expects to use it again, or if it has a TTL, a pin or a restrictive mode that a reload would lose.
 fn outlives_store(read: &dyn Read, directory: &Resolved) -> Result<bool, StoreError> {
     let inode = &directory.last().inode;
-    let is_private = !directory.mount.has_modes() && inode.mode.bits() & 0o555 != 0o555;
+    let is_private = !directory.mount.has_modes() && !inode.access().is_public(Right::READ.and(Right::EXECUTE));
     let is_emptied = !directory.mount.has_modes() && inode.extension().emptied;
     Ok(is_private || is_emptied || own_ttl(read, inode.id)?.is_some() || pins(read)?.inodes.contains(&inode.id))
 }

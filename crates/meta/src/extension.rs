@@ -2,7 +2,7 @@
 
 use crate::native::{Draft, Placement};
 use crate::record::Inode;
-use crate::retention::Retention;
+use crate::retention::{Retention, ancestor_acls, set_ancestor_acls};
 use crate::store_time::StoreTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -89,6 +89,8 @@ pub(crate) enum Field {
     StoreTime(StoreTime),
     FollowsTime,
     Acl(Acl),
+    /// Follows `Retention`.
+    AncestorAcls(Vec<Acl>),
 }
 
 impl Extension {
@@ -104,6 +106,7 @@ impl Extension {
     }
 
     pub(crate) fn into_fields(self) -> Vec<Field> {
+        let acls_above = self.retention.as_ref().and_then(|retention| ancestor_acls(&retention.ancestors));
         let fields = [
             self.changed.map(Field::Changed),
             self.accessed.map(Field::Accessed),
@@ -123,6 +126,7 @@ impl Extension {
             self.store_time.map(Field::StoreTime),
             self.follows_time.then_some(Field::FollowsTime),
             (!self.acl.is_empty()).then_some(Field::Acl(self.acl)),
+            acls_above.map(Field::AncestorAcls),
         ];
         fields.into_iter().flatten().collect()
     }
@@ -147,6 +151,11 @@ impl Extension {
             Field::StoreTime(time) => self.store_time = Some(time),
             Field::FollowsTime => self.follows_time = true,
             Field::Acl(acl) => self.acl = acl,
+            Field::AncestorAcls(acls) => {
+                if let Some(retention) = &mut self.retention {
+                    set_ancestor_acls(&mut retention.ancestors, acls);
+                }
+            }
         }
     }
 }

@@ -244,6 +244,7 @@ pub(crate) fn reserved_keys(intent: &Intent) -> Vec<MountKey> {
         | IntentKind::DeleteTree { key, .. }
         | IntentKind::DeleteAgain { key, .. }
         | IntentKind::SetAttributes { key, .. }
+        | IntentKind::ChangeAccess { key, .. }
         | IntentKind::Publish { key, .. }
         | IntentKind::MakeDirectory { key, .. } => &[key],
         IntentKind::Tree(tree) => &[&tree.source.key, &tree.target().unwrap_or(&tree.source).key],

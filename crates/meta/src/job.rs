@@ -9,7 +9,7 @@ use crate::txn::fetch;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
-use types::{ContainerId, GfsPath, InodeId, Mode, OperationId, UnixMs};
+use types::{AclChange, ContainerId, GfsPath, InodeId, Mode, OperationId, UnixMs};
 
 /// The maximum number of queued or running jobs.
 pub const ACTIVE_JOBS_MAX: usize = 256;
@@ -76,6 +76,11 @@ pub enum JobOp {
         min: Option<u32>,
         max: Option<Option<u32>>,
     },
+    /// Like `SetAttributes`, for ACLs. From [`crate::LEVEL_TEAMS`].
+    SetAcl {
+        inode: InodeId,
+        change: AclChange,
+    },
 }
 
 /// The action that a job performs on each file.
@@ -93,6 +98,7 @@ pub enum JobWork {
     /// Brings the number of cached copies within the bounds in [`ReplicationRules`].
     Replicate,
     SetAttributes(AttributeChange),
+    SetAcl(AclChange),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

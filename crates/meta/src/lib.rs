@@ -59,7 +59,7 @@ mod tests;
 #[global_allocator]
 static ALLOCATOR: testkit::fuzz::CountingAllocator = testkit::fuzz::CountingAllocator;
 
-pub use access::Access;
+pub use access::{Access, AccessChange, Creation, SetAcl, invalid_acl};
 pub use access_keys::{AccessKey, AccessKeyOp, access_key, access_keys};
 pub use access_tracking::{ACCESS_BITMAP_WORDS, AccessBit, RecentAccesses, is_unchanged_since_load, tracking_periods};
 pub use active_sync::*;
@@ -88,7 +88,7 @@ pub use namespace::{Namespace, RepairOutcome};
 pub use native::*;
 pub use objects::{ObjectChange, TAGS_XATTR};
 pub use op::close_stream::{check_reaches_store, may_stream, reaches_store};
-pub use op::set_attribute::{MAX_RECURSIVE_INODES, attribute_keys};
+pub use op::set_attribute::{MAX_RECURSIVE_INODES, StoreChange, attribute_keys, store_change};
 pub use op::sync::has_new_attributes;
 pub use permission::Caller;
 pub use read::*;

@@ -1,6 +1,7 @@
 //! Log entries and records of the native file-system service. See `docs/design/0027-generations.md`.
 
-use crate::entry::{CreateFile, Rename, SetXattr, UfsEntry};
+use crate::access::{Creation, SetAcl};
+use crate::entry::{CreateDirectory, CreateFile, Rename, SetXattr, UfsEntry};
 use crate::extension::Headers;
 use crate::record::Checksum;
 use serde::{Deserialize, Serialize};
@@ -50,6 +51,12 @@ pub enum NativeOp {
     ChangeObjects(Vec<crate::ObjectChange>),
     /// Records the headers of files that have none. Proposed only from [`crate::LEVEL_LOADED_HEADERS`] on.
     LoadHeaders(Vec<LoadedHeaders>),
+    /// This variant and the next two are proposed only from [`crate::LEVEL_TEAMS`] on.
+    SetAcl(SetAcl),
+    /// Like `Begin`, with options for the rights of a new file.
+    BeginWith(BeginGeneration, Creation),
+    /// Like [`crate::Op::CreateDirectory`], with options for its rights.
+    CreateDirectoryWith(CreateDirectory, Creation),
 }
 
 /// The headers of one generation, as read from the under store.

@@ -1,7 +1,7 @@
 //! Records and checks for clients that see the namespace as S3 keys. See `docs/design/0030-s3-gateway.md`.
 
 use crate::entry::UfsEntry;
-use crate::op::load_page::{DIRECTORY_MODE, FILE_MODE, loaded_file};
+use crate::op::load_page::loaded_file;
 use crate::permission::Caller;
 use crate::read::Status;
 use crate::record::{Directory, Inode, Node};
@@ -39,7 +39,7 @@ impl Resolved {
             return false;
         }
         if is_below || self.missing.len() > 1 {
-            return caller.is_allowed(change, (&loaded.owner, &loaded.group), DIRECTORY_MODE);
+            return loaded.access().of_loaded_child(true).allows(caller, change);
         }
         let (parent, entry) = if self.missing.is_empty() { (self.parent(), &last.inode) } else { (last, loaded) };
         caller.check(change, &parent.inode, &parent.path).is_ok()
@@ -62,13 +62,14 @@ impl Status {
     /// Describes an empty object or a prefix in this directory that cannot have an inode, because another entry has its
     /// name. The result has the directory's ids.
     pub fn stand_in(&self, found: &UfsEntry) -> Status {
-        let (mode, node) = match found.directory {
-            true => (DIRECTORY_MODE, Node::Directory(Directory { persisted: true, ..Directory::default() })),
-            false => (FILE_MODE, Node::File(loaded_file(found))),
+        let node = match found.directory {
+            true => Node::Directory(Directory { persisted: true, ..Directory::default() }),
+            false => Node::File(loaded_file(found)),
         };
         let directory = Inode::clone(&self.spot.inode);
         let modified = found.modified.unwrap_or(directory.modified);
-        let mut inode = Inode { mode, node, modified, xattrs: Default::default(), extension: None, ..directory };
+        let mut inode = Inode { node, modified, xattrs: Default::default(), extension: None, ..directory };
+        inode.set_access(self.spot.inode.access().of_loaded_child(found.directory));
         inode.extend(|extension| extension.headers = Some(Default::default()));
         Status { spot: self.spot.child(found.name.clone(), inode), ..self.clone() }
     }

@@ -6,7 +6,7 @@ use crate::record::Inode;
 use crate::reject::Reject;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
-use types::{GfsPath, Mode, Right};
+use types::{GfsPath, Right};
 
 /// The identity of a caller, as recorded in a journal entry.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -32,27 +32,20 @@ impl Caller {
         Err(Reject::Denied { user: self.user.to_string(), right, path: path.clone() })
     }
 
-    pub(crate) fn is_allowed(&self, right: Right, (owner, group): (&SmolStr, &SmolStr), mode: Mode) -> bool {
-        let class = if self.user == *owner {
-            mode.owner()
-        } else if self.groups.contains(group) {
-            mode.group()
-        } else {
-            mode.other()
-        };
-        self.superuser || class & right.bits() == right.bits()
-    }
-
     /// Fails if `parent` is sticky and the caller owns neither `parent` nor `entry`.
     pub fn check_sticky(&self, parent: &Inode, entry: &Inode, path: &GfsPath) -> Result<(), Reject> {
-        let is_allowed =
-            self.superuser || !parent.mode.is_sticky() || self.user == parent.owner || self.user == entry.owner;
+        let is_allowed = self.user == entry.owner || !parent.access().is_sticky_for(self);
         if is_allowed { Ok(()) } else { Err(Reject::Sticky { user: self.user.to_string(), path: path.clone() }) }
     }
 
     /// Fails unless the caller owns `inode` or is a superuser.
     pub fn check_owner(&self, attribute: &'static str, inode: &Inode, path: &GfsPath) -> Result<(), Reject> {
-        if self.superuser || self.user == inode.owner {
+        self.check_is(attribute, &inode.owner, path)
+    }
+
+    /// Fails unless the caller is `owner` or a superuser.
+    pub(crate) fn check_is(&self, attribute: &'static str, owner: &SmolStr, path: &GfsPath) -> Result<(), Reject> {
+        if self.superuser || self.user == *owner {
             return Ok(());
         }
         Err(Reject::NotOwner { user: self.user.to_string(), what: attribute, path: path.clone() })

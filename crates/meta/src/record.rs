@@ -1,8 +1,10 @@
 //! Database records: a version byte followed by postcard. Golden tests pin the layout.
 
+use crate::access::AccessChange;
 use crate::entry::{Entry, MountSpec, SetAttribute};
 use crate::extension::{Extension, Field};
 use crate::job::{Job, JobPaths, JobTable, ReplicationRules};
+use crate::permission::Caller;
 use crate::store::StoreError;
 use crate::tree::{Leftovers, ManifestPage, TreeFailure, TreeOperation};
 use crate::worker_orders::WorkerOrders;
@@ -44,13 +46,17 @@ pub trait Record: Serialize + DeserializeOwned {
     }
 }
 
-fn write_as(version: u8, record: &impl Serialize, out: &mut Vec<u8>) {
+pub(crate) fn write_as(version: u8, record: &impl Serialize, out: &mut Vec<u8>) {
     out.clear();
     out.push(version);
     *out = postcard::to_extend(record, std::mem::take(out)).expect("records contain no sequences of unknown length");
 }
 
-fn decode_as<R: DeserializeOwned>(expected_version: u8, kind_name: &str, bytes: &[u8]) -> Result<R, StoreError> {
+pub(crate) fn decode_as<R: DeserializeOwned>(
+    expected_version: u8,
+    kind_name: &str,
+    bytes: &[u8],
+) -> Result<R, StoreError> {
     let corrupt = |reason: String| StoreError {
         what: format!("read a {kind_name} record: {reason}"),
         kind: types::ErrorKind::Corrupt,
@@ -269,6 +275,8 @@ pub enum IntentKind {
     SetAttributes { key: String, inode: InodeId, change: SetAttribute },
     /// Reserves the key of a sealed draft. Its upload may complete until the first attempt begins.
     Publish { path: GfsPath, key: String, container: ContainerId },
+    /// Replaces `SetAttributes` from [`crate::LEVEL_TEAMS`] on. The caller decides which set-id bits are cleared.
+    ChangeAccess { key: String, inode: InodeId, caller: Caller, change: Box<AccessChange> },
 }
 
 impl Intent {
@@ -281,7 +289,9 @@ impl Intent {
     pub fn unsettled_inode(&self) -> Option<InodeId> {
         match &self.kind {
             IntentKind::Tree(tree) => Some(tree.inode),
-            IntentKind::MoveTree { inode, .. } | IntentKind::SetAttributes { inode, .. } => Some(*inode),
+            IntentKind::MoveTree { inode, .. }
+            | IntentKind::SetAttributes { inode, .. }
+            | IntentKind::ChangeAccess { inode, .. } => Some(*inode),
             IntentKind::DeleteFile { .. }
             | IntentKind::DeleteTree { .. }
             | IntentKind::RenameFile { .. }

@@ -3,13 +3,14 @@
 //!
 //! A retired generation records the permissions of its former ancestors, which may not outlive it.
 
+use crate::access::Access;
 use crate::effect::Effect;
 use crate::extension::Retired;
 use crate::key::{StateKey, edge_key, inode_key};
 use crate::native::Placement;
 use crate::permission::Caller;
 use crate::read::{Status, by_inode};
-use crate::record::{File, Inode, Node, Parent, Record};
+use crate::record::{File, Inode, Node, Parent, Record, decode_as, write_as};
 use crate::step::{Step, container_owner};
 use crate::store::{Family, Read, StoreError};
 use crate::system::SystemDirectory;
@@ -19,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use types::{AgeMs, ContainerId, GfsPath, InodeId, Mode, Name, PersistenceState, Right};
+use types::{Acl, AgeMs, ContainerId, GfsPath, InodeId, Mode, Name, PersistenceState, Right};
 
 /// The maximum number of generations that are retired with a grace period for readers that have no session.
 pub(crate) const RETIRED_MAX: u64 = 2_000;
@@ -43,12 +44,30 @@ pub struct AncestorAccess {
     pub owner: SmolStr,
     pub group: SmolStr,
     pub mode: Mode,
+    /// Stored beside the list of ancestors, and only if one of them has an ACL.
+    #[serde(skip)]
+    pub acl: Acl,
+}
+
+/// Returns the ACL of each ancestor, or `None` if all are empty.
+pub(crate) fn ancestor_acls(ancestors: &[AncestorAccess]) -> Option<Vec<Acl>> {
+    let acls = || ancestors.iter().map(|ancestor| &ancestor.acl);
+    acls().any(|acl| !acl.is_empty()).then(|| acls().cloned().collect())
+}
+
+pub(crate) fn set_ancestor_acls(ancestors: &mut [AncestorAccess], acls: Vec<Acl>) {
+    for (ancestor, acl) in ancestors.iter_mut().zip(acls) {
+        ancestor.acl = acl;
+    }
 }
 
 impl Retention {
     /// Returns whether the caller could reach the generation when it was retired.
     pub fn was_reachable_by(&self, caller: &Caller) -> bool {
-        self.ancestors.iter().all(|it| caller.is_allowed(Right::EXECUTE, (&it.owner, &it.group), it.mode))
+        self.ancestors.iter().all(|ancestor| {
+            let AncestorAccess { owner, group, mode, acl } = ancestor.clone();
+            Access { owner, group, mode, acl }.allows(caller, Right::EXECUTE)
+        })
     }
 }
 
@@ -61,8 +80,24 @@ pub(crate) struct FormerPlace {
 }
 
 impl Record for FormerPlace {
-    const VERSION: u8 = 1;
+    const VERSION: u8 = 2;
     const WHAT: &'static str = "former place";
+
+    fn write_to(&self, out: &mut Vec<u8>) {
+        match ancestor_acls(&self.ancestors) {
+            Some(acls) => write_as(Self::VERSION, &(self, acls), out),
+            None => write_as(1, self, out),
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> Result<FormerPlace, StoreError> {
+        if bytes.first() == Some(&1) {
+            return decode_as(1, Self::WHAT, bytes);
+        }
+        let (mut place, acls): (FormerPlace, Vec<Acl>) = decode_as(Self::VERSION, Self::WHAT, bytes)?;
+        set_ancestor_acls(&mut place.ancestors, acls);
+        Ok(place)
+    }
 }
 
 impl FormerPlace {
@@ -77,8 +112,9 @@ impl FormerPlace {
     }
 
     fn add_if_restrictive(&mut self, inode: &Inode) {
-        if inode.is_directory() && inode.mode.bits() & 0o111 != 0o111 {
-            let access = AncestorAccess { owner: inode.owner.clone(), group: inode.group.clone(), mode: inode.mode };
+        if inode.is_directory() && !inode.access().is_public(Right::EXECUTE) {
+            let Access { owner, group, mode, acl } = inode.access();
+            let access = AncestorAccess { owner, group, mode, acl };
             if !self.ancestors.contains(&access) {
                 self.ancestors.push(access);
             }
@@ -99,6 +135,7 @@ impl FormerPlace {
         let id = InodeId(RETAINED_ID_BASE + old.container.0);
         let mut inode = Inode { id, xattrs: BTreeMap::new(), node: Node::File(file), extension: None, ..old.clone() };
         inode.extend(|extension| {
+            extension.acl = old.acl().clone();
             extension.origin = old.extension().origin;
             extension.retired = Some(Retired { placement: self.placement.clone(), since });
             extension.retention = Some(Retention { ancestors: self.ancestors.clone(), has_grace });

@@ -2,6 +2,7 @@
 //!
 //! The modules in `op/` validate requests and then call these primitives. A primitive rejects only when ids run out.
 
+use crate::access::Requested;
 use crate::effect::{Done, Effect};
 use crate::entry::{
     Ids, LEVEL_BATCHES, LEVEL_DISTINCT_MTIME, LEVEL_FLAT_DIRECTORIES, LEVEL_FRESHNESS, LEVEL_NATIVE,
@@ -176,10 +177,15 @@ impl<'r> Step<'_, 'r> {
     }
 
     /// Builds an inode owned by the caller, without writing it.
-    pub fn new_inode(&mut self, parent: &Inode, mode: Mode, node: Node) -> Result<Inode, Reject> {
+    pub fn new_inode(&mut self, parent: &Inode, requested: Requested, node: Node) -> Result<Inode, Reject> {
         let ids = self.take_ids()?;
         let group = self.caller.groups.first().unwrap_or(&parent.group);
-        Ok(self.build_inode(ids, (&self.caller.user, group), mode, node))
+        let mut inode = self.build_inode(ids, (&self.caller.user, group), requested.mode, node);
+        if self.has_teams() {
+            let access = parent.access().of_created_child(self.caller, requested, inode.is_directory());
+            inode.set_access(access);
+        }
+        Ok(inode)
     }
 
     /// Builds an inode with this entry's time and log index, without writing it. `ownership` is the user and the group.
@@ -240,26 +246,27 @@ impl<'r> Step<'_, 'r> {
         &mut self,
         resolved: &Resolved,
         parent_mode: Mode,
-        mode: Mode,
+        requested: Requested,
         node: Node,
     ) -> Result<ResolvedInode, OpError> {
         let (last, parents) = resolved.missing.split_last().expect("the caller checked that the path does not exist");
         let mut parent = resolved.last().clone();
         for name in parents {
             let directory = self.new_directory(&parent.inode);
-            parent = self.create_child(&parent, name, parent_mode, Node::Directory(directory))?;
+            parent =
+                self.create_child(&parent, name, requested.for_parents(parent_mode), Node::Directory(directory))?;
         }
-        self.create_child(&parent, last, mode, node)
+        self.create_child(&parent, last, requested, node)
     }
 
     pub fn create_child(
         &mut self,
         parent: &ResolvedInode,
         name: &Name,
-        mode: Mode,
+        requested: Requested,
         node: Node,
     ) -> Result<ResolvedInode, OpError> {
-        let inode = self.new_inode(&parent.inode, mode, node)?;
+        let inode = self.new_inode(&parent.inode, requested, node)?;
         let created = self.link(parent, name, inode);
         self.edit_entries(parent, |directory| directory.add_entries(1, created.inode.is_directory()))?;
         Ok(created)

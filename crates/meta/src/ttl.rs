@@ -7,7 +7,7 @@ use crate::store::{Family, Read, StoreError};
 use crate::txn::{after, fetch};
 use crate::walk::Resolved;
 use serde::{Deserialize, Serialize};
-use types::{ContainerId, GfsPath, InodeId, PersistenceState, UnixMs};
+use types::{ContainerId, GfsPath, InodeId, PersistenceState, Right, UnixMs};
 
 /// Proposed only from [`crate::LEVEL_JOBS`] on.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ impl Ttl {
     pub fn removes(self, inode: &Inode) -> bool {
         match self.action {
             TtlAction::Free => false,
-            TtlAction::DeleteOnlyGoosefs => inode.mode.bits() & 0o444 == 0o444 && inode.xattrs.is_empty(),
+            TtlAction::DeleteOnlyGoosefs => inode.access().is_public(Right::READ) && inode.xattrs.is_empty(),
             TtlAction::Delete => true,
         }
     }

@@ -137,7 +137,9 @@ pub fn store_operations(read: &dyn Read) -> Section {
                     }
                 },
                 IntentKind::MakeDirectory { key, .. } => ("create directory", uri(key)),
-                IntentKind::SetAttributes { key, .. } => ("change attributes", uri(key)),
+                IntentKind::SetAttributes { key, .. } | IntentKind::ChangeAccess { key, .. } => {
+                    ("change attributes", uri(key))
+                }
                 IntentKind::Publish { key, .. } => ("write", uri(key)),
             };
             section.add(vec![action.to_owned(), objects]);
@@ -163,7 +165,7 @@ pub fn jobs(read: &dyn Read) -> Section {
                 JobWork::Copy(_) => "copy",
                 JobWork::Move(_) => "move",
                 JobWork::Replicate => "replicate",
-                JobWork::SetAttributes(_) => "change attributes",
+                JobWork::SetAttributes(_) | JobWork::SetAcl(_) => "change attributes",
             };
             let fate = if only_caches(&job.spec.work) { "continues" } else { "canceled" };
             section.add(vec![job.id.to_string(), kind.to_owned(), job.first_path.to_string(), fate.to_owned()]);

@@ -1,4 +1,4 @@
-//! Changes the mode, owner or group of a tree that is too large for one log entry.
+//! Changes the mode, owner, group or ACLs of a tree that is too large for one log entry.
 
 use super::Jobs;
 use super::PRIORITY_MAX;
@@ -6,9 +6,9 @@ use super::failure::Failure;
 use super::runner::{Context, Outcome};
 use master_driver::LONG_CALL;
 use master_shared::error::Error;
-use meta::{AttributeChange, JobId, JobOp, JobSpec, JobState, JobWork, Op, SetAttribute, Status};
+use meta::{AttributeChange, JobId, JobOp, JobSpec, JobState, JobWork, NativeOp, Op, SetAcl, SetAttribute, Status};
 use proto::admin::TreeOperation;
-use types::{ErrorKind, GfsPath, OperationId, Principal, Reason};
+use types::{AclChange, ErrorKind, GfsPath, OperationId, Principal, Reason};
 
 pub async fn change(context: &Context<'_>, status: &Status, change: &AttributeChange) -> Result<Outcome, Failure> {
     let inode = &status.spot.inode;
@@ -16,7 +16,28 @@ pub async fn change(context: &Context<'_>, status: &Status, change: &AttributeCh
     Ok(if inode.is_directory() { Outcome::Uncounted } else { Outcome::Done })
 }
 
+pub async fn change_acl(context: &Context<'_>, status: &Status, change: &AclChange) -> Result<Outcome, Failure> {
+    let inode = &status.spot.inode;
+    context.submit(JobOp::SetAcl { inode: inode.id, change: change.clone() }).await?;
+    Ok(if inode.is_directory() { Outcome::Uncounted } else { Outcome::Done })
+}
+
 impl Jobs {
+    /// Applies `op` in one log entry, or as a job if its tree is too large.
+    pub async fn set_acl(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        op: SetAcl,
+    ) -> Result<(), Error> {
+        op.change.check().map_err(|error| meta::invalid_acl(&op.path, &error))?;
+        let prepared = self.fs.prepare(principal, operation, &op.path).await;
+        if prepared.is_ok() && op.recursive && self.fs.load_tree(principal, &op.path).await? {
+            return Box::pin(self.change_by_job(principal, operation, op.path, JobWork::SetAcl(op.change))).await;
+        }
+        self.fs.submit_after(prepared, principal, operation, Op::Native(NativeOp::SetAcl(op))).await.map(drop)
+    }
+
     /// Applies `op` in one log entry, or as a job if its tree is too large. The caller holds the path's expiry guard.
     pub async fn set_owner_and_mode(
         &self,
@@ -44,9 +65,19 @@ impl Jobs {
         op: SetAttribute,
     ) -> Result<(), Error> {
         let change = AttributeChange { mode: op.mode, owner: op.owner, group: op.group };
+        self.change_by_job(principal, operation, op.path, JobWork::SetAttributes(change)).await
+    }
+
+    async fn change_by_job(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        path: GfsPath,
+        work: JobWork,
+    ) -> Result<(), Error> {
         // A caller is waiting, so the job must not queue behind loads.
-        let spec = JobSpec { priority: PRIORITY_MAX, ..JobSpec::new(JobWork::SetAttributes(change)) };
-        let id = self.submit_job(principal, operation, spec, vec![op.path]).await?;
+        let spec = JobSpec { priority: PRIORITY_MAX, ..JobSpec::new(work) };
+        let id = self.submit_job(principal, operation, spec, vec![path]).await?;
         let job = self.await_job(principal, id, LONG_CALL).await?;
         match job.state {
             JobState::Completed => Ok(()),
@@ -73,7 +104,8 @@ pub fn attribute_operations(
 ) -> Result<Vec<TreeOperation>, meta::StoreError> {
     let mut operations = Vec::new();
     for row in meta::job_table(read)?.active.iter().filter(|row| row.priority == PRIORITY_MAX) {
-        let job = meta::job(read, row.id)?.filter(|job| matches!(job.spec.work, JobWork::SetAttributes(_)));
+        let job = meta::job(read, row.id)?
+            .filter(|job| matches!(job.spec.work, JobWork::SetAttributes(_) | JobWork::SetAcl(_)));
         operations.extend(job.filter(|job| caller.superuser || job.submitter.user == caller.user).map(|job| {
             TreeOperation {
                 operation: Some(proto::convert::operation_id::to_admin(row.token)),

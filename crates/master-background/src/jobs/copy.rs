@@ -107,7 +107,8 @@ impl Copier<'_> {
             {
                 continue;
             }
-            let mode = self.fs.status(self.principal, &source, Freshness::Once).await?.spot.inode.mode;
+            let mode =
+                self.fs.status(self.principal, &source, Freshness::Once).await?.spot.inode.access().mode_of_copy();
             let mode = Mode::new(mode.bits() | 0o700);
             let op = CreateDirectory { path: path.clone(), recursive: true, allow_exists: true, mode };
             self.fs.submit_new(self.principal, None, &path, Op::CreateDirectory(op)).await?;

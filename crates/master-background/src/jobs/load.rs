@@ -183,7 +183,7 @@ pub fn awaits_registrations(shared: &Shared, dispatcher: &Dispatcher) -> bool {
 /// Waits until the location table can be trusted, and until a load has a worker.
 pub async fn wait_for_workers(context: &Context<'_>) {
     let (shared, spec) = (context.fs.shared(), &context.spec);
-    if matches!(spec.work, JobWork::SetAttributes(_) | JobWork::Persist) {
+    if matches!(spec.work, JobWork::SetAttributes(_) | JobWork::SetAcl(_) | JobWork::Persist) {
         return;
     }
     let needs_worker = matches!(spec.work, JobWork::Load { .. }) && !spec.dry_run;

@@ -93,7 +93,11 @@ pub async fn run(jobs: &Jobs, id: JobId) -> Result<(), Error> {
 
 fn phases_after_scan(work: &JobWork) -> &'static [JobPhase] {
     match work {
-        JobWork::Load { .. } | JobWork::Free { .. } | JobWork::Persist | JobWork::SetAttributes(_) => &[JobPhase::Main],
+        JobWork::Load { .. }
+        | JobWork::Free { .. }
+        | JobWork::Persist
+        | JobWork::SetAttributes(_)
+        | JobWork::SetAcl(_) => &[JobPhase::Main],
         JobWork::Replicate => &[JobPhase::Unpersisted, JobPhase::Main],
         JobWork::Copy(_) => &[JobPhase::Main, JobPhase::CommitMarkers],
         JobWork::Move(_) => &[JobPhase::Main, JobPhase::CommitMarkers, JobPhase::Cleanup],
@@ -255,10 +259,14 @@ impl Context<'_> {
         let refreshes = phase == JobPhase::Scan && !self.spec.automatic;
         let freshness = match work {
             JobWork::Load { .. } | JobWork::Copy(_) | JobWork::Move(_) if refreshes => Freshness::Always,
-            JobWork::Load { .. } | JobWork::Copy(_) | JobWork::Move(_) | JobWork::SetAttributes(_) => Freshness::Once,
+            JobWork::Load { .. }
+            | JobWork::Copy(_)
+            | JobWork::Move(_)
+            | JobWork::SetAttributes(_)
+            | JobWork::SetAcl(_) => Freshness::Once,
             JobWork::Free { .. } | JobWork::Persist | JobWork::Replicate => Freshness::Never,
         };
-        let owner_overrides = matches!(work, JobWork::SetAttributes(_));
+        let owner_overrides = matches!(work, JobWork::SetAttributes(_) | JobWork::SetAcl(_));
         let demand = self.fs.demand(freshness);
         Walker { fs: self.fs, principal: &self.principal, demand, crosses_mounts: !owner_overrides, owner_overrides }
     }
@@ -311,6 +319,7 @@ impl Context<'_> {
 
     fn work<'a>(&'a self, pass: Pass, status: &'a Status) -> BoxFuture<'a, Result<Outcome, Failure>> {
         match &self.spec.work {
+            JobWork::SetAcl(change) => attributes::change_acl(self, status, change).boxed(),
             JobWork::SetAttributes(change) => attributes::change(self, status, change).boxed(),
             JobWork::Copy(work) | JobWork::Move(work) => copy::entry(self, pass, status, work).boxed(),
             _ if status.spot.inode.is_directory() => std::future::ready(Ok(Outcome::Uncounted)).boxed(),

@@ -4,7 +4,7 @@ use super::{ObjectKey, store_key};
 use crate::{FileSystem, Freshness, MutationKind};
 use master_shared::error::Error;
 use master_ufs::stores::store_error;
-use meta::{Caller, CreateDirectory, Headers, ObjectChange, Op, Reject, Status, TAGS_XATTR};
+use meta::{Caller, CreateDirectory, Creation, Headers, ObjectChange, Reject, Status, TAGS_XATTR};
 use types::{OperationId, Principal};
 use ufs::{TAGS_HEADER, Tags};
 
@@ -34,6 +34,7 @@ impl FileSystem {
         principal: &Principal,
         operation: Option<OperationId>,
         op: CreateDirectory,
+        creation: Creation,
         headers: Headers,
     ) -> Result<Status, Error> {
         ufs::check_headers(&headers).map_err(Error::Invalid)?;
@@ -42,7 +43,7 @@ impl FileSystem {
         let resolve = async || self.handle.read(|read| meta::resolve(read, &Caller::system(), &path)).await;
         let prepared = self.prepare_for(MutationKind::of_directory(&op), principal, operation, &path).await;
         let missing = resolve().await?.map_or(0, |resolved| resolved.missing.len());
-        self.submit_after(prepared, principal, operation, Op::CreateDirectory(op)).await?;
+        self.submit_after(prepared, principal, operation, self.directory_creation(op, creation)).await?;
         let resolved = resolve().await??;
         resolved.found(&path)?;
         let parents = resolved.spots.iter().rev().take(missing).skip(1);

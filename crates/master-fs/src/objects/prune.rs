@@ -9,8 +9,6 @@ use meta::{Caller, ObjectChange, Remove, Resolved, Status};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{GfsPath, InodeId, Mode, MountId, Principal};
 
-/// The mode of directories that were loaded from a bucket.
-const LOADED_MODE: Mode = Mode::new(0o755);
 /// Maximum requests to a bucket. The directories that they do not cover are left to the next listing.
 const LISTINGS_MAX: usize = 6;
 /// A listing is this many times longer than the list of deleted keys, up to one page.
@@ -130,10 +128,10 @@ impl FileSystem {
     }
 }
 
-/// Returns whether a directory has no owner or mode of its own, on which the permissions of later objects would depend.
+/// Returns whether a directory has no rights of its own, on which the permissions of later objects would depend.
 fn is_ordinary(caller: &Caller, directory: &Resolved, mode: Mode) -> bool {
     let (own, above) = (&directory.last().inode, &directory.parent().inode);
-    [mode, LOADED_MODE].contains(&own.mode)
+    own.access().has_inherited_permissions(&above.access(), mode)
         && ((&own.owner, &own.group) == (&above.owner, &above.group)
             || (own.extension().implicit && own.owner == caller.user))
 }

@@ -70,7 +70,7 @@ macro_rules! requests_with_failure {
 requests! { |it, call|
     CheckAccessPRequest, CheckConsistencyPRequest, CommitLocationPRequest, CompleteFilePRequest,
     CreateDirectoryPRequest, CreateFilePRequest, FreePRequest, GetStatusPRequest, ListStatusPRequest,
-    ScheduleAsyncPersistencePRequest, SetAclPRequest, StartSyncPRequest, StopSyncPRequest => call.paths([it.path()]);
+    ScheduleAsyncPersistencePRequest, StartSyncPRequest, StopSyncPRequest => call.paths([it.path()]);
     GetMountPointPRequest => call.paths([it.path.as_str()]);
     MountPRequest, UnmountPRequest, UpdateMountPRequest => call.paths([it.goosefs_path()]);
     CreateSymlinkPRequest, GetLinkTargetPRequest => call.paths([it.link()]);
@@ -86,6 +86,10 @@ requests! { |it, call|
             attributes(call, options.owner(), options.group(), mode.map(|mode| mode.bits().into()));
             call.flag("recursive", options.recursive());
         }
+    };
+    SetAclPRequest => {
+        let recursive = it.options.as_ref().is_some_and(SetAclPOptions::recursive);
+        acl(call.paths([it.path()]), convert::acl::change_from_official(it).ok()).flag("recursive", recursive)
     };
     GetFilePathPRequest => call.paths(NO_PATHS).number("fileId", it.file_id());
     CreateNamespacePRequest, DeleteNamespacePRequest, SetNamespaceAttributePRequest, StatNamespacePRequest,
@@ -110,6 +114,10 @@ requests_with_failure! { |it, call|
     native::RenameEntryRequest, DoneResponse => call.paths([it.path.as_str(), &it.to]).flag("replace", it.replace);
     native::ChangeEntryRequest, EntryResponse =>
         attributes(call.paths([it.path.as_str()]), it.owner(), it.group(), it.mode);
+    native::ChangeAclRequest, EntryResponse => {
+        let change = it.change.as_ref().and_then(|change| convert::acl::change_from_wire(change).ok());
+        acl(call.paths([it.path.as_str()]), change).flag("recursive", it.recursive)
+    };
     native::ChangeXattrRequest, DoneResponse => call.paths([it.path.as_str()]).text("attribute", &it.name);
     native::GetTagsRequest, native::GetTagsResponse => call.paths(it.key.as_ref().map(|key| key.path.as_str()));
     native::SetTagsRequest, DoneResponse => call.paths(it.key.as_ref().map(|key| key.path.as_str()));
@@ -285,6 +293,11 @@ impl Audited<native::BatchResponse> for native::BatchRequest {
 fn attributes(call: &mut Call, owner: &str, group: &str, mode: Option<u32>) {
     let mode = mode.map(|bits| format!("{bits:o}")).unwrap_or_default();
     call.text("owner", owner).text("group", group).text("mode", &mode);
+}
+
+fn acl(call: &mut Call, change: Option<types::AclChange>) -> &mut Call {
+    let bounded = change.filter(|change| change.check().is_ok());
+    call.text("acl", &bounded.map(|change| change.to_string()).unwrap_or_default())
 }
 
 fn token_id(call: &mut Call, id: Option<TokenId>) -> &mut Call {

@@ -302,7 +302,7 @@ impl WorkerService {
                 }),
             }),
             group: resolved.inode.group.to_string(),
-            mode: u32::from(resolved.inode.mode.bits()),
+            mode: u32::from(resolved.inode.store_mode().bits()),
             stays_in_cache: file.persistence == PersistenceState::NotPersisted && !may_be_stored,
             promotes: status.mount.read_policy.is_some_and(ReadPolicy::promotes),
             sole_worker: shared.registry.lock().has_sole_worker(),

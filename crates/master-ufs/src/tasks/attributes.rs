@@ -2,7 +2,8 @@
 
 use super::{Stores, parse, store_error};
 use master_shared::ufs_task::{TaskError, TaskOutput};
-use types::MountId;
+use std::collections::BTreeMap;
+use types::{Mode, MountId};
 use ufs::{Attributes, Key, UnderStore};
 
 impl Stores {
@@ -17,7 +18,7 @@ impl Stores {
         let inode = status.map(|status| status.spot.inode);
         let key = parse(key)?;
         self.check_lease()?;
-        store.make_dir(&key, inode.as_ref().map(|inode| inode.mode)).await.map_err(store_error)?;
+        store.make_dir(&key, inode.as_ref().map(|inode| inode.store_mode())).await.map_err(store_error)?;
         if let Some(inode) = inode.filter(|_| store.capabilities().modes) {
             set_owner(&*store, &key, Some(&inode.owner), Some(&inode.group)).await;
         }
@@ -30,12 +31,14 @@ impl Stores {
         mount: MountId,
         keys: &[String],
         attributes: Attributes,
+        modes: &BTreeMap<String, Mode>,
     ) -> Result<TaskOutput, TaskError> {
         let store = self.get(mount)?;
-        let mode = Attributes { mode: attributes.mode, ..Attributes::default() };
         for key in without_linked(&*store, keys).await?.iter().rev() {
             self.check_lease()?;
             set_owner(&*store, key, attributes.owner.as_deref(), attributes.group.as_deref()).await;
+            let mode =
+                Attributes { mode: modes.get(key.as_str()).copied().or(attributes.mode), ..Attributes::default() };
             if mode.mode.is_some()
                 && let Err(error) = store.set_attributes(key, &mode).await
                 && !error.is_not_found()

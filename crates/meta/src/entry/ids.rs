@@ -84,12 +84,15 @@ impl NativeOp {
             NativeOp::Seal(_, completion) | NativeOp::Commit(_, completion) => {
                 SYSTEM_INODES + usize::from(completion.depth)
             }
+            NativeOp::BeginWith(..) => SYSTEM_INODES + 1,
+            NativeOp::CreateDirectoryWith(op, _) => op.path.depth(),
             NativeOp::Symlink { .. } => 1,
             NativeOp::Abort(_)
             | NativeOp::ChangeObjects(_)
             | NativeOp::Discard(_)
             | NativeOp::RemovePlaceholder(..)
             | NativeOp::Replace(_)
+            | NativeOp::SetAcl(_)
             | NativeOp::SetTimes { .. }
             | NativeOp::SetXattr(..)
             | NativeOp::LoadHeaders(_)
@@ -164,6 +167,7 @@ fn job_id_count(op: &JobOp) -> usize {
         | JobOp::Cancel(_)
         | JobOp::Retry(_)
         | JobOp::SetAttributes { .. }
+        | JobOp::SetAcl { .. }
         | JobOp::RemoveMoved { .. }
         | JobOp::SetReplication { .. } => 0,
     }

@@ -149,6 +149,7 @@ fn native(op: &NativeOp) -> Feature {
         NativeOp::BeginAppend(_) => Feature::APPENDS,
         NativeOp::SettleInDoubt(_, _) => Feature::UPLOADS_IN_DOUBT,
         NativeOp::RemovePlaceholder(_, _) => Feature::PLACEHOLDERS,
+        NativeOp::SetAcl(_) | NativeOp::BeginWith(_, _) | NativeOp::CreateDirectoryWith(_, _) => Feature::TEAMS,
         NativeOp::LoadHeaders(_) => Feature::LOADED_HEADERS,
         NativeOp::ChangeObjects(changes) => changes.iter().map(object_change).fold(Feature::OBJECTS, Feature::newer),
     }
@@ -173,7 +174,9 @@ fn job(op: &JobOp) -> Feature {
             | JobWork::Move(_)
             | JobWork::Replicate
             | JobWork::SetAttributes(_) => Feature::JOBS,
+            JobWork::SetAcl(_) => Feature::TEAMS,
         },
+        JobOp::SetAcl { .. } => Feature::TEAMS,
         JobOp::Checkpoint { .. }
         | JobOp::Cancel(_)
         | JobOp::Retry(_)

@@ -144,6 +144,9 @@ fn native(op: &mut NativeOp) {
         | NativeOp::Discard(_)
         | NativeOp::Replace(_)
         | NativeOp::Symlink { .. }
+        | NativeOp::SetAcl(_)
+        | NativeOp::BeginWith(_, _)
+        | NativeOp::CreateDirectoryWith(_, _)
         | NativeOp::SetTimes { .. }
         | NativeOp::SetXattr(_, _)
         | NativeOp::LoadHeaders(_)
@@ -163,6 +166,7 @@ fn job(op: &mut JobOp) {
         | JobOp::Cancel(_)
         | JobOp::Retry(_)
         | JobOp::SetAttributes { .. }
+        | JobOp::SetAcl { .. }
         | JobOp::RemoveMoved { .. }
         | JobOp::SetReplication { .. } => {}
     }

@@ -2,9 +2,11 @@
 //!
 //! Removed names are recorded as removed again, because a listing could still have returned them until now.
 
+use crate::access::AccessChange;
 use crate::effect::Done;
 use crate::entry::{CloseIntent, IntentEnd, Renewed};
 use crate::op::{create_directory, set_attribute, tree};
+use crate::permission::Caller;
 use crate::record::{Intent, IntentKind, Node};
 use crate::reject::Reject;
 use crate::step::{Outcome, Removal, Step};
@@ -83,7 +85,8 @@ fn source_cleanup(step: &Step<'_, '_>, intent: &Intent) -> Result<Option<IntentK
         | IntentKind::MakeDirectory { .. }
         | IntentKind::Tree(_)
         | IntentKind::Publish { .. }
-        | IntentKind::SetAttributes { .. } => None,
+        | IntentKind::SetAttributes { .. }
+        | IntentKind::ChangeAccess { .. } => None,
     })
 }
 
@@ -101,7 +104,8 @@ fn repeated_delete(intent: &Intent) -> Option<IntentKind> {
         | IntentKind::MakeDirectory { .. }
         | IntentKind::Tree(_)
         | IntentKind::Publish { .. }
-        | IntentKind::SetAttributes { .. } => None,
+        | IntentKind::SetAttributes { .. }
+        | IntentKind::ChangeAccess { .. } => None,
     }
 }
 
@@ -165,7 +169,11 @@ fn apply_success(
         IntentKind::Publish { .. } => Ok(None),
         IntentKind::Tree(_) => unreachable!("tree operations were handled by the caller"),
         IntentKind::SetAttributes { inode, change, .. } => {
-            set_attribute::finish(step, *inode, change)?;
+            set_attribute::finish(step, *inode, &Caller::system(), &AccessChange::Attributes(change.clone()))?;
+            Ok(Some(*inode))
+        }
+        IntentKind::ChangeAccess { inode, caller, change, .. } => {
+            set_attribute::finish(step, *inode, caller, change)?;
             Ok(Some(*inode))
         }
         IntentKind::MakeDirectory { inode, .. } => {
@@ -198,7 +206,9 @@ fn apply_refusal(step: &mut Step<'_, '_>, intent: &Intent, reason: &str) -> Resu
             Ok(Some(*inode))
         }
         IntentKind::MakeDirectory { inode, .. } => create_directory::undo(step, *inode).map(|()| None),
-        IntentKind::RenameFile { inode, .. } | IntentKind::SetAttributes { inode, .. } => Ok(Some(*inode)),
+        IntentKind::RenameFile { inode, .. }
+        | IntentKind::SetAttributes { inode, .. }
+        | IntentKind::ChangeAccess { inode, .. } => Ok(Some(*inode)),
         IntentKind::Publish { .. } => Ok(None),
         IntentKind::Tree(_) => unreachable!("tree operations were handled by the caller"),
     }

@@ -1,6 +1,7 @@
 //! Creates a directory. Under a policy that writes to the under store, the call returns after the directory exists
 //! there too. Otherwise the directory appears in the under store with the first object below it.
 
+use crate::access::{Creation, Requested};
 use crate::effect::Done;
 use crate::entry::CreateDirectory;
 use crate::op::close_stream::reaches_store;
@@ -10,6 +11,10 @@ use crate::store::StoreError;
 use types::InodeId;
 
 pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CreateDirectory) -> Outcome {
+    apply_with(step, op, Creation::default())
+}
+
+pub(super) fn apply_with(step: &mut Step<'_, '_>, op: &CreateDirectory, creation: Creation) -> Outcome {
     let resolved = step.walk(&op.path)?;
     if op.allow_exists && resolved.missing.is_empty() && resolved.last().inode.is_directory() {
         step.check_settled(&resolved, &op.path)?;
@@ -21,7 +26,8 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CreateDirectory) -> Outcome {
     }
     step.check_new(&resolved, &op.path, op.recursive)?;
     let directory = step.new_directory(&resolved.last().inode);
-    let created = step.create_path(&resolved, op.mode, op.mode, Node::Directory(directory))?;
+    let created =
+        step.create_path(&resolved, op.mode, Requested::new(op.mode, creation), Node::Directory(directory))?;
     if step.has_ufs_safety() && resolved.effective_write_type().is_some_and(reaches_store) {
         let kind = IntentKind::MakeDirectory { key: created.key.to_string(), inode: created.inode.id };
         return Ok(Done::Pending(step.open_intent(created.mount, kind, true)));

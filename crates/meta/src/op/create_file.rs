@@ -1,5 +1,6 @@
 //! Creates an incomplete file. Never overwrites an existing entry.
 
+use crate::access::{Creation, Requested};
 use crate::effect::Done;
 use crate::entry::CreateFile;
 use crate::record::{File, Node};
@@ -24,7 +25,8 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CreateFile) -> Outcome {
     let write_type = op.write_type.filter(|_| !resolved.is_hidden()).unwrap_or_else(|| default_write_type(policy()));
     let file = File::incomplete(op.block_bytes, write_type, step.age);
     let follows_policy = op.write_type.is_none() && file.write_type == WriteType::AsyncThrough;
-    let created = step.create_path(&resolved, PARENT_MODE, op.mode, Node::File(file))?;
+    let requested = Requested::new(op.mode, Creation::default());
+    let created = step.create_path(&resolved, PARENT_MODE, requested, Node::File(file))?;
     if follows_policy && step.has_ufs_safety() {
         step.edit(&created, |inode| drop(inode.xattrs.insert(PERSIST_ON_CLOSE.to_owned(), Vec::new())))?;
     }

@@ -1,5 +1,6 @@
 //! Mounts an under store as a directory of `/`.
 
+use crate::access::Requested;
 use crate::effect::{Done, Effect};
 use crate::entry::CreateMount;
 use crate::key::mount_key;
@@ -32,7 +33,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CreateMount, mode: Mode) -> Ou
 
     let id = MountId(step.log_index.0);
     let directory = Directory { persisted: true, mount: Some(id), ..Directory::default() };
-    step.create_path(&resolved, mode, mode, Node::Directory(directory))?;
+    step.create_path(&resolved, mode, Requested::without_acl(mode), Node::Directory(directory))?;
     step.txn.put(Family::Mounts, mount_key(id), &Mount::new(id, path, &op.spec, step.wall));
     step.effects.push(Effect::MountsChanged);
     Ok(Done::Mount(id))

@@ -1,5 +1,6 @@
 //! The life cycle of a job, and the namespace changes that only jobs make.
 
+use crate::access::{AccessChange, SetAcl};
 use crate::entry::{Remove, SetAttribute};
 use crate::job::{
     ACTIVE_JOBS_MAX, AttributeChange, JOB_FAILURES_MAX, Job, JobEnd, JobId, JobOp, JobPaths, JobProgress, JobRow,
@@ -12,7 +13,7 @@ use crate::step::{Outcome, Step};
 use crate::store::Family;
 use crate::tree::DeleteScope;
 use crate::walk::OpError;
-use types::{ContainerId, GfsPath, InodeId, OperationId};
+use types::{AclChange, ContainerId, GfsPath, InodeId, OperationId};
 
 /// The maximum number of finished jobs that are kept. Automatic jobs have a separate limit, so that they do not
 /// displace users' jobs.
@@ -39,6 +40,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &JobOp) -> Outcome {
         JobOp::Cancel(id) => cancel(step, *id),
         JobOp::Retry(id) => retry(step, *id),
         JobOp::SetAttributes { inode, change } => set_attributes(step, *inode, change),
+        JobOp::SetAcl { inode, change } => set_acl(step, *inode, change),
         JobOp::RemoveMoved { path, source, copy } => remove_moved(step, path, *source, *copy),
         JobOp::SetReplication { path, min, max } => set_replication::apply(step, path, *min, *max),
     }
@@ -139,7 +141,15 @@ fn set_attributes(step: &mut Step<'_, '_>, inode: InodeId, change: &AttributeCha
     let resolved = step.locate(inode)?.ok_or_else(|| Reject::Stale(format!("{inode} was removed")))?;
     let AttributeChange { mode, owner, group } = change.clone();
     let op = SetAttribute { path: resolved.last().path.clone(), mode, owner, group, recursive: false };
-    set_attribute::apply_resolved(step, &resolved, &op)
+    set_attribute::apply_resolved(step, &resolved, &AccessChange::Attributes(op))
+}
+
+fn set_acl(step: &mut Step<'_, '_>, inode: InodeId, change: &AclChange) -> Outcome {
+    let resolved = step.locate(inode)?.ok_or_else(|| Reject::Stale(format!("{inode} was removed")))?;
+    let target = resolved.last();
+    // Only a recursive change skips the default entries for a file.
+    let op = SetAcl { path: target.path.clone(), change: change.clone(), recursive: !target.inode.is_directory() };
+    set_attribute::apply_resolved(step, &resolved, &AccessChange::Acl(op))
 }
 
 fn remove_moved(step: &mut Step<'_, '_>, path: &GfsPath, source: ContainerId, copy: ContainerId) -> Outcome {

@@ -9,9 +9,11 @@ mod objects;
 mod placeholder;
 mod symlink;
 
+use crate::access::Creation;
 use crate::effect::Done;
 use crate::native::{Condition, Draft, NativeOp};
 use crate::op::rename::{self, Existing};
+use crate::op::{create_directory, set_attribute};
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
 use crate::system::{SystemDirectory, hidden_name};
@@ -20,7 +22,10 @@ use types::{ContainerId, GfsPath};
 
 pub(crate) fn apply(step: &mut Step<'_, '_>, op: &NativeOp) -> Outcome {
     match op {
-        NativeOp::Begin(op) => begin::apply(step, op),
+        NativeOp::Begin(op) => begin::apply(step, op, Creation::default()),
+        NativeOp::BeginWith(op, creation) => begin::apply(step, op, *creation),
+        NativeOp::CreateDirectoryWith(op, creation) => create_directory::apply_with(step, op, *creation),
+        NativeOp::SetAcl(op) => set_attribute::set_acl(step, op),
         NativeOp::Seal(container, completion) => commit::seal(step, *container, completion),
         NativeOp::Commit(container, completion) => commit::apply(step, *container, completion),
         NativeOp::Abort(container) => abort::apply(step, *container),

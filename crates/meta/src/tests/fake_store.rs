@@ -274,7 +274,10 @@ impl Sim {
                 }
             }
             IntentKind::MakeDirectory { .. } => {}
-            IntentKind::Tree(_) | IntentKind::SetAttributes { .. } | IntentKind::Publish { .. } => {
+            IntentKind::Tree(_)
+            | IntentKind::SetAttributes { .. }
+            | IntentKind::ChangeAccess { .. }
+            | IntentKind::Publish { .. } => {
                 panic!("this kind of intent is not opened at this feature level")
             }
         }

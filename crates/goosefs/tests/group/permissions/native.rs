@@ -71,6 +71,8 @@ pub fn changes(table: &mut Table, path: &str) {
     entry_denied(table, ChangeEntryRequest { mode: Some(0o777), ..change() });
     entry_denied(table, ChangeEntryRequest { owner: Some("stranger".into()), ..change() });
     entry_denied(table, ChangeEntryRequest { modified: Some(NewTime::default()), ..change() });
+    let change = Some(AclChange { action: acl_change::Action::RemoveAll.into(), ..Default::default() });
+    entry_denied(table, ChangeAclRequest { path: path.into(), change, ..Default::default() });
     let value = Some("x".into());
     denied(table, ChangeXattrRequest { path: path.into(), name: "user.a".into(), value, ..Default::default() });
 }

@@ -124,7 +124,7 @@ fn unimplemented(table: &mut Table) {
     let mut absent = |service, methods| table.empty(Unimplemented, service, methods);
     absent(
         FILE_SYSTEM,
-        "Mount SetAcl Unmount
+        "Mount Unmount
          UpdateMount UpdateUfsMode GetStateLockHolders CreateSymlink GetLinkTarget",
     );
     absent(
@@ -282,6 +282,7 @@ fn changes(table: &mut Table, path: &str) {
     ] {
         table.denied(message!(SetAttributePRequest { path: path, options: options }));
     }
+    table.denied(message!(SetAclPRequest { path: path, action: i32::from(SetAclAction::RemoveAll) }));
     table.denied(message!(admin::PinRequest { path: path, pinned: true }));
 }
 

@@ -6,7 +6,7 @@ use crate::widgets::{self, definition_list};
 use crate::{layout, text};
 use maud::{Markup, html};
 use proto::grpc::file::FileInfo;
-use types::Mode;
+use types::{AclScope, Mode};
 
 pub fn render(visit: &Visit, info: &FileInfo) -> Markup {
     let bytes = |bytes: i64| text::bytes(u64::try_from(bytes).unwrap_or(0));
@@ -37,7 +37,7 @@ pub fn render(visit: &Visit, info: &FileInfo) -> Markup {
                 ("Persistence", persistence(info)),
                 ("Under store", widgets::name(info.ufs_path())),
                 ("Owner", html! { (widgets::name(info.owner())) ":" (widgets::name(info.group())) }),
-                ("Mode", html! { code { (Mode::new(u16::try_from(info.mode()).unwrap_or(0)).to_string()) } }),
+                ("Mode", permissions(info)),
                 ("Modified", html! { (text::time(info.last_modification_time_ms())) }),
             ]))
         }
@@ -52,5 +52,19 @@ pub fn render(visit: &Visit, info: &FileInfo) -> Markup {
                 @if next < blocks.len() { a.button href=(link(next)) rel="next" { "Next page" } }
             }
         }
+    }
+}
+
+/// Shows the mode, followed by the ACL if there is one, because the group's bits are then only its mask.
+fn permissions(info: &FileInfo) -> Markup {
+    let mode = Mode::new(u16::try_from(info.mode()).unwrap_or(0));
+    let acl = proto::convert::acl::from_info(info).unwrap_or_default();
+    if acl.is_empty() {
+        return html! { code { (mode.to_string()) } };
+    }
+    let entries = acl.entries(AclScope::Access, mode);
+    html! {
+        code { (mode.to_string()) "+" }
+        @for entry in &entries { " " code { (widgets::name(&entry.to_string())) } }
     }
 }

@@ -1,6 +1,7 @@
 //! Appends: generations that start with the content of the generation that they replace, their *base*.
 
 use super::{OpenDraft, begin};
+use crate::access::Creation;
 use crate::effect::Done;
 use crate::native::{BeginGeneration, Condition};
 use crate::record::Inode;
@@ -13,7 +14,7 @@ pub(super) fn begin(step: &mut Step<'_, '_>, op: &BeginGeneration) -> Outcome {
     if !matches!(op.condition, Condition::Generation(_)) {
         return Err(Reject::Invalid(format!("an append to {} must name its base", op.file.path)).into());
     }
-    let done = begin::apply(step, op)?;
+    let done = begin::apply(step, op, Creation::default())?;
     let Done::Inode(draft) = done else { return Ok(done) };
     let (draft, target) = (step.locate(draft)?.expect("the draft was created"), step.walk_unchecked(&op.file.path)?);
     let base = &target.last().inode;

@@ -1,6 +1,7 @@
 //! Starts a new generation of a path as a hidden draft.
 
 use super::{check_target, hidden_name};
+use crate::access::{Access, Creation, Requested};
 use crate::effect::Done;
 use crate::native::{BeginGeneration, Condition, Draft, Placement};
 use crate::objects::TAGS_HEADER;
@@ -11,7 +12,7 @@ use crate::system::SystemDirectory;
 use crate::walk::Resolved;
 use types::{Mode, PersistenceState, WriteType};
 
-pub(super) fn apply(step: &mut Step<'_, '_>, op: &BeginGeneration) -> Outcome {
+pub(super) fn apply(step: &mut Step<'_, '_>, op: &BeginGeneration, creation: Creation) -> Outcome {
     let BeginGeneration { file: new, condition, headers } = op;
     if new.block_bytes == 0 {
         return Err(Reject::BlockSize(0).into());
@@ -32,9 +33,9 @@ pub(super) fn apply(step: &mut Step<'_, '_>, op: &BeginGeneration) -> Outcome {
     let file = File::incomplete(new.block_bytes, write_type(&target, old_file, new.write_type), step.age);
 
     let drafts = step.system_directory(SystemDirectory::Drafts)?;
-    let mut inode = step.new_inode(&target.last().inode, new.mode, Node::File(file))?;
+    let mut inode = step.new_inode(&target.last().inode, Requested::new(new.mode, creation), Node::File(file))?;
     if let Some(old) = existing {
-        (inode.group, inode.mode) = (old.group.clone(), mode_after_write(step, old));
+        inode.set_access(Access { owner: step.caller.user.clone(), mode: mode_after_write(step, old), ..old.access() });
     }
     inode.extend(|extension| {
         extension.draft = Some(Box::new(draft));

@@ -1,6 +1,7 @@
 //! Publishes a draft at its path. A draft that is uploaded is sealed first.
 
 use super::{OpenDraft, append, check_target, hidden_name};
+use crate::access::Requested;
 use crate::effect::{Done, Effect};
 use crate::entry::CompleteFile;
 use crate::extension::Retired;
@@ -91,9 +92,11 @@ fn prepare_target(step: &mut Step<'_, '_>, open: &OpenDraft, completion: &Comple
 
     let [parents @ .., _] = &target.missing[..] else { return Ok(target) };
     let mut parent = target.last().clone();
+    // If the draft took the group of its nearest directory, so do the directories in between.
+    let requested = Requested::parent(PARENT_MODE, draft.group == parent.inode.group);
     for name in parents {
         let directory = step.new_directory(&parent.inode);
-        parent = step.create_child(&parent, name, PARENT_MODE, Node::Directory(directory))?;
+        parent = step.create_child(&parent, name, requested, Node::Directory(directory))?;
         step.edit(&parent, |inode| inode.extend(|extension| extension.implicit = true))?;
     }
     if parents.is_empty() { Ok(target) } else { step.walk_unchecked(path) }
@@ -190,6 +193,7 @@ fn retire(step: &mut Step<'_, '_>, old: &Inode, id: InodeId, placement: &Placeme
         return Ok(step.free_content(old.container, file)?);
     }
     let mut inode = Inode { id, xattrs: BTreeMap::new(), extension: None, ..old.clone() };
+    inode.set_access(old.access());
     inode.extend(|extension| extension.retired = Some(Retired { placement: placement.clone(), since: step.age }));
     inode.extend(|extension| extension.origin = old.extension().origin);
     step.link(&retired, &hidden_name(old.container), inode);

@@ -1,5 +1,6 @@
 //! Creates a symbolic link. Clients resolve it. As a cache-only file, it is exempt from sync and metadata expiry.
 
+use crate::access::Requested;
 use crate::effect::Done;
 use crate::op::create_file::PARENT_MODE;
 use crate::op::load_page::BLOCK_BYTES;
@@ -21,7 +22,7 @@ pub(super) fn apply(step: &mut Step<'_, '_>, path: &GfsPath, target: &str) -> Ou
     step.check_new(&resolved, path, false)?;
 
     let file = File { complete: true, ..File::incomplete(BLOCK_BYTES, WriteType::MustCache, step.age) };
-    let link = step.create_path(&resolved, PARENT_MODE, Mode::new(0o777), Node::File(file))?;
+    let link = step.create_path(&resolved, PARENT_MODE, Requested::without_acl(Mode::new(0o777)), Node::File(file))?;
     step.edit(&link, |inode| inode.extend(|extension| extension.symlink = Some(target.to_owned())))?;
     Ok(Done::Inode(link.inode.id))
 }

@@ -19,7 +19,8 @@ fn session_entries_and_records_are_pinned() {
     text += &line("session", &Session { user: "u".into(), description: "h:/m".into(), timeout_ms: 2_000 });
     text += &line("locks", &InodeLocks(vec![HeldLock { session: id, lock, user: "u".into() }]));
 
-    let ancestors = vec![AncestorAccess { owner: "o".into(), group: "g".into(), mode: Mode::new(0o750) }];
+    let ancestors =
+        vec![AncestorAccess { owner: "o".into(), group: "g".into(), mode: Mode::new(0o750), acl: types::Acl::EMPTY }];
     let placement = Placement { path: path("/a"), mount: MountId(1), key: "a/".into() };
     text += &line("former-place", &FormerPlace { placement, ancestors: ancestors.clone() });
     let mut retained = Inode::clone(&World::native("/a").status("/a").spot.inode);
