@@ -57,6 +57,7 @@ pub use op::rates::RateStatus;
 pub use op::remove::Remove;
 pub use op::set_attributes::SetAttributes;
 pub use op::status::Freshness;
+pub use op::users::{UserHolding, UserInfo};
 pub use options::ClientOptions;
 pub use proto::admin::AccessKey;
 pub use proto::admin::ForgetWorkerResponse as ForgottenWorkers;

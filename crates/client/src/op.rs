@@ -24,6 +24,7 @@ mod savings;
 pub(crate) mod set_attributes;
 pub(crate) mod status;
 mod tree;
+pub(crate) mod users;
 mod workers;
 
 use crate::FileSystem;

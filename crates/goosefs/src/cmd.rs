@@ -11,6 +11,7 @@ mod fsadmin;
 mod fsck;
 mod fuse;
 mod get_conf;
+mod group;
 mod job;
 mod kubernetes;
 mod local;
@@ -24,6 +25,7 @@ mod role;
 mod s3key;
 mod token;
 mod ufs_tests;
+mod user;
 mod version;
 mod which_worker;
 mod worker;
@@ -112,6 +114,12 @@ enum Command {
     Cert(cert::Args),
     /// Manage the tokens with which users authenticate
     Token(token::Args),
+    /// Disable, enable and inspect users
+    #[command(subcommand)]
+    User(user::Command),
+    /// Manage groups that need no Unix accounts
+    #[command(subcommand)]
+    Group(group::Command),
     /// Check and repair the journal and metastore of a stopped master
     Fsck(fsck::Args),
     /// Print a master's journal, one entry per line
@@ -152,6 +160,8 @@ impl Cli {
             Command::Worker(args) => worker::run(args, settings),
             Command::Proxy(args) => proxy::run(&args, &settings),
             Command::S3key(command) => with_client(settings, async |context| command.run(&context).await),
+            Command::User(command) => with_client(settings, async |context| command.run(&context).await),
+            Command::Group(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Relay(args) => relay::run(args, settings),
             Command::Csi(args) => csi::run(args, settings),
             Command::Kubernetes(args) => kubernetes::run(args, settings),

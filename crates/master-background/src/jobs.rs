@@ -68,6 +68,20 @@ pub fn principal(caller: &Caller) -> Principal {
     Principal { user: caller.user.to_string(), groups, proof: Proof::Claimed }
 }
 
+/// Like [`principal`], but follows the changes to journaled groups since the caller was recorded.
+pub(crate) async fn current_principal(fs: &FileSystem, caller: &Caller) -> Principal {
+    let mut current = principal(caller);
+    let groups = &fs.shared().groups;
+    let table = groups.table();
+    if current.groups.iter().any(|group| table.has_managed(group)) {
+        // The operating system may have a group of the same name.
+        let mapped = groups.lookup(&current.user).await;
+        current.groups.retain(|group| !table.has_managed(group) || mapped.contains(group));
+    }
+    current.groups = table.unite(&current.user, current.groups);
+    current
+}
+
 async fn schedule(jobs: &Jobs) {
     let shared = jobs.fs.shared();
     let mut running: BTreeMap<JobId, AbortHandle> = BTreeMap::new();

@@ -106,6 +106,7 @@ async fn check_rules(fs: &FileSystem, roots: Vec<InodeId>) -> Result<(), Error> 
     let sync_points = fs.handle.read(meta::sync_points).await?;
     for inode in roots {
         if let Some(rule) = fs.handle.read(|read| meta::own_ttl(read, inode)).await?
+            && (rule.ttl.action == TtlAction::Free || !fs.shared().groups.table().is_disabled(&rule.owner.user))
             && let Some(root) = fs.handle.read(|read| meta::by_inode(read, inode)).await?
             && !fs.handle.read(|read| meta::is_ttl_suspended(read, inode)).await?
         {
@@ -170,7 +171,7 @@ impl Check<'_> {
         if !self.is_due(&inode) || (only_frees && shared.locations.of(container).is_empty()) {
             return Ok(());
         }
-        let owner = crate::jobs::principal(&self.rule.owner);
+        let owner = crate::jobs::current_principal(self.fs, &self.rule.owner).await;
         let result = match only_frees {
             true => self.fs.free_below(&owner, &path, false, false).await.map(drop),
             false => self.fs.submit(&owner, None, Op::Ttl(TtlOp::Remove { container })).await.map(drop),

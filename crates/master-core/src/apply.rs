@@ -72,6 +72,7 @@ impl Core {
             self.shared.oldest_intent.fetch_min(oldest_intent, Ordering::SeqCst);
             self.shared.state.publish(changes).map_err(|err| err.to_string())?;
             self.shared.oldest_intent.store(oldest_intent, Ordering::SeqCst);
+            self.shared.groups.set_table(self.namespace.users());
             self.shared.set_counters(self.namespace.counters());
             self.shared.set_applied(last);
             self.node.advance_applied(last);

@@ -183,6 +183,7 @@ impl Core {
     /// Creates a core from a recovered Raft node and an opened namespace.
     pub fn new(config: CoreConfig, node: Node, namespace: Namespace, shared: Arc<Shared>) -> Core {
         let stamper = Stamper::new(&namespace);
+        shared.groups.set_table(namespace.users());
         shared.set_counters(namespace.counters());
         if let Some(term) = node.term_at(node.applied()) {
             shared.record_term(node.applied(), term);

@@ -12,7 +12,7 @@ use proto::admin::{
 };
 use proto::convert::operation_id;
 use rpc::security::{CredentialKind, Role, authenticated};
-use rpc::{ClusterKey, Groups, SessionKey, WorkerToken};
+use rpc::{ClusterKey, SessionKey, WorkerToken};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use tonic::{Extensions, Request, Response, Status};
@@ -85,7 +85,8 @@ impl AccessKeys for AccessKeyService {
         let Some(key) = self.handle.read(|read| meta::access_key(read, id)).await? else {
             return Ok(Response::new(ResolveAccessKeyResponse::default()));
         };
-        if self.handle.read(|read| meta::is_access_key_suspended(read, id)).await? {
+        let is_disabled = self.handle.shared.groups.table().is_disabled(&key.user);
+        if is_disabled || self.handle.read(|read| meta::is_access_key_suspended(read, id)).await? {
             return Ok(Response::new(ResolveAccessKeyResponse::default()));
         }
         let secret = self.key.open(&key.secret, &seal_context(id, &key.user)).map_err(|_| {
@@ -135,7 +136,7 @@ pub fn open_from_gateway(
 /// Refuses a key that could never be used.
 async fn check_gateway_may_act_as(shared: &Shared, user: &str) -> Result<(), Error> {
     if shared.config.security.dials_tls() {
-        let groups = Groups::system(shared.clock.clone()).lookup(user).await;
+        let groups = shared.groups.lookup(user).await;
         if shared.authority.superusers.is_listed(user, &groups) {
             return Err(Error::Refused(format!(
                 "{user:?} is a superuser, and the gateway of a secured cluster cannot act as one; name an ordinary user"

@@ -46,6 +46,26 @@ impl Authenticator {
         self.audit_log.record(&call, |_| Some(Failure { code: Code::Unauthenticated, message: &refusal.reason }));
     }
 
+    /// Fails if the holder of a credential is disabled, or the proxy user that obtained a delegation token.
+    fn check_holder(&self, credential: &Credential) -> Result<(), Error> {
+        let shared = &self.handle.shared;
+        let table = shared.groups.table();
+        if table.disabled.is_empty() || matches!(credential.role, Role::Master | Role::Worker) {
+            return Ok(());
+        }
+        let mut result = table.check_enabled(&credential.name);
+        if credential.kind == CredentialKind::DelegationToken
+            && let Some(id) = meta::TokenId::parse(&credential.id)
+            && let Some(token) = shared.read_any(|read| meta::token(read, id))?
+        {
+            result = result.and(table.check_enabled(&token.creator));
+        }
+        let Err(why) = result else { return Ok(()) };
+        // A standby may not know yet that the user has been enabled again.
+        shared.must_lead()?;
+        Err(Error::Unauthenticated(why))
+    }
+
     /// Reads only the local state, because masters must admit each other before they can elect a leader.
     fn check_certificate(&self, credential: &Credential) -> Result<(), Error> {
         let shared = &self.handle.shared;
@@ -70,6 +90,7 @@ impl Verifier for Authenticator {
     }
 
     async fn check(&self, credential: &Credential) -> Result<(), Status> {
+        self.check_holder(credential)?;
         match credential.kind {
             CredentialKind::Certificate => Ok(self.check_certificate(credential)?),
             CredentialKind::Token | CredentialKind::DelegationToken => Ok(self.check_token(credential).await?),

@@ -41,7 +41,7 @@ impl Credentials for CredentialService {
         let secret = <[u8; SECRET_BYTES]>::try_from(&secret[..])
             .map_err(|_| Error::Invalid(format!("a token's secret consists of {SECRET_BYTES} random bytes")))?;
         let text = TokenText::new(self.0.key.group_id(), TokenId(id), &secret);
-        let token = requester.new_token(&text, user, Duration::from_millis(lifetime_ms))?;
+        let token = requester.new_token(&text, user, requester.limit_lifetime(Duration::from_millis(lifetime_ms)))?;
         requester.submit(CredentialOp::CreateToken(Box::new(token))).await?;
         // After a retry, the record is that of the first attempt.
         let (token, shared) = (stored_token(&self.0, text.id).await?, self.0.shared());

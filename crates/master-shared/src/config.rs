@@ -134,6 +134,8 @@ pub struct MasterConfig {
     pub delegation_lifetime: Duration,
     /// The time for which a delegation token is valid after its creation or renewal.
     pub delegation_renew_interval: Duration,
+    /// `goosefs.security.kerberos.token.lifetime.max`
+    pub kerberos_token_lifetime: Duration,
     pub supergroup: String,
     pub permission_enabled: bool,
     /// `goosefs.security.authentication.type` = NOSASL
@@ -281,6 +283,7 @@ impl MasterConfig {
             kerberos: None,
             delegation_lifetime: Duration::from_secs(7 * 86_400),
             delegation_renew_interval: Duration::from_secs(86_400),
+            kerberos_token_lifetime: Duration::from_secs(7 * 86_400),
             supergroup: "supergroup".into(),
             permission_enabled: true,
             nosasl: false,

@@ -76,6 +76,7 @@ use yielding::YieldQueue;
 pub struct Shared {
     pub config: MasterConfig,
     pub authority: Authority,
+    pub groups: Arc<rpc::Groups>,
     pub metrics: Metrics,
 
     // The replicated state, as far as this master has applied it.
@@ -128,6 +129,7 @@ impl Shared {
         let applied = state.store().applied();
         Shared {
             authority,
+            groups: rpc::Groups::system(clock.clone()),
             metrics: Metrics::default(),
             state,
             counters: RwLock::default(),

@@ -28,6 +28,9 @@ impl Ui {
     /// Returns whether a link or session is still valid. It ends with its holder's credential or superuser status. If
     /// there was no credential, it ends when authentication becomes required.
     async fn admits(&self, visitor: &Visitor, holder: &Holder) -> bool {
+        if self.groups.table().is_disabled(&holder.user) {
+            return false;
+        }
         let Some(credential) = &holder.credential else { return !visitor.must_authenticate() };
         let groups = self.groups.lookup(&holder.user).await.to_vec();
         let principal = Principal { user: holder.user.clone(), groups, proof: Proof::Claimed };

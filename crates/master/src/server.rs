@@ -33,7 +33,7 @@ use membership::{join_group, load_membership, node_config, reduce_to};
 use ports::{Ports, open_channels, serve_clients, serve_workers};
 use rpc::security::web::WebPort;
 use rpc::security::{Admits, Role};
-use rpc::{ClusterKey, Groups, Running};
+use rpc::{ClusterKey, Running};
 use state::{core_config, installer, root_mount};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -166,7 +166,7 @@ impl Master {
             let leads = shared.leads();
             tracing::info!(tail, took = ?(clock.monotonic() - started), applied = shared.applied().0, leads, "state opened");
 
-            let groups = Groups::system(clock.clone());
+            let groups = shared.groups.clone();
             let mut background = JoinSet::new();
             background.spawn(root_settings::reconcile(services.fs.clone(), services.stores.clone()));
             if is_single && tokio::time::timeout(ROOT_UPDATE_WAIT, background.join_next()).await.is_err() {

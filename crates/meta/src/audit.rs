@@ -627,6 +627,7 @@ fn check_state_record(read: &dyn Read, key: &[u8], value: &Bytes) -> Result<(), 
         StateKey::FormerPlace => decode_record::<crate::retention::FormerPlace>(value).map(drop),
         StateKey::Limits => decode_record::<crate::Limits>(value).map(drop),
         StateKey::WorkerOrders => decode_record::<crate::WorkerOrders>(value).map(drop),
+        StateKey::Users => decode_record::<types::UserTable>(value).map(drop),
         StateKey::Token => decode_record::<crate::Token>(value).map(drop),
         StateKey::RevokedCertificate => decode_record::<crate::RevokedCertificate>(value).map(drop),
         StateKey::Session => {

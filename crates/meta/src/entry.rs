@@ -157,6 +157,7 @@ pub enum Op {
     /// A [`CreateMount`] whose directory only its owner and group may enter. From [`crate::LEVEL_CREDENTIALS`].
     CreatePrivateMount(CreateMount),
     SetLimits(crate::SetLimits),
+    User(crate::UserOp),
 }
 
 /// Reports the result of one step of a rename or delete. Returns `Done::Pending` while the operation continues. Ids: 1

@@ -3,7 +3,7 @@
 //!
 //! Derived entirely from the records: built by a scan at start-up and updated with each entry's changes.
 
-use crate::key::{Key, OUTCOME_TAG, OUTCOMES_BY_AGE, operation_key, parse_u64};
+use crate::key::{Key, OUTCOME_TAG, OUTCOMES_BY_AGE, StateKey, operation_key, parse_u64};
 use crate::outcomes::OutcomeIndex;
 use crate::record::{Intent, IntentKind, Load, Mount, OperationRecord, Persist, Record, WorkerRecord};
 use crate::session::SessionIndex;
@@ -12,7 +12,8 @@ use crate::txn::{after, fetch, for_each, for_each_between};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use types::{ContainerId, InodeId, IntentId, MountId, OperationId, WorkerId};
+use std::sync::Arc;
+use types::{ContainerId, InodeId, IntentId, MountId, OperationId, UserTable, WorkerId};
 
 /// The families that the index reads in full at start-up.
 const FAMILIES: [Family; 5] = [Family::Mounts, Family::Intents, Family::Loads, Family::Persists, Family::Workers];
@@ -27,6 +28,7 @@ pub(crate) struct Index {
     pub mounts: BTreeMap<MountId, Mount>,
     pub workers: BTreeMap<WorkerId, WorkerRecord>,
     pub sessions: SessionIndex,
+    pub users: Arc<UserTable>,
     /// The keys that open intents reserve. Invariant: no key is at or below another.
     reserved: BTreeMap<MountKey, IntentId>,
     /// The keys whose upload has been granted and may complete at any time.
@@ -110,7 +112,8 @@ impl CleanupCursors {
 impl Index {
     /// Builds the index. Cost: a scan of the small families, the pending persists and the recorded outcomes.
     pub fn open(read: &dyn Read) -> Result<Index, StoreError> {
-        let mut index = Index { sessions: SessionIndex::load(read)?, ..Index::default() };
+        let users = Arc::new(crate::user_table(read)?);
+        let mut index = Index { users, sessions: SessionIndex::load(read)?, ..Index::default() };
         for family in FAMILIES {
             for_each(read, family, |key, value| index.apply_change(family, key, Some(value)))?;
         }
@@ -163,6 +166,10 @@ impl Index {
                 if value.is_some() {
                     self.cleanup.on_outcome_written(key);
                 }
+                Ok(())
+            }
+            Family::State if key == StateKey::Users.bytes() => {
+                self.users = Arc::new(value.map(|bytes| UserTable::decode(bytes)).transpose()?.unwrap_or_default());
                 Ok(())
             }
             Family::State => self.sessions.apply_change(key, value),

@@ -49,6 +49,7 @@ mod system;
 mod tree;
 mod ttl;
 mod txn;
+mod users;
 mod walk;
 mod worker_orders;
 
@@ -97,7 +98,7 @@ pub use reject::Reject;
 pub use retention::{AncestorAccess, Retention, placed_generation};
 pub use savings::{RecordUsage, Resolution, USAGE_NAMESPACES_MAX, UsageBucket, usage_history, usage_sequence};
 pub use seek::entries_from;
-pub use session::{Session, SessionId, SessionOp, session};
+pub use session::{Session, SessionId, SessionOp, session, sessions_of};
 pub use store::{Change, Changes, Family, FamilyUsage, MemoryStore, Read, Store, StoreError, Usage};
 pub use store_time::StoreTime;
 pub use suspended::{
@@ -108,6 +109,7 @@ pub use system::{SystemDirectory, is_reserved_name};
 pub use tree::*;
 pub use ttl::*;
 pub use txn::{KEYS_END, after as key_after, for_each_between};
+pub use users::{UserOp, user_table};
 pub use walk::{INNER_WRITE_TYPE, Resolved, ResolvedInode, resolve};
 pub use worker_orders::{Drain, OrderChange, Orders, Shutdown, WorkerOp, WorkerOrders, worker_orders};
 

@@ -16,9 +16,10 @@ use crate::store::{Changes, Family, Read, StoreError};
 use crate::txn::{Txn, fetch};
 use crate::walk::split_rejection;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use types::{
     AgeMs, ClusterId, ContainerId, ErrorKind, Incarnation, InodeId, IntentId, LogIndex, MountId, OperationId, UnixMs,
-    WorkerId,
+    UserTable, WorkerId,
 };
 
 /// The result of repairing one fault.
@@ -301,6 +302,9 @@ impl Namespace {
     }
     pub fn workers(&self) -> &BTreeMap<WorkerId, WorkerRecord> {
         &self.index.workers
+    }
+    pub fn users(&self) -> &Arc<UserTable> {
+        &self.index.users
     }
     pub fn sessions(&self) -> &BTreeMap<SessionId, Session> {
         &self.index.sessions.open

@@ -54,6 +54,7 @@ mod tree;
 mod ttl;
 pub(crate) mod update_mount;
 mod update_root_mount;
+mod user;
 
 use crate::effect::Done;
 use crate::entry::{BatchOp, Op};
@@ -116,6 +117,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Op) -> Outcome {
         Op::Freshness(op) => freshness::apply(step, op),
         Op::Session(id, op) => session::apply(step, *id, op),
         Op::Job(op) => job::apply(step, op),
+        Op::User(op) => user::apply(step, op),
         Op::RestrictCache(op) => restrict_cache::apply(step, op),
         Op::SetLimits(op) => set_limits::apply(step, op),
         Op::ShareCache(op) => share_cache::apply(step, op),

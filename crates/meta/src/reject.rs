@@ -102,6 +102,8 @@ pub enum Reject {
     /// Names no path, because the caller has only an inode id.
     #[error("{user} may not lock this file; that needs read or write permission")]
     LockDenied { user: String },
+    #[error("{0}")]
+    UserDisabled(String),
     #[error("another owner holds a conflicting lock")]
     Locked,
 }
@@ -121,6 +123,7 @@ impl Reject {
             | Reject::Sticky { .. }
             | Reject::NotSuperuser { .. }
             | Reject::LockDenied { .. }
+            | Reject::UserDisabled(_)
             | Reject::ReadOnly(_) => ErrorKind::Denied,
             Reject::NotEmpty(_)
             | Reject::Incomplete(_)
@@ -200,6 +203,7 @@ impl Reject {
             | Reject::Uploading { .. }
             | Reject::AttributeExists { .. }
             | Reject::NotPersisted(..)
+            | Reject::UserDisabled(..)
             | Reject::LockDenied { .. }
             | Reject::Locked => Reason::Other,
         }

@@ -66,6 +66,21 @@ pub fn session(read: &dyn Read, id: SessionId) -> Result<Option<Session>, StoreE
     fetch(read, Family::State, session_key(id))
 }
 
+/// Returns the open sessions of `user`. Cost: a scan of all sessions.
+pub fn sessions_of(read: &dyn Read, user: &str) -> Result<Vec<Session>, StoreError> {
+    let mut sessions = Vec::new();
+    for_each_between::<StoreError>(
+        read,
+        Family::State,
+        (StateKey::Session.bytes(), &StateKey::Session.end()),
+        |_, value| {
+            sessions.extend(Some(Session::decode(value)?).filter(|session| session.user == user));
+            Ok(())
+        },
+    )?;
+    Ok(sessions)
+}
+
 pub(crate) fn session_key(id: SessionId) -> Vec<u8> {
     [StateKey::Session.bytes(), &id.0.to_be_bytes()].concat()
 }

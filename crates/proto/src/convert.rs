@@ -18,6 +18,7 @@ pub mod mode;
 pub mod operation_id;
 pub mod read_policy;
 pub mod usage;
+pub mod user_table;
 pub mod write_type;
 
 use types::ErrorKind;

@@ -35,7 +35,10 @@ impl Keys {
             s3_error!(ServiceUnavailable, "the gateway cannot look up access keys; its log has the cause")
         })?;
         let key = Arc::new(key.ok_or_else(|| {
-            s3_error!(InvalidAccessKeyId, "the access key is unknown or revoked; see `goosefs s3key create`")
+            s3_error!(
+                InvalidAccessKeyId,
+                "the access key is unknown or revoked, or its user is disabled; see `goosefs s3key create`"
+            )
         })?);
         let mut cached = self.cached.lock();
         cached.retain(|_, (expires, _)| now < *expires);

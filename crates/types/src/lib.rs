@@ -28,6 +28,7 @@ mod text;
 mod time;
 mod timings;
 mod usage;
+mod user_table;
 
 #[cfg(test)]
 #[global_allocator]
@@ -58,3 +59,4 @@ pub use text::Text;
 pub use time::{AgeMs, Monotonic, UnixMs};
 pub use timings::{Histogram, Timings};
 pub use usage::{Usage, UsageMeter};
+pub use user_table::UserTable;

@@ -29,8 +29,8 @@ use proto::grpc::block::block_worker_server::BlockWorkerServer;
 use rpc::security::web::WebPort;
 use rpc::security::{Admits, Gate};
 use rpc::{
-    AuthType, Channels, GroupCheck, Groups, Identify, IdentityRules, LeaseSocket, NativeService, Routes, Running, Sasl,
-    Server, ServerConfig, WorkerToken,
+    AuthType, Channels, GroupCheck, Identify, IdentityRules, LeaseSocket, NativeService, Routes, Running, Sasl, Server,
+    ServerConfig, WorkerToken,
 };
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -178,13 +178,14 @@ impl Worker {
             let writes = &assembly.service.writes;
             let cleanup = Arc::clone(&writes.uploads).run_cleanup(Arc::clone(&writes.mounts), Arc::clone(&env.clock));
             let _cleanup = AbortOnDropHandle::new(tokio::spawn(cleanup));
+            let groups = Arc::clone(assembly.service.reads.resolver.groups());
             let Assembly { leader: link, fetcher, tasks, readiness, started, .. } = assembly;
             let pages = router(Web {
                 store: store.clone(),
                 metrics: Arc::clone(&metrics),
                 readiness: Arc::clone(&readiness),
                 superusers: config.superusers(),
-                groups: Groups::system(Arc::clone(&env.clock)),
+                groups,
             });
             let web = AbortOnDropHandle::new(tokio::spawn(web_port.serve(web_listener, pages)));
             Ok(Worker {
@@ -293,7 +294,7 @@ fn serve(
         nosasl_user: config.nosasl_user.clone(),
         strict_channel: config.strict_channel,
     };
-    let groups = Groups::system(Arc::clone(&env.clock));
+    let groups = Arc::clone(service.reads.resolver.groups());
     let impersonation = config.impersonation.clone().for_users(&config.superuser, "*");
     let sasl =
         Sasl::new(rules.clone(), impersonation.clone(), Arc::clone(&channels), Arc::clone(&groups), server.stopping());

@@ -3,6 +3,7 @@
 pub mod directory;
 pub mod files;
 mod issue;
+mod replaced;
 mod revoke;
 
 use super::{CommandResult, with_client};
@@ -39,7 +40,8 @@ enum Command {
     },
     /// Revoke a certificate, and the tokens that its holder created for themselves with it
     #[command(
-        after_help = "Only a superuser may revoke one. It cannot be undone.\n\nExample:\n  goosefs cert revoke ann.pem"
+        after_help = "Only a superuser may revoke one. It cannot be undone. A user's or mount's file also revokes the \
+                      certificates that it replaced through `cert issue --force`.\n\nExample:\n  goosefs cert revoke ann.pem"
     )]
     Revoke(revoke::Args),
     /// List the revoked certificates

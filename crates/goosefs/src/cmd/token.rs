@@ -105,7 +105,11 @@ async fn create(fs: &FileSystem, args: &CreateArgs) -> anyhow::Result<String> {
     }
     let (secret, token) = fs.create_token(args.user.as_deref(), args.lifetime).await?;
     if u128::from(token.expires.0.abs_diff(token.created.0)) < args.lifetime.as_millis() {
-        eprintln!("goosefs: the new token expires with the one that created it, at {}", time(token.expires));
+        eprintln!(
+            "goosefs: the new token expires with the one that created it or, after a Kerberos login, within \
+             goosefs.security.kerberos.token.lifetime.max: at {}",
+            time(token.expires)
+        );
     }
     let (secret, mut document) = (String::from_utf8_lossy(secret.expose()), document(&token));
     let text = if let Some(path) = &args.out {

@@ -240,6 +240,13 @@ pub fn revoked_certificates(read: &dyn Read) -> Section {
     })
 }
 
+pub fn disabled_users(read: &dyn Read) -> Section {
+    Section::collect("Disabled users", |section| {
+        meta::user_table(read)?.disabled.into_iter().for_each(|user| section.add(vec![user]));
+        Ok(())
+    })
+}
+
 fn force(is_suspended: bool) -> String {
     if is_suspended { "suspended" } else { "in force" }.to_owned()
 }

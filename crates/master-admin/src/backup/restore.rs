@@ -257,6 +257,7 @@ fn make_safe(store: &dyn Store, now: types::UnixMs, restored: &mut Restored) -> 
         inventory::access_keys(store),
         inventory::tokens(store),
         inventory::revoked_certificates(store),
+        inventory::disabled_users(store),
         inventory::workers(store),
     ]);
     restored.sections = sections;

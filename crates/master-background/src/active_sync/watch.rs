@@ -156,7 +156,7 @@ impl SyncPointWatcher {
     }
 
     async fn prefetch(&self, sync: &ActiveSync, paths: Vec<GfsPath>) -> Result<(), Error> {
-        let owner = crate::jobs::principal(&self.point.owner);
+        let owner = crate::jobs::current_principal(&sync.fs, &self.point.owner).await;
         let id = sync.jobs.submit_job(&owner, None, JobSpec::automatic(JobWork::Load { replicas: 1 }), paths).await?;
         while sync.jobs.job(&owner, id).await.is_ok_and(|job| !job.state.is_finished()) {
             sync.fs.shared().sleep(JOB_CHECK_INTERVAL).await;

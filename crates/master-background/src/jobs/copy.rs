@@ -5,7 +5,7 @@
 
 use super::failure::{Cause, Failure};
 use super::runner::{Context, Outcome, Pass, length};
-use super::{Jobs, load, principal};
+use super::{Jobs, current_principal, load};
 use master_fs::{FileSystem, Freshness};
 use master_shared::conventions::is_commit_marker;
 use master_shared::error::Error;
@@ -57,7 +57,8 @@ impl Jobs {
         };
         let job = handle.read(|read| meta::job(read, job)).await?.ok_or_else(withdrawn)?;
         let seal = NativeOp::Seal(ContainerId(target.container), completion(target, length, request.crc32c));
-        handle.submit(&principal(&job.submitter), None, Op::Native(seal)).await.map(drop)
+        let submitter = current_principal(&self.fs, &job.submitter).await;
+        handle.submit(&submitter, None, Op::Native(seal)).await.map(drop)
     }
 }
 

@@ -6,7 +6,7 @@ use super::dispatcher::{Dispatcher, TaskSubmitter};
 use super::failure::{Cause, Failure, retrying};
 use super::headers::HeaderBatch;
 use super::walk::{Visit, Walker};
-use super::{Jobs, attributes, capacity, copy, load, persist, principal, replication};
+use super::{Jobs, attributes, capacity, copy, current_principal, load, persist, replication};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use master_fs::{FileSystem, Freshness};
@@ -69,7 +69,7 @@ struct Runner<'a> {
     plan: Budget,
 }
 
-/// Runs a job to its end. Fails if a checkpoint cannot be committed.
+/// Runs a job to its end. Fails if a checkpoint cannot be committed, or if the job must resume with other groups.
 pub async fn run(jobs: &Jobs, id: JobId) -> Result<(), Error> {
     let fs = &jobs.fs;
     let (job, roots) = fs.handle.read(|read| Ok((meta::job(read, id)?, meta::job_paths(read, id)?))).await?;
@@ -78,11 +78,23 @@ pub async fn run(jobs: &Jobs, id: JobId) -> Result<(), Error> {
     let age_ms = u64::try_from(shared.clock.unix().0 - job.queued.0).unwrap_or(0);
     let lifetime = Duration::from_millis(job.spec.lifetime_ms.unwrap_or(u64::MAX));
     let time_left = lifetime.saturating_sub(Duration::from_millis(age_ms));
-    let context = Context::new(jobs, id, job.spec.clone(), principal(&job.submitter), roots);
+    let users = shared.groups.table();
+    let principal = current_principal(fs, &job.submitter).await;
+    let context = Context::new(jobs, id, job.spec.clone(), principal, roots);
     context.tasks.add_processed(job.progress.done.bytes + job.progress.skipped.bytes + job.progress.failed.bytes);
     let job = Job { failures: Vec::new(), ..job };
     let mut runner = Runner { context: &context, job, is_dirty: false, plan: Budget::default() };
-    let end = if time_left.is_zero() { None } else { shared.timeout(time_left, runner.run_phases()).await };
+    let end = if time_left.is_zero() {
+        None
+    } else {
+        tokio::select! {
+            biased;
+            () = shared.groups.changed(&context.principal.user, &users) => {
+                return Err(Error::Refused("the submitter's groups have changed".to_owned()));
+            }
+            end = shared.timeout(time_left, runner.run_phases()) => end,
+        }
+    };
     let expired = || JobEnd::Aborted(format!("it did not finish within its --expire-time of {lifetime:?}"));
     let end = end.transpose()?.unwrap_or_else(expired);
     runner.checkpoint(Some(end.clone())).await?;

@@ -165,6 +165,16 @@ requests! { |it, call|
         token_id(call, TokenText::parse(&it.token.password).map(|text| text.id));
 }
 
+// Users and groups.
+requests! { |it, call|
+    native::ChangeGroupRequest =>
+        call.paths(NO_PATHS).text("group", &it.group).text("members", &it.users.join(",")).flag("remove", it.remove);
+    native::SetUserDisabledRequest =>
+        call.operation(if it.disabled { "DisableUser" } else { "EnableUser" }, NO_PATHS).text("name", &it.user);
+    native::DescribeUserRequest => call.paths(NO_PATHS).text("name", &it.user);
+    native::ListGroupsRequest => call.paths(NO_PATHS);
+}
+
 // Jobs, freshness, access keys and administration.
 requests! { |it, call|
     native::AddSyncPointRequest, native::CompareWithStoreRequest, native::GetTtlRequest,

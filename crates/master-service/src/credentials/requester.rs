@@ -81,6 +81,12 @@ impl<'a> Requester<'a> {
         if user == self.user() { Ok(()) } else { self.check_superuser("manage another user's tokens") }
     }
 
+    /// Shortens the lifetime of a token that a Kerberos login creates, because the KDC cannot revoke it.
+    pub fn limit_lifetime(&self, lifetime: Duration) -> Duration {
+        let is_kerberos = self.identity.credential.kind == CredentialKind::Kerberos;
+        if is_kerberos { lifetime.min(self.services.shared().config.kerberos_token_lifetime) } else { lifetime }
+    }
+
     /// Builds the record of a new token. A token for the caller ends with the revocation of the caller's credential, so
     /// a thief cannot exchange a stolen credential for a lasting one.
     pub fn new_token(&self, text: &TokenText, user: &str, lifetime: Duration) -> Result<Token, Error> {

@@ -148,6 +148,8 @@ impl WorkerService {
             }
         };
         let mounts_version = shared.registry.lock().mounts_version();
+        let users = shared.groups.table();
+        let sends_users = leads && heartbeat.users_version.is_some_and(|version| version != users.version);
         let has_jobs = heartbeat
             .job_capacity_bytes
             .is_some_and(|bytes| self.jobs.dispatcher.heartbeat(id, bytes, shared.clock.monotonic()));
@@ -160,6 +162,7 @@ impl WorkerService {
             rates: shared.rate_table(),
             mounts_version,
             has_jobs,
+            users: sends_users.then(|| proto::convert::user_table::to_wire(&users)),
             usage_recorded,
             ..heartbeat_response(commands)
         }))

@@ -100,13 +100,15 @@ impl WorkerService {
     }
 
     /// Returns the user on whose behalf a worker asks.
-    async fn principal_of(&self, user: &str, asserted: Option<&AssertedGroups>) -> Principal {
+    async fn principal_of(&self, user: &str, asserted: Option<&AssertedGroups>) -> Result<Principal, Error> {
         let mapped = self.groups.lookup(user).await;
+        let table = self.handle.shared.groups.table();
+        table.check_enabled(user).map_err(Reject::UserDisabled)?;
         let groups = match asserted {
             Some(asserted) => rpc::effective_groups(&asserted.names, &mapped, &self.handle.shared.config.supergroup),
             None => mapped.to_vec(),
         };
-        Principal { user: user.to_owned(), groups, proof: Proof::Claimed }
+        Ok(Principal { user: user.to_owned(), groups: table.unite(user, groups), proof: Proof::Claimed })
     }
 
     /// Returns the multipart upload of a staging directory, if the requesting user owns that.
@@ -114,7 +116,7 @@ impl WorkerService {
         &self,
         request: &ResolveUploadRequest,
     ) -> Result<ResolveUploadResponse, Error> {
-        let principal = self.principal_of(&request.user, request.groups.as_ref()).await;
+        let principal = self.principal_of(&request.user, request.groups.as_ref()).await?;
         let upload = self.fs.store_upload(&principal, &crate::path(Some(&request.directory))?).await?;
         let mount = self.mount_of(MountId(upload.mount)).await?;
         if mount.read_only {
@@ -128,7 +130,7 @@ impl WorkerService {
         if request.user.is_empty() {
             return Ok(());
         }
-        let caller = self.fs.caller(&self.principal_of(&request.user, request.groups.as_ref()).await);
+        let caller = self.fs.caller(&self.principal_of(&request.user, request.groups.as_ref()).await?);
         let resolved = &status.spot;
         self.fs.check_unprotected(&caller, &status.mount, &resolved.path)?;
         // The writer of an incomplete file may write it regardless of its mode, as with an open descriptor.

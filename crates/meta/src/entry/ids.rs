@@ -61,6 +61,7 @@ impl Op {
             | Op::RecordUsage(_)
             | Op::ForgetWorker(_)
             | Op::AccessKey(AccessKeyOp::Create { .. } | AccessKeyOp::Revoke { .. })
+            | Op::User(_)
             | Op::Ttl(TtlOp::Set { .. } | TtlOp::Remove { .. } | TtlOp::Forget { .. })
             | Op::Worker(WorkerOp::Change(_, _) | WorkerOp::ExpediteUploads(_))
             | Op::Credential(

@@ -79,6 +79,7 @@ impl Op {
             Op::Session(_, op) => session(op),
             Op::ForgetWorker(_) | Op::Worker(WorkerOp::ExpediteUploads(_)) => Feature::WORKERS,
             Op::Worker(WorkerOp::Change(_, change)) => order_change(change),
+            Op::User(_) => Feature::TEAMS,
             Op::Credential(
                 CredentialOp::CreateToken(_)
                 | CredentialOp::RenewToken { .. }

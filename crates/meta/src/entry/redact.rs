@@ -73,6 +73,7 @@ impl Op {
             | Op::ForgetWorker(_)
             | Op::AccessKey(AccessKeyOp::Revoke { id: _ })
             | Op::ActiveSync(ActiveSyncOp::Start { .. } | ActiveSyncOp::Stop { .. } | ActiveSyncOp::Apply { .. })
+            | Op::User(_)
             | Op::Ttl(TtlOp::Set { .. } | TtlOp::Remove { .. } | TtlOp::Forget { .. })
             | Op::Freshness(
                 FreshnessOp::SetPolicy { .. }

@@ -77,6 +77,7 @@ state_keys! {
     Token b"token/" CREDENTIALS;
     /// Followed by the serial number.
     RevokedCertificate b"revoked/" CREDENTIALS;
+    Users b"users" TEAMS;
     Limits b"limits" TEAMS;
 }
 

@@ -7,6 +7,7 @@ use crate::job::{
     JobSpec, JobState, JobTable, job, job_table,
 };
 use crate::key::StateKey;
+use crate::op::user::check_enabled;
 use crate::op::{NOTHING, remove, set_attribute, set_replication};
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
@@ -51,6 +52,7 @@ fn submit(step: &mut Step<'_, '_>, token: OperationId, spec: &JobSpec, paths: &[
     if table.find(token).is_some() {
         return NOTHING;
     }
+    check_enabled(step, &step.caller.user)?;
     let first_path = paths.first().ok_or_else(|| Reject::Invalid("a job needs at least one path".to_owned()))?;
     let id = JobId(table.last_id.0 + 1);
     table.last_id = id;
@@ -90,8 +92,18 @@ fn cancel(step: &mut Step<'_, '_>, id: JobId) -> Outcome {
     if job.state.is_finished() { NOTHING } else { save(step, Job { state: JobState::Canceled, ..job }) }
 }
 
+pub(super) fn cancel_all_of(step: &mut Step<'_, '_>, user: &str) -> Outcome {
+    for row in job_table(step.read())?.active {
+        if let Some(job) = job(step.read(), row.id)?.filter(|job| job.submitter.user == user) {
+            save(step, Job { state: JobState::Canceled, error: Some(format!("the user {user} was disabled")), ..job })?;
+        }
+    }
+    NOTHING
+}
+
 fn retry(step: &mut Step<'_, '_>, id: JobId) -> Outcome {
     let job = authorized_job(step, id)?;
+    check_enabled(step, &job.submitter.user)?;
     let mut table = job_table(step.read())?;
     let position = table.finished.iter().position(|row| row.id == id).filter(|_| job.state != JobState::Completed);
     let refusal = || Reject::Refused(format!("{id} has neither failed nor been canceled"));

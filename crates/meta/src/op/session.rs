@@ -4,6 +4,7 @@ use crate::effect::{Done, Effect};
 use crate::entry::LEVEL_SESSIONS;
 use crate::lock::{HeldLock, InodeLocks, Lock, LockOwner, LockRange, check_lockable, locks, locks_key};
 use crate::native::NativeOp;
+use crate::op::user::check_enabled;
 use crate::op::{NOTHING, native};
 use crate::reject::Reject;
 use crate::session::{Session, SessionId, SessionOp, session_key};
@@ -51,7 +52,24 @@ pub(crate) fn close_all(step: &mut Step<'_, '_>) {
     }
 }
 
+/// Ends the sessions of `user`, and releases the user's locks in the sessions of shared mounts. Cost: a scan of all locks.
+pub(super) fn end_all_of(step: &mut Step<'_, '_>, user: &str) -> Outcome {
+    let sessions = &step.index.sessions;
+    for (id, _) in sessions.open.iter().filter(|(_, session)| session.user == user) {
+        close(step, *id)?;
+    }
+    for inode in sessions.locked() {
+        let mut remaining = locks(step.read(), inode)?;
+        if remaining.0.iter().any(|held| held.user == user) {
+            remaining.0.retain(|held| held.user != user);
+            put_locks(step, inode, &remaining);
+        }
+    }
+    NOTHING
+}
+
 fn open(step: &mut Step<'_, '_>, id: SessionId, description: &str, timeout_ms: u64) -> Outcome {
+    check_enabled(step, &step.caller.user)?;
     if !TIMEOUT_MS.contains(&timeout_ms) {
         let reason = format!("a session timeout of {timeout_ms} ms is not between 2 seconds and 10 minutes");
         return Err(Reject::Invalid(reason).into());
@@ -97,6 +115,7 @@ fn lock(step: &mut Step<'_, '_>, session: SessionId, inode: InodeId, wanted: &Lo
         // It could become another user's private file.
         return Err(Reject::LockDenied { user: step.caller.user.to_string() }.into());
     }
+    check_enabled(step, &step.caller.user)?;
     check_lockable(step.read(), step.caller, inode)??;
     let new = HeldLock { session, lock: *wanted, user: step.caller.user.clone() };
     change_locks(step, session, inode, wanted.range, |locks| locks.acquire(new))

@@ -52,6 +52,7 @@ fn set(step: &mut Step<'_, '_>, path: &GfsPath, ttl: Option<Ttl>) -> Outcome {
 /// Removes an expired file. Checks the conditions again, because the file or its rule may have changed since the
 /// leader's scan.
 fn remove_expired(step: &mut Step<'_, '_>, container: ContainerId) -> Outcome {
+    super::user::check_enabled(step, &step.caller.user)?;
     let stale = || Reject::Stale(format!("{} is no longer expired", container.file()));
     let resolved = step.locate_container(container)?.ok_or_else(stale)?;
     let (top, TtlRule { ttl, owner }) = effective_ttl(step.read(), &resolved)?.ok_or_else(stale)?;

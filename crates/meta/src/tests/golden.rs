@@ -217,6 +217,7 @@ fn ops() -> Vec<(&'static str, Op)> {
         Op::Credential(CredentialOp::RevokeToken(TokenId(7))),
         Op::CreatePrivateMount(CreateMount { name: name(), spec: MountSpec::plain("s3://b") }),
         Op::SetLimits(SetLimits { scope: LimitScope::User("u".into()), changes: vec![(Limit::Jobs, Some(7))] }),
+        Op::User(UserOp::Disable("u".into())),
     ];
     ops.into_iter().map(|op| (op_name(&op), op)).collect()
 }
@@ -316,6 +317,7 @@ fn op_name(op: &Op) -> &'static str {
         Op::Session(..) => "Session",
         Op::ForgetWorker(_) => "ForgetWorker",
         Op::Worker(_) => "Worker",
+        Op::User(_) => "User",
         Op::Credential(_) => "Credential",
         Op::CreatePrivateMount(_) => "CreatePrivateMount",
         Op::Job(_) => "Job",

@@ -128,6 +128,7 @@ fn state_members(key: StateKey) -> BTreeSet<String> {
         StateKey::FormerPlace => members::<retention::FormerPlace>(),
         StateKey::Limits => members::<Limits>(),
         StateKey::WorkerOrders => members::<WorkerOrders>(),
+        StateKey::Users => members::<types::UserTable>(),
         StateKey::Token => members::<Token>(),
         StateKey::RevokedCertificate => members::<RevokedCertificate>(),
     }

@@ -49,6 +49,8 @@ struct Table {
 struct OpenChannel {
     user: Arc<str>,
     handshakes: u32,
+    /// The user that impersonates `user`.
+    proxy: Option<String>,
 }
 
 #[derive(Debug)]
@@ -137,6 +139,11 @@ impl Channels {
         }
     }
 
+    /// Returns the proxy user that holds a channel open.
+    pub(crate) fn proxy_of(&self, id: &str) -> Option<String> {
+        self.table.read().open.get(id)?.proxy.clone()
+    }
+
     /// Returns the remembered (id, user) pairs, oldest first.
     fn pairs(&self) -> Vec<(Arc<str>, Arc<str>)> {
         let table = self.table.read();
@@ -166,7 +173,7 @@ impl Table {
         if self.open.len() >= MAX_OPEN {
             return Err(RegisterError::Full);
         }
-        self.open.insert(id.clone(), OpenChannel { user: user.clone(), handshakes: 1 });
+        self.open.insert(id.clone(), OpenChannel { user: user.clone(), handshakes: 1, proxy: None });
         Ok(())
     }
 
@@ -187,6 +194,14 @@ impl Table {
             self.weight -= self.remembered.remove(&oldest).map_or(0, |evicted| weight(&evicted.user));
         }
         old.is_none_or(|old| old.user != user)
+    }
+}
+
+impl Registration {
+    pub(crate) fn set_proxy(&self, proxy: String) {
+        if let Some(open) = self.channels.table.write().open.get_mut(&self.id) {
+            open.proxy = Some(proxy);
+        }
     }
 }
 

@@ -1,14 +1,18 @@
-//! Caches `getgrouplist` results for at most [`MAX_CACHED_USERS`] users, each for [`GROUPS_TTL`].
+//! Maps users to the union of their `getgrouplist` result and their journaled groups, and knows the disabled users.
+//! Caches the groups of at most [`MAX_CACHED_USERS`] users, each for [`GROUPS_TTL`].
 //!
 //! Lookups run off the async threads, because they may query a remote directory server.
 
+use crate::status::status;
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use std::ffi::{CStr, CString};
 use std::ptr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
-use types::{Clock, Monotonic, RecentMap};
+use tokio::sync::{Notify, Semaphore};
+use tonic::Status;
+use types::{Clock, ErrorKind, Monotonic, RecentMap, UserTable};
 
 /// How long a lookup result is cached.
 pub const GROUPS_TTL: Duration = Duration::from_secs(60);
@@ -27,12 +31,15 @@ pub type GroupList = Arc<[String]>;
 
 /// The group cache. A server has one, shared by its threads.
 pub struct Groups {
-    /// `None` if users have no groups.
+    /// `None` if users have only journaled groups.
     source: Option<Arc<Source>>,
     clock: Arc<dyn Clock>,
     ttl: Duration,
     cache: Mutex<RecentMap<String, Entry>>,
     lookups: Semaphore,
+    /// Replaced only while `cache` is locked, so that no entry of an older table remains.
+    table: ArcSwap<UserTable>,
+    table_changed: Notify,
 }
 
 #[derive(Clone)]
@@ -55,6 +62,8 @@ impl Groups {
     ) -> Arc<Groups> {
         Arc::new(Groups {
             source: Some(Arc::new(source)),
+            table: ArcSwap::default(),
+            table_changed: Notify::new(),
             clock,
             ttl,
             cache: Mutex::new(RecentMap::new(MAX_CACHED_USERS / 2)),
@@ -62,15 +71,57 @@ impl Groups {
         })
     }
 
-    /// Creates a cache in which no user has groups. Its lookups never block.
+    /// Creates a cache in which users have only journaled groups. Its lookups never block.
     pub fn none(clock: Arc<dyn Clock>) -> Arc<Groups> {
         Arc::new(Groups {
             source: None,
+            table: ArcSwap::default(),
+            table_changed: Notify::new(),
             clock,
             ttl: GROUPS_TTL,
             cache: Mutex::new(RecentMap::new(MAX_CACHED_USERS / 2)),
             lookups: Semaphore::new(MAX_LOOKUPS),
         })
+    }
+
+    /// Returns the journaled groups and disabled users.
+    pub fn table(&self) -> Arc<UserTable> {
+        self.table.load_full()
+    }
+
+    pub fn table_version(&self) -> u64 {
+        self.table.load().version
+    }
+
+    /// Puts a table in force for the next request of every connection.
+    pub fn set_table(&self, table: &Arc<UserTable>) {
+        if table.version != self.table_version() {
+            let mut cache = self.cache.lock();
+            self.table.store(table.clone());
+            *cache = RecentMap::new(MAX_CACHED_USERS / 2);
+            self.table_changed.notify_waiters();
+        }
+    }
+
+    /// Waits until the journaled groups of `user` differ from those in `known`. Cancel-safe.
+    pub async fn changed(&self, user: &str, known: &UserTable) {
+        loop {
+            let notified = self.table_changed.notified();
+            if self.table().groups_of(user) != known.groups_of(user) {
+                return;
+            }
+            notified.await;
+        }
+    }
+
+    pub(crate) fn has_disabled_users(&self) -> bool {
+        !self.table.load().disabled.is_empty()
+    }
+
+    /// Fails for a disabled user. The error is a denial, so that a worker that persists the user's file repeats its
+    /// read from a peer as a superuser.
+    pub(crate) fn check_enabled(&self, user: &str) -> Result<(), Status> {
+        self.table.load().check_enabled(user).map_err(|why| status(ErrorKind::Denied, why))
     }
 
     /// Returns the user's groups if they are cached and have not expired. Does not query the database.
@@ -82,7 +133,7 @@ impl Groups {
 
     /// Returns the groups of `user`, or an empty list for an unknown user. Cancel-safe. Requires a Tokio runtime.
     pub async fn lookup(&self, user: &str) -> GroupList {
-        let Some(source) = &self.source else { return Arc::from([]) };
+        let Some(source) = &self.source else { return Arc::from(self.table().groups_of(user)) };
         if let Some(groups) = self.cached(user) {
             return groups;
         }
@@ -92,15 +143,17 @@ impl Groups {
             return groups;
         }
         let (source, name) = (source.clone(), user.to_owned());
-        let groups: GroupList = match tokio::task::spawn_blocking(move || source(&name)).await {
-            Ok(groups) => groups.into(),
+        let system = match tokio::task::spawn_blocking(move || source(&name)).await {
+            Ok(groups) => groups,
             Err(error) => {
                 tracing::error!(%error, user, "the group lookup panicked; assuming no groups");
-                Arc::from([])
+                Vec::new()
             }
         };
+        let mut cache = self.cache.lock();
+        let groups: GroupList = self.table().unite(user, system).into();
         let entry = Entry { groups: groups.clone(), expires_at: self.clock.monotonic() + self.ttl };
-        self.cache.lock().insert(user.to_owned(), entry);
+        cache.insert(user.to_owned(), entry);
         groups
     }
 }

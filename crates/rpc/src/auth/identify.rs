@@ -111,8 +111,9 @@ impl Identify {
     /// Fails unless `principal` may make a request on a connection with this identity.
     pub(crate) fn check(&self, principal: &Principal, identity: Option<&Authenticated>) -> Result<(), Status> {
         if let Some(identity) = identity {
-            return identity.check_live();
+            return identity.check_live().and_then(|()| self.groups.check_enabled(&principal.user));
         }
+        self.groups.check_enabled(&principal.user)?;
         match self.superusers.as_ref().filter(|superusers| superusers.security.is_required()) {
             Some(_) if principal.proof == Proof::Assumed => {
                 Err(status(ErrorKind::Unauthenticated, "this cluster serves no anonymous callers; authenticate again"))
@@ -122,6 +123,15 @@ impl Identify {
             }
             Some(_) | None => Ok(()),
         }
+    }
+
+    /// Fails if the proxy user that opened the request's channel has been disabled since.
+    fn check_proxy<B>(&self, request: &Request<B>) -> Result<(), Status> {
+        if !self.groups.has_disabled_users() {
+            return Ok(());
+        }
+        let proxy = request.headers().get(CHANNEL_ID).and_then(|id| self.channels.proxy_of(id.to_str().ok()?));
+        proxy.map_or(Ok(()), |proxy| self.groups.check_enabled(&proxy))
     }
 
     /// Attaches the principal to `request`, and passes it to `inner`.
@@ -135,7 +145,8 @@ impl Identify {
         S: Service<Request<B>, Response = GrpcResponse, Error = Infallible>,
         S::Future: Send + 'static,
     {
-        if let Err(refusal) = self.check(&principal, authenticated(request.extensions()).map(Arc::as_ref)) {
+        let identity = authenticated(request.extensions()).map(Arc::as_ref);
+        if let Err(refusal) = self.check(&principal, identity).and_then(|()| self.check_proxy(&request)) {
             return Box::pin(std::future::ready(Ok(refusal.into_http())));
         }
         request.extensions_mut().insert(principal);
@@ -154,6 +165,9 @@ impl Identify {
     /// Builds the principal of a user whose groups are `mapped` according to this server.
     pub(crate) fn principal(&self, subject: Subject, mapped: &[String], proof: Proof) -> Arc<Principal> {
         let groups = match (&self.assertions, &subject.groups) {
+            (Some(rules), Some(asserted)) if rules.check == GroupCheck::Local => {
+                self.groups.table().unite(&subject.user, rules.groups(asserted, mapped))
+            }
             (Some(rules), Some(asserted)) => rules.groups(asserted, mapped),
             (None, _) | (_, None) => mapped.to_vec(),
         };

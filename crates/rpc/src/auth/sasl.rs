@@ -65,6 +65,7 @@ impl Sasl {
     /// Validates the client's first message and registers its channel.
     async fn admit(&self, first: SaslMessage) -> Result<Registration, Status> {
         let claim = read_claim(&first, &self.rules)?;
+        let proxy = claim.on_behalf_of.is_some().then(|| claim.user.clone());
         let plain = Plain { authzid: claim.on_behalf_of, user: claim.user, groups: claim.groups };
         let subject = authorize(plain, &self.impersonation, &self.groups).await?;
         // Warm the group cache, so that the first call does not wait for the lookup.
@@ -75,7 +76,11 @@ impl Sasl {
         let registered = registered.map_err(|error| {
             status(ErrorKind::Internal, format!("the handshake failed because of a server bug: {error}"))
         })?;
-        registered.map_err(|why| status(why.kind(), why.to_string()))
+        let registration = registered.map_err(|why| status(why.kind(), why.to_string()))?;
+        if let Some(proxy) = proxy {
+            registration.set_proxy(proxy);
+        }
+        Ok(registration)
     }
 }
 
@@ -102,18 +107,13 @@ pub(crate) fn parse_plain(bytes: &[u8]) -> Result<Plain, Status> {
     })
 }
 
-/// Returns the effective user of a PLAIN message, after checking any impersonation.
-pub(crate) async fn subject_of(
-    plain: &[u8],
-    impersonation: &Impersonation,
-    groups: &Groups,
-) -> Result<Subject, Status> {
-    authorize(parse_plain(plain)?, impersonation, groups).await
-}
-
 /// Checks that the client may impersonate the user that it names, and may assert groups if it does. Rules are matched
 /// against the server's own `mapping`, and never against asserted groups.
-async fn authorize(plain: Plain, impersonation: &Impersonation, mapping: &Groups) -> Result<Subject, Status> {
+pub(crate) async fn authorize(
+    plain: Plain,
+    impersonation: &Impersonation,
+    mapping: &Groups,
+) -> Result<Subject, Status> {
     let Plain { authzid, user, groups } = plain;
     let target = authzid.unwrap_or_else(|| user.clone());
     if (target == user && groups.is_none())

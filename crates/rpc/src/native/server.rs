@@ -8,7 +8,7 @@ use super::{MAX_CALLS, NEWEST_VERSION, OLDEST_VERSION, VERSION_REASONS};
 use crate::auth::assertion::Subject;
 use crate::auth::groups::GroupList;
 use crate::auth::identify::{Access, Identify};
-use crate::auth::sasl::{Impersonation, MAX_HANDSHAKE_BYTES, subject_of};
+use crate::auth::sasl::{Impersonation, MAX_HANDSHAKE_BYTES, authorize, parse_plain};
 use crate::reason::attached_reason;
 use crate::security::{Authenticated, Role};
 use crate::server::calls::ActiveCall;
@@ -239,6 +239,8 @@ pub(crate) async fn serve(opened: Opened, core: Core) {
 pub(super) struct Caller {
     /// `None` if the client did not identify itself.
     subject: Option<Subject>,
+    /// The user that impersonates the subject on a plaintext connection.
+    proxy: Option<String>,
     /// `None` on a plaintext connection.
     identity: Option<Arc<Authenticated>>,
     /// The principal of the last request, and the mapped groups from which it was built.
@@ -258,6 +260,9 @@ impl Caller {
     /// Returns the effective user for a method with this `access`, and how the identity was established. Errors: the
     /// caller must authenticate.
     fn user<'a>(&'a self, identify: &'a Identify, access: Access) -> Result<(&'a str, Proof), Status> {
+        if let Some(proxy) = &self.proxy {
+            identify.groups().check_enabled(proxy)?;
+        }
         match (&self.subject, identify.assumed_user(access)) {
             (Some(subject), _) => Ok((&subject.user, Proof::Claimed)),
             (None, Some(user)) => Ok((user, Proof::Assumed)),
@@ -274,9 +279,9 @@ impl Caller {
         self.principal(identify, Access::Tolerant, mapped)
     }
 
-    /// Returns the principal of a caller whose user has the `mapped` groups. It is reused while they are unchanged.
+    /// Returns the principal of a caller whose user has the `mapped` groups. It is reused while they are cached.
     fn principal(&mut self, identify: &Identify, access: Access, mapped: GroupList) -> Result<Arc<Principal>, Status> {
-        let principal = match self.cached.as_ref().filter(|(groups, _)| *groups == mapped) {
+        let principal = match self.cached.as_ref().filter(|(groups, _)| Arc::ptr_eq(groups, &mapped)) {
             Some((_, principal)) => principal.clone(),
             None => {
                 let (user, proof) = self.user(identify, access)?;
@@ -365,13 +370,15 @@ async fn admit(frame: Frame, service: &NativeService, identity: Option<Arc<Authe
     let reads = hello.reads && service.reads.is_some();
     let (None, Some(auth), Some(plain)) = (&identity, &service.auth, hello.plain) else {
         let subject = identity.as_ref().map(|identity| identity.subject.clone());
-        return Ok(Caller { subject, identity, cached: None, reads, version });
+        return Ok(Caller { subject, proxy: None, identity, cached: None, reads, version });
     };
     let groups = auth.identify.groups();
-    let subject = subject_of(&plain, &auth.impersonation, groups).await?;
+    let plain = parse_plain(&plain)?;
+    let proxy = plain.authzid.is_some().then(|| plain.user.clone());
+    let subject = authorize(plain, &auth.impersonation, groups).await?;
     // Warm the group cache, so that the first call does not wait for the lookup.
     groups.lookup(&subject.user).await;
-    Ok(Caller { subject: Some(subject), identity, cached: None, reads, version })
+    Ok(Caller { subject: Some(subject), proxy, identity, cached: None, reads, version })
 }
 
 /// Returns the frame that refuses a hello or a login.

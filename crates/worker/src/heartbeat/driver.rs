@@ -387,6 +387,9 @@ impl Driver {
             {
                 debug!(error = %error.sentence(), "the leader asks again with the next heartbeat");
             }
+            if let Some(users) = response.users.clone() {
+                components.resolver.groups().set_table(&Arc::new(proto::convert::user_table::from_wire(users)));
+            }
             components.jobs.wake.notify_one();
             if mounts_version.load(Ordering::Acquire) != response.mounts_version {
                 components.mounts.invalidate();
@@ -429,6 +432,7 @@ impl Driver {
             metrics: counter_deltas.collect(),
             damaged: components.store.corrupt_blocks().into_iter().map(corrupt_block_to_wire).collect(),
             mounts_version: Some(state.mounts_version.load(Ordering::Acquire)),
+            users_version: Some(components.resolver.groups().table_version()),
             job_capacity_bytes: Some(components.store.evictable_capacity_bytes()),
             usage,
             capacity_estimate: components.store.try_hit_ratio_estimates().map(capacity_estimate),

@@ -153,8 +153,16 @@ impl ResolvedFile {
     }
 }
 
-/// A container, a user that may read it, and a keyed hash of the user's asserted groups, whose list may be long.
-type ReadPermission = (ContainerId, Arc<str>, Option<u64>);
+/// A container, and a user that may read it.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct ReadPermission {
+    container: ContainerId,
+    user: Arc<str>,
+    /// A keyed hash of the user's asserted groups, whose list may be long.
+    groups: Option<u64>,
+    /// A change to the user table ends the permission.
+    users_version: u64,
+}
 
 /// Resolves files at the master and caches the results.
 pub struct Resolver {
@@ -170,6 +178,7 @@ pub struct Resolver {
     /// The other holders of blocks, and when that knowledge expires.
     holders: Mutex<Recent<BlockId, (Monotonic, Vec<String>)>>,
     group_hasher: RandomState,
+    groups: Arc<rpc::Groups>,
 }
 
 impl Resolver {
@@ -179,7 +188,8 @@ impl Resolver {
         let (batcher, successors) =
             (ResolveBatcher::new(Arc::clone(&link)), Mutex::new(Recent::new(CACHED_SUCCESSORS)));
         let (holders, group_hasher) = (Mutex::new(Recent::new(CACHED_HOLDERS)), RandomState::new());
-        Resolver { batcher, link, clock, metrics, files, permissions, successors, holders, group_hasher }
+        let groups = rpc::Groups::system(Arc::clone(&clock));
+        Resolver { batcher, link, clock, metrics, files, permissions, successors, holders, group_hasher, groups }
     }
 
     /// Resolves a file and checks that `caller` may read it. Uses the cache while the permission is valid.
@@ -314,13 +324,23 @@ impl Resolver {
         self.files.lock().remove(&container);
     }
 
+    /// Returns the worker's group mapping, whose user table the heartbeats keep current.
+    pub fn groups(&self) -> &Arc<rpc::Groups> {
+        &self.groups
+    }
+
     pub fn link(&self) -> &Arc<MasterLink> {
         &self.link
     }
 
     fn permission(&self, caller: &Principal, container: ContainerId) -> Result<ReadPermission, WorkerError> {
         let groups = rpc::forwarded_groups(caller).map(|groups| self.group_hasher.hash_one(groups));
-        Ok((container, user_of(caller)?.into(), groups))
+        Ok(ReadPermission {
+            container,
+            user: user_of(caller)?.into(),
+            groups,
+            users_version: self.groups.table_version(),
+        })
     }
 
     async fn resolve(
@@ -331,6 +351,7 @@ impl Resolver {
     ) -> Result<Arc<ResolvedFile>, WorkerError> {
         self.metrics.resolves.inc();
         let requested_at = self.clock.monotonic();
+        let permission = self.permission(caller, container)?;
         let request = ResolveRequest {
             container: container.0,
             user: user_of(caller)?.to_owned(),
@@ -353,7 +374,7 @@ impl Resolver {
         if file.complete {
             self.files.lock().insert(container, Arc::clone(&file));
             if access == Access::Read {
-                self.permissions.lock().insert(self.permission(caller, container)?, requested_at + lifetime);
+                self.permissions.lock().insert(permission, requested_at + lifetime);
             }
         }
         Ok(file)

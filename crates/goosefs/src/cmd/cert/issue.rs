@@ -1,7 +1,7 @@
 //! `goosefs cert init` and `goosefs cert issue`. Neither contacts the cluster.
 
 use super::directory::{self, ADMIN, ADMIN_SITE, CA, CA_KEY, CaDirectory, SERVER_SITE};
-use super::{describe, files, parse_lifetime, read_certificate};
+use super::{describe, files, parse_lifetime, read_certificate, replaced};
 use crate::output;
 use crate::settings::{Settings, tls};
 use anyhow::{bail, ensure};
@@ -73,10 +73,12 @@ pub fn issue(args: &IssueArgs, settings: &Settings) -> anyhow::Result<String> {
     let pem = directory::issue(&directory.authority()?, &request)?;
     ensure!(out.is_some() || !name.contains('/'), "{name:?} is not a file name; pass --out");
     let path = out.clone().unwrap_or_else(|| directory.certificate_file(name));
-    let mut text = format!("Wrote {}\n{}", path.display(), describe(&Certificate::from_pem(pem.expose())?));
+    let new = Certificate::from_pem(pem.expose())?;
+    let mut text = format!("Wrote {}\n{}", path.display(), describe(&new));
     if path.exists() {
         let old = replaceable(&path, *force)?;
-        files::replace(&path, pem.expose(), files::PRIVATE)?;
+        let history = replaced::lines(&new, &old, &files::read(&path)?);
+        files::replace(&path, &[pem.expose(), history.as_bytes()].concat(), files::PRIVATE)?;
         text +=
             &format!("The replaced certificate is not revoked; to end it, run: goosefs cert revoke {}\n", old.serial);
     } else {

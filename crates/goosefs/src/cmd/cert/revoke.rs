@@ -1,6 +1,6 @@
 //! `goosefs cert revoke` and `goosefs cert ls`
 
-use super::{read_certificate, time};
+use super::{files, read_certificate, replaced, time};
 use crate::cmd::Context;
 use crate::output;
 use anyhow::{Context as _, ensure};
@@ -20,20 +20,31 @@ pub struct Args {
 
 pub async fn revoke(args: &Args, context: &Context) -> anyhow::Result<String> {
     let (path, mut revocation) = (&args.certificate, Revocation::default());
+    let mut older = Vec::new();
     if path.exists() {
         let certificate = read_certificate(path)?;
         ensure!(!certificate.is_authority, "{} is a CA; to distrust it, remove it from the CA bundle", path.display());
         revocation.serial = certificate.serial;
         revocation.name = certificate.name;
         revocation.expires = Some(certificate.not_after);
+        older = replaced::parse(&files::read(path)?);
     } else {
         let serial = path.to_str().and_then(parse_serial);
         revocation.serial =
             serial.with_context(|| format!("{path:?} is neither a file nor a hexadecimal serial number"))?;
     }
     revocation.force = args.force;
-    let text = format!("Certificate {} revoked\n", revocation.serial);
-    context.connect().await?.revoke_certificate(revocation).await?;
+    let mut text = format!("Certificate {} revoked\n", revocation.serial);
+    let fs = context.connect().await?;
+    // The newest comes last, because the caller may be using it.
+    for certificate in older.into_iter().rev() {
+        text += &format!("Certificate {}, which it replaced, revoked\n", certificate.serial);
+        let mut old = revocation.clone();
+        old.serial = certificate.serial;
+        old.expires = Some(certificate.expires);
+        fs.revoke_certificate(old).await?;
+    }
+    fs.revoke_certificate(revocation).await?;
     Ok(text)
 }
 

@@ -237,6 +237,7 @@ fn credentials(table: &mut Table) {
         table.empty(PermissionDenied, service, methods);
     }
     table.empty(PermissionDenied, CREDENTIALS, "RevokeCertificate ListRevokedCertificates");
+    table.empty(PermissionDenied, "/goosefs.v1.Users", "ChangeGroup ListGroups SetUserDisabled DescribeUser");
 }
 
 pub fn needs_only_a_credential(row: &Row) -> bool {

@@ -100,7 +100,7 @@ struct WorkerSession {
 
 impl WorkerSession {
     async fn new(master: &Master, key: &Arc<ClusterKey>) -> WorkerSession {
-        let service = WorkerService::new(&master.services, Groups::system(master.handle.shared.clock.clone()));
+        let service = WorkerService::new(&master.services, master.handle.shared.groups.clone());
         let (hello, challenge) = hello();
         let response = service.hello(Request::new(hello)).await.expect("a hello").into_inner();
         let proof = key.token().prove(Side::Worker, &transcript(challenge, &response)).to_vec().into();
