@@ -195,6 +195,16 @@ impl Call {
         }
     }
 
+    /// Returns the scopes of a listing, without mounted prefixes that the user has not named and may not know about.
+    pub async fn listed_scopes(&self, bucket: &str, prefix: &str) -> S3Result<Vec<Scope>> {
+        let mut scopes = self.shared.buckets.table().await?.scopes(bucket, prefix)?;
+        if scopes.iter().any(|scope| scope.prefix.len() > prefix.len()) {
+            let visible = self.visible_table().await?;
+            scopes.retain(|scope| visible.stores.iter().any(|store| store.root == scope.root));
+        }
+        if scopes.is_empty() { Err(unmapped(bucket, prefix)) } else { Ok(scopes) }
+    }
+
     pub async fn scope(&self, bucket: &str, prefix: &str) -> S3Result<Scope> {
         self.shared.buckets.table().await?.scope(bucket, prefix)
     }

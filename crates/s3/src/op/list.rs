@@ -74,7 +74,7 @@ impl Page {
     /// Collects the page that starts after the key `after`.
     async fn read(call: &Call, bucket: &str, query: &Query, after: String) -> S3Result<Page> {
         let mut page = Page { last: after.clone(), ..Page::default() };
-        for scope in call.shared.buckets.table().await?.scopes(bucket, &query.prefix)? {
+        for scope in call.listed_scopes(bucket, &query.prefix).await? {
             call.bucket_entry(bucket, &scope.root).await?;
             match query.common_prefix(&scope.prefix) {
                 _ if page.is_truncated || query.limit == 0 => {}
