@@ -61,7 +61,7 @@ pub fn file_info_without_blocks(shared: &Shared, status: &Status) -> FileInfo {
         xattr: status.xattrs().into_iter().map(|(name, value)| (name, value.into())).collect(),
         ..FileInfo::default()
     };
-    proto::convert::acl::add_to_info(&mut info, inode.mode, inode.acl());
+    proto::convert::acl::add_to_info(&mut info, status.spot.shown_mode(), inode.acl());
     match &inode.node {
         Node::Directory(directory) => {
             info.folder = Some(true);

@@ -8,7 +8,7 @@ use crate::exchange::{Budget, Exchange};
 use crate::keys::Keys;
 use crate::metrics::Metrics;
 use client::files::{Entry, Files, List};
-use client::{FileSystem, WriteOptions};
+use client::{FileSystem, MakeDirectory, WriteOptions};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use http::{HeaderMap, Uri};
@@ -70,7 +70,7 @@ impl Trailers {
     }
 }
 
-/// An admitted request. `fs` and `files` act as its user.
+/// An admitted request. `fs` and `files` act as its user, and `files` applies the umask.
 pub(crate) struct Call {
     pub shared: Arc<Shared>,
     pub exchange: Arc<Exchange>,
@@ -95,7 +95,7 @@ impl Call {
             exchange: Exchange::of(&request.extensions),
             user,
             is_anonymous,
-            files: fs.files(),
+            files: fs.files().with_umask(shared.config.umask),
             fs,
             uri,
             headers: request.headers,
@@ -119,12 +119,17 @@ impl Call {
         pages.try_flatten().boxed()
     }
 
+    /// Returns the mode that a new directory gets unless a default ACL replaces the umask.
     pub fn directory_mode(&self) -> Mode {
         Mode::new(0o777 & !self.shared.config.umask)
     }
 
+    pub fn directory_options(&self) -> MakeDirectory {
+        MakeDirectory { mode: Mode::new(0o777), ..MakeDirectory::default() }
+    }
+
     pub fn write_options(&self) -> WriteOptions {
-        WriteOptions { mode: Mode::new(0o666 & !self.shared.config.umask), ..WriteOptions::default() }
+        WriteOptions { mode: Mode::new(0o666), ..WriteOptions::default() }
     }
 }
 

@@ -168,7 +168,9 @@ impl Copier<'_> {
             }
         };
         // Set-id bits do not survive a change of owner.
-        let (mode, write_type) = (Mode::new(resolved.shown_mode().bits() & 0o777), Some(WriteType::Through));
+        let shown = meta::Access { mode: resolved.shown_mode(), ..resolved.inode.access() };
+        let mode = Mode::new(shown.mode_of_copy().bits() & 0o777);
+        let write_type = Some(WriteType::Through);
         let create = CreateFile { path, block_bytes: file.block_bytes, recursive: true, mode, write_type };
         let (copy, crc32c) = self.upload(source, create, condition).await?;
         if !self.moves {

@@ -5,8 +5,8 @@ use crate::buckets::{directory, is_valid_name};
 use crate::call::Call;
 use crate::error::to_s3;
 use crate::object;
+use client::Remove;
 use client::files::{List, Reason};
-use client::{MakeDirectory, Remove};
 use futures::TryStreamExt;
 use s3s::{S3Result, dto, s3_error};
 use std::collections::BTreeMap;
@@ -75,7 +75,7 @@ pub(super) async fn create_bucket(call: &Call, input: dto::CreateBucketInput) ->
         return Err(s3_error!(InvalidBucketName, "use 3 to 63 lower-case letters, digits, dots and hyphens"));
     }
     let path = directory(name)?;
-    match call.files.make_directory(&path, MakeDirectory { mode: call.directory_mode(), ..Default::default() }).await {
+    match call.files.make_directory(&path, call.directory_options()).await {
         Ok(_) => Ok(dto::CreateBucketOutput { location: Some(path.to_string()) }),
         Err(error) if error.reason() == Reason::AlreadyExists => Err(s3_error!(BucketAlreadyExists, "{error}")),
         Err(error) => Err(to_s3(error)),

@@ -56,7 +56,7 @@ pub(super) async fn store(
     }
     digests.finish(call)?;
     let allow_exists = condition != Condition::Absent;
-    let options = MakeDirectory { recursive: true, allow_exists, mode: call.directory_mode() };
+    let options = MakeDirectory { recursive: true, allow_exists, ..call.directory_options() };
     call.files.put_marker(&target.path, options, attributes.write_headers()).await.map_err(|error| {
         match error.reason() {
             Reason::AlreadyExists if allow_exists => key_conflict(&error.to_string()),
