@@ -1,5 +1,6 @@
 //! Namespace tests over an in-memory map. [`world`] stamps and applies the entries.
 
+mod acls;
 mod audit;
 mod batches;
 pub(crate) mod credentials;

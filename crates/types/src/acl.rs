@@ -5,6 +5,8 @@
 
 mod change;
 mod entry;
+#[cfg(test)]
+mod tests;
 mod xattr;
 
 pub use change::{AclAction, AclChange};

@@ -1,5 +1,6 @@
 //! Golden bytes of every record and journal entry. Changing them requires a new format version.
 
+mod acls;
 mod credentials;
 mod jobs;
 mod native;
