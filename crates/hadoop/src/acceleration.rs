@@ -105,7 +105,7 @@ pub async fn locate(fs: &FileSystem, request: &mut Request, response: &mut Respo
         status = known_status(fs, &path).await?.filter(is_current);
     }
     if let Some(status) = status {
-        files::write_status(response, &status, status.modified);
+        files::write_status(response, &status, &types::Acl::EMPTY, status.modified);
         files::write_blocks(fs, response, &status.blocks).await;
     }
     Ok(())

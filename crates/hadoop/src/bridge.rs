@@ -7,7 +7,7 @@ use crate::reader::Reader;
 use crate::recheck::{Needs, recheck, recheck_tree};
 use crate::refresh::Refresh;
 use crate::writer::Writer;
-use crate::{acceleration, files, known, login, runtime, session, writer};
+use crate::{acceleration, acls, files, known, login, runtime, session, writer};
 use jni::errors::ThrowRuntimeExAndDefault;
 use jni::objects::{JByteArray, JByteBuffer, JClass, JObject};
 use jni::strings::JNIString;
@@ -141,6 +141,8 @@ async fn dispatch(handle: Arc<Handle>, operation: String, mut request: Request) 
         "delete" => files::delete(fs(), guard(), input).await?,
         "rename" => files::rename(fs(), guard(), input).await?,
         "change" => files::change(fs(), input).await?,
+        "aclStatus" => acls::status(fs(), input, output).await?,
+        "changeAcl" => acls::change(fs(), input).await?,
         "xattrs" => files::xattrs(fs(), input, output).await?,
         "setXattr" => files::set_xattr(fs(), input).await?,
         "removeXattr" => fs().files().remove_xattr(&input.path()?, &input.text()).await?,

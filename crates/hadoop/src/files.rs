@@ -6,13 +6,14 @@ use crate::handles;
 use crate::message::{Request, Response};
 use crate::reader::Reader;
 use crate::recheck::{Needs, recheck};
-use client::files::{Change, Entry, Existing, List, Lookup, Reason, Time, XattrMode};
+use client::files::{Change, Entry, Existing, Files, List, Lookup, Reason, Time, XattrMode};
 use client::guard::{Action, Guard};
 use client::{BlockStatus, FileStatus, FileSystem, Freshness, MakeDirectory, Remove};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
-use types::{GfsPath, Mode, Right, UnixMs};
+use types::{Acl, GfsPath, Mode, Right, UnixMs};
 
+const SETGID: u16 = 0o2000;
 const PAGE_ENTRIES: usize = 1000;
 /// Entries of a namespace's root that are deleted at once.
 const CONCURRENT_DELETES: usize = 16;
@@ -69,8 +70,15 @@ pub async fn open(fs: &FileSystem, guard: &Arc<Guard>, request: &mut Request, re
 pub async fn make_directories(fs: &FileSystem, request: &mut Request) -> Result<()> {
     let (path, mode) = (request.path()?, Mode::new(request.number()));
     recheck(fs, &path, Needs::Type).await?;
-    fs.files().make_directory(&path, MakeDirectory { recursive: true, allow_exists: true, mode }).await?;
+    for_creation(fs, request.number())
+        .make_directory(&path, MakeDirectory { recursive: true, allow_exists: true, mode })
+        .await?;
     Ok(())
+}
+
+/// Returns a handle that gives new entries their mode and group as HDFS does.
+pub fn for_creation(fs: &FileSystem, umask: u16) -> Files {
+    fs.files().with_umask(umask).with_directory_group()
 }
 
 pub async fn delete(fs: &FileSystem, guard: &Guard, request: &mut Request) -> Result<()> {
@@ -123,13 +131,20 @@ pub async fn rename(fs: &FileSystem, guard: &Guard, request: &mut Request) -> Re
 pub async fn change(fs: &FileSystem, request: &mut Request) -> Result<()> {
     let path = request.path()?;
     let time = |ms: i64| (ms >= 0).then_some(Time::At(UnixMs(ms)));
-    let change = Change {
+    let mut change = Change {
         mode: request.optional().map(Mode::new),
         owner: request.optional_text(),
         group: request.optional_text(),
         modified: time(request.signed()),
         accessed: time(request.signed()),
     };
+    if let Some(mode) = &mut change.mode {
+        // Hadoop can neither see nor set the setgid bit, on which the other clients of a directory rely.
+        let current = fs.files().entry(&path).await?.status;
+        if current.folder {
+            *mode = Mode::new(mode.bits() | (current.mode.bits() & SETGID));
+        }
+    }
     fs.files().change(&path, change).await?;
     Ok(())
 }
@@ -156,11 +171,11 @@ pub async fn set_xattr(fs: &FileSystem, request: &mut Request) -> Result<()> {
 
 /// Writes the fields of `Entry.java`.
 async fn write_entry(fs: &FileSystem, response: &mut Response, entry: &Entry, locations: bool) {
-    write_status(response, &entry.status, entry.accessed);
+    write_status(response, &entry.status, &entry.acl, entry.accessed);
     write_blocks(fs, response, if locations { &entry.status.blocks } else { &[] }).await;
 }
 
-pub fn write_status(response: &mut Response, status: &FileStatus, accessed: UnixMs) {
+pub fn write_status(response: &mut Response, status: &FileStatus, acl: &Acl, accessed: UnixMs) {
     response
         .bytes(status.path.file_name())
         .number(status.folder)
@@ -169,6 +184,7 @@ pub fn write_status(response: &mut Response, status: &FileStatus, accessed: Unix
         .number(status.modified.0)
         .number(accessed.0)
         .number(status.mode.bits())
+        .number(!acl.is_empty())
         .bytes(&status.owner)
         .bytes(&status.group)
         .number(status.crc32c().map_or(-1, i64::from));

@@ -47,7 +47,7 @@ pub async fn file(master: Refresh<'_>, request: &mut Request, response: &mut Res
     let found = async { unless_missing(master.fs.files().entry_with(&path, lookup).await) };
     let Some(status) = within(master.store_timeout, found).await?.map(stored_status) else { return Ok(()) };
     let Some(tag) = stored_version(&status) else { return Ok(()) };
-    files::write_status(response.bytes(tag), &status, UnixMs(0));
+    files::write_status(response.bytes(tag), &status, &types::Acl::EMPTY, UnixMs(0));
     files::write_blocks(master.fs, response, &[]).await;
     if let Some(handle) = handle {
         handles::get(handle.cast_signed())?.fill(Reader::new(master.fs, master.fs.open_pinned(status)?));

@@ -4,6 +4,7 @@
 //! a Java thread's stack, and the waiting Java thread can be interrupted. Errors and panics become exceptions.
 
 mod acceleration;
+mod acls;
 mod bridge;
 mod error;
 mod files;

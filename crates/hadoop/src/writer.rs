@@ -1,6 +1,7 @@
 //! A file being written. It replaces the old content at commit; closing its handle earlier aborts it.
 
 use crate::error::{Exception, Result};
+use crate::files::for_creation;
 use crate::handles;
 use crate::message::Request;
 use crate::recheck::{Needs, recheck};
@@ -26,6 +27,7 @@ pub async fn create(fs: &FileSystem, guard: &Guard, request: &mut Request) -> Re
         block_bytes: Some(request.number()),
         write_type: request.flag().then_some(WriteType::CacheThrough),
     };
+    let files = for_creation(fs, request.number());
     if let Some(parent) = path.parent().filter(|_| !write.recursive) {
         recheck(fs, &parent, Needs::Type).await?;
     }
@@ -33,7 +35,7 @@ pub async fn create(fs: &FileSystem, guard: &Guard, request: &mut Request) -> Re
     let action = if condition == Condition::Absent { Action::Create } else { Action::Overwrite };
     guard.check(fs, &path, action, Freshness::KNOWN).await?;
     // As with the stores' own connectors, an overwrite does not keep the old object's headers.
-    let draft = fs.files().begin(&path, Begin { write, condition, headers: Some(Default::default()) }).await?;
+    let draft = files.begin(&path, Begin { write, condition, headers: Some(Default::default()) }).await?;
     handle.fill(Writer { path, draft: Mutex::new(Some(draft)) });
     Ok(())
 }

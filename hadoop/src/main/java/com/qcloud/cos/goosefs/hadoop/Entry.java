@@ -16,6 +16,7 @@ final class Entry {
   final long crc32c;
   final long modifiedMs;
   final FsPermission permission;
+  private final boolean hasAcl;
   private final long blockBytes;
   private final long accessedMs;
   private final String owner;
@@ -30,7 +31,9 @@ final class Entry {
     blockBytes = response.number();
     modifiedMs = response.number();
     accessedMs = response.number();
-    permission = new FsPermission((short) response.count());
+    short mode = (short) response.count();
+    hasAcl = response.flag();
+    permission = hasAcl ? new Acls.Permission(mode) : new FsPermission(mode);
     owner = response.text();
     group = response.text();
     crc32c = response.number();
@@ -46,6 +49,7 @@ final class Entry {
     this.blockBytes = blockBytes;
     this.permission = permission;
     this.owner = owner;
+    hasAcl = false;
     length = 0;
     modifiedMs = createdMs;
     accessedMs = createdMs;
@@ -55,8 +59,8 @@ final class Entry {
 
   FileStatus toStatus(Path path) {
     int replication = isDirectory ? 0 : 1;
-    return new FileStatus(
-        length, isDirectory, replication, blockBytes, modifiedMs, accessedMs, permission, owner, group, path);
+    return new FileStatus(length, isDirectory, replication, blockBytes, modifiedMs, accessedMs, permission, owner,
+        group, null, path, hasAcl, false, false);
   }
 
   /** Returns the blocks that overlap a range. An empty range selects the block at its start. */

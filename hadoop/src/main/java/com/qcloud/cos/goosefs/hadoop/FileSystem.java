@@ -30,6 +30,8 @@ import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.PathFilter;
 import org.apache.hadoop.fs.RemoteIterator;
 import org.apache.hadoop.fs.XAttrSetFlag;
+import org.apache.hadoop.fs.permission.AclEntry;
+import org.apache.hadoop.fs.permission.AclStatus;
 import org.apache.hadoop.fs.permission.FsAction;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.UserGroupInformation;
@@ -42,7 +44,7 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
   static final String SCHEME = "gfs";
 
   private static final int BYTES_PER_CRC = 512;
-  private static final List<String> CAPABILITIES = Arrays.asList(
+  private static final List<String> CAPABILITIES = Arrays.asList(CommonPathCapabilities.FS_ACLS,
       CommonPathCapabilities.FS_PERMISSIONS, CommonPathCapabilities.FS_XATTRS, CommonPathCapabilities.FS_CHECKSUMS);
 
   private final AtomicBoolean open = new AtomicBoolean();
@@ -318,6 +320,40 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
   @Override
   public void setTimes(Path path, long modifiedMs, long accessedMs) throws IOException {
     operations.change(forChange(path), -1, null, null, modifiedMs, accessedMs);
+  }
+
+  @Override
+  public AclStatus getAclStatus(Path path) throws IOException {
+    if (operations.isPending(resolve(path))) {
+      FileStatus status = getFileStatus(path);
+      return Acls.describe(status.getPermission(), status.getOwner(), status.getGroup()).build();
+    }
+    return Acls.status(session, forRead(path));
+  }
+
+  @Override
+  public void setAcl(Path path, List<AclEntry> entries) throws IOException {
+    Acls.change(session, forChange(path), Acls.Action.SET, entries);
+  }
+
+  @Override
+  public void modifyAclEntries(Path path, List<AclEntry> entries) throws IOException {
+    Acls.change(session, forChange(path), Acls.Action.MODIFY, entries);
+  }
+
+  @Override
+  public void removeAclEntries(Path path, List<AclEntry> entries) throws IOException {
+    Acls.change(session, forChange(path), Acls.Action.REMOVE, entries);
+  }
+
+  @Override
+  public void removeDefaultAcl(Path path) throws IOException {
+    Acls.change(session, forChange(path), Acls.Action.REMOVE_DEFAULT, Collections.emptyList());
+  }
+
+  @Override
+  public void removeAcl(Path path) throws IOException {
+    Acls.change(session, forChange(path), Acls.Action.REMOVE_ALL, Collections.emptyList());
   }
 
   @Override

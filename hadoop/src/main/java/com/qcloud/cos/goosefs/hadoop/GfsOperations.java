@@ -10,6 +10,7 @@ import org.apache.hadoop.fs.FileSystem.Statistics;
 import org.apache.hadoop.fs.ParentNotDirectoryException;
 import org.apache.hadoop.fs.PathIsNotEmptyDirectoryException;
 import org.apache.hadoop.fs.permission.FsAction;
+import org.apache.hadoop.fs.permission.FsCreateModes;
 import org.apache.hadoop.fs.permission.FsPermission;
 
 /**
@@ -18,7 +19,8 @@ import org.apache.hadoop.fs.permission.FsPermission;
  * <p>The master knows neither a new file nor its missing parents before the commit. Such paths are called pending.
  */
 final class GfsOperations extends Operations {
-  private static final FsPermission PARENT_PERMISSION = new FsPermission((short) 0755);
+  private static final FsPermission PARENT_PERMISSION =
+      FsCreateModes.create(new FsPermission((short) 0755), FsPermission.getDirDefault());
 
   private final Session session;
   /** Shows only the master's state. */
@@ -172,6 +174,6 @@ final class GfsOperations extends Operations {
   private Entry pendingEntry(String path, OpenFile file) {
     boolean isDirectory = !path.equals(file.path);
     return new Entry(path.substring(path.lastIndexOf('/') + 1), isDirectory, file.blockBytes, file.createdMs,
-        isDirectory ? PARENT_PERMISSION : file.permission, session.user);
+        new FsPermission(isDirectory ? PARENT_PERMISSION : file.permission), session.user);
   }
 }

@@ -18,6 +18,7 @@ import org.apache.hadoop.fs.ParentNotDirectoryException;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.PathIsNotEmptyDirectoryException;
 import org.apache.hadoop.fs.permission.FsAction;
+import org.apache.hadoop.fs.permission.FsCreateModes;
 import org.apache.hadoop.fs.permission.FsPermission;
 
 /** File-system operations on GooseFS paths, with the results and exceptions of HDFS. */
@@ -105,7 +106,7 @@ class Operations {
       throws IOException {
     Handle writer = new Handle();
     Request request = session.request("create").add(writer.id).add(path).add(overwrite).add(createParents)
-        .add(permission.toShort()).add(Math.max(blockBytes, BLOCK_BYTES_MIN)).add(transparent);
+        .add(unmasked(permission)).add(Math.max(blockBytes, BLOCK_BYTES_MIN)).add(transparent).add(umask(permission));
     writer.fill(request::call);
     return writer;
   }
@@ -116,7 +117,7 @@ class Operations {
   }
 
   boolean mkdirs(String path, FsPermission permission) throws IOException {
-    session.request("mkdirs").add(path).add(permission.toShort()).call();
+    session.request("mkdirs").add(path).add(unmasked(permission)).add(umask(permission)).call();
     return true;
   }
 
@@ -179,9 +180,11 @@ class Operations {
     return path.substring(0, Math.max(path.lastIndexOf('/'), 1));
   }
 
-  /** Applies the configured umask to the permission of a new file, which may be null. */
+  /** Applies the configured umask to the permission of a new file, which may be null. The result has both modes. */
   static FsPermission forFile(FsPermission permission, Configuration conf) {
-    return (permission == null ? FsPermission.getFileDefault() : permission).applyUMask(FsPermission.getUMask(conf));
+    FsPermission requested = permission == null ? FsPermission.getFileDefault() : permission;
+    // Unlike FsPermission.applyUMask, this keeps the requested mode, which counts under a default ACL.
+    return FsCreateModes.applyUMask(requested, FsPermission.getUMask(conf));
   }
 
   static FsPermission forDirectory(FsPermission permission, Configuration conf) {
@@ -198,6 +201,15 @@ class Operations {
 
   static UnsupportedOperationException unsupported(String operation) {
     return new UnsupportedOperationException("GooseFS does not support " + operation + "; write a new file instead");
+  }
+
+  private static int unmasked(FsPermission permission) {
+    FsPermission unmasked = permission.getUnmasked();
+    return permission.toShort() | (unmasked == null ? 0 : unmasked.toShort() & 0777);
+  }
+
+  private static int umask(FsPermission permission) {
+    return unmasked(permission) & ~permission.toShort();
   }
 
   /** Waits out a master failover, like the rename that it is part of. */
