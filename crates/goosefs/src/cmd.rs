@@ -285,7 +285,8 @@ fn parse_key_value(text: &str) -> Result<(String, String), String> {
 }
 
 /// Long options that Tencent's GooseFS spells with a single dash.
-const SINGLE_DASH_OPTIONS: [&str; 7] = ["-address", "-all", "-apply", "-dryrun", "-ignoreCap", "-live", "-lost"];
+const SINGLE_DASH_OPTIONS: [&str; 8] =
+    ["-address", "-all", "-apply", "-dryrun", "-ignoreCap", "-live", "-lost", "-set"];
 
 /// Rewrites the arguments for clap: moves all `-D` settings to the front, and adds a second dash to single-dash long
 /// options.

@@ -175,6 +175,20 @@ impl file_system_server::FileSystem for Files {
         entry_response(self.fs.shared(), self.change(&principal, request.into_inner()).await)
     }
 
+    async fn change_tree_mode(&self, request: Request<wire::ChangeTreeModeRequest>) -> RpcResult<DoneResponse> {
+        let principal = require_principal(&request)?;
+        let request = request.into_inner();
+        let changed = async {
+            let path = path(Some(&request.path))?;
+            let operation = request.operation.map(from_admin);
+            let mode = Some(convert::mode::from_number(request.mode.into())?);
+            let _guard = self.fs.prepare(&principal, operation, &path).await?;
+            let op = SetAttribute { path, mode, owner: None, group: None, recursive: true };
+            self.jobs.set_owner_and_mode(&principal, operation, op).await
+        };
+        done_response(changed.await)
+    }
+
     async fn change_acl(&self, request: Request<wire::ChangeAclRequest>) -> RpcResult<EntryResponse> {
         let principal = require_principal(&request)?;
         entry_response(self.fs.shared(), Box::pin(self.set_acl(&principal, request.into_inner())).await)

@@ -117,14 +117,14 @@ fn rwx_bits(bits: u16) -> u8 {
 impl fmt::Display for Mode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = String::with_capacity(9);
-        for bits in [self.owner(), self.group(), self.other()] {
-            for (bit, letter) in [(4, 'r'), (2, 'w'), (1, 'x')] {
-                text.push(if bits & bit != 0 { letter } else { '-' });
+        for (bits, flag, letter) in
+            [(self.owner(), 0o4000, 's'), (self.group(), 0o2000, 's'), (self.other(), 0o1000, 't')]
+        {
+            text.push_str(Right::truncate(bits).letters());
+            if self.bits() & flag != 0 {
+                let is_executable = text.pop() == Some('x');
+                text.push(if is_executable { letter } else { letter.to_ascii_uppercase() });
             }
-        }
-        if self.is_sticky() {
-            let last = text.pop();
-            text.push(if last == Some('x') { 't' } else { 'T' });
         }
         f.write_str(&text)
     }
@@ -137,6 +137,7 @@ mod tests {
     #[test]
     fn modes_print_as_ls_does() {
         assert_eq!(Mode::new(0o644).to_string(), "rw-r--r--");
+        assert_eq!(Mode::new(0o6670).to_string(), "rwSrws---");
         assert_eq!(Mode::new(0o1777).to_string(), "rwxrwxrwt");
         assert_eq!(Mode::new(0o1640).to_string(), "rw-r----T");
         assert_eq!(Right::READ.and(Right::EXECUTE).to_string(), "read and execute");

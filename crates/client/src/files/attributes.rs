@@ -1,9 +1,9 @@
 //! Changes modes, owners, times and extended attributes.
 
 use super::operation::Request;
-use super::{Entry, Files, Result};
+use super::{Entry, FileError, Files, Result};
 use bytes::Bytes;
-use proto::admin::{ChangeEntryRequest, ChangeXattrRequest, NewTime, change_xattr_request};
+use proto::admin::{ChangeEntryRequest, ChangeTreeModeRequest, ChangeXattrRequest, NewTime, change_xattr_request};
 use types::{GfsPath, Mode, UnixMs};
 
 /// The attributes that [`Files::change`] sets. `None` leaves an attribute unchanged.
@@ -61,6 +61,22 @@ impl Files {
             accessed: change.accessed.map(time),
         };
         self.request_entry("change the attributes of", path.as_str(), request).await
+    }
+
+    /// Sets the mode of `path` and everything below it, including the set-id and sticky bits. A large tree is changed by
+    /// a job, which this call waits for.
+    ///
+    /// Errors: `NotOwner`, `ReadOnly`, and the kind `Unimplemented` from masters before 0.4.0.
+    pub async fn change_mode_recursively(&self, path: &GfsPath, mode: Mode) -> Result<()> {
+        const VERB: &str = "change the attributes of";
+        let operation = self.operation_id(Request::Change);
+        let request = ChangeTreeModeRequest {
+            operation: Some(proto::convert::operation_id::to_admin(operation)),
+            path: path.to_string(),
+            mode: mode.bits().into(),
+        };
+        let response = self.fs.call_while_progressing(VERB, path.as_str(), request, |id| id == operation).await?;
+        FileError::check(VERB, path.as_str(), response.failure)
     }
 
     /// Sets an extended attribute. Errors: `TooLarge` above 64 KiB per value or 128 KiB per entry, `ReadOnly`.

@@ -12,6 +12,7 @@ mod distributed_load;
 mod du;
 mod free;
 mod free_worker;
+mod getfacl;
 mod head;
 mod leader;
 mod load;
@@ -26,6 +27,7 @@ pub(super) mod persist;
 mod pin;
 mod rm;
 mod set_replication;
+mod setfacl;
 mod stat;
 pub(super) mod sync;
 mod tail;
@@ -34,6 +36,7 @@ mod totals;
 mod touch;
 mod tree_progress;
 pub(super) mod ttl;
+mod unreadable;
 mod verify;
 mod walk;
 pub(super) mod wildcard;
@@ -86,6 +89,8 @@ pub enum Command {
     /// Show the total cache capacity in bytes
     #[command(name = "getCapacityBytes")]
     GetCapacityBytes(totals::Args),
+    /// Show the ACLs of files and directories
+    Getfacl(getfacl::Args),
     /// List the sync points with their lag and last error
     #[command(name = "getSyncPathList")]
     GetSyncPathList(sync::ListArgs),
@@ -121,6 +126,8 @@ pub enum Command {
     Pin(pin::Args),
     /// Remove files and directories
     Rm(rm::Args),
+    /// Change the ACLs of files and directories
+    Setfacl(setfacl::Args),
     /// Evict or delete files when they reach an age
     #[command(name = "setTtl")]
     SetTtl(ttl::SetArgs),
@@ -171,6 +178,7 @@ impl Command {
             Command::Free(args) => free::run(args, context).await,
             Command::FreeWorker(args) => free_worker::run(args, context).await,
             Command::GetCapacityBytes(args) => totals::run_capacity(args, context).await,
+            Command::Getfacl(args) => getfacl::run(args, context).await,
             Command::GetSyncPathList(args) => sync::run_list(args, context).await,
             Command::GetTtl(args) => ttl::run_get(args, context).await,
             Command::GetUsedBytes(args) => totals::run_used(args, context).await,
@@ -186,6 +194,7 @@ impl Command {
             Command::Persist(args) => persist::run(args, context).await,
             Command::Pin(args) => pin::run(args, context).await,
             Command::Rm(args) => rm::run(args, context).await,
+            Command::Setfacl(args) => setfacl::run(args, context).await,
             Command::SetTtl(args) => ttl::run_set(args, context).await,
             Command::StartSync(args) => sync::run_start(args, context).await,
             Command::SetReplication(args) => set_replication::run(args, context).await,

@@ -114,6 +114,8 @@ requests_with_failure! { |it, call|
     native::RenameEntryRequest, DoneResponse => call.paths([it.path.as_str(), &it.to]).flag("replace", it.replace);
     native::ChangeEntryRequest, EntryResponse =>
         attributes(call.paths([it.path.as_str()]), it.owner(), it.group(), it.mode);
+    native::ChangeTreeModeRequest, DoneResponse =>
+        attributes(call.paths([it.path.as_str()]).flag("recursive", true), "", "", Some(it.mode));
     native::ChangeAclRequest, EntryResponse => {
         let change = it.change.as_ref().and_then(|change| convert::acl::change_from_wire(change).ok());
         acl(call.paths([it.path.as_str()]), change).flag("recursive", it.recursive)

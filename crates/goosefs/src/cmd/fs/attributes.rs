@@ -2,13 +2,14 @@
 
 use crate::cmd::{CommandResult, Context, PathArg};
 use client::SetAttributes;
+use client::files::Change;
 use std::process::ExitCode;
 use types::Mode;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs fs chmod -R 750 /data")]
 pub struct ChmodArgs {
-    /// Octal mode, such as 644
+    /// Octal mode, such as 644, 1777 (sticky) or 2770 (setgid)
     #[arg(value_parser = parse_mode)]
     mode: Mode,
     #[arg(value_name = "PATH")]
@@ -43,9 +44,8 @@ pub struct ChgrpArgs {
 }
 
 fn parse_mode(text: &str) -> Result<Mode, String> {
-    // The client protocol carries only the nine permission bits.
-    let bits = u16::from_str_radix(text, 8).ok().filter(|bits| *bits <= 0o777);
-    bits.map(Mode::new).ok_or_else(|| "expected an octal mode from 000 to 777, such as 644".into())
+    let bits = u16::from_str_radix(text, 8).ok().filter(|bits| *bits <= 0o7777);
+    bits.map(Mode::new).ok_or_else(|| "expected an octal mode from 000 to 7777, such as 644".into())
 }
 
 fn parse_owner(text: &str) -> Result<(String, Option<String>), String> {
@@ -61,9 +61,20 @@ fn parse_owner(text: &str) -> Result<(String, Option<String>), String> {
 
 impl ChmodArgs {
     pub async fn run(&self, context: &Context) -> CommandResult {
-        let message = format!("Changed permission of {} to {:o}", self.path.path, self.mode.bits());
-        let change = SetAttributes { mode: Some(self.mode), recursive: self.recursive, ..SetAttributes::default() };
-        set(context, &self.path, change, message).await
+        let fs = context.connect_at(&[&self.path]).await?;
+        let path = &self.path.path;
+        let mode = Some(self.mode);
+        // Every release serves the official request, but it carries only the nine permission bits.
+        if self.mode.bits() <= 0o777 {
+            fs.set_attributes(path, SetAttributes { mode, recursive: self.recursive, ..SetAttributes::default() })
+                .await?;
+        } else if self.recursive {
+            fs.files().change_mode_recursively(path, self.mode).await?;
+        } else {
+            fs.files().change(path, Change { mode, ..Change::default() }).await?;
+        }
+        println!("Changed permission of {path} to {:o}", self.mode.bits());
+        Ok(ExitCode::SUCCESS)
     }
 }
 
@@ -101,7 +112,8 @@ mod tests {
     #[test]
     fn modes_and_owners_are_parsed() {
         assert_eq!(parse_mode("0640").map(Mode::bits), Ok(0o640));
-        assert!(parse_mode("888").is_err() && parse_mode("1777").is_err() && parse_mode("rwx").is_err());
+        assert_eq!(parse_mode("1777").map(Mode::bits), Ok(0o1777));
+        assert!(parse_mode("888").is_err() && parse_mode("17777").is_err() && parse_mode("rwx").is_err());
         assert_eq!(parse_owner("a:b"), Ok(("a".into(), Some("b".into()))));
         assert_eq!(parse_owner("a"), Ok(("a".into(), None)));
         assert!(parse_owner(":b").is_err() && parse_owner("a:").is_err());

@@ -4,6 +4,7 @@
 //! placed inside it; a resumable copy places the source directory's contents there instead. Never overwrites a file or
 //! leaves a partial one under its final name.
 
+mod modes;
 mod record;
 mod resume;
 
@@ -21,6 +22,7 @@ use resume::{DestinationState, Resume};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
+use std::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use types::{ErrorKind, GfsPath, Mode, Name};
 
@@ -66,11 +68,19 @@ struct PlannedFile {
     /// The path components relative to the destination. Empty for the destination itself.
     relative_path: Vec<Name>,
     bytes: u64,
+    /// The permission bits before the umask.
+    mode: u16,
+}
+
+/// One directory to create. The fields are as in [`PlannedFile`].
+struct PlannedDirectory {
+    relative_path: Vec<Name>,
+    mode: u16,
 }
 
 /// The directories to create, parents first, and the files to copy. All paths are relative to the destination.
 struct Plan {
-    directories: Vec<Vec<Name>>,
+    directories: Vec<PlannedDirectory>,
     files: Vec<PlannedFile>,
 }
 
@@ -215,25 +225,24 @@ async fn plan(fs: &FileSystem, from: &Location, to: &Location, recursive: bool) 
 /// Plans a copy from GooseFS. `writes_to_store` means that the copy goes to an under store, so the metadata is
 /// refreshed first to avoid copying an outdated cached version.
 async fn plan_goose(fs: &FileSystem, root: &GfsPath, writes_to_store: bool) -> anyhow::Result<Plan> {
-    let status = if writes_to_store { fs.status_with(root, Freshness::NOW).await? } else { fs.status(root).await? };
+    let (status, acl) = fs.status_with_acl(root, writes_to_store.then_some(Freshness::NOW)).await?;
     let mut plan = Plan { directories: Vec::new(), files: Vec::new() };
     if status.folder {
-        plan.directories.push(Vec::new());
+        plan.directories
+            .push(PlannedDirectory { relative_path: Vec::new(), mode: modes::of_copy(status.mode, &acl, true) });
     }
     let bar = progress::counter("planned");
-    let mut entries = match writes_to_store && status.folder {
-        true => walk::below_fresh(fs, root.clone()).boxed(),
-        false => walk::below(fs, root.clone()).boxed(),
-    };
-    while let Some(status) = entries.try_next().await? {
+    let mut entries = walk::with_acls(fs, root.clone(), (writes_to_store && status.folder).then(Instant::now));
+    while let Some((status, acl)) = entries.try_next().await? {
         let relative_path = status.path.below(root).context("a listing returned a path outside its directory")?;
         let relative_path: Vec<Name> =
             relative_path.split('/').filter(|n| !n.is_empty()).map(Name::new).collect::<Result<_, _>>()?;
+        let mode = modes::of_copy(status.mode, &acl, status.folder);
         if status.folder {
-            plan.directories.push(relative_path);
+            plan.directories.push(PlannedDirectory { relative_path, mode });
         } else {
             let from = Location::Goose(status.path.into());
-            plan.files.push(PlannedFile { from, relative_path, bytes: status.length });
+            plan.files.push(PlannedFile { from, relative_path, bytes: status.length, mode });
         }
         bar.inc(1);
     }
@@ -248,8 +257,9 @@ fn plan_local(root: &Path) -> anyhow::Result<Plan> {
     let mut pending = vec![(root.to_owned(), Vec::new())];
     while let Some((path, relative_path)) = pending.pop() {
         let meta = std::fs::metadata(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        let mode = modes::of_local_copy(&path, &meta);
         if meta.is_file() {
-            plan.files.push(PlannedFile { from: Location::Local(path), relative_path, bytes: meta.len() });
+            plan.files.push(PlannedFile { from: Location::Local(path), relative_path, bytes: meta.len(), mode });
             continue;
         }
         if !meta.is_dir() {
@@ -267,10 +277,10 @@ fn plan_local(root: &Path) -> anyhow::Result<Plan> {
                 .with_context(|| format!("cannot copy {}: its name is not UTF-8", entry.path().display()))?;
             pending.push((entry.path(), relative_path.iter().cloned().chain([Name::new(name)?]).collect()));
         }
-        plan.directories.push(relative_path);
+        plan.directories.push(PlannedDirectory { relative_path, mode });
     }
     // The traversal visits parents before their children, but siblings in arbitrary order.
-    plan.directories.sort();
+    plan.directories.sort_by(|a, b| a.relative_path.cmp(&b.relative_path));
     Ok(plan)
 }
 
@@ -303,23 +313,27 @@ fn join_relative(root: &Location, relative_path: &[Name]) -> Result<Location, ty
 async fn make_directories(
     fs: &FileSystem,
     root: &Location,
-    directories: &[Vec<Name>],
+    directories: &[PlannedDirectory],
     umask: u16,
 ) -> anyhow::Result<()> {
-    let mut goosefs_paths = Vec::new();
-    for directory in directories {
-        match join_relative(root, directory)? {
-            Location::Goose(path) => goosefs_paths.push(path.path),
-            Location::Local(path) => {
-                let created = tokio::fs::create_dir_all(&path).await;
-                created.with_context(|| format!("cannot create directory {}", path.display()))?;
+    // A batch has one mode.
+    for batch in directories.chunk_by(|a, b| a.mode == b.mode) {
+        let mode = batch[0].mode;
+        let mut goosefs_paths = Vec::new();
+        for directory in batch {
+            match join_relative(root, &directory.relative_path)? {
+                Location::Goose(path) => goosefs_paths.push(path.path),
+                Location::Local(path) => {
+                    let created = tokio::fs::DirBuilder::new().recursive(true).mode(mode.into()).create(&path).await;
+                    created.with_context(|| format!("cannot create directory {}", path.display()))?;
+                }
             }
         }
-    }
-    let options = MakeDirectory { recursive: true, allow_exists: true, mode: Mode::new(0o777 & !umask) };
-    let mut created = pin!(fs.make_directories(stream::iter(goosefs_paths), options));
-    while let Some((_, created)) = created.next().await {
-        created?;
+        let options = MakeDirectory { recursive: true, allow_exists: true, mode: Mode::new(mode & !umask) };
+        let mut created = pin!(fs.make_directories(stream::iter(goosefs_paths), options));
+        while let Some((_, created)) = created.next().await {
+            created?;
+        }
     }
     Ok(())
 }
@@ -368,23 +382,25 @@ impl Copier {
 
     async fn copy(&self, file: &PlannedFile, to: &Location) -> anyhow::Result<CopyOutcome> {
         match (&file.from, to) {
-            (Location::Local(from), Location::Goose(to)) => return self.upload(from, &to.path).await,
-            (Location::Goose(from), Location::Local(to)) => self.download(&from.path, to).await?,
-            (Location::Goose(from), Location::Goose(to)) => self.copy_within_goosefs(&from.path, &to.path).await?,
+            (Location::Local(from), Location::Goose(to)) => return self.upload(from, &to.path, file.mode).await,
+            (Location::Goose(from), Location::Local(to)) => self.download(&from.path, to, file.mode).await?,
+            (Location::Goose(from), Location::Goose(to)) => {
+                self.copy_within_goosefs(&from.path, &to.path, file.mode).await?
+            }
             (Location::Local(_), Location::Local(_)) => bail!("both {} and {to} are local", file.from),
         }
         Ok(CopyOutcome::Copied)
     }
 
-    fn options(&self) -> WriteOptions {
-        WriteOptions { mode: Mode::new(0o666 & !self.umask), ..WriteOptions::default() }
+    fn options(&self, mode: u16) -> WriteOptions {
+        WriteOptions { mode: Mode::new(mode & !self.umask), ..WriteOptions::default() }
     }
 
-    async fn upload(&self, from: &Path, to: &GfsPath) -> anyhow::Result<CopyOutcome> {
+    async fn upload(&self, from: &Path, to: &GfsPath, mode: u16) -> anyhow::Result<CopyOutcome> {
         let read_error = || format!("cannot read {}", from.display());
         let file = tokio::fs::File::open(from).await.with_context(read_error)?;
         let Some(resume) = &self.resume else {
-            let writer = self.fs.create(to, self.options()).await?;
+            let writer = self.fs.create(to, self.options(mode)).await?;
             self.write_from_local(from, file, writer).await?;
             return Ok(CopyOutcome::Copied);
         };
@@ -392,7 +408,7 @@ impl Copier {
             return Ok(CopyOutcome::Skipped);
         }
         resume.begin(to, None)?;
-        let writer = match self.fs.create(to, self.options()).await {
+        let writer = match self.fs.create(to, self.options(mode)).await {
             Ok(writer) => writer,
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                 resume.recheck_destination(&self.fs, from, to, error).await?;
@@ -436,14 +452,14 @@ impl Copier {
 
     /// Downloads to a temporary name next to `to` and then renames the file, so that a failure leaves no partial file
     /// under the final name.
-    async fn download(&self, from: &GfsPath, to: &Path) -> anyhow::Result<()> {
+    async fn download(&self, from: &GfsPath, to: &Path, mode: u16) -> anyhow::Result<()> {
         if tokio::fs::try_exists(to).await.unwrap_or(false) {
             bail!("cannot copy {from}: {} already exists; remove it or choose another name", to.display());
         }
         let mut partial = to.as_os_str().to_owned();
         partial.push(".goosefs-part");
         let partial = PathBuf::from(partial);
-        let outcome = self.download_to(from, &partial).await;
+        let outcome = self.download_to(from, &partial, mode).await;
         if outcome.is_err() {
             // The download error is the one to report. If the removal fails, the next attempt overwrites the partial
             // file.
@@ -453,10 +469,13 @@ impl Copier {
         tokio::fs::rename(&partial, to).await.with_context(|| format!("cannot write {}", to.display()))
     }
 
-    async fn download_to(&self, from: &GfsPath, partial: &Path) -> anyhow::Result<()> {
+    async fn download_to(&self, from: &GfsPath, partial: &Path, mode: u16) -> anyhow::Result<()> {
         let write_error = || format!("cannot write {}", partial.display());
         let mut reader = self.fs.open(from).await?;
-        let mut file = tokio::fs::File::create(partial).await.with_context(write_error)?;
+        // The partial file of an earlier attempt may have a wider mode. If it cannot be removed, the open fails.
+        let _ = tokio::fs::remove_file(partial).await;
+        let created = tokio::fs::File::options().write(true).create_new(true).mode(mode.into()).open(partial).await;
+        let mut file = created.with_context(write_error)?;
         while let Some(chunk) = reader.next_chunk().await? {
             file.write_all(&chunk).await.with_context(write_error)?;
             self.bar.inc(u64::try_from(chunk.len())?);
@@ -464,9 +483,9 @@ impl Copier {
         file.flush().await.with_context(write_error)
     }
 
-    async fn copy_within_goosefs(&self, from: &GfsPath, to: &GfsPath) -> anyhow::Result<()> {
+    async fn copy_within_goosefs(&self, from: &GfsPath, to: &GfsPath, mode: u16) -> anyhow::Result<()> {
         let mut reader = self.fs.open(from).await?;
-        let mut writer = self.fs.create(to, self.options()).await?;
+        let mut writer = self.fs.create(to, self.options(mode)).await?;
         loop {
             let outcome = match reader.next_chunk().await {
                 Ok(None) => break,
@@ -511,12 +530,12 @@ mod tests {
         std::fs::write(dir.path().join("g"), b"1").expect("written");
         let plan = plan_local(dir.path()).expect("a plan");
         let names = |relative_path: &[Name]| relative_path.iter().map(Name::as_str).collect::<Vec<_>>().join("/");
-        assert_eq!(plan.directories.iter().map(|d| names(d)).collect::<Vec<_>>(), ["", "a", "a/b"]);
+        assert_eq!(plan.directories.iter().map(|d| names(&d.relative_path)).collect::<Vec<_>>(), ["", "a", "a/b"]);
         let mut files: Vec<_> = plan.files.iter().map(|file| (names(&file.relative_path), file.bytes)).collect();
         files.sort();
         assert_eq!(files, [("a/b/f".to_owned(), 5), ("g".to_owned(), 1)]);
         let root = "/x".parse::<Location>().expect("a valid location");
-        assert_eq!(join_relative(&root, &plan.directories[2]).expect("a path").to_string(), "/x/a/b");
+        assert_eq!(join_relative(&root, &plan.directories[2].relative_path).expect("a path").to_string(), "/x/a/b");
     }
 
     #[test]

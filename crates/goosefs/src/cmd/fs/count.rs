@@ -1,12 +1,12 @@
 //! `goosefs fs count`
 
+use super::unreadable::Unreadable;
 use super::{walk, wildcard};
 use crate::cmd::{CommandResult, Context, PathArg};
 use crate::{output, progress};
 use client::FileStatus;
 use futures::TryStreamExt;
 use std::pin::pin;
-use std::process::ExitCode;
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -54,7 +54,8 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
         // A directory counts itself, as in Alluxio.
         counts.folders += u64::from(fs.status(root).await?.folder);
     }
-    let mut entries = pin!(walk::below_all(&fs, roots));
+    let unreadable = Unreadable::default();
+    let mut entries = pin!(unreadable.skip(walk::below_all(&fs, roots)));
     while let Some(status) = entries.try_next().await? {
         counts.add(&status);
         bar.inc(1);
@@ -66,7 +67,7 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     } else {
         print!("{}", table(&counts, args.human));
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(unreadable.exit_code())
 }
 
 fn table(counts: &Counts, human: bool) -> String {

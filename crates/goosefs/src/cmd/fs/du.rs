@@ -1,5 +1,6 @@
 //! `goosefs fs du`
 
+use super::unreadable::Unreadable;
 use super::{walk, wildcard};
 use crate::cmd::which_worker::address;
 use crate::cmd::{CommandResult, Context, PathArg};
@@ -9,7 +10,6 @@ use futures::TryStreamExt;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::process::ExitCode;
 use types::{BlockId, GfsPath, WorkerId};
 
 /// The tier that `-m` counts, as workers name it.
@@ -73,10 +73,11 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     if !args.json {
         println!("{}", header(args.memory));
     }
+    let unreadable = Unreadable::default();
     for root in wildcard::existing(&fs, &args.path).await? {
-        print_tree(args, &fs, root, &workers).await?;
+        print_tree(args, &fs, root, &workers, &unreadable).await?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(unreadable.exit_code())
 }
 
 async fn print_tree(
@@ -84,10 +85,11 @@ async fn print_tree(
     fs: &FileSystem,
     root: GfsPath,
     workers: &BTreeMap<WorkerId, String>,
+    unreadable: &Unreadable,
 ) -> client::Result<()> {
     let queries_workers = args.group || args.memory;
     let mut total = Row { path: root.to_string(), ..Row::default() };
-    let mut entries = pin!(walk::below(fs, root));
+    let mut entries = pin!(unreadable.skip(walk::below(fs, root)));
     while let Some(status) = entries.try_next().await? {
         if status.folder {
             continue;

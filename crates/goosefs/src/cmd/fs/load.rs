@@ -1,5 +1,6 @@
 //! `goosefs fs load`
 
+use super::unreadable::Unreadable;
 use super::{many, walk, wildcard};
 use crate::cmd::{CommandResult, Context, PathArg};
 use crate::{output, progress};
@@ -94,10 +95,12 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let (fs, path) = (context.connect_at(&[&args.path]).await?, &args.path.path);
     let roots = wildcard::existing(&fs, &args.path).await?;
     let (budget, capacity_bytes) = empty_budget(&fs).await?;
-    let plan = plan_load(&fs, &roots, budget).await?;
+    let unreadable = Unreadable::default();
+    let plan = plan_load(&fs, &roots, budget, &unreadable).await?;
     let shortfalls = plan.all.shortfalls();
     if args.dryrun {
-        return Ok(print_plan(args, &plan, capacity_bytes, &shortfalls));
+        print_plan(args, &plan, capacity_bytes, &shortfalls);
+        return Ok(unreadable.exit_code());
     }
     if !shortfalls.is_empty() && !args.ignore_cap {
         bail!(
@@ -107,7 +110,7 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
             Shortfall::describe_all(&shortfalls),
         );
     }
-    let (loaded, failed) = load(&fs, &roots, &plan).await?;
+    let (loaded, failed) = load(&fs, &roots, &plan, &unreadable).await?;
     if args.json {
         let document = json!({
             "path": path.as_str(), "files": loaded.files, "bytes": loaded.bytes, "cached_files": plan.cached.files,
@@ -121,14 +124,14 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
             eprintln!("goosefs: and {} more files could not be loaded", failed.len() - MAX_LISTED_FAILURES);
         }
     }
-    Ok(if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if failed.is_empty() { unreadable.exit_code() } else { ExitCode::FAILURE })
 }
 
 fn already_cached_suffix(plan: &LoadPlan) -> String {
     if plan.cached.files == 0 { String::new() } else { format!("; {} already cached", plan.cached.describe()) }
 }
 
-fn print_plan(args: &Args, plan: &LoadPlan, capacity_bytes: u64, shortfalls: &[Shortfall]) -> ExitCode {
+fn print_plan(args: &Args, plan: &LoadPlan, capacity_bytes: u64, shortfalls: &[Shortfall]) {
     let (path, usable_bytes) = (&args.path.path, plan.all.usable_bytes());
     if args.json {
         let to_json = |shortfall: &Shortfall| {
@@ -146,7 +149,6 @@ fn print_plan(args: &Args, plan: &LoadPlan, capacity_bytes: u64, shortfalls: &[S
         let verdict = if shortfalls.is_empty() { "it fits".to_owned() } else { Shortfall::describe_all(shortfalls) };
         println!("Usable cache capacity is {}: {verdict}", output::size(usable_bytes));
     }
-    ExitCode::SUCCESS
 }
 
 /// Streams the complete files below `roots`. Holds one listing response in memory per directory level.
@@ -161,11 +163,16 @@ fn is_missing(file: &FileStatus) -> bool {
     file.cached_percent < 100 && file.length > 0
 }
 
-async fn plan_load(fs: &FileSystem, roots: &[GfsPath], budget: Budget) -> client::Result<LoadPlan> {
+async fn plan_load(
+    fs: &FileSystem,
+    roots: &[GfsPath],
+    budget: Budget,
+    unreadable: &Unreadable,
+) -> client::Result<LoadPlan> {
     let (missing, cached) = Default::default();
     let mut plan = LoadPlan { missing, cached, all: budget.clone(), used: budget };
     let bar = progress::counter("files");
-    let mut entries = pin!(loadable_files(fs, roots));
+    let mut entries = pin!(unreadable.skip(loadable_files(fs, roots)));
     while let Some(file) = entries.try_next().await? {
         let totals = if is_missing(&file) { &mut plan.missing } else { &mut plan.cached };
         totals.add(&file);
@@ -189,10 +196,11 @@ async fn load(
     fs: &FileSystem,
     roots: &[GfsPath],
     plan: &LoadPlan,
+    unreadable: &Unreadable,
 ) -> client::Result<(FileTotals, Vec<(GfsPath, String)>)> {
     let (mut loaded, mut failed) = (FileTotals::default(), Vec::new());
     let (bar, budget) = (progress::bytes(plan.missing.bytes, "load"), Mutex::new(plan.used.clone()));
-    let loads = loadable_files(fs, roots).map(|file| async {
+    let loads = unreadable.skip(loadable_files(fs, roots)).map(|file| async {
         let file = file?;
         if is_missing(&file) {
             let workers = fs.place_load(&file, &mut *budget.lock().await).await?;

@@ -1,11 +1,11 @@
 //! `goosefs fs loadMetadata`
 
+use super::unreadable::Unreadable;
 use super::walk;
 use crate::cmd::{CommandResult, Context, PathArg};
 use crate::progress;
 use client::Freshness;
 use futures::TryStreamExt;
-use std::process::ExitCode;
 use std::time::Instant;
 use types::{GfsPath, LoadMetadata};
 
@@ -31,8 +31,11 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
         || if args.force { walk::since(start) } else { Freshness { load: LoadMetadata::Once, ..cached_only } };
     let bar = progress::counter("directories loaded");
     let mut pending: Vec<GfsPath> = vec![args.path.path.clone()];
+    let unreadable = Unreadable::default();
     while let Some(directory) = pending.pop() {
-        fs.load_listing(&directory, freshness()).await?;
+        if unreadable.tolerate(fs.load_listing(&directory, freshness()).await)?.is_none() {
+            continue;
+        }
         bar.inc(1);
         if args.recursive {
             let entries =
@@ -45,5 +48,5 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let loaded = bar.position();
     bar.finish_and_clear();
     println!("{} is loaded: {loaded} {}", args.path.path, if loaded == 1 { "directory" } else { "directories" });
-    Ok(ExitCode::SUCCESS)
+    Ok(unreadable.exit_code())
 }

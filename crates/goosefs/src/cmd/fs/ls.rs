@@ -1,6 +1,8 @@
 //! `goosefs fs ls`
 
-use super::{walk, wildcard};
+use super::unreadable::Unreadable;
+use super::walk::{self, Listed};
+use super::wildcard;
 use crate::cmd::{CommandResult, Context, PathArg};
 use crate::output;
 use clap::ValueEnum;
@@ -11,13 +13,13 @@ use jiff::tz::TimeZone;
 use serde_json::json;
 use std::io::Write;
 use std::pin::pin;
-use std::process::ExitCode;
-use types::{GfsPath, UnixMs};
+use std::time::Instant;
+use types::{Acl, GfsPath, UnixMs};
 
 #[derive(clap::Args, Debug)]
 #[command(
     disable_help_flag = true,
-    after_help = "Examples:\n  goosefs fs ls /data\n  goosefs fs ls -R -h --sort size -r /data\n  goosefs fs ls '/data/part-*'\n\nPrints permissions, owner, group, size (entries of a directory), persistence, modification time, percent cached\n(DIR for a directory) and path:\n  -rw-r--r--  alice          staff                   1048576       PERSISTED 11-22-2026 19:17:39:123 100% /data/f"
+    after_help = "Examples:\n  goosefs fs ls /data\n  goosefs fs ls -R -h --sort size -r /data\n  goosefs fs ls '/data/part-*'\n\nPrints permissions (+ marks an ACL), owner, group, size (entries of a directory), persistence, modification time,\npercent cached (DIR for a directory) and path:\n  -rw-r--r--  alice          staff                   1048576       PERSISTED 11-22-2026 19:17:39:123 100% /data/f"
 )]
 pub struct Args {
     #[arg(value_name = "PATH")]
@@ -81,28 +83,25 @@ async fn entries(
     args: &Args,
     fs: &FileSystem,
     path: GfsPath,
-) -> client::Result<BoxStream<'static, client::Result<FileStatus>>> {
+) -> client::Result<BoxStream<'static, client::Result<Listed>>> {
+    let freshness = args.force.then_some(Freshness::NOW);
     Ok(if args.directory {
-        let status = if args.force { fs.status_with(&path, Freshness::NOW).await } else { fs.status(&path).await };
-        stream::iter([status]).boxed()
-    } else if args.recursive && args.force {
-        walk::below_fresh(fs, path).boxed()
+        stream::iter([fs.status_with_acl(&path, freshness).await]).boxed()
     } else if args.recursive {
-        walk::below(fs, path).boxed()
-    } else if args.force {
-        fs.list_with(&path, Freshness::NOW).await?.boxed()
+        walk::with_acls(fs, path, args.force.then(Instant::now))
     } else {
-        fs.list(&path).await?.boxed()
+        fs.list_with_acls(&path, freshness).await?
     })
 }
 
 /// Prints the entries as they arrive or, if sorting is requested, after all have arrived.
-async fn print_entries(args: &Args, entries: impl Stream<Item = client::Result<FileStatus>>) -> CommandResult {
+async fn print_entries(args: &Args, entries: impl Stream<Item = client::Result<Listed>>) -> CommandResult {
     let zone = TimeZone::system();
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
-    let mut entries = pin!(entries);
+    let unreadable = Unreadable::default();
+    let mut entries = pin!(unreadable.skip(entries));
     if args.sort.is_some() || args.reverse {
-        let mut statuses: Vec<FileStatus> = entries.try_collect().await?;
+        let mut statuses: Vec<Listed> = entries.try_collect().await?;
         sort(&mut statuses, args.sort.unwrap_or(Order::Path), args.reverse);
         for status in &statuses {
             writeln!(out, "{}", format_entry(args, status, &zone))?;
@@ -113,41 +112,45 @@ async fn print_entries(args: &Args, entries: impl Stream<Item = client::Result<F
         }
     }
     out.flush()?;
-    Ok(ExitCode::SUCCESS)
+    Ok(unreadable.exit_code())
 }
 
-fn sort(statuses: &mut [FileStatus], order: Order, reverse: bool) {
+fn sort(statuses: &mut [Listed], order: Order, reverse: bool) {
     match order {
-        Order::Name => statuses.sort_by(|a, b| a.path.file_name().cmp(b.path.file_name())),
-        Order::Path => statuses.sort_by(|a, b| a.path.cmp(&b.path)),
-        Order::Size => statuses.sort_by_key(|status| status.length),
-        Order::CreationTime => statuses.sort_by_key(|status| status.created),
-        Order::LastModificationTime => statuses.sort_by_key(|status| status.modified),
-        Order::Cached => statuses.sort_by_key(|status| status.cached_percent),
+        Order::Name => statuses.sort_by(|(a, _), (b, _)| a.path.file_name().cmp(b.path.file_name())),
+        Order::Path => statuses.sort_by(|(a, _), (b, _)| a.path.cmp(&b.path)),
+        Order::Size => statuses.sort_by_key(|(status, _)| status.length),
+        Order::CreationTime => statuses.sort_by_key(|(status, _)| status.created),
+        Order::LastModificationTime => statuses.sort_by_key(|(status, _)| status.modified),
+        Order::Cached => statuses.sort_by_key(|(status, _)| status.cached_percent),
     }
     if reverse {
         statuses.reverse();
     }
 }
 
-fn format_entry(args: &Args, status: &FileStatus, zone: &TimeZone) -> String {
+fn format_entry(args: &Args, (status, acl): &Listed, zone: &TimeZone) -> String {
     if args.json {
-        return to_json(status).to_string();
+        let mut document = to_json(status);
+        if !acl.is_empty() {
+            document["hasAcl"] = json!(true);
+        }
+        return document.to_string();
     }
     let timestamp = match args.timestamp {
         Timestamp::CreationTime => status.created,
         Timestamp::LastModificationTime => status.modified,
     };
-    format_text(status, timestamp, args.human, zone)
+    format_text(status, acl, timestamp, args.human, zone)
 }
 
-fn format_text(status: &FileStatus, timestamp: UnixMs, human: bool, zone: &TimeZone) -> String {
+fn format_text(status: &FileStatus, acl: &Acl, timestamp: UnixMs, human: bool, zone: &TimeZone) -> String {
     let kind = match (status.folder, &status.symlink) {
         (true, _) => 'd',
         (false, Some(_)) => 'l',
         (false, None) => '-',
     };
-    let permissions = format!("{kind}{}", status.mode);
+    let permissions = format!("{kind}{}{}", status.mode, if acl.is_empty() { "" } else { "+" });
     let size = if status.folder { status.length.to_string() } else { output::size_or_bytes(status.length, human) };
     let cached = if status.folder { "DIR".into() } else { format!("{}%", status.cached_percent) };
     let (owner, group, persistence) = (&status.owner, &status.group, status.persistence.name());
@@ -215,7 +218,7 @@ pub mod tests {
     #[test]
     fn layout_of_files_and_directories() {
         let status = file("/data/f", 1 << 20);
-        let text = format_text(&status, status.modified, false, &TimeZone::UTC);
+        let text = format_text(&status, &Acl::EMPTY, status.modified, false, &TimeZone::UTC);
         assert_eq!(
             text,
             "-rw-r--r--  alice          staff                  1048576       PERSISTED 11-22-2025 19:00:01:123 100% /data/f"
@@ -227,7 +230,7 @@ pub mod tests {
             persistence: PersistenceState::NotPersisted,
             ..file("/data", 0)
         };
-        let text = format_text(&directory, directory.created, true, &TimeZone::UTC);
+        let text = format_text(&directory, &Acl::EMPTY, directory.created, true, &TimeZone::UTC);
         assert_eq!(
             text,
             "drwxrwxrwt  alice          staff                        3   NOT_PERSISTED 11-22-2025 19:00:00:007  DIR /data"
@@ -236,8 +239,8 @@ pub mod tests {
 
     #[test]
     fn entries_are_sorted_by_the_requested_key() {
-        let names = |statuses: &[FileStatus]| statuses.iter().map(|s| s.path.to_string()).collect::<Vec<_>>();
-        let mut statuses = vec![file("/b", 1), file("/c", 3), file("/a", 2)];
+        let names = |statuses: &[Listed]| statuses.iter().map(|(s, _)| s.path.to_string()).collect::<Vec<_>>();
+        let mut statuses = [file("/b", 1), file("/c", 3), file("/a", 2)].map(|status| (status, Acl::EMPTY));
         sort(&mut statuses, Order::Size, true);
         assert_eq!(names(&statuses), ["/c", "/a", "/b"]);
         sort(&mut statuses, Order::Name, false);

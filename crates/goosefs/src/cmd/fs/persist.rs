@@ -92,7 +92,7 @@ async fn persist_all(fs: &FileSystem, args: &Args, failures: &mut Failures) -> a
     Ok(())
 }
 
-/// Lists the unpersisted files at or below `root`. If a listing fails, returns the files found before it.
+/// Lists the unpersisted files at or below `root`. Records the listings that fail.
 async fn unpersisted_files(
     fs: &FileSystem,
     root: &GfsPath,

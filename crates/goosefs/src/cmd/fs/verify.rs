@@ -1,6 +1,7 @@
 //! `goosefs fs verify`
 
 use super::checksum::{corruption_message, crc32c_of};
+use super::unreadable::Unreadable;
 use super::{many, walk, wildcard};
 use crate::cmd::{CommandResult, Context, PathArg};
 use crate::{output, progress};
@@ -39,7 +40,9 @@ enum Verdict {
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let (fs, path) = (context.connect_at(&[&args.path]).await?, &args.path.path);
     let bar = progress::byte_counter("verified");
-    let files = walk::below_all(&fs, wildcard::existing(&fs, &args.path).await?)
+    let unreadable = Unreadable::default();
+    let files = unreadable
+        .skip(walk::below_all(&fs, wildcard::existing(&fs, &args.path).await?))
         .try_filter(|s| std::future::ready(!s.folder && s.completed));
     let verdicts = files.map(|file| async {
         let file = file?;
@@ -76,7 +79,7 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
             output::size(bytes)
         );
     }
-    Ok(if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if failed.is_empty() { unreadable.exit_code() } else { ExitCode::FAILURE })
 }
 
 /// Reads a file and compares it with its stored checksum. Calls `on_progress` with the length of each chunk.

@@ -1,21 +1,19 @@
 //! Recursive directory traversal, with one open listing per level.
 
 use client::{FileStatus, FileSystem, Freshness};
-use futures::stream::{self, BoxStream, Stream, StreamExt};
+use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use std::time::Instant;
-use types::{GfsPath, LoadMetadata, MAX_DEPTH};
+use types::{Acl, ErrorKind, GfsPath, LoadMetadata, MAX_DEPTH};
+
+/// An entry with its ACLs.
+pub type Listed = (FileStatus, Acl);
 
 /// Streams all descendants of `root` in listing order, parents before children. If `root` is a file, yields only that
-/// file.
+/// file. The stream continues after the error for a directory that the user may not read, and ends after any other.
 ///
 /// Holds one listing response in memory per directory level.
 pub fn below(fs: &FileSystem, root: GfsPath) -> impl Stream<Item = client::Result<FileStatus>> + Send + use<> {
-    walk(fs, root, None)
-}
-
-/// Like [`below`], with listings that are newer than this call. The master may list many directories with one request.
-pub fn below_fresh(fs: &FileSystem, root: GfsPath) -> impl Stream<Item = client::Result<FileStatus>> + Send + use<> {
-    walk(fs, root, Some(Instant::now()))
+    with_acls(fs, root, None).map_ok(|(status, _)| status)
 }
 
 /// Returns a freshness that accepts any metadata that was loaded from the under store after `start`.
@@ -23,37 +21,52 @@ pub fn since(start: Instant) -> Freshness {
     Freshness { load: LoadMetadata::Once, sync_interval: Some(start.elapsed()) }
 }
 
-fn walk(
+/// Like [`below`], with ACLs. With `fresh_since`, all listings are newer than that time, and the master may list many
+/// directories with one request.
+pub fn with_acls(
     fs: &FileSystem,
     root: GfsPath,
     fresh_since: Option<Instant>,
-) -> impl Stream<Item = client::Result<FileStatus>> + Send + use<> {
-    let listings: Vec<BoxStream<'static, client::Result<FileStatus>>> = Vec::new();
-    stream::try_unfold((fs.clone(), Some(root), listings), move |(fs, mut descend, mut listings)| async move {
-        loop {
-            if let Some(directory) = descend.take() {
-                // The maximum path depth bounds the number of open listings.
-                debug_assert!(listings.len() <= MAX_DEPTH);
-                listings.push(match fresh_since {
-                    Some(start) => fs.list_with(&directory, since(start)).await?.boxed(),
-                    None => fs.list(&directory).await?.boxed(),
-                });
-            }
-            let Some(deepest) = listings.last_mut() else { return Ok(None) };
-            match deepest.next().await {
-                Some(status) => {
-                    let status = status?;
-                    descend = status.folder.then(|| status.path.clone());
-                    return Ok(Some((status, (fs, descend, listings))));
-                }
-                None => drop(listings.pop()),
-            }
+) -> BoxStream<'static, client::Result<Listed>> {
+    let walk = Walk { fs: fs.clone(), fresh_since, next_directory: Some(root), listings: Vec::new() };
+    let entries = stream::unfold(walk, |mut walk| async move {
+        let entry = walk.advance().await.transpose()?;
+        if entry.as_ref().is_err_and(|error| error.kind() != ErrorKind::Denied) {
+            walk.listings.clear();
         }
-    })
+        Some((entry, walk))
+    });
+    entries.boxed()
 }
 
 /// Chains [`below`] for several roots.
 pub fn below_all(fs: &FileSystem, roots: Vec<GfsPath>) -> impl Stream<Item = client::Result<FileStatus>> + use<> {
     let fs = fs.clone();
     stream::iter(roots).flat_map(move |root| below(&fs, root))
+}
+
+struct Walk {
+    fs: FileSystem,
+    fresh_since: Option<Instant>,
+    next_directory: Option<GfsPath>,
+    listings: Vec<BoxStream<'static, client::Result<Listed>>>,
+}
+
+impl Walk {
+    async fn advance(&mut self) -> client::Result<Option<Listed>> {
+        if let Some(directory) = self.next_directory.take() {
+            // The maximum path depth bounds the number of open listings.
+            debug_assert!(self.listings.len() <= MAX_DEPTH);
+            let listing = self.fs.list_with_acls(&directory, self.fresh_since.map(since)).await?;
+            self.listings.push(listing);
+        }
+        while let Some(mut deepest) = self.listings.pop() {
+            if let Some((status, acl)) = deepest.next().await.transpose()? {
+                self.listings.push(deepest);
+                self.next_directory = status.folder.then(|| status.path.clone());
+                return Ok(Some((status, acl)));
+            }
+        }
+        Ok(None)
+    }
 }

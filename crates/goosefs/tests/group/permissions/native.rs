@@ -70,6 +70,7 @@ pub fn changes(table: &mut Table, path: &str) {
     let change = || ChangeEntryRequest { path: path.into(), ..Default::default() };
     entry_denied(table, ChangeEntryRequest { mode: Some(0o777), ..change() });
     entry_denied(table, ChangeEntryRequest { owner: Some("stranger".into()), ..change() });
+    denied(table, ChangeTreeModeRequest { path: path.into(), mode: 0o1777, operation: None });
     entry_denied(table, ChangeEntryRequest { modified: Some(NewTime::default()), ..change() });
     let change = Some(AclChange { action: acl_change::Action::RemoveAll.into(), ..Default::default() });
     entry_denied(table, ChangeAclRequest { path: path.into(), change, ..Default::default() });
