@@ -45,11 +45,9 @@ impl Access {
         self.mode.is_sticky() && !caller.superuser && caller.user != self.owner
     }
 
-    /// Returns the mode for a copy without the ACL. It grants no class more than a named user or group had.
+    /// See [`Acl::mode_of_copy`].
     pub fn mode_of_copy(&self) -> Mode {
-        let named = self.acl.extended_in(AclScope::Access).iter().filter(|entry| entry.tag.name().is_some());
-        let least = u16::from(named.fold(7_u8, |least, entry| least & entry.right.bits() & self.mode.group()));
-        Mode::new(self.acl.plain_mode(self.mode).bits() & (0o7700 | (least << 3) | least))
+        self.acl.mode_of_copy(self.mode)
     }
 
     /// Returns whether this has a set-id bit that `old` lacks.

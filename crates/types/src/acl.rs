@@ -103,6 +103,13 @@ impl Acl {
         }
     }
 
+    /// Like [`Acl::plain_mode`], but grants the group and the others no more than any named user or group had.
+    pub fn mode_of_copy(&self, mode: Mode) -> Mode {
+        let named = self.extended_in(AclScope::Access).iter().filter(|entry| entry.tag.name().is_some());
+        let least = u16::from(named.fold(7_u8, |least, entry| least & entry.right.bits() & mode.group()));
+        Mode::new(self.plain_mode(mode).bits() & (0o7700 | (least << 3) | least))
+    }
+
     /// Returns the widest mode that the default ACL gives a new entry, or `None` without a default ACL.
     pub fn default_mode(&self) -> Option<Mode> {
         self.has(AclScope::Default).then(|| Mode::new(mode_bits(self.extended_in(AclScope::Default))))

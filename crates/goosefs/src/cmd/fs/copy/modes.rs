@@ -10,10 +10,7 @@ const LOCAL_ACL_BYTES_MAX: usize = 4096;
 
 /// Returns the permission bits of a copy before the umask. Its owner can always write it, and a file is not executable.
 pub(super) fn of_copy(mode: Mode, acl: &Acl, is_directory: bool) -> u16 {
-    // An entry may deny a user something that the group or the others have.
-    let named = acl.extended_in(AclScope::Access).iter().filter(|entry| entry.tag.name().is_some());
-    let common = named.fold(0o7, |common, entry| common & u16::from(entry.right.bits() & mode.group()));
-    let bits = 0o700 | (acl.plain_mode(mode).bits() & ((common << 3) | common));
+    let bits = 0o700 | (acl.mode_of_copy(mode).bits() & 0o077);
     if is_directory { bits } else { bits & 0o666 }
 }
 
