@@ -11,6 +11,7 @@ pub(crate) mod free;
 pub(crate) mod freshness;
 mod health;
 pub(crate) mod identity;
+mod limits;
 mod list;
 pub(crate) mod load;
 pub(crate) mod make_directory;

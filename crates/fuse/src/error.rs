@@ -118,10 +118,11 @@ pub(crate) fn errno(error: impl Into<FileError>) -> Errno {
         (Reason::NameTooLong, _) => Errno::ENAMETOOLONG,
         (Reason::IsSymlink, _) => Errno::ELOOP,
         (Reason::TooLarge | Reason::NoSpace, _) => Errno::ENOSPC,
+        (Reason::QuotaExceeded, _) => Errno::EDQUOT,
         (Reason::IntoItself, _) | (_, ErrorKind::Invalid) => Errno::EINVAL,
         _ => Errno::EIO,
     };
-    if [Errno::EIO, Errno::ENOSPC, Errno::ESTALE, Errno::EINVAL].contains(&errno)
+    if [Errno::EIO, Errno::ENOSPC, Errno::EDQUOT, Errno::ESTALE, Errno::EINVAL].contains(&errno)
         || error.reason() == Reason::StoreDenied
     {
         tracing::warn!("{error}");

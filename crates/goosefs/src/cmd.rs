@@ -14,6 +14,7 @@ mod get_conf;
 mod group;
 mod job;
 mod kubernetes;
+mod limit;
 mod local;
 mod master;
 mod migrate_journal;
@@ -104,6 +105,9 @@ enum Command {
     /// Follow and control background jobs
     #[command(subcommand)]
     Job(job::Command),
+    /// Limit users and namespaces, and show their usage
+    #[command(subcommand)]
+    Limit(limit::Command),
     /// Administer the cluster
     #[command(subcommand)]
     Fsadmin(fsadmin::Command),
@@ -175,6 +179,7 @@ impl Cli {
             Command::Fuse(command) => command.run(settings),
             Command::Fs(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Ns(command) => with_client(settings, async |context| command.run(&context).await),
+            Command::Limit(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Job(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Fsadmin(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Completions(_) | Command::Version(_) | Command::Docs(_) => {

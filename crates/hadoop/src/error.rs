@@ -73,6 +73,7 @@ impl From<FileError> for Exception {
             Reason::Denied | Reason::NotOwner | Reason::ReadOnly => "org/apache/hadoop/security/AccessControlException",
             Reason::StoreDenied => "com/qcloud/cos/goosefs/hadoop/StoreDeniedException",
             Reason::NoSpace => "org/apache/hadoop/fs/ClusterStorageCapacityExceededException",
+            Reason::QuotaExceeded => "com/qcloud/cos/goosefs/hadoop/QuotaExceededException",
             // Hadoop's InvalidPathException is unchecked, and would bypass every fallback.
             Reason::Reserved
             | Reason::NameTooLong

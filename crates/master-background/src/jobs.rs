@@ -18,6 +18,7 @@ mod persist;
 mod pool;
 mod replication;
 mod runner;
+mod slots;
 mod walk;
 
 pub use attributes::attribute_operations;
@@ -27,15 +28,11 @@ use futures::future::{AbortHandle, abortable};
 use futures::stream::{FuturesUnordered, StreamExt};
 use hot_blocks::HotBlocks;
 use master_fs::FileSystem;
-use master_shared::error::Error;
 use meta::{Caller, JobId};
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use types::{Principal, Proof};
 
-/// Maximum number of running jobs. A job of higher priority suspends the running job with the lowest priority.
-const RUNNING_MAX: usize = 16;
 /// Users may choose priorities from the negative of this value up to it.
 const PRIORITY_MAX: i32 = 100;
 const SCHEDULE_INTERVAL: Duration = Duration::from_millis(250);
@@ -86,8 +83,9 @@ async fn schedule(jobs: &Jobs) {
     let shared = jobs.fs.shared();
     let mut running: BTreeMap<JobId, AbortHandle> = BTreeMap::new();
     let mut runs = FuturesUnordered::new();
+    let mut slots = slots::Slots::default();
     loop {
-        let chosen = choose(&jobs.fs).unwrap_or_default();
+        let chosen = shared.read_any(|read| slots.choose(read)).unwrap_or_default();
         if !chosen.is_empty() {
             jobs.dispatcher.refresh_pool(shared);
         }
@@ -105,14 +103,6 @@ async fn schedule(jobs: &Jobs) {
             _ = shared.timeout(SCHEDULE_INTERVAL, jobs.dispatcher.queue_changed.notified()) => {}
         }
     }
-}
-
-/// Returns the jobs that should run, by priority and then in the order of arrival.
-fn choose(fs: &FileSystem) -> Result<Vec<JobId>, Error> {
-    let mut active = fs.shared().read_any(meta::job_table)?.active;
-    // At equal priority, automatic jobs run first, so that users' jobs of the highest priority cannot delay a repair.
-    active.sort_by_key(|row| Reverse((row.priority, row.automatic)));
-    Ok(active.iter().take(RUNNING_MAX).map(|row| row.id).collect())
 }
 
 async fn run_job(jobs: &Jobs, id: JobId) {

@@ -3,6 +3,7 @@
 use super::{Action, Core, Now, Origin, group};
 use journal::Role;
 use master_shared::error::Error;
+use master_shared::unevictable::PinRules;
 use master_shared::workers::pins::is_pinned;
 use meta::{Applied, Effect, Entry, Op, Record};
 use std::sync::atomic::Ordering;
@@ -122,12 +123,14 @@ impl Core {
     fn handle_effect(&mut self, now: Now, effect: Effect) {
         match effect {
             Effect::FreeContainer(container) => {
+                self.shared.unevictable.lock().forget(container);
                 self.shared.streams.lock().forget(container);
                 for (worker, blocks) in self.shared.locations.remove_container(container) {
                     self.shared.registry.lock().queue_free(worker, container, blocks);
                 }
             }
             Effect::Evictable(container) => {
+                self.shared.unevictable.lock().forget(container);
                 self.persist_ended(container);
                 self.shared.persist_backoff.lock().forget(container);
                 for worker in self.shared.locations.holders(container) {
@@ -181,9 +184,14 @@ impl Core {
     /// Tells each worker that holds blocks of the file whether it may evict them.
     fn send_pin_state(&self, container: ContainerId) {
         let state = self.shared.state.latest();
-        let Ok(Some(is_non_evictable)) = meta::pins(&state).and_then(|pins| is_pinned(&state, &pins, container)) else {
-            return;
-        };
+        let Ok(rules) = PinRules::read(&state) else { return };
+        let Ok(Some(is_covered)) = is_pinned(&state, &rules.pins, container) else { return };
+        let is_non_evictable = is_covered
+            && self.shared.locations.has(container)
+            && self.shared.admit_pinned(&state, &rules, container).unwrap_or(false);
+        if !is_non_evictable {
+            self.shared.unevictable.lock().forget(container);
+        }
         for worker in self.shared.locations.holders(container) {
             let mut registry = self.shared.registry.lock();
             if is_non_evictable {

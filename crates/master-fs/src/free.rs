@@ -47,6 +47,9 @@ impl FileSystem {
             caller.check(needed, &inode, &path)?;
             walk.enter(&path, &inode);
             if inode.file().is_some_and(|file| file.persistence == PersistenceState::Persisted) {
+                if forced && !pins.inodes.is_empty() {
+                    self.handle.read(|read| meta::check_forced_free(read, &caller, &inode, &path)).await??;
+                }
                 for worker in self.shared().locations.holders(inode.container) {
                     // Workers get the commands in the order of the containers.
                     let last = last_freed.entry(worker).or_insert(inode.container);
@@ -89,6 +92,7 @@ impl FileSystem {
     }
 
     pub fn drop_blocks(&self, container: ContainerId) {
+        self.shared().unevictable.lock().forget(container);
         for (worker, blocks) in self.shared().locations.remove_container(container) {
             self.shared().registry.lock().queue_free(worker, container, blocks);
         }

@@ -14,6 +14,7 @@ pub mod mounts;
 mod native;
 mod objects;
 mod pages;
+mod pin;
 mod prepare;
 mod protected;
 mod remove;

@@ -400,9 +400,7 @@ impl Admin for AdminService {
         let PinRequest { path, pinned, operation } = request.into_inner();
         let path = GfsPath::parse(&path).map_err(|err| Error::Rejected(err.into()))?;
         let operation = operation.map(convert::operation_id::from_admin);
-        // Load the path first, because it may exist only in the under store.
-        self.services.status(&principal, &path, Freshness::Once).await?;
-        self.services.handle.submit(&principal, operation, Op::Pin(Pin { path, pinned })).await?;
+        self.services.set_pin(&principal, operation, Pin { path, pinned }).await?;
         Ok(Response::new(PinResponse {}))
     }
 

@@ -57,8 +57,13 @@ impl Services {
         }
     }
 
-    /// Runs the leader's services whenever this master leads. Never returns.
+    /// Runs the background services. Never returns.
     pub async fn run(self) {
+        futures::join!(self.follow_leadership(), self.fs.shared().count_unevictable_forever());
+    }
+
+    /// Runs the leader's services whenever this master leads.
+    async fn follow_leadership(&self) {
         let shared = self.fs.shared();
         loop {
             let term = active_term(shared);

@@ -1,11 +1,15 @@
 //! goosefs.v1.Limits: sets limits, and lists them with their usage.
 
+pub mod report;
+
 use super::require_principal;
 use crate::background::Services;
 use master_shared::error::Error;
 use meta::{Limit, LimitScope, Op, Reject, SetLimits};
 use proto::admin::limits_server::Limits;
-use proto::admin::{LimitChange, LimitScopeKind, SetLimitsRequest, SetLimitsResponse};
+use proto::admin::{
+    LimitChange, LimitScopeKind, ListLimitsRequest, ListLimitsResponse, SetLimitsRequest, SetLimitsResponse,
+};
 use proto::convert::operation_id;
 use tonic::{Request, Response, Status};
 
@@ -26,7 +30,17 @@ impl Limits for LimitService {
         let operation = request.operation.map(operation_id::from_admin);
         self.0.handle.submit(&principal, operation, Op::SetLimits(SetLimits { scope, changes })).await?;
         self.0.shared().load_rates()?;
+        self.0.shared().recount_unevictable().await?;
         Ok(Response::new(SetLimitsResponse {}))
+    }
+
+    async fn list_limits(&self, request: Request<ListLimitsRequest>) -> RpcResult<ListLimitsResponse> {
+        let principal = require_principal(&request)?;
+        let caller = self.0.fs.caller(&principal);
+        let shared = self.0.shared();
+        shared.recount_unevictable().await?;
+        let rows = self.0.handle.read(|read| report::rows(shared, read, &caller)).await?;
+        Ok(Response::new(ListLimitsResponse { rows }))
     }
 }
 

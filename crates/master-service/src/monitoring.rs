@@ -86,6 +86,7 @@ fn workers(shared: &Shared) -> Vec<Sample> {
 
 fn state(shared: &Shared) -> Vec<Sample> {
     let applied = shared.applied().0;
+    let unevictable_bytes = shared.unevictable.lock().total_bytes();
     let unflushed = applied.saturating_sub(shared.state.store().flushed().0);
     let (locations, location_bytes) = (shared.locations.count() as u64, shared.locations.memory_bytes() as u64);
     let (live_bytes, refused) = (shared.state.live_bytes() as u64, shared.metrics.refused.load(Relaxed));
@@ -97,6 +98,11 @@ fn state(shared: &Shared) -> Vec<Sample> {
             applied,
         ),
         Sample::gauge("Master.JournalEntriesSinceCheckPoint", "Journal entries that a restart would replay", unflushed),
+        Sample::gauge(
+            "Master.UnevictableBytes",
+            "Bytes that workers cannot evict, without replicas",
+            unevictable_bytes,
+        ),
         Sample::gauge("Master.BlockLocations", "Block copies in the location table", locations),
         Sample::gauge("Master.BlockLocationBytes", "Memory of the location table, in bytes", location_bytes),
         Sample::gauge("Master.LiveContainerBytes", "Memory of the bitmap of live files, in bytes", live_bytes),

@@ -2,6 +2,7 @@
 
 mod clients;
 mod copies;
+mod quota;
 mod reports;
 mod resolve;
 mod shutdown;
@@ -298,6 +299,11 @@ impl WorkerMaster for WorkerService {
             path: mount.path.as_str().to_owned(),
             cache_share: mount.share.map(convert::cache_share::to_wire),
         }))
+    }
+
+    async fn reserve_block(&self, request: Request<ReserveBlockRequest>) -> RpcResult<ReserveBlockResponse> {
+        self.require_session(&request)?;
+        Ok(Response::new(ReserveBlockResponse { reserved_bytes: self.reserve_bytes(request.get_ref()).await? }))
     }
 
     async fn close_stream(&self, request: Request<CloseStreamRequest>) -> RpcResult<CloseStreamResponse> {

@@ -35,6 +35,7 @@ pub mod store_changes;
 mod streams;
 pub mod timers;
 pub mod ufs_task;
+pub mod unevictable;
 pub mod uploads;
 pub mod workers;
 pub mod yielding;
@@ -99,6 +100,9 @@ pub struct Shared {
     pub registry: Mutex<Registry>,
     pub locations: Locations,
     pub streams: Mutex<Streams>,
+    pub unevictable: Mutex<unevictable::Ledger>,
+    /// Held while files are counted. Lock it before `unevictable`.
+    unevictable_count: Mutex<()>,
     pub uploads: Mutex<Uploads>,
     pub persist_backoff: Mutex<PersistBackoff>,
 
@@ -146,6 +150,8 @@ impl Shared {
             registry: Mutex::default(),
             locations: Locations::default(),
             streams: Mutex::default(),
+            unevictable: Mutex::default(),
+            unevictable_count: Mutex::default(),
             uploads: Mutex::default(),
             persist_backoff: Mutex::default(),
             skipped_keys: Mutex::default(),

@@ -34,6 +34,7 @@ mod objects;
 mod op;
 mod outcomes;
 mod permission;
+mod pinners;
 mod read;
 mod record;
 mod reject;
@@ -83,7 +84,7 @@ pub use job::*;
 pub use key::{
     Key, ROOT, ROOT_MOUNT, StateKey, container_key, edge_key, edge_range, inode_key, intent_key, mount_key, worker_key,
 };
-pub use limits::{Limit, LimitScope, Limits, SetLimits, limits};
+pub use limits::{Limit, LimitScope, Limits, SetLimits, active_job_counts, limits};
 pub use lock::{HeldLock, InodeLocks, Lock, LockKind, LockOwner, LockRange, check_lockable, locks, next_locks};
 pub use namespace::{Namespace, RepairOutcome};
 pub use native::*;
@@ -92,6 +93,7 @@ pub use op::close_stream::{check_reaches_store, may_stream, reaches_store};
 pub use op::set_attribute::{MAX_RECURSIVE_INODES, StoreChange, attribute_keys, store_change};
 pub use op::sync::has_new_attributes;
 pub use permission::Caller;
+pub use pinners::{Pinners, check_forced_free, pinners};
 pub use read::*;
 pub use record::*;
 pub use reject::Reject;

@@ -1,12 +1,17 @@
 //! The record of the limits of users, namespaces and the cluster (`docs/shares.md`).
 
+use crate::job::{job, job_table};
 use crate::key::StateKey;
+use crate::permission::Caller;
 use crate::record::Record;
 use crate::store::{Family, Read, StoreError};
 use crate::txn::fetch;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use types::MountId;
+
+/// A user's share of the job queue, unless a limit is set.
+const DEFAULT_USER_JOBS: u64 = 64;
 
 /// A resource that can be limited.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -81,6 +86,22 @@ impl Limits {
     pub fn get(&self, scope: &LimitScope, limit: Limit) -> Option<u64> {
         self.scopes.get(scope)?.get(&limit).copied()
     }
+
+    /// Returns the limit of a user who has none of their own and is not a superuser.
+    pub fn user_default(&self, limit: Limit) -> Option<u64> {
+        self.get(&LimitScope::DefaultUser, limit).or((limit == Limit::Jobs).then_some(DEFAULT_USER_JOBS))
+    }
+
+    /// Returns the limit in force for a user.
+    pub fn of_user(&self, user: &Caller, limit: Limit) -> Option<u64> {
+        let own = self.get(&LimitScope::User(user.user.to_string()), limit);
+        own.or(self.user_default(limit).filter(|_| !user.superuser))
+    }
+
+    /// Returns whether any scope has set `limit`.
+    pub fn has_any(&self, limit: Limit) -> bool {
+        self.scopes.values().any(|values| values.contains_key(&limit))
+    }
 }
 
 impl Record for Limits {
@@ -98,4 +119,15 @@ pub struct SetLimits {
 
 pub fn limits(read: &dyn Read) -> Result<Limits, StoreError> {
     Ok(fetch(read, Family::State, StateKey::Limits)?.unwrap_or_default())
+}
+
+/// Returns the number of each user's queued and running jobs. Cost: one lookup per job.
+pub fn active_job_counts(read: &dyn Read) -> Result<BTreeMap<String, u64>, StoreError> {
+    let mut counts = BTreeMap::new();
+    for row in job_table(read)?.active.iter().filter(|row| !row.automatic) {
+        if let Some(job) = job(read, row.id)? {
+            *counts.entry(job.submitter.user.to_string()).or_insert(0) += 1;
+        }
+    }
+    Ok(counts)
 }

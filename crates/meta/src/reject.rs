@@ -95,6 +95,11 @@ pub enum Reject {
     AttributeExists { path: GfsPath, name: String },
     #[error("{0}")]
     TooLarge(String),
+    #[error("{user} may not free {path}: it is pinned; ask its owner, its pinner or a user who may write it")]
+    Pinned { user: String, path: GfsPath },
+    /// The message names the limit.
+    #[error("quota exceeded: {0}")]
+    QuotaExceeded(String),
     #[error("{0} exists only in the cache and cannot replace a file in the under store; persist it first")]
     NotPersisted(GfsPath),
     #[error("the session has expired or was closed, and its locks were released; open a new session")]
@@ -124,6 +129,7 @@ impl Reject {
             | Reject::NotSuperuser { .. }
             | Reject::LockDenied { .. }
             | Reject::UserDisabled(_)
+            | Reject::Pinned { .. }
             | Reject::ReadOnly(_) => ErrorKind::Denied,
             Reject::NotEmpty(_)
             | Reject::Incomplete(_)
@@ -152,6 +158,7 @@ impl Reject {
             | Reject::Reserved(_)
             | Reject::TooLarge(_)
             | Reject::Invalid(_) => ErrorKind::Invalid,
+            Reject::QuotaExceeded(_) => ErrorKind::Full,
             Reject::UnderStore(failure) => failure.kind(),
             Reject::Covered { .. } | Reject::Uploading { .. } | Reject::Busy(_) | Reject::Stale(_) => ErrorKind::Busy,
         }
@@ -183,10 +190,12 @@ impl Reject {
                 Reason::NameTooLong
             }
             Reject::TooLarge(_) | Reject::TooManyBlocks { .. } => Reason::TooLarge,
+            Reject::QuotaExceeded(_) => Reason::QuotaExceeded,
             Reject::SessionEnded => Reason::SessionEnded,
             Reject::NotFound(..)
             | Reject::AlreadyExists(..)
             | Reject::Denied { .. }
+            | Reject::Pinned { .. }
             | Reject::BlockSize(..)
             | Reject::Length { .. }
             | Reject::StreamLength { .. }

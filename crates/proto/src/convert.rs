@@ -13,6 +13,7 @@ pub mod fingerprint;
 pub mod freshness;
 pub mod id;
 pub mod job;
+pub mod limit;
 pub mod load_metadata;
 pub mod mode;
 pub mod operation_id;

@@ -36,6 +36,8 @@ pub(crate) fn to_s3(error: impl Into<FileError>) -> S3Error {
 fn convert(reason: Reason, kind: ErrorKind, message: String) -> S3Error {
     let code = match (reason, kind) {
         (Reason::IsDirectory | Reason::NotDirectory | Reason::NotEmpty, _) => return key_conflict(&message),
+        // As in Ceph. SDKs would repeat the request after a 507.
+        (Reason::QuotaExceeded, _) => return custom("QuotaExceeded", StatusCode::FORBIDDEN, message),
         (Reason::NoSpace, _) | (_, ErrorKind::Full) => {
             return custom("InsufficientStorage", StatusCode::INSUFFICIENT_STORAGE, message);
         }
@@ -148,6 +150,7 @@ mod tests {
             (&[Unsupported], "NotImplemented", 501),
             (&[Busy], "SlowDown", 503),
             (&[Stale, WriteExpired, SessionEnded], "ServiceUnavailable", 503),
+            (&[QuotaExceeded], "QuotaExceeded", 403),
             (&[NoSpace], "InsufficientStorage", 507),
         ] {
             for reason in reasons {

@@ -28,7 +28,7 @@ pub enum Reason {
     Reserved,
     /// The under store refuses its credential, or the request.
     StoreDenied,
-    /// The cache or the under store is full, or a quota is exhausted.
+    /// The cache or the under store is full, or the under store's quota is exhausted.
     NoSpace,
     /// The path was locked by another operation, or a server was overloaded, for as long as the client retried.
     Busy,
@@ -64,6 +64,8 @@ pub enum Reason {
     InvalidTag,
     /// The under store lacks a part of a multipart upload, or has another version of it.
     InvalidPart,
+    /// A user or a namespace has reached a limit on unevictable bytes or on jobs (`EDQUOT`).
+    QuotaExceeded,
 }
 
 impl Reason {
@@ -94,6 +96,7 @@ impl Reason {
             Reason::InProgress => 27,
             Reason::InvalidTag => 28,
             Reason::InvalidPart => 29,
+            Reason::QuotaExceeded => 30,
             // The client derives these from the error's kind.
             Reason::Other
             | Reason::NotFound
@@ -132,6 +135,7 @@ impl Reason {
             27 => Reason::InProgress,
             28 => Reason::InvalidTag,
             29 => Reason::InvalidPart,
+            30 => Reason::QuotaExceeded,
             _ => Reason::Other,
         })
     }

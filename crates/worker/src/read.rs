@@ -375,7 +375,10 @@ impl BlockRead {
         self.prefetch.window = None;
         self.block_range = if file.complete {
             file.range_of(spec.block)
-        } else if file.write_type == WriteType::TryCache && file.owner == self.caller.user {
+        } else if matches!(file.write_type, WriteType::TryCache | WriteType::AsyncThrough)
+            && (file.owner == self.caller.user || file.draft.is_some())
+        {
+            // The master resolves a draft only for its writer, who need not own the file that it replaces.
             // If a file does not fit the cache, its writer reads the committed blocks back to upload them.
             let start = spec.block.index().saturating_mul(file.block_bytes);
             start..start.saturating_add(self.reads.store.resident_bytes(spec.block).unwrap_or(0))

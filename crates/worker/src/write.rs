@@ -7,6 +7,7 @@ mod assembly;
 pub(crate) mod completing;
 pub(crate) mod incomplete;
 mod part;
+mod reservation;
 pub(crate) mod transfer;
 
 use crate::block_store::{BlockStore, BlockStream, Lease};
@@ -19,6 +20,7 @@ use crate::under_store::report::{report_with_retries, roll_back_upload};
 use crate::under_store::uploads::Uploads;
 use crate::write::completing::CompletingStreams;
 use crate::write::incomplete::IncompleteFiles;
+use crate::write::reservation::Reservation;
 use bytes::Bytes;
 use rpc::Checksums;
 use std::fmt;
@@ -232,6 +234,7 @@ struct BlockWrite {
     writes: Arc<Writes>,
     file: Arc<ResolvedFile>,
     renewal: Renewal,
+    reservation: Reservation,
     sink: Sink,
 }
 
@@ -263,6 +266,7 @@ impl BlockWrite {
         block: BlockId,
         class: Class,
     ) -> Result<BlockWrite, WorkerError> {
+        let reservation = Reservation::open(writes.resolver.link(), &file, block).await?;
         let sink = if file.cacheable || !file.write_type.is_through() {
             writes.incomplete.make_space_for(file.container, writes.store.evictable_capacity_bytes()).await;
             Sink::Cache(writes.store.create(block, file.mount, class, file.block_bytes).await?)
@@ -271,12 +275,14 @@ impl BlockWrite {
         };
         writes.metrics.write_streams.inc();
         let renewal = Renewal { caller, renewed_at: writes.clock.monotonic() };
-        Ok(BlockWrite { writes, file, renewal, sink })
+        Ok(BlockWrite { writes, file, renewal, reservation, sink })
     }
 
     async fn append(&mut self, data: Bytes, checksums: Checksums) -> Result<(), WorkerError> {
         self.renewal.renew(&self.writes, &self.file).await?;
         let bytes = u64::try_from(data.len()).expect("a message is smaller than 2^64");
+        let needed_bytes = self.written_bytes() + bytes;
+        self.reservation.cover(self.writes.resolver.link(), needed_bytes).await?;
         let _permit = self.writes.store.budget().acquire(bytes).await;
         match &mut self.sink {
             Sink::Cache(stream) => stream.append(data, checksums).await?,

@@ -76,6 +76,8 @@ struct Task {
 }
 
 struct Budget {
+    /// `None` for the work of the cluster itself.
+    user: Option<String>,
     free_slots: u32,
     bytes_per_second: Option<u64>,
     pacer: Pacer,
@@ -104,6 +106,7 @@ struct TaskGuard<'a> {
 impl Dispatcher {
     pub fn open(&self, job: JobId, spec: &JobSpec) -> TaskSubmitter<'_> {
         let budget = Budget {
+            user: None,
             free_slots: spec.tasks_max.unwrap_or(u32::MAX),
             bytes_per_second: spec.bytes_per_second,
             pacer: Pacer::default(),
@@ -234,6 +237,29 @@ fn serving_workers(shared: &Shared) -> Members {
     serving.collect()
 }
 
+impl Queue {
+    fn start(&mut self, rank: Rank, jobs: &mut BTreeMap<JobId, Budget>, now: Monotonic) {
+        let Some(task) = self.waiting.remove(&rank) else { return };
+        jobs.entry(task.job).and_modify(|budget| {
+            budget.free_slots -= 1;
+            budget.spend(task.bytes, now);
+        });
+        self.running.insert(task.message.id, task);
+    }
+
+    /// Returns the first task of a user who has none running, while another user has. It starts without a free slot.
+    fn starved_task(&self, jobs: &BTreeMap<JobId, Budget>, now: Monotonic) -> Option<Rank> {
+        let served: Vec<&String> =
+            self.running.values().filter_map(|task| jobs.get(&task.job)?.user.as_ref()).collect();
+        let is_starved =
+            |budget: &Budget| budget.allows(now) && budget.user.as_ref().is_some_and(|user| !served.contains(&user));
+        if served.is_empty() || !jobs.values().any(is_starved) {
+            return None;
+        }
+        self.waiting.iter().find(|(_, task)| jobs.get(&task.job).is_some_and(is_starved)).map(|(rank, _)| *rank)
+    }
+}
+
 impl State {
     fn holds_polls(&self) -> bool {
         self.jobs.is_empty() && !self.is_closed
@@ -256,12 +282,13 @@ impl State {
             let has_slot = |(Reverse(priority), _): &Rank| {
                 queue.running.values().filter(|task| task.priority >= *priority).count() < slots
             };
-            let Some(task) = rank.filter(has_slot).and_then(|rank| queue.waiting.remove(&rank)) else { break };
-            self.jobs.entry(task.job).and_modify(|budget| {
-                budget.free_slots -= 1;
-                budget.spend(task.bytes, now);
-            });
-            queue.running.insert(task.message.id, task);
+            let Some(rank) = rank.filter(has_slot) else { break };
+            queue.start(rank, &mut self.jobs, now);
+        }
+        while slots > 0
+            && let Some(rank) = queue.starved_task(&self.jobs, now)
+        {
+            queue.start(rank, &mut self.jobs, now);
         }
         let unknown = queue.running.values().map(|task| &task.message).filter(|task| !request.held.contains(&task.id));
         let mut bytes = 0;
@@ -348,6 +375,11 @@ impl TaskSubmitter<'_> {
         let Some(budget) = state.jobs.get_mut(&self.job).filter(|budget| budget.allows(now)) else { return false };
         budget.spend(bytes, now);
         true
+    }
+
+    /// Marks the tasks as a user's. Other users cannot keep all of them from a worker.
+    pub fn set_user(&self, user: &str) {
+        self.dispatcher.state.lock().jobs.entry(self.job).and_modify(|budget| budget.user = Some(user.to_owned()));
     }
 
     /// Advances the progress that is shown between checkpoints.

@@ -166,6 +166,10 @@ pub async fn free(context: &Context<'_>, status: &Status, forced: bool) -> Resul
     {
         return Ok(Outcome::Skipped);
     }
+    if forced {
+        let caller = fs.caller(&context.principal);
+        fs.handle.read(|read| meta::check_forced_free(read, &caller, &resolved.inode, &resolved.path)).await??;
+    }
     fs.drop_blocks(resolved.inode.container);
     Ok(Outcome::Done)
 }

@@ -81,6 +81,9 @@ pub async fn run(jobs: &Jobs, id: JobId) -> Result<(), Error> {
     let users = shared.groups.table();
     let principal = current_principal(fs, &job.submitter).await;
     let context = Context::new(jobs, id, job.spec.clone(), principal, roots);
+    if !job.spec.automatic {
+        context.tasks.set_user(&job.submitter.user);
+    }
     context.tasks.add_processed(job.progress.done.bytes + job.progress.skipped.bytes + job.progress.failed.bytes);
     let job = Job { failures: Vec::new(), ..job };
     let mut runner = Runner { context: &context, job, is_dirty: false, plan: Budget::default() };

@@ -31,6 +31,7 @@ pub fn prometheus(services: &Services) -> String {
         let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
         page.add(name, kind, sample.help, Vec::new(), Value::Number(sample.value));
     }
+    page.add_quotas(shared);
     page.add_latencies(shared);
     page.add_rates(shared);
     for (path, usage) in services.savings.ledger.totals() {
@@ -100,6 +101,27 @@ impl Page {
                 "Time in which a rate limit delayed callers",
                 throttled,
             );
+        }
+    }
+
+    /// Scrapes are not authenticated, so this names no user or namespace unless an administrator has set such a limit.
+    fn add_quotas(&mut self, shared: &Shared) {
+        let limits = shared.read_any(meta::limits).unwrap_or_default();
+        if !shared.leads() || limits.scopes.is_empty() {
+            return;
+        }
+        let rows = shared.read_any(|read| crate::limits::report::rows(shared, read, &meta::Caller::system()));
+        let set: Vec<&str> = meta::Limit::ALL.iter().filter(|it| limits.has_any(**it)).map(|it| it.name()).collect();
+        for row in rows.iter().flatten().filter(|row| set.contains(&row.limit.as_str())) {
+            let Some((limit, used)) = row.value.zip(row.used) else { continue };
+            let scope = proto::convert::limit::scope_name(row.scope()).to_owned();
+            let labels = vec![("scope", scope), ("name", row.name.clone()), ("kind", row.limit.clone())];
+            for (name, help, value) in [
+                ("goosefs_master_quota_limit", "A limit on unevictable bytes or on jobs", limit),
+                ("goosefs_master_quota_used", "The usage of a limit on unevictable bytes or on jobs", used),
+            ] {
+                self.add(name.to_owned(), MetricType::Gauge, help, labels.clone(), Value::Number(value as f64));
+            }
         }
     }
 

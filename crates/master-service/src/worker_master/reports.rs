@@ -5,6 +5,7 @@ use crate::file_info::source_ip;
 use master_core::Event;
 use master_shared::damage::damaged_file;
 use master_shared::error::Error;
+use master_shared::unevictable::PinRules;
 use master_shared::workers::locations::Session as LocationSession;
 use master_shared::workers::pins::is_pinned;
 use master_shared::workers::registry::{Commands, Directory, HeartbeatAction};
@@ -180,7 +181,8 @@ impl WorkerService {
         let shared = &self.handle.shared;
         // Read these before any lookup, so that containers created later are not mistaken for deleted ones.
         let (applied, next_container) = (shared.applied(), self.next_container());
-        let (skipped_ids, pins) = shared.read_any(|read| Ok((meta::skipped_containers(read)?, meta::pins(read)?)))?;
+        let skipped_ids = shared.read_any(meta::skipped_containers)?;
+        let rules = shared.read_any(PinRules::read)?;
         let mut last: Option<(ContainerId, bool)> = None;
         for report in blocks {
             let Some(block) = BlockId::from_wire(report.block.cast_signed()) else { continue };
@@ -195,10 +197,13 @@ impl WorkerService {
             } else if is_live || container >= next_container {
                 shared.locations.add_copy(location_session, block, report.resident_bytes, report.is_extra);
                 if report.unpersisted {
+                    shared.unevictable.lock().queue(container);
                     shared.streams.lock().record_report(container, shared.clock.monotonic());
                 }
-                if report.unpersisted || !pins.inodes.is_empty() {
-                    match (shared.read_any(|read| is_pinned(read, &pins, container))?, report.unpersisted) {
+                if report.unpersisted || !rules.pins.inodes.is_empty() {
+                    match (shared.read_any(|read| is_pinned(read, &rules.pins, container))?, report.unpersisted) {
+                        (Some(true), false)
+                            if !shared.read_any(|read| shared.admit_pinned(read, &rules, container))? => {}
                         (Some(true), false) if report.is_extra => self.jobs.hot_blocks.require_ordinary_copy(block),
                         (Some(true), false) => shared.registry.lock().queue_pin(worker, container),
                         (Some(false), true) => shared.registry.lock().queue_evictable(worker, container),

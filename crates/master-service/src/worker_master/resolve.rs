@@ -100,7 +100,7 @@ impl WorkerService {
     }
 
     /// Returns the user on whose behalf a worker asks.
-    async fn principal_of(&self, user: &str, asserted: Option<&AssertedGroups>) -> Result<Principal, Error> {
+    pub(super) async fn principal_of(&self, user: &str, asserted: Option<&AssertedGroups>) -> Result<Principal, Error> {
         let mapped = self.groups.lookup(user).await;
         let table = self.handle.shared.groups.table();
         table.check_enabled(user).map_err(Reject::UserDisabled)?;
@@ -213,6 +213,9 @@ impl WorkerService {
             }
         }
         let mut response = self.describe(&status, file, request.access());
+        if request.block_writer != 0 && !file.write_type.is_through() {
+            response.has_quota = Box::pin(self.admit_block(&status)).await?;
+        }
         self.add_append_details(&resolved.inode, &mut response).await?;
         if request.completing
             && let (Some(draft), Some(upload)) = (draft, response.upload.as_mut())
@@ -309,6 +312,7 @@ impl WorkerService {
             promotes: status.mount.read_policy.is_some_and(ReadPolicy::promotes),
             sole_worker: shared.registry.lock().has_sole_worker(),
             successor: None,
+            has_quota: false,
         }
     }
 }

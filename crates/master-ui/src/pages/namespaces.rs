@@ -1,5 +1,6 @@
 //! The namespaces: their stores, policies and savings.
 
+mod quotas;
 mod rates;
 
 use crate::cached_share;
@@ -19,6 +20,7 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
     mounts.sort_by(|a, b| a.path.as_str().cmp(b.path.as_str()));
     let report = visit.ui.services.savings.report(period.length())?;
     let (fs, caller) = (&visit.ui.services, visit.ui.services.caller(&visit.principal()?));
+    let limits = fs.handle.read(|read| master_service::limits::report::rows(fs.shared(), read, &caller)).await?;
     let mut tops = Vec::new();
     for mount in &mounts {
         // A namespace may have been deleted meanwhile.
@@ -52,6 +54,7 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
         div.heading { h1 { "Namespaces" } (period.selector(layout::NAMESPACES.path)) }
         div.stacked { (widgets::table("Namespaces", &headers, &rows)) }
         (cached_share::footnote(&shares))
+        (quotas::render(&limits))
         (rates::render(&fs.shared().rates.report()))
         @if mounts.len() == 1 {
             (widgets::empty("Only the root store is mounted", "To mount a bucket, run:", Some("goosefs ns create NAME s3://BUCKET/")))

@@ -47,6 +47,7 @@ state_keys! {
     /// Followed by the period number and the chunk number.
     AccessBitmap b"use/" EXPIRY;
     Pins b"pins" PINS;
+    Pinners b"pinners" TEAMS;
     /// Followed by the intent id, the series and the page number.
     ManifestPage b"tree/" TREES;
     Leftovers b"leftovers" TREES;

@@ -1,12 +1,13 @@
 //! The life cycle of a job, and the namespace changes that only jobs make.
 
 use crate::access::{AccessChange, SetAcl};
-use crate::entry::{Remove, SetAttribute};
+use crate::entry::{LEVEL_TEAMS, Remove, SetAttribute};
 use crate::job::{
     ACTIVE_JOBS_MAX, AttributeChange, JOB_FAILURES_MAX, Job, JobEnd, JobId, JobOp, JobPaths, JobProgress, JobRow,
     JobSpec, JobState, JobTable, job, job_table,
 };
 use crate::key::StateKey;
+use crate::limits::{Limit, active_job_counts, limits};
 use crate::op::user::check_enabled;
 use crate::op::{NOTHING, remove, set_attribute, set_replication};
 use crate::reject::Reject;
@@ -20,6 +21,8 @@ use types::{AclChange, ContainerId, GfsPath, InodeId, OperationId};
 /// displace users' jobs.
 const FINISHED_MAX: usize = 256;
 const FINISHED_AUTOMATIC_MAX: usize = 32;
+/// The places at the end of the queue that only superusers may take.
+const SUPERUSER_JOBS: u64 = 32;
 
 pub(crate) fn apply(step: &mut Step<'_, '_>, op: &JobOp) -> Outcome {
     match op {
@@ -75,16 +78,37 @@ fn submit(step: &mut Step<'_, '_>, token: OperationId, spec: &JobSpec, paths: &[
     save(step, job)
 }
 
-fn enqueue(step: &mut Step<'_, '_>, mut table: JobTable, row: JobRow) -> Result<(), Reject> {
+fn enqueue(step: &mut Step<'_, '_>, mut table: JobTable, row: JobRow) -> Result<(), OpError> {
+    if !row.automatic && step.counters.rules >= LEVEL_TEAMS {
+        check_share(step)?;
+    }
     // User jobs and automatic jobs have separate limits, so that users cannot block repairs and prefetches cannot block
     // users.
     if table.active.iter().filter(|other| other.automatic == row.automatic).count() >= ACTIVE_JOBS_MAX {
         let reason = format!("{ACTIVE_JOBS_MAX} jobs are queued already; wait for one, or cancel one (goosefs job ls)");
-        return Err(Reject::Refused(reason));
+        return Err(Reject::Refused(reason).into());
     }
     table.active.push(row);
     step.txn.put(Family::State, StateKey::JobTable, &table);
     Ok(())
+}
+
+/// Fails unless the caller may have one more job in the queue.
+fn check_share(step: &Step<'_, '_>) -> Result<(), OpError> {
+    let limit = limits(step.read())?.of_user(step.caller, Limit::Jobs);
+    let Some(limit) = limit else { return Ok(()) };
+    let user = step.caller.user.as_str();
+    let counts = active_job_counts(step.read())?;
+    let own = counts.get(user).copied().unwrap_or(0);
+    let total: u64 = counts.values().sum();
+    let cause = if own >= limit {
+        format!("user {user} has {own} queued or running jobs, and the jobs limit is {limit}")
+    } else if !step.caller.superuser && total + SUPERUSER_JOBS >= ACTIVE_JOBS_MAX as u64 {
+        format!("{total} jobs are queued or running, and the rest of the queue is reserved for superusers")
+    } else {
+        return Ok(());
+    };
+    Err(Reject::QuotaExceeded(format!("{cause}; wait for a job, or cancel one (goosefs job ls)")).into())
 }
 
 fn cancel(step: &mut Step<'_, '_>, id: JobId) -> Outcome {

@@ -53,6 +53,8 @@ fn fuzz_record() {
         check::<Counters>(bytes);
         check::<SkippedContainers>(bytes);
         check::<Pins>(bytes);
+        check::<Pinners>(bytes);
+        check::<Limits>(bytes);
         check::<TrackingPeriods>(bytes);
         check::<AccessBitmap>(bytes);
     });

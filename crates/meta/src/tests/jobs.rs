@@ -55,6 +55,30 @@ fn queued_and_finished_jobs_are_bounded() {
 }
 
 #[test]
+fn users_share_the_queue_and_leave_places_for_superusers() {
+    let world = &mut World::native("");
+    world.run(Op::RaiseRules(RaiseRules { version: LEVEL_TEAMS }));
+    world
+        .run(Op::SetLimits(SetLimits { scope: LimitScope::User("b".into()), changes: vec![(Limit::Jobs, Some(150))] }));
+    let mut token = 0;
+    for (caller, accepted, refusal) in [
+        (user("a"), 64, "QuotaExceeded"),
+        (user("b"), 150, "QuotaExceeded"),
+        (user("c"), 10, "QuotaExceeded"),
+        (root_user(), 32, "Refused"),
+    ] {
+        for expected in std::iter::repeat_n("ok", accepted).chain([refusal]) {
+            token += 1;
+            let spec = JobSpec::new(JobWork::Persist);
+            let op = JobOp::Submit { token: OperationId(token), spec, paths: vec![path("/")] };
+            assert_eq!(run(world, caller.clone(), op), expected, "submission {token}");
+        }
+    }
+    assert_eq!(run(world, user("a"), JobOp::Cancel(FIRST)), "ok");
+    assert_eq!(run(world, user("a"), JobOp::Retry(FIRST)), "QuotaExceeded");
+}
+
+#[test]
 fn a_move_never_removes_the_last_copy() {
     let mut world = World::native("/a! /b! /cached");
     let mut remove = |text: &str, source: &str, copy: &str| {

@@ -126,6 +126,7 @@ fn state_members(key: StateKey) -> BTreeSet<String> {
         StateKey::Session => members::<Session>(),
         StateKey::InodeLocks => members::<InodeLocks>(),
         StateKey::FormerPlace => members::<retention::FormerPlace>(),
+        StateKey::Pinners => members::<Pinners>(),
         StateKey::Limits => members::<Limits>(),
         StateKey::WorkerOrders => members::<WorkerOrders>(),
         StateKey::Users => members::<types::UserTable>(),

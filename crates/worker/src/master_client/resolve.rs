@@ -68,6 +68,8 @@ pub struct ResolvedFile {
     pub sole_worker: bool,
     /// Some worker held blocks of the file when it was resolved.
     pub has_cached_blocks: bool,
+    /// A limit on unevictable bytes applies to the new block.
+    pub has_quota: bool,
     pub owner: String,
     pub group: String,
     pub mode: Mode,
@@ -132,6 +134,7 @@ impl ResolvedFile {
             promotes: response.promotes,
             sole_worker: response.sole_worker,
             has_cached_blocks: response.has_cached_blocks,
+            has_quota: response.has_quota,
             draft: draft.transpose()?,
             successor: response.successor.map(|next| ResolvedFile::from_wire(*next).map(Arc::new)).transpose()?,
             owner: response.owner,

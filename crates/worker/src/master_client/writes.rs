@@ -7,6 +7,13 @@ use proto::internal as wire;
 use types::{Attempt, ContainerId, Fingerprint};
 
 impl MasterLink {
+    /// Charges a new block to its limits. Returns the length to which it may grow.
+    pub async fn reserve_block(&self, message: wire::ReserveBlockRequest) -> Result<u64, WorkerError> {
+        let verb = "reserve cache space";
+        let call = self.call(verb, &message, |mut client, request| async move { client.reserve_block(request).await });
+        Ok(call.await?.reserved_bytes)
+    }
+
     /// Reports a completed write stream. Returns false if the file is no longer being written at that key.
     pub async fn close_stream(
         &self,

@@ -156,6 +156,7 @@ impl Master {
             successor: None,
             promotes: false,
             has_cached_blocks: false,
+            has_quota: false,
             sole_worker: state.sole_worker,
         })
     }

@@ -1,7 +1,7 @@
 //! Sends each chunk to the cache and to the under store, and decides how a write survives a failed worker.
 //!
 //! - CACHE_THROUGH continues with the upload alone.
-//! - ASYNC_THROUGH becomes an upload if no worker accepts its first chunk.
+//! - ASYNC_THROUGH becomes an upload if no worker accepts its first chunk, or if it reaches a limit.
 //! - TRY_CACHE replays its data to the under store; see `try_cache`.
 //!
 //! A failed upload always fails the write.

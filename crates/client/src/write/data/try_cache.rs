@@ -3,6 +3,9 @@
 //! Workers keep the blocks of an incomplete file and refuse new ones when they are full. The writer
 //! then reads its committed blocks back, sends them to the store, and continues as a write-through.
 //! A refused block is discarded by its worker, so the writer keeps a copy of the open block in memory.
+//!
+//! An ASYNC_THROUGH file takes the same path when it reaches a limit. It needs no copy, because a limit refuses it only at
+//! the start of a block.
 
 use super::DataWriter;
 use crate::status::BlockStatus;
@@ -10,7 +13,7 @@ use crate::transport::Chunk;
 use crate::write::checksum;
 use crate::{Error, FileStatus, Location, Result};
 use proto::shared::shared::FileLocation;
-use types::{BlockId, ErrorKind, WriteType};
+use types::{BlockId, ErrorKind, Reason, WriteType};
 
 /// Size of the messages that resend data to the store.
 const RESEND_BYTES: usize = 1 << 20;
@@ -36,7 +39,7 @@ impl DataWriter {
 
     /// Records where a committed block can be read back.
     pub(super) fn remember_block(&mut self, block: BlockId, location: &FileLocation, locations: Vec<Location>) {
-        if self.may_replay() {
+        if self.may_replay() || self.write_type == WriteType::AsyncThrough {
             let (offset, length) = (location.offset().cast_unsigned(), location.length().cast_unsigned());
             self.replay.committed.push(BlockStatus { block, offset, length, locations });
             self.replay.open_block.clear();
@@ -44,17 +47,21 @@ impl DataWriter {
     }
 
     /// Sends everything written so far to the under store, if `error` means that the cache cannot take a TRY_CACHE
-    /// file. Returns `error` otherwise.
+    /// file, or that an ASYNC_THROUGH file has reached a limit. Returns `error` otherwise.
     pub(super) async fn replay_to_store(&mut self, error: Error) -> Result<()> {
         let is_refusal = matches!(error.kind(), ErrorKind::Full | ErrorKind::Unavailable);
-        if !is_refusal || !self.may_replay() || self.status.ufs_path.is_empty() {
+        let length: u64 = self.replay.committed.iter().map(|block| block.length).sum();
+        let is_at_limit = self.write_type == WriteType::AsyncThrough
+            && error.reason() == Reason::QuotaExceeded
+            && length == self.sent_bytes;
+        let can_replay = is_at_limit || (is_refusal && self.may_replay());
+        if !can_replay || self.status.ufs_path.is_empty() {
             return Err(error);
         }
         tracing::warn!(path = %self.status.path, %error, "the cache cannot take the file; writing it to the under store");
         self.fall_back_to_store();
         self.open_upload().await?;
         let Replay { committed: blocks, open_block } = std::mem::take(&mut self.replay);
-        let length = blocks.iter().map(|block| block.length).sum();
         let cached = FileStatus { completed: true, length, blocks, ufs_path: String::new(), ..self.status.clone() };
         let mut reader = self.fs.open_status(cached)?;
         while let Some(chunk) = reader.next_chunk().await? {
@@ -75,7 +82,7 @@ impl DataWriter {
     /// Fails if a committed block is gone, which a worker restart or a disk failure can cause.
     pub(super) async fn check_blocks_remain(&self) -> Result<()> {
         let committed = &self.replay.committed;
-        if committed.is_empty() || self.sent_bytes < self.status.block_bytes {
+        if !self.may_replay() || committed.is_empty() || self.sent_bytes < self.status.block_bytes {
             return Ok(());
         }
         let mut cached_bytes = 0;

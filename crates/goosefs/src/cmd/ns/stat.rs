@@ -6,10 +6,11 @@ use super::ttl::DisplayTtl;
 use super::{find, rates, read_policy_name, write_policy_name};
 use crate::cmd::{CommandResult, Context};
 use crate::settings::HIDDEN;
-use client::Namespace;
+use client::{FileSystem, Namespace};
+use proto::admin::{LimitRow, LimitScopeKind};
 use std::collections::BTreeMap;
 use std::process::ExitCode;
-use types::FreshnessPolicy;
+use types::{ErrorKind, FreshnessPolicy};
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -29,19 +30,37 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let ttl = DisplayTtl::fetch(&fs, &namespace).await?;
     let freshness = Policies::read(&fs).await?.for_namespace(&namespace);
     let rates = rates::fetch(&fs, &namespace).await?;
+    let quota = unevictable(&fs, &namespace).await?;
     if args.json {
         let mut document = to_json(&namespace, ttl, freshness);
         if !rates.is_empty() {
             document["rates"] = rates.iter().map(rates::to_json).collect();
         }
+        if let Some(quota) = &quota {
+            document["unevictable"] = serde_json::json!({"usedBytes": quota.used(), "limitBytes": quota.value});
+        }
         println!("{document}");
     } else {
         println!("{}", format_text(&namespace, ttl, freshness));
+        if let Some(quota) = &quota {
+            let limit = quota.value.map_or_else(|| "none".to_owned(), types::size);
+            println!("Unevictable{{used={}, limit={limit}}}", types::size(quota.used()));
+        }
         for rate in &rates {
             println!("{}", rates::format_text(rate));
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns `None` if the namespace has neither such bytes nor a limit, or if the master does not show them.
+async fn unevictable(fs: &FileSystem, namespace: &Namespace) -> client::Result<Option<LimitRow>> {
+    let rows = match fs.limits().await {
+        Err(error) if error.kind() == ErrorKind::Unimplemented => return Ok(None),
+        rows => rows?,
+    };
+    let mut namespaces = rows.into_iter().filter(|row| row.scope() == LimitScopeKind::Namespace);
+    Ok(namespaces.find(|row| row.name == namespace.name && row.limit == "unevictable"))
 }
 
 fn format_text(namespace: &Namespace, ttl: DisplayTtl, freshness: FreshnessPolicy) -> String {

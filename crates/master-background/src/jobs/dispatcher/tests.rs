@@ -60,6 +60,17 @@ fn higher_priority_starts_first_and_a_lost_response_is_repeated() {
 }
 
 #[test]
+fn one_user_cannot_keep_another_from_a_worker() {
+    let dispatcher = dispatcher();
+    let greedy = dispatcher.open(JobId(1), &JobSpec { priority: 100, ..spec() });
+    let other = dispatcher.open(JobId(2), &spec());
+    greedy.set_user("bob");
+    other.set_user("alice");
+    let _tasks = [queue(&greedy, 1), queue(&greedy, 2), queue(&greedy, 3), queue(&other, 4), queue(&other, 5)];
+    assert_eq!(poll(&dispatcher, &[], 0).0, [1, 2, 4]);
+}
+
+#[test]
 fn a_bandwidth_limit_spaces_tasks_out_without_delaying_other_jobs() {
     let dispatcher = dispatcher();
     let limited = dispatcher.open(JobId(1), &JobSpec { bytes_per_second: Some(1_000), ..spec() });
