@@ -39,7 +39,7 @@ impl WorkerService {
         if !limits.has_any(Limit::Unevictable) {
             return Ok(None);
         }
-        let owner = self.fs.caller(&self.principal_of(&file.spot.inode.owner, None).await);
+        let owner = self.fs.caller(&self.principal_of(&file.spot.inode.owner, None).await?);
         Ok(Some(Quota::new(&limits, &owner, file)).filter(Quota::is_limited))
     }
 }
