@@ -55,6 +55,7 @@ pub use op::make_directory::MakeDirectory;
 pub use op::namespace::{NamespaceChange, NewNamespace};
 pub use op::rates::RateStatus;
 pub use op::remove::Remove;
+pub use op::rights::{RememberedRights, Team};
 pub use op::set_attributes::SetAttributes;
 pub use op::status::Freshness;
 pub use op::users::{UserHolding, UserInfo};

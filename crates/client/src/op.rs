@@ -21,6 +21,7 @@ mod quarantine;
 pub(crate) mod rates;
 pub(crate) mod remove;
 mod rename;
+pub(crate) mod rights;
 mod savings;
 pub(crate) mod set_attributes;
 pub(crate) mod status;

@@ -1,9 +1,10 @@
-//! The leader's background services: jobs, active sync, TTLs and the savings report.
+//! The leader's background services: jobs, active sync, TTLs, remembered rights and the savings report.
 //!
 //! Each service owns its state, and starts again from the replicated state in a new term.
 
 pub mod active_sync;
 pub mod jobs;
+pub mod rights;
 pub mod savings;
 pub mod ttl;
 

@@ -210,6 +210,8 @@ fn estimated_changes(op: &Op) -> usize {
         batch.items.len()
     } else if let Op::LoadPage(page) = op {
         page.items.len()
+    } else if let Op::Freshness(meta::FreshnessOp::Rights(_)) = op {
+        APPLY_BATCH_CHANGES / 4
     } else if let Op::Freshness(op) = op {
         op.id_count()
     } else if let Op::Collect(collect) = op {

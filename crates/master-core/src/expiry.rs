@@ -142,11 +142,13 @@ impl Core {
 
     /// Queues a scanned inode for expiry if it is unused and can be reloaded from its under store.
     pub(super) fn queue_if_unused(&mut self, inode: &Inode, accesses: &mut RecentAccesses) {
-        if !meta::is_unchanged_since_load(inode) || self.shared.access_tracker.was_accessed(inode.container) {
+        if !meta::is_reloadable(inode) || self.shared.access_tracker.was_accessed(inode.container) {
             return;
         }
         if let Ok(false) = accesses.contains(&self.shared.state.latest(), inode)
             && let Ok(false) = meta::is_synced_or_has_ttl(&self.shared.state.latest(), inode.id)
+            && (meta::is_unchanged_since_load(inode)
+                || meta::has_inherited_rights(&self.shared.state.latest(), inode).unwrap_or(false))
         {
             self.expiry.candidates.push_back((inode.id, inode.container));
         }

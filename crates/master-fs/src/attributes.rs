@@ -26,6 +26,7 @@ impl FileSystem {
         let caller = self.caller(principal);
         let Ok(status) = self.handle.read(|read| meta::status(read, &caller, root)).await? else { return Ok(false) };
         let mut walk = Walk::new(&self.handle, status.spot);
+        let mut spare_records = meta::MAX_RECURSIVE_INODES;
         for _ in 0..meta::MAX_RECURSIVE_INODES {
             let Some((path, inode)) = walk.next().await? else { return Ok(false) };
             let Some(directory) = inode.directory().filter(|it| it.mount.is_none() || path == *root) else { continue };
@@ -39,6 +40,12 @@ impl FileSystem {
                     other => other?,
                 }
             }
+            let table = inode.rights_table();
+            let records = self.handle.read(|read| meta::remembered_below(read, table, spare_records)).await?;
+            if records > spare_records {
+                return Ok(true);
+            }
+            spare_records -= records;
             walk.enter(&path, &inode);
         }
         Ok(true)

@@ -5,8 +5,10 @@
 
 mod attributes;
 mod cursor;
+mod forget;
 mod free;
 pub mod freshness;
+mod grant;
 mod list;
 mod locks;
 mod lookup;
@@ -17,6 +19,7 @@ mod pages;
 mod pin;
 mod prepare;
 mod protected;
+mod remembered;
 mod remove;
 mod rename;
 mod restricted;

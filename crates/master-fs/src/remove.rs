@@ -43,6 +43,9 @@ impl FileSystem {
         } else if op.recursive && !self.caller(principal).superuser {
             Box::pin(self.check_sticky_tree(principal, op)).await?;
         }
+        if op.recursive && op.goosefs_only {
+            Box::pin(self.forget_large_tree(principal, operation, &op.path)).await?;
+        }
         Ok(guard)
     }
 

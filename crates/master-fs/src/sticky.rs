@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use types::Principal;
 
 impl FileSystem {
-    /// Fails if a sticky directory in the loaded part of the tree has an entry that the caller may not remove.
+    /// Fails if a sticky directory in the loaded or remembered part of the tree has an entry that the caller may not remove.
     ///
     /// Cost: a scan of the directories that have subdirectories, and a listing of other users' sticky directories.
     pub(super) async fn check_sticky_tree(&self, principal: &Principal, op: &Remove) -> Result<(), Error> {
@@ -28,13 +28,20 @@ impl FileSystem {
         loop {
             for (path, inode) in unchecked.drain(..) {
                 let Some(directory) = inode.directory() else { continue };
+                // A forgotten subdirectory may be sticky.
+                let reloads = !op.goosefs_only
+                    && !directory.loaded
+                    && self.handle.read(|read| meta::rights_table(read, inode.rights_table())).await?.is_some();
+                if reloads {
+                    self.list(&Principal::system(), &path, Freshness::Once).await?;
+                }
                 if inode.access().is_sticky_for(&caller) {
                     if !op.goosefs_only && directory.persisted && !directory.loaded {
                         self.list(principal, &path, Freshness::Once).await?;
                     }
                     walk.enter(path, inode.id);
                     sticky.insert(inode.id, inode);
-                } else if !directory.flat {
+                } else if reloads || !directory.flat {
                     walk.enter(path, inode.id);
                 }
             }

@@ -87,6 +87,7 @@ impl Services {
             self.active_sync.run(),
             master_fs::freshness::run(&self.fs),
             master_background::ttl::run(&self.fs),
+            master_background::rights::run(&self.fs),
             master_fs::store_uploads::run(&self.fs),
             self.savings.run()
         );

@@ -1,30 +1,29 @@
-//! goosefs.v1.TreeOperations: progress and leftovers of renames and deletes.
+//! goosefs.v1.TreeOperations: progress and leftovers of renames and deletes, and the rights of trees.
 
-use super::require_principal;
+use super::{path, require_principal};
 use futures::future::join_all;
-use master_driver::Handle;
+use master_fs::FileSystem;
 use master_shared::error::Error;
-use master_ufs::stores::Stores;
-use meta::{Intent, TreePhase};
+use meta::{Grant, Intent, TreePhase};
 use proto::admin::tree_operations_server::TreeOperations;
 use proto::admin::{
-    Leftover, ListLeftoversRequest, ListLeftoversResponse, ListTreeOperationsRequest, ListTreeOperationsResponse,
-    TreeOperation,
+    GrantRequest, GrantResponse, Leftover, ListLeftoversRequest, ListLeftoversResponse, ListTreeOperationsRequest,
+    ListTreeOperationsResponse, RememberedRightsRequest, RememberedRightsResponse, TreeOperation,
 };
-use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status};
 use ufs::Key;
 
 /// Maximum operations in one response. With the longest paths, the response stays below the message limit.
 const OPERATIONS_MAX: usize = 400;
+/// Maximum owner-only directories in one response.
+const OWNER_ONLY_MAX: usize = 100;
 /// Leftovers that an operator has decided to keep stop being reported after this time.
 const LEFTOVER_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 const STAT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct Trees {
-    pub handle: Handle,
-    pub stores: Arc<Stores>,
+    pub fs: FileSystem,
 }
 
 #[tonic::async_trait]
@@ -33,11 +32,11 @@ impl TreeOperations for Trees {
         &self,
         request: Request<ListTreeOperationsRequest>,
     ) -> Result<Response<ListTreeOperationsResponse>, Status> {
-        let requester = self.handle.shared.authority.caller(&*require_principal(&request)?);
-        let intents = self.handle.read(meta::intents).await?;
+        let requester = self.fs.caller(&*require_principal(&request)?);
+        let intents = self.fs.handle.read(meta::intents).await?;
         let is_visible =
             |intent: &&Intent| requester.superuser || intent.tree().is_some_and(|tree| tree.user == requester.user);
-        let jobs = self.handle.read(|read| master_background::jobs::attribute_operations(read, &requester)).await?;
+        let jobs = self.fs.handle.read(|read| master_background::jobs::attribute_operations(read, &requester)).await?;
         let operations =
             intents.iter().filter(is_visible).filter_map(progress).chain(jobs).take(OPERATIONS_MAX).collect();
         Ok(Response::new(ListTreeOperationsResponse { operations }))
@@ -47,13 +46,33 @@ impl TreeOperations for Trees {
         &self,
         request: Request<ListLeftoversRequest>,
     ) -> Result<Response<ListLeftoversResponse>, Status> {
-        let requester = self.handle.shared.authority.caller(&*require_principal(&request)?);
+        let requester = self.fs.caller(&*require_principal(&request)?);
         requester.check_superuser("list the leftovers of renames and deletes").map_err(Error::from)?;
-        let mut reports = self.handle.read(meta::leftovers).await?.reports;
-        let now = self.handle.shared.counters().map(|counters| counters.age).unwrap_or_default();
+        let mut reports = self.fs.handle.read(meta::leftovers).await?.reports;
+        let now = self.fs.handle.shared.counters().map(|counters| counters.age).unwrap_or_default();
         reports.retain(|report| now < report.at + LEFTOVER_LIFETIME);
         let checked = join_all(reports.into_iter().map(|report| self.unless_removed(report))).await;
         Ok(Response::new(ListLeftoversResponse { leftovers: checked.into_iter().flatten().collect() }))
+    }
+
+    async fn grant(&self, request: Request<GrantRequest>) -> Result<Response<GrantResponse>, Status> {
+        let principal = require_principal(&request)?;
+        let GrantRequest { path: text, owner, group, reader_users, reader_groups } = request.into_inner();
+        let grant = Grant { path: path(Some(&text))?, owner, group, reader_users, reader_groups };
+        let closed = self.fs.grant(&principal, grant).await?;
+        Ok(Response::new(GrantResponse { closed_ancestors: closed.iter().map(ToString::to_string).collect() }))
+    }
+
+    async fn remembered_rights(
+        &self,
+        request: Request<RememberedRightsRequest>,
+    ) -> Result<Response<RememberedRightsResponse>, Status> {
+        let requester = self.fs.caller(&*require_principal(&request)?);
+        requester.check_superuser("report on remembered rights").map_err(Error::from)?;
+        let usage = self.fs.handle.read(meta::rights_usage).await?;
+        let directories = self.fs.owner_only_directories(OWNER_ONLY_MAX).await?;
+        let owner_only = directories.iter().map(ToString::to_string).collect();
+        Ok(Response::new(RememberedRightsResponse { entries: usage.entries, limit: usage.limit.entries, owner_only }))
     }
 }
 
@@ -61,7 +80,7 @@ impl Trees {
     /// Converts a leftover for the response. Returns `None` if the store is no longer mounted or confirms that the
     /// objects are gone.
     async fn unless_removed(&self, report: meta::Leftover) -> Option<Leftover> {
-        let (store, key) = (self.stores.get(report.mount).ok()?, Key::parse(&report.key).ok()?);
+        let (store, key) = (self.fs.stores.get(report.mount).ok()?, Key::parse(&report.key).ok()?);
         let is_removed = matches!(tokio::time::timeout(STAT_TIMEOUT, store.stat(&key)).await, Ok(Ok(None)));
         (!is_removed).then(|| Leftover { uri: format!("{}/{key}", store.uri()), reason: report.reason })
     }

@@ -190,6 +190,10 @@ pub struct MasterConfig {
     pub active_sync_token: Option<Secret>,
     /// Time between TTL checks. None turns them off.
     pub ttl_check_interval: Option<Duration>,
+    /// The maximum number of forgotten entries whose rights are remembered.
+    pub rights_limit: u64,
+    /// The time after which the remembered rights of an absent object lapse. `None` keeps them.
+    pub rights_lifetime: Option<Duration>,
     /// Time between two saves of the savings report's counts. None keeps them in memory only.
     pub savings_save_interval: Option<Duration>,
     pub prices: Prices,
@@ -308,6 +312,8 @@ impl MasterConfig {
             active_sync_interval: Duration::from_millis(300),
             active_sync_token: None,
             ttl_check_interval: None,
+            rights_limit: meta::RightsLimit::default().entries,
+            rights_lifetime: Some(Duration::from_secs(30 * 24 * 3600)),
             savings_save_interval: None,
             prices: Prices::default(),
             replication_check: Some(Duration::from_secs(60)),

@@ -77,9 +77,15 @@ impl RecentAccesses {
     }
 }
 
-/// Returns whether a load would recreate this inode exactly, apart from its owner and group. If so, dropping it loses
-/// no locally set attribute and no unpersisted data.
+/// Returns whether the inode [is reloadable](is_reloadable), and has the default mode of a load and no ACL.
 pub fn is_unchanged_since_load(inode: &Inode) -> bool {
+    let default_mode = if inode.is_directory() { DIRECTORY_MODE } else { FILE_MODE };
+    inode.mode == default_mode && inode.acl().is_empty() && is_reloadable(inode)
+}
+
+/// Returns whether a load would recreate this inode exactly, apart from its rights. If so, dropping it loses no other
+/// locally set attribute and no unpersisted data.
+pub fn is_reloadable(inode: &Inode) -> bool {
     // A load cannot restore these attributes. Also, a directory that was modified after its creation has had entries
     // added or removed locally, so the under store may no longer have it.
     if !inode.xattrs.is_empty() || inode.store_key.is_some() || !inode.has_loaded_time() {
@@ -97,10 +103,7 @@ pub fn is_unchanged_since_load(inode: &Inode) -> bool {
                 && file.checksum.is_none()
                 && file.locations.is_empty()
                 && file.block_bytes == BLOCK_BYTES
-                && inode.mode == FILE_MODE
         }
-        Node::Directory(directory) => {
-            directory.persisted && directory.children == 0 && directory.mount.is_none() && inode.mode == DIRECTORY_MODE
-        }
+        Node::Directory(directory) => directory.persisted && directory.children == 0 && directory.mount.is_none(),
     }
 }

@@ -11,6 +11,7 @@
 //! - The ancestors of a persisted inode are marked as persisted.
 //! - Each mount has one directory. Operation outcomes match their index by age.
 //! - Every lock belongs to an open session.
+//! - All remembered rights belong to a table.
 //! - No id in use can be allocated again.
 
 mod fault;
@@ -31,6 +32,7 @@ use crate::record::{
     AccessBitmap, Counters, Detached, Inode, Intent, IntentKind, Load, Mount, Node, OperationRecord, Parent, Persist,
     Pins, Record, SkippedContainers, TrackingPeriods, WorkerRecord,
 };
+use crate::rights;
 use crate::session;
 use crate::store::{Family, Read, StoreError};
 use crate::tree::{Leftovers, ManifestPage};
@@ -636,7 +638,21 @@ fn check_state_record(read: &dyn Read, key: &[u8], value: &Bytes) -> Result<(), 
             decode_record::<session::Session>(value).map(drop)
         }
         StateKey::InodeLocks => check_locks(read, key, value),
+        StateKey::RememberedRights => check_remembered(read, key, value),
+        StateKey::RightsTable => {
+            or_malformed(rights::table::parse_header_key(key))?;
+            decode_record::<rights::RightsTable>(value).map(drop)
+        }
+        StateKey::RightsUsage => decode_record::<rights::RightsUsage>(value).map(drop),
     }
+}
+
+fn check_remembered(read: &dyn Read, key: &[u8], value: &Bytes) -> Result<(), AuditError> {
+    let (table, _) = or_malformed(rights::table::parse_record_key(key))?;
+    if read.get(Family::State, &rights::table::header_key(table))?.is_none() {
+        return Err(AuditError::Record("it has remembered rights whose table is missing".to_owned()));
+    }
+    decode_record::<rights::Remembered>(value).map(drop)
 }
 
 fn check_locks(read: &dyn Read, key: &[u8], value: &Bytes) -> Result<(), AuditError> {

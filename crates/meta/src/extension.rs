@@ -3,6 +3,7 @@
 use crate::native::{Draft, Placement};
 use crate::record::Inode;
 use crate::retention::{Retention, ancestor_acls, set_ancestor_acls};
+use crate::rights::TableId;
 use crate::store_time::StoreTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -59,6 +60,8 @@ pub struct Extension {
     pub follows_time: bool,
     /// Empty below [`crate::LEVEL_TEAMS`].
     pub acl: Acl,
+    /// The table of remembered rights that the inode took over from an earlier inode of its name.
+    pub rights_table: Option<TableId>,
 }
 
 /// The former location of a replaced generation, and the cluster age at which it was replaced.
@@ -91,6 +94,7 @@ pub(crate) enum Field {
     Acl(Acl),
     /// Follows `Retention`.
     AncestorAcls(Vec<Acl>),
+    RightsTable(TableId),
 }
 
 impl Extension {
@@ -99,10 +103,11 @@ impl Extension {
         self.draft.as_ref().map(|draft| &draft.placement).or(self.retired.as_ref().map(|retired| &retired.placement))
     }
 
-    /// Returns whether a user loses nothing if the inode is dropped and loaded from the under store again.
+    /// Returns whether a user loses nothing but rights if the inode is dropped and loaded again.
     pub(crate) fn is_reloadable(&self) -> bool {
         let without_times = Extension { changed: None, store_time: None, follows_time: false, ..self.clone() };
-        Extension { headers: None, dropped_name: None, follows_store: false, ..without_times } == *UNSET
+        let without_rights = Extension { acl: Acl::EMPTY, rights_table: None, follows_store: false, ..without_times };
+        Extension { headers: None, dropped_name: None, ..without_rights } == *UNSET
     }
 
     pub(crate) fn into_fields(self) -> Vec<Field> {
@@ -127,6 +132,7 @@ impl Extension {
             self.follows_time.then_some(Field::FollowsTime),
             (!self.acl.is_empty()).then_some(Field::Acl(self.acl)),
             acls_above.map(Field::AncestorAcls),
+            self.rights_table.map(Field::RightsTable),
         ];
         fields.into_iter().flatten().collect()
     }
@@ -150,6 +156,7 @@ impl Extension {
             Field::ExtendedIn(inode) => self.extended_in = Some(inode),
             Field::StoreTime(time) => self.store_time = Some(time),
             Field::FollowsTime => self.follows_time = true,
+            Field::RightsTable(table) => self.rights_table = Some(table),
             Field::Acl(acl) => self.acl = acl,
             Field::AncestorAcls(acls) => {
                 if let Some(retention) = &mut self.retention {

@@ -16,6 +16,8 @@ pub enum FreshnessOp {
     SuspendRules,
     /// Reactivates the suspended TTL rules and access keys.
     ResumeRules,
+    /// Maintains the rights that loads give to entries.
+    Rights(Box<crate::RightsOp>),
 }
 
 /// Inserts the unknown names of a listed key range. Ids: one for each name.

@@ -1,7 +1,7 @@
 //! A full check of the invariants of a committed state.
 //!
 //! Runs an [`Audit`], and also checks that no two inodes share an under-store key, that each mount has one directory at
-//! its path, and that the in-memory index matches the records.
+//! its path, that remembered rights are counted, and that the in-memory index matches the records.
 
 use crate::audit::Audit;
 use crate::key::ROOT;
@@ -28,6 +28,7 @@ impl Namespace {
         // The traversal from `/` could fail on a missing record, so it runs only after a clean audit.
         if violations.is_empty() && self.cluster().is_some() {
             self.check_keys(read, &mut violations)?;
+            crate::rights::check::check_tables(read, &mut violations)?;
         }
         if violations.is_empty() && Namespace::open(read)? != *self {
             violations.push("the in-memory index differs from the records".to_owned());

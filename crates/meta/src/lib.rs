@@ -39,6 +39,7 @@ mod read;
 mod record;
 mod reject;
 mod retention;
+mod rights;
 mod savings;
 mod seek;
 mod session;
@@ -63,7 +64,9 @@ static ALLOCATOR: testkit::fuzz::CountingAllocator = testkit::fuzz::CountingAllo
 
 pub use access::{Access, AccessChange, Creation, SetAcl, invalid_acl};
 pub use access_keys::{AccessKey, AccessKeyOp, access_key, access_keys};
-pub use access_tracking::{ACCESS_BITMAP_WORDS, AccessBit, RecentAccesses, is_unchanged_since_load, tracking_periods};
+pub use access_tracking::{
+    ACCESS_BITMAP_WORDS, AccessBit, RecentAccesses, is_reloadable, is_unchanged_since_load, tracking_periods,
+};
 pub use active_sync::*;
 pub use appends::{base_of, successor};
 #[cfg(any(test, feature = "test-support"))]
@@ -98,6 +101,11 @@ pub use read::*;
 pub use record::*;
 pub use reject::Reject;
 pub use retention::{AncestorAccess, Retention, placed_generation};
+pub use rights::{
+    FORGOTTEN_INODES_MAX, Grant, Remembered, Review, RightsLimit, RightsOp, RightsTable, RightsUsage, TableId,
+    has_inherited_rights, is_abandoned_table, is_small_tree, remembered, remembered_below, rights_table, rights_tables,
+    rights_usage, table_place,
+};
 pub use savings::{RecordUsage, Resolution, USAGE_NAMESPACES_MAX, UsageBucket, usage_history, usage_sequence};
 pub use seek::entries_from;
 pub use session::{Session, SessionId, SessionOp, session, sessions_of};

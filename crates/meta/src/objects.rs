@@ -6,6 +6,8 @@ use crate::permission::Caller;
 use crate::read::Status;
 use crate::record::{Directory, Inode, Node};
 use crate::reject::Reject;
+use crate::rights::inherit::Inheritance;
+use crate::store::{Read, StoreError};
 use crate::walk::Resolved;
 use serde::{Deserialize, Serialize};
 use types::{ContainerId, GfsPath, InodeId, Right};
@@ -32,18 +34,25 @@ pub enum ObjectChange {
 impl Resolved {
     /// Returns whether the caller may remove the path. Missing components count as they would be loaded from a bucket.
     /// With `is_below`, the question is about an unknown entry of the path, which counts as an unknown directory.
-    pub fn may_remove_object(&self, caller: &Caller, is_below: bool) -> bool {
-        let Some(root) = self.spots.iter().find(|ancestor| ancestor.mount == self.mount.id) else { return false };
-        let (change, loaded, last) = (Right::WRITE.and(Right::EXECUTE), &root.inode, self.last());
-        if self.mount.read_only || self.is_hidden() || (self.missing.is_empty() && last.is_mount_root()) {
-            return false;
+    pub fn may_remove_object(&self, read: &dyn Read, caller: &Caller, is_below: bool) -> Result<bool, StoreError> {
+        if self.mount.read_only || self.is_hidden() || (self.missing.is_empty() && self.last().is_mount_root()) {
+            return Ok(false);
         }
-        if is_below || self.missing.len() > 1 {
-            return loaded.access().of_loaded_child(true).allows(caller, change);
+        let mut parent = Inheritance::of(read, &self.parent().inode)?;
+        let mut entry = Inheritance::of(read, &self.last().inode)?;
+        let change = Right::WRITE.and(Right::EXECUTE);
+        if is_below {
+            return Ok(parent.child_access(None, true).allows(caller, change));
         }
-        let (parent, entry) = if self.missing.is_empty() { (self.parent(), &last.inode) } else { (last, loaded) };
-        caller.check(change, &parent.inode, &parent.path).is_ok()
-            && caller.check_sticky(&parent.inode, entry, &parent.path).is_ok()
+        for (position, name) in self.missing.iter().enumerate() {
+            if !entry.access.allows(caller, Right::EXECUTE) {
+                return Ok(false);
+            }
+            parent = entry;
+            entry = parent.child(read, name, position + 1 < self.missing.len())?;
+        }
+        let is_protected = parent.access.is_sticky_for(caller) && caller.user != entry.access.owner;
+        Ok(parent.access.allows(caller, change) && !is_protected)
     }
 }
 

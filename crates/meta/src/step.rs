@@ -252,9 +252,7 @@ impl<'r> Step<'_, 'r> {
         let (last, parents) = resolved.missing.split_last().expect("the caller checked that the path does not exist");
         let mut parent = resolved.last().clone();
         for name in parents {
-            let directory = self.new_directory(&parent.inode);
-            parent =
-                self.create_child(&parent, name, requested.for_parents(parent_mode), Node::Directory(directory))?;
+            parent = self.create_parent(&parent, name, requested.for_parents(parent_mode))?;
         }
         self.create_child(&parent, last, requested, node)
     }
@@ -266,7 +264,8 @@ impl<'r> Step<'_, 'r> {
         requested: Requested,
         node: Node,
     ) -> Result<ResolvedInode, OpError> {
-        let inode = self.new_inode(&parent.inode, requested, node)?;
+        let mut inode = self.new_inode(&parent.inode, requested, node)?;
+        self.replace_rights(&parent.inode, name, &mut inode)?;
         let created = self.link(parent, name, inode);
         self.edit_entries(parent, |directory| directory.add_entries(1, created.inode.is_directory()))?;
         Ok(created)
@@ -375,12 +374,16 @@ impl<'r> Step<'_, 'r> {
     }
 
     /// Permanently removes an inode from the tree. The descendants of a directory are queued for garbage collection.
+    /// Unless a user has deleted the entry, its rights and those of its descendants are remembered.
     pub fn unlink(
         &mut self,
         parent: &ResolvedInode,
         entry: &ResolvedInode,
         removal: Removal,
     ) -> Result<(), StoreError> {
+        if removal != Removal::Everywhere {
+            self.remember_tree(&parent.inode, entry, removal)?;
+        }
         self.txn.delete(Family::Edges, entry.edge_key());
         self.update_parent_on_removal(parent, entry, removal)?;
         if removal == Removal::External {
@@ -474,6 +477,7 @@ impl<'r> Step<'_, 'r> {
         let mut inode = inode_at(self.txn, &key)?.ok_or_else(|| missing::<Inode>(Family::Edges, &key))?;
         self.txn.delete(Family::Edges, key);
         self.update_parent_on_removal(from, entry, Removal::Everywhere)?;
+        self.take_remembered(to.inode.rights_table(), name)?;
         let moved = Arc::make_mut(&mut inode);
         moved.changed = self.log_index;
         change(moved);

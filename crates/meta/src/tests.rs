@@ -25,6 +25,7 @@ mod persists;
 mod reads;
 mod reasons;
 mod redaction;
+mod rights;
 mod samples;
 mod savings;
 mod sessions;

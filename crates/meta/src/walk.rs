@@ -133,6 +133,11 @@ impl Resolved {
         &self.spots[self.spots.len().saturating_sub(2)]
     }
 
+    /// Returns the root of the mount that contains [`Resolved::last`].
+    pub(crate) fn mount_root(&self) -> &ResolvedInode {
+        self.spots.iter().find(|ancestor| ancestor.mount == self.mount.id).expect("the mount root is on the path")
+    }
+
     /// Returns the write type for new files in the deepest directory, if the client specifies none.
     pub(crate) fn write_type(&self) -> Option<WriteType> {
         if self.is_hidden() { Some(WriteType::MustCache) } else { inherited_write_type(&self.spots, &self.mount) }

@@ -226,6 +226,8 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.master.savings.price.traffic", Kind::Price, "0.02", Master, "Price of reading one GiB from an under store. The default is an example; use 0 if traffic is free."),
     row("goosefs.master.savings.price.cache", Kind::Price, "0.08", Master, "Price of one GiB of cache capacity for a month. The default is an example; include the share of the hosts."),
     row("goosefs.master.ttl.checker.interval", Duration, "1h", Master, "Time between checks for expired files. -1 suspends all TTLs.").alias(&["goosefs.master.ttl.checker.interval.ms"]),
+    row("goosefs.master.remembered.rights.max", Kind::Int { min: 0, max: 1_000_000_000 }, "1000000", Master, "Number of entries whose owner, mode and ACL are remembered after their metadata is dropped."),
+    row("goosefs.master.remembered.rights.lifetime", Duration, "30d", Master, "Time after which remembered rights lapse, if the store confirms that the object is absent. -1 keeps them."),
     row("goosefs.master.ufs.active.sync.interval", Duration, "30s", Master, "Time between the starts of two listings of a sync point."),
     row("goosefs.master.ufs.active.sync.webhook.token", Text, "", Master, "Bearer token for event notifications sent to /sync/events on the web port. Empty turns the webhook off.").secret(),
     row("goosefs.master.ufs.rename.parallelism", Kind::Int { min: 1, max: 1024 }, "32", Master, "Number of objects that one directory rename copies concurrently."),

@@ -13,6 +13,7 @@ mod du;
 mod free;
 mod free_worker;
 mod getfacl;
+mod grant;
 mod head;
 mod leader;
 mod load;
@@ -100,6 +101,8 @@ pub enum Command {
     /// Show the total cache usage in bytes
     #[command(name = "getUsedBytes")]
     GetUsedBytes(totals::Args),
+    /// Give a directory, with its present and future contents, to a team
+    Grant(grant::Args),
     /// Print the beginning of a file
     Head(head::Args),
     /// Show the address of the leading master
@@ -182,6 +185,7 @@ impl Command {
             Command::GetSyncPathList(args) => sync::run_list(args, context).await,
             Command::GetTtl(args) => ttl::run_get(args, context).await,
             Command::GetUsedBytes(args) => totals::run_used(args, context).await,
+            Command::Grant(args) => grant::run(args, context).await,
             Command::Head(args) => head::run(args, context).await,
             Command::Leader(args) => leader::run(args, context).await,
             Command::Load(args) => load::run(args, context).await,

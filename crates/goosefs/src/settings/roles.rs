@@ -125,6 +125,8 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
             .filter(|token| !token.is_empty())
             .map(types::Secret::new),
         ttl_check_interval: settings.duration_or_off("goosefs.master.ttl.checker.interval"),
+        rights_limit: settings.count("goosefs.master.remembered.rights.max"),
+        rights_lifetime: settings.duration_or_off("goosefs.master.remembered.rights.lifetime"),
         savings_save_interval: Some(settings.duration("goosefs.master.savings.save.interval")?),
         prices: master::Prices {
             currency: settings.word("goosefs.master.savings.currency"),

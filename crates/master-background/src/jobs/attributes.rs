@@ -6,20 +6,35 @@ use super::failure::Failure;
 use super::runner::{Context, Outcome};
 use master_driver::LONG_CALL;
 use master_shared::error::Error;
-use meta::{AttributeChange, JobId, JobOp, JobSpec, JobState, JobWork, NativeOp, Op, SetAcl, SetAttribute, Status};
+use meta::{
+    AccessChange, AttributeChange, JobId, JobOp, JobSpec, JobState, JobWork, NativeOp, Op, SetAcl, SetAttribute, Status,
+};
 use proto::admin::TreeOperation;
 use types::{AclChange, ErrorKind, GfsPath, OperationId, Principal, Reason};
 
 pub async fn change(context: &Context<'_>, status: &Status, change: &AttributeChange) -> Result<Outcome, Failure> {
     let inode = &status.spot.inode;
     context.submit(JobOp::SetAttributes { inode: inode.id, change: change.clone() }).await?;
-    Ok(if inode.is_directory() { Outcome::Uncounted } else { Outcome::Done })
+    let AttributeChange { mode, owner, group } = change.clone();
+    let op = SetAttribute { path: status.spot.path.clone(), mode, owner, group, recursive: true };
+    finish(context, status, AccessChange::Attributes(op)).await
 }
 
 pub async fn change_acl(context: &Context<'_>, status: &Status, change: &AclChange) -> Result<Outcome, Failure> {
     let inode = &status.spot.inode;
     context.submit(JobOp::SetAcl { inode: inode.id, change: change.clone() }).await?;
-    Ok(if inode.is_directory() { Outcome::Uncounted } else { Outcome::Done })
+    let op = SetAcl { path: status.spot.path.clone(), change: change.clone(), recursive: true };
+    finish(context, status, AccessChange::Acl(op)).await
+}
+
+/// Extends the change of a directory to its forgotten entries, which the walk does not visit.
+async fn finish(context: &Context<'_>, status: &Status, change: AccessChange) -> Result<Outcome, Failure> {
+    let inode = &status.spot.inode;
+    if !inode.is_directory() {
+        return Ok(Outcome::Done);
+    }
+    Box::pin(context.fs.change_remembered(&context.principal, inode.rights_table(), &change)).await?;
+    Ok(Outcome::Uncounted)
 }
 
 impl Jobs {

@@ -237,7 +237,7 @@ fn bulk_item(
     let Ok(resolved) = resolved else { return Ok(None) };
     let is_named_file = resolved.missing.is_empty() && !is_below_file && !key.is_marker;
     let file = resolved.last().inode.file().filter(|_| is_named_file);
-    if !resolved.may_remove_object(caller, is_below_file)
+    if !resolved.may_remove_object(read, caller, is_below_file)?
         || store_keys::check(&key.path, &resolved).is_err()
         || meta::SystemDirectory::contains(&key.path)
         || file.is_some_and(|file| !file.complete || file.persistence != types::PersistenceState::Persisted)

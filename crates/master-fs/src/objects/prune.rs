@@ -80,7 +80,7 @@ impl FileSystem {
                 continue;
             }
             let parent = resolved.parent().path.clone();
-            let is_removable = resolved.may_remove_object(caller, false);
+            let is_removable = self.handle.read(|read| resolved.may_remove_object(read, caller, false)).await?;
             let directory = Status::of(resolved);
             let extension = directory.spot.inode.extension();
             if is_removable

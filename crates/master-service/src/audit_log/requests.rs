@@ -225,6 +225,9 @@ requests! { |it, call|
         let files: Vec<String> = it.files.iter().take(BATCH_OPERATIONS_MAX).map(i64::to_string).collect();
         call.paths(NO_PATHS).text("fileIds", &files.join(",")).flag("all", it.all)
     };
+    native::GrantRequest => call.paths([it.path.as_str()]).text("owner", &it.owner).text("group", &it.group)
+        .text("readerUsers", &it.reader_users.join(",")).text("readerGroups", &it.reader_groups.join(","));
+    native::RememberedRightsRequest => call.paths(NO_PATHS);
     native::ElectRequest => call.paths(NO_PATHS).text("master", &it.address);
     native::ChangeMembersRequest => match &it.step {
         Some(Step::Add(address)) => call.operation("AddMaster", NO_PATHS).text("master", address),

@@ -191,7 +191,7 @@ pub(super) fn serve_clients(
     register!(auditor.wrap(Arc::new(keys)), admin::access_keys_calls, AccessKeysServer);
     register!(auditor.wrap(Arc::new(CredentialService(services.clone()))), admin::credentials_calls, CredentialsServer);
     register!(auditor.wrap(Arc::new(UserService(services.clone()))), admin::users_calls, UsersServer);
-    let trees = Trees { handle: fs.handle.clone(), stores: fs.stores.clone() };
+    let trees = Trees { fs: fs.clone() };
     register!(auditor.wrap(Arc::new(trees)), admin::tree_operations_calls, TreeOperationsServer);
     register!(auditor.wrap(Arc::new(LimitService(services.clone()))), admin::limits_calls, LimitsServer);
     register!(Arc::new(SavingsService(services.clone())), admin::savings_calls, SavingsServer);

@@ -119,7 +119,10 @@ impl FreshnessOp {
     pub fn id_count(&self) -> usize {
         match self {
             FreshnessOp::LoadRange(range) => range.directories.iter().map(|names| names.items.len()).sum(),
-            FreshnessOp::SetPolicy { .. } | FreshnessOp::SuspendRules | FreshnessOp::ResumeRules => 0,
+            FreshnessOp::SetPolicy { .. }
+            | FreshnessOp::SuspendRules
+            | FreshnessOp::ResumeRules
+            | FreshnessOp::Rights(_) => 0,
         }
     }
 }

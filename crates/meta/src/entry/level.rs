@@ -76,6 +76,7 @@ impl Op {
                 | FreshnessOp::SuspendRules
                 | FreshnessOp::ResumeRules,
             ) => Feature::FRESHNESS,
+            Op::Freshness(FreshnessOp::Rights(_)) => Feature::TEAMS,
             Op::Session(_, op) => session(op),
             Op::ForgetWorker(_) | Op::Worker(WorkerOp::ExpediteUploads(_)) => Feature::WORKERS,
             Op::Worker(WorkerOp::Change(_, change)) => order_change(change),

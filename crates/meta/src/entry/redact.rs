@@ -79,7 +79,8 @@ impl Op {
                 FreshnessOp::SetPolicy { .. }
                 | FreshnessOp::LoadRange(_)
                 | FreshnessOp::SuspendRules
-                | FreshnessOp::ResumeRules,
+                | FreshnessOp::ResumeRules
+                | FreshnessOp::Rights(_),
             )
             | Op::Worker(WorkerOp::Change(_, _) | WorkerOp::ExpediteUploads(_)) => {}
         }

@@ -74,6 +74,11 @@ state_keys! {
     /// Followed by the inode id of a detached directory.
     FormerPlace b"former/" SESSIONS;
     WorkerOrders b"worker-orders" WORKERS;
+    /// Followed by the table id and the name.
+    RememberedRights b"rights/" TEAMS;
+    /// Followed by the table id.
+    RightsTable b"rights-table/" TEAMS;
+    RightsUsage b"rights-usage" TEAMS;
     /// Followed by the token id.
     Token b"token/" CREDENTIALS;
     /// Followed by the serial number.

@@ -3,7 +3,7 @@
 use crate::active_sync::{ActiveSyncOp, Observation, SyncPoint, SyncPoints, difference, sync_points};
 use crate::entry::{Sync, UfsEntry};
 use crate::key::StateKey;
-use crate::op::load_page::DefaultOwner;
+use crate::op::load_page::Loader;
 use crate::op::{NOTHING, sync};
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
@@ -92,7 +92,7 @@ fn may_have_been_removed(resolved: &Resolved, seen: LogIndex) -> bool {
 }
 
 fn insert(step: &mut Step<'_, '_>, resolved: &Resolved, found: &UfsEntry) -> Outcome {
-    let inode = DefaultOwner::of(resolved).new_inode(step, found)?;
+    let inode = Loader::new(step, resolved, resolved.last())?.new_inode(step, found)?;
     step.mark_persisted(&resolved.spots)?;
     step.link(resolved.last(), &resolved.missing[0], inode);
     step.edit_directory(resolved.last(), |directory| directory.add_entries(1, found.directory))?;

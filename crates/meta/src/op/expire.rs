@@ -2,14 +2,15 @@
 //!
 //! The under store is not modified. The parent is no longer `loaded`, so a lookup or listing restores the entry.
 
-use crate::access_tracking::{RecentAccesses, is_unchanged_since_load, tracking_periods};
+use crate::access_tracking::{RecentAccesses, is_reloadable, is_unchanged_since_load, tracking_periods};
 use crate::effect::Done;
 use crate::entry::{Expire, LEVEL_EXPIRY};
 use crate::lock::is_locked;
-use crate::op::load_page::DefaultOwner;
 use crate::reject::Reject;
+use crate::rights::inherit::is_inherited;
+use crate::rights::table::held_table;
 use crate::step::{Outcome, Removal, Step};
-use crate::walk::OpError;
+use crate::walk::{OpError, Resolved};
 use types::InodeId;
 
 /// The maximum number of inodes that one entry checks.
@@ -38,15 +39,14 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Expire) -> Outcome {
 fn expire_inode(step: &mut Step<'_, '_>, inode: InodeId, accesses: &mut RecentAccesses) -> Result<bool, OpError> {
     let Some(resolved) = step.locate(inode)? else { return Ok(false) };
     let target = resolved.last();
-    let owner = DefaultOwner::of(&resolved);
     let is_free = step.index.covering(target.mount, &target.key).is_none()
         && step.index.granted(target.mount, &target.key).is_none()
         && !step.index.loads.contains_key(&inode)
         && !is_locked(step.read(), inode)?
         && !crate::is_synced_or_has_ttl(step.read(), inode)?;
     if !is_free
-        || !is_unchanged_since_load(&target.inode)
-        || !owner.owns(&target.inode)
+        || !is_reloadable(&target.inode)
+        || !keeps_rights(step, &resolved)?
         || accesses.contains(step.txn, &target.inode)?
     {
         return Ok(false);
@@ -54,4 +54,20 @@ fn expire_inode(step: &mut Step<'_, '_>, inode: InodeId, accesses: &mut RecentAc
 
     step.unlink(resolved.parent(), target, Removal::Expired)?;
     Ok(true)
+}
+
+/// Returns whether the inode would return with the same rights. Expiry is optional, so it uses only spare capacity for
+/// remembered rights, and keeps the entries whose mode, ACL or owner was set individually.
+fn keeps_rights(step: &Step<'_, '_>, resolved: &Resolved) -> Result<bool, OpError> {
+    let inode = &resolved.last().inode;
+    let root = &resolved.mount_root().inode;
+    let has_defaults = is_unchanged_since_load(inode) && inode.owner == root.owner && inode.group == root.group;
+    if !step.has_teams() {
+        return Ok(has_defaults);
+    }
+    let is_restored = (has_defaults && inode.extension().follows_store) || is_inherited(step.read(), resolved)?;
+    if is_restored && held_table(step.read(), inode)?.is_none() {
+        return Ok(true);
+    }
+    Ok((is_restored || has_defaults) && step.has_spare_rights_capacity()?)
 }

@@ -3,7 +3,7 @@
 use crate::effect::{Done, Effect};
 use crate::freshness::{FreshnessOp, LoadRange, NewNames};
 use crate::key::mount_key;
-use crate::op::{NOTHING, delete_mount, load_page};
+use crate::op::{NOTHING, delete_mount, load_page, rights};
 use crate::record::Mount;
 use crate::step::{Outcome, Step};
 use crate::store::Family;
@@ -20,6 +20,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &FreshnessOp) -> Outcome {
         }
         FreshnessOp::SuspendRules => suspended::suspend_all(step),
         FreshnessOp::ResumeRules => suspended::resume_all(step),
+        FreshnessOp::Rights(op) => rights::apply(step, op),
     }
 }
 

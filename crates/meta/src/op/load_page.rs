@@ -5,6 +5,7 @@ use crate::entry::{LEVEL_BATCHES, LoadPage, UfsEntry};
 use crate::key::{edge_key, inode_key};
 use crate::record::{Directory, File, Inode, Load, LoadCursor, Node, Record};
 use crate::reject::Reject;
+use crate::rights::inherit::Inheritance;
 use crate::step::{Outcome, Step};
 use crate::store::{Family, Read, StoreError};
 use crate::store_time::StoreTime;
@@ -55,13 +56,14 @@ pub(super) fn insert(
     has_tombstones: bool,
     completes: bool,
 ) -> Result<(), OpError> {
-    let (parent, owner) = (resolved.last(), DefaultOwner::of(resolved));
+    let parent = resolved.last();
+    let loader = Loader::new(step, resolved, parent)?;
     let mut existing = ExistingEntries::read(step, parent, items)?;
     let mut inserted = 0;
     let mut newest: Option<UnixMs> = None;
     for item in items {
         if existing.should_insert(step, parent, item, has_tombstones)? {
-            let inode = owner.new_inode(step, item)?;
+            let inode = loader.new_inode(step, item)?;
             step.link(parent, &item.name, inode);
             existing.record_inserted(step, parent, &item.name)?;
             inserted += 1;
@@ -155,26 +157,22 @@ impl ExistingEntries {
     }
 }
 
-/// The owner and group of loaded inodes for which the under store reports none. They are taken from the mount's root.
-pub(crate) struct DefaultOwner {
+/// Builds the inodes that are loaded into one directory.
+pub(crate) struct Loader {
+    /// The owner and group for entries that have none in the store: the directory's or, below [`crate::LEVEL_TEAMS`],
+    /// those of the mount's root.
     owner: SmolStr,
     group: SmolStr,
+    /// `None` below [`crate::LEVEL_TEAMS`].
+    inheritance: Option<Inheritance>,
 }
 
-impl DefaultOwner {
-    pub fn of(resolved: &Resolved) -> DefaultOwner {
-        let mount = resolved.mount.id;
-        let root = resolved
-            .spots
-            .iter()
-            .find(|ancestor| ancestor.mount == mount)
-            .expect("the mount root is an ancestor of the path");
-        DefaultOwner { owner: root.inode.owner.clone(), group: root.inode.group.clone() }
-    }
-
-    /// Returns whether an inode has this owner and group.
-    pub fn owns(&self, inode: &Inode) -> bool {
-        inode.owner == self.owner && inode.group == self.group
+impl Loader {
+    /// `resolved` is any path in the mount of `directory`.
+    pub fn new(step: &Step<'_, '_>, resolved: &Resolved, directory: &ResolvedInode) -> Result<Loader, StoreError> {
+        let source = if step.has_teams() { &directory.inode } else { &resolved.mount_root().inode };
+        let inheritance = step.has_teams().then(|| Inheritance::of(step.read(), &directory.inode)).transpose()?;
+        Ok(Loader { owner: source.owner.clone(), group: source.group.clone(), inheritance })
     }
 
     /// Builds the inode for an under-store entry. Consumes one of the journal entry's ids.
@@ -194,6 +192,9 @@ impl DefaultOwner {
         if found.directory && found.mode.is_none() && step.has_store_times() {
             let time = found.modified.map_or(StoreTime::estimated(step.wall), StoreTime::reported);
             inode.extend(|extension| extension.store_time = Some(time));
+        }
+        if let Some(inheritance) = &self.inheritance {
+            step.restore_rights(inheritance, &mut inode, found)?;
         }
         Ok(Inode { created: modified, modified, ..inode })
     }

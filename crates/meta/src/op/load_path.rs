@@ -3,7 +3,7 @@
 use crate::effect::Done;
 use crate::entry::LoadPath;
 use crate::index::trim_slash;
-use crate::op::load_page::DefaultOwner;
+use crate::op::load_page::Loader;
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
 use crate::walk::OpError;
@@ -38,11 +38,10 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &LoadPath) -> Outcome {
         .into());
     }
 
-    let owner = DefaultOwner::of(&resolved);
     step.mark_persisted(&resolved.spots)?;
     let mut current = ancestor.clone();
     for found in new {
-        let inode = owner.new_inode(step, found)?;
+        let inode = Loader::new(step, &resolved, &current)?.new_inode(step, found)?;
         let created = step.link(&current, &found.name, inode);
         step.edit_directory(&current, |directory| directory.add_entries(1, found.directory))?;
         current = created;

@@ -9,15 +9,39 @@ use crate::op::close_stream::may_stream;
 use crate::op::tree;
 use crate::record::{Directory, File, IntentKind, Node};
 use crate::reject::Reject;
+use crate::rights::is_small_tree;
 use crate::step::{Outcome, Removal, Step};
 use crate::tree::{DeleteScope, TreeKind};
-use crate::walk::{OpError, ResolvedInode};
+use crate::walk::{OpError, Resolved, ResolvedInode};
 use types::Right;
 
 pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Remove, scope: DeleteScope) -> Outcome {
     if let Some(joined) = tree::join(step, &op.path, None).filter(|_| !op.goosefs_only) {
         return Ok(joined);
     }
+    let resolved = check(step, op)?;
+    let parent = resolved.parent();
+    let entry = resolved.last();
+    if op.goosefs_only {
+        // The leader empties a larger tree beforehand.
+        if step.has_teams() && !is_small_tree(step.read(), &entry.inode)? {
+            return Err(Reject::Busy(format!("{} gained entries while it was being removed; retry", op.path)).into());
+        }
+        step.unlink(parent, entry, Removal::MetadataOnly)?;
+        return Ok(Done::Nothing);
+    }
+    if step.has_ufs_safety() && may_be_in_store(step, entry)? {
+        let scope = if op.recursive { scope } else { DeleteScope::Empty };
+        return Ok(tree::open(step, entry, TreeKind::Delete(scope)));
+    }
+    match &entry.inode.node {
+        Node::File(file) => remove_file(step, parent, entry, file),
+        Node::Directory(directory) => remove_directory(step, parent, entry, directory),
+    }
+}
+
+/// Resolves the path, and fails unless the caller may remove it now.
+pub(super) fn check(step: &Step<'_, '_>, op: &Remove) -> Result<Resolved, OpError> {
     let resolved = step.walk(&op.path)?;
     let entry = resolved.found(&op.path)?;
     if entry.is_mount_root() {
@@ -38,18 +62,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Remove, scope: DeleteScope) ->
     step.check_covered(entry.mount, &entry.key, &op.path)?;
     // A granted upload may complete at any time, and could overwrite the next file with this name.
     step.check_granted(entry.mount, &entry.key, &op.path)?;
-    if op.goosefs_only {
-        step.unlink(parent, entry, Removal::MetadataOnly)?;
-        return Ok(Done::Nothing);
-    }
-    if step.has_ufs_safety() && may_be_in_store(step, entry)? {
-        let scope = if op.recursive { scope } else { DeleteScope::Empty };
-        return Ok(tree::open(step, entry, TreeKind::Delete(scope)));
-    }
-    match &entry.inode.node {
-        Node::File(file) => remove_file(step, parent, entry, file),
-        Node::Directory(directory) => remove_directory(step, parent, entry, directory),
-    }
+    Ok(resolved)
 }
 
 fn check_directory(
@@ -62,11 +75,12 @@ fn check_directory(
     if !is_empty && !op.recursive {
         return Err(Reject::NotEmpty(op.path.clone()));
     }
-    if !is_empty {
+    let deletes_unloaded = !op.goosefs_only && directory.persisted && !directory.loaded;
+    if !is_empty || (op.recursive && deletes_unloaded && step.has_teams()) {
         step.caller.check(Right::WRITE.and(Right::EXECUTE), &entry.inode, &entry.path)?;
     }
     // The delete would also remove under-store entries that have not been loaded yet.
-    if !op.recursive && !op.goosefs_only && directory.persisted && !directory.loaded {
+    if !op.recursive && deletes_unloaded {
         let reason =
             format!("{} has not been loaded from the under store and may have entries; list it first", op.path);
         return Err(Reject::Busy(reason));

@@ -8,6 +8,7 @@ use crate::access::{Access, AccessChange, SetAcl};
 use crate::effect::Done;
 use crate::entry::SetAttribute;
 use crate::key::edge_range;
+use crate::op::change_remembered;
 use crate::permission::Caller;
 use crate::record::{Inode, IntentKind, Record};
 use crate::reject::Reject;
@@ -43,6 +44,9 @@ pub(super) fn apply_resolved(step: &mut Step<'_, '_>, resolved: &Resolved, op: &
     let targets = affected_inodes(step.read(), top, op)?;
     for target in &targets {
         new_access(caller, op, target)?;
+    }
+    if op.is_recursive() {
+        change_remembered::check_size(step, &targets)?;
     }
     if step.has_ufs_safety() && resolved.mount.has_modes() && targets.iter().any(has_store_attributes) {
         step.check_covered(top.mount, &top.key, op.path())?;
@@ -151,7 +155,7 @@ fn change(
             inode.extend(|extension| extension.follows_store &= !is_detached);
         })?;
     }
-    Ok(())
+    if op.is_recursive() { change_remembered::below(step, caller, targets, op) } else { Ok(()) }
 }
 
 /// Returns the rights of `target` after the change, or the reason why the change is refused.

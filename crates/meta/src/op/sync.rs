@@ -89,7 +89,7 @@ pub fn has_new_attributes(inode: &Inode, found: &UfsEntry) -> bool {
 ///
 /// The store may be unable to represent the owner of an inode that was created through GooseFS, and it creates parent
 /// directories with modes of its own. Such an inode therefore only loses the permissions that its file has lost.
-fn attributes_after<'a>(inode: &'a Inode, found: &'a UfsEntry) -> (Mode, &'a str, &'a str) {
+pub(crate) fn attributes_after<'a>(inode: &'a Inode, found: &'a UfsEntry) -> (Mode, &'a str, &'a str) {
     let stored = found.mode.map_or(inode.mode, |stored| inode.mode_from_store(stored));
     if inode.extension().follows_store {
         return (

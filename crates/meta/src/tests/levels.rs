@@ -130,6 +130,9 @@ fn state_members(key: StateKey) -> BTreeSet<String> {
         StateKey::Limits => members::<Limits>(),
         StateKey::WorkerOrders => members::<WorkerOrders>(),
         StateKey::Users => members::<types::UserTable>(),
+        StateKey::RememberedRights => members::<Remembered>(),
+        StateKey::RightsTable => members::<RightsTable>(),
+        StateKey::RightsUsage => members::<RightsUsage>(),
         StateKey::Token => members::<Token>(),
         StateKey::RevokedCertificate => members::<RevokedCertificate>(),
     }

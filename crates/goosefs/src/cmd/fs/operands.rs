@@ -107,6 +107,8 @@ impl Command {
             Command::DistributedCp(_) | Command::DistributedMv(_) => Operands::Unchanged,
             // These commands take their path literally: a sync point may outlive its directory.
             Command::GetTtl(_) | Command::StopSync(_) => Operands::Unchanged,
+            // A grant creates its directory, and replaces too much to be applied to a pattern.
+            Command::Grant(_) => Operands::Unchanged,
             // These commands take no path.
             Command::FreeWorker(_)
             | Command::GetSyncPathList(_)

@@ -9,6 +9,7 @@ pub(super) mod persists;
 mod problems;
 mod quarantine;
 pub(super) mod restored;
+mod rights;
 mod security;
 mod servers;
 mod settings;
@@ -65,6 +66,8 @@ enum Category {
     Leftovers,
     /// Access keys, tokens and deleting TTL rules that a restore has suspended
     Restored,
+    /// Directories that could not remember the rights of a private entry
+    Rights,
     /// Sync points that fail or lag
     Sync,
     /// Expiring certificates, failed reloads, an unfinished move to TLS, and servers that accept anyone
@@ -168,6 +171,7 @@ async fn check(
         Category::Stores => ("stores", if_supported(fs.check_stores().await, stores::finding)?),
         Category::Leftovers => ("leftovers", if_supported(fs.leftovers().await, leftovers::finding)?),
         Category::Restored => ("restored", if_supported(fs.suspended_rules().await, restored::finding)?),
+        Category::Rights => ("rights", if_supported(fs.remembered_rights().await, rights::finding)?),
         Category::Sync => ("sync", if_supported(fs.sync_points().await, sync::finding)?),
         Category::Security => ("security", security::finding(servers().await?, rpc::SystemClock.unix())),
         Category::Settings => ("settings", if_supported(fs.setting_warnings().await, settings::finding)?),

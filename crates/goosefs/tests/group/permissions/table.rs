@@ -189,6 +189,8 @@ fn superuser_only(table: &mut Table, ports: &Ports) {
     table.denied(proto::grpc::block::ManageWorkerPRequest::default());
     table.denied(proto::grpc::block::UpdateClusterRateLimitPRequest { rate_limit: Some(1e9) });
     table.denied(admin::ListLeftoversRequest {});
+    table.denied(admin::GrantRequest { path: "/granted".to_owned(), ..Default::default() });
+    table.denied(admin::RememberedRightsRequest {});
     table.denied(admin::ListLocksRequest::default());
     table.denied(admin::ListPinsRequest {});
     table.denied(admin::MetadataReportRequest {});

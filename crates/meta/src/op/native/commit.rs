@@ -9,7 +9,7 @@ use crate::key::{container_key, inode_key};
 use crate::native::{Completion, Placement};
 use crate::op::create_file::PARENT_MODE;
 use crate::op::{complete_file, set_xattr};
-use crate::record::{Inode, IntentKind, Node};
+use crate::record::{Inode, IntentKind};
 use crate::reject::Reject;
 use crate::retention::{RETIRED_MAX, Readers};
 use crate::step::{Outcome, Removal, Step};
@@ -95,8 +95,7 @@ fn prepare_target(step: &mut Step<'_, '_>, open: &OpenDraft, completion: &Comple
     // If the draft took the group of its nearest directory, so do the directories in between.
     let requested = Requested::parent(PARENT_MODE, draft.group == parent.inode.group);
     for name in parents {
-        let directory = step.new_directory(&parent.inode);
-        parent = step.create_child(&parent, name, requested, Node::Directory(directory))?;
+        parent = step.create_parent(&parent, name, requested)?;
         step.edit(&parent, |inode| inode.extend(|extension| extension.implicit = true))?;
     }
     if parents.is_empty() { Ok(target) } else { step.walk_unchecked(path) }

@@ -5,6 +5,7 @@ use crate::index::trim_slash;
 use crate::lock::is_locked;
 use crate::objects::{ObjectChange, TAGS_XATTR};
 use crate::op::sync::is_fully_persisted;
+use crate::rights::table::{held_table, record};
 use crate::step::{Outcome, Removal, Step};
 use crate::walk::{OpError, Resolved, split_rejection};
 use types::{ContainerId, GfsPath, InodeId};
@@ -35,12 +36,27 @@ fn record_delete(step: &mut Step<'_, '_>, path: &GfsPath, suffix: &str) -> Resul
 
 fn remove_file(step: &mut Step<'_, '_>, path: &GfsPath, generation: Option<ContainerId>) -> Result<(), OpError> {
     let Some(resolved) = record_delete(step, path, "")? else { return Ok(()) };
+    end_remembered(step, &resolved)?;
     let entry = resolved.last();
     if Some(entry.inode.container) == generation
         && entry.inode.file().is_some_and(is_fully_persisted)
         && step.index.covering(entry.mount, &entry.key).is_none()
     {
         step.unlink(resolved.parent(), entry, Removal::Everywhere)?;
+    }
+    Ok(())
+}
+
+/// Ends the remembered rights of a deleted file that was not loaded.
+fn end_remembered(step: &mut Step<'_, '_>, resolved: &Resolved) -> Result<(), OpError> {
+    let Some((name, parents)) = resolved.missing.split_last() else { return Ok(()) };
+    let mut table = resolved.last().inode.rights_table();
+    for parent in parents {
+        let Some(below) = record(step.read(), table, parent)?.and_then(|rights| rights.table) else { return Ok(()) };
+        table = below;
+    }
+    if record(step.read(), table, name)?.is_some_and(|rights| !rights.is_directory) {
+        step.take_remembered(table, name)?;
     }
     Ok(())
 }
@@ -66,6 +82,10 @@ fn prune(step: &mut Step<'_, '_>, directory: InodeId, is_gone: bool) -> Result<(
     if entry.inode.is_in_store() {
         let key = trim_slash(&entry.key).to_owned();
         step.effects.push(Effect::StoreChanged { mount: entry.mount, key, is_vacated: true });
+    }
+    // Nobody has deleted the entries that the directory remembers.
+    if held_table(step.read(), &entry.inode)?.is_some() {
+        step.remember_tree(&resolved.parent().inode, entry, Removal::External)?;
     }
     Ok(step.unlink(resolved.parent(), entry, Removal::Everywhere)?)
 }

@@ -9,7 +9,7 @@ use crate::reject::Reject;
 use crate::step::{Outcome, Removal, Step};
 use crate::store::{Family, StoreError};
 use crate::tree::{FailureCause, Leftover, TreeFailure, leftovers};
-use crate::walk::OpError;
+use crate::walk::{OpError, child};
 use types::MountId;
 
 /// The maximum number of reports kept for `doctor`.
@@ -41,13 +41,23 @@ impl TreeRun<'_, '_, '_> {
             if tree.failure.is_none() && tree.kept_count == 0 { Removal::Everywhere } else { Removal::MetadataOnly };
         if let Some(target) = tree.target() {
             let vacated = if tree.failure.is_none() || tree.is_committed() { &tree.source } else { target };
+            if tree.kept_count > 0
+                && self.step.has_teams()
+                && let Some(top) = self.top()?.filter(|top| !top.mount.has_modes())
+                && let Some(parent) = self.step.locate(vacated.parent)?
+                && child(self.step.read(), parent.last(), &vacated.name)?.is_none()
+            {
+                self.step.remember_copy(&parent.last().inode, &vacated.name, &top.last().inode)?;
+            }
             return Ok(record_removal(self.step, vacated.parent, &vacated.name, removal)?);
         }
         // A failed write must not keep its name only because the store also refuses the clean-up.
         if let Some(top) = self.top()?
             && (tree.failure.is_none() || top.last().inode.file().is_some_and(|file| !file.complete))
         {
-            self.step.unlink(top.parent(), top.last(), removal)?;
+            // A successful delete ends the rights, even if another program has written new objects meanwhile.
+            let is_deleted = tree.failure.is_none() && self.step.has_teams();
+            self.step.unlink(top.parent(), top.last(), if is_deleted { Removal::Everywhere } else { removal })?;
             record_removal(self.step, tree.source.parent, &tree.source.name, removal)?;
         }
         Ok(())

@@ -1,0 +1,59 @@
+//! `goosefs fs grant`
+
+use crate::cmd::{CommandResult, Context, PathArg};
+use client::Team;
+use std::process::ExitCode;
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Creates the directory if it is missing, and replaces the rights of everything in it. \
+                        Needs a superuser.\n\n\
+                        Example:\n  goosefs fs grant alice:risk /lake/risk --reader group:audit")]
+pub struct Args {
+    /// The new owner, and the group that may read and write
+    #[arg(value_name = "OWNER:GROUP", value_parser = parse_team)]
+    team: Team,
+    #[arg(value_name = "PATH")]
+    path: PathArg,
+    /// Also let user:NAME or group:NAME read; can be repeated
+    #[arg(long = "reader", value_name = "READER", value_parser = parse_reader)]
+    readers: Vec<Reader>,
+}
+
+#[derive(Clone, Debug)]
+enum Reader {
+    User(String),
+    Group(String),
+}
+
+fn parse_team(text: &str) -> Result<Team, String> {
+    let names = text.split_once(':').filter(|(owner, group)| !owner.is_empty() && !group.is_empty());
+    names.map(|(owner, group)| Team::new(owner, group)).ok_or_else(|| "expected owner:group".into())
+}
+
+fn parse_reader(text: &str) -> Result<Reader, String> {
+    match text.split_once(':').filter(|(_, name)| !name.is_empty()) {
+        Some(("user", name)) => Ok(Reader::User(name.to_owned())),
+        Some(("group", name)) => Ok(Reader::Group(name.to_owned())),
+        _ => Err("expected user:NAME or group:NAME".into()),
+    }
+}
+
+pub async fn run(args: &Args, context: &Context) -> CommandResult {
+    let mut team = args.team.clone();
+    for reader in &args.readers {
+        match reader {
+            Reader::User(name) => team.reader_users.push(name.clone()),
+            Reader::Group(name) => team.reader_groups.push(name.clone()),
+        }
+    }
+    let closed = context.connect_at(&[&args.path]).await?.grant(&args.path.path, team).await?;
+    let Team { owner, group, .. } = &args.team;
+    println!("Granted {} to {owner}:{group}", args.path.path);
+    for ancestor in closed {
+        eprintln!(
+            "The team and its readers also need to traverse {ancestor}. Admit each of them, as in: \
+             goosefs fs setfacl -m group:{group}:--x {ancestor}"
+        );
+    }
+    Ok(ExitCode::SUCCESS)
+}
