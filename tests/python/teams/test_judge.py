@@ -1,0 +1,251 @@
+"""Applies random changes of rights to a mount and to a local file system, whose kernel is the judge."""
+
+import dataclasses
+import errno
+import os
+import random
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from conftest import eventually, get, rounds
+from fuse.conftest import NO_TIMEOUTS, fuse_device, needs_root, start_mount, start_process  # noqa: F401
+from fuse.process import Process
+from fuse.tools import program
+
+pytestmark = needs_root
+
+# The groups of each user's processes, primary first. None of the ids has a name on the host.
+GROUPS = {45001: [46001], 45002: [46002, 46001], 45003: [46003]}
+GIDS = [46001, 46002, 46003]
+# Processes on the mount lack this group, so only the cluster knows its members.
+CLUSTER_GID = 46004
+CLUSTER_MEMBERS = [45002, 45003]
+DEPTH_MAX = 3
+EXPIRY = {"goosefs.master.metadata.walk.interval": "50ms", "goosefs.master.metadata.expiry.unused.time": "1s"}
+
+
+@dataclasses.dataclass
+class User:
+    local: Process
+    mounted: Process
+    # A process in the user's own mount, where the kernel checks nothing and the master decides.
+    direct: Process | None = None
+
+
+class Judge:
+    def __init__(self, cluster, bucket, mount, local, users):
+        self.cluster = cluster
+        self.bucket = bucket
+        self.mount = mount
+        self.local = local
+        self.users = users
+        self.random = random.Random()
+        self.names = 0
+        self.outcomes = set()
+
+    def run(self, seed, cycles, steps):
+        self.random.seed(seed)
+        self.apply(0, "mkdir", "d", 0o777)
+        self.apply(0, "chmod", "d", 0o777)
+        for uid in GROUPS:
+            self.apply(uid, "mkdir", f"d/d{uid}", 0o777)
+            self.apply(uid, "make_file", f"d/d{uid}/f", 0o600)
+        changes = [self.chmod, self.chown, self.setfacl, self.create, self.rename, self.write, self.put, self.remove]
+        losses = [self.drop_entry, self.drop_tree, self.delete_outside, self.expire]
+        for _ in range(cycles):
+            for forget in self.random.sample(losses, len(losses)):
+                for change in self.random.choices(changes, [3, 2, 6, 4, 3, 1, 1, 1], k=steps):
+                    self.compare(change())
+                print(forget.__name__)
+                self.compare(forget())
+        self.compare("d")
+        assert self.outcomes > {"ok"}, "some calls must succeed, and some must be refused"
+
+    def paths(self, top="d"):
+        top = self.local / top
+        return sorted(str(path.relative_to(self.local)) for path in [top, *top.rglob("*")] if path.exists())
+
+    def pick(self, kinds="df"):
+        """Returns a directory (d) or a file (f) below the top one."""
+        found = [path for path in self.paths()[1:] if Path(path).name[0] in kinds]
+        return self.random.choice(found) if found else self.put()
+
+    def new_path(self, kind):
+        parents = [path for path in self.paths() if (self.local / path).is_dir() and path.count("/") < DEPTH_MAX - 1]
+        self.names += 1
+        return f"{self.random.choice(parents)}/{kind}{self.names}"
+
+    def actor(self, path):
+        return self.random.choice([0, *GROUPS, *[(self.local / path).stat().st_uid] * 4])
+
+    def bits(self):
+        return self.random.choice([7, 7, 5, 0, self.random.randrange(8), self.random.randrange(8)])
+
+    def apply(self, uid, *call):
+        user = self.users[uid]
+        expected = user.local.outcome(*call)
+        print(uid, *call, "->", expected)
+        assert user.mounted.outcome(*call) == expected
+        self.outcomes.add(expected)
+
+    def compare(self, top):
+        paths = self.paths(top)
+        if not paths:
+            assert not (self.mount / top).exists()
+            return
+        for uid in GROUPS:
+            user = self.users[uid]
+            for process in (user.local, user.mounted, user.direct):
+                process.start("survey", paths)
+            expected = user.local.result()
+            assert user.direct.result() == expected, f"the master's decisions for {uid}"
+            assert user.mounted.result() == expected, f"the mount's decisions for {uid}"
+        command = ["getfacl", "-n", *paths]
+        assert self.mount.sh('"$@"', *command) == subprocess.check_output(command, cwd=self.local, text=True)
+
+    # Each change, and each way to forget, returns the top of the tree that it may have affected.
+
+    def chmod(self):
+        path = self.pick()
+        special = self.random.randrange(4) if (self.local / path).is_dir() else 0
+        self.apply(self.actor(path), "chmod", path, special << 9 | self.bits() << 6 | self.bits() << 3 | self.bits())
+        return path
+
+    def chown(self):
+        path = self.pick()
+        uid = self.random.choice([0, self.actor(path)])
+        self.apply(uid, "chown", path, self.random.choice([-1, -1, *GROUPS]), self.random.choice([-1, *GIDS]))
+        return path
+
+    def setfacl(self):
+        path = self.pick()
+        scope = self.random.choice(["", "d:"]) if (self.local / path).is_dir() else ""
+        named = [f"u:{uid}" for uid in GROUPS] + [f"g:{gid}" for gid in [*GIDS, CLUSTER_GID, CLUSTER_GID]]
+        tags = self.random.sample([*named, "u:", "g:", "m:", "o:"], self.random.randint(1, 4))
+        spec = ",".join(f"{scope}{tag}:{self.bits()}" for tag in tags)
+        forms = [["-m", spec], ["-n", "-m", spec], ["-x", scope + self.random.choice(named)], ["-b"], ["-k"]]
+        [arguments] = self.random.choices(forms, [10, 2, 2, 1, 1])
+        # The owner or root. For other users, setfacl succeeds if the ACL that they see needs no change.
+        self.apply(self.random.choice([0, (self.local / path).stat().st_uid]), "setfacl", *arguments, path)
+        return path
+
+    def create(self):
+        kind = self.random.choice("dff")
+        path = self.new_path(kind)
+        uid = self.actor(os.path.dirname(path))
+        self.apply(uid, "umask", self.random.choice([0o002, 0o022, 0o077]))
+        self.apply(uid, "mkdir" if kind == "d" else "make_file", path, self.random.choice([0o777, 0o777, 0o750, 0o666]))
+        return path
+
+    def rename(self):
+        source = self.pick()
+        kind = Path(source).name[0]
+        target = self.pick(kind) if self.random.randrange(4) == 0 else self.new_path(kind)
+        self.apply(self.actor(source), "rename", source, target)
+        return target
+
+    def write(self):
+        path = self.pick("f")
+        self.apply(self.actor(path), "add_data", path, self.random.choice([os.O_APPEND, os.O_TRUNC]))
+        assert (self.mount / path).read_bytes() == (self.local / path).read_bytes()
+        return path
+
+    def remove(self):
+        path = self.pick()
+        self.apply(self.random.choice([*GROUPS]), "rmdir" if (self.local / path).is_dir() else "unlink", path)
+        return path
+
+    def put(self):
+        """Another program adds an object, which is like a new file of the directory's owner and group."""
+        path = self.new_path("f")
+        print("put", path)
+        self.bucket.put(path, b"data")
+        self.cluster.cli("fs", "ls", "-f", f"/data/{os.path.dirname(path)}")
+        self.apply(0, "umask", 0o022)
+        self.users[0].local.make_file(path, 0o666)
+        directory = (self.local / path).parent.stat()
+        os.chown(self.local / path, directory.st_uid, directory.st_gid)
+        return path
+
+    def drop_entry(self):
+        path = self.pick()
+        self.cluster.cli("fs", "rm", "-R", "--goosefsOnly", f"/data/{path}")
+        return path
+
+    def drop_tree(self):
+        self.cluster.cli("fs", "rm", "-R", "--goosefsOnly", "/data/d")
+        self.cluster.restart()
+        return "d"
+
+    def delete_outside(self):
+        path = self.pick()
+        objects = {key: data for key, data in self.bucket.contents(path).items() if f"{key}/".startswith(f"{path}/")}
+        listing = ["fs", "ls", "-f", f"/data/{os.path.dirname(path)}"]
+        for key in objects:
+            self.bucket.delete(key)
+        assert f"/data/{path}" not in self.cluster.cli(*listing).split()
+        for key, data in objects.items():
+            self.bucket.put(key, data)
+        assert f"/data/{path}" in self.cluster.cli(*listing).split()
+        return path
+
+    def expire(self):
+        def has_expired():
+            page = get(self.cluster.ports["web"], "/metrics/prometheus") or ""
+            return re.search(r"^goosefs_master_metadata_expired\w* [1-9]", page, re.MULTILINE)
+
+        # Only loaded entries expire.
+        self.put()
+        self.cluster.overrides = EXPIRY
+        self.cluster.restart()
+        eventually(has_expired, 120, "metadata to expire")
+        self.cluster.overrides = {}
+        self.cluster.restart()
+        return "d"
+
+
+@pytest.fixture
+def local(tmp_path):
+    program("setfacl")
+    directory = tmp_path / "local"
+    directory.mkdir()
+    directory.chmod(0o755)
+    with pytest.raises(OSError) as raised:
+        os.getxattr(directory, "system.posix_acl_default")
+    if raised.value.errno == errno.EOPNOTSUPP:
+        pytest.skip("the temporary directory does not support ACLs")
+    return directory
+
+
+@pytest.fixture
+def judge(local, cluster, bucket, start_mount, start_process):  # noqa: F811
+    def start(directory, uid=0, gids=(0,)):
+        process = start_process()
+        process.load(str(Path(__file__).with_name("judge_calls.py")))
+        process.chdir(str(directory))
+        process.umask(0o022)
+        process.become(uid, gids[0], gids)
+        return process
+
+    mount = start_mount(cluster, options=f"allow_other,{NO_TIMEOUTS}")
+    users = {0: User(start(local), start(mount.path))}
+    for uid, gids in GROUPS.items():
+        all_gids = [*gids, CLUSTER_GID] if uid in CLUSTER_MEMBERS else gids
+        for gid in all_gids:
+            cluster.cli("group", "add", gid, uid)
+        own = start_mount(cluster, options=f"goosefs.security.login.username={uid},{NO_TIMEOUTS}")
+        users[uid] = User(start(local, uid, all_gids), start(mount.path, uid, gids), start(own.path))
+    return Judge(cluster, bucket, mount, local, users)
+
+
+def test_rights_match_a_local_file_system_whatever_the_cache_forgets(judge):
+    judge.run(seed=0, cycles=1, steps=8)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("seed", range(1, 1 + min(rounds(4), 20)))
+def test_rights_match_a_local_file_system_in_longer_runs(judge, seed):
+    judge.run(seed, cycles=2, steps=25)
