@@ -2,11 +2,12 @@
 //!
 //! One client writes, copies, moves and deletes through a master, while a second one lists and looks up at random.
 //! Between their calls, the other program changes the bucket, time passes, and the master is killed or restored from a
-//! backup. Three invariants are checked:
+//! backup. Four invariants are checked:
 //!
 //! - The newest version of an object is never lost unless an operation named it.
 //! - No response is older than the freshness policy allows, or than the client's own changes.
 //! - No id from before a restore leads to a file, and no file id ever stands for two contents.
+//! - A private file stays private, however often the other program deletes and writes it.
 
 mod client;
 mod ledger;
@@ -25,6 +26,9 @@ use types::FreshnessPolicy;
 /// The directories of the lake. They sort differently as names and as object keys.
 const DIRECTORIES: [&str; 3] = ["a", "a.b", "b"];
 const FILES: [&str; 3] = ["a-1", "a0", "f"];
+/// A file outside those directories, which the client writes once, before any backup.
+const PRIVATE_KEY: &str = "private/d/f";
+const PRIVATE_MODE: u16 = 0o600;
 const POLICIES: [FreshnessPolicy; 4] =
     [FreshnessPolicy::Unset, FreshnessPolicy::Strict, FreshnessPolicy::WithinMs(5_000), FreshnessPolicy::Never];
 const PAUSES_MS: [u64; 4] = [100, 1_500, 4_700, 58_000];
@@ -50,6 +54,7 @@ pub fn run(seed: u64, steps: usize) -> Result<Counts, Failure> {
     let ledger = Ledger::new(server.under_store.clone(), lag_us);
     let (counts, backup, seen_inodes, trace) = Default::default();
     let mut lake = Lake { rng, server, ledger, policy, counts, backup, seen_inodes, trace };
+    lake.change(Change::Write(PRIVATE_KEY.to_owned()))?;
     for _ in 0..steps {
         if let Err(Failure { kind, what: message }) = lake.step() {
             let recent = lake.trace[lake.trace.len().saturating_sub(40)..].join("\n");
@@ -77,7 +82,7 @@ struct Lake {
 impl Lake {
     fn step(&mut self) -> Result<(), Failure> {
         let (file, other) = (self.random_file(), self.random_file());
-        match self.rng.below(40) {
+        match self.rng.below(42) {
             0..=6 => self.change_outside(&file, true),
             7..=9 => self.change_outside(&file, false),
             10..=15 => return self.change(Change::Write(file)),
@@ -102,6 +107,7 @@ impl Lake {
             }
             36 => self.backup = Some(self.server.backup()?),
             37 => return self.restart(),
+            38 | 39 => return self.replace_private(),
             _ => return self.use_stale_inode(),
         }
         Ok(())
@@ -138,6 +144,19 @@ impl Lake {
     fn change_outside(&mut self, key: &str, writes: bool) {
         self.log(format_args!("another program {} {key}", if writes { "writes" } else { "deletes" }));
         self.ledger.change_outside(key, writes, self.server.now_us());
+    }
+
+    /// Deletes or writes the private object from outside, and makes the master notice.
+    fn replace_private(&mut self) -> Result<(), Failure> {
+        let writes = self.rng.one_in(2);
+        self.change_outside(PRIVATE_KEY, writes);
+        match self.call(async |client| client.look_up(PRIVATE_KEY, true).await)? {
+            Ok(file) if file.mode != i32::from(PRIVATE_MODE) => {
+                Err(Failure::new(Kind::Answer, format!("{PRIVATE_KEY} has returned with mode {:o}", file.mode)))
+            }
+            Ok(_) | Err(CallError::NotFound) => Ok(()),
+            Err(error) => Err(unexpected(error)),
+        }
     }
 
     fn change(&mut self, change: Change) -> Result<(), Failure> {

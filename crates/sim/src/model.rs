@@ -161,6 +161,13 @@ impl State {
                 items.retain(|item_path, _| !is_within(item_path, path));
             }
             (Call::SetOwner { path, owner, recursive }, Some(Response::Done) | None) => {
+                // An object that is owned like this directory may have expired, and then inherits the new owner.
+                let old = items.get(path).and_then(|item| item.owner);
+                for (_, item) in items.iter_mut().filter(|(item_path, _)| is_within(item_path, path)) {
+                    if item.is_from_store && (old.is_none() || item.owner == old) {
+                        item.owner = None;
+                    }
+                }
                 let is_target = |item_path: &str| item_path == path || (*recursive && is_within(item_path, path));
                 items
                     .iter_mut()

@@ -4,6 +4,7 @@ mod acls;
 mod credentials;
 mod jobs;
 mod native;
+mod rights;
 mod sessions;
 
 use super::world::{path, spec};

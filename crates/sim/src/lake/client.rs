@@ -1,5 +1,6 @@
 //! A client of the native service. It also plays the worker that uploads its files.
 
+use super::{PRIVATE_KEY, PRIVATE_MODE};
 use crate::calls::root_request;
 use crate::under_store::SimUnderStore;
 use bytes::Bytes;
@@ -26,6 +27,7 @@ pub struct ReportedFile {
     pub inode: u64,
     pub file: i64,
     pub version: String,
+    pub mode: i32,
 }
 
 #[derive(Debug)]
@@ -104,7 +106,7 @@ impl Client {
         let begin = wire::BeginGenerationRequest {
             block_bytes: 1 << 20,
             recursive: true,
-            mode: 0o644,
+            mode: if key == PRIVATE_KEY { PRIVATE_MODE.into() } else { 0o644 },
             write_type,
             ..Default::default()
         };
@@ -165,5 +167,10 @@ fn entry(response: wire::EntryResponse) -> Result<Entry> {
 
 fn to_file_info(entry: &Entry) -> ReportedFile {
     let info = entry.info.clone().unwrap_or_default();
-    ReportedFile { inode: entry.inode, file: info.file_id(), version: info.ufs_fingerprint().to_owned() }
+    ReportedFile {
+        inode: entry.inode,
+        file: info.file_id(),
+        version: info.ufs_fingerprint().to_owned(),
+        mode: info.mode(),
+    }
 }
