@@ -8,6 +8,7 @@ use crate::op::sync::{has_new_attributes, is_fully_persisted, is_same_version};
 use crate::permission::Caller;
 use crate::read::{by_inode, intents, mount, pins};
 use crate::record::{Counters, Inode, Intent, Node, Record};
+use crate::rights::inherit::is_inherited;
 use crate::store::{Family, Read, StoreError};
 use crate::store_time::TimeChange;
 use crate::system::SystemDirectory;
@@ -216,10 +217,12 @@ pub(crate) fn difference(
 }
 
 /// Returns whether an empty directory is kept although the store lacks it. That is the case if a client has emptied it
-/// and expects to use it again, or if it has a TTL, a pin or a restrictive mode that a reload would lose.
+/// and expects to use it again, or if it has a TTL, a pin or restrictive rights that it has not inherited.
 fn outlives_store(read: &dyn Read, directory: &Resolved) -> Result<bool, StoreError> {
     let inode = &directory.last().inode;
-    let is_private = !directory.mount.has_modes() && !inode.access().is_public(Right::READ.and(Right::EXECUTE));
+    let is_private = !directory.mount.has_modes()
+        && !inode.access().is_public(Right::READ.and(Right::EXECUTE))
+        && !is_inherited(read, directory)?;
     let is_emptied = !directory.mount.has_modes() && inode.extension().emptied;
     Ok(is_private || is_emptied || own_ttl(read, inode.id)?.is_some() || pins(read)?.inodes.contains(&inode.id))
 }

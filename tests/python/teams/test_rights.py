@@ -222,6 +222,15 @@ def test_a_grant_only_looks_up_an_unloaded_prefix(cluster, bucket, proxy):
     assert rights(cluster, "/data/risk/day=7/part") == "alice:risk 660"
 
 
+def test_only_the_granted_directory_outlives_its_objects(cluster, bucket):
+    bucket.put("risk/day=1/part", b"x")
+    cluster.cli("fs", "grant", "alice:risk", "/data/risk")
+    assert "day=1/part" in recheck(cluster)
+    bucket.delete("risk/day=1/part")
+    assert "day=1" not in recheck(cluster)
+    assert rights(cluster, "/data/risk") == "alice:risk 2770"
+
+
 def test_a_grant_creates_its_prefix_and_refuses_bad_input(cluster, bucket):
     bucket.put("file", b"x")
     assert "superuser" in cluster.run("fs", "grant", "bob:ads", "/data/new", user="bob").stderr
