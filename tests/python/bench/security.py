@@ -1,10 +1,14 @@
 """The cost of TLS and authentication: the native client on a secured and an unsecured cluster, in turns.
 
 TLS reads cannot use `sendfile`, so they pay for extra copies as well as for encryption.
+
+The `acls` row compares status calls with and without ACLs, by an ordinary user on an unsecured cluster. If
+GOOSEFS_BENCH_BASELINE names another `goosefs` binary, it also compares the calls without ACLs to that binary's.
 """
 
 import contextlib
 import dataclasses
+import os
 import statistics
 from collections.abc import Callable, Iterator
 
@@ -15,6 +19,9 @@ from stores.cluster import Cluster
 
 SETTINGS = {"goosefs.master.audit.logging.enabled": "false", "goosefs.worker.tieredstore.level0.dirs.quota": "2GB"}
 FILES, FILE_BYTES = 4, 64 * MIB
+# With the owner, the owning group, the mask and others, an ACL has ten entries. The reader matches none of these.
+NAMED_ENTRIES = "user:u1:r-x,user:u2:r-x,user:u3:r-x,group:g1:r-x,group:g2:r-x,group:g3:r-x"
+DIRECTORIES = ["/", "/team", "/team/table", "/team/table/day"]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -91,11 +98,52 @@ def metadata(run: Run) -> Iterator[Figure]:
     yield from compare(run, sides, "status calls per second, 64 in flight", status(run.scaled(100_000), 64), 0.85)
 
 
+def start_reader(run: Run, name: str, files: int, binary: str | None = None) -> Side:
+    """Returns a cluster with files in the deepest of `DIRECTORIES`, and a client that owns none of them."""
+    directory = run.directory / name
+    directory.mkdir()
+    cluster = run.cleanup.enter_context(contextlib.closing(Cluster(directory, SETTINGS, binary=binary))).start()
+    target = f"gfs://{cluster.address}"
+    with contextlib.closing(Driver.start(target, directory, "--write-type=MUST_CACHE")) as writer:
+        cluster.cli("fs", "mkdir", DIRECTORIES[-1])
+        writer.run("write", DIRECTORIES[-1], files, in_flight=64)
+    reader = Driver.start(target, directory, environment={"GOOSEFS_AUTH_USERNAME": "nobody"})
+    run.cleanup.callback(reader.close)
+    return Side(cluster, reader)
+
+
+def acls(run: Run) -> Iterator[Figure]:
+    files = run.scaled(1000)
+    calls = run.scaled(100_000)
+    sides = {name: start_reader(run, name, files) for name in ("plain", "acls")}
+    if baseline := os.environ.get("GOOSEFS_BENCH_BASELINE"):
+        sides["baseline"] = start_reader(run, "baseline", files, baseline)
+    for directory in DIRECTORIES:
+        sides["acls"].cluster.cli("fs", "setfacl", "-m", NAMED_ENTRIES, directory)
+
+    samples: dict[str, list[float]] = {name: [] for name in sides}
+    for _ in range(run.rounds + 1):
+        for name, side in sides.items():
+            samples[name].append(calls / side.driver.run("stat", DIRECTORIES[-1], files, calls=calls, in_flight=64))
+    # The first round warms up.
+    rates = {name: statistics.median(values[1:]) for name, values in samples.items()}
+
+    def figure(what: str, name: str, reference: str, target: float) -> Figure:
+        share = rates[name] / rates[reference]
+        measured = f"{rates[name]:,.0f} against {rates[reference]:,.0f}: {share:.0%}"
+        return Figure(f"status calls per second, 64 in flight, {what}", measured, f"≥ {target:.0%}", share >= target)
+
+    yield figure("with a ten-entry ACL on each directory", "acls", "plain", 0.9)
+    if baseline:
+        yield figure("without ACLs, against the baseline binary", "plain", "baseline", 1)
+
+
 if __name__ == "__main__":
     main(
         {
             "tcp": lambda run: reads(run, short_circuit=False),
             "short-circuit": lambda run: reads(run, short_circuit=True),
             "metadata": metadata,
+            "acls": acls,
         }
     )
