@@ -120,6 +120,8 @@ TRANSCRIPTS = {
     "job cancel": [JOB, ("job cancel 1", "already finished")],
     "job free": [JOB, ("job free {d}", "1 file"), UNCACHED],
     "job leader": [("job leader", r":\d+$")],
+    "limit set": [("limit set --ns {ns} --unevictable 3GB", 0), ("ns stat {ns}", "limit=3.00GB")],
+    "limit ls": [("limit ls", "^default-user +- +jobs +- +64$")],
     "job ls": [JOB, ("job ls", "LOAD +COMPLETED +100% .* {d}$")],
     "job persist": [
         ("fs cp {d}/f {d}/g -Dgoosefs.user.file.writetype.default=MUST_CACHE", 0),
