@@ -12,7 +12,7 @@ use fuser::{Errno, INodeNo};
 use std::ffi::OsStr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use types::{AclAction, AclChange, AclEntry, AclError, AclScope, ErrorKind};
+use types::{AclAction, AclChange, AclError, AclScope, ErrorKind};
 
 const ACCESS_XATTR: &str = "system.posix_acl_access";
 const DEFAULT_XATTR: &str = "system.posix_acl_default";
