@@ -33,8 +33,9 @@ impl FileSystem {
         self.proxied(user, None)
     }
 
-    /// Like [`FileSystem::as_user`], but masters and workers check permissions with exactly `groups` instead of their
-    /// own mapping. The first one is the primary group. Servers of earlier releases ignore the groups.
+    /// Like [`FileSystem::as_user`], but masters and workers check permissions with `groups` instead of their
+    /// operating system's. The first one is the primary group, and the user's journaled groups are added. Servers of
+    /// earlier releases ignore the groups.
     ///
     /// This client's user must be the superuser or a proxy for `user`, even if it is `user` itself. Membership of the
     /// supergroup can be neither gained nor lost. Calls fail with `Denied` above 4,096 groups, 255 bytes per name or

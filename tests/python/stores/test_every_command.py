@@ -325,6 +325,24 @@ def test_s3_commands(shared):
     assert "there is no access key" in shared.run("s3key", "revoke", endpoint.key_id).stderr
 
 
+@covers("group add", "group remove", "group ls", "user disable", "user enable", "user show")
+def test_user_and_group_commands(shared):
+    shared.cli("group", "add", "crew", "kim", "lee", "kim")
+    assert re.search("crew +kim, lee\n", shared.cli("group", "ls"))
+    assert "max is not in" in shared.run("group", "remove", "crew", "kim", "max").stderr
+    assert "no colon" in shared.run("group", "add", "a:b").stderr
+    shared.cli("group", "remove", "crew", "lee")
+    assert json.loads(shared.cli("group", "ls", "crew", "--json")) == {"group": "crew", "users": ["kim"]}
+    shared.cli("user", "disable", "kim")
+    assert "kim is disabled" in shared.run("fs", "ls", "/", user="kim").stderr
+    assert re.search("disabled +true\n.*\ngroups +crew", shared.cli("user", "show", "kim"))
+    shared.cli("user", "enable", "kim")
+    shared.cli("fs", "ls", "/", user="kim")
+    shared.cli("group", "remove", "crew")
+    for verb in ("ls", "remove"):
+        assert "has no group crew" in shared.run("group", verb, "crew").stderr
+
+
 @covers("token create", "token ls", "token revoke", "cert revoke", "cert ls", "relay")
 def test_security_commands(tmp_path):
     with contextlib.closing(SecuredCluster(tmp_path)) as cluster:

@@ -12,15 +12,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::{Mode, WriteType};
 
-fn names(text: &str) -> Vec<String> {
+pub(super) fn names(text: &str) -> Vec<String> {
     text.split_whitespace().map(str::to_owned).collect()
 }
 
-fn in_groups(mount: &Mount, user: &str, groups: &str) -> Mount {
+pub(super) fn in_groups(mount: &Mount, user: &str, groups: &str) -> Mount {
     mount.with_client(mount.fs.as_user_in_groups(user, &names(groups)))
 }
 
-fn login_as(world: &World, user: &str) -> Mount {
+pub(super) fn login_as(world: &World, user: &str) -> Mount {
     world.s3.with_client(FileSystem::lazy(ClientConfig { user: user.to_owned(), ..world.cluster.client_config() }))
 }
 
@@ -29,7 +29,7 @@ fn proxy_login(groups: &[String]) -> Login {
 }
 
 /// Creates `team/file`, which only the group 34567 can reach.
-async fn team_file(mount: &Mount) -> Entry {
+pub(super) async fn team_file(mount: &Mount) -> Entry {
     mount.mkdir("team").await;
     let change = Change { mode: Some(Mode::new(0o2770)), group: Some("34567".into()), ..Change::default() };
     mount.files.change(&mount.at("team"), change).await.expect("changed");

@@ -17,4 +17,5 @@ mod refusals;
 mod repeated;
 mod rollback;
 mod stability;
+mod users;
 mod world;
