@@ -59,7 +59,8 @@ def presigned_status(cluster, name):
 
 
 def survives_ttl_check(cluster, path):
-    await_round(lambda: cluster.scrape(cluster.ports["web"], "goosefs_master_ttl_checks_total"))
+    context = cluster.authority.context(cluster.authority / "admin.pem")
+    await_round(lambda: json.loads(fetch(cluster.ports["web"], "/metrics/json", context).text)["Master.TtlChecks"])
     return cluster.run("fs", "stat", path).returncode == 0
 
 
@@ -74,6 +75,8 @@ def test_a_group_admits_every_kind_of_login_until_the_user_leaves(secured, name)
     assert all(__doc__ in user.cli("fs", "cat", f"/{name}/f") for user in logins)
     assert status() == 200
     secured.cli("group", "remove", name, name)
+    # The worker keeps its cached permission until the next heartbeat.
+    eventually(lambda: logins[0].run("fs", "cat", f"/{name}/f").returncode)
     assert all("may not read" in user.fails("fs", "cat", f"/{name}/f") for user in logins)
     assert status() == 403
 
@@ -213,6 +216,7 @@ def test_revoking_a_renewed_certificate_ends_the_older_ones(secured, name, tmp_p
         assert whoami(user)["user"] == name
 
 
+@pytest.mark.full
 def test_a_disabled_users_file_is_persisted_from_several_workers_after_a_failover(start_group, bucket, proxy, tmp_path):
     group = start_group(workers=2)
     group.admin.cli("ns", "create", "data", f"s3://{bucket.name}/", *store_flags(proxy.endpoint))
