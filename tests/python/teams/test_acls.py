@@ -63,7 +63,7 @@ def random_change(rng, is_directory):
     return rng.choices(changes, [6, 3, 4, 2, 1, 1])[0]
 
 
-@pytest.mark.parametrize("is_directory", [False, True])
+@pytest.mark.parametrize("is_directory", [pytest.param(False, marks=pytest.mark.full), True])
 def test_setfacl_gives_the_results_of_linux(cluster, bucket, tmp_path, is_directory):
     local = tmp_path / "entry"
     (local.mkdir if is_directory else local.touch)()
@@ -103,9 +103,9 @@ def test_a_default_acl_stays_effective_for_every_writer(cluster, bucket):
         assert (before["group"], before["mode"]) == ("risk", "660"), name
         bob.put_object(Bucket="data", Key=f"team/{name}/f", Body=b"by bob")
         assert rights(cluster, f"/data/team/{name}/f") == before
-        assert "denied" in refusal(cluster, "eve", "cat", f"/data/team/{name}/f").lower()
+        assert "eve may not" in refusal(cluster, "eve", "cat", f"/data/team/{name}/f")
 
-    bob.delete_object(Bucket="data", Key="team/put/f")
+    ann.delete_object(Bucket="data", Key="team/put/f")
     assert "team/put" not in cluster.cli("fs", "ls", "/data/team"), "an inherited ACL does not keep a directory"
 
 
@@ -114,12 +114,12 @@ def test_a_denied_user_cannot_read_or_copy_a_cached_file(cluster, bucket):
     cluster.cli("fs", "chmod", "777", "/data")
     assert cluster.cli("fs", "cat", "/data/f", user="eve") == "secret"
     cluster.cli("fs", "setfacl", "-m", "u:eve:-,u:ann:rw", "/data/f")
-    eventually(lambda: "denied" in cluster.run("fs", "cat", "/data/f", user="eve").stderr.lower())
-    with pytest.raises(Exception, match=r"(?i)denied"):
+    eventually(lambda: "eve may not" in cluster.run("fs", "cat", "/data/f", user="eve").stderr)
+    with pytest.raises(Exception, match="eve may not"):
         client_as(cluster, "eve").read_file("/data/f")
     with fails("AccessDenied"):
         read(s3_as(cluster, "eve"), "f")
-    assert "denied" in refusal(cluster, "eve", "distributedCp", "/data/f", "/data/copy").lower()
+    assert "eve may not" in refusal(cluster, "eve", "distributedCp", "/data/f", "/data/copy")
     assert "ACL" in refusal(cluster, "ann", "setfacl", "-b", "/data/f")
     cluster.cli("fs", "distributedCp", "/data/f", "/data/copy", user="ann")
     assert rights(cluster, "/data/copy")["mode"] == "600"
