@@ -100,7 +100,7 @@ impl Gate {
         };
         let why = match error.get_ref()?.downcast_ref()? {
             rustls::Error::AlertReceived(alert) => self.security.shared.expiry_problem().unwrap_or_else(|| {
-                format!("the client does not trust this server ({alert:?}); the client's error names the cause")
+                format!("the client does not trust this server ({alert:?}); it may belong to another cluster")
             }),
             other => format!("the TLS handshake failed: {}", explain(other)),
         };
