@@ -84,10 +84,10 @@ def test_the_owner_of_its_directory_cannot_get_at_a_backup(lake, bob, home):
 def test_a_backup_stays_private_under_another_name(lake, bob, home, command):
     path = f"{home}/latest"
     lake.cli("fs", command, back_up(lake, home), path)
-    assert "denied" in bob.fails("fs", "cat", path, errors="replace").lower()
+    assert "bob may not read" in bob.fails("fs", "cat", path, errors="replace")
     lake.cli("fs", "persist", path)
     bob.cli("fs", "rm", "--goosefsOnly", path)
-    assert "denied" in bob.fails("fs", "cat", path, errors="replace").lower()
+    assert "bob may not read" in bob.fails("fs", "cat", path, errors="replace")
 
 
 def test_an_old_backup_in_another_store_is_private(lake, bob, tmp_path):

@@ -1,12 +1,17 @@
 """The other accounts of a host find no data and no names in the servers' directories."""
 
 import os
+import re
 import stat
+import subprocess
 
 import pytest
 from goosefs import WriteType
 
+from conftest import get
+
 SECRET = "salaries-of-2026"
+NOBODY = 65534
 
 
 @pytest.fixture(autouse=True)
@@ -58,3 +63,23 @@ def test_new_and_existing_directories_are_closed_to_other_accounts(start_local, 
     assert cluster.start().cli("fs", "cat", f"/{SECRET}") == SECRET
     check()
     assert {path: mode(path) for path in shared} == shared
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a directory to another account")
+def test_short_circuit_reads_need_no_access_to_the_cache_directory(start_local):
+    cluster = start_local()
+    data = b"cached" * 200_000
+    cluster.client().write_file("/f", data, write_type=WriteType.MustCache)
+    # Without its capabilities, root is a stranger to this directory, but can still load the binary's libraries.
+    blocks = cluster.directory / "cache/blocks"
+    os.chown(blocks, NOBODY, NOBODY)
+
+    def run_unprivileged(*command):
+        environment = cluster.environment | {"GOOSEFS_MASTER_ADDR": cluster.address}
+        setpriv = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"]
+        return subprocess.run([*setpriv, *command], env=environment, capture_output=True, timeout=120)
+
+    assert run_unprivileged("ls", blocks).returncode != 0
+    assert run_unprivileged(cluster.binary, "fs", "cat", "/f").stdout == data
+    metrics = get(cluster.ports["worker_web"], "/metrics/prometheus")
+    assert re.search(r"^goosefs_worker_lent_blocks\w* [1-9]", metrics, re.MULTILINE)
