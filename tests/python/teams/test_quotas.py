@@ -133,7 +133,7 @@ def test_a_namespace_limit_binds_everyone_and_shows_only_to_its_users(secured, a
     assert bob.name in page.text.partition("Quotas")[2]
 
 
-@pytest.mark.parametrize("limit", ["0", "3MB", "4MB"])
+@pytest.mark.parametrize("limit", ["3MB", "4MB"])
 def test_data_for_the_store_is_written_through(bob, limit):
     bob.limit(limit)
     data = os.urandom(4 * MIB + 5)
@@ -240,6 +240,17 @@ def test_a_mount_reports_edquot(secured, bob):
                 (mount.path / str(length)).write_bytes(bytes(length))
 
 
+@pytest.mark.skipif(bool(why_unavailable()), reason=why_unavailable() or "")
+def test_a_mount_writes_asynchronous_files_through(secured, bob):
+    secured.cli("ns", "setPolicy", "--wPolicy", "5", bob.name)
+    data = os.urandom(5 * MIB)
+    with Mount(secured, bob.home, "goosefs.user.block.size.bytes.default=2MB", site=bob.user.site.path) as mount:
+        for limit in ["0", "3MB"]:
+            bob.limit(limit)
+            (mount.path / limit).write_bytes(data)
+            assert (bob.store / limit).read_bytes() == data
+
+
 def test_hadoop_throws_a_quota_exception(cluster):
     cluster.cli("ns", "setPolicy", "--wPolicy", "1", "data")
     cluster.cli("limit", "set", "--ns", "data", "--unevictable", "1000")
@@ -249,13 +260,16 @@ def test_hadoop_throws_a_quota_exception(cluster):
 def test_an_official_client_is_refused_while_its_open_stream_holds_the_limit(tmp_path):
     with contextlib.closing(Cluster(tmp_path / "cluster")) as cluster:
         cluster.start().cli("limit", "set", "--ns", "/", "--unevictable", "8MB")
-        fs = cluster.client()
+        fs = cluster.client({"goosefs.user.file.replication.durable.min": "1"})
         stream = fs.create_file("/open", write_type=WriteType.MustCache)
         stream.write(bytes(6 * MIB))
         eventually(lambda: usage(cluster, "/", "namespace") >= 4 * MIB)
         with pytest.raises(Exception, match="unevictable limit is 8"):
             fs.write_file("/refused", bytes(5 * MIB), write_type=WriteType.MustCache)
         fs.write_file("/through", bytes(5 * MIB), write_type=WriteType.CacheThrough)
+        # This client cannot switch to the store after a worker has refused a block.
+        with pytest.raises(Exception, match="unevictable limit is 8"):
+            fs.write_file("/async", bytes(5 * MIB), write_type=WriteType.AsyncThrough)
 
 
 @pytest.mark.parametrize(
