@@ -20,6 +20,7 @@ import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.hdfs.HdfsConfiguration;
 import org.apache.hadoop.hdfs.MiniDFSCluster;
 import org.apache.hadoop.hdfs.MiniDFSNNTopology;
+import org.apache.hadoop.security.Groups;
 
 /**
  * Runs a MiniDFSCluster for hdfs.py until standard input closes. Each input line is a command with tab-separated
@@ -55,6 +56,8 @@ public final class MiniDfs {
   private MiniDfs(File data, File confDirectory, int datanodes, int namenodes) throws Exception {
     Configuration conf = new HdfsConfiguration();
     conf.addResource(new Path(new File(confDirectory, "core-site.xml").toURI()));
+    // The JVM has one group mapping, which keeps the settings of its first use.
+    Groups.getUserToGroupsMappingService(conf);
     MiniDFSNNTopology topology = MiniDFSNNTopology.simpleSingleNN(0, 0);
     if (namenodes > 1) {
       topology = MiniDFSNNTopology.simpleHATopology(namenodes);

@@ -4,6 +4,7 @@ import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Locale;
 import java.util.Set;
 import java.util.StringJoiner;
 import org.apache.hadoop.fs.ParentNotDirectoryException;
@@ -58,7 +59,7 @@ final class Acls {
       throw new IOException("\"" + name + "\" cannot be a name in an ACL; remove colons, commas and outer spaces");
     }
     String scope = entry.getScope() == AclEntryScope.DEFAULT ? "default:" : "";
-    return scope + entry.getType().toStringStable() + ":" + name;
+    return scope + entry.getType().name().toLowerCase(Locale.ROOT) + ":" + name;
   }
 
   /** The permission of an entry that has an ACL, for programs that predate {@code FileStatus.hasAcl}. */
