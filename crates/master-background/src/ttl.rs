@@ -167,7 +167,7 @@ impl Check<'_> {
         // Below a sync point, the next poll would load the metadata again.
         let would_reload = self.rule.ttl.action == TtlAction::DeleteOnlyGoosefs
             && self.sync_points.iter().any(|point| point.covers(self.mount, &path));
-        let only_frees = would_reload || !self.rule.ttl.removes(&inode);
+        let only_frees = would_reload || !self.fs.handle.read(|read| self.rule.ttl.removes(read, &inode)).await?;
         if !self.is_due(&inode) || (only_frees && shared.locations.of(container).is_empty()) {
             return Ok(());
         }

@@ -3,6 +3,7 @@
 use crate::key::{StateKey, inode_key, parse_u64};
 use crate::permission::Caller;
 use crate::record::{Inode, Record};
+use crate::rights::has_inherited_rights;
 use crate::store::{Family, Read, StoreError};
 use crate::txn::{after, fetch};
 use crate::walk::Resolved;
@@ -54,14 +55,16 @@ impl Ttl {
         UnixMs(now.0.saturating_sub_unsigned(self.lifetime_ms))
     }
 
-    /// Returns whether the action removes this file's inode. If a reload would make the file readable to more users or
-    /// lose its extended attributes, `DeleteOnlyGoosefs` only frees its blocks.
-    pub fn removes(self, inode: &Inode) -> bool {
-        match self.action {
+    /// Returns whether the action removes this file's inode. `DeleteOnlyGoosefs` only frees the blocks of a file with
+    /// extended attributes, or with restrictive rights of its own, which would use up the limit on remembered rights.
+    pub fn removes(self, read: &dyn Read, inode: &Inode) -> Result<bool, StoreError> {
+        Ok(match self.action {
             TtlAction::Free => false,
-            TtlAction::DeleteOnlyGoosefs => inode.access().is_public(Right::READ) && inode.xattrs.is_empty(),
+            TtlAction::DeleteOnlyGoosefs => {
+                inode.xattrs.is_empty() && (inode.access().is_public(Right::READ) || has_inherited_rights(read, inode)?)
+            }
             TtlAction::Delete => true,
-        }
+        })
     }
 
     /// Returns whether the action is due for this inode. Only [`TtlAction::Delete`] applies to unpersisted files.

@@ -24,7 +24,7 @@ def rights(cluster, path):
 
 def can_read(cluster, user, path):
     done = cluster.run("fs", "cat", path, user=user)
-    assert done.returncode == 0 or "denied" in done.stderr.lower(), done.stderr
+    assert done.returncode == 0 or f"{user} may not" in done.stderr, done.stderr
     return done.returncode == 0
 
 
@@ -135,9 +135,10 @@ def test_rights_outlive_a_ttl_active_sync_a_restart_and_a_restore(start_cluster,
         {"goosefs.master.ttl.checker.interval": "100ms", "goosefs.master.ufs.active.sync.interval": "100ms"}
     )
     bucket.put("synced/keep", b"x")
-    for key in [SECRET, "synced/f"]:
-        put_private(cluster, bucket, key)
-    cluster.cli("fs", "setTtl", "--action", "delete_only_goosefs", SECRET_PATH, "1ms")
+    put_private(cluster, bucket, "synced/f")
+    bucket.put("expiring", b"x")
+    cluster.cli("fs", "chown", "alice:hr", "/data/expiring")
+    cluster.cli("fs", "setTtl", "--action", "delete_only_goosefs", "/data/expiring", "1ms")
     cluster.cli("fs", "startSync", "/data/synced")
     bucket.delete("synced/f")
     eventually(lambda: report(cluster)["remembered"] == 2)
@@ -148,7 +149,17 @@ def test_rights_outlive_a_ttl_active_sync_a_restart_and_a_restore(start_cluster,
     bucket.put("synced/f", b"again")
     eventually(lambda: report(cluster)["remembered"] == 1, what="active sync to load the file")
     assert rights(cluster, "/data/synced/f") == PRIVATE
-    assert rights(cluster, SECRET_PATH) == PRIVATE
+    assert rights(cluster, "/data/expiring") == "alice:hr 644"
+
+
+def test_a_ttl_drops_the_metadata_of_a_granted_prefix(start_cluster, bucket):
+    cluster = start_cluster({"goosefs.master.ttl.checker.interval": "100ms"})
+    bucket.put("risk/f", b"x")
+    cluster.cli("fs", "grant", "alice:risk", "/data/risk")
+    cluster.cli("fs", "setTtl", "--action", "delete_only_goosefs", "/data/risk/f", "1ms")
+    eventually(lambda: "/data/risk/f" not in cluster.cli("fs", "getTtl"), what="the rule to end with its file")
+    assert report(cluster)["remembered"] == 0
+    assert rights(cluster, "/data/risk/f") == "alice:risk 660"
 
 
 def test_rights_lapse_only_when_the_store_confirms_absence(start_cluster, bucket, proxy):
@@ -212,7 +223,7 @@ def test_a_grant_covers_present_and_future_objects_without_listing_them(cluster,
         assert [user for user in ["alice", "amir", "guest"] if can_read(cluster, user, path)] == ["amir", "guest"]
     assert rights(cluster, "/data/risk/future") == "carol:risk 2770"
     cluster.cli("fs", "touch", "/data/risk/future/own", user="amir")
-    assert "denied" in cluster.run("fs", "touch", "/data/risk/future/other", user="guest").stderr.lower()
+    assert "guest may not" in cluster.run("fs", "touch", "/data/risk/future/other", user="guest").stderr
 
 
 def test_a_grant_only_looks_up_an_unloaded_prefix(cluster, bucket, proxy):

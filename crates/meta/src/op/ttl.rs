@@ -60,7 +60,9 @@ fn remove_expired(step: &mut Step<'_, '_>, container: ContainerId) -> Outcome {
         return Err(stale().into());
     }
     let target = resolved.last();
-    let is_due = ttl.removes(&target.inode) && owner.user == step.caller.user && ttl.is_due(&target.inode, step.wall);
+    let is_due = ttl.removes(step.read(), &target.inode)?
+        && owner.user == step.caller.user
+        && ttl.is_due(&target.inode, step.wall);
     // Dropping only the metadata would let the name return with a new inode id, and without its locks.
     let would_lose_locks = ttl.action != TtlAction::Delete && is_locked(step.read(), target.inode.id)?;
     if !is_due || would_lose_locks || pins(step.read())?.covers(step.read(), target.inode.id)? {
