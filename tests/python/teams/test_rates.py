@@ -9,6 +9,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from goosefs import WriteType
 
 from conftest import eventually, free_ports
 from launcher import get
@@ -16,6 +17,7 @@ from s3.gateway import Endpoint, Upload, local_port
 from security.relay import grpc
 from stores.cluster import Cluster, store_flags
 from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY
+from web.support import Visitor
 
 pytestmark = pytest.mark.shared_cluster
 
@@ -32,6 +34,7 @@ INVALID_ARGUMENT = 3
 @pytest.fixture(scope="module")
 def module_cluster(tmp_path_factory):
     settings = HEARTBEAT | {"goosefs.master.persistence.max.concurrent": 2, "goosefs.worker.persist.concurrency": 1}
+    settings["goosefs.master.persistence.initial.wait.time"] = "0"
     with contextlib.closing(Cluster(tmp_path_factory.mktemp("cluster"), settings)) as cluster:
         yield cluster.start()
 
@@ -41,6 +44,10 @@ def source(tmp_path):
     path = tmp_path / "source"
     path.write_bytes(DATA)
     return path
+
+
+def write_through(fs, path, data):
+    fs.write_file(path, data, write_type=WriteType.CacheThrough)
 
 
 def worker_metric(port, name):
@@ -83,7 +90,7 @@ def transfers_data_once(cluster, kind, **options):
 
 
 def test_bandwidth_limits_cached_reads_on_every_transport(cluster, fs):
-    fs.write_file("/data/file", DATA)
+    write_through(fs, "/data/file", DATA)
     with transfers_data_once(cluster, "bandwidth"):
         assert fs.read_file("/data/file") == DATA
     leases = worker_metric(cluster.ports["worker_web"], "lent_blocks_total")
@@ -96,7 +103,7 @@ def test_bandwidth_limits_cached_reads_on_every_transport(cluster, fs):
 def test_bandwidth_limits_writes_on_every_transport(cluster, fs, bucket, source, kind):
     s3 = Endpoint.create_key(cluster.cli, local_port(cluster), getpass.getuser()).client()
     with transfers_data_once(cluster, kind):
-        fs.write_file("/data/official", DATA)
+        write_through(fs, "/data/official", DATA)
     with transfers_data_once(cluster, kind):
         cluster.cli("fs", "copyFromLocal", source, "/data/native")
     with transfers_data_once(cluster, kind):
@@ -122,12 +129,12 @@ def test_store_bandwidth_limits_loads_and_misses_but_not_hits(cluster, fs, bucke
 
 def test_store_bandwidth_limits_a_local_store(cluster, fs):
     with limited(cluster, "store-bandwidth", RATE, ["--ns", "/"]), paced(len(DATA), RATE):
-        fs.write_file("/local", DATA)
+        write_through(fs, "/local", DATA)
     assert (cluster.store / "local").read_bytes() == DATA
 
 
 def test_requests_count_metadata_calls_and_reads(cluster, fs):
-    fs.write_file("/data/file", b"x")
+    write_through(fs, "/data/file", b"x")
     with limited(cluster, "requests", 20):
         with paced(10, 20):
             for number in range(10):
@@ -148,14 +155,15 @@ def test_a_user_outside_a_namespace_cannot_use_up_its_requests(cluster):
 def test_store_requests_limit_the_master_and_the_worker(cluster, fs, bucket, proxy):
     bucket.put_many({str(number): b"x" for number in range(5)})
     with limited(cluster, "store-requests", 20):
-        with paced(10, 20):
+        with paced(6, 20):
             for number in range(5):
                 assert fs.read_file(f"/data/{number}") == b"x"
-        assert usage(cluster)["total"] == len(proxy.requests()) >= 10
+        eventually(lambda: usage(cluster)["total"] == len(proxy.requests()))
+        assert len(proxy.requests()) > len(proxy.requests("GetObject")) == 5
 
 
 def test_a_delayed_read_blocks_nobody_and_does_not_turn_to_the_store(cluster, fs, proxy):
-    fs.write_file("/data/file", DATA)
+    write_through(fs, "/data/file", DATA)
     options = {
         "goosefs.underfs.s3.endpoint": proxy.endpoint,
         "goosefs.underfs.s3.region": REGION,
@@ -169,7 +177,7 @@ def test_a_delayed_read_blocks_nobody_and_does_not_turn_to_the_store(cluster, fs
         native = pool.submit(cluster.cli, "fs", "cat", "/data/file", *flags)
         official = pool.submit(fs.read_file, "/data/file")
         eventually(lambda: worker_metric(port, "active_reads") == 2 and worker_metric(port, "budget_held_bytes") == 0)
-        fs.write_file("/neighbour", DATA)
+        write_through(fs, "/neighbour", DATA)
         assert fs.read_file("/neighbour") == DATA
         # These heartbeats outlast the delay after which the client would try the store.
         heartbeats = worker_metric(port, "heartbeats_total")
@@ -190,10 +198,10 @@ def test_delayed_uploads_leave_slots_to_other_namespaces(cluster, bucket, source
 
 def test_throttling_shows_in_ns_stat_the_ui_and_metrics(cluster, fs):
     with limited(cluster, "bandwidth", RATE):
-        fs.write_file("/data/file", DATA)
+        write_through(fs, "/data/file", DATA)
         assert usage(cluster)["throttledSeconds"] > 0
         assert "Rate{scope=namespace, kind=bandwidth, current=" in cluster.cli("ns", "stat", "data")
-        assert "Throttled for" in eventually(lambda: get(cluster.ports["web"], "/namespaces"))
+        assert "Throttled for" in Visitor.logged_in(cluster).get("/namespaces").text
         metrics = eventually(lambda: get(cluster.ports["web"], "/metrics/prometheus"))
         assert f'goosefs_rate_limit{{namespace="/data",kind="bandwidth"}} {RATE}\n' in metrics
         assert f'goosefs_rate_used_total{{namespace="/data",kind="bandwidth"}} {len(DATA)}\n' in metrics

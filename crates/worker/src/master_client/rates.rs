@@ -7,8 +7,8 @@ use tokio::time::timeout;
 use types::{MountId, RateKind};
 use ufs::{RateCoordinator, RateKey, RateLimits};
 
-/// How long limited traffic waits for the leader before it continues at this worker's share.
-const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long limited traffic waits for the leader before it continues at this worker's share. It outlasts a failover.
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[tonic::async_trait]
 impl RateCoordinator for MasterLink {
