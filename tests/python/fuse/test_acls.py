@@ -118,6 +118,8 @@ def test_acls_cost_no_master_requests(shared, start_scratch, start_user):
             for _ in range(10):
                 ann.stat(path)
                 ann.read_file(path)
+        # A client asks for the masters when it connects.
+        del calls["ListMasters"]
         counts.append(calls)
     assert counts[0] == counts[1] and counts[0].total() >= 10
 

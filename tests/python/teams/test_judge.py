@@ -4,13 +4,13 @@ import dataclasses
 import errno
 import os
 import random
-import re
 import subprocess
 from pathlib import Path
 
 import pytest
 
-from conftest import eventually, get, rounds
+from conftest import eventually, rounds
+from freshness.support import metric
 from fuse.conftest import NO_TIMEOUTS, fuse_device, needs_root, start_mount, start_process  # noqa: F401
 from fuse.process import Process
 from fuse.tools import program
@@ -193,15 +193,11 @@ class Judge:
         return path
 
     def expire(self):
-        def has_expired():
-            page = get(self.cluster.ports["web"], "/metrics/prometheus") or ""
-            return re.search(r"^goosefs_master_metadata_expired\w* [1-9]", page, re.MULTILINE)
-
         # Only loaded entries expire.
         self.put()
         self.cluster.overrides = EXPIRY
         self.cluster.restart()
-        eventually(has_expired, 120, "metadata to expire")
+        eventually(lambda: metric(self.cluster, "MetadataExpired") > 0, 60, "metadata to expire")
         self.cluster.overrides = {}
         self.cluster.restart()
         return "d"
