@@ -15,7 +15,7 @@ impl Files {
     /// Returns a handle that clears the bits of `umask` from the modes of new files and directories, except in a
     /// directory that has a default ACL. Give its calls the modes before the umask, such as 0666.
     pub fn with_umask(&self, umask: u16) -> Files {
-        Files { creation: Creation { umask: Some(umask & 0o777), ..self.creation }, ..self.clone() }
+        Files { creation: Creation { umask: Some(umask), ..self.creation }, ..self.clone() }
     }
 
     /// Returns a handle whose new files and directories take the group of their directory, as on HDFS. It has no effect

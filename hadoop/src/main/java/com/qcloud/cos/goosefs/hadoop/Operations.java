@@ -205,9 +205,10 @@ class Operations {
 
   private static int unmasked(FsPermission permission) {
     FsPermission unmasked = permission.getUnmasked();
-    return permission.toShort() | (unmasked == null ? 0 : unmasked.toShort() & 0777);
+    return permission.toShort() | (unmasked == null ? 0 : unmasked.toShort());
   }
 
+  /** Returns the bits that Hadoop has cleared, which include a requested sticky bit. */
   private static int umask(FsPermission permission) {
     return unmasked(permission) & ~permission.toShort();
   }

@@ -114,6 +114,10 @@ public class HdfsComparisonTest {
     for (int left = 1 + random.nextInt(3); left > 0; left--) {
       subjects.add((random.nextInt(isDirectory ? 2 : 16) == 0 ? "default:" : "") + pick(SUBJECTS));
     }
+    // HDFS discards a default ACL that has only a mask. GooseFS completes it, as Linux does.
+    if (subjects.contains("default:mask:")) {
+      subjects.add("default:other:");
+    }
     List<AclEntry> entries = new ArrayList<>();
     for (String subject : new TreeSet<>(subjects)) {
       FsAction action = FsAction.values()[random.nextInt(8) | random.nextInt(8)];
