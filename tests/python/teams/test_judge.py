@@ -182,11 +182,12 @@ class Judge:
 
     def delete_outside(self):
         path = self.pick()
-        objects = {key: data for key, data in self.bucket.contents(path).items() if f"{key}/".startswith(f"{path}/")}
-        listing = ["fs", "ls", "-f", f"/data/{os.path.dirname(path)}"]
+        objects = {key: self.bucket.get(key) for key in self.bucket.keys(path) if f"{key}/".startswith(f"{path}/")}
+        listing = ["fs", "ls", "-R", "-f", f"/data/{os.path.dirname(path)}"]
         for key in objects:
             self.bucket.delete(key)
-        assert f"/data/{path}" not in self.cluster.cli(*listing).split()
+        # The files must go. A private directory may stay.
+        assert {f"/data/{key}" for key in objects}.isdisjoint(self.cluster.cli(*listing).split())
         for key, data in objects.items():
             self.bucket.put(key, data)
         assert f"/data/{path}" in self.cluster.cli(*listing).split()
