@@ -17,6 +17,7 @@ mod id;
 mod path;
 mod policy;
 mod principal;
+mod quirk;
 mod rate;
 mod reason;
 mod recent;
@@ -48,6 +49,7 @@ pub use id::{
 pub use path::{GfsPath, MAX_DEPTH, MAX_NAME_BYTES, MAX_PATH_BYTES, Name, PathError};
 pub use policy::{CachePolicy, CacheShare, ChecksumKind, LoadMetadata, PersistenceState, ReadPolicy, WriteType};
 pub use principal::{Mode, Principal, Proof, Right};
+pub use quirk::{Quirk, Quirks};
 pub use rate::{Pacer, RateKind};
 pub use reason::Reason;
 pub use recent::RecentMap;

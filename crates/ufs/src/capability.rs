@@ -37,4 +37,6 @@ pub struct Capabilities {
     pub directories: bool,
     /// A listing may miss recent writes and show recently deleted objects. A lookup of one key is always current.
     pub lagging_listings: bool,
+    /// The differences from Amazon S3 that are known so far. Empty for other kinds of store.
+    pub quirks: types::Quirks,
 }

@@ -235,6 +235,7 @@ impl UnderStore for HdfsStore {
             modes: true,
             directories: true,
             lagging_listings: false,
+            quirks: types::Quirks::NONE,
         }
     }
 

@@ -267,6 +267,7 @@ impl UnderStore for LocalStore {
             modes: true,
             directories: true,
             lagging_listings: false,
+            quirks: types::Quirks::NONE,
         }
     }
 

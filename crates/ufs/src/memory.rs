@@ -212,6 +212,7 @@ impl UnderStore for MemoryStore {
             modes: false,
             directories: false,
             lagging_listings: false,
+            quirks: types::Quirks::NONE,
         }
     }
 

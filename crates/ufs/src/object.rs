@@ -21,6 +21,7 @@ mod multipart;
 mod network;
 mod options;
 mod part;
+mod provider;
 mod read;
 mod relay;
 mod request;
@@ -41,7 +42,7 @@ use crate::store::{
     Writer,
 };
 use crate::tags::{Tags, set_tags_header};
-use crate::uri::{Scheme, StoreUri};
+use crate::uri::StoreUri;
 use crate::version::{ObjectVersion, VERSION_BATCH_MAX, VersionPage};
 use async_trait::async_trait;
 pub use copy::CopyDirectives;
@@ -53,15 +54,15 @@ use opendal::options::DeleteOptions;
 use opendal::raw::{OpDelete, Servicer};
 use opendal::{HttpTransporter, Metadata, OperationContext, Operator};
 pub use options::{BucketOptions, encryption_algorithm};
+use provider::Provider;
 pub use relay::{PartWriter, RelayedUpload};
-use request::Dialect;
 pub use s3::{Credential, S3Options};
 use scan::Depth;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
-use types::{Fingerprint, Mode, UnixMs, UsageMeter};
+use types::{Fingerprint, Mode, Quirk, Quirks, UnixMs, UsageMeter};
 
 /// Maximum key length in S3, including the prefix. COS has a slightly lower limit, and reports violations itself.
 pub(crate) const OBJECT_KEY_BYTES_MAX: usize = 1024;
@@ -81,9 +82,9 @@ struct Bucket {
     url: String,
     /// Precedes every key. Empty, or ends in a slash.
     prefix: String,
-    dialect: Dialect,
-    /// Other S3 servers, MinIO among them, accept a condition on a delete and ignore it.
-    is_aws: bool,
+    provider: &'static Provider,
+    /// The quirks that responses have revealed, beyond the provider's.
+    learned: parking_lot::Mutex<Quirks>,
     /// Empty until the kind of a COS bucket has been detected.
     is_accelerated: OnceCell<bool>,
     exclusive_creates: exclusive::ExclusiveCreates,
@@ -114,13 +115,13 @@ impl ObjectStore {
         let bucket = Bucket {
             uri: uri.to_string().into(),
             name: uri.bucket.clone(),
-            is_aws: s3::host_of(&url).is_some_and(|host| host.trim_end_matches(".cn").ends_with(".amazonaws.com")),
+            provider: Provider::of_bucket(uri.scheme, &url),
+            learned: parking_lot::Mutex::default(),
             is_accelerated: OnceCell::new_with(is_accelerated),
             exclusive_creates: exclusive::ExclusiveCreates::default(),
             part_etags: parking_lot::Mutex::default(),
             url,
             prefix: operator.info().root()[1..].to_owned(),
-            dialect: if uri.scheme == Scheme::Cos { Dialect::Cos } else { Dialect::S3 },
             options,
             context: operator.context().with_http_transport(transport.clone()),
             transport,
@@ -273,13 +274,13 @@ impl UnderStore for ObjectStore {
             etags: true,
             versions: !is_accelerated,
             conditional_read: true,
-            conditional_write: self.bucket.dialect == Dialect::S3,
-            exclusive_create: self.bucket.dialect == Dialect::S3,
-            conditional_delete: self.bucket.is_aws,
+            conditional_write: !self.bucket.has(Quirk::NoPutIfMatch),
+            exclusive_create: !self.bucket.has(Quirk::NoPutIfMatch),
+            conditional_delete: self.bucket.provider.enforces_conditions,
             modes: false,
             directories: is_accelerated,
-            // Amazon promises current listings. COS does not, and other servers are unknown.
-            lagging_listings: !is_accelerated && !self.bucket.is_aws,
+            lagging_listings: !is_accelerated && !self.bucket.provider.has_current_listings,
+            quirks: self.bucket.quirks(),
         }
     }
 
@@ -337,7 +338,7 @@ impl UnderStore for ObjectStore {
 
     fn splits_whole_read(&self, version: &Fingerprint) -> bool {
         let has_md5 = matches!(version, Fingerprint::Etag(tag) if checksum::looks_like_md5(tag));
-        self.bucket.dialect == Dialect::S3 && (self.bucket.url.starts_with("https://") || !has_md5)
+        !self.bucket.provider.reports_crc64 && (self.bucket.url.starts_with("https://") || !has_md5)
     }
 
     async fn write(&self, key: &Key, options: WriteOptions) -> Result<Box<dyn Writer>, UfsError> {
@@ -354,7 +355,7 @@ impl UnderStore for ObjectStore {
             None => None,
             Some(expected) => match self.bucket.head_expecting(Verb::Delete, key, Some(expected)).await? {
                 None => return Ok(Removal::Missing),
-                Some(_) => header_tag(expected).filter(|_| self.bucket.dialect == Dialect::S3),
+                Some(_) => header_tag(expected).filter(|_| !self.bucket.has(Quirk::NoDeleteIfMatch)),
             },
         };
         self.bucket.delete(key, if_match).await.map(|()| Removal::Deleted)
@@ -468,7 +469,7 @@ impl UnderStore for ObjectStore {
         if let Some(expected) = expected.filter(|_| found != expected) {
             return Err(self.bucket.changed_error(Verb::Stat, key, expected, found));
         }
-        let mut headers = headers::from_response(&head.headers, self.bucket.dialect);
+        let mut headers = headers::from_response(&head.headers, self.bucket.provider);
         if self.bucket.has_tags(&head.headers) {
             match self.tags(key).await {
                 Err(error) if matches!(error.failure(), Failure::Refused { .. } | Failure::Unsupported { .. }) => {}
@@ -493,7 +494,7 @@ impl UnderStore for ObjectStore {
         }
         self.bucket.check_key_length(Verb::MakeDir, &dir)?;
         let invalid = |words| self.bucket.error(Verb::MakeDir, &dir, Failure::BadRequest { words });
-        self.bucket.put_marker_with(&dir, &headers::to_request(headers, self.bucket.dialect).map_err(invalid)?).await
+        self.bucket.put_marker_with(&dir, &headers::to_request(headers, self.bucket.provider).map_err(invalid)?).await
     }
 
     async fn delete_versions(&self, objects: &[ObjectVersion]) -> Result<Vec<Result<Removal, UfsError>>, UfsError> {

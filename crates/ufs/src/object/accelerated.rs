@@ -3,7 +3,7 @@
 //! Such a bucket has real directories and an atomic rename, and lists only one directory per request. Reads, uploads
 //! and copies of files are the same as in any other bucket.
 
-use super::request::Dialect;
+use super::provider::Provider;
 use super::scan::Depth;
 use super::transport::text;
 use super::{Bucket, ObjectStore, info};
@@ -26,7 +26,7 @@ impl Bucket {
         let root = Key::root();
         match self.bucket_call(verb, Method::HEAD, &root).send().await {
             Ok(response) => {
-                let architecture = text(response.headers(), &Dialect::Cos.header("bucket-arch"));
+                let architecture = text(response.headers(), &Provider::COS.header("bucket-arch"));
                 Ok(architecture.is_some_and(|name| name.eq_ignore_ascii_case("OFS")))
             }
             Err(error) if error.kind().is_transient() => Err(error),
@@ -64,7 +64,7 @@ impl Hierarchy for Bucket {
             self.children(&key.to_dir(), None, 1).await?;
             return Ok(key.is_root().then(|| ObjectInfo::dir(Key::root())));
         };
-        let is_dir = text(&head.headers, &Dialect::Cos.header("file-mode-dir")).is_some_and(|flag| flag != "false");
+        let is_dir = text(&head.headers, &Provider::COS.header("file-mode-dir")).is_some_and(|flag| flag != "false");
         Ok(Some(info(if is_dir { key.to_dir() } else { name }, &head.version)))
     }
 

@@ -7,7 +7,7 @@ mod new_object;
 pub use new_object::CopyDirectives;
 
 use super::multipart::{Multipart, PART_BYTES_MAX, Receipt, Target, part_bytes};
-use super::request::{Call, Dialect, Head};
+use super::request::{Call, Head};
 use super::s3::host_of;
 use super::transport::text;
 use super::{ObjectStore, bare_tag, header_tag, xml};
@@ -169,7 +169,7 @@ impl CopyJob<'_> {
         let options = &bucket.options;
         let mut headers = self.vendor_headers(&["storage-class", "website-redirect-location"]);
         // A source with a KMS key keeps it. Otherwise the mount's encryption, if any, is at least as strong.
-        let algorithm = text(&self.source.headers, &bucket.dialect.header("server-side-encryption"));
+        let algorithm = text(&self.source.headers, &bucket.provider.header("server-side-encryption"));
         let is_unconfigured = options.encryption.is_empty() && options.customer_key.is_empty();
         if is_unconfigured || algorithm.is_some_and(|algorithm| algorithm.contains("kms")) {
             headers.extend(self.vendor_headers(&["server-side-encryption"]));
@@ -210,7 +210,7 @@ impl CopyJob<'_> {
 
     /// Returns the source's vendor headers whose names continue with one of `stems`.
     fn vendor_headers(&self, stems: &[&str]) -> HeaderMap {
-        let prefix = self.store.bucket.dialect.header_prefix();
+        let prefix = self.store.bucket.provider.header_prefix;
         self.source_headers(|name| {
             name.strip_prefix(prefix).is_some_and(|rest| stems.iter().any(|stem| rest.starts_with(stem)))
         })
@@ -252,10 +252,10 @@ fn with_source<'a>(mut call: Call<'a>, source: &ObjectVersion) -> Call<'a> {
         call = call.vendor_header("copy-source-if-match", tag);
     }
     for (name, value) in &bucket.options.customer_key {
-        call = call.vendor_header(&name.as_str().replace(bucket.dialect.header_prefix(), "copy-source-"), value);
+        call = call.vendor_header(&name.as_str().replace(bucket.provider.header_prefix, "copy-source-"), value);
     }
     // COS names the source bucket by its host.
-    let host = host_of(&bucket.url).filter(|host| bucket.dialect == Dialect::Cos && host.starts_with(&bucket.name));
+    let host = host_of(&bucket.url).filter(|host| bucket.provider.copies_by_host && host.starts_with(&bucket.name));
     let origin = host.unwrap_or_else(|| format!("/{}", bucket.name));
     call.vendor_header("copy-source", format!("{origin}/{}", bucket.encoded_path(&Key::unchecked(&source.key))))
 }

@@ -1,7 +1,7 @@
 //! Tencent Cloud Object Storage (COS), over its native protocol.
 
 use super::options::BucketOptions;
-use super::request::Dialect;
+use super::provider::Provider;
 use super::s3::{Credential, endpoint_url, service_url, virtual_host};
 use super::sign::SigningTransport;
 use super::{ObjectStore, bad_setting, credential, network};
@@ -53,7 +53,7 @@ impl CosOptions {
             endpoint: endpoint_url(properties, &endpoint)?,
             credential: Credential::from_properties(properties)?,
             is_accelerated: properties.flag(Setting::Accelerated)?,
-            common: BucketOptions::from_properties(properties, Dialect::Cos)?,
+            common: BucketOptions::from_properties(properties, &Provider::COS)?,
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Bulk deletion of recorded object versions.
 
-use super::request::{Dialect, is_addressable};
+use super::request::is_addressable;
 use super::{Bucket, fail, header_tag, xml};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
@@ -10,6 +10,7 @@ use futures::{StreamExt, stream};
 use http::Method;
 use quick_xml::escape::escape;
 use std::collections::HashMap;
+use types::Quirk;
 
 /// Concurrent requests for objects that must be deleted one by one.
 const SINGLES_IN_FLIGHT: usize = 32;
@@ -35,7 +36,7 @@ pub(super) async fn versions(
 async fn bulk(bucket: &Bucket, objects: &[ObjectVersion]) -> Result<HashMap<String, Failure>, UfsError> {
     let mut elements = String::new();
     for object in objects.iter().filter(|object| fits_bulk(bucket, object)) {
-        let tag = object.fingerprint.as_ref().and_then(header_tag).filter(|_| bucket.dialect == Dialect::S3);
+        let tag = object.fingerprint.as_ref().and_then(header_tag).filter(|_| !bucket.has(Quirk::NoDeleteIfMatch));
         let tag = tag.map(|tag| format!("<ETag>{}</ETag>", escape(&tag))).unwrap_or_default();
         elements += &format!("<Object><Key>{}{}</Key>{tag}</Object>", escape(&bucket.prefix), escape(&object.key));
     }

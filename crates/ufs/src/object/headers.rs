@@ -1,17 +1,17 @@
-//! Translates an object's stored headers between their S3 names and the store's dialect.
+//! Translates an object's stored headers between their S3 names and the provider's.
 
-use super::request::Dialect;
+use super::provider::Provider;
 use crate::headers::{CONTENT_HEADERS, METADATA_PREFIX, check_headers};
 use crate::tags::TAGS_HEADER;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::collections::BTreeMap;
 
-pub(super) fn to_request(headers: &BTreeMap<String, String>, dialect: Dialect) -> Result<HeaderMap, String> {
+pub(super) fn to_request(headers: &BTreeMap<String, String>, provider: &Provider) -> Result<HeaderMap, String> {
     check_headers(headers)?;
     let translate = |(name, value): (&String, &String)| {
         let name = match name.strip_prefix(METADATA_PREFIX) {
-            Some(rest) => dialect.header(&format!("meta-{rest}")),
-            None if name == TAGS_HEADER => dialect.header("tagging"),
+            Some(rest) => provider.header(&format!("meta-{rest}")),
+            None if name == TAGS_HEADER => provider.header("tagging"),
             None => HeaderName::try_from(name).expect("the name was checked"),
         };
         // SigV4 signs runs of spaces as one. Sending that form keeps the signature valid.
@@ -21,8 +21,8 @@ pub(super) fn to_request(headers: &BTreeMap<String, String>, dialect: Dialect) -
     Ok(headers.iter().map(translate).collect())
 }
 
-pub(super) fn from_response(headers: &HeaderMap, dialect: Dialect) -> BTreeMap<String, String> {
-    let metadata_prefix = dialect.header("meta-");
+pub(super) fn from_response(headers: &HeaderMap, provider: &Provider) -> BTreeMap<String, String> {
+    let metadata_prefix = provider.header("meta-");
     let translate = |(name, value): (&HeaderName, &HeaderValue)| {
         let name = match name.as_str().strip_prefix(metadata_prefix.as_str()) {
             Some(rest) => format!("{METADATA_PREFIX}{rest}"),

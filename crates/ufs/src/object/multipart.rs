@@ -1,6 +1,6 @@
 //! The life cycle of a multipart upload, shared by writes and large copies. An upload that is dropped is aborted.
 
-use super::request::{Call, Dialect};
+use super::request::Call;
 use super::{Bucket, ObjectStore, bare_tag, xml};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
@@ -163,7 +163,7 @@ impl Multipart {
             parts += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{}</ETag>{checksum}</Part>", escape(tag));
         }
         let mut call = store.bucket.call(*verb, Method::POST, key).query("uploadId", id);
-        if store.bucket.dialect == Dialect::S3 {
+        if store.bucket.provider.completes_with_customer_key {
             call = call.headers(&store.bucket.options.customer_key);
         }
         let call = call.xml(format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>"));

@@ -2,10 +2,10 @@
 
 use super::multipart::{PART_BYTES_MAX, PART_BYTES_MIN};
 use super::part::to_u64;
-use super::request::Dialect;
+use super::provider::Provider;
 use crate::error::UfsError;
 use crate::property::{CredentialSource, Properties, Setting, credential_sources};
-use crate::uri::{Scheme, StoreUri};
+use crate::uri::StoreUri;
 use http::{HeaderMap, HeaderValue};
 use opendal::raw::format_content_md5;
 use reqsign_core::hash::{base64_decode, base64_encode};
@@ -39,9 +39,9 @@ impl fmt::Debug for Proxy {
 }
 
 impl BucketOptions {
-    pub(super) fn from_properties(properties: &Properties<'_>, dialect: Dialect) -> Result<BucketOptions, UfsError> {
-        let header = |setting, suffix, value| headers(properties, dialect, setting, [(suffix, value)]);
-        let smallest_part = if dialect == Dialect::S3 { 5 << 20 } else { 1 << 20 };
+    pub(super) fn from_properties(properties: &Properties<'_>, provider: &Provider) -> Result<BucketOptions, UfsError> {
+        let header = |setting, suffix, value| headers(properties, provider, setting, [(suffix, value)]);
+        let smallest_part = provider.part_bytes_min;
         let sources = credential_sources(properties.text(Setting::Providers).unwrap_or(""));
         let class = properties.text(Setting::StorageClass).map(str::to_ascii_uppercase);
         let payer = (properties.flag(Setting::RequesterPays)? == Some(true)).then(|| "requester".to_owned());
@@ -59,7 +59,7 @@ impl BucketOptions {
         if properties.flag(Setting::Anonymous)? == Some(true) {
             options.credential_sources = vec![CredentialSource::Anonymous];
         }
-        options.read_encryption(properties, dialect)?;
+        options.read_encryption(properties, provider)?;
         Ok(options)
     }
 
@@ -80,7 +80,7 @@ impl BucketOptions {
         all.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
-    fn read_encryption(&mut self, properties: &Properties<'_>, dialect: Dialect) -> Result<(), UfsError> {
+    fn read_encryption(&mut self, properties: &Properties<'_>, provider: &Provider) -> Result<(), UfsError> {
         let key = properties.text(Setting::EncryptionKey);
         let implied = (properties.flag(Setting::Encrypt)? == Some(true)).then_some("AES256");
         let method = properties.text(Setting::Encryption).or(implied).map(str::to_ascii_uppercase);
@@ -89,17 +89,16 @@ impl BucketOptions {
         if context.is_some() && !is_kms {
             return Err(properties.invalid(Setting::EncryptionContext, "requires the algorithm SSE-KMS"));
         }
-        let algorithm = match (method.as_deref(), dialect) {
-            (None, _) => None,
-            (Some("AES256" | "SSE-S3" | "SSE-COS"), _) => Some("AES256"),
-            (Some("SSE-KMS"), Dialect::Cos) => Some("cos/kms"),
-            (Some("SSE-KMS"), Dialect::S3) => Some("aws:kms"),
-            (Some("DSSE-KMS"), Dialect::S3) => Some("aws:kms:dsse"),
-            (Some("SSE-C"), _) => {
-                self.customer_key = customer_key(properties, dialect, key)?;
+        let algorithm = match method.as_deref() {
+            None => None,
+            Some("AES256" | "SSE-S3" | "SSE-COS") => Some("AES256"),
+            Some("SSE-KMS") if provider.kms_algorithm.is_some() => provider.kms_algorithm,
+            Some("DSSE-KMS") if provider.dual_kms_algorithm.is_some() => provider.dual_kms_algorithm,
+            Some("SSE-C") => {
+                self.customer_key = customer_key(properties, provider, key)?;
                 return Ok(());
             }
-            (Some(other), _) => {
+            Some(other) => {
                 let reason = format!("is {other:?}, which is not supported; use SSE-S3, SSE-COS, SSE-KMS or SSE-C");
                 return Err(properties.invalid(Setting::Encryption, &reason));
             }
@@ -107,16 +106,12 @@ impl BucketOptions {
         if key.is_some() && !is_kms {
             return Err(properties.invalid(Setting::EncryptionKey, "requires the algorithm SSE-KMS or SSE-C"));
         }
-        let key_header = match dialect {
-            Dialect::S3 => "server-side-encryption-aws-kms-key-id",
-            Dialect::Cos => "server-side-encryption-cos-kms-key-id",
-        };
         let values = [
             ("server-side-encryption", algorithm.map(str::to_owned)),
-            (key_header, key.map(str::to_owned)),
+            (provider.kms_key_header, key.map(str::to_owned)),
             ("server-side-encryption-context", context.map(|context| base64_encode(context.as_bytes()))),
         ];
-        self.encryption = headers(properties, dialect, Setting::EncryptionKey, values)?;
+        self.encryption = headers(properties, provider, Setting::EncryptionKey, values)?;
         Ok(())
     }
 }
@@ -125,16 +120,12 @@ impl BucketOptions {
 /// Returns `None` for SSE-C, and for a mount that leaves encryption to the bucket. It needs no secrets.
 pub fn encryption_algorithm(uri: &str, properties: &BTreeMap<String, String>) -> Option<String> {
     let (uri, secrets, mut options) = (StoreUri::parse(uri).ok()?, BTreeMap::new(), BucketOptions::default());
-    let dialect = match uri.scheme {
-        Scheme::S3 => Dialect::S3,
-        Scheme::Cos => Dialect::Cos,
-        Scheme::Local | Scheme::Hdfs | Scheme::Ofs | Scheme::Memory => return None,
-    };
-    options.read_encryption(&Properties::check(&uri, properties, &secrets).ok()?, dialect).ok()?;
-    Some(options.encryption.get(dialect.header("server-side-encryption"))?.to_str().ok()?.to_owned())
+    let provider = Provider::of_scheme(uri.scheme)?;
+    options.read_encryption(&Properties::check(&uri, properties, &secrets).ok()?, provider).ok()?;
+    Some(options.encryption.get(provider.header("server-side-encryption"))?.to_str().ok()?.to_owned())
 }
 
-fn customer_key(properties: &Properties<'_>, dialect: Dialect, key: Option<&str>) -> Result<HeaderMap, UfsError> {
+fn customer_key(properties: &Properties<'_>, provider: &Provider, key: Option<&str>) -> Result<HeaderMap, UfsError> {
     let raw = key.and_then(|key| base64_decode(key).ok()).filter(|raw| raw.len() == 32);
     let raw = raw.ok_or_else(|| properties.invalid(Setting::EncryptionKey, "must be a 256-bit key in base 64"))?;
     let values = [
@@ -142,13 +133,13 @@ fn customer_key(properties: &Properties<'_>, dialect: Dialect, key: Option<&str>
         ("server-side-encryption-customer-key", Some(base64_encode(&raw))),
         ("server-side-encryption-customer-key-md5", Some(format_content_md5(&raw))),
     ];
-    headers(properties, dialect, Setting::EncryptionKey, values)
+    headers(properties, provider, Setting::EncryptionKey, values)
 }
 
 /// Builds vendor headers from the values that are set. `Debug` does not show their values.
 fn headers<const N: usize>(
     properties: &Properties<'_>,
-    dialect: Dialect,
+    provider: &Provider,
     setting: Setting,
     values: [(&str, Option<String>); N],
 ) -> Result<HeaderMap, UfsError> {
@@ -158,7 +149,7 @@ fn headers<const N: usize>(
         let mut value =
             HeaderValue::try_from(value).map_err(|_| properties.invalid(setting, "is not printable text"))?;
         value.set_sensitive(true);
-        headers.insert(dialect.header(suffix), value);
+        headers.insert(provider.header(suffix), value);
     }
     Ok(headers)
 }

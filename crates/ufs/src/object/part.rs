@@ -3,7 +3,7 @@
 //! Incoming bytes are copied, because a `Bytes` can keep a much larger network buffer alive.
 
 use super::checksum::md5_of_stream;
-use super::request::{Call, Dialect};
+use super::request::Call;
 use crate::upload::{Reservation, UploadBuffers};
 use bytes::{Buf, Bytes};
 use crc_fast::{CrcAlgorithm, Digest};
@@ -128,7 +128,7 @@ impl Part {
     /// Makes this part the body of `call`, with its CRC32C if the store checks one.
     pub fn attach<'a>(&self, call: Call<'a>) -> Call<'a> {
         let call = self.attach_body(call);
-        if call.bucket.dialect == Dialect::S3 { call.vendor_header("checksum-crc32c", &self.crc32c) } else { call }
+        if call.bucket.provider.accepts_crc32c { call.vendor_header("checksum-crc32c", &self.crc32c) } else { call }
     }
 
     /// Like [`Part::attach`], with an MD5 instead, which needs no checksum algorithm to be declared for the upload.

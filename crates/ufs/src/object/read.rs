@@ -55,7 +55,7 @@ pub(super) async fn open(
         return Err(bucket.changed_error(Verb::Read, key, condition, found.as_ref()));
     }
     // A response gives only the number of tags.
-    let headers = raw_headers.filter(|raw| !bucket.has_tags(raw)).map(|raw| from_response(&raw, bucket.dialect));
+    let headers = raw_headers.filter(|raw| !bucket.has_tags(raw)).map(|raw| from_response(&raw, bucket.provider));
     let range_reader = RangeReader {
         bucket: bucket.clone(),
         key: key.clone(),

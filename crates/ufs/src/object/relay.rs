@@ -53,7 +53,7 @@ impl ObjectStore {
         key: &Key,
         headers: &BTreeMap<String, String>,
     ) -> Result<HeaderMap, UfsError> {
-        let translated = headers::to_request(headers, self.bucket.dialect);
+        let translated = headers::to_request(headers, self.bucket.provider);
         translated.map_err(|words| self.bucket.error(Verb::Write, key, Failure::BadRequest { words }))
     }
 
@@ -62,7 +62,7 @@ impl ObjectStore {
         let value = HeaderValue::try_from(tagging).ok().filter(|_| tagging.is_ascii()).ok_or_else(|| {
             self.bucket.error(Verb::Write, key, Failure::BadRequest { words: "the tags are not URL-encoded".into() })
         })?;
-        Ok((!tagging.is_empty()).then(|| (self.bucket.dialect.header("tagging"), value)).into_iter().collect())
+        Ok((!tagging.is_empty()).then(|| (self.bucket.provider.header("tagging"), value)).into_iter().collect())
     }
 }
 

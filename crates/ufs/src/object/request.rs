@@ -7,32 +7,11 @@ use crate::key::Key;
 use crate::store::Condition;
 use crate::version::ObjectVersion;
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH, LAST_MODIFIED};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, IF_MATCH, LAST_MODIFIED};
 use http::{Extensions, HeaderMap, HeaderName, Method, Request, Response};
 use opendal::Buffer;
 use opendal::raw::{format_content_md5, percent_encode_path};
 use serde::de::DeserializeOwned;
-
-/// The two variants of the S3 protocol.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Dialect {
-    S3,
-    Cos,
-}
-
-impl Dialect {
-    pub fn header_prefix(self) -> &'static str {
-        match self {
-            Dialect::S3 => "x-amz-",
-            Dialect::Cos => "x-cos-",
-        }
-    }
-
-    /// Returns the vendor header that ends in `suffix`.
-    pub fn header(self, suffix: &str) -> HeaderName {
-        HeaderName::try_from(format!("{}{suffix}", self.header_prefix())).expect("suffixes are valid header names")
-    }
-}
 
 /// A request that can be sent any number of times.
 #[derive(Clone)]
@@ -89,7 +68,7 @@ impl Bucket {
     }
 
     pub(super) fn version_id(&self, headers: &HeaderMap) -> Option<String> {
-        text(headers, &self.dialect.header("version-id")).filter(|id| *id != "null").map(str::to_owned)
+        text(headers, &self.provider.header("version-id")).filter(|id| *id != "null").map(str::to_owned)
     }
 }
 
@@ -114,9 +93,9 @@ impl Call<'_> {
         self
     }
 
-    /// Adds an `x-amz-` or `x-cos-` header.
+    /// Adds a header with the provider's prefix, such as `x-amz-`.
     pub fn vendor_header(self, suffix: &str, value: impl AsRef<[u8]>) -> Self {
-        let name = self.bucket.dialect.header(suffix);
+        let name = self.bucket.provider.header(suffix);
         self.header(name, value)
     }
 
@@ -149,11 +128,12 @@ impl Call<'_> {
 
     /// Sends the request with `condition` on its target, or without it if the store does not implement conditions.
     pub async fn send_if(&self, condition: &Condition) -> Result<Response<Bytes>, UfsError> {
-        let guard = match (condition, self.bucket.dialect) {
-            (Condition::Absent, Dialect::S3) => Some((IF_NONE_MATCH, "*".to_owned())),
-            (Condition::Absent, Dialect::Cos) => Some((Dialect::Cos.header("forbid-overwrite"), "true".to_owned())),
-            (Condition::Is(expected), Dialect::S3) => super::header_tag(expected).map(|tag| (IF_MATCH, tag)),
-            (Condition::Is(_), Dialect::Cos) | (Condition::Any, _) => None,
+        let if_absent = &self.bucket.provider.if_absent;
+        let guard = match condition {
+            Condition::Absent => Some((HeaderName::from_static(if_absent.name), if_absent.value.to_owned())),
+            Condition::Is(_) if self.bucket.has(types::Quirk::NoPutIfMatch) => None,
+            Condition::Is(expected) => super::header_tag(expected).map(|tag| (IF_MATCH, tag)),
+            Condition::Any => None,
         };
         if let Some((name, value)) = guard {
             match self.clone().header(name, value).send().await {

@@ -2,7 +2,7 @@
 
 use super::fail::Redactor;
 use super::options::BucketOptions;
-use super::request::Dialect;
+use super::provider::Provider;
 use super::sign::SigningTransport;
 use super::{ObjectStore, bad_setting, credential, network};
 use crate::error::UfsError;
@@ -81,7 +81,7 @@ impl S3Options {
             is_path_style: properties.flag(Setting::PathStyle)?.unwrap_or(endpoint.as_deref().is_some_and(is_local)),
             endpoint,
             credential: Credential::from_properties(properties)?,
-            common: BucketOptions::from_properties(properties, Dialect::S3)?,
+            common: BucketOptions::from_properties(properties, &Provider::S3)?,
         })
     }
 

@@ -1,7 +1,6 @@
 //! Stateless listing of a bucket: each call starts after a key and keeps no cursor. The keys are raw, so they need not
 //! be valid GooseFS paths.
 
-use super::request::Dialect;
 use super::{Bucket, fingerprint_of, xml};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
@@ -33,12 +32,12 @@ impl Bucket {
     ) -> Result<VersionPage, UfsError> {
         let full_prefix = format!("{}{prefix}", self.prefix);
         let mut base = self.bucket_call(verb, Method::GET, prefix);
-        let (start_name, next_name) = match self.dialect {
-            Dialect::S3 => {
+        let (start_name, next_name) = match self.provider.has_list_v2 {
+            true => {
                 base = base.query("list-type", "2");
                 ("start-after", "continuation-token")
             }
-            Dialect::Cos => ("marker", "marker"),
+            false => ("marker", "marker"),
         };
         if !full_prefix.is_empty() {
             base = base.query("prefix", &full_prefix);
@@ -49,7 +48,7 @@ impl Bucket {
         let mut position = after.filter(|after| *after > prefix.as_str()).map(|after| {
             // Unlike the `marker` parameter of COS, S3's `start-after` does not skip the keys below a common prefix.
             // Appending the highest code point skips them.
-            let skips_subtree = self.dialect == Dialect::S3 && depth == Depth::Level && after.ends_with('/');
+            let skips_subtree = self.provider.has_list_v2 && depth == Depth::Level && after.ends_with('/');
             (start_name, format!("{}{after}{}", self.prefix, if skips_subtree { "\u{10FFFF}" } else { "" }))
         });
         let mut objects: Vec<ObjectVersion> = Vec::new();
@@ -65,7 +64,7 @@ impl Bucket {
                     return Err(call.malformed(&format!("the key {:?} is outside the listed prefix", entry.key)));
                 }
                 // Only a listing of one level has common prefixes, which have no fingerprint.
-                if depth == Depth::Tree && self.dialect == Dialect::Cos && entry.fingerprint.is_none() {
+                if depth == Depth::Tree && self.provider.has_accelerated_buckets && entry.fingerprint.is_none() {
                     let message = "the bucket does not list recursively, so it seems to be metadata-accelerated; allow \
                                  HeadBucket, or set goosefs.underfs.cos.metadata.acceleration=true";
                     return Err(call.error(Failure::BadSetting { words: message.to_owned() }));

@@ -27,7 +27,7 @@ impl Bucket {
     }
 
     pub(super) fn has_tags(&self, headers: &http::HeaderMap) -> bool {
-        text(headers, &self.dialect.header("tagging-count")).is_some_and(|count| count != "0")
+        text(headers, &self.provider.header("tagging-count")).is_some_and(|count| count != "0")
     }
 
     fn tagging_call<'a>(&'a self, verb: Verb, method: Method, key: &'a Key) -> Result<Call<'a>, UfsError> {

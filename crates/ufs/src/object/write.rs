@@ -2,7 +2,7 @@
 
 use super::multipart::{Multipart, Receipt, Target, part_bytes};
 use super::part::{Part, PartBuffer};
-use super::request::{Dialect, Head};
+use super::request::Head;
 use super::transport::{CRC64, text};
 use super::{ObjectStore, bare_tag, checksum, copy, header_tag, headers, info};
 use crate::error::{Failure, UfsError, Verb};
@@ -47,7 +47,7 @@ pub(super) struct ObjectWriter {
 impl ObjectWriter {
     pub fn new(store: &ObjectStore, key: &Key, options: WriteOptions) -> Result<ObjectWriter, UfsError> {
         let invalid = |message| store.bucket.error(Verb::Write, key, Failure::BadRequest { words: message });
-        let mut headers = headers::to_request(&options.headers, store.bucket.dialect).map_err(invalid)?;
+        let mut headers = headers::to_request(&options.headers, store.bucket.provider).map_err(invalid)?;
         headers.extend(store.bucket.options.new_object_headers());
         Ok(ObjectWriter::with_headers(store, key, options, headers))
     }
@@ -125,7 +125,7 @@ impl ObjectWriter {
             Some(upload) => upload,
             None => {
                 let mut headers = self.headers.clone();
-                if self.store.bucket.dialect == Dialect::S3 {
+                if self.store.bucket.provider.accepts_crc32c {
                     headers.insert("x-amz-checksum-algorithm", HeaderValue::from_static("CRC32C"));
                 }
                 Multipart::begin(&self.store, Verb::Write, &self.key, headers, self.options.log.clone()).await?
@@ -133,7 +133,7 @@ impl ObjectWriter {
         };
         // Not every store reports the CRC32C of a copied part, so such an upload cannot declare that algorithm.
         let digest =
-            if self.has_prefix && self.store.bucket.dialect == Dialect::S3 { Digest::Md5 } else { Digest::Crc };
+            if self.has_prefix && self.store.bucket.provider.accepts_crc32c { Digest::Md5 } else { Digest::Crc };
         let upload = self.upload.insert(upload);
         upload.add_part(|target, number| send_part(target, number, part, digest)).await?;
         Ok(upload)
@@ -146,7 +146,7 @@ impl ObjectWriter {
         let call = part.attach(call);
         let is_exclusive = self.options.condition == Condition::Absent;
         let put = || async {
-            if !(is_exclusive && (bucket.is_aws || bucket.exclusive_creates.are_enforced())) {
+            if !(is_exclusive && (bucket.provider.enforces_conditions || bucket.exclusive_creates.are_enforced())) {
                 self.check_condition().await?;
             }
             call.send_if(&self.options.condition).await
@@ -157,7 +157,7 @@ impl ObjectWriter {
                     Some(written) => written,
                     None => self.verify(text(response.headers(), &ETAG).map(bare_tag)).await?,
                 };
-                if is_exclusive && !bucket.is_aws {
+                if is_exclusive && !bucket.provider.enforces_conditions {
                     bucket.exclusive_creates.record_create(&call, part.length).await;
                 }
                 Ok(written)
@@ -169,12 +169,13 @@ impl ObjectWriter {
     /// Describes the new object if the response to its PUT repeats a checksum of the bytes sent.
     async fn confirmed_by(&self, response: &HeaderMap, part: &Part) -> Option<ObjectInfo> {
         let tag = text(response, &ETAG).map(bare_tag).filter(|tag| !tag.is_empty())?;
-        let is_intact = match (crc64_of(response), text(response, &Dialect::S3.header("checksum-crc32c"))) {
-            (Some(crc), _) => crc == part.crc64,
-            (None, Some(crc)) => crc == part.crc32c,
-            (None, None) if part.length > MD5_BYTES_MAX => false,
-            (None, None) => checksum::md5_of_stream(part.clone().into_stream()).await.as_ref() == Some(&tag),
-        };
+        let is_intact =
+            match (crc64_of(response), text(response, &self.store.bucket.provider.header("checksum-crc32c"))) {
+                (Some(crc), _) => crc == part.crc64,
+                (None, Some(crc)) => crc == part.crc32c,
+                (None, None) if part.length > MD5_BYTES_MAX => false,
+                (None, None) => checksum::md5_of_stream(part.clone().into_stream()).await.as_ref() == Some(&tag),
+            };
         let version = ObjectVersion {
             key: self.key.to_string(),
             length: self.length,
@@ -301,7 +302,7 @@ async fn send_part(target: Arc<Target>, number: u64, part: Part, digest: Digest)
     Ok(Receipt {
         number,
         tag,
-        crc32c: (call.bucket.dialect == Dialect::S3 && digest == Digest::Crc).then_some(part.crc32c),
+        crc32c: (call.bucket.provider.accepts_crc32c && digest == Digest::Crc).then_some(part.crc32c),
     })
 }
 

@@ -6,7 +6,7 @@ use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::layered::RequestCost;
 use crate::object::multipart::{Multipart, PART_BYTES_MAX, part_bytes};
-use crate::object::request::Dialect;
+use crate::object::provider::Provider;
 use crate::object::write::ObjectWriter;
 use crate::object::{ObjectStore, bare_tag, info, xml};
 use crate::store::{Condition, ObjectInfo, WriteOptions, Writer};
@@ -63,7 +63,7 @@ impl ObjectStore {
                 headers.extend(job.metadata_headers());
                 directives.replaces_headers = true;
             }
-            headers.extend(directive_headers(&directives, self.bucket.dialect));
+            headers.extend(directive_headers(&directives, self.bucket.provider));
             let (store, source, to) = (self.clone(), source.clone(), to.clone());
             return Ok(Box::new(SingleCopy { store, source, to, headers, condition: condition.clone() }));
         }
@@ -91,12 +91,12 @@ impl ObjectStore {
     }
 }
 
-fn directive_headers(directives: &CopyDirectives, dialect: Dialect) -> HeaderMap {
-    let replace = HeaderValue::from_static(if dialect == Dialect::Cos { "Replaced" } else { "REPLACE" });
+fn directive_headers(directives: &CopyDirectives, provider: &Provider) -> HeaderMap {
+    let replace = HeaderValue::from_static(provider.replace_directive);
     [("metadata-directive", directives.replaces_headers), ("tagging-directive", directives.tagging.is_some())]
         .into_iter()
         .filter(|(_, replaces)| *replaces)
-        .map(|(name, _)| (dialect.header(name), replace.clone()))
+        .map(|(name, _)| (provider.header(name), replace.clone()))
         .collect()
 }
 

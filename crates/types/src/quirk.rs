@@ -1,0 +1,99 @@
+//! The ways in which an object store differs from Amazon S3.
+
+use serde::{Deserialize, Serialize};
+
+/// One difference, known for a provider or learned from a store's responses.
+///
+/// A variant's position is its bit in [`Quirks`], which is stored and sent, so new ones go at the end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Quirk {
+    /// `If-Match` on a write matches only an ETag without quotes.
+    UnquotedEtags,
+    NoPutIfAbsent,
+    NoPutIfMatch,
+    NoCompleteIfAbsent,
+    NoCompleteIfMatch,
+    NoCopyIfAbsent,
+    NoCopyIfMatch,
+    NoDeleteIfMatch,
+    /// UploadPartCopy is not implemented.
+    NoPartCopy,
+    /// All parts of an upload but the last must have one size, and the last must not be larger.
+    EqualParts,
+    /// Listings are not in byte order, as when `/` sorts lowest.
+    UnorderedListings,
+    /// A directory exists, and answers HEAD, without a marker object.
+    RealDirectories,
+}
+
+impl Quirk {
+    pub const ALL: &[Quirk] = &[
+        Quirk::UnquotedEtags,
+        Quirk::NoPutIfAbsent,
+        Quirk::NoPutIfMatch,
+        Quirk::NoCompleteIfAbsent,
+        Quirk::NoCompleteIfMatch,
+        Quirk::NoCopyIfAbsent,
+        Quirk::NoCopyIfMatch,
+        Quirk::NoDeleteIfMatch,
+        Quirk::NoPartCopy,
+        Quirk::EqualParts,
+        Quirk::UnorderedListings,
+        Quirk::RealDirectories,
+    ];
+
+    /// Returns the name that reports and mount properties use.
+    pub fn name(self) -> &'static str {
+        match self {
+            Quirk::UnquotedEtags => "unquoted-etags",
+            Quirk::NoPutIfAbsent => "no-put-if-absent",
+            Quirk::NoPutIfMatch => "no-put-if-match",
+            Quirk::NoCompleteIfAbsent => "no-complete-if-absent",
+            Quirk::NoCompleteIfMatch => "no-complete-if-match",
+            Quirk::NoCopyIfAbsent => "no-copy-if-absent",
+            Quirk::NoCopyIfMatch => "no-copy-if-match",
+            Quirk::NoDeleteIfMatch => "no-delete-if-match",
+            Quirk::NoPartCopy => "no-part-copy",
+            Quirk::EqualParts => "equal-parts",
+            Quirk::UnorderedListings => "unordered-listings",
+            Quirk::RealDirectories => "real-directories",
+        }
+    }
+
+    const fn bit(self) -> u32 {
+        1 << self as u32
+    }
+}
+
+/// A set of [`Quirk`]s. It keeps the bits of later releases.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Quirks(u32);
+
+impl Quirks {
+    pub const NONE: Quirks = Quirks(0);
+
+    pub const fn from_bits(bits: u32) -> Quirks {
+        Quirks(bits)
+    }
+
+    pub const fn bits(self) -> u32 {
+        self.0
+    }
+
+    pub const fn with(self, quirk: Quirk) -> Quirks {
+        Quirks(self.0 | quirk.bit())
+    }
+
+    pub const fn union(self, other: Quirks) -> Quirks {
+        Quirks(self.0 | other.0)
+    }
+
+    pub const fn contains(self, quirk: Quirk) -> bool {
+        self.0 & quirk.bit() != 0
+    }
+
+    pub fn iter(self) -> impl Iterator<Item = Quirk> {
+        Quirk::ALL.iter().copied().filter(move |quirk| self.contains(*quirk))
+    }
+}

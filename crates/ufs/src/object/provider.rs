@@ -1,0 +1,186 @@
+//! The providers of S3-like stores. Everything that depends on the vendor is a field of [`Provider`].
+//!
+//! A provider gives the defaults. A bucket adds the quirks that its responses reveal; see [`Bucket::learn`].
+
+use super::Bucket;
+use super::s3::host_of;
+use crate::uri::Scheme;
+use http::HeaderName;
+use types::{Quirk, Quirks};
+
+/// One vendor's variant of the S3 protocol, and the behaviour that the vendor documents.
+#[derive(Debug)]
+pub(super) struct Provider {
+    pub header_prefix: &'static str,
+    pub quirks: Quirks,
+    /// The header that makes a write fail if the object exists.
+    pub if_absent: Header,
+    /// The vendor promises to enforce every condition. Other servers may accept one and ignore it.
+    pub enforces_conditions: bool,
+    /// The vendor promises that a listing shows all earlier writes and deletes.
+    pub has_current_listings: bool,
+    /// Listings use ListObjectsV2. Otherwise they use `marker`.
+    pub has_list_v2: bool,
+    /// Some buckets have real directories, and cannot be listed recursively.
+    pub has_accelerated_buckets: bool,
+    /// Uploads may carry `x-amz-checksum-crc32c`.
+    pub accepts_crc32c: bool,
+    /// Responses carry the CRC-64 of the whole object.
+    pub reports_crc64: bool,
+    pub part_bytes_min: u64,
+    /// The largest object that one request copies.
+    pub copy_bytes_max: u64,
+    /// A copy names the bucket of its source by its host.
+    pub copies_by_host: bool,
+    /// The value of a copy's metadata or tagging directive that replaces the source's.
+    pub replace_directive: &'static str,
+    /// The completion of an upload repeats the SSE-C headers.
+    pub completes_with_customer_key: bool,
+    /// The values of the `server-side-encryption` header for SSE-KMS and DSSE-KMS.
+    pub kms_algorithm: Option<&'static str>,
+    pub dual_kms_algorithm: Option<&'static str>,
+    /// The suffix of the header that names a KMS key.
+    pub kms_key_header: &'static str,
+}
+
+#[derive(Debug)]
+pub(super) struct Header {
+    pub name: &'static str,
+    pub value: &'static str,
+}
+
+/// The quirks of a store whose writes and deletes cannot depend on a version.
+const NO_IF_MATCH: Quirks = Quirks::NONE
+    .with(Quirk::NoPutIfMatch)
+    .with(Quirk::NoCompleteIfMatch)
+    .with(Quirk::NoCopyIfMatch)
+    .with(Quirk::NoDeleteIfMatch);
+
+impl Provider {
+    /// An unknown S3-compatible server.
+    pub const S3: Provider = Provider {
+        header_prefix: "x-amz-",
+        quirks: Quirks::NONE,
+        if_absent: Header { name: "if-none-match", value: "*" },
+        enforces_conditions: false,
+        has_current_listings: false,
+        has_list_v2: true,
+        has_accelerated_buckets: false,
+        accepts_crc32c: true,
+        reports_crc64: false,
+        part_bytes_min: 5 << 20,
+        copy_bytes_max: 5_000_000_000,
+        copies_by_host: false,
+        replace_directive: "REPLACE",
+        completes_with_customer_key: true,
+        kms_algorithm: Some("aws:kms"),
+        dual_kms_algorithm: Some("aws:kms:dsse"),
+        kms_key_header: "server-side-encryption-aws-kms-key-id",
+    };
+
+    const AWS: Provider = Provider { enforces_conditions: true, has_current_listings: true, ..Provider::S3 };
+
+    const R2: Provider =
+        Provider { quirks: Quirks::NONE.with(Quirk::EqualParts), has_current_listings: true, ..Provider::S3 };
+
+    pub const COS: Provider = Provider {
+        header_prefix: "x-cos-",
+        quirks: NO_IF_MATCH,
+        if_absent: Header { name: "x-cos-forbid-overwrite", value: "true" },
+        has_list_v2: false,
+        has_accelerated_buckets: true,
+        accepts_crc32c: false,
+        reports_crc64: true,
+        part_bytes_min: 1 << 20,
+        copies_by_host: true,
+        replace_directive: "Replaced",
+        completes_with_customer_key: false,
+        kms_algorithm: Some("cos/kms"),
+        dual_kms_algorithm: None,
+        kms_key_header: "server-side-encryption-cos-kms-key-id",
+        ..Provider::S3
+    };
+
+    /// Returns the provider whose protocol a scheme uses, or `None` if that is not like S3's.
+    pub fn of_scheme(scheme: Scheme) -> Option<&'static Provider> {
+        match scheme {
+            Scheme::S3 => Some(&Provider::S3),
+            Scheme::Cos => Some(&Provider::COS),
+            Scheme::Local | Scheme::Hdfs | Scheme::Ofs | Scheme::Memory => None,
+        }
+    }
+
+    /// Returns the provider of the bucket at `url`.
+    pub fn of_bucket(scheme: Scheme, url: &str) -> &'static Provider {
+        match host_of(url).filter(|_| scheme == Scheme::S3) {
+            Some(host) if is_amazon_s3(&host) => &Provider::AWS,
+            Some(host) if host.ends_with(".r2.cloudflarestorage.com") => &Provider::R2,
+            Some(_) | None => Provider::of_scheme(scheme).unwrap_or(&Provider::S3),
+        }
+    }
+
+    /// Returns the vendor header that ends in `suffix`.
+    pub fn header(&self, suffix: &str) -> HeaderName {
+        HeaderName::try_from(format!("{}{suffix}", self.header_prefix)).expect("suffixes are valid header names")
+    }
+}
+
+/// Returns whether `host` is an endpoint of S3 itself. Load balancers and instances have names in the same domain,
+/// whose first label their owner chooses.
+pub(super) fn is_amazon_s3(host: &str) -> bool {
+    let Some(name) = host.trim_end_matches(".cn").strip_suffix(".amazonaws.com") else { return false };
+    let is_s3 = |label: &str| label == "s3" || label.starts_with("s3-") || label.starts_with("s3express-");
+    let is_region = |label: &str| label.matches('-').count() >= 2 && label.ends_with(|c: char| c.is_ascii_digit());
+    let is_qualifier = |label: &str| matches!(label, "dualstack" | "vpce") || (is_region(label) && !is_s3(label));
+    name.rsplit('.').find(|label| !is_qualifier(label)).is_some_and(is_s3)
+}
+
+impl Bucket {
+    /// Returns the provider's quirks and the learned ones.
+    pub(super) fn quirks(&self) -> Quirks {
+        self.provider.quirks.union(*self.learned.lock())
+    }
+
+    pub(super) fn has(&self, quirk: Quirk) -> bool {
+        self.quirks().contains(quirk)
+    }
+
+    /// Remembers a quirk that a response has proved. The master records it with the mount.
+    pub(super) fn learn(&self, quirk: Quirk) {
+        if !self.has(quirk) {
+            tracing::info!(uri = %self.uri, quirk = quirk.name(), "the under store differs from Amazon S3; adapting");
+            let mut learned = self.learned.lock();
+            *learned = learned.with(quirk);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_endpoints_of_s3_are_trusted_to_enforce_conditions() {
+        let is_trusted = |host: &str| Provider::of_bucket(Scheme::S3, &format!("https://{host}/b")).enforces_conditions;
+        for host in [
+            "s3.amazonaws.com",
+            "b.s3.eu-west-1.amazonaws.com",
+            "b.s3-us-west-2.amazonaws.com",
+            "b.s3.cn-north-1.amazonaws.com.cn",
+            "b.s3-fips.dualstack.us-gov-east-1.amazonaws.com",
+            "bucket.vpce-1a2b-3c4d.s3.us-east-1.vpce.amazonaws.com",
+        ] {
+            assert!(is_trusted(host), "{host}");
+        }
+        for host in [
+            "s3-front-123.us-east-1.elb.amazonaws.com",
+            "s3-front-123.elb.us-east-1.amazonaws.com",
+            "s3.ec2-192-0-2-1.compute-1.amazonaws.com",
+            "ec2-192-0-2-1.eu-west-1.compute.amazonaws.com",
+            "vpce-1a2b.vpce-svc-0123.us-east-1.vpce.amazonaws.com",
+            "s3.amazonaws.com.example.org",
+        ] {
+            assert!(!is_trusted(host), "{host}");
+        }
+    }
+}
