@@ -318,6 +318,23 @@ lock_apt() {
   flock 8
 }
 
+# Installs Azurite from npm, and prints a directory that holds `azurite-blob` and the `node` to run it with.
+install_azurite() (
+  version=3.37.0
+  root=$cache/azurite-$version
+  node=$(conda_prefix nodejs 22) || unavailable "Azurite needs Node.js 22; put micromamba on PATH"
+  exec 9>"$cache/azurite.lock"
+  flock 9
+  if [ ! -x "$root/node_modules/.bin/node" ]; then
+    say "installing Azurite $version into $root"
+    rm -rf "$root"
+    PATH=$node/bin:$PATH npm install --prefix "$root" --loglevel error --ignore-scripts --no-audit --no-fund \
+      --no-update-notifier "azurite@$version" </dev/null >&2
+    ln -s "$node/bin/node" "$root/node_modules/.bin/node"
+  fi
+  printf '%s\n' "$root/node_modules/.bin"
+)
+
 # Unpacks Debian's packages into $1, because installing them would start a service. conda-forge has no promtool.
 unpack_prometheus() (
   exec </dev/null >&2
@@ -339,6 +356,7 @@ unpack_prometheus() (
 prepare() {
   mkdir -p "$cache"
   case $1 in
+    azurite) install_azurite ;;
     chromium | fio)
       command -v "$1" >/dev/null || require_apt "$1"
       lock_apt

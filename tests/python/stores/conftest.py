@@ -7,6 +7,7 @@ import shutil
 import pytest
 
 from prerequisites import prepare
+from stores.azure import Azurite
 from stores.cluster import Cluster
 from stores.proxy import Proxy
 from stores.s3 import Bucket, Server
@@ -28,6 +29,12 @@ def minio_server(tmp_path_factory):
     with Server("minio", tmp_path_factory.mktemp("minio"), LIGHT_MINIO) as server:
         yield server
     shutil.rmtree(server.directory / "data")
+
+
+@pytest.fixture(scope="session")
+def azurite_server(tmp_path_factory):
+    with Azurite(tmp_path_factory.mktemp("azurite")) as server:
+        yield server
 
 
 @pytest.fixture
