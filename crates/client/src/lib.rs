@@ -28,6 +28,8 @@ mod proxy;
 mod read;
 #[doc(hidden)]
 pub mod read_ahead;
+#[doc(hidden)]
+pub mod resumable;
 mod status;
 mod transport;
 mod units;

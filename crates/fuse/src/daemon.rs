@@ -210,7 +210,8 @@ async fn check(config: &Config, fs: &FileSystem) -> Result<(Entry, Identity), Er
         if resolve(&config.spool_dir).starts_with(&config.mount_point) {
             return Err(Error::SpoolInMount(config.spool_dir.clone()));
         }
-        Spool::open_in(&config.spool_dir).map_err(|source| Error::Spool { path: config.spool_dir.clone(), source })?;
+        client::resumable::Spool::open_in(&config.spool_dir)
+            .map_err(|source| Error::Spool { path: config.spool_dir.clone(), source })?;
     }
     Ok((root, identity))
 }

@@ -1,30 +1,22 @@
-//! Local copies of the data that is being changed.
-//!
-//! The files have no names, so nothing is left to clean up. The supervisor keeps a descriptor of each for the next
-//! daemon.
+//! The client's spool, extended to outlive the daemon: the supervisor keeps a descriptor of each file.
 
-use crate::budget::{length_of, to_usize};
 use crate::channel::{Channel, Message};
 use crate::error::Result;
 use crate::recovery::random_id;
 use bytes::Bytes;
+use client::resumable;
 use fuser::Errno;
 use parking_lot::{Mutex, MutexGuard};
 use std::fs::File;
 use std::io;
-use std::ops::Range;
+use std::ops::{Deref, Range};
 use std::os::fd::AsFd;
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use tokio::task::block_in_place;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// A directory with a limit on the total length of its files' data. Holes count in full.
 pub(crate) struct Spool {
-    directory: PathBuf,
-    limit_bytes: u64,
-    used_bytes: AtomicU64,
+    files: Arc<resumable::Spool>,
     supervisor: Arc<Channel>,
     /// Has one more reference for each stream whose data is not in the spool.
     unspooled: Mutex<Unspooled>,
@@ -35,57 +27,35 @@ pub(crate) struct Spool {
 #[derive(Clone, Default)]
 pub(crate) struct Unspooled(Arc<()>);
 
-/// A range of a file's content, at its own offsets in a sparse file.
+/// A [`resumable::SpoolFile`] that the supervisor keeps under `name`.
 pub(crate) struct SpoolFile {
     pub name: String,
     spool: Arc<Spool>,
-    file: File,
-    range: Range<u64>,
+    file: resumable::SpoolFile,
 }
 
 impl Spool {
     pub fn new(directory: PathBuf, limit_bytes: u64, supervisor: Arc<Channel>) -> Arc<Spool> {
-        let (used_bytes, unspooled, keeps_all_copies) = Default::default();
-        Arc::new(Spool { directory, limit_bytes, used_bytes, supervisor, unspooled, keeps_all_copies })
-    }
-
-    /// Opens an unnamed file, creating the directory if it is missing.
-    pub fn open_in(directory: &Path) -> io::Result<File> {
-        let open = || tempfile::tempfile_in(directory);
-        open().or_else(|_| std::fs::create_dir_all(directory).and_then(|()| open()))
+        Arc::new(Spool {
+            files: resumable::Spool::new(directory, limit_bytes, "goosefs.fuse.spool.quota"),
+            supervisor,
+            unspooled: Mutex::default(),
+            keeps_all_copies: AtomicBool::new(false),
+        })
     }
 
     /// Creates a file for the data from `start` on.
     pub fn create(self: &Arc<Spool>, start: u64) -> Result<SpoolFile> {
-        let open = || Spool::open_in(&self.directory).and_then(|file| file.set_len(start).map(|()| file));
-        let file = block_in_place(open).map_err(|error| self.errno(&error))?;
+        let file = self.files.create(start).map_err(errno)?;
         let name = format!("spool-{:032x}", random_id());
         // Without a supervisor there is no next daemon.
         self.supervisor.send(Message::Keep(name.clone(), file.as_fd())).ok();
-        Ok(SpoolFile { name, spool: self.clone(), file, range: start..start })
+        Ok(SpoolFile { name, spool: self.clone(), file })
     }
 
     /// Takes over a file of the previous daemon, even if it exceeds the limit.
     pub fn restore(self: &Arc<Spool>, name: String, file: File, start: u64) -> io::Result<SpoolFile> {
-        let range = start..file.metadata()?.len().max(start);
-        self.used_bytes.fetch_add(range.end - range.start, Relaxed);
-        Ok(SpoolFile { name, spool: self.clone(), file, range })
-    }
-
-    pub fn used_bytes(&self) -> u64 {
-        self.used_bytes.load(Relaxed)
-    }
-
-    pub fn has_space_for(&self, bytes: u64) -> bool {
-        self.used_bytes().saturating_add(bytes) <= self.limit_bytes
-    }
-
-    pub fn is_half_full(&self) -> bool {
-        self.used_bytes() >= self.limit_bytes / 2
-    }
-
-    pub fn is_nearly_full(&self) -> bool {
-        self.used_bytes() >= self.limit_bytes / 8 * 7
+        Ok(SpoolFile { name, spool: self.clone(), file: self.files.restore(file, start)? })
     }
 
     /// Makes streams keep their copies for as long as they fit, because a handover is waiting.
@@ -106,63 +76,46 @@ impl Spool {
     pub fn freeze_if_complete(&self) -> Option<MutexGuard<'_, Unspooled>> {
         Some(self.unspooled.lock()).filter(|unspooled| Arc::strong_count(&unspooled.0) == 1)
     }
+}
 
-    fn errno(&self, error: &io::Error) -> Errno {
-        tracing::warn!(directory = %self.directory.display(), %error, "cannot use the spool; {}", types::remedy(error));
-        match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Errno::ENOSPC,
-            io::ErrorKind::FileTooLarge => Errno::EFBIG,
-            _ => Errno::EIO,
-        }
+impl Deref for Spool {
+    type Target = resumable::Spool;
+
+    fn deref(&self) -> &resumable::Spool {
+        &self.files
     }
 }
 
 impl SpoolFile {
     pub fn end(&self) -> u64 {
-        self.range.end
+        self.file.range().end
     }
 
     pub fn read(&self, range: Range<u64>) -> Result<Bytes> {
-        let mut data = vec![0; to_usize(range.end - range.start)];
-        block_in_place(|| self.file.read_exact_at(&mut data, range.start)).map_err(|error| self.spool.errno(&error))?;
-        Ok(data.into())
+        self.file.read(range).map_err(errno)
     }
 
-    /// Writes `data` at or after the start, extending the file if necessary. A failure leaves the length unchanged.
     pub fn write(&mut self, offset: u64, data: &[u8]) -> Result<()> {
-        let end = self.range.end.max(offset + length_of(data));
-        self.change(self.range.start..end, |file| file.write_all_at(data, offset))
+        self.file.write(offset, data).map_err(errno)
     }
 
-    /// Changes the range that the file holds. Bytes that it gains are zeros. Errors: `ENOSPC` above the limit.
     pub fn resize(&mut self, range: Range<u64>) -> Result<()> {
-        self.change(range.clone(), |file| file.set_len(range.end))
-    }
-
-    fn change(&mut self, range: Range<u64>, apply: impl FnOnce(&File) -> io::Result<()>) -> Result<()> {
-        let Spool { used_bytes, limit_bytes, .. } = &*self.spool;
-        let (old_bytes, new_bytes) = (self.range.end - self.range.start, range.end - range.start);
-        let growth = new_bytes.saturating_sub(old_bytes);
-        let grow = |used: u64| used.checked_add(growth).filter(|used| used <= limit_bytes || growth == 0);
-        if let Err(used_bytes) = used_bytes.fetch_update(Relaxed, Relaxed, grow) {
-            tracing::warn!(used_bytes, needed_bytes = growth, "the spool is full; raise goosefs.fuse.spool.quota");
-            return Err(Errno::ENOSPC);
-        }
-        if let Err(error) = block_in_place(|| apply(&self.file)) {
-            used_bytes.fetch_sub(growth, Relaxed);
-            self.file.set_len(self.range.end)?;
-            return Err(self.spool.errno(&error));
-        }
-        used_bytes.fetch_sub(old_bytes.saturating_sub(new_bytes), Relaxed);
-        self.range = range;
-        Ok(())
+        self.file.resize(range).map_err(errno)
     }
 }
 
 impl Drop for SpoolFile {
     fn drop(&mut self) {
-        self.spool.used_bytes.fetch_sub(self.range.end - self.range.start, Relaxed);
         self.spool.supervisor.send(Message::Close(std::mem::take(&mut self.name))).ok();
+    }
+}
+
+fn errno(error: io::Error) -> Errno {
+    tracing::warn!("{error}");
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Errno::ENOSPC,
+        io::ErrorKind::FileTooLarge => Errno::EFBIG,
+        _ => Errno::EIO,
     }
 }
 

@@ -27,6 +27,8 @@ const LIST_LIFETIME: Duration = Duration::from_secs(30);
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before a failed refresh is retried.
 const REFRESH_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Minimum time between two refreshes that failed writes bring forward.
+const EARLY_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of gRPC connections to each worker.
 const GRPC_CONNECTIONS: usize = 1;
 /// How long a worker is avoided after a failure.
@@ -57,6 +59,7 @@ pub(crate) struct LiveWorkers {
 struct WorkersState {
     /// The last worker list, and the time of its next refresh.
     live: Option<(Arc<LiveWorkers>, Instant)>,
+    last_early_refresh: Option<Instant>,
     avoided: HashMap<WorkerId, Avoidance>,
     /// The workers that were slower than other holders of their blocks. They are still better than the under store.
     busy_until: HashMap<WorkerId, Instant>,
@@ -285,6 +288,17 @@ impl Workers {
         })
     }
 
+    /// Makes the next caller refresh the list, because no listed worker has accepted a write. Others may have returned.
+    pub(crate) fn expire_list(&self) {
+        let mut state = self.state.lock();
+        if state.last_early_refresh.is_none_or(|time| time.elapsed() >= EARLY_REFRESH_INTERVAL)
+            && let Some((_, refresh_at)) = &mut state.live
+        {
+            *refresh_at = Instant::now();
+            state.last_early_refresh = Some(Instant::now());
+        }
+    }
+
     pub(crate) fn is_avoided(&self, id: WorkerId) -> bool {
         self.state.lock().avoided.get(&id).is_some_and(Avoidance::is_active)
     }
@@ -409,7 +423,7 @@ impl Workers {
         self.avoid(worker, &Status::unavailable("the worker hangs"));
     }
 
-    fn probe<'a>(&'a self, worker: &'a WorkerStatus) -> BoxFuture<'a, bool> {
+    pub(crate) fn probe<'a>(&'a self, worker: &'a WorkerStatus) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             let last_probe = self.state.lock().last_probe.entry(worker.worker).or_default().clone();
             // One caller probes, and the others wait for its result.

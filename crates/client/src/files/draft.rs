@@ -69,11 +69,11 @@ pub(super) enum Content {
 /// An uncommitted generation, invisible to readers. Dropping it aborts the write in the background.
 pub struct Draft {
     pub(super) files: Files,
-    pub(super) entry: Entry,
+    pub(crate) entry: Entry,
     condition: Condition,
     /// The id of the begin. The commit has the next one, by which a master recognises a repeated begin after it.
     operation: OperationId,
-    pub(super) data: DataWriter,
+    pub(crate) data: DataWriter,
     /// Set for an append whose base may have cached blocks to hand over.
     pub(super) base: Option<Box<Base>>,
     fence: Option<SessionId>,

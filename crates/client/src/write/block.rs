@@ -54,8 +54,8 @@ impl BlockWrite {
         } else {
             live.fallback_targets(block, tries, is_healthy)
         };
-        if !is_async || file.ufs_path.is_empty() || block.index() > 0 {
-            // Avoided workers may have recovered, and this write cannot fall back to an upload instead.
+        if !is_async || file.ufs_path.is_empty() || block.index() > 0 || live.members.iter().all(is_avoided) {
+            // Avoided workers may have recovered, and this write cannot fall back to an upload through another one.
             candidates.extend(live.targets(block, tries, |worker| is_eligible(worker) && is_avoided(worker)));
         }
         let subject = format!("{path} ({block})");

@@ -4,6 +4,7 @@
 //! the upload, as the write type requires, and handles failures. `try_cache` moves a TRY_CACHE file to the under store.
 
 mod dispatch;
+mod holders;
 mod try_cache;
 
 use super::block::BlockWrite;

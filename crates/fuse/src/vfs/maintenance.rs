@@ -3,6 +3,7 @@
 use super::Vfs;
 use crate::edit::Editor;
 use crate::handle::Handle;
+use client::resumable::policy::commit_delay;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
@@ -13,10 +14,6 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const IDLE_FOR: Duration = Duration::from_secs(5);
 const AUTHORIZATIONS_MAX: usize = 8;
 const EARLY_COMMITS_MAX: usize = 8;
-/// An early commit starts this long before its interval ends, so that it is visible by then.
-const EARLY_COMMIT_LEAD: Duration = Duration::from_millis(1500);
-/// Each commit makes the store copy the whole file, so this length adds one more interval between early commits.
-const BYTES_PER_INTERVAL: u64 = 256 << 20;
 
 impl Vfs {
     /// Runs until it is dropped.
@@ -93,8 +90,7 @@ impl Vfs {
 fn is_due(handle: &Handle, interval: Duration) -> bool {
     let mut state = handle.node.state.lock();
     let Some(dirty) = &mut state.dirty else { return false };
-    let intervals = u32::try_from(1 + dirty.length / BYTES_PER_INTERVAL).unwrap_or(u32::MAX);
-    let is_due = dirty.since.elapsed() + EARLY_COMMIT_LEAD.min(interval / 4) >= interval.saturating_mul(intervals);
+    let is_due = dirty.since.elapsed() >= commit_delay(interval, dirty.length);
     if is_due {
         dirty.since = Instant::now();
     }

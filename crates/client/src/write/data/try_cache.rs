@@ -21,7 +21,8 @@ const RESEND_BYTES: usize = 1 << 20;
 /// The state that is needed to replay a TRY_CACHE file: its committed blocks and a copy of the open one.
 #[derive(Default)]
 pub(super) struct Replay {
-    committed: Vec<BlockStatus>,
+    /// Kept for every file that is not being uploaded.
+    pub committed: Vec<BlockStatus>,
     open_block: Vec<u8>,
 }
 
@@ -39,7 +40,7 @@ impl DataWriter {
 
     /// Records where a committed block can be read back.
     pub(super) fn remember_block(&mut self, block: BlockId, location: &FileLocation, locations: Vec<Location>) {
-        if self.may_replay() || self.write_type == WriteType::AsyncThrough {
+        if !self.uploads() {
             let (offset, length) = (location.offset().cast_unsigned(), location.length().cast_unsigned());
             self.replay.committed.push(BlockStatus { block, offset, length, locations });
             self.replay.open_block.clear();
