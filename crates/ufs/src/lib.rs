@@ -43,7 +43,7 @@ pub use local::LocalStore;
 pub use memory::MemoryStore;
 pub use object::{
     BucketOptions, CopyDirectives, CosOptions, Credential, ObjectStore, PART_BYTES_MIN, PartWriter, RelayedUpload,
-    S3Options, encryption_algorithm,
+    S3Options, clock_problem, encryption_algorithm,
 };
 pub use open::open;
 pub use property::{Property, PropertyUse, classify_property, is_secret, known_properties, property_prefixes};

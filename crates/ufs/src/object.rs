@@ -8,6 +8,7 @@
 
 mod accelerated;
 mod checksum;
+mod clock;
 mod copy;
 mod cos;
 mod credential;
@@ -45,6 +46,7 @@ use crate::tags::{Tags, set_tags_header};
 use crate::uri::StoreUri;
 use crate::version::{ObjectVersion, VERSION_BATCH_MAX, VersionPage};
 use async_trait::async_trait;
+pub use clock::clock_problem;
 pub use copy::CopyDirectives;
 pub use cos::CosOptions;
 use fail::Redactor;

@@ -1,27 +1,36 @@
-//! Credential provider chains for S3 and COS.
+//! Credential provider chains for object stores.
 
+mod alibaba;
+mod aws_config;
 mod cache;
 mod chain;
 mod cvm;
+mod google;
+mod profile;
+mod sts;
 #[cfg(test)]
 mod tests;
 
+pub(super) use alibaba::alibaba;
+pub(super) use aws_config::{AwsConfig, amazon_endpoint};
 pub(super) use cache::KeyCache;
 pub(super) use chain::NoKey;
+pub(super) use google::google;
 
 use super::s3::Credential;
-use super::sign::Signer;
+use super::sign::{Region, Signer, Variant};
 use crate::property::CredentialSource::{self, Anonymous, DefaultChain, Environment, Instance, Mount, WebIdentity};
 use chain::{Chain, Provider, SigningKey};
 use cvm::CvmRole;
 use opendal::HttpTransporter;
 use reqsign_aws_v4 as aws;
 use reqsign_core::time::Timestamp;
-use reqsign_core::{Context, Env, Error, OsEnv, ProvideCredential, Result};
+use reqsign_core::{Context, Env, OsEnv};
 use reqsign_file_read_tokio::TokioFileRead;
 use reqsign_tencent_cos as tencent;
 use std::collections::HashMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 const MOUNT: &str = "the mount's secrets";
 const ENVIRONMENT: &str = "environment variables";
@@ -42,21 +51,29 @@ fn or_default<'a>(sources: &'a [CredentialSource], key: Option<&Credential>) -> 
     }
 }
 
-pub(super) fn aws(context: Context, sources: &[CredentialSource], key: Option<&Credential>, region: &str) -> Signer {
-    match aws_chain(sources, key) {
-        Some(chain) => {
-            Signer::Aws(KeyCache::new(context, chain, Timestamp::now), aws::RequestSigner::new("s3", region))
-        }
-        None => Signer::Anonymous,
-    }
+pub(super) fn aws(context: Context, sources: &[CredentialSource], key: Option<&Credential>, region: Region) -> Signer {
+    let keys = aws_chain(sources, key, &region.current()).map(|chain| KeyCache::new(context, chain, Timestamp::now));
+    Signer::V4 { keys, variant: Variant::S3, region }
+}
+
+/// Returns a mount's own key, for V4 signatures.
+pub(super) fn fixed(key: &Credential) -> Arc<KeyCache<aws::Credential>> {
+    KeyCache::new(Context::new(), Chain::new(vec![mount_provider(Some(key))]), Timestamp::now)
+}
+
+fn mount_provider(key: Option<&Credential>) -> Provider<aws::Credential> {
+    let (id, key, token) = key.map(Credential::exposed).unwrap_or_default();
+    let fixed = aws::StaticCredentialProvider::new(id, key);
+    Provider::new(MOUNT, if token.is_empty() { fixed } else { fixed.with_session_token(token) })
 }
 
 /// Returns `None` for anonymous access.
-fn aws_chain(sources: &[CredentialSource], key: Option<&Credential>) -> Option<Chain<aws::Credential>> {
-    let environment = || Provider::new(ENVIRONMENT, aws::EnvCredentialProvider::new());
+fn aws_chain(sources: &[CredentialSource], key: Option<&Credential>, region: &str) -> Option<Chain<aws::Credential>> {
+    let environment =
+        || Provider::new(ENVIRONMENT, aws::EnvCredentialProvider::new()).configured_by(&["AWS_ACCESS_KEY_ID"]);
     let web_identity = || {
-        Provider::new(WEB_IDENTITY, aws::AssumeRoleWithWebIdentityCredentialProvider::new())
-            .configured_by(&["AWS_WEB_IDENTITY_TOKEN_FILE"])
+        Provider::new(WEB_IDENTITY, sts::WebIdentityRole { bucket_region: region.to_owned() })
+            .configured_by(&[sts::TOKEN_FILE_VARIABLE])
     };
     let container = || {
         Provider::new("container or pod identity", aws::ECSCredentialProvider::new())
@@ -67,21 +84,14 @@ fn aws_chain(sources: &[CredentialSource], key: Option<&Credential>) -> Option<C
     for source in or_default(sources, key) {
         match source {
             Anonymous => return None,
-            Mount => {
-                let (id, key, token) = key.map(Credential::exposed).unwrap_or_default();
-                let fixed = aws::StaticCredentialProvider::new(id, key);
-                providers
-                    .push(Provider::new(MOUNT, if token.is_empty() { fixed } else { fixed.with_session_token(token) }));
-            }
+            Mount => providers.push(mount_provider(key)),
             Environment => providers.push(environment()),
             WebIdentity => providers.push(web_identity()),
             Instance => providers.extend([container(), instance()]),
             DefaultChain => providers.extend([
                 environment(),
-                Provider::new("profile", aws::ProfileCredentialProvider::new()),
-                Provider::new("single sign-on", aws::SSOCredentialProvider::new()),
+                Provider::new("profile", profile::Profile::new(region)),
                 web_identity(),
-                Provider::new("credential_process", UnsupportedProcess),
                 container(),
                 instance(),
             ]),
@@ -129,6 +139,12 @@ impl SigningKey for aws::Credential {
         self.access_key_id.is_empty() || self.secret_access_key.is_empty()
     }
 
+    fn is_same(&self, other: &Self) -> bool {
+        self.access_key_id == other.access_key_id
+            && self.secret_access_key == other.secret_access_key
+            && self.session_token == other.session_token
+    }
+
     fn take_expiry(&mut self) -> Option<Timestamp> {
         self.expires_in.take()
     }
@@ -139,21 +155,14 @@ impl SigningKey for tencent::Credential {
         self.secret_id.is_empty() || self.secret_key.is_empty()
     }
 
+    fn is_same(&self, other: &Self) -> bool {
+        self.secret_id == other.secret_id
+            && self.secret_key == other.secret_key
+            && self.security_token == other.security_token
+    }
+
     fn take_expiry(&mut self) -> Option<Timestamp> {
         self.expires_in.take()
-    }
-}
-
-/// Fails if the AWS profile names a `credential_process`. The context cannot run commands.
-#[derive(Debug)]
-struct UnsupportedProcess;
-
-impl ProvideCredential for UnsupportedProcess {
-    type Credential = aws::Credential;
-
-    async fn provide_credential(&self, context: &Context) -> Result<Option<aws::Credential>> {
-        let outcome = aws::ProcessCredentialProvider::new().provide_credential(context).await;
-        outcome.map_err(|_| Error::config_invalid("it is not supported; remove it from the AWS profile"))
     }
 }
 

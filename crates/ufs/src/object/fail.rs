@@ -35,7 +35,7 @@ impl Redactor {
 }
 
 /// Error codes that indicate an invalid credential.
-const CREDENTIAL_CODES: &[&str] = &[
+pub(super) const CREDENTIAL_CODES: &[&str] = &[
     "InvalidAccessKeyId",
     "SignatureDoesNotMatch",
     "ExpiredToken",
@@ -47,6 +47,10 @@ const CREDENTIAL_CODES: &[&str] = &[
     "NotSignedUp",
     "AuthFailure",
     "SecretIdNotFound",
+    "InvalidTokenId",
+    "InvalidSecurityToken",
+    "SecurityTokenExpired",
+    "AuthenticationRequired",
 ];
 /// Error codes that indicate that another endpoint or region serves the bucket.
 const WRONG_ENDPOINT_CODES: &[&str] = &[

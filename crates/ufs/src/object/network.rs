@@ -13,6 +13,7 @@ use futures::stream::{self, BoxStream};
 use http::{Request, Response};
 use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport, HttpTransporter, Result};
 use opendal_http_transport_reqwest::ReqwestTransport;
+use reqwest::Certificate;
 use std::time::Duration;
 
 /// Limit for establishing a TCP or TLS connection.
@@ -24,11 +25,28 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Creates the client for the bucket at `url`. Fails if `url` needs TLS and the host has no CA certificates.
 pub(super) fn client(url: &str, proxy: Option<&Proxy>) -> std::result::Result<HttpTransporter, String> {
+    client_trusting(url, proxy, &[])
+}
+
+/// Reads the CA certificates in a PEM file.
+pub(super) fn read_ca_bundle(path: &str) -> std::result::Result<Vec<Certificate>, String> {
+    let pem = std::fs::read(path).map_err(|error| format!("cannot read the CA bundle {path}: {error}"))?;
+    let certificates = Certificate::from_pem_bundle(&pem).ok().filter(|certificates| !certificates.is_empty());
+    certificates.ok_or_else(|| format!("the CA bundle {path} has no valid PEM certificates"))
+}
+
+/// Creates a client that trusts `authorities` besides the host's.
+pub(super) fn client_trusting(
+    url: &str,
+    proxy: Option<&Proxy>,
+    authorities: &[Certificate],
+) -> std::result::Result<HttpTransporter, String> {
     // This fails only if the same provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let builder = || {
         let builder = reqwest::Client::builder()
             .redirect(reqwest::redirect::Policy::none())
+            .tls_certs_merge(authorities.iter().cloned())
             .connect_timeout(CONNECT_TIMEOUT)
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)

@@ -1,14 +1,16 @@
 //! Amazon S3 and compatible stores.
 
+use super::credential::{AwsConfig, amazon_endpoint};
 use super::fail::Redactor;
 use super::options::BucketOptions;
 use super::provider::Provider;
-use super::sign::SigningTransport;
+use super::sign::{Region, SigningTransport};
 use super::{ObjectStore, bad_setting, credential, network};
 use crate::error::UfsError;
 use crate::property::{Properties, Setting};
 use crate::uri::{Scheme, StoreUri};
 use opendal::services::S3;
+use reqsign_core::{Context, OsEnv};
 use std::net::IpAddr;
 use types::Secret;
 
@@ -85,15 +87,14 @@ impl S3Options {
         })
     }
 
-    /// Fills in the region and endpoint from the environment variables in `env` and from AWS's defaults.
-    fn address(&self, env: impl Fn(&str) -> Option<String>) -> Result<Address, String> {
-        let first = |names: &[&str]| names.iter().find_map(|name| env(name));
-        let region = self.region.clone().or_else(|| first(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
+    /// Fills in the region and endpoint from the host's AWS configuration and from AWS's defaults.
+    fn address(&self, config: &AwsConfig) -> Result<Address, String> {
+        let region = self.region.clone().or_else(|| config.region());
         let region =
             region.ok_or("the region is missing; set goosefs.underfs.s3.region or goosefs.underfs.s3.endpoint")?;
         // A mount's own key is never sent to an endpoint that only the environment names.
-        let ambient =
-            first(&["AWS_ENDPOINT_URL", "AWS_ENDPOINT", "AWS_S3_ENDPOINT"]).filter(|_| self.credential.is_none());
+        let legacy = || config.variable("AWS_ENDPOINT").or_else(|| config.variable("AWS_S3_ENDPOINT"));
+        let ambient = config.endpoint("s3").or_else(legacy).filter(|_| self.credential.is_none());
         // In path style, a host that starts with the bucket's name is a coincidence.
         let configured = self.endpoint.clone().or(ambient).map(|endpoint| match self.is_path_style {
             true => normalized_url(&endpoint),
@@ -102,8 +103,7 @@ impl S3Options {
         let configured = configured.transpose()?;
         let endpoint = match configured.filter(|endpoint| endpoint != "https://s3.amazonaws.com") {
             Some(endpoint) => endpoint,
-            None if region.starts_with("cn-") => format!("https://s3.{region}.amazonaws.com.cn"),
-            None => format!("https://s3.{region}.amazonaws.com"),
+            None => amazon_endpoint("s3", &region),
         };
         // A wildcard certificate does not cover a bucket name with dots.
         let is_path_style =
@@ -151,7 +151,7 @@ pub(super) fn service_url(endpoint: &str, bucket: &str) -> Result<String, String
 }
 
 /// Normalises an endpoint as the HTTP client will, since the host is signed.
-fn normalized_url(endpoint: &str) -> Result<String, String> {
+pub(super) fn normalized_url(endpoint: &str) -> Result<String, String> {
     let url = reqwest::Url::parse(&with_scheme(endpoint, "https"));
     let url = url.map_err(|error| format!("the endpoint {endpoint:?} is invalid: {error}"))?;
     Ok(url.as_str().trim_end_matches('/').to_owned())
@@ -172,7 +172,8 @@ impl ObjectStore {
     /// Opens an S3 bucket without sending a request. Fails on unusable settings.
     pub fn s3(options: S3Options) -> Result<ObjectStore, UfsError> {
         let uri = StoreUri { scheme: Scheme::S3, bucket: options.bucket.clone(), base: options.prefix.clone() };
-        let address = options.address(|name| std::env::var(name).ok()).map_err(|reason| bad_setting(&uri, reason))?;
+        let config = AwsConfig::read(Context::new().with_env(OsEnv));
+        let address = options.address(&config).map_err(|reason| bad_setting(&uri, reason))?;
         // OpenDAL removes a leading bucket name from every host. An empty user name prevents that, and is dropped when
         // OpenDAL parses the URL.
         let endpoint = address.endpoint.replacen(&format!("//{}.", uri.bucket), &format!("//@{}.", uri.bucket), 1);
@@ -182,9 +183,12 @@ impl ObjectStore {
             service = service.enable_virtual_host_style();
         }
         let (key, common) = (options.credential.as_ref(), options.common);
-        let network =
-            network::client(&address.url, common.proxy.as_ref()).map_err(|reason| bad_setting(&uri, reason))?;
-        let signer = credential::aws(credential::context(&network), &common.credential_sources, key, &address.region);
+        let authorities = config.setting("ca_bundle").map(|path| network::read_ca_bundle(&path)).transpose();
+        let authorities = authorities.map_err(|reason| bad_setting(&uri, reason))?.unwrap_or_default();
+        let network = network::client_trusting(&address.url, common.proxy.as_ref(), &authorities)
+            .map_err(|reason| bad_setting(&uri, reason))?;
+        let region = Region::new(&address.region, &address.url);
+        let signer = credential::aws(credential::context(&network), &common.credential_sources, key, region);
         let signed = SigningTransport { network, signer, options: common };
         ObjectStore::new(&uri, address.url, service, signed, Credential::redactor(key), Some(false))
     }
@@ -199,7 +203,7 @@ mod tests {
         let uri = StoreUri::parse(uri).expect("a URI");
         let plain = properties.iter().map(|(name, value)| (format!("fs.s3a.{name}"), value.to_string())).collect();
         let options = S3Options::from_properties(&Properties::check(&uri, &plain, &BTreeMap::new()).expect("known"));
-        options.expect("valid").address(|_| None).expect("an address").url
+        options.expect("valid").address(&AwsConfig::read(Context::new())).expect("an address").url
     }
 
     #[test]

@@ -1,12 +1,24 @@
 //! Signs every request to a bucket, so that OpenDAL's requests and ours share one credential and its refresh.
 
+mod cos;
+mod recover;
+mod region;
+#[cfg(test)]
+mod tests;
+mod v4;
+
+pub(super) use region::Region;
+pub(super) use v4::Variant;
+
+use super::clock::StoreClock;
 use super::credential::{KeyCache, NoKey};
 use super::options::BucketOptions;
 use http::header::{AUTHORIZATION, DATE, HOST};
 use http::{HeaderMap, HeaderValue, Request, Response, request};
 use opendal::raw::Operation;
 use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport, HttpTransporter, Result};
-use reqsign_core::SignRequest;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqsign_core::time::Timestamp;
 use std::sync::Arc;
 
 /// The message of the error for a request that cannot be signed until the configuration changes.
@@ -14,28 +26,84 @@ pub(super) const UNSIGNED: &str = "no usable credential";
 
 pub(super) enum Signer {
     Anonymous,
-    Aws(Arc<KeyCache<reqsign_aws_v4::Credential>>, reqsign_aws_v4::RequestSigner),
+    /// Without keys, requests are unsigned but still follow the bucket's region.
+    V4 {
+        keys: Option<Arc<KeyCache<reqsign_aws_v4::Credential>>>,
+        variant: Variant,
+        region: Region,
+    },
     Tencent(Arc<KeyCache<reqsign_tencent_cos::Credential>>),
+    Google(Arc<KeyCache<reqsign_google::Token>>),
+}
+
+/// The inputs of a signature that a refusal can correct.
+pub(super) struct Attempt {
+    time: Timestamp,
+    /// Empty if the signature names no region.
+    region: String,
+    key_generation: u64,
 }
 
 impl Signer {
-    pub async fn sign(&self, parts: &mut request::Parts) -> Result<()> {
+    pub fn first_attempt(&self) -> Attempt {
+        Attempt {
+            time: self.clock().and_then(|clock| clock.corrected_time()).unwrap_or_else(Timestamp::now),
+            region: if let Signer::V4 { region, .. } = self { region.current() } else { String::new() },
+            key_generation: self.key_generation(),
+        }
+    }
+
+    pub async fn sign(&self, parts: &mut request::Parts, attempt: &Attempt) -> Result<()> {
         let signed = match self {
-            Signer::Anonymous => Ok(()),
-            Signer::Aws(keys, signer) => {
+            Signer::Anonymous | Signer::V4 { keys: None, .. } => Ok(()),
+            Signer::V4 { keys: Some(keys), variant, .. } => {
                 let key = keys.get().await.map_err(no_key)?;
-                signer.sign_request(keys.context(), parts, Some(&key), None).await
+                variant.sign(parts, &key, &attempt.region, attempt.time)
             }
             Signer::Tencent(keys) => {
-                // Buckets in strict signature mode require a signed Host, and this signer does not add one.
-                if let Some(host) = parts.uri.authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok()) {
-                    parts.headers.insert(HOST, host);
-                }
                 let key = keys.get().await.map_err(no_key)?;
-                reqsign_tencent_cos::RequestSigner::new().sign_request(keys.context(), parts, Some(&key), None).await
+                cos::sign(parts, &key, attempt.time)
+            }
+            Signer::Google(keys) => {
+                let token = keys.get().await.map_err(no_key)?;
+                sensitive(&format!("Bearer {}", token.access_token)).map(|value| {
+                    parts.headers.insert(AUTHORIZATION, value);
+                })
             }
         };
         signed.map_err(|error| Error::new(ErrorKind::PermissionDenied, UNSIGNED).set_source(error))
+    }
+
+    /// Returns the store's clock if signatures use the time of their [`Attempt`].
+    fn clock(&self) -> Option<&Arc<StoreClock>> {
+        match self {
+            Signer::Anonymous | Signer::V4 { keys: None, .. } | Signer::Google(_) => None,
+            Signer::V4 { keys: Some(keys), .. } => Some(keys.clock()),
+            Signer::Tencent(keys) => Some(keys.clock()),
+        }
+    }
+
+    fn s3_region(&self) -> Option<&Region> {
+        if let Signer::V4 { variant: Variant::S3, region, .. } = self { Some(region) } else { None }
+    }
+
+    fn key_generation(&self) -> u64 {
+        match self {
+            Signer::Anonymous | Signer::V4 { keys: None, .. } => 0,
+            Signer::V4 { keys: Some(keys), .. } => keys.generation(),
+            Signer::Tencent(keys) => keys.generation(),
+            Signer::Google(keys) => keys.generation(),
+        }
+    }
+
+    /// Returns whether another key has replaced the refused one.
+    async fn replace_key(&self, generation: u64) -> bool {
+        match self {
+            Signer::Anonymous | Signer::V4 { keys: None, .. } => false,
+            Signer::V4 { keys: Some(keys), .. } => keys.replace(generation).await,
+            Signer::Tencent(keys) => keys.replace(generation).await,
+            Signer::Google(keys) => keys.replace(generation).await,
+        }
     }
 }
 
@@ -55,6 +123,17 @@ pub(super) struct SigningTransport {
 
 impl HttpTransport for SigningTransport {
     async fn fetch(&self, request: Request<Buffer>) -> Result<Response<HttpBody>> {
+        let attempt = self.signer.first_attempt();
+        let response = self.send_signed(request.clone(), &attempt).await?;
+        if recover::is_refusal(response.status()) {
+            return Box::pin(self.recover(&request, attempt, response)).await;
+        }
+        Ok(response)
+    }
+}
+
+impl SigningTransport {
+    async fn send_signed(&self, request: Request<Buffer>, attempt: &Attempt) -> Result<Response<HttpBody>> {
         let (mut parts, body) = request.into_parts();
         // OpenDAL's COS service cannot skip signing, so it has signed with a placeholder.
         parts.headers.remove(AUTHORIZATION);
@@ -63,14 +142,37 @@ impl HttpTransport for SigningTransport {
         if parts.extensions.get() == Some(&Operation::Read) {
             parts.headers.extend(self.options.customer_key.clone());
         }
-        // The signers accept only ASCII, but a copy can carry over any bytes, as in Content-Disposition.
+        if let Some(uri) = self.signer.s3_region().and_then(|region| region.relocate(&parts.uri, &attempt.region)) {
+            parts.uri = uri;
+        }
+        // A copy can carry over any bytes, as in Content-Disposition. Only GCS and OSS need them signed.
+        let signs_bytes = matches!(self.signer, Signer::V4 { variant: Variant::Gcs | Variant::Oss { .. }, .. });
         let all = parts.headers.iter().map(|(name, value)| (name.clone(), value.clone()));
-        let (signable, unsignable): (HeaderMap, HeaderMap) = all.partition(|(_, value)| value.to_str().is_ok());
+        let (signable, unsignable): (HeaderMap, HeaderMap) =
+            all.partition(|(_, value)| signs_bytes || value.to_str().is_ok());
         parts.headers = signable;
-        self.signer.sign(&mut parts).await?;
+        self.signer.sign(&mut parts, attempt).await?;
         parts.headers.extend(unsignable);
         // The client derives Host from the URL; some HTTP/2 servers reject it as a header.
         parts.headers.remove(HOST);
         self.network.fetch(Request::from_parts(parts, body)).await
     }
+}
+
+/// Percent-encodes all but the unreserved characters of RFC 3986.
+pub(super) fn encode(text: &str) -> String {
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, RESERVED).to_string()
+}
+
+fn insert_host(parts: &mut request::Parts) -> reqsign_core::Result<()> {
+    let host = HeaderValue::from_str(parts.uri.authority().map_or("", |host| host.as_str()))?;
+    parts.headers.insert(HOST, host);
+    Ok(())
+}
+
+fn sensitive(text: &str) -> reqsign_core::Result<HeaderValue> {
+    let mut value = HeaderValue::from_str(text)?;
+    value.set_sensitive(true);
+    Ok(value)
 }

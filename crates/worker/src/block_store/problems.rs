@@ -1,4 +1,4 @@
-//! Detects shortages of space that need an operator's attention, for heartbeats and metrics.
+//! Detects shortages of space and a wrong clock, which need an operator's attention, for heartbeats and metrics.
 
 use super::BlockStore;
 use proto::admin::{ProblemKind, ServerProblem};
@@ -28,6 +28,7 @@ impl BlockStore {
             );
             problems.push(problem(ProblemKind::Unevictable, text));
         }
+        problems.extend(ufs::clock_problem().map(|text| problem(ProblemKind::Unknown, text)));
         problems
     }
 

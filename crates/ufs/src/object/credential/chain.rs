@@ -18,6 +18,9 @@ pub trait SigningKey: Send + Sync + Unpin + 'static {
     /// An empty key comes from a variable or secret that is not set.
     fn is_empty(&self) -> bool;
 
+    /// Returns whether both keys sign alike.
+    fn is_same(&self, other: &Self) -> bool;
+
     /// Removes and returns the expiry time. reqsign's signers refuse a key up to an hour before it.
     fn take_expiry(&mut self) -> Option<Timestamp>;
 }

@@ -4,9 +4,8 @@ use super::*;
 use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
-use reqsign_core::{HttpSend, StaticEnv};
+use reqsign_core::{HttpSend, Result, StaticEnv};
 use serde_json::json;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -55,7 +54,7 @@ impl Cloud {
 
     fn aws(self: &Arc<Self>, sources: &[CredentialSource], env: &[(&str, &str)]) -> Arc<KeyCache<aws::Credential>> {
         let cloud = self.clone();
-        KeyCache::new(self.context(env), aws_chain(sources, None).expect("a chain"), move || cloud.now())
+        KeyCache::new(self.context(env), aws_chain(sources, None, "r").expect("a chain"), move || cloud.now())
     }
 
     fn cos(self: &Arc<Self>, env: &[(&str, &str)]) -> Arc<KeyCache<tencent::Credential>> {
@@ -201,10 +200,23 @@ async fn a_missing_instance_role_is_skipped_unless_it_has_given_a_key() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn refusals_replace_a_key_without_flooding_its_provider() {
+    let cloud = Cloud::new();
+    let keys = cloud.aws(&[], &[POD]);
+    assert_eq!(token(&keys).await, "pod-1");
+    assert_eq!(join_all([keys.replace(0), keys.replace(0)]).await, [true; 2]);
+    assert!(!keys.replace(1).await);
+    assert_eq!(token(&keys).await, "pod-2");
+    sleep(Duration::from_secs(10)).await;
+    assert!(keys.replace(1).await);
+    assert_eq!(cloud.requests(), ["pod"; 3]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_expired_key_from_a_provider_is_refused() {
     let cloud = Cloud::new();
     let ahead = cloud.now() + LIFETIME * 2;
-    let keys = KeyCache::new(cloud.context(&[POD]), aws_chain(&[], None).expect("a chain"), move || ahead);
+    let keys = KeyCache::new(cloud.context(&[POD]), aws_chain(&[], None, "r").expect("a chain"), move || ahead);
     assert_fails(keys.get().await, true, &["pod identity", "this host's time"]);
 }
 
@@ -218,7 +230,7 @@ async fn cos_uses_the_pod_role_if_tke_configures_one_and_otherwise_the_cvm_role(
         let signer = Signer::Tencent(cloud.cos(env));
         for _ in 0..2 {
             let (mut parts, ()) = http::Request::get("http://127.0.0.1/key").body(()).expect("a request").into_parts();
-            signer.sign(&mut parts).await.expect("a signature");
+            signer.sign(&mut parts, &signer.first_attempt()).await.expect("a signature");
             assert_eq!(parts.headers["x-cos-security-token"], expected);
         }
     }

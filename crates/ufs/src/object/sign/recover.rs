@@ -1,0 +1,142 @@
+//! Repeats a request that the store refused for its time, its region or its key.
+//!
+//! Each cause is corrected at most once per request. Later requests adopt a time or region only after the store has
+//! accepted it, so a proxy with a wrong clock cannot break a working mount.
+
+use super::{Attempt, Region, SigningTransport};
+use crate::object::clock::ServerTime;
+use crate::object::fail::CREDENTIAL_CODES;
+use crate::object::relay::LiveBody;
+use crate::object::xml;
+use bytes::Bytes;
+use futures::stream;
+use http::header::RANGE;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use opendal::{Buffer, Error, ErrorKind, HttpBody, Result};
+use serde::Deserialize;
+
+const REGION_CODES: [&str; 3] = ["AuthorizationHeaderMalformed", "IllegalLocationConstraintException", "InvalidRegion"];
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "PascalCase")]
+struct ErrorDocument {
+    code: String,
+    region: Option<String>,
+}
+
+/// Returns whether another signature could change the response.
+pub fn is_refusal(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 301 | 307 | 400 | 401 | 403)
+}
+
+impl SigningTransport {
+    /// Takes the refusal of `attempt`, and returns the final response.
+    pub(super) async fn recover(
+        &self,
+        request: &Request<Buffer>,
+        mut attempt: Attempt,
+        mut response: Response<HttpBody>,
+    ) -> Result<Response<HttpBody>> {
+        let is_live = request.extensions().get::<LiveBody>().is_some();
+        let mut server_time = None;
+        let mut has_new_region = false;
+        let mut has_new_key = false;
+        while is_refusal(response.status()) {
+            let refusal = self.read_refusal(request, &attempt, response).await?;
+            let document: ErrorDocument = xml::parse("Error", refusal.body()).unwrap_or_default();
+            let region = self.named_region(&refusal, &document, &attempt).await;
+            let skewed = self.signer.clock().and_then(|_| ServerTime::if_skewed(refusal.headers(), attempt.time));
+            let blames_key = document.code.is_empty()
+                || refusal.status() == StatusCode::UNAUTHORIZED
+                || CREDENTIAL_CODES.contains(&document.code.as_str());
+            if let Some(region) = region.as_ref().filter(|region| !has_new_region && **region != attempt.region) {
+                attempt.region.clone_from(region);
+                has_new_region = true;
+            } else if let Some(time) = skewed.filter(|_| server_time.is_none()) {
+                attempt.time = time.now();
+                server_time = Some(time);
+            } else if blames_key && !has_new_key && self.signer.replace_key(attempt.key_generation).await {
+                has_new_key = true;
+            } else {
+                return Ok(final_response(refusal, region));
+            }
+            // A live body cannot be sent twice, so a request without effect tests the correction.
+            let next = if is_live { head_object(request) } else { request.clone() };
+            response = self.send_signed(next, &attempt).await?;
+        }
+        if let Some((clock, time)) = self.signer.clock().zip(server_time) {
+            clock.correct(time, request.uri().host().unwrap_or_default());
+        }
+        if let Some(region) = self.signer.s3_region().filter(|_| has_new_region) {
+            region.correct(&attempt.region);
+        }
+        if is_live {
+            return Err(Error::new(ErrorKind::Unexpected, "the part needs a new signature").set_temporary());
+        }
+        Ok(response)
+    }
+
+    /// Buffers a refusal. A response to HEAD has no body, so a GET fetches the reason for status 400, which is how S3
+    /// reports an expired key.
+    async fn read_refusal(
+        &self,
+        request: &Request<Buffer>,
+        attempt: &Attempt,
+        mut response: Response<HttpBody>,
+    ) -> Result<Response<Bytes>> {
+        if request.method() == Method::HEAD
+            && response.status() == StatusCode::BAD_REQUEST
+            && self.signer.s3_region().is_some()
+        {
+            let mut get = request.clone();
+            *get.method_mut() = Method::GET;
+            get.headers_mut().insert(RANGE, HeaderValue::from_static("bytes=0-0"));
+            let explained = self.send_signed(get, attempt).await?;
+            if explained.status() == StatusCode::BAD_REQUEST {
+                response = explained;
+            }
+        }
+        let (parts, mut body) = response.into_parts();
+        Ok(Response::from_parts(parts, body.to_buffer().await?.to_bytes()))
+    }
+
+    /// Returns the bucket's region if the refusal is about the region.
+    async fn named_region(
+        &self,
+        refusal: &Response<Bytes>,
+        document: &ErrorDocument,
+        attempt: &Attempt,
+    ) -> Option<String> {
+        let region = self.signer.s3_region()?;
+        if !refusal.status().is_redirection() && !REGION_CODES.contains(&document.code.as_str()) {
+            return None;
+        }
+        let mut name = region_header(refusal.headers()).or_else(|| document.region.clone());
+        if name.is_none() && refusal.status() == StatusCode::MOVED_PERMANENTLY {
+            let head_bucket = Request::head(format!("{}/", region.bucket_url)).body(Buffer::new()).ok()?;
+            name = region_header(self.send_signed(head_bucket, attempt).await.ok()?.headers());
+        }
+        name.filter(|name| Region::is_valid(name))
+    }
+}
+
+/// Builds a HEAD request for the object that `request` addresses.
+fn head_object(request: &Request<Buffer>) -> Request<Buffer> {
+    let url = request.uri().to_string();
+    let object = url.split_once('?').map_or(url.as_str(), |(object, _)| object);
+    Request::head(object).body(Buffer::new()).expect("a URL is valid without its query")
+}
+
+fn region_header(headers: &HeaderMap) -> Option<String> {
+    Some(headers.get("x-amz-bucket-region")?.to_str().ok()?.to_owned())
+}
+
+/// Passes a refusal on. S3's message for a redirect omits the region, so it is replaced.
+fn final_response(mut refusal: Response<Bytes>, region: Option<String>) -> Response<HttpBody> {
+    if let Some(region) = region.filter(|_| refusal.status().is_redirection()) {
+        let message = format!("the bucket is in region {region}, which this endpoint does not serve");
+        *refusal.body_mut() =
+            format!("<Error><Code>PermanentRedirect</Code><Message>{message}</Message></Error>").into();
+    }
+    refusal.map(|body| HttpBody::new(stream::iter([Ok(Buffer::from(body))]), None))
+}
