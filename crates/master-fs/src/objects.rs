@@ -4,6 +4,7 @@ mod delete;
 mod marker;
 mod omitted;
 mod prune;
+mod storage;
 mod tags;
 
 use super::pages::is_object;

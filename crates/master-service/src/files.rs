@@ -88,7 +88,7 @@ impl file_system_server::FileSystem for Files {
             Ok((self.fs.page(&principal, &path, &query).await?, stability(&self.fs, query.fresh)))
         };
         Ok(Response::new(match page.await {
-            Ok((page, stability)) => self.page_response(page, request.locations, stability).await,
+            Ok((page, stability)) => self.page_response(page, &request, stability).await,
             Err(error) => ListEntriesResponse { failure: failure(error)?, ..Default::default() },
         }))
     }
@@ -265,7 +265,8 @@ impl Files {
             let mut stability = Stability::new(&self.fs, fresh);
             let stable_for_ms = stability.stable_for_ms(&status);
             let is_in_table_log = stability.is_in_table_log(&status);
-            let entry = Entry { stable_for_ms, is_in_table_log, ..entry(self.fs.shared(), &status) };
+            let uses_kms_key = !request.kms_key_id.is_empty() && self.fs.uses_kms_key(&status, &request.kms_key_id)?;
+            let mut entry = Entry { stable_for_ms, is_in_table_log, uses_kms_key, ..entry(self.fs.shared(), &status) };
             if view == View::Marker && status.spot.inode.is_directory() {
                 let marker = Box::pin(self.fs.marker_object(&status, fresh, request.headers)).await?;
                 let headers = marker.as_ref().map(|it| Headers { values: it.clone().into_iter().collect() });
@@ -275,6 +276,9 @@ impl Files {
                 return Ok(entry);
             }
             if let Some(headers) = Box::pin(self.fs.headers(&self.fs.stores, &status, fresh)).await? {
+                if view == View::Object {
+                    entry.storage.extend(self.fs.storage_headers(&status).unwrap_or_default());
+                }
                 return Ok(Entry { headers: Some(Headers { values: headers.into_iter().collect() }), ..entry });
             }
         }
@@ -284,7 +288,7 @@ impl Files {
     async fn page_response(
         &self,
         page: EntryPage,
-        locations: bool,
+        request: &ListEntriesRequest,
         mut stability: Stability<'_>,
     ) -> ListEntriesResponse {
         let mut response = ListEntriesResponse { next: page.next, ..Default::default() };
@@ -293,12 +297,15 @@ impl Files {
             let status = &listed.status;
             // Any worker can serve a persisted file. Other files can be read only where their blocks are.
             let is_persisted = status.spot.inode.file().is_some_and(|it| it.persistence == PersistenceState::Persisted);
-            let mut entry = match is_persisted && !locations {
+            let mut entry = match is_persisted && !request.locations {
                 true => entry_with(self.fs.shared(), file_info_without_blocks(self.fs.shared(), status), status),
                 false => entry(self.fs.shared(), status),
             };
             entry.stable_for_ms = stability.stable_for_ms(status);
             entry.is_in_table_log = stability.is_in_table_log(status);
+            if request.exact {
+                entry.storage.extend(self.fs.storage_headers(status).unwrap_or_default());
+            }
             bytes += entry.encoded_len();
             response.entries.push(entry);
             if bytes >= PAGE_BYTES_MAX {

@@ -40,6 +40,8 @@ pub fn entry_with(shared: &Shared, info: FileInfo, status: &Status) -> Entry {
         stable_for_ms: 0,
         stored_unix_ms: inode.modified_in_store().map(|time| time.0),
         is_in_table_log: false,
+        storage: Default::default(),
+        uses_kms_key: false,
     }
 }
 

@@ -7,6 +7,7 @@
 //! transports: `transport` validates responses, `sign` adds the credential and `network` sends.
 
 mod accelerated;
+mod buckets;
 mod checksum;
 mod clock;
 mod copy;
@@ -29,6 +30,7 @@ mod request;
 mod s3;
 mod scan;
 mod sign;
+mod storage_class;
 mod tags;
 mod transport;
 mod write;
@@ -55,7 +57,7 @@ pub use multipart::PART_BYTES_MIN;
 use opendal::options::DeleteOptions;
 use opendal::raw::{OpDelete, Servicer};
 use opendal::{HttpTransporter, Metadata, OperationContext, Operator};
-pub use options::{BucketOptions, encryption_algorithm};
+pub use options::{BucketOptions, encryption_algorithm, new_object_class};
 use provider::Provider;
 pub use relay::{PartWriter, RelayedUpload};
 pub use s3::{Credential, S3Options};
@@ -63,6 +65,7 @@ use scan::Depth;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+pub use storage_class::{STANDARD_CLASS, STORAGE_CLASS_HEADER};
 use tokio::sync::OnceCell;
 use types::{Fingerprint, Mode, Quirk, Quirks, UnixMs, UsageMeter};
 
@@ -97,6 +100,7 @@ struct Bucket {
     service: Servicer,
     context: OperationContext,
     redactor: Redactor,
+    classes: storage_class::StorageClasses,
 }
 
 impl ObjectStore {
@@ -130,6 +134,7 @@ impl ObjectStore {
             meter,
             service: operator.into_parts().1,
             redactor,
+            classes: storage_class::StorageClasses::default(),
         };
         Ok(ObjectStore { bucket: Arc::new(bucket), policy: RequestPolicy::default() })
     }

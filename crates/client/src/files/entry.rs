@@ -43,6 +43,9 @@ pub struct Entry {
     pub is_in_table_log: bool,
     /// The access ACL and the default ACL. With an access ACL, the group bits of `status.mode` are its mask.
     pub acl: Acl,
+    /// The headers `x-amz-storage-class` and `x-amz-restore`, as the under store last reported them. Empty for the
+    /// standard class. Only [`Files::list_objects`] sets them, and [`Files::object`] with [`Lookup::headers`].
+    pub storage: BTreeMap<String, String>,
 }
 
 /// Options for [`Files::entry_with`].
@@ -75,6 +78,7 @@ impl Files {
             headers: options.headers,
             access: options.access.map_or(0, |right| right.bits().into()),
             view: wire::lookup_request::View::Entry.into(),
+            kms_key_id: String::new(),
         }
     }
 
@@ -108,6 +112,7 @@ impl Entry {
             stored: entry.stored_unix_ms.map(UnixMs),
             is_in_table_log: entry.is_in_table_log,
             acl,
+            storage: entry.storage.into_iter().collect(),
         })
     }
 }

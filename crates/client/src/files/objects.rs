@@ -89,6 +89,16 @@ impl Files {
         self.request_done("set the tags of", key.path.as_str(), request).await
     }
 
+    /// Returns whether the namespace of `path` encrypts new objects with this KMS key. Masters up to release 0.3.0
+    /// always report that it does not.
+    pub async fn uses_kms_key(&self, path: &GfsPath, key_id: &str) -> Result<bool> {
+        let verb = "check the KMS key of";
+        let request = LookupRequest { kms_key_id: key_id.to_owned(), ..self.lookup_request(path, Lookup::default()) };
+        let response = self.fs.shared.master.call(verb, path.as_str(), request).await?;
+        FileError::check(verb, path.as_str(), response.failure)?;
+        Ok(response.entry.is_some_and(|entry| entry.uses_kms_key))
+    }
+
     async fn request_tags(&self, key: &ObjectKey, if_readable: bool) -> Result<BTreeMap<String, String>> {
         let (verb, subject) = ("read the tags of", key.path.as_str());
         let request = GetTagsRequest { key: Some(key.to_wire()), if_readable };

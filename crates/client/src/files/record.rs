@@ -30,6 +30,7 @@ impl Entry {
             stored,
             is_in_table_log,
             acl,
+            storage,
         } = self;
         let mut info = file_info(status, *accessed);
         proto::convert::acl::add_to_info(&mut info, status.mode, acl);
@@ -45,6 +46,8 @@ impl Entry {
             stable_for_ms: u32::try_from(stable_for.as_millis()).unwrap_or(u32::MAX),
             stored_unix_ms: stored.map(|time| time.0),
             is_in_table_log: *is_in_table_log,
+            storage: storage.clone().into_iter().collect(),
+            uses_kms_key: false,
         };
         [&[VERSION], &message.encode_length_delimited_to_vec()[..]].concat()
     }
@@ -177,6 +180,7 @@ mod tests {
                 stable_for: Duration::from_millis(stable_ms.into()),
                 stored: stored.map(UnixMs),
                 origin: status.file,
+                storage: headers.clone().unwrap_or_default(),
                 status, etag, headers, implicit, is_in_table_log,
             }
         }

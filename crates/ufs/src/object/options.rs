@@ -1,5 +1,6 @@
 //! Mount options that S3 and COS share: encryption, storage class, part size, credential providers and proxy.
 
+use super::ObjectStore;
 use super::multipart::{PART_BYTES_MAX, PART_BYTES_MIN};
 use super::part::to_u64;
 use super::provider::Provider;
@@ -123,6 +124,20 @@ pub fn encryption_algorithm(uri: &str, properties: &BTreeMap<String, String>) ->
     let provider = Provider::of_scheme(uri.scheme)?;
     options.read_encryption(&Properties::check(&uri, properties, &secrets).ok()?, provider).ok()?;
     Some(options.encryption.get(provider.header("server-side-encryption"))?.to_str().ok()?.to_owned())
+}
+
+/// Returns the storage class that a mount requests for new objects, if any. It needs no secrets.
+pub fn new_object_class(uri: &str, properties: &BTreeMap<String, String>) -> Option<String> {
+    let uri = StoreUri::parse(uri).ok()?;
+    Properties::check(&uri, properties, &BTreeMap::new()).ok()?.text(Setting::StorageClass).map(str::to_ascii_uppercase)
+}
+
+impl ObjectStore {
+    /// Returns whether the mount names this KMS key for new objects.
+    pub fn uses_kms_key(&self, key_id: &str) -> bool {
+        let name = self.bucket.provider.header(self.bucket.provider.kms_key_header);
+        self.bucket.options.encryption.get(name).is_some_and(|own| own == key_id)
+    }
 }
 
 fn customer_key(properties: &Properties<'_>, provider: &Provider, key: Option<&str>) -> Result<HeaderMap, UfsError> {

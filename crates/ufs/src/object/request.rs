@@ -64,6 +64,7 @@ impl Bucket {
         let fingerprint = fingerprint_of(text(&headers, &ETAG), mtime_ns, length);
         let version_id = self.version_id(&headers);
         let version = ObjectVersion { key: key.to_string(), length, mtime_ns, fingerprint, version_id };
+        self.record_class(&version, &headers);
         Ok(Some(Head { version, headers }))
     }
 

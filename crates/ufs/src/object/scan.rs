@@ -1,6 +1,7 @@
 //! Stateless listing of a bucket: each call starts after a key and keeps no cursor. The keys are raw, so they need not
 //! be valid GooseFS paths.
 
+use super::storage_class::StorageClasses;
 use super::{Bucket, fingerprint_of, xml};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
@@ -58,7 +59,8 @@ impl Bucket {
             if let Some((name, value)) = &position {
                 call = call.query(name, value);
             }
-            let (entries, next) = parse(call.send().await?.body()).map_err(|reason| call.malformed(&reason))?;
+            let (entries, next) =
+                parse(call.send().await?.body(), &self.classes).map_err(|reason| call.malformed(&reason))?;
             for mut entry in entries {
                 if !entry.key.starts_with(&full_prefix) {
                     return Err(call.malformed(&format!("the key {:?} is outside the listed prefix", entry.key)));
@@ -95,8 +97,9 @@ impl Bucket {
     }
 }
 
-/// Returns the entries of one response, with full keys, and the position at which the listing continues.
-fn parse(body: &[u8]) -> Result<(Vec<ObjectVersion>, Option<String>), String> {
+/// Returns the entries of one response, with full keys, and the position at which the listing continues. Records
+/// their storage classes in `classes`.
+fn parse(body: &[u8], classes: &StorageClasses) -> Result<(Vec<ObjectVersion>, Option<String>), String> {
     let listing: xml::Listing = xml::parse("ListBucketResult", body)?;
     let is_encoded = listing.encoding_type == "url";
     let decode = |key: String| if is_encoded { percent_decode_path(&key.replace('+', " ")) } else { key };
@@ -109,7 +112,10 @@ fn parse(body: &[u8]) -> Result<(Vec<ObjectVersion>, Option<String>), String> {
         ObjectVersion { key: decode(key), length, mtime_ns, fingerprint, version_id: None }
     };
     let objects = listing.contents.into_iter().map(|object| {
-        entry(object.key, object.size, xml::time_ns(object.last_modified.as_deref()), object.e_tag.as_deref())
+        let version =
+            entry(object.key, object.size, xml::time_ns(object.last_modified.as_deref()), object.e_tag.as_deref());
+        classes.record_listed(&version, object.storage_class.as_deref());
+        version
     });
     let prefixes = listing.common_prefixes.into_iter().map(|common| entry(common.prefix, 0, None, None));
     Ok((objects.chain(prefixes).collect(), next.filter(|_| listing.is_truncated != Some(false))))
@@ -120,6 +126,10 @@ mod tests {
     use super::*;
 
     const OBJECT: &str = "<Contents><Key> a+b%2B&amp; </Key><Size>1</Size><ETag>\"t\"</ETag></Contents>";
+
+    fn parse(body: &[u8]) -> Result<(Vec<ObjectVersion>, Option<String>), String> {
+        super::parse(body, &StorageClasses::default())
+    }
 
     fn listing(content: &str) -> Vec<u8> {
         format!("<?xml version=\"1.0\"?>\n<ListBucketResult>{content}</ListBucketResult>").into_bytes()

@@ -50,6 +50,7 @@ pub(super) struct Listing {
 pub(super) struct Listed {
     pub key: String,
     pub size: u64,
+    pub storage_class: Option<String>,
     pub e_tag: Option<String>,
     pub last_modified: Option<String>,
 }
