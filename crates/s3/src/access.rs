@@ -4,6 +4,7 @@ use crate::call::{Shared, header, parameter, parameters};
 use crate::exchange::Exchange;
 use crate::{buckets, op, unsupported};
 use http::{HeaderMap, Uri};
+use ring::hmac;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::host::{S3Host, VirtualHost};
@@ -121,6 +122,13 @@ fn check_expiry(uri: &Uri, name: &str, start_seconds: i64) -> S3Result<()> {
         Some(seconds) if seconds <= start_seconds + PRESIGNED_SECONDS_MAX => Ok(()),
         _ => Err(s3_error!(AuthorizationQueryParametersError, "a presigned URL must expire within seven days")),
     }
+}
+
+/// Derives the key of Signature Version 4 for `scope`, which is `DATE/REGION/s3/aws4_request`.
+pub(crate) fn signing_key(secret: &str, scope: &str) -> hmac::Key {
+    let key = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA256, bytes);
+    let derive = |parent: hmac::Key, part: &str| key(hmac::sign(&parent, part.as_bytes()).as_ref());
+    scope.split('/').fold(key(format!("AWS4{secret}").as_bytes()), derive)
 }
 
 fn signed_headers(authorization: &str) -> Option<&str> {

@@ -4,7 +4,7 @@ use crate::call::{Call, header};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use client::files::Entry;
 use http::HeaderMap;
-use s3s::{S3Result, s3_error};
+use s3s::{S3Result, dto, s3_error};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use ufs::TAGS_HEADER;
@@ -89,8 +89,13 @@ impl Tags {
     /// The extended attribute of a file whose store does not have its tags. The master drops it after an upload.
     pub const XATTR: &str = "s3.tags";
 
-    /// Checks S3's rules for tags. S3 counts their characters in UTF-16.
+    /// Checks S3's rules for the tags of an object.
     pub fn new(pairs: impl Iterator<Item = (String, String)>) -> S3Result<Tags> {
+        Tags::at_most(TAGS_MAX, pairs)
+    }
+
+    /// Checks S3's rules for tags. S3 counts their characters in UTF-16.
+    pub fn at_most(count_max: usize, pairs: impl Iterator<Item = (String, String)>) -> S3Result<Tags> {
         let fits = |text: &str, limit| text.encode_utf16().count() <= limit && text.chars().all(is_tag_character);
         let mut tags = BTreeMap::new();
         for (key, value) in pairs {
@@ -104,11 +109,15 @@ impl Tags {
             if key.starts_with(RESERVED_TAG_PREFIX) {
                 return Err(s3_error!(InvalidTag, "tag keys that start with {RESERVED_TAG_PREFIX} are reserved"));
             }
-            if tags.insert(key, value).is_some() || tags.len() > TAGS_MAX {
-                return Err(s3_error!(InvalidTag, "an object has at most {TAGS_MAX} tags, with distinct keys"));
+            if tags.insert(key, value).is_some() || tags.len() > count_max {
+                return Err(s3_error!(InvalidTag, "use at most {count_max} tags, with distinct keys"));
             }
         }
         Ok(Tags(tags))
+    }
+
+    pub fn into_tag_set(self) -> dto::TagSet {
+        self.0.into_iter().map(|(key, value)| dto::Tag { key: Some(key), value: Some(value) }).collect()
     }
 
     /// Returns the tags as a URL-encoded query, the form of `x-amz-tagging`.
@@ -120,6 +129,10 @@ impl Tags {
     pub fn encode(&self) -> Option<Vec<u8>> {
         (!self.0.is_empty()).then(|| to_json(self))
     }
+}
+
+pub(crate) fn tag_pairs(tagging: dto::Tagging) -> impl Iterator<Item = (String, String)> {
+    tagging.tag_set.into_iter().map(|tag| (tag.key.unwrap_or_default(), tag.value.unwrap_or_default()))
 }
 
 fn is_tag_character(it: char) -> bool {

@@ -86,22 +86,25 @@ pub(crate) struct Call {
 impl Call {
     /// Separates a request's context from its input.
     pub fn split<T>(shared: &Arc<Shared>, mut request: S3Request<T>) -> (Call, T) {
-        let Admitted { user, is_anonymous, uri, withheld, trailers } =
-            request.extensions.remove().expect("authentication precedes every operation");
-        request.headers.extend(withheld);
+        let admitted = request.extensions.remove().expect("authentication precedes every operation");
+        (Call::new(shared, Exchange::of(&request.extensions), admitted, request.headers), request.input)
+    }
+
+    pub fn new(shared: &Arc<Shared>, exchange: Arc<Exchange>, admitted: Admitted, mut headers: HeaderMap) -> Call {
+        let Admitted { user, is_anonymous, uri, withheld, trailers } = admitted;
+        headers.extend(withheld);
         let fs = shared.fs.as_user(&user);
-        let call = Call {
+        Call {
             shared: shared.clone(),
-            exchange: Exchange::of(&request.extensions),
+            exchange,
             user,
             is_anonymous,
             files: fs.files().with_umask(shared.config.umask),
             fs,
             uri,
-            headers: request.headers,
+            headers,
             trailers,
-        };
-        (call, request.input)
+        }
     }
 
     pub fn header(&self, name: &str) -> Option<&str> {

@@ -157,7 +157,7 @@ impl Digests {
             return Err(mismatch("Content-MD5"));
         }
         checksum.iter().try_for_each(|checksum| checksum.verify(call))?;
-        Ok(Receipt { etag: hex::encode(md5), checksum, upload: None })
+        Ok(Receipt { etag: hex::encode(md5), checksum, upload: None, layout: None })
     }
 }
 

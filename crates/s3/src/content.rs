@@ -17,7 +17,7 @@ use std::ops::Range;
 use ufs::FOLDER_SUFFIX;
 
 /// S3's limit for one PutObject or UploadPart.
-const BODY_BYTES_MAX: u64 = 5 << 30;
+pub(crate) const BODY_BYTES_MAX: u64 = 5 << 30;
 /// The memory of a streaming transfer: one chunk each that is arriving, waiting and leaving.
 pub(crate) const STREAM_BYTES: u64 = 3 << 20;
 const READ_AHEAD: RangePolicy = RangePolicy { tail_bytes_max: 1 << 20, inner_bytes_max: 8 << 20 };

@@ -13,17 +13,19 @@ mod compat;
 mod conditions;
 mod content;
 mod credentials;
-mod encryption;
 mod error;
 mod exchange;
+mod form;
 mod full_checksum;
 mod heartbeat;
 mod keys;
+mod layout;
 mod metrics;
 mod object;
 mod op;
 mod part;
 mod server;
+mod storage;
 mod tags;
 mod unsupported;
 mod upload;
@@ -39,6 +41,19 @@ use std::time::Duration;
 #[cfg(test)]
 #[global_allocator]
 static ALLOCATOR: testkit::fuzz::CountingAllocator = testkit::fuzz::CountingAllocator;
+
+/// The extended attribute with the bucket's name, on a directory that was made under [`BucketCreation::Warn`].
+pub const CREATED_BUCKET_XATTR: &str = "s3.created-bucket";
+
+/// The handling of CreateBucket. It makes a directory in the root store, although the client may mean a bucket of an
+/// object store that is not mounted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum BucketCreation {
+    Allow,
+    /// Logs a warning, and marks the directory for `fsadmin doctor`.
+    Warn,
+    Refuse,
+}
 
 /// The configuration of a [`Gateway`]. Defaults are listed in `docs/settings.md`.
 #[derive(Clone, Debug)]
@@ -61,6 +76,8 @@ pub struct GatewayConfig {
     pub domains: Vec<String>,
     /// The region reported for every bucket.
     pub region: String,
+    /// The handling of CreateBucket.
+    pub bucket_creation: BucketCreation,
     /// The user of unsigned requests. `None` refuses them.
     pub anonymous_user: Option<String>,
     /// The origins of web pages that may send signed requests. `*` stands for all.

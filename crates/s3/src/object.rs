@@ -4,6 +4,7 @@ use crate::buckets::Location;
 use crate::call::Call;
 use crate::checksum::{Checksum, md5_hex};
 use crate::error::{if_present, with_fields};
+use crate::layout::Layout;
 use client::files::{Entry, Lookup};
 use s3s::dto::{ETag, Owner, Timestamp};
 use s3s::{S3Error, S3Result, s3_error};
@@ -22,6 +23,9 @@ pub(crate) struct Receipt {
     pub checksum: Option<Checksum>,
     /// The multipart upload that produced the object.
     pub upload: Option<String>,
+    /// The parts of that upload.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub layout: Option<Layout>,
 }
 
 impl Receipt {

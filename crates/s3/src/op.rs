@@ -1,6 +1,7 @@
 //! The table of supported operations. All others answer `NotImplemented`.
 
 mod bucket;
+mod bucket_tagging;
 mod complete;
 mod copy;
 mod delete;
@@ -9,12 +10,13 @@ mod list;
 mod multipart;
 mod object_attributes;
 mod paging;
+pub(crate) mod post;
 mod put;
 mod tagging;
 mod versions;
 
 use crate::call::{Call, Shared};
-use crate::encryption;
+use crate::storage;
 use s3s::{S3, S3Request, S3Response, S3Result, dto};
 use std::sync::Arc;
 
@@ -28,7 +30,7 @@ macro_rules! operations {
         impl S3 for Operations {$(
             async fn $method(&self, request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
                 let (call, input) = Call::split(&self.0, request);
-                Box::pin(encryption::check(&call)).await?;
+                Box::pin(storage::check(&call)).await?;
                 call.exchange.set_running();
                 let output = Box::pin($module::$method(&call, input)).await;
                 output.map(S3Response::new).inspect_err(|error| call.exchange.set_error_fields(error))
@@ -43,6 +45,9 @@ operations! {
     GetBucketLocation: bucket::get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput;
     CreateBucket: bucket::create_bucket(CreateBucketInput) -> CreateBucketOutput;
     DeleteBucket: bucket::delete_bucket(DeleteBucketInput) -> DeleteBucketOutput;
+    GetBucketTagging: bucket_tagging::get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput;
+    PutBucketTagging: bucket_tagging::put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput;
+    DeleteBucketTagging: bucket_tagging::delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput;
     GetBucketVersioning: versions::get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput;
     GetObjectLockConfiguration:
         versions::get_object_lock_configuration(GetObjectLockConfigurationInput) -> GetObjectLockConfigurationOutput;

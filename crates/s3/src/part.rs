@@ -94,7 +94,7 @@ impl Upload {
             Err(error) if error.reason() == Reason::Stale => return Ok(StoreCopy::SourceChanged),
             Err(error) => return Err(map_missing_upload(to_s3(error))),
         };
-        let receipt = Receipt { etag: part.etag.clone(), checksum: None, upload: None };
+        let receipt = Receipt { etag: part.etag.clone(), checksum: None, upload: None, layout: None };
         let entry = commit_stored(call, draft, part, receipt).await.map_err(map_missing_upload)?;
         Ok(StoreCopy::Done(Box::new(entry)))
     }

@@ -4,6 +4,7 @@ mod body;
 mod chunked;
 mod cors;
 mod error_document;
+mod forms;
 mod handler;
 mod health;
 mod options;

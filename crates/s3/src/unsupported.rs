@@ -1,6 +1,7 @@
 //! Refuses requests for features that the gateway lacks, where ignoring them would mislead the client.
 
 use crate::call::parameters;
+use crate::storage::KMS_KEY_HEADER;
 use http::{HeaderMap, Method, Uri};
 use s3s::{S3Error, S3Result, s3_error};
 
@@ -15,11 +16,10 @@ const HEADERS: &[(&str, &[&str])] = &[
     ("x-amz-mfa", &[]),
     ("x-amz-object-lock-", &[]),
     ("x-amz-object-ownership", &["ObjectWriter"]),
-    // `encryption` checks the algorithm itself.
+    // `storage` checks the algorithm and the KMS key id.
     ("x-amz-server-side-encryption-bucket-key-enabled", &["false"]),
     ("x-amz-server-side-encryption-", &[]),
     ("x-amz-source-expected-bucket-owner", &[]),
-    ("x-amz-storage-class", &["", "STANDARD"]),
     ("x-amz-website-redirect-location", &[]),
     ("x-amz-write-offset-bytes", &[]),
 ];
@@ -50,7 +50,7 @@ pub(crate) fn check(operation: &str, method: &Method, headers: &HeaderMap, uri: 
 }
 
 pub(crate) fn check_header(name: &str, value: &[u8]) -> S3Result<()> {
-    match HEADERS.iter().find(|(prefix, _)| name.starts_with(prefix)) {
+    match HEADERS.iter().find(|(prefix, _)| name.starts_with(prefix) && name != KMS_KEY_HEADER) {
         Some((_, accepted)) if !accepted.iter().any(|accepted| value.eq_ignore_ascii_case(accepted.as_bytes())) => {
             Err(refusal(&format!("the header {name} with this value; remove it")))
         }
@@ -82,6 +82,7 @@ fn own_parameters(operation: &str) -> &'static [&'static str] {
         "GetBucketLocation" => &["location"],
         "DeleteObjects" => &["delete"],
         "GetObjectTagging" | "PutObjectTagging" | "DeleteObjectTagging" => &["tagging"],
+        "GetBucketTagging" | "PutBucketTagging" | "DeleteBucketTagging" => &["tagging"],
         "CreateMultipartUpload" => &["uploads"],
         "UploadPart" | "UploadPartCopy" => &["partNumber", "uploadId"],
         "CompleteMultipartUpload" | "AbortMultipartUpload" | "ListParts" => &["uploadId"],

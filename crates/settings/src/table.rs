@@ -255,6 +255,7 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.proxy.tls.key.file", Path, "", Proxy, "PEM private key of the certificate."),
     row("goosefs.proxy.s3.domains", Kind::List, "localhost", Proxy, "Domains for virtual-host addressing, in which `BUCKET.DOMAIN` names a bucket."),
     row("goosefs.proxy.s3.region", Text, "us-east-1", Proxy, "Region reported for every bucket. Requests may be signed for any region."),
+    row("goosefs.proxy.s3.bucket.creation", Choice(&["warn", "allow", "refuse"]), "warn", Proxy, "Handling of CreateBucket, which makes a directory in the root store and never a bucket in an object store. `warn` reports each such directory in the log and in `fsadmin doctor`."),
     row("goosefs.proxy.s3.anonymous.user", Text, "", Proxy, "User whose permissions unsigned requests have. If unset, they are refused."),
     row("goosefs.proxy.s3.anonymous.origins", Kind::List, "", Proxy, "Origins of web pages that may send unsigned requests, such as `https://app.example.com`, or `*` for all. If unset, no other origin may."),
     row("goosefs.proxy.s3.cors.origins", Kind::List, "*", Proxy, "Origins of web pages that may use presigned URLs and other signed requests, such as `https://app.example.com`, or `*` for all. `none` allows no other origin."),

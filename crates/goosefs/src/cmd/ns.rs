@@ -3,6 +3,7 @@
 mod cache_restrict;
 mod cache_share;
 mod create;
+mod create_all;
 mod delete;
 mod freshness;
 mod ls;
@@ -23,6 +24,9 @@ use types::{ReadPolicy, Secret, WriteType};
 pub enum Command {
     /// Mount a store under a name
     Create(create::Args),
+    /// Mount every bucket of an S3 endpoint under its own name
+    #[command(name = "createAll")]
+    CreateAll(create_all::Args),
     /// Unmount a store and keep its objects; fails while files exist only in the cache
     Delete(delete::Args),
     /// List namespaces
@@ -61,6 +65,7 @@ impl Command {
     pub async fn run(self, context: &Context) -> CommandResult {
         match self {
             Command::Create(args) => create::run(args, context).await,
+            Command::CreateAll(args) => create_all::run(args, context).await,
             Command::Delete(args) => delete::run(&args, context).await,
             Command::Ls(args) => ls::run(&args, context).await,
             Command::Stat(args) => stat::run(&args, context).await,

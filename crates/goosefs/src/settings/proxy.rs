@@ -3,8 +3,9 @@
 use super::memory::MemoryLimit;
 use super::{Error, Settings, network, roles};
 use rpc::security::Role;
-use s3::{GatewayConfig, TlsFiles};
+use s3::{BucketCreation, GatewayConfig, TlsFiles};
 
+pub const BUCKET_CREATION: &str = "goosefs.proxy.s3.bucket.creation";
 const CERTIFICATE: &str = "goosefs.proxy.tls.certificate.file";
 const KEY: &str = "goosefs.proxy.tls.key.file";
 const DOMAINS: &str = "goosefs.proxy.s3.domains";
@@ -32,6 +33,11 @@ pub fn config(settings: &Settings) -> Result<GatewayConfig, Error> {
         tls: tls(settings)?,
         domains: domains(settings)?,
         region: settings.word("goosefs.proxy.s3.region"),
+        bucket_creation: match settings.word(BUCKET_CREATION).as_str() {
+            "allow" => BucketCreation::Allow,
+            "refuse" => BucketCreation::Refuse,
+            _ => BucketCreation::Warn,
+        },
         anonymous_user: settings.word_if_set("goosefs.proxy.s3.anonymous.user"),
         cors_origins: origins(settings, "goosefs.proxy.s3.cors.origins")?,
         anonymous_origins: origins(settings, "goosefs.proxy.s3.anonymous.origins")?,

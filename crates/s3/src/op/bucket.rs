@@ -4,9 +4,9 @@ use super::paging::PAGE_BYTES;
 use crate::buckets::{directory, is_valid_name};
 use crate::call::Call;
 use crate::error::to_s3;
-use crate::object;
+use crate::{BucketCreation, CREATED_BUCKET_XATTR, object};
 use client::Remove;
-use client::files::{List, Reason};
+use client::files::{List, Reason, XattrMode};
 use futures::TryStreamExt;
 use s3s::{S3Result, dto, s3_error};
 use std::collections::BTreeMap;
@@ -74,11 +74,33 @@ pub(super) async fn create_bucket(call: &Call, input: dto::CreateBucketInput) ->
     if !s3s::path::check_bucket_name(name) {
         return Err(s3_error!(InvalidBucketName, "use 3 to 63 lower-case letters, digits, dots and hyphens"));
     }
+    let creation = call.shared.config.bucket_creation;
+    if creation == BucketCreation::Refuse {
+        return Err(s3_error!(
+            AccessDenied,
+            "{name} is not mounted, and goosefs.proxy.s3.bucket.creation is refuse; mount it with `goosefs ns create`"
+        ));
+    }
     let path = directory(name)?;
     match call.files.make_directory(&path, call.directory_options()).await {
-        Ok(_) => Ok(dto::CreateBucketOutput { location: Some(path.to_string()) }),
-        Err(error) if error.reason() == Reason::AlreadyExists => Err(s3_error!(BucketAlreadyExists, "{error}")),
-        Err(error) => Err(to_s3(error)),
+        Ok(_) if creation == BucketCreation::Warn => warn_about(call, &path).await,
+        Ok(_) => {}
+        Err(error) if error.reason() == Reason::AlreadyExists => return Err(s3_error!(BucketAlreadyExists, "{error}")),
+        Err(error) => return Err(to_s3(error)),
+    }
+    Ok(dto::CreateBucketOutput { location: Some(path.to_string()) })
+}
+
+async fn warn_about(call: &Call, directory: &GfsPath) {
+    let bucket = directory.file_name();
+    tracing::warn!(
+        bucket,
+        user = call.user,
+        "CreateBucket made a directory in the root store; to use an object store's bucket, mount it with \
+         `goosefs ns create`; see goosefs.proxy.s3.bucket.creation"
+    );
+    if let Err(error) = call.files.set_xattr(directory, CREATED_BUCKET_XATTR, bucket.as_bytes(), XattrMode::Any).await {
+        tracing::warn!(bucket, %error, "cannot mark the new bucket, so `fsadmin doctor` will not report it");
     }
 }
 

@@ -9,6 +9,7 @@ use crate::call::Call;
 use crate::checksum::{Algorithm, Checksum, Hasher, choose_algorithm, md5_hex, with_checksum};
 use crate::content::{STREAM_BYTES, Sink};
 use crate::error::to_s3;
+use crate::layout::Layout;
 use crate::object::{self, Receipt};
 use crate::part::Part;
 use crate::upload::{PARTS_MAX, Upload, map_missing_upload};
@@ -72,7 +73,8 @@ async fn complete(call: &Call, target: &Location, id: &str, listed: &[dto::Compl
     };
     let checksum = if composite { composite_checksum(algorithm, &parts) } else { full };
     checksum.iter().try_for_each(|checksum| checksum.verify(call))?;
-    let receipt = Receipt { etag: multipart_etag(listed), checksum, upload: Some(id.to_owned()) };
+    let layout = layout_of(&parts, composite);
+    let receipt = Receipt { etag: multipart_etag(listed), checksum, upload: Some(id.to_owned()), layout };
     if upload.is_relayed {
         return join_in_store(call, upload, &parts, sink, receipt).await;
     }
@@ -181,6 +183,14 @@ fn composite_checksum(algorithm: Option<Algorithm>, parts: &[Part]) -> Option<Ch
         hasher.update(&BASE64_STANDARD.decode(Receipt::checksum_of(&part.entry)?.value).ok()?);
     }
     hasher.finish().map(|checksum| Checksum { value: format!("{}-{}", checksum.value, parts.len()), ..checksum })
+}
+
+/// Keeps the parts' checksums only if a client needs them to verify the object's.
+fn layout_of(parts: &[Part], is_composite: bool) -> Option<Layout> {
+    let lengths: Vec<u64> = parts.iter().map(Part::length).collect();
+    let checksum = |part: &Part| Some(Receipt::checksum_of(&part.entry).filter(|_| is_composite)?.value);
+    let checksums: Option<Vec<String>> = parts.iter().map(checksum).collect();
+    Layout::new(&lengths, checksums.unwrap_or_default())
 }
 
 fn invalid_part(number: i32) -> S3Error {

@@ -136,7 +136,7 @@ impl ObjectCopy<'_> {
 /// Returns the ETag and checksum that a copy shares with its source. Those of a multipart upload depend on its parts.
 fn whole_receipt(source: &Entry) -> Option<Receipt> {
     let etag = Some(object::etag(source).into_value()).filter(|etag| !etag.contains('-'))?;
-    Some(Receipt { etag, checksum: Receipt::checksum_of(source), upload: None })
+    Some(Receipt { etag, checksum: Receipt::checksum_of(source), upload: None, layout: None })
 }
 
 pub(super) async fn upload_part_copy(

@@ -3,15 +3,18 @@
 use crate::attributes::{Attributes, CONTENT_HEADERS};
 use crate::call::{Call, parameters};
 use crate::content::{Content, OPEN_ATTEMPTS, keeps_changing};
+use crate::layout::Layout;
 use crate::object::{self, Receipt};
-use crate::{conditions, error};
-use client::files::Entry;
+use crate::{conditions, error, storage};
+use client::Freshness;
+use client::files::{Entry, Lookup};
 use futures::TryStreamExt;
 use http::{HeaderValue, StatusCode};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use s3s::{S3Result, dto, s3_error};
 use std::ops::Range;
+use std::slice;
 
 pub(super) async fn get_object(call: &Call, input: dto::GetObjectInput) -> S3Result<dto::GetObjectOutput> {
     for _ in 0..OPEN_ATTEMPTS {
@@ -26,7 +29,12 @@ pub(super) async fn get_object(call: &Call, input: dto::GetObjectInput) -> S3Res
 }
 
 pub(super) async fn head_object(call: &Call, input: dto::HeadObjectInput) -> S3Result<dto::HeadObjectOutput> {
-    let entry = call.object(&input.bucket, &input.key).await?;
+    let mut entry = call.object(&input.bucket, &input.key).await?;
+    // Clients poll for the end of a restore, which changes neither the ETag nor the listing.
+    if storage::is_archived(&entry) {
+        let lookup = Lookup { freshness: Some(Freshness::CURRENT), headers: true, access: None };
+        entry = call.object_with(&input.bucket, &input.key, lookup).await?;
+    }
     Selection::new(call, &entry, input.range, input.part_number)?.set_headers(call, &entry);
     Ok(dto::HeadObjectOutput::default())
 }
@@ -35,6 +43,8 @@ pub(super) async fn head_object(call: &Call, input: dto::HeadObjectInput) -> S3R
 struct Selection {
     range: Range<u64>,
     is_partial: bool,
+    /// The number of parts, if the request selects one part of a multipart object.
+    part_count: Option<usize>,
     overrides: Vec<(String, String)>,
 }
 
@@ -46,9 +56,11 @@ impl Selection {
             return Err(s3_error!(NotModified));
         }
         let length = object::length(entry);
-        let requested = match (range.filter(|_| conditions::allows_range(call, entry)), part) {
-            (None, None) => 0..0,
-            (None, Some(1)) => 0..length,
+        let range = range.filter(|_| conditions::allows_range(call, entry));
+        let is_whole = range.is_none() && part.is_none();
+        let parts = part.and_then(|_| Layout::of(entry)).map(|layout| layout.ranges());
+        let range = match (range, part) {
+            (None, None) => 0..length,
             (Some(range), None) => range.check(length).map_err(|_| {
                 call.exchange.set_header("content-range", &format!("bytes */{length}"));
                 let error = s3_error!(InvalidRange, "the range is outside the object, which has {length} bytes");
@@ -57,15 +69,10 @@ impl Selection {
                 error::with_fields(error, fields)
             })?,
             (Some(_), Some(_)) => return Err(s3_error!(InvalidRequest, "use either Range or partNumber")),
-            (None, Some(part)) => {
-                let message = "every object has one part; use Range instead".to_owned();
-                let error = error::custom("InvalidPartNumber", StatusCode::RANGE_NOT_SATISFIABLE, message);
-                let fields = vec![("PartNumberRequested", part.to_string()), ("ActualPartCount", "1".to_owned())];
-                return Err(error::with_fields(error, fields));
-            }
+            (None, Some(number)) => part_range(parts.as_deref().unwrap_or(slice::from_ref(&(0..length))), number)?,
         };
-        let is_partial = !requested.is_empty();
-        Ok(Selection { range: if is_partial { requested } else { 0..length }, is_partial, overrides })
+        let is_partial = !is_whole && !range.is_empty();
+        Ok(Selection { range, is_partial, part_count: parts.map(|parts| parts.len()), overrides })
     }
 
     fn set_headers(self, call: &Call, entry: &Entry) {
@@ -79,15 +86,30 @@ impl Selection {
         if !tags.0.is_empty() {
             set("x-amz-tagging-count", &tags.0.len().to_string());
         }
+        entry.storage.iter().for_each(|(name, value)| set(name, value));
+        if let Some(count) = self.part_count {
+            set("x-amz-mp-parts-count", &count.to_string());
+        }
         if self.is_partial {
             set("content-range", &format!("bytes {start}-{}/{}", end - 1, entry.status.length));
-        } else if call.header("x-amz-checksum-mode").is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED"))
+        } else if self.part_count.is_none()
+            && call.header("x-amz-checksum-mode").is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED"))
             && let Some(checksum) = Receipt::checksum_of(entry)
         {
             set(&checksum.algorithm.header(), &checksum.value);
             set("x-amz-checksum-type", checksum.kind());
         }
     }
+}
+
+fn part_range(parts: &[Range<u64>], number: i32) -> S3Result<Range<u64>> {
+    let index = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
+    index.and_then(|index| parts.get(index)).cloned().ok_or_else(|| {
+        let message = format!("the part number must be between 1 and {}", parts.len());
+        let error = error::custom("InvalidPartNumber", StatusCode::RANGE_NOT_SATISFIABLE, message);
+        let fields = vec![("PartNumberRequested", number.to_string()), ("ActualPartCount", parts.len().to_string())];
+        error::with_fields(error, fields)
+    })
 }
 
 /// Returns the headers given as `response-*` parameters.

@@ -5,7 +5,7 @@ use super::paging::{PAGE_ITEMS_MAX, Query};
 use crate::buckets::Scope;
 use crate::call::Call;
 use crate::error::if_present;
-use crate::object;
+use crate::{object, storage};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use client::files::{Entry, List};
 use s3s::{S3Result, dto, s3_error};
@@ -142,7 +142,7 @@ impl Page {
                 size: object::length(entry).try_into().ok(),
                 last_modified: Some(object::timestamp(status.modified)),
                 owner: Some(object::owner(&status.owner)),
-                storage_class: Some(dto::ObjectStorageClass::from_static(dto::ObjectStorageClass::STANDARD)),
+                storage_class: Some(storage::class_of(entry).to_owned().into()),
                 ..Default::default()
             });
             self.last = key;

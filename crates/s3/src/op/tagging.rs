@@ -1,6 +1,6 @@
 //! GetObjectTagging, PutObjectTagging and DeleteObjectTagging.
 
-use crate::attributes::Tags;
+use crate::attributes::{Tags, tag_pairs};
 use crate::call::Call;
 use crate::checksum;
 use s3s::{S3Result, dto};
@@ -9,12 +9,11 @@ pub(super) async fn get_object_tagging(
     call: &Call,
     input: dto::GetObjectTaggingInput,
 ) -> S3Result<dto::GetObjectTaggingOutput> {
-    let Tags(tags) = match call.is_ancestor(&input.bucket, &input.key).await? {
+    let tags = match call.is_ancestor(&input.bucket, &input.key).await? {
         true => Tags::default(),
         false => call.tags(&call.object(&input.bucket, &input.key).await?).await?,
     };
-    let tag_set = tags.into_iter().map(|(key, value)| dto::Tag { key: Some(key), value: Some(value) }).collect();
-    Ok(dto::GetObjectTaggingOutput { tag_set, version_id: None })
+    Ok(dto::GetObjectTaggingOutput { tag_set: tags.into_tag_set(), version_id: None })
 }
 
 pub(super) async fn put_object_tagging(
@@ -22,8 +21,7 @@ pub(super) async fn put_object_tagging(
     input: dto::PutObjectTaggingInput,
 ) -> S3Result<dto::PutObjectTaggingOutput> {
     checksum::verify_xml(call)?;
-    let pair = |tag: dto::Tag| (tag.key.unwrap_or_default(), tag.value.unwrap_or_default());
-    let tags = Tags::new(input.tagging.tag_set.into_iter().map(pair))?;
+    let tags = Tags::new(tag_pairs(input.tagging))?;
     replace(call, &input.bucket, &input.key, tags).await.map(|()| Default::default())
 }
 

@@ -71,7 +71,7 @@ fn only_version(object: dto::Object) -> dto::ObjectVersion {
         size: object.size,
         last_modified: object.last_modified,
         owner: object.owner,
-        storage_class: Some(dto::ObjectVersionStorageClass::from_static(dto::ObjectVersionStorageClass::STANDARD)),
+        storage_class: object.storage_class.map(|class| class.as_str().to_owned().into()),
         ..Default::default()
     }
 }

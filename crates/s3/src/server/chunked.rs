@@ -3,6 +3,7 @@
 //! A chunk can be as large as the object, so its data is passed on as it arrives. Only the last piece waits for the
 //! chunk's signature check. As with every checksum, a failure ends the body before anything is committed.
 
+use crate::access::signing_key;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use ring::{digest, hmac};
@@ -145,10 +146,8 @@ impl Verifier {
     pub fn new(authorization: &str, time: &str, secret: &str) -> Option<Verifier> {
         let field = |name: &str| authorization.split([' ', ',']).find_map(|field| field.strip_prefix(name));
         let (_, scope) = field("Credential=")?.split_once('/')?;
-        let key = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA256, bytes);
-        let derive = |parent: hmac::Key, part: &str| key(hmac::sign(&parent, part.as_bytes()).as_ref());
         Some(Verifier {
-            key: scope.split('/').fold(key(format!("AWS4{secret}").as_bytes()), derive),
+            key: signing_key(secret, scope),
             context: format!("{time}\n{scope}"),
             previous: field("Signature=")?.to_owned(),
             claimed: String::new(),

@@ -5,6 +5,7 @@
 
 use crate::GatewayConfig;
 use crate::call::{header, parameters};
+use crate::form::is_form;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method};
 use s3s::{HttpResponse, S3Error, S3Result, s3_error};
@@ -46,22 +47,37 @@ pub(super) fn preflight(config: &GatewayConfig, head: &Parts) -> S3Result<HttpRe
 /// Refuses an unsigned request from another origin that is not listed. Withholding the response headers would not be
 /// enough: a browser sends a plain POST, such as DeleteObjects, without a preflight.
 pub(super) fn check_anonymous(config: &GatewayConfig, headers: &HeaderMap) -> S3Result<()> {
+    check_sender(headers, &config.anonymous_origins, ANONYMOUS_SETTING)
+}
+
+/// Refuses a signed form from another origin that is not listed. A browser sends a form without a preflight too.
+pub(super) fn check_signed_form(config: &GatewayConfig, headers: &HeaderMap) -> S3Result<()> {
+    check_sender(headers, &config.cors_origins, SIGNED_SETTING)
+}
+
+fn check_sender(headers: &HeaderMap, origins: &[String], setting: &str) -> S3Result<()> {
     let Some(origin) = header(headers, "origin") else { return Ok(()) };
     let is_own = origin.split_once("://").is_some_and(|(_, host)| Some(host) == header(headers, "host"));
-    if is_own || is_listed(&config.anonymous_origins, origin) {
-        Ok(())
-    } else {
-        Err(refusal(origin, ANONYMOUS_SETTING))
-    }
+    if is_own || is_listed(origins, origin) { Ok(()) } else { Err(refusal(origin, setting)) }
 }
 
 fn check_origin(config: &GatewayConfig, head: &Parts) -> S3Result<()> {
     let origin = header(&head.headers, "origin").unwrap_or_default();
+    // The signature of a form is in its body, so the origin is checked again once that is read.
+    if may_be_form(head) && is_listed(&config.cors_origins, origin) {
+        return Ok(());
+    }
     let (origins, setting) = match claims_signature(head) {
         true => (&config.cors_origins, SIGNED_SETTING),
         false => (&config.anonymous_origins, ANONYMOUS_SETTING),
     };
     if is_listed(origins, origin) { Ok(()) } else { Err(refusal(origin, setting)) }
+}
+
+/// Every other operation with the method POST has a query.
+fn may_be_form(head: &Parts) -> bool {
+    let announces_post = is_preflight(head) && header(&head.headers, REQUEST_METHOD) == Some("POST");
+    is_form(head) || (announces_post && head.uri.query().is_none())
 }
 
 fn claims_signature(head: &Parts) -> bool {

@@ -2,17 +2,17 @@
 
 use super::body::RequestBody;
 use super::verified::Verified;
-use super::{cors, error_document, health, options};
+use super::{cors, error_document, forms, health, options};
 use crate::access::{Access, XML_BYTES_MAX};
-use crate::call::{Shared, header, parameter};
+use crate::call::{Shared, parameter};
 use crate::exchange::Exchange;
 use crate::op::Operations;
-use crate::{encryption, error, unsupported};
+use crate::{error, form, storage};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, StatusCode, Uri};
+use http::{HeaderValue, Request, StatusCode, Uri};
 use http_body_util::StreamBody;
 use hyper::body::{Frame, Incoming};
 use rpc::security::web::Visitor;
@@ -94,7 +94,8 @@ impl Handler {
         let mut response = self.dispatch(&exchange, head, body, admission).await.unwrap_or_else(error_response);
         response.headers_mut().extend(exchange.take_headers());
         if !response.status().is_success() {
-            response.headers_mut().remove(encryption::HEADER);
+            response.headers_mut().remove(storage::ENCRYPTION_HEADER);
+            response.headers_mut().remove(storage::KMS_KEY_HEADER);
         }
         // `s3s` sets the status of a partial response only for GetObject.
         if response.status() == StatusCode::OK && response.headers().contains_key("content-range") {
@@ -152,6 +153,10 @@ impl Handler {
             exchange.set_operation("Preflight");
             return cors::preflight(&self.shared.config, &head);
         }
+        if form::is_form(&head) {
+            let response = Box::pin(forms::respond(&self.shared, &head, body.clone())).await;
+            return body.take_failure().map_or(response, Err);
+        }
         if options::is_presigned_v2(&head.uri) {
             options::copy_from_query(&head.method, &head.uri, &mut head.headers)?;
         }
@@ -195,11 +200,6 @@ fn check_head(head: &Parts) -> S3Result<()> {
     // `s3s` would leave such a header out of the signature.
     if let Some((name, _)) = head.headers.iter().find(|(_, value)| str::from_utf8(value.as_bytes()).is_err()) {
         return Err(s3_error!(InvalidArgument, "the header {name} is not UTF-8"));
-    }
-    // `s3s` would read the whole form into memory before any access check.
-    let content_type = header(&head.headers, "content-type").unwrap_or_default();
-    if head.method == Method::POST && content_type.to_ascii_lowercase().starts_with("multipart/form-data") {
-        return Err(unsupported::refusal("form uploads; use a presigned PUT"));
     }
     Ok(())
 }

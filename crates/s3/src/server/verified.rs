@@ -64,12 +64,17 @@ impl Verified {
             check_signature_scope(&request.headers, &request.uri)?;
             return Ok(self.shared.keys.get(&credentials.access_key).await?.user.clone());
         }
-        let user = self.shared.config.anonymous_user.clone().ok_or_else(|| {
-            s3_error!(AccessDenied, "anonymous access is off; sign with a key from `goosefs s3key create`")
-        })?;
-        cors::check_anonymous(&self.shared.config, &request.headers)?;
-        Ok(user)
+        anonymous_user(&self.shared, &request.headers)
     }
+}
+
+/// Returns the user of an unsigned request, if the gateway accepts it.
+pub(super) fn anonymous_user(shared: &Shared, headers: &HeaderMap) -> S3Result<String> {
+    let user = shared.config.anonymous_user.clone().ok_or_else(|| {
+        s3_error!(AccessDenied, "anonymous access is off; sign with a key from `goosefs s3key create`")
+    })?;
+    cors::check_anonymous(&shared.config, headers)?;
+    Ok(user)
 }
 
 /// Replaces the decoder of `s3s`, which keeps each chunk in memory. Returns `None` if the body is not `aws-chunked`.

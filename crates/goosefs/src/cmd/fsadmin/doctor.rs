@@ -1,5 +1,6 @@
 //! `goosefs fsadmin doctor`: one file per category.
 
+mod buckets;
 mod capacity;
 mod damage;
 mod keys;
@@ -62,6 +63,8 @@ enum Category {
     Persists,
     /// Under stores that are unreachable or reject their credential
     Stores,
+    /// Buckets that S3 clients created in the root store; they do not affect the exit code
+    Buckets,
     /// Objects that a rename or delete left in an under store
     Leftovers,
     /// Access keys, tokens and deleting TTL rules that a restore has suspended
@@ -169,6 +172,7 @@ async fn check(
         Category::Quarantine => ("quarantine", quarantine::check(fs).await?),
         Category::Persists => ("persists", if_supported(fs.failed_persists().await, persists::finding)?),
         Category::Stores => ("stores", if_supported(fs.check_stores().await, stores::finding)?),
+        Category::Buckets => ("buckets", Box::pin(buckets::check(fs)).await?),
         Category::Leftovers => ("leftovers", if_supported(fs.leftovers().await, leftovers::finding)?),
         Category::Restored => ("restored", if_supported(fs.suspended_rules().await, restored::finding)?),
         Category::Rights => ("rights", if_supported(fs.remembered_rights().await, rights::finding)?),

@@ -3,7 +3,7 @@
 use super::{StoreOptions, freshness, parse_read, parse_write};
 use crate::cmd::{CommandResult, Context};
 use anyhow::Context as _;
-use client::NewNamespace;
+use client::{FileSystem, NewNamespace};
 use std::process::ExitCode;
 use types::{FreshnessPolicy, ReadPolicy, WriteType};
 
@@ -18,6 +18,13 @@ pub struct Args {
     /// The under store: a directory, or an s3://, cosn://, hdfs:// or ofs:// URI
     #[arg(value_name = "UFS URI")]
     ufs_uri: String,
+    #[command(flatten)]
+    options: Options,
+}
+
+/// The options of a new namespace.
+#[derive(clap::Args, Debug)]
+pub struct Options {
     /// Write policy, 1 to 6 or by name
     #[arg(long = "wPolicy", value_name = "POLICY", value_parser = parse_write)]
     write: Option<WriteType>,
@@ -25,7 +32,7 @@ pub struct Args {
     #[arg(long = "rPolicy", value_name = "POLICY", value_parser = parse_read)]
     read: Option<ReadPolicy>,
     #[arg(long, value_name = "FRESHNESS", value_parser = ::settings::freshness::parse, help = freshness::HELP, allow_hyphen_values = true)]
-    freshness: Option<FreshnessPolicy>,
+    pub freshness: Option<FreshnessPolicy>,
     /// Mount read-only
     #[arg(long)]
     readonly: bool,
@@ -33,32 +40,48 @@ pub struct Args {
     #[arg(long)]
     shared: bool,
     #[command(flatten)]
-    options: StoreOptions,
+    store: StoreOptions,
+}
+
+impl Options {
+    pub fn into_namespace(self, name: String, ufs_uri: String) -> NewNamespace {
+        let (properties, secrets) = self.store.into_maps(&ufs_uri);
+        NewNamespace {
+            name,
+            ufs_uri,
+            read_only: self.readonly,
+            shared: self.shared,
+            write_policy: self.write,
+            read_policy: self.read,
+            properties,
+            secrets,
+        }
+    }
 }
 
 pub async fn run(args: Args, context: &Context) -> CommandResult {
-    let name = args.name.trim_matches('/').to_owned();
-    let message = format!("Namespace {name} created over {}", args.ufs_uri);
-    let (properties, secrets) = args.options.into_maps(&args.ufs_uri);
-    let namespace = NewNamespace {
-        name: name.clone(),
-        ufs_uri: args.ufs_uri,
-        read_only: args.readonly,
-        shared: args.shared,
-        write_policy: args.write,
-        read_policy: args.read,
-        properties,
-        secrets,
-    };
+    let freshness = args.options.freshness;
+    let namespace = args.options.into_namespace(args.name.trim_matches('/').to_owned(), args.ufs_uri);
+    check(context, &namespace)?;
+    mount(&context.connect().await?, namespace, freshness).await?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Fails if the namespace lacks a site-wide security option.
+pub fn check(context: &Context, namespace: &NewNamespace) -> anyhow::Result<()> {
     let is_given = |name: &str| namespace.properties.contains_key(name) || namespace.secrets.contains_key(name);
-    crate::settings::stores::check_namespace(&context.settings, &namespace.ufs_uri, is_given)?;
-    let fs = context.connect().await?;
+    Ok(crate::settings::stores::check_namespace(&context.settings, &namespace.ufs_uri, is_given)?)
+}
+
+pub async fn mount(fs: &FileSystem, namespace: NewNamespace, policy: Option<FreshnessPolicy>) -> anyhow::Result<()> {
+    let name = namespace.name.clone();
+    let message = format!("Namespace {name} created over {}", namespace.ufs_uri);
     fs.create_namespace(namespace).await?;
-    if let Some(policy) = args.freshness {
+    if let Some(policy) = policy {
         let remedy =
             || format!("{message}, but has the default freshness; set it with goosefs ns setPolicy --freshness");
-        freshness::set(&fs, &name, policy).await.with_context(remedy)?;
+        freshness::set(fs, &name, policy).await.with_context(remedy)?;
     }
     println!("{message}");
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
