@@ -97,6 +97,22 @@ extern "system" fn Java_com_qcloud_cos_goosefs_hadoop_Native_read<'local>(
     })
 }
 
+#[unsafe(no_mangle)]
+extern "system" fn Java_com_qcloud_cos_goosefs_hadoop_Native_write<'local>(
+    env: EnvUnowned<'local>,
+    class: JClass<'local>,
+    handle: i64,
+    data: JByteArray<'local>,
+) {
+    guarded(env, |env| {
+        let data = env.convert_byte_array(&data)?;
+        let handle = handles::get(handle)?;
+        let target = handle.clone();
+        let task = runtime::spawn(move || async move { target.expect::<Writer>().write(&data).await });
+        wait(env, &class, &handle, 0, task)
+    });
+}
+
 /// Runs the operation that a `Native.call` request names. Depending on the operation, `handle` holds a session, a
 /// reader or a writer. An operation that creates an object stores it in a handle that Java has allocated.
 async fn dispatch(handle: Arc<Handle>, operation: String, mut request: Request) -> Result<Response> {
@@ -148,10 +164,12 @@ async fn dispatch(handle: Arc<Handle>, operation: String, mut request: Request) 
         "removeXattr" => fs().files().remove_xattr(&input.path()?, &input.text()).await?,
 
         "unbuffer" => handle.expect::<Reader>().unbuffer(),
-        "create" => writer::create(fs(), guard(), input).await?,
-        "write" => handle.expect::<Writer>().write(input.bytes()).await?,
-        "flush" => handle.expect::<Writer>().flush().await?,
-        "commit" => handle.expect::<Writer>().commit().await?,
+        "create" => writer::create(handle.expect(), input).await?,
+        "append" => writer::append(handle.expect(), input, output).await?,
+        "flush" => handle.expect::<Writer>().flush(input, output).await?,
+        "publishFlushed" => handle.expect::<Writer>().publish_flushed(output).await?,
+        "publish" => handle.expect::<Writer>().publish().await?,
+        "setPath" => handle.expect::<Writer>().set_path(input.path()?),
         unknown => panic!("unknown operation {unknown}"),
     }
     Ok(response)

@@ -2,8 +2,9 @@
 
 use crate::error::{Exception, Result};
 use crate::message::{Request, Response};
-use crate::{handles, login};
+use crate::{handles, login, writer};
 use client::guard::Guard;
+use client::resumable::WriterConfig;
 use client::{FileSystem, Security};
 use kerberos::BlockingProver;
 use rpc::security::Role;
@@ -19,6 +20,7 @@ const ADDRESSES: &str = "goosefs.master.rpc.addresses";
 
 pub struct Session {
     pub guard: Arc<Guard>,
+    pub writers: WriterConfig,
     fs: FileSystem,
     /// Replaces `fs` while TLS is on, if the credential may belong to another user than the session.
     impersonating: Option<FileSystem>,
@@ -34,6 +36,7 @@ impl Session {
         let (user, authority, class_path_directory) =
             (request.text(), request.optional_text(), request.optional_text());
         let (login, is_other_user, has_own_ticket) = (handles::get(request.signed())?, request.flag(), request.flag());
+        let temporary_directory = PathBuf::from(request.text());
         let mut inputs = Inputs::of_process(request.rest(|pair| (pair.text(), pair.text())));
         inputs.directories.extend(class_path_directory.map(PathBuf::from));
         inputs.directories.retain(|directory| !is_private(&directory.join(SITE_FILE)));
@@ -63,7 +66,8 @@ impl Session {
         } else {
             (options.lazy(&security), None)
         };
-        Ok(Session { guard: Arc::default(), fs, impersonating, prover, prepared: OnceCell::new(), inputs })
+        let writers = writer::config(&settings, temporary_directory)?;
+        Ok(Session { guard: Arc::default(), writers, fs, impersonating, prover, prepared: OnceCell::new(), inputs })
     }
 
     pub fn fs(&self) -> &FileSystem {
@@ -129,6 +133,7 @@ pub fn settings(session: &Session, response: &mut Response) -> Result<()> {
         .bytes(cluster_addresses(&session.fs).join(","))
         .bytes(session.prover.as_ref().map(|_| token_service(&session.fs)).unwrap_or_default())
         .number(config.block_bytes)
+        .number(session.writers.commit_interval.is_some())
         .number(settings.switch(&key("enabled")))
         .number(settings.word(&key("scope")) == "GFS")
         .number(millis(&key("timeout"))?)

@@ -5,7 +5,7 @@
 //! up the drain or shutdown of a worker.
 
 use crate::Error;
-use crate::files::{Draft, FileError, Result};
+use crate::files::{Draft, FileError, Reason, Result};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -162,6 +162,5 @@ impl Stream {
 }
 
 fn interrupted(path: &GfsPath, why: &str) -> FileError {
-    let subject = path.to_string();
-    Error::Refused { verb: "continue writing", subject, kind: ErrorKind::Unavailable, message: why.to_owned() }.into()
+    super::cannot_continue(path, Reason::Other, ErrorKind::Unavailable, why)
 }

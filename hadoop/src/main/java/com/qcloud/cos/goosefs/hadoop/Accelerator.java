@@ -231,10 +231,13 @@ final class Accelerator {
 
   FSDataOutputStream createNonRecursive(Path path, FsPermission permission, EnumSet<CreateFlag> flags,
       IoCall<FSDataOutputStream> store) throws IOException {
+    if (flags.contains(CreateFlag.APPEND)) {
+      return append(path, store);
+    }
     String mapped = mapForChange(path);
     return mapped == null
         ? writeInStore(path, store)
-        : createThrough(path, mapped, permission, Operations.overwrites(flags), false);
+        : createThrough(path, mapped, permission, flags.contains(CreateFlag.OVERWRITE), false);
   }
 
   FSDataOutputStream append(Path path, IoCall<FSDataOutputStream> store) throws IOException {
@@ -313,7 +316,7 @@ final class Accelerator {
 
   void rejectIfExclusive(Path path, String operation) throws IOException {
     if (writesThroughCache(path)) {
-      throw new UnsupportedOperationException(
+      throw Unsupported.refuse(
           path + ": " + operation + " is not supported in a namespace listed in " + Settings.EXCLUSIVE_NAMESPACES);
     }
   }

@@ -1,5 +1,6 @@
 package com.qcloud.cos.goosefs.hadoop;
 
+import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.net.URI;
 import java.util.ArrayList;
@@ -44,7 +45,9 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
   static final String SCHEME = "gfs";
 
   private static final int BYTES_PER_CRC = 512;
-  private static final List<String> CAPABILITIES = Arrays.asList(CommonPathCapabilities.FS_ACLS,
+  private static final String NO_SNAPSHOTS = "GooseFS does not support snapshots; copy the directory instead";
+  private static final List<String> CAPABILITIES = Arrays.asList(
+      CommonPathCapabilities.FS_ACLS, CommonPathCapabilities.FS_APPEND,
       CommonPathCapabilities.FS_PERMISSIONS, CommonPathCapabilities.FS_XATTRS, CommonPathCapabilities.FS_CHECKSUMS);
 
   private final AtomicBoolean open = new AtomicBoolean();
@@ -155,14 +158,13 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
   @Override
   public FSDataOutputStream create(Path path, FsPermission permission, EnumSet<CreateFlag> flags, int bufferSize,
       short replication, long blockSize, Progressable progress, ChecksumOpt checksum) throws IOException {
-    return create(path, permission, Operations.overwrites(flags), bufferSize, replication, blockSize, progress);
+    return createOrAppend(path, Operations.forFile(permission, getConf()), flags, true, blockSize);
   }
 
   @Override
   public FSDataOutputStream createNonRecursive(Path path, FsPermission permission, EnumSet<CreateFlag> flags,
       int bufferSize, short replication, long blockSize, Progressable progress) throws IOException {
-    FsPermission masked = Operations.forFile(permission, getConf());
-    return createExactly(path, masked, Operations.overwrites(flags), false, blockSize);
+    return createOrAppend(path, Operations.forFile(permission, getConf()), flags, false, blockSize);
   }
 
   /** Serves FileContext, which has applied its own umask. */
@@ -172,20 +174,39 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
       int bufferSize, short replication, long blockSize, Progressable progress, ChecksumOpt checksum)
       throws IOException {
     operations.recheck(resolve(path));
-    boolean exists = exists(path);
-    CreateFlag.validate(path, exists, flags);
-    boolean overwrite = exists ? Operations.overwrites(flags) : flags.contains(CreateFlag.OVERWRITE);
-    return createExactly(path, permission, overwrite, true, blockSize);
+    CreateFlag.validate(path, exists(path), flags);
+    return createOrAppend(path, permission, flags, true, blockSize);
   }
 
   @Override
-  public FSDataOutputStream append(Path path, int bufferSize, Progressable progress) {
-    throw Operations.unsupported("append");
+  public FSDataOutputStream append(Path path, int bufferSize, Progressable progress) throws IOException {
+    OpenFile file = operations.append(forWrite(path));
+    return new FSDataOutputStream(new GooseOutputStream(file), statistics, file.startPosition);
   }
 
   @Override
-  public boolean truncate(Path path, long length) {
-    throw Operations.unsupported("truncate");
+  public boolean truncate(Path path, long length) throws IOException {
+    throw Unsupported.refuse("GooseFS does not support truncate; write a new file instead");
+  }
+
+  @Override
+  public void concat(Path target, Path[] sources) throws IOException {
+    throw Unsupported.refuse("GooseFS does not support concat; append the files instead");
+  }
+
+  @Override
+  public Path createSnapshot(Path path, String name) throws IOException {
+    throw Unsupported.refuse(NO_SNAPSHOTS);
+  }
+
+  @Override
+  public void renameSnapshot(Path path, String oldName, String newName) throws IOException {
+    throw Unsupported.refuse(NO_SNAPSHOTS);
+  }
+
+  @Override
+  public void deleteSnapshot(Path path, String name) throws IOException {
+    throw Unsupported.refuse(NO_SNAPSHOTS);
   }
 
   @Override
@@ -407,9 +428,25 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
       super.close();
     } finally {
       if (open.getAndSet(false)) {
+        operations.publishFlushed();
         session.release(this);
       }
     }
+  }
+
+  private FSDataOutputStream createOrAppend(Path path, FsPermission permission, EnumSet<CreateFlag> flags,
+      boolean createParents, long blockSize) throws IOException {
+    if (flags.contains(CreateFlag.APPEND)) {
+      CreateFlag.validate(flags);
+      try {
+        return append(path);
+      } catch (FileNotFoundException e) {
+        if (!flags.contains(CreateFlag.CREATE)) {
+          throw e;
+        }
+      }
+    }
+    return createExactly(path, permission, flags.contains(CreateFlag.OVERWRITE), createParents, blockSize);
   }
 
   private FSDataOutputStream createExactly(Path path, FsPermission permission, boolean overwrite,

@@ -91,6 +91,21 @@ final class GfsOperations extends Operations {
   }
 
   @Override
+  OpenFile append(String path) throws IOException {
+    if (isBeingWritten(path) && isPending(path)) {
+      throw new IOException("cannot append to " + path + ": this client is still creating it; close it first");
+    }
+    OpenFile file = master.append(path);
+    openFiles.add(file);
+    return file;
+  }
+
+  /** Commits the flushed data of the files that were opened through this object. */
+  void publishFlushed() {
+    openFiles.within("/").stream().filter(file -> file.operations == master).forEach(OpenFile::publishFlushed);
+  }
+
+  @Override
   boolean mkdirs(String path, FsPermission permission) throws IOException {
     if (isBeingWritten(path)) {
       throw new FileAlreadyExistsException(path + " already exists: this client is writing it");
@@ -130,8 +145,11 @@ final class GfsOperations extends Operations {
         }
       }
       master.rename(source, target, replace);
-      moved.stream().filter(file -> OpenFiles.isWithin(file.path, source))
-          .forEach(file -> file.path = target + file.path.substring(source.length()));
+      for (OpenFile file : moved) {
+        if (OpenFiles.isWithin(file.path, source)) {
+          file.moveTo(target + file.path.substring(source.length()));
+        }
+      }
     } finally {
       moved.forEach(file -> file.lock.unlock());
     }
@@ -141,12 +159,9 @@ final class GfsOperations extends Operations {
   /** Makes a pending path exist on the master, so that its attributes can be changed. */
   void prepareChange(String path) throws IOException {
     for (OpenFile file : openFiles.within(path)) {
-      if (file.path.equals(path)) {
-        // A file that is being overwritten keeps its attributes, and can be changed as it is.
-        if (!master.exists(path)) {
-          file.publish();
-        }
-        file.mayBeReadOnly = true;
+      // A file that is being overwritten keeps its attributes, and can be changed as it is.
+      if (file.path.equals(path) && !master.exists(path)) {
+        file.publish();
       }
     }
     createIfPending(path);

@@ -7,8 +7,12 @@ import org.apache.hadoop.fs.FSExceptionMessages;
 import org.apache.hadoop.fs.StreamCapabilities;
 import org.apache.hadoop.fs.Syncable;
 
-/** Writes a file, which becomes visible at close. After a failure, close throws and the old content stays. */
+/**
+ * Writes a file, which becomes visible at close, or some time after a flush. After a failure, close throws and the file
+ * keeps the content that was last published.
+ */
 final class GooseOutputStream extends OutputStream implements Syncable, StreamCapabilities {
+  private static final String DEFERRED_FLUSH = "fs.gfs.capability.flush.deferred";
   private static final int BUFFER_BYTES = 256 << 10;
 
   private final OpenFile file;
@@ -35,22 +39,27 @@ final class GooseOutputStream extends OutputStream implements Syncable, StreamCa
     }
   }
 
-  /** Sends the data to the workers, which makes it neither visible nor durable. */
+  /** Has the data published within the commit interval, unless it replaces other content. */
   @Override
   public synchronized void hflush() throws IOException {
-    Log.warnOnce("GooseFS does not support hflush or hsync: a file is visible and durable only after close.");
     drain();
-    file.flush();
+    if (!file.flush(false)) {
+      Log.warnOnce("hflush", "hflush does not publish " + file.path + "; it is visible and durable after close.");
+    }
   }
 
+  /** Has the data published within the commit interval. */
   @Override
-  public void hsync() throws IOException {
-    hflush();
+  public synchronized void hsync() throws IOException {
+    Log.warnOnce("On GooseFS, hsync returns before the data is durable; do not keep write-ahead logs here.");
+    drain();
+    file.flush(true);
   }
 
+  /** Denies {@code hflush} and {@code hsync}, which would promise an effect by the time that those calls return. */
   @Override
   public boolean hasCapability(String capability) {
-    return false;
+    return DEFERRED_FLUSH.equalsIgnoreCase(capability) && file.operations.publishesFlushes();
   }
 
   @Override

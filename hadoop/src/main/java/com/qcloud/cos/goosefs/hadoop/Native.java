@@ -34,6 +34,8 @@ final class Native {
   static native long read(long handle, long timeoutMs, long position, boolean readsAhead,
       byte[] array, ByteBuffer direct, int offset, int length) throws IOException;
 
+  static native void write(long handle, byte[] data) throws IOException;
+
   /** Polled by native code while it waits. */
   private static boolean isInterrupted() {
     return Thread.currentThread().isInterrupted();

@@ -1,153 +1,158 @@
 package com.qcloud.cos.goosefs.hadoop;
 
 import java.io.IOException;
-import java.nio.ByteBuffer;
+import java.util.Arrays;
+import java.util.concurrent.Future;
 import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReentrantLock;
-import org.apache.hadoop.fs.FileSystem.Statistics;
 import org.apache.hadoop.fs.permission.FsPermission;
 
 /**
- * A file that is being written, as a draft that the master publishes at the commit.
+ * A file that is being written. The native writer spools, retries and decides when flushed data is due.
  *
- * <p>A draft has no name or attributes that could be changed. Before such a change, the bytes sent so far are therefore
- * published. The next write starts another draft with a copy of them.
+ * <p>Unpublished data has no name or attributes that could be changed. Before such a change, the bytes sent so far are
+ * therefore published, and later ones are appended.
  */
 final class OpenFile {
-  private static final int COPY_BYTES = 1 << 20;
-  private static final int OWNER_READ_WRITE = 0600;
+  private static final long RETRY_DELAY_MS_MIN = 1000;
 
+  /** Identifies the file system that has opened the file. */
+  final Operations operations;
   final FsPermission permission;
   final long blockBytes;
+  /** The length of the file when it was opened. */
+  final long startPosition;
   final long createdMs = System.currentTimeMillis();
   /** Held during each write, and while the file is renamed. */
   final Lock lock = new ReentrantLock();
   volatile String path;
-  /** Whether the master has the file with a mode that may forbid this write. */
-  volatile boolean mayBeReadOnly;
 
-  private final Operations operations;
-  /** Null while all bytes are published. */
-  private volatile Handle draft;
+  private final Handle writer;
   private volatile IOException failure;
   private volatile boolean closed;
-  private long sentBytes;
+  /** The scheduled commit of flushed data, or null. It keeps an abandoned file from being collected before then. */
+  private volatile Future<?> commit;
 
-  OpenFile(Operations operations, String path, Handle draft, FsPermission permission, long blockBytes) {
+  OpenFile(Operations operations, String path, Handle writer, FsPermission permission, long blockBytes,
+      long startPosition) {
     this.operations = operations;
     this.path = path;
-    this.draft = draft;
+    this.writer = writer;
     this.permission = permission;
     this.blockBytes = blockBytes;
+    this.startPosition = startPosition;
   }
 
   boolean isOpen() {
     return !closed && failure == null;
   }
 
-  /** Returns the error that discarded the draft, or null. */
+  /** Returns the error that discarded the unpublished data, or null. */
   IOException failure() {
     return failure;
   }
 
   void write(byte[] bytes, int length) throws IOException {
     step(() -> {
-      resume().request("write").add(bytes, length).call();
-      sentBytes += length;
+      Native.write(writer.id, length == bytes.length ? bytes : Arrays.copyOf(bytes, length));
+      writer.keepAlive();
       return null;
     });
   }
 
-  void flush() throws IOException {
-    step(() -> draft == null ? null : draft.request("flush").call());
+  /** Schedules a commit of the bytes sent so far. Returns false if they have to wait for the close instead. */
+  boolean flush(boolean mayReplace) throws IOException {
+    return step(() -> {
+      Response response = writer.request("flush").add(mayReplace).call();
+      boolean isAccepted = response.flag();
+      long dueInMs = response.number();
+      if (commit == null && dueInMs >= 0) {
+        commit = Background.scheduleCommit(this::publishFlushed, dueInMs);
+      }
+      return isAccepted;
+    });
+  }
+
+  /** Runs the scheduled commit, if there is one. A failure is logged, and the stream's next call reports it. */
+  void publishFlushed() {
+    if (commit == null || !isOpen()) {
+      return;
+    }
+    try {
+      step(() -> {
+        if (cancelCommit()) {
+          Response response = writer.request("publishFlushed").call();
+          String obstacle = response.text();
+          long dueInMs = response.number();
+          if (dueInMs >= 0) {
+            Log.LOG.warn("Cannot publish the flushed data of {} yet: {}", path, obstacle);
+            commit = Background.scheduleCommit(this::publishFlushed, Math.max(dueInMs, RETRY_DELAY_MS_MIN));
+          }
+        }
+        return null;
+      });
+    } catch (IOException e) {
+      Log.LOG.error("Discarded the unpublished data of {}: {}", path, e.getMessage());
+    }
   }
 
   /** Commits the bytes sent so far. The file stays open. */
   void publish() throws IOException {
     step(() -> {
-      if (draft != null) {
-        try (Handle committed = draft) {
-          withOwnerAccess(committed.request("commit")::call);
-        }
-        draft = null;
-      }
-      return null;
+      cancelCommit();
+      return closed ? null : writer.request("publish").call();
     });
   }
 
+  /** Follows a rename. The caller has held the lock since it published the file. */
+  void moveTo(String target) throws IOException {
+    path = target;
+    if (isOpen()) {
+      step(writer.request("setPath").add(target)::call);
+    }
+  }
+
   void close() throws IOException {
+    lock.lock();
     try {
       publish();
     } finally {
       closed = true;
+      writer.close();
+      lock.unlock();
     }
   }
 
-  /** Aborts the draft, and makes all further writes fail. */
+  /** Drops the unpublished data, and makes all further writes fail. */
   void discard(IOException cause) {
     if (failure == null) {
       failure = cause;
     }
-    Handle aborted = draft;
-    if (aborted != null) {
-      aborted.close();
-    }
+    writer.close();
   }
 
-  private void step(IoCall<?> call) throws IOException {
+  /** Returns whether a commit was scheduled. */
+  private boolean cancelCommit() {
+    if (commit == null) {
+      return false;
+    }
+    commit.cancel(false);
+    commit = null;
+    return true;
+  }
+
+  private <T> T step(IoCall<T> call) throws IOException {
     lock.lock();
     try {
       if (failure != null) {
         throw failure;
       }
-      call.call();
+      return call.call();
     } catch (IOException e) {
       discard(e);
       throw failure;
     } finally {
       lock.unlock();
-    }
-  }
-
-  private Handle resume() throws IOException {
-    if (draft == null) {
-      mayBeReadOnly = true;
-      withOwnerAccess(() -> {
-        draft = operations.begin(path, permission, true, false, blockBytes);
-        copyPublished();
-        return null;
-      });
-    }
-    return draft;
-  }
-
-  private void copyPublished() throws IOException {
-    try (Source published = operations.open(path, new Statistics(FileSystem.SCHEME))) {
-      if (published.length() != sentBytes) {
-        throw new IOException("another writer has replaced " + path + " while it was open");
-      }
-      ByteBuffer buffer = ByteBuffer.allocate((int) Math.min(sentBytes, COPY_BYTES));
-      for (long position = 0; position < sentBytes; position += buffer.limit()) {
-        buffer.clear();
-        buffer.limit((int) Math.min(sentBytes - position, COPY_BYTES));
-        published.read(position, buffer, Source.Access.STREAM);
-        draft.request("write").add(buffer.array(), buffer.limit()).call();
-      }
-    }
-  }
-
-  /** Lets the writer finish a file that it has made read-only. The master checks the mode for every draft. */
-  private void withOwnerAccess(IoCall<?> call) throws IOException {
-    int mode = mayBeReadOnly ? operations.status(path).permission.toShort() : OWNER_READ_WRITE;
-    if ((mode & OWNER_READ_WRITE) == OWNER_READ_WRITE) {
-      call.call();
-      return;
-    }
-    operations.change(path, mode | OWNER_READ_WRITE, null, null, -1, -1);
-    try {
-      call.call();
-    } finally {
-      operations.change(path, mode, null, null, -1, -1);
     }
   }
 }

@@ -3,14 +3,12 @@ package com.qcloud.cos.goosefs.hadoop;
 import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.util.ArrayList;
-import java.util.EnumSet;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.SortedMap;
 import java.util.TreeMap;
 import org.apache.hadoop.conf.Configuration;
-import org.apache.hadoop.fs.CreateFlag;
 import org.apache.hadoop.fs.FileAlreadyExistsException;
 import org.apache.hadoop.fs.FileStatus;
 import org.apache.hadoop.fs.FileSystem.Statistics;
@@ -97,18 +95,23 @@ class Operations {
 
   OpenFile create(String path, FsPermission permission, boolean overwrite, boolean createParents, long blockBytes)
       throws IOException {
-    Handle draft = begin(path, permission, overwrite, createParents, blockBytes);
-    return new OpenFile(this, path, draft, permission, blockBytes);
-  }
-
-  /** Starts a draft. */
-  Handle begin(String path, FsPermission permission, boolean overwrite, boolean createParents, long blockBytes)
-      throws IOException {
     Handle writer = new Handle();
     Request request = session.request("create").add(writer.id).add(path).add(overwrite).add(createParents)
         .add(unmasked(permission)).add(Math.max(blockBytes, BLOCK_BYTES_MIN)).add(transparent).add(umask(permission));
     writer.fill(request::call);
-    return writer;
+    return new OpenFile(this, path, writer, permission, blockBytes, 0);
+  }
+
+  OpenFile append(String path) throws IOException {
+    Handle writer = new Handle();
+    Response file = writer.fill(() -> query(session.request("append").add(writer.id).add(path)));
+    long length = file.number();
+    return new OpenFile(this, path, writer, new FsPermission((short) file.number()), file.number(), length);
+  }
+
+  /** Returns whether {@code hflush} and {@code hsync} schedule a commit. */
+  boolean publishesFlushes() {
+    return !transparent && session.settings().publishesFlushes;
   }
 
   /** Changes the attributes that are not null or negative. */
@@ -189,18 +192,6 @@ class Operations {
 
   static FsPermission forDirectory(FsPermission permission, Configuration conf) {
     return forFile(permission == null ? FsPermission.getDirDefault() : permission, conf);
-  }
-
-  /** Returns whether the flags allow replacing a file. Rejects appends. */
-  static boolean overwrites(EnumSet<CreateFlag> flags) {
-    if (flags.contains(CreateFlag.APPEND)) {
-      throw unsupported("append");
-    }
-    return flags.contains(CreateFlag.OVERWRITE);
-  }
-
-  static UnsupportedOperationException unsupported(String operation) {
-    return new UnsupportedOperationException("GooseFS does not support " + operation + "; write a new file instead");
   }
 
   private static int unmasked(FsPermission permission) {

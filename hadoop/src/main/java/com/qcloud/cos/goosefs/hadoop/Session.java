@@ -79,6 +79,7 @@ final class Session {
           Handle handle = new Handle();
           Request connect = handle.request("connect").add(user).add(authority).add(siteDirectory);
           connect.add(callback.id).add(login.isOtherUser).add(login.hasOwnTicket());
+          connect.add(System.getProperty("java.io.tmpdir"));
           overrides.forEach((name, value) -> connect.add("goosefs." + name).add(value.trim()));
           String actingUser = overrides.getOrDefault("security.login.username", user);
           session = handle.fill(() -> new Session(actingUser, handle, connect));

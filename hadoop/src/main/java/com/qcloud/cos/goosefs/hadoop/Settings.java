@@ -12,6 +12,7 @@ final class Settings {
   /** The service name of delegation tokens, or null unless the session uses Kerberos. */
   final String tokenService;
   final long blockBytes;
+  final boolean publishesFlushes;
   final boolean enabled;
   final boolean rejectsUnmapped;
   final long timeoutMs;
@@ -31,6 +32,7 @@ final class Settings {
     String service = response.text();
     tokenService = service.isEmpty() ? null : service;
     blockBytes = response.number();
+    publishesFlushes = response.flag();
     enabled = response.flag();
     rejectsUnmapped = response.flag();
     timeoutMs = response.number();
