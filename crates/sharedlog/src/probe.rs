@@ -24,9 +24,9 @@ impl Folder {
             let name = format!("probes/{nonce:016x}-{round}");
             let outcome = self.race(&name).await;
             self.delete(&name).await?;
-            if !outcome? {
+            if !outcome? || self.0.capabilities().quirks.contains(types::Quirk::NoPutIfAbsent) {
                 return refuse(
-                    "it let two writers create the same object; use a store with conditional writes, such as HDFS, \
+                    "it lets two writers create the same object; use a store with conditional writes, such as HDFS, \
                      NFS, S3, or a COS bucket without versioning",
                 );
             }

@@ -1,5 +1,8 @@
 //! Optional capabilities of an under store.
 
+use std::sync::atomic::{AtomicU32, Ordering};
+use types::Quirks;
+
 /// The resolution of a store's modification times.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Precision {
@@ -38,5 +41,19 @@ pub struct Capabilities {
     /// A listing may miss recent writes and show recently deleted objects. A lookup of one key is always current.
     pub lagging_listings: bool,
     /// The differences from Amazon S3 that are known so far. Empty for other kinds of store.
-    pub quirks: types::Quirks,
+    pub quirks: Quirks,
+}
+
+/// The quirks that a store has revealed to this process or to another one, beyond those of its provider.
+#[derive(Default, Debug)]
+pub struct LearnedQuirks(AtomicU32);
+
+impl LearnedQuirks {
+    pub fn get(&self) -> Quirks {
+        Quirks::from_bits(self.0.load(Ordering::Relaxed))
+    }
+
+    pub fn add(&self, quirks: Quirks) {
+        self.0.fetch_or(quirks.bits(), Ordering::Relaxed);
+    }
 }

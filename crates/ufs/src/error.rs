@@ -199,6 +199,9 @@ impl UfsError {
     pub fn is_damaged(&self) -> bool {
         self.failure == Failure::Damaged
     }
+    pub(crate) fn is_unsupported(&self) -> bool {
+        matches!(self.failure, Failure::Unsupported { .. })
+    }
     pub fn is_not_found(&self) -> bool {
         self.failure == Failure::NotFound
     }

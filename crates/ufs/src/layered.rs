@@ -362,6 +362,9 @@ impl UnderStore for Layered {
     fn capabilities(&self) -> Capabilities {
         self.inner.capabilities()
     }
+    fn learned_quirks(&self) -> Option<&crate::LearnedQuirks> {
+        self.inner.learned_quirks()
+    }
     async fn detect_capabilities(&self) -> Result<Capabilities, UfsError> {
         // This almost never sends a request, so it takes no permit and is not counted.
         let limit = self.core.options.attempt_timeout;

@@ -33,7 +33,7 @@ mod version;
 #[global_allocator]
 static ALLOCATOR: testkit::fuzz::CountingAllocator = testkit::fuzz::CountingAllocator;
 
-pub use capability::{Capabilities, Precision};
+pub use capability::{Capabilities, LearnedQuirks, Precision};
 pub use error::{Failure, UfsError, Verb};
 pub use hdfs::principal;
 pub use headers::check_headers;

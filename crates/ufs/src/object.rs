@@ -1,8 +1,8 @@
 //! S3-compatible stores and COS. Directories are key prefixes, made visible by marker objects such as `dir/`.
 //! Metadata-accelerated COS buckets have real directories instead; see `accelerated`.
 //!
-//! Reads and single deletes go through OpenDAL's raw services, which unlike its public API do not normalise keys.
-//! Listings, uploads, copies and bulk deletes need features that OpenDAL lacks (upload ids, streamed bodies,
+//! Reads go through OpenDAL's raw services, which unlike its public API do not normalise keys.
+//! Listings, uploads, copies and deletes need features that OpenDAL lacks (upload ids, streamed bodies,
 //! conditional and part copies, stateless listing on COS), so `request` builds them. Both kinds pass through the same
 //! transports: `transport` validates responses, `sign` adds the credential and `network` sends.
 
@@ -10,10 +10,12 @@ mod accelerated;
 mod buckets;
 mod checksum;
 mod clock;
+mod condition;
 mod copy;
 mod cos;
 mod credential;
 mod delete;
+mod encoding;
 mod exclusive;
 mod fail;
 mod headers;
@@ -23,8 +25,10 @@ mod multipart;
 mod network;
 mod options;
 mod part;
+mod probe;
 mod provider;
 mod read;
+mod read_back;
 mod relay;
 mod request;
 mod s3;
@@ -36,7 +40,7 @@ mod transport;
 mod write;
 mod xml;
 
-use crate::capability::{Capabilities, Precision};
+use crate::capability::{Capabilities, LearnedQuirks, Precision};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::layered::RequestPolicy;
@@ -54,8 +58,7 @@ pub use cos::CosOptions;
 use fail::Redactor;
 use http::Method;
 pub use multipart::PART_BYTES_MIN;
-use opendal::options::DeleteOptions;
-use opendal::raw::{OpDelete, Servicer};
+use opendal::raw::Servicer;
 use opendal::{HttpTransporter, Metadata, OperationContext, Operator};
 pub use options::{BucketOptions, encryption_algorithm, new_object_class};
 use provider::Provider;
@@ -67,7 +70,7 @@ use std::ops::Range;
 use std::sync::Arc;
 pub use storage_class::{STANDARD_CLASS, STORAGE_CLASS_HEADER};
 use tokio::sync::OnceCell;
-use types::{Fingerprint, Mode, Quirk, Quirks, UnixMs, UsageMeter};
+use types::{Fingerprint, Mode, Quirk, UnixMs, UsageMeter};
 
 /// Maximum key length in S3, including the prefix. COS has a slightly lower limit, and reports violations itself.
 pub(crate) const OBJECT_KEY_BYTES_MAX: usize = 1024;
@@ -88,8 +91,7 @@ struct Bucket {
     /// Precedes every key. Empty, or ends in a slash.
     prefix: String,
     provider: &'static Provider,
-    /// The quirks that responses have revealed, beyond the provider's.
-    learned: parking_lot::Mutex<Quirks>,
+    learned: LearnedQuirks,
     /// Empty until the kind of a COS bucket has been detected.
     is_accelerated: OnceCell<bool>,
     exclusive_creates: exclusive::ExclusiveCreates,
@@ -116,13 +118,16 @@ impl ObjectStore {
         let options = signed.options.clone();
         let meter = metered::MeterSlot::default();
         let network = HttpTransporter::new(metered::Metered { network: signed.network, meter: meter.clone() });
+        let provider = Provider::of_bucket(uri.scheme, &url);
+        let accepts_gzip = provider.decompresses_objects.into();
+        let network = HttpTransporter::new(encoding::StoredEncoding { network, accepts_gzip });
         let transport =
             HttpTransporter::new(transport::ValidatingTransport::new(sign::SigningTransport { network, ..signed }));
         let bucket = Bucket {
             uri: uri.to_string().into(),
             name: uri.bucket.clone(),
-            provider: Provider::of_bucket(uri.scheme, &url),
-            learned: parking_lot::Mutex::default(),
+            provider,
+            learned: LearnedQuirks::default(),
             is_accelerated: OnceCell::new_with(is_accelerated),
             exclusive_creates: exclusive::ExclusiveCreates::default(),
             part_etags: parking_lot::Mutex::default(),
@@ -221,13 +226,17 @@ impl Bucket {
         part::PartBuffer::new(None).take().attach(call).send().await.map(drop)
     }
 
-    async fn delete(&self, key: &Key, if_match: Option<String>) -> Result<(), UfsError> {
-        let fail = |error: opendal::Error| self.opendal_error(Verb::Delete, key, &error);
-        let options = DeleteOptions { if_match, ..Default::default() };
-        let args = OpDelete::from_options(&self.service.capability_dyn(), options).map_err(fail)?;
-        let mut deleter = self.service.delete_dyn(&self.context).map_err(fail)?;
-        deleter.delete_dyn(raw_path(key), args).await.map_err(fail)?;
-        deleter.close_dyn().await.map_err(fail)
+    /// Deletes an object or marker, which may be missing.
+    async fn delete(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<(), UfsError> {
+        let call = self.call(Verb::Delete, Method::DELETE, key);
+        if key.is_root() {
+            return Err(call.error(Failure::IsDirectory));
+        }
+        match call.send_if(condition::Mutation::Delete, &expected.cloned().map_or(Condition::Any, Condition::Is)).await
+        {
+            Err(error) if !error.is_not_found() => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 }
 
@@ -282,13 +291,19 @@ impl UnderStore for ObjectStore {
             versions: !is_accelerated,
             conditional_read: true,
             conditional_write: !self.bucket.has(Quirk::NoPutIfMatch),
-            exclusive_create: !self.bucket.has(Quirk::NoPutIfMatch),
-            conditional_delete: self.bucket.provider.enforces_conditions,
+            // Where versions cannot be guarded, as on COS, a versioned bucket ignores this condition too.
+            exclusive_create: !self.bucket.has(Quirk::NoPutIfAbsent)
+                && !self.bucket.provider.quirks.contains(Quirk::NoPutIfMatch),
+            conditional_delete: self.bucket.provider.enforces_conditions && !self.bucket.has(Quirk::NoDeleteIfMatch),
             modes: false,
             directories: is_accelerated,
             lagging_listings: !is_accelerated && !self.bucket.provider.has_current_listings,
             quirks: self.bucket.quirks(),
         }
+    }
+
+    fn learned_quirks(&self) -> Option<&LearnedQuirks> {
+        Some(&self.bucket.learned)
     }
 
     async fn detect_capabilities(&self) -> Result<Capabilities, UfsError> {
@@ -358,14 +373,10 @@ impl UnderStore for ObjectStore {
         if let Some(tree) = self.bucket.hierarchy(Verb::Delete).await? {
             return tree.delete(key, expected).await;
         }
-        let if_match = match expected {
-            None => None,
-            Some(expected) => match self.bucket.head_expecting(Verb::Delete, key, Some(expected)).await? {
-                None => return Ok(Removal::Missing),
-                Some(_) => header_tag(expected).filter(|_| !self.bucket.has(Quirk::NoDeleteIfMatch)),
-            },
-        };
-        self.bucket.delete(key, if_match).await.map(|()| Removal::Deleted)
+        if expected.is_some() && self.bucket.head_expecting(Verb::Delete, key, expected).await?.is_none() {
+            return Ok(Removal::Missing);
+        }
+        self.bucket.delete(key, expected).await.map(|()| Removal::Deleted)
     }
 
     async fn delete_dir(&self, dir: &Key) -> Result<Removal, UfsError> {

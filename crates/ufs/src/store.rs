@@ -241,6 +241,10 @@ pub trait Writer: Send {
     /// Replaces the condition that [`Writer::finish`] applies. Do not call it after a prefix has been copied.
     fn set_condition(&mut self, condition: Condition);
 
+    /// Gives the CRC32C of content that did not pass through this writer, so that it can recognise its object after a
+    /// lost response.
+    fn set_content_crc32c(&mut self, _crc32c: u32) {}
+
     /// Atomically and durably publishes the object, and returns its metadata. This is the only externally visible step,
     /// so a caller that needs permission to complete should obtain it immediately before.
     ///
@@ -273,6 +277,11 @@ pub trait UnderStore: Send + Sync + 'static {
     /// Returns the actual capabilities, with one request if they are not known yet.
     async fn detect_capabilities(&self) -> Result<Capabilities, UfsError> {
         Ok(self.capabilities())
+    }
+
+    /// Returns the quirks that this store has learned, to which its owner may add. `None` if it never learns any.
+    fn learned_quirks(&self) -> Option<&crate::LearnedQuirks> {
+        None
     }
 
     /// Verifies that the store is accessible with the configured credential. An error includes the store's own message.

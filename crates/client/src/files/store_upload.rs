@@ -135,12 +135,14 @@ impl Draft {
                 length: part.length,
                 file: part.file.to_wire(),
             };
-            let kind = Kind::Complete(CompleteUpload { parts: parts.iter().map(to_wire).collect(), is_first_attempt });
-            let mut transfer = self.open_for_upload(directory, Some(kind)).await?;
-            let ended = transfer.watch_end();
             let combine =
                 |crc, part: &StoredPart| Some(crc32c::crc32c_combine(crc, part.crc32c?, to_usize(part.length)));
-            self.data.adopt(transfer, parts.iter().map(|part| part.length).sum(), parts.iter().try_fold(0, combine));
+            let crc32c = parts.iter().try_fold(0, combine);
+            let kind =
+                Kind::Complete(CompleteUpload { parts: parts.iter().map(to_wire).collect(), is_first_attempt, crc32c });
+            let mut transfer = self.open_for_upload(directory, Some(kind)).await?;
+            let ended = transfer.watch_end();
+            self.data.adopt(transfer, parts.iter().map(|part| part.length).sum(), crc32c);
             Ok(Box::pin(async move { _ = ended.await }) as BoxFuture<'static, ()>)
         })
     }

@@ -43,7 +43,7 @@ impl Bucket {
         // The service decodes the source, so an unencoded `a%20b` would name `a b`.
         let (source, target) = (format!("/{}", self.encoded_path(&from.to_file())), to.to_file());
         let call = self.call(Verb::Rename, Method::PUT, &target).query("rename", "");
-        match call.vendor_header("rename-source", source).send_if(condition).await {
+        match call.vendor_header("rename-source", source).send_if(super::condition::Mutation::Copy, condition).await {
             Err(error) if error.is_changed() => Err(self.error(Verb::Rename, to, Failure::AlreadyExists)),
             outcome => outcome.map(drop),
         }

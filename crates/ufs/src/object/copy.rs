@@ -6,11 +6,12 @@ mod new_object;
 
 pub use new_object::CopyDirectives;
 
-use super::multipart::{Multipart, PART_BYTES_MAX, Receipt, Target, part_bytes};
+use super::condition::Mutation;
+use super::multipart::{Multipart, PART_BYTES_MAX, Receipt, Target, is_conflict, part_bytes};
 use super::request::{Call, Head};
 use super::s3::host_of;
 use super::transport::text;
-use super::{ObjectStore, bare_tag, header_tag, xml};
+use super::{Bucket, ObjectStore, bare_tag, header_tag, xml};
 use crate::error::{Failure, UfsError, Verb};
 use crate::headers::CONTENT_HEADERS;
 use crate::key::Key;
@@ -21,12 +22,27 @@ use crate::version::ObjectVersion;
 use http::{HeaderMap, Method};
 use std::ops::Range;
 use std::sync::Arc;
-use types::Fingerprint;
+use types::{Fingerprint, Quirk};
 
 /// A copied part needs no buffer, so it is this many times larger than an uploaded one.
 const COPY_PART_FACTOR: u64 = 8;
 /// A copied prefix has at most this many parts, unless they would exceed the maximum size.
 const PREFIX_PARTS_MAX: u64 = 500;
+/// The number of uploads that a copy starts if their completions race with other requests.
+const UPLOADS_MAX: u32 = 3;
+
+impl Bucket {
+    fn copy_part_bytes(&self) -> u64 {
+        (self.options.part_bytes() * COPY_PART_FACTOR).min(PART_BYTES_MAX)
+    }
+
+    /// Returns whether to copy an object in one request, which keeps more of its attributes than a multipart copy. A
+    /// mount that sets a part size has chosen parts, which some stores copy faster.
+    fn copies_in_one_request(&self, length: u64) -> bool {
+        let prefers_parts = self.options.has_part_size() && length > self.copy_part_bytes();
+        self.has(Quirk::NoPartCopy) || (length <= self.provider.copy_bytes_max && !prefers_parts)
+    }
+}
 
 /// Copies `from` to `to` if `check` accepts the current version of `from` and `condition` holds for `to`.
 pub(super) async fn copy(
@@ -45,10 +61,8 @@ pub(super) async fn copy(
     }
     let source = head(store, from).await?.ok_or_else(|| bucket.error(Verb::Copy, from, Failure::NotFound))?;
     check(&source.version).map_err(|failure| bucket.error(Verb::Copy, from, failure))?;
-    let part_bytes = (bucket.options.part_bytes() * COPY_PART_FACTOR).min(PART_BYTES_MAX);
-    let is_small = source.version.length <= part_bytes;
     let job = CopyJob { store, from, source, to, condition };
-    match if is_small { job.in_one_request().await } else { job.in_parts(part_bytes).await } {
+    match job.run().await {
         Ok(copy) => Ok(copy),
         // Status 412 does not say whether the condition on the source or on the target failed.
         Err(error) if error.is_changed() && *condition == Condition::Absent && head(store, to).await?.is_some() => {
@@ -85,12 +99,32 @@ struct CopyJob<'a> {
 }
 
 impl CopyJob<'_> {
+    async fn run(&self) -> Result<ObjectVersion, UfsError> {
+        let bucket = &self.store.bucket;
+        let mut uploads = 0;
+        while !bucket.copies_in_one_request(self.source.version.length) {
+            uploads += 1;
+            match self.in_parts(bucket.copy_part_bytes()).await {
+                Err(error) if error.is_unsupported() => break,
+                Err(error) if is_conflict(&error) && uploads < UPLOADS_MAX => {}
+                outcome => return outcome,
+            }
+        }
+        self.in_one_request().await
+    }
+
     async fn in_one_request(&self) -> Result<ObjectVersion, UfsError> {
         let ObjectStore { bucket, policy } = self.store;
         let call = bucket.call(Verb::Copy, Method::PUT, self.to).headers(&self.storage_headers());
         let call = with_source(call, &self.source.version);
+        // The store may ignore the condition, and beside a large copy a check costs little.
+        let needs_check =
+            bucket.lacks(Mutation::Copy, self.condition) || self.source.version.length > bucket.copy_part_bytes();
         let send = || async {
-            let response = call.send_if(self.condition).await?;
+            if needs_check {
+                bucket.check_condition(self.to, self.condition).await?;
+            }
+            let response = call.send_if(Mutation::Copy, self.condition).await?;
             let stored: xml::Stored = call.parse("CopyObjectResult", &response)?;
             Ok(ObjectVersion {
                 mtime_ns: xml::time_ns(stored.last_modified.as_deref()),
@@ -222,7 +256,7 @@ impl CopyJob<'_> {
     }
 }
 
-/// Splits the first `length` bytes of an object into parts of equal size for a copy. More parts follow them, so even
+/// Splits the first `length` bytes of an object into parts of almost equal size. More parts follow them, so even
 /// the last one must have the minimum size, and most part numbers must stay free.
 pub(super) fn prefix_parts(upload_part_bytes: u64, length: u64) -> impl Iterator<Item = Range<u64>> {
     let preferred_bytes = (upload_part_bytes * COPY_PART_FACTOR).max(COPIED_PREFIX_BYTES_MIN);
@@ -231,22 +265,35 @@ pub(super) fn prefix_parts(upload_part_bytes: u64, length: u64) -> impl Iterator
     (0..count).map(move |index| start(index)..start(index + 1))
 }
 
+/// Like [`prefix_parts`], with exactly equal sizes. Fewer bytes than there are parts remain after the last one.
+pub(super) fn equal_prefix_parts(upload_part_bytes: u64, length: u64) -> impl Iterator<Item = Range<u64>> {
+    let count = super::part::to_u64(prefix_parts(upload_part_bytes, length).count());
+    let size = length / count;
+    (0..count).map(move |index| index * size..(index + 1) * size)
+}
+
 pub(super) async fn copy_part(
     target: Arc<Target>,
     number: u64,
     source: ObjectVersion,
     range: Range<u64>,
 ) -> Result<Receipt, UfsError> {
+    let ObjectStore { bucket, policy } = &target.store;
+    if bucket.has(Quirk::NoPartCopy) {
+        return Err(target.error(Failure::Unsupported { words: "it cannot copy a part".into() }));
+    }
     let call = with_source(target.part_call(number), &source);
     let call = call.vendor_header("copy-source-range", format!("bytes={}-{}", range.start, range.end - 1));
     let send = || call.document::<xml::Stored>("CopyPartResult");
-    let stored =
-        target.store.policy.run(Verb::Copy, &target.key, RequestCost::Bytes(range.end - range.start), send).await?;
-    Ok(Receipt { number, tag: stored.e_tag, crc32c: None })
+    let stored = policy.run(Verb::Copy, &target.key, RequestCost::Bytes(range.end - range.start), send).await;
+    if stored.as_ref().is_err_and(UfsError::is_unsupported) {
+        bucket.learn(Quirk::NoPartCopy);
+    }
+    Ok(Receipt { number, tag: stored?.e_tag, crc32c: None })
 }
 
 /// Names the source of a copy request and pins its content.
-fn with_source<'a>(mut call: Call<'a>, source: &ObjectVersion) -> Call<'a> {
+pub(super) fn with_source<'a>(mut call: Call<'a>, source: &ObjectVersion) -> Call<'a> {
     let bucket = call.bucket;
     if let Some(tag) = source.fingerprint.as_ref().and_then(header_tag) {
         call = call.vendor_header("copy-source-if-match", tag);
@@ -273,6 +320,8 @@ mod tests {
                 assert_eq!((parts[0].start, parts[parts.len() - 1].end), (0, length));
                 let limits = COPIED_PREFIX_BYTES_MIN..=PART_BYTES_MAX;
                 assert!(parts.iter().all(|part| limits.contains(&(part.end - part.start))), "{length}");
+                let equal: Vec<Range<u64>> = equal_prefix_parts(upload_part_bytes, length).collect();
+                assert!(limits.contains(&equal[0].end) && length - equal[equal.len() - 1].end < 1024, "{length}");
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Bulk deletion of recorded object versions.
 
+use super::condition::Mutation;
 use super::request::is_addressable;
 use super::{Bucket, fail, header_tag, xml};
 use crate::error::{Failure, UfsError, Verb};
@@ -77,9 +78,10 @@ async fn finish_delete(
     }
     let outcome = match bulk_failures.filter(|_| fits_bulk(bucket, object)).map(|all| all.get(&object.key)) {
         Some(None) => Ok(()),
-        None | Some(Some(Failure::Unsupported { .. })) => {
-            call.send_if(&object.fingerprint.clone().map_or(Condition::Any, Condition::Is)).await.map(drop)
-        }
+        None | Some(Some(Failure::Unsupported { .. })) => call
+            .send_if(Mutation::Delete, &object.fingerprint.clone().map_or(Condition::Any, Condition::Is))
+            .await
+            .map(drop),
         Some(Some(failure)) => Err(call.error(failure.clone())),
     };
     match outcome {

@@ -5,6 +5,7 @@
 //! exists, writers skip the HEAD request for a while. The probe has the same bytes and a wrong digest, so it changes
 //! nothing either way.
 
+use super::condition::Mutation;
 use super::request::Call;
 use crate::error::Failure;
 use crate::store::Condition;
@@ -58,7 +59,7 @@ impl ExclusiveCreates {
             *state = State { probed: Some(Instant::now()), ..State::default() };
         }
         let probe = put.clone().header(CONTENT_MD5, WRONG_DIGEST);
-        let outcome = tokio::time::timeout(PROBE_TIMEOUT, probe.send_if(&Condition::Absent)).await;
+        let outcome = tokio::time::timeout(PROBE_TIMEOUT, probe.send_guarded(Mutation::Put, &Condition::Absent)).await;
         self.0.lock().is_enforced =
             matches!(outcome, Ok(Err(error)) if matches!(error.failure(), Failure::Changed { .. }));
     }

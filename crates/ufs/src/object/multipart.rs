@@ -1,5 +1,6 @@
 //! The life cycle of a multipart upload, shared by writes and large copies. An upload that is dropped is aborted.
 
+use super::condition::Mutation;
 use super::request::Call;
 use super::{Bucket, ObjectStore, bare_tag, xml};
 use crate::error::{Failure, UfsError, Verb};
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
+use types::Quirk;
 
 /// Default size of the first parts of an upload.
 pub const PART_BYTES_MIN: usize = 8 << 20;
@@ -27,6 +29,8 @@ const PARTS_PER_DOUBLING: u64 = 250;
 const ABORT_TRIES: u32 = 10;
 const ABORT_TIMEOUT: Duration = Duration::from_secs(15);
 const ABORT_BACKOFF: types::Backoff = types::Backoff::new(Duration::from_millis(500), Duration::MAX);
+/// The error code of a completion that raced with another request. The upload can never be completed afterwards.
+const CONFLICT_CODE: &str = "ConditionalRequestConflict";
 
 /// Returns the size of the part with this zero-based index. All parts within a known length have the same size.
 pub(super) fn part_bytes(initial_bytes: u64, length: Option<u64>, index: u64) -> u64 {
@@ -122,7 +126,8 @@ impl Multipart {
         F: Future<Output = Result<Receipt, UfsError>> + Send + 'static,
     {
         if self.part_count == PARTS_MAX {
-            let message = format!("the file exceeds the store's limit of {PARTS_MAX} parts; split it");
+            let message =
+                format!("the file exceeds the store's limit of {PARTS_MAX} parts; split it or raise the part size");
             return Err(self.target.error(Failure::BadRequest { words: message }));
         }
         let store = &self.target.store;
@@ -152,6 +157,32 @@ impl Multipart {
 
     /// Sends one completion request and returns the object's ETag. All parts must have been acknowledged.
     pub async fn complete(&self, condition: &Condition) -> Result<String, UfsError> {
+        let call = self.completion_call();
+        let response = call.send_if(Mutation::Complete, condition).await.map_err(|error| self.interpret(error))?;
+        let stored: xml::Stored = call.parse("CompleteMultipartUploadResult", &response)?;
+        Some(bare_tag(&stored.e_tag)).filter(|tag| !tag.is_empty()).ok_or_else(|| call.malformed("its ETag is empty"))
+    }
+
+    /// Learns from the error of a completion, and makes it final if a retry cannot succeed.
+    fn interpret(&self, error: UfsError) -> UfsError {
+        match error.failure() {
+            Failure::Busy { words } if words.starts_with(CONFLICT_CODE) => {
+                self.target.error(Failure::Changed { expected: "no concurrent change".into(), found: words.clone() })
+            }
+            Failure::BadRequest { words } if words.starts_with("InvalidPart") && words.contains("same length") => {
+                self.target.store.bucket.learn(Quirk::EqualParts);
+                error
+            }
+            _ => error,
+        }
+    }
+
+    /// Returns whether another program owns the upload, so that only it can start a new one.
+    pub fn is_borrowed(&self) -> bool {
+        !self.is_open
+    }
+
+    pub fn completion_call(&self) -> Call<'_> {
         assert_eq!(u64::try_from(self.receipts.len()), Ok(self.part_count), "a part is missing");
         let Target { store, key, verb, id, .. } = &*self.target;
         let mut parts = String::new();
@@ -166,9 +197,7 @@ impl Multipart {
         if store.bucket.provider.completes_with_customer_key {
             call = call.headers(&store.bucket.options.customer_key);
         }
-        let call = call.xml(format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>"));
-        let stored: xml::Stored = call.parse("CompleteMultipartUploadResult", &call.send_if(condition).await?)?;
-        Some(bare_tag(&stored.e_tag)).filter(|tag| !tag.is_empty()).ok_or_else(|| call.malformed("its ETag is empty"))
+        call.xml(format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>"))
     }
 
     /// Records that the store has completed the upload.
@@ -246,6 +275,11 @@ pub(super) async fn abort(bucket: &Bucket, key: &Key, id: &str) -> Result<(), Uf
         Err(error) if !error.is_not_found() => Err(error),
         Ok(_) | Err(_) => Ok(()),
     }
+}
+
+/// Returns whether a completion failed in a race, after which its condition may still hold for a new upload.
+pub(super) fn is_conflict(error: &UfsError) -> bool {
+    matches!(error.failure(), Failure::Changed { found, .. } if found.starts_with(CONFLICT_CODE))
 }
 
 fn interrupted(error: &JoinError) -> Failure {

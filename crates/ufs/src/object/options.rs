@@ -69,6 +69,10 @@ impl BucketOptions {
         self.part_bytes.unwrap_or(to_u64(PART_BYTES_MIN))
     }
 
+    pub(super) fn has_part_size(&self) -> bool {
+        self.part_bytes.is_some()
+    }
+
     pub(super) fn new_object_headers(&self) -> HeaderMap {
         let mut headers = self.marker_headers();
         headers.extend(self.storage_class.clone());

@@ -27,6 +27,10 @@ pub(super) struct Provider {
     pub accepts_crc32c: bool,
     /// Responses carry the CRC-64 of the whole object.
     pub reports_crc64: bool,
+    /// A read that does not accept gzip gets a compressed object decompressed.
+    pub decompresses_objects: bool,
+    /// The vendor promises to accept parts of different sizes in one upload.
+    pub accepts_uneven_parts: bool,
     pub part_bytes_min: u64,
     /// The largest object that one request copies.
     pub copy_bytes_max: u64,
@@ -68,6 +72,8 @@ impl Provider {
         has_accelerated_buckets: false,
         accepts_crc32c: true,
         reports_crc64: false,
+        decompresses_objects: false,
+        accepts_uneven_parts: false,
         part_bytes_min: 5 << 20,
         copy_bytes_max: 5_000_000_000,
         copies_by_host: false,
@@ -78,7 +84,8 @@ impl Provider {
         kms_key_header: "server-side-encryption-aws-kms-key-id",
     };
 
-    const AWS: Provider = Provider { enforces_conditions: true, has_current_listings: true, ..Provider::S3 };
+    const AWS: Provider =
+        Provider { enforces_conditions: true, accepts_uneven_parts: true, has_current_listings: true, ..Provider::S3 };
 
     const R2: Provider =
         Provider { quirks: Quirks::NONE.with(Quirk::EqualParts), has_current_listings: true, ..Provider::S3 };
@@ -91,6 +98,7 @@ impl Provider {
         has_accelerated_buckets: true,
         accepts_crc32c: false,
         reports_crc64: true,
+        accepts_uneven_parts: true,
         part_bytes_min: 1 << 20,
         copies_by_host: true,
         replace_directive: "Replaced",
@@ -138,7 +146,7 @@ pub(super) fn is_amazon_s3(host: &str) -> bool {
 impl Bucket {
     /// Returns the provider's quirks and the learned ones.
     pub(super) fn quirks(&self) -> Quirks {
-        self.provider.quirks.union(*self.learned.lock())
+        self.provider.quirks.union(self.learned.get())
     }
 
     pub(super) fn has(&self, quirk: Quirk) -> bool {
@@ -149,8 +157,7 @@ impl Bucket {
     pub(super) fn learn(&self, quirk: Quirk) {
         if !self.has(quirk) {
             tracing::info!(uri = %self.uri, quirk = quirk.name(), "the under store differs from Amazon S3; adapting");
-            let mut learned = self.learned.lock();
-            *learned = learned.with(quirk);
+            self.learned.add(Quirks::NONE.with(quirk));
         }
     }
 }

@@ -4,10 +4,9 @@ use super::transport::text;
 use super::{Bucket, fail, fingerprint_of, xml};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
-use crate::store::Condition;
 use crate::version::ObjectVersion;
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, IF_MATCH, LAST_MODIFIED};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use http::{Extensions, HeaderMap, HeaderName, Method, Request, Response};
 use opendal::Buffer;
 use opendal::raw::{format_content_md5, percent_encode_path};
@@ -19,9 +18,9 @@ pub(super) struct Call<'a> {
     pub bucket: &'a Bucket,
     pub body: Buffer,
     pub extensions: Extensions,
-    verb: Verb,
+    pub verb: Verb,
     /// The key that errors name.
-    key: &'a Key,
+    pub key: &'a Key,
     method: Method,
     path: String,
     query: String,
@@ -125,24 +124,6 @@ impl Call<'_> {
             ..Default::default()
         });
         Err(self.error(fail::classify_response(response.status().as_u16(), &refusal, &self.bucket.redactor)))
-    }
-
-    /// Sends the request with `condition` on its target, or without it if the store does not implement conditions.
-    pub async fn send_if(&self, condition: &Condition) -> Result<Response<Bytes>, UfsError> {
-        let if_absent = &self.bucket.provider.if_absent;
-        let guard = match condition {
-            Condition::Absent => Some((HeaderName::from_static(if_absent.name), if_absent.value.to_owned())),
-            Condition::Is(_) if self.bucket.has(types::Quirk::NoPutIfMatch) => None,
-            Condition::Is(expected) => super::header_tag(expected).map(|tag| (IF_MATCH, tag)),
-            Condition::Any => None,
-        };
-        if let Some((name, value)) = guard {
-            match self.clone().header(name, value).send().await {
-                Err(error) if matches!(error.failure(), Failure::Unsupported { .. }) => {}
-                outcome => return outcome,
-            }
-        }
-        self.send().await
     }
 
     /// Sends the request once and parses the response, whose root element must be `root`.

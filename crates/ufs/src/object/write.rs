@@ -1,10 +1,12 @@
 //! Writes an object with one PUT if it fits one part, and otherwise with concurrent parts.
 
-use super::multipart::{Multipart, Receipt, Target, part_bytes};
+use super::condition::Mutation;
+use super::multipart::{Multipart, Receipt, Target, is_conflict, part_bytes};
 use super::part::{Part, PartBuffer};
+use super::read_back::SentBytes;
 use super::request::Head;
 use super::transport::{CRC64, text};
-use super::{ObjectStore, bare_tag, checksum, copy, header_tag, headers, info};
+use super::{ObjectStore, bare_tag, checksum, copy, header_tag, headers, info, read};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::layered::RequestCost;
@@ -16,8 +18,9 @@ use crc_fast::{CrcAlgorithm, checksum_combine};
 use http::header::ETAG;
 use http::{HeaderMap, HeaderValue, Method};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
-use types::Fingerprint;
+use types::{Fingerprint, Quirk};
 
 /// When the memory budget is exhausted, a writer with this many parts in flight waits for them instead of spilling.
 /// This bounds its disk use.
@@ -36,8 +39,13 @@ pub(super) struct ObjectWriter {
     /// Length and CRC-64/XZ of the parts taken from `buffer`.
     length: u64,
     crc64: u64,
-    /// The upload starts with parts that this writer did not send. `length` includes them, but the object's checksums are unknown.
-    has_prefix: bool,
+    /// The length of the first parts, if this writer did not send them. `length` includes them, and `crc64` does not.
+    prefix_bytes: Option<u64>,
+    /// The checksum of the whole object, if another program sent its parts.
+    content_crc32c: Option<u32>,
+    /// The size of the parts, until a long upload makes them grow.
+    initial_part_bytes: u64,
+    may_grow_parts: bool,
     /// Another process may have completed the upload, and failed before it could report that.
     may_be_complete: bool,
     /// Cleared while a call runs, so that a failed or cancelled call cannot lead to an object with a gap.
@@ -62,12 +70,14 @@ impl ObjectWriter {
         may_be_complete: bool,
     ) -> ObjectWriter {
         let empty = ObjectWriter::with_headers(store, key, options, HeaderMap::new());
-        ObjectWriter { upload: Some(upload), length, has_prefix: true, may_be_complete, ..empty }
+        ObjectWriter { upload: Some(upload), length, prefix_bytes: Some(length), may_be_complete, ..empty }
     }
 
     fn with_headers(store: &ObjectStore, key: &Key, options: WriteOptions, headers: HeaderMap) -> ObjectWriter {
         let (store, key, buffer) = (store.clone(), key.clone(), PartBuffer::new(options.buffers.clone()));
         ObjectWriter {
+            initial_part_bytes: store.bucket.options.part_bytes(),
+            may_grow_parts: !store.bucket.has(Quirk::EqualParts),
             store,
             key,
             options,
@@ -76,7 +86,8 @@ impl ObjectWriter {
             upload: None,
             length: 0,
             crc64: 0,
-            has_prefix: false,
+            prefix_bytes: None,
+            content_crc32c: None,
             may_be_complete: false,
             is_usable: true,
         }
@@ -91,8 +102,8 @@ impl ObjectWriter {
 
     /// Returns how many more bytes the current part takes.
     fn free_bytes(&self) -> usize {
-        let index = self.upload.as_ref().map_or(0, Multipart::part_count);
-        let size = part_bytes(self.store.bucket.options.part_bytes(), self.options.length_hint, index);
+        let index = self.upload.as_ref().filter(|_| self.may_grow_parts).map_or(0, Multipart::part_count);
+        let size = part_bytes(self.initial_part_bytes, self.options.length_hint, index);
         usize::try_from(size - self.buffer.length()).unwrap_or(usize::MAX)
     }
 
@@ -111,7 +122,7 @@ impl ObjectWriter {
 
     fn take_part(&mut self) -> Part {
         let part = self.buffer.take();
-        self.crc64 = match self.length {
+        self.crc64 = match self.length - self.prefix_bytes.unwrap_or(0) {
             0 => part.crc64,
             _ => checksum_combine(CrcAlgorithm::Crc64Xz, self.crc64, part.crc64, part.length),
         };
@@ -132,8 +143,11 @@ impl ObjectWriter {
             }
         };
         // Not every store reports the CRC32C of a copied part, so such an upload cannot declare that algorithm.
-        let digest =
-            if self.has_prefix && self.store.bucket.provider.accepts_crc32c { Digest::Md5 } else { Digest::Crc };
+        let digest = if self.prefix_bytes.is_some() && self.store.bucket.provider.accepts_crc32c {
+            Digest::Md5
+        } else {
+            Digest::Crc
+        };
         let upload = self.upload.insert(upload);
         upload.add_part(|target, number| send_part(target, number, part, digest)).await?;
         Ok(upload)
@@ -144,12 +158,12 @@ impl ObjectWriter {
         let bucket = &self.store.bucket;
         let call = bucket.call(Verb::Write, Method::PUT, &self.key).headers(&self.headers);
         let call = part.attach(call);
-        let is_exclusive = self.options.condition == Condition::Absent;
+        let is_exclusive = || self.options.condition == Condition::Absent && !bucket.has(Quirk::NoPutIfAbsent);
         let put = || async {
-            if !(is_exclusive && (bucket.provider.enforces_conditions || bucket.exclusive_creates.are_enforced())) {
+            if !(is_exclusive() && (bucket.provider.enforces_conditions || bucket.exclusive_creates.are_enforced())) {
                 self.check_condition().await?;
             }
-            call.send_if(&self.options.condition).await
+            call.send_if(Mutation::Put, &self.options.condition).await
         };
         match self.store.policy.publish(Verb::Write, &self.key, RequestCost::Bytes(part.length), put).await {
             Ok(response) => {
@@ -157,7 +171,7 @@ impl ObjectWriter {
                     Some(written) => written,
                     None => self.verify(text(response.headers(), &ETAG).map(bare_tag)).await?,
                 };
-                if is_exclusive && !bucket.provider.enforces_conditions {
+                if is_exclusive() && !bucket.provider.enforces_conditions {
                     bucket.exclusive_creates.record_create(&call, part.length).await;
                 }
                 Ok(written)
@@ -205,6 +219,11 @@ impl ObjectWriter {
                 self.upload.take().expect("a part was started").completed().await;
                 self.verify(Some(tag)).await
             }
+            Err(error) if is_conflict(&error) && !upload.is_borrowed() => {
+                self.store.policy.run(Verb::Write, &self.key, RequestCost::Metadata, || self.check_condition()).await?;
+                let words = "a concurrent request on this key voided the upload; write the file again".to_owned();
+                Err(self.error(Failure::Busy { words }))
+            }
             Err(error) if error.is_not_found() && self.may_be_complete => {
                 let unknown = error.clone().with_unknown_outcome();
                 self.recover(unknown, checksum::multipart_tag(upload.receipts())).await.map_err(|_| error)
@@ -217,7 +236,7 @@ impl ObjectWriter {
         self.store.bucket.check_condition(&self.key, &self.options.condition).await
     }
 
-    /// Turns an unknown outcome into success if the object's CRC-64 or ETag proves that it has this writer's content.
+    /// Turns an unknown outcome into success if the object's CRC-64, ETag or bytes prove that it has this writer's content.
     async fn recover(
         &self,
         error: UfsError,
@@ -230,9 +249,53 @@ impl ObjectWriter {
         let Ok(Some(Head { version, headers })) = head.await else { return Err(error) };
         let is_ours = match self.comparable_crc64(&headers) {
             Some(crc) => crc == self.crc64,
-            None => content_tag.await.is_some_and(|tag| version.fingerprint == Some(Fingerprint::Etag(tag))),
+            None => {
+                content_tag.await.is_some_and(|tag| version.fingerprint == Some(Fingerprint::Etag(tag)))
+                    || self.has_sent(&version).await
+            }
         };
         if is_ours && version.length == self.length { Ok(info(self.key.clone(), &version)) } else { Err(error) }
+    }
+
+    /// Returns whether `version` is new, and ends with the bytes that this writer sent. Reads them back.
+    async fn has_sent(&self, version: &ObjectVersion) -> bool {
+        let sent = match self.content_crc32c {
+            Some(crc) => SentBytes { start: 0, algorithm: CrcAlgorithm::Crc32Iscsi, checksum: crc.into() },
+            None if self.prefix_bytes == Some(self.length) => return false,
+            None => SentBytes {
+                start: self.prefix_bytes.unwrap_or(0),
+                algorithm: CrcAlgorithm::Crc64Xz,
+                checksum: self.crc64,
+            },
+        };
+        let is_old = matches!(&self.options.condition, Condition::Is(old) if version.fingerprint.as_ref() == Some(old));
+        !is_old
+            && version.length == self.length
+            && Box::pin(sent.are_in(&self.store, &self.key, version)).await == Ok(true)
+    }
+
+    /// Starts the upload with copies of these ranges of `source`.
+    async fn copy_parts(&mut self, source: &ObjectVersion, ranges: Vec<Range<u64>>) -> Result<(), UfsError> {
+        let begin =
+            Multipart::begin(&self.store, Verb::Write, &self.key, self.headers.clone(), self.options.log.clone());
+        let upload = self.upload.insert(begin.await?);
+        for range in ranges {
+            upload.add_part(|target, number| copy::copy_part(target, number, source.clone(), range)).await?;
+        }
+        upload.drain_to(0).await
+    }
+
+    /// Appends the few bytes of `source` that follow its copied parts.
+    async fn append_remainder(&mut self, source: &ObjectVersion) -> Result<(), UfsError> {
+        let ObjectStore { bucket, policy } = &self.store;
+        let fetch = || async {
+            read::open(bucket, &self.key, self.length..source.length, source.fingerprint.as_ref())
+                .await?
+                .collect()
+                .await
+        };
+        let remainder = policy.run(Verb::Read, &self.key, RequestCost::Metadata, fetch).await?;
+        self.append(remainder).await
     }
 
     /// Checks the stored object against the bytes sent. `tag` is the ETag with which the store acknowledged it.
@@ -265,7 +328,7 @@ impl ObjectWriter {
 
     /// Returns the CRC-64 that a response reports for the object, if this writer has seen all of its bytes.
     fn comparable_crc64(&self, headers: &HeaderMap) -> Option<u64> {
-        crc64_of(headers).filter(|_| !self.has_prefix)
+        crc64_of(headers).filter(|_| self.prefix_bytes.is_none())
     }
 
     fn spill_error(&self, error: &io::Error) -> UfsError {
@@ -281,12 +344,17 @@ impl ObjectWriter {
 
 /// The checksum that protects a part in transit.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Digest {
+pub(super) enum Digest {
     Crc,
     Md5,
 }
 
-async fn send_part(target: Arc<Target>, number: u64, part: Part, digest: Digest) -> Result<Receipt, UfsError> {
+pub(super) async fn send_part(
+    target: Arc<Target>,
+    number: u64,
+    part: Part,
+    digest: Digest,
+) -> Result<Receipt, UfsError> {
     let call = match digest {
         Digest::Crc => part.attach(target.part_call(number)),
         Digest::Md5 => part.attach_with_md5(target.part_call(number)).await,
@@ -315,20 +383,41 @@ impl Writer for ObjectWriter {
     async fn copy_prefix(&mut self, length: u64) -> Result<bool, UfsError> {
         let Condition::Is(expected) = self.options.condition.clone() else { return Ok(false) };
         let is_empty = self.length + self.buffer.length() == 0;
-        if !is_empty || length < COPIED_PREFIX_BYTES_MIN || header_tag(&expected).is_none() {
+        if !is_empty
+            || length < COPIED_PREFIX_BYTES_MIN
+            || header_tag(&expected).is_none()
+            || self.store.bucket.has(Quirk::NoPartCopy)
+        {
             return Ok(false);
         }
         self.begin_call()?;
         // If the store ignores the condition on each part, the check before the completion notices a new version.
         let (key, fingerprint) = (self.key.to_string(), Some(expected));
         let source = ObjectVersion { key, length, mtime_ns: None, fingerprint, version_id: None };
-        let (headers, log) = (self.headers.clone(), self.options.log.clone());
-        let upload = self.upload.insert(Multipart::begin(&self.store, Verb::Write, &self.key, headers, log).await?);
-        for range in copy::prefix_parts(self.store.bucket.options.part_bytes(), length) {
-            upload.add_part(|target, number| copy::copy_part(target, number, source.clone(), range)).await?;
+        // A store that requires equal parts says so only at the completion, when the new bytes are gone.
+        let is_uneven = self.store.bucket.provider.accepts_uneven_parts && self.may_grow_parts;
+        let ranges: Vec<Range<u64>> = match is_uneven {
+            true => copy::prefix_parts(self.initial_part_bytes, length).collect(),
+            false => copy::equal_prefix_parts(self.initial_part_bytes, length).collect(),
+        };
+        let last = ranges.last().expect("a prefix has a part").clone();
+        match self.copy_parts(&source, ranges).await {
+            Err(error) if error.is_unsupported() => {
+                self.abort().await.ok(); // a failed abort is retried in the background
+                self.is_usable = true;
+                return Ok(false);
+            }
+            copied => copied?,
         }
-        upload.drain_to(0).await?;
-        (self.length, self.has_prefix, self.is_usable) = (length, true, true);
+        if !is_uneven {
+            self.initial_part_bytes = last.end - last.start;
+        }
+        self.length = last.end;
+        self.prefix_bytes = Some(last.end);
+        if last.end < length {
+            self.append_remainder(&source).await?;
+        }
+        self.is_usable = true;
         Ok(true)
     }
 
@@ -359,6 +448,10 @@ impl Writer for ObjectWriter {
 
     fn set_condition(&mut self, condition: Condition) {
         self.options.condition = condition;
+    }
+
+    fn set_content_crc32c(&mut self, crc32c: u32) {
+        self.content_crc32c = Some(crc32c);
     }
 
     async fn finish(&mut self) -> Result<ObjectInfo, UfsError> {

@@ -136,7 +136,7 @@ fn open_completion(
     caller: &Principal,
     draft: Arc<ResolvedFile>,
     upload: Upload,
-    CompleteUpload { parts, is_first_attempt }: &CompleteUpload,
+    CompleteUpload { parts, is_first_attempt, crc32c }: &CompleteUpload,
 ) -> Result<StoreWrite, WorkerError> {
     parts.iter().try_for_each(|part| check_part(part.number, part.length))?;
     if parts.is_empty() || !parts.is_sorted_by(|a, b| a.number < b.number) {
@@ -148,7 +148,10 @@ fn open_completion(
     }
     let length = parts.iter().map(|part| part.length).sum();
     let etags = parts.iter().map(|part| (part.number, part.etag.clone())).collect();
-    let writer = upload.store.completion(etags, length, options.condition, !is_first_attempt);
+    let mut writer = upload.store.completion(etags, length, options.condition, !is_first_attempt);
+    if let Some(crc32c) = crc32c {
+        writer.set_content_crc32c(*crc32c);
+    }
     Ok(StoreWrite::without_data(writes, caller, draft, (upload.mounted, key), writer, length))
 }
 

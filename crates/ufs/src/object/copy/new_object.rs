@@ -1,11 +1,12 @@
 //! Copies as S3's CopyObject makes them. Unlike the target of a rename, the copy is a new object: it gets the mount's
 //! encryption and storage class, and may get other headers and tags.
 
-use super::{COPY_PART_FACTOR, CopyJob, copy_part, head, head_of_version, with_source};
+use super::{CopyJob, copy_part, head, head_of_version, with_source};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::layered::RequestCost;
-use crate::object::multipart::{Multipart, PART_BYTES_MAX, part_bytes};
+use crate::object::condition::Mutation;
+use crate::object::multipart::{Multipart, part_bytes};
 use crate::object::provider::Provider;
 use crate::object::write::ObjectWriter;
 use crate::object::{ObjectStore, bare_tag, info, xml};
@@ -55,9 +56,8 @@ impl ObjectStore {
         if from == *to && !std::mem::replace(&mut directives.replaces_headers, true) {
             headers.extend(job.metadata_headers());
         }
-        let initial_bytes = (self.bucket.options.part_bytes() * COPY_PART_FACTOR).min(PART_BYTES_MAX);
         // More stores enforce a condition on the completion of an upload than on a copy.
-        if source.length == 0 || (source.length <= initial_bytes && condition == Condition::Any) {
+        if source.length == 0 || (self.bucket.copies_in_one_request(source.length) && condition == Condition::Any) {
             // MinIO drops this header unless the request repeats it.
             if !directives.replaces_headers && job.source.headers.contains_key("expires") {
                 headers.extend(job.metadata_headers());
@@ -79,7 +79,7 @@ impl ObjectStore {
             }
         }
         let mut upload = Multipart::begin(self, Verb::Copy, to, headers, options.log.clone()).await?;
-        let size = part_bytes(initial_bytes, Some(source.length), 0);
+        let size = part_bytes(self.bucket.copy_part_bytes(), Some(source.length), 0);
         for index in 0..source.length.div_ceil(size) {
             let range = index * size..source.length.min((index + 1) * size);
             upload.add_part(|target, number| copy_part(target, number, source.clone(), range)).await?;
@@ -125,7 +125,7 @@ impl Writer for SingleCopy {
         let call = with_source(store.bucket.call(Verb::Copy, Method::PUT, to).headers(headers), source);
         let send = || async {
             store.bucket.check_condition(to, condition).await?;
-            call.parse::<xml::Stored>("CopyObjectResult", &call.send_if(condition).await?)
+            call.parse::<xml::Stored>("CopyObjectResult", &call.send_if(Mutation::Copy, condition).await?)
         };
         let stored = store.policy.publish(Verb::Copy, to, RequestCost::Bytes(source.length), send).await?;
         let fingerprint = Some(Fingerprint::Etag(bare_tag(&stored.e_tag)));

@@ -1,0 +1,86 @@
+//! Finds out which conditions a store enforces, by sending each one when it does not hold.
+//!
+//! Ordinary requests cannot tell, because a store may accept a condition and ignore it.
+
+use super::ObjectStore;
+use super::condition::Mutation;
+use super::copy::with_source;
+use super::multipart::Multipart;
+use super::part::{Part, PartBuffer};
+use super::write::{Digest, send_part};
+use crate::error::{Failure, UfsError, Verb};
+use crate::key::Key;
+use crate::store::Condition;
+use crate::version::ObjectVersion;
+use bytes::Bytes;
+use http::{HeaderMap, Method};
+use types::{Fingerprint, Quirks};
+
+impl ObjectStore {
+    /// Returns the known quirks, and one for each condition that the store does not prove to enforce. Leaves two small
+    /// objects in the scratch directory `dir`.
+    pub async fn probe_conditions(&self, dir: &Key) -> Result<Quirks, UfsError> {
+        let source = self.put_probe(&Key::unchecked(&format!("{dir}source")), "source").await?;
+        let target = Key::unchecked(&format!("{dir}target"));
+        let replaced = self.put_probe(&target, "replaced").await?;
+        self.put_probe(&target, "current").await?;
+        let outdated = Condition::Is(replaced.fingerprint.unwrap_or_else(|| Fingerprint::Etag("outdated".into())));
+        let mut quirks = Quirks::NONE;
+        for mutation in [Mutation::Put, Mutation::Complete, Mutation::Copy, Mutation::Delete] {
+            for condition in [&Condition::Absent, &outdated] {
+                let Some(quirk) = mutation.quirk(condition).filter(|quirk| !self.bucket.has(*quirk)) else { continue };
+                match Box::pin(self.try_mutation(mutation, condition, &source, &target)).await {
+                    Err(error) if error.is_changed() => {}
+                    Err(error) if error.kind().is_transient() => return Err(error),
+                    Ok(()) | Err(_) => quirks = quirks.with(quirk),
+                }
+            }
+        }
+        Ok(quirks.union(self.bucket.quirks()))
+    }
+
+    async fn put_probe(&self, key: &Key, content: &'static str) -> Result<ObjectVersion, UfsError> {
+        let call =
+            part_of(content).attach(self.bucket.call(Verb::Write, Method::PUT, key).headers(&self.probe_headers()));
+        self.policy.once(Verb::Write, key, call.send()).await?;
+        let head = self.policy.once(Verb::Stat, key, self.bucket.head(Verb::Stat, key)).await?;
+        head.map(|head| head.version).ok_or_else(|| call.error(Failure::NotFound))
+    }
+
+    async fn try_mutation(
+        &self,
+        mutation: Mutation,
+        condition: &Condition,
+        source: &ObjectVersion,
+        target: &Key,
+    ) -> Result<(), UfsError> {
+        let put = self.bucket.call(Verb::Write, Method::PUT, target).headers(&self.probe_headers());
+        let call = match mutation {
+            Mutation::Put => part_of("put").attach(put),
+            Mutation::Copy => with_source(put, source),
+            Mutation::Delete => self.bucket.call(Verb::Delete, Method::DELETE, target),
+            Mutation::Complete => {
+                let mut upload = Multipart::begin(self, Verb::Write, target, self.probe_headers(), None).await?;
+                upload.add_part(|target, number| send_part(target, number, part_of("part"), Digest::Md5)).await?;
+                upload.drain_to(0).await?;
+                let call = upload.completion_call();
+                let outcome = self.policy.once(Verb::Write, target, call.send_guarded(mutation, condition)).await;
+                drop(call);
+                upload.abort().await.ok();
+                return outcome.map(drop);
+            }
+        };
+        self.policy.once(Verb::Write, target, call.send_guarded(mutation, condition)).await.map(drop)
+    }
+
+    /// The objects get no storage class, because an archived one could not be copied.
+    fn probe_headers(&self) -> HeaderMap {
+        self.bucket.options.marker_headers()
+    }
+}
+
+fn part_of(content: &'static str) -> Part {
+    let mut buffer = PartBuffer::new(None);
+    buffer.fill_memory(&mut Bytes::from(content));
+    buffer.take()
+}
