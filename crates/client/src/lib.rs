@@ -55,6 +55,7 @@ pub use op::identity::CallerIdentity;
 pub use op::load::{CachedBlock, Loaded};
 pub use op::make_directory::MakeDirectory;
 pub use op::namespace::{NamespaceChange, NewNamespace};
+pub use op::quirks::StoreQuirks;
 pub use op::rates::RateStatus;
 pub use op::remove::Remove;
 pub use op::rights::{RememberedRights, Team};

@@ -18,6 +18,7 @@ pub(crate) mod make_directory;
 pub(crate) mod namespace;
 mod persist;
 mod quarantine;
+pub(crate) mod quirks;
 pub(crate) mod rates;
 pub(crate) mod remove;
 mod rename;

@@ -51,7 +51,12 @@ impl FileSystem {
         };
         // On a secured cluster, a new namespace must not expose its store to every user.
         let create = if self.shared().config.security.is_required() { Op::CreatePrivateMount } else { Op::CreateMount };
-        self.submit_after(probed, principal, operation, create(CreateMount { name, spec })).await.map(drop)
+        self.submit_after(probed, principal, operation, create(CreateMount { name, spec })).await?;
+        // The namespace exists even if this fails. The background check then corrects any difference.
+        if let Ok(mount) = self.mount_named(&request.name).await {
+            crate::capabilities::record(self, mount.id).await.ok();
+        }
+        Ok(())
     }
 
     /// Fails unless the caller is a superuser. `action` is named in the error.

@@ -299,6 +299,11 @@ impl Admin for AdminService {
         Ok(Response::new(CheckStoresResponse { failures }))
     }
 
+    async fn list_store_quirks(&self, request: Request<ListStoreQuirksRequest>) -> RpcResult<ListStoreQuirksResponse> {
+        self.services.require_superuser(&*require_principal(&request)?, "list the quirks of stores")?;
+        Ok(Response::new(ListStoreQuirksResponse { stores: doctor::store_quirks(self.services.mounts().await?) }))
+    }
+
     async fn setting_warnings(&self, request: Request<SettingWarningsRequest>) -> RpcResult<SettingWarningsResponse> {
         self.services.require_superuser(&*require_principal(&request)?, "list warnings about settings")?;
         self.services.handle.shared.must_lead()?;

@@ -88,6 +88,7 @@ impl Services {
             master_fs::freshness::run(&self.fs),
             master_background::ttl::run(&self.fs),
             master_background::rights::run(&self.fs),
+            master_fs::capabilities::run(&self.fs),
             master_fs::store_uploads::run(&self.fs),
             self.savings.run()
         );

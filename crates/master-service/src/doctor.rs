@@ -8,7 +8,7 @@ use master_shared::workers::registry::State;
 use master_shared::yielding::ENTRIES_PER_STEP;
 use master_ufs::stores::Stores;
 use meta::{Mount, Persist};
-use proto::admin::{FailedPersist, FailedPersistsResponse, SettingWarning, StoreFailure};
+use proto::admin::{FailedPersist, FailedPersistsResponse, SettingWarning, StoreFailure, StoreQuirksEntry};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use types::{GfsPath, MountId};
@@ -78,6 +78,14 @@ pub fn add_stale_stores(failures: &mut Vec<StoreFailure>, mounts: Vec<Mount>, ca
             None => failures.push(StoreFailure { path, ufs_uri: mount.uri, error: format!("{cause}; {NOTE}") }),
         }
     }
+}
+
+pub fn store_quirks(mounts: Vec<Mount>) -> Vec<StoreQuirksEntry> {
+    let entry = |mount: Mount| {
+        let quirks = mount.store_capabilities().quirks.bits();
+        StoreQuirksEntry { path: mount.path.to_string(), ufs_uri: mount.uri, quirks }
+    };
+    mounts.into_iter().map(entry).filter(|entry| entry.quirks != 0).collect()
 }
 
 /// Returns the start-up warnings of this master and of the live workers.

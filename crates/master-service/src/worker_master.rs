@@ -298,6 +298,8 @@ impl WorkerMaster for WorkerService {
             secrets: secrets.iter().map(seal).collect(),
             path: mount.path.as_str().to_owned(),
             cache_share: mount.share.map(convert::cache_share::to_wire),
+            revision: mount.store_capabilities().revision,
+            quirks: mount.store_capabilities().quirks.bits(),
         }))
     }
 

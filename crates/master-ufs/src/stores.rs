@@ -5,13 +5,13 @@ use crate::ledger::Ledger;
 use hashbrown::HashMap;
 use master_shared::Shared;
 use master_shared::ufs_task::TaskError;
-use meta::Mount;
+use meta::{Mount, StoreCapabilities};
 use parking_lot::Mutex;
 use rpc::ClusterKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use types::{ErrorKind, MountId, Reason, Secret};
-use ufs::{UfsError, UnderStore};
+use types::{ErrorKind, MountId, Quirks, Reason, Secret};
+use ufs::{StoreUri, UfsError, UnderStore};
 
 /// Context under which a mount's secrets are sealed at rest.
 pub const SECRET_CONTEXT: &str = "mount-secret";
@@ -20,7 +20,14 @@ pub struct Stores {
     pub(super) shared: Arc<Shared>,
     key: Arc<ClusterKey>,
     ledger: Arc<Ledger>,
-    open: Mutex<HashMap<MountId, Arc<dyn UnderStore>>>,
+    open: Mutex<HashMap<MountId, OpenStore>>,
+}
+
+#[derive(Clone)]
+struct OpenStore {
+    store: Arc<dyn UnderStore>,
+    /// The revision of the mount's settings with which the store was opened. `None` for a store that a test has set.
+    revision: Option<u32>,
 }
 
 impl Stores {
@@ -36,7 +43,7 @@ impl Stores {
     /// Sets the store of a mount, for tests.
     #[cfg(any(test, feature = "test-support"))]
     pub fn put(&self, id: MountId, store: Arc<dyn UnderStore>) {
-        self.open.lock().insert(id, store);
+        self.open.lock().insert(id, OpenStore { store, revision: None });
     }
 
     /// Decrypts the secrets of a mount. Fails if they were encrypted with another key file.
@@ -54,6 +61,38 @@ impl Stores {
 
     /// Returns the store of a mount, and opens it on first use.
     pub fn get(&self, id: MountId) -> Result<Arc<dyn UnderStore>, TaskError> {
+        self.open_store(id).map(|open| open.store)
+    }
+
+    /// Returns the mounts whose stores are open, in order.
+    pub fn open_mounts(&self) -> Vec<MountId> {
+        let mut mounts: Vec<MountId> = self.open.lock().keys().copied().collect();
+        mounts.sort_unstable();
+        mounts
+    }
+
+    /// Returns the capabilities to record for a mount, or `None` if its store cannot be opened.
+    pub fn capabilities(&self, id: MountId) -> Option<StoreCapabilities> {
+        let OpenStore { store, revision } = self.open_store(id).ok()?;
+        Some(StoreCapabilities {
+            revision: revision?,
+            has_modes: store.capabilities().modes,
+            is_remote: StoreUri::parse(store.uri()).ok()?.scheme.is_remote(),
+            quirks: store.learned_quirks().map_or(Quirks::NONE, ufs::LearnedQuirks::get),
+        })
+    }
+
+    /// Adds quirks that another server has learned, unless the mount's settings have another revision.
+    pub fn add_quirks(&self, id: MountId, revision: u32, quirks: Quirks) {
+        if let Ok(open) = self.open_store(id)
+            && open.revision == Some(revision)
+            && let Some(learned) = open.store.learned_quirks()
+        {
+            learned.add(quirks);
+        }
+    }
+
+    fn open_store(&self, id: MountId) -> Result<OpenStore, TaskError> {
         // The lock is held throughout, so that a store opened with old settings is not cached after `forget`.
         let mut open = self.open.lock();
         if let Some(store) = open.get(&id) {
@@ -70,9 +109,13 @@ impl Stores {
             })?;
         let opener = Opener { clock: self.shared.clock.clone(), entropy: self.shared.entropy.clone() };
         let store = ufs::open(&mount.uri, &mount.properties, &self.unseal(&mount)?).map_err(store_error)?;
+        let recorded = mount.store_capabilities();
+        if let Some(learned) = store.learned_quirks() {
+            learned.add(recorded.quirks);
+        }
         let meter = self.ledger.meter(&self.shared, id);
         let layered = opener.layered(store).metered(meter).rate_limited(self.shared.rates.limits.clone(), id);
-        let store: Arc<dyn UnderStore> = Arc::new(layered);
+        let store = OpenStore { store: Arc::new(layered), revision: Some(recorded.revision) };
         open.insert(id, store.clone());
         Ok(store)
     }

@@ -162,6 +162,7 @@ pub enum Op {
     CreatePrivateMount(CreateMount),
     SetLimits(crate::SetLimits),
     User(crate::UserOp),
+    RecordCapabilities(crate::RecordCapabilities),
 }
 
 /// Reports the result of one step of a rename or delete. Returns `Done::Pending` while the operation continues. Ids: 1

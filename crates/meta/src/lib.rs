@@ -13,6 +13,7 @@ mod active_sync;
 mod appends;
 mod audit;
 mod backup_name;
+mod capabilities;
 mod commits;
 mod compat;
 mod credentials;
@@ -73,6 +74,7 @@ pub use appends::{base_of, successor};
 pub use audit::inject;
 pub use audit::{Audit, Fault, Place};
 pub use backup_name::{BACKUP_MODE, is_backup_name};
+pub use capabilities::{RecordCapabilities, StoreCapabilities};
 pub use commits::commit_operation;
 pub use credentials::{
     CredentialOp, Delegation, Revocable, RevokedCertificate, Token, TokenId, revoked_certificate, revoked_certificates,

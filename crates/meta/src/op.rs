@@ -121,6 +121,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Op) -> Outcome {
         Op::Job(op) => job::apply(step, op),
         Op::User(op) => user::apply(step, op),
         Op::RestrictCache(op) => restrict_cache::apply(step, op),
+        Op::RecordCapabilities(op) => crate::capabilities::apply(step, op),
         Op::SetLimits(op) => set_limits::apply(step, op),
         Op::ShareCache(op) => share_cache::apply(step, op),
         // `Namespace` applies the items of a batch one by one, so that each sees the changes of the earlier ones.

@@ -191,6 +191,8 @@ pub struct Mount {
     pub share: Option<CacheShare>,
     /// Always unset for the root store, whose policy is a setting.
     pub freshness: FreshnessPolicy,
+    /// Always `None` below [`crate::LEVEL_STORES`]. Read it with [`Mount::store_capabilities`].
+    pub capabilities: Option<crate::StoreCapabilities>,
 }
 
 impl Mount {
@@ -209,19 +211,20 @@ impl Mount {
             cached: Vec::new(),
             share: None,
             freshness: FreshnessPolicy::Unset,
+            capabilities: None,
         }
     }
 
     /// Returns the write policy in effect. Namespaces and remote stores write through by default. A local root store is
     /// mostly scratch space, so its directories impose no policy.
     pub fn effective_write_policy(&self) -> Option<WriteType> {
-        let is_remote = ["s3", "cos", "hdfs", "ofs"].iter().any(|scheme| self.uri.starts_with(scheme));
+        let is_remote = self.store_capabilities().is_remote;
         self.write_policy.or((is_remote || !self.path.is_root()).then_some(WriteType::CacheThrough))
     }
 
     /// Returns whether the store keeps owners and modes of its own.
     pub fn has_modes(&self) -> bool {
-        ["/", "file://", "hdfs://", "ofs://"].iter().any(|start| self.uri.starts_with(start))
+        self.store_capabilities().has_modes
     }
 
     /// Returns whether workers may cache `path`, which must be in this mount. Cost: one comparison per listed path.
@@ -386,11 +389,15 @@ impl ExtendedRecord for Load {
     }
 }
 
-/// Version 2 is written from [`crate::LEVEL_CACHE_RULES`] on, and version 3 from [`crate::LEVEL_FRESHNESS`] on.
+/// Version 2 is written from [`crate::LEVEL_CACHE_RULES`] on, version 3 from [`crate::LEVEL_FRESHNESS`] on, and
+/// version 4 from [`crate::LEVEL_STORES`] on.
 impl ExtendedRecord for Mount {
     const WHAT: &'static str = "mount";
-    const ADDED: &'static [usize] = &[2, 1];
+    const ADDED: &'static [usize] = &[2, 1, 1];
     fn oldest_version(&self) -> u8 {
+        if self.capabilities.is_some() {
+            return 4;
+        }
         if self.freshness != FreshnessPolicy::Unset {
             return 3;
         }

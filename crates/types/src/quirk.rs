@@ -43,7 +43,7 @@ impl Quirk {
         Quirk::RealDirectories,
     ];
 
-    /// Returns the name that reports and mount properties use.
+    /// Returns the name that reports use.
     pub fn name(self) -> &'static str {
         match self {
             Quirk::UnquotedEtags => "unquoted-etags",
@@ -59,6 +59,28 @@ impl Quirk {
             Quirk::UnorderedListings => "unordered-listings",
             Quirk::RealDirectories => "real-directories",
         }
+    }
+
+    /// Describes what users lose on such a store. `None` if the fallback hides the quirk.
+    pub fn weaker_guarantee(self) -> Option<&'static str> {
+        Some(match self {
+            Quirk::NoPutIfAbsent => {
+                "creating a small file can overwrite an object that another program creates at that moment"
+            }
+            Quirk::NoPutIfMatch => "changing a small file can overwrite another program's write at that moment",
+            Quirk::NoCompleteIfAbsent => {
+                "creating a large file can overwrite an object that another program creates at that moment"
+            }
+            Quirk::NoCompleteIfMatch => "changing a large file can overwrite another program's write at that moment",
+            Quirk::NoCopyIfAbsent => "a rename can overwrite a target that another program creates meanwhile",
+            Quirk::NoCopyIfMatch => "a rename over a file can overwrite another program's concurrent write to it",
+            Quirk::NoDeleteIfMatch => "a delete can remove a version that another program writes at that moment",
+            Quirk::NoPartCopy => "an append uploads the whole file again",
+            Quirk::EqualParts => {
+                "a stream is limited to 10,000 parts of one size, and S3 clients must send equal parts"
+            }
+            Quirk::UnquotedEtags | Quirk::UnorderedListings | Quirk::RealDirectories => return None,
+        })
     }
 
     const fn bit(self) -> u32 {

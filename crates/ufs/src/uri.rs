@@ -25,6 +25,16 @@ pub enum Scheme {
 }
 
 impl Scheme {
+    /// Returns whether the store is a service, not a directory or the memory of this host.
+    pub fn is_remote(self) -> bool {
+        !matches!(self, Scheme::Local | Scheme::Memory)
+    }
+
+    /// Returns whether the store is accessed through a file system that this host has mounted.
+    pub fn is_host_file_system(self) -> bool {
+        matches!(self, Scheme::Local | Scheme::Ofs)
+    }
+
     /// Returns the canonical URI scheme.
     pub fn name(self) -> &'static str {
         match self {

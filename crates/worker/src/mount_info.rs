@@ -1,7 +1,7 @@
 //! The description of a mount, shared by the master client, the under stores and the metrics.
 
 use std::collections::BTreeMap;
-use types::{CacheShare, Secret};
+use types::{CacheShare, Quirks, Secret};
 
 /// A mounted under store as the master describes it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -13,4 +13,8 @@ pub struct MountInfo {
     pub read_only: bool,
     pub properties: BTreeMap<String, String>,
     pub secrets: BTreeMap<String, Secret>,
+    /// Counts the updates of the settings.
+    pub revision: u32,
+    /// The quirks that are recorded with the mount.
+    pub quirks: Quirks,
 }

@@ -169,6 +169,7 @@ TRANSCRIPTS = {
             "metadata",
             "persists",
             "stores",
+            "capabilities",
             "leftovers",
             "sync",
             "settings",

@@ -9,7 +9,7 @@ use serde_json::json;
 use std::process::ExitCode;
 use std::sync::Arc;
 use tokio::signal::unix::{SignalKind, signal};
-use types::Entropy;
+use types::{Entropy, Quirk};
 use ufs::conformance::{CHECKS, Check, Outcome};
 use ufs::{Capabilities, Key, LayerOptions, Layered, Precision, UfsError, UnderStore, VERSION_BATCH_MAX};
 
@@ -43,7 +43,7 @@ pub async fn run(args: Args) -> CommandResult {
     };
     let store = open(&args.path)?;
     store.check().await?;
-    let capabilities = store.detect_capabilities().await?;
+    let mut capabilities = store.detect_capabilities().await?;
     let scratch = Key::parse(&format!("{SCRATCH_PREFIX}{:016x}/", SystemEntropy.next_u64()))?;
     let scratch_uri = uri_of(&store, &scratch);
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
@@ -57,6 +57,10 @@ pub async fn run(args: Args) -> CommandResult {
             let failure = run_check(&store, &dir, *check, &open).await.err().map(|error| error.to_string());
             eprint!("{}", if failure.is_some() { 'F' } else { '.' });
             results.push((*name, failure));
+        }
+        match probe(&store, &scratch).await {
+            Ok(probed) => capabilities = probed,
+            Err(error) => results.push(("probing_conditions", Some(error.to_string()))),
         }
     };
     let is_complete = tokio::select! {
@@ -89,7 +93,44 @@ async fn run_check(
     parent.make_dir(dir, None).await?;
     let store = open(&uri_of(parent, dir))?;
     store.detect_capabilities().await?;
-    check(&store).await
+    let outcome = check(&store).await;
+    if let Some((all, learned)) = parent.learned_quirks().zip(store.learned_quirks()) {
+        all.add(learned.get());
+    }
+    outcome
+}
+
+/// Returns the capabilities that the checks have revealed, without the conditions that the store accepts and ignores.
+async fn probe(store: &Layered, scratch: &Key) -> Result<Capabilities, UfsError> {
+    let known = store.capabilities();
+    let Some(bucket) = store.as_object_store().filter(|_| !known.directories) else { return Ok(known) };
+    let quirks = Box::pin(bucket.probe_conditions(scratch)).await?;
+    Ok(Capabilities {
+        exclusive_create: known.exclusive_create && !quirks.contains(Quirk::NoPutIfAbsent),
+        conditional_write: !quirks.contains(Quirk::NoPutIfMatch),
+        conditional_delete: !quirks.contains(Quirk::NoDeleteIfMatch),
+        quirks,
+        ..known
+    })
+}
+
+/// Describes the guarantees that are weaker than on Amazon S3.
+fn weaker_guarantees(detected: Capabilities) -> Vec<&'static str> {
+    let mut quirks = detected.quirks;
+    if !detected.exclusive_create {
+        quirks = quirks.with(Quirk::NoPutIfAbsent).with(Quirk::NoCompleteIfAbsent);
+    }
+    if !detected.conditional_write {
+        quirks = quirks.with(Quirk::NoPutIfMatch).with(Quirk::NoCompleteIfMatch);
+    }
+    if !detected.conditional_delete {
+        quirks = quirks.with(Quirk::NoDeleteIfMatch);
+    }
+    quirks.iter().filter_map(Quirk::weaker_guarantee).collect()
+}
+
+fn quirk_names(detected: Capabilities) -> Vec<&'static str> {
+    detected.quirks.iter().map(Quirk::name).collect()
 }
 
 fn uri_of(store: &Layered, dir: &Key) -> String {
@@ -141,7 +182,12 @@ fn text_report(uri: &str, detected: Capabilities, results: &[(&str, Option<Strin
     let row = |name: &str, value: &str| vec![format!("  {name}"), value.to_owned()];
     let mut rows: Vec<_> = flags(detected).map(|(_, name, has)| row(name, if has { "yes" } else { "no" })).into();
     rows.push(row("Modification time precision", precision(detected)));
+    rows.extend(quirk_names(detected).into_iter().map(|name| row("Quirk", name)));
     let mut report = format!("Capabilities of {uri}:\n{}\n", output::columns(&rows));
+    let weaker = weaker_guarantees(detected);
+    if !weaker.is_empty() {
+        report += &format!("Weaker guarantees:\n  {}\n\n", weaker.join("\n  "));
+    }
     for (name, failure) in results {
         report +=
             &failure.as_ref().map_or_else(|| format!("PASS  {name}\n"), |error| format!("FAIL  {name}: {error}\n"));
@@ -154,5 +200,11 @@ fn json_report(uri: &str, detected: Capabilities, results: &[(&str, Option<Strin
     let mut capabilities: serde_json::Value = flags(detected).into_iter().map(|(key, _, has)| (key, has)).collect();
     capabilities["mtimePrecision"] = precision(detected).into();
     let checks = results.iter().map(|(name, error)| json!({ "name": name, "passed": error.is_none(), "error": error }));
-    json!({ "uri": uri, "capabilities": capabilities, "checks": checks.collect::<Vec<_>>() })
+    json!({
+        "uri": uri,
+        "capabilities": capabilities,
+        "quirks": quirk_names(detected),
+        "weakerGuarantees": weaker_guarantees(detected),
+        "checks": checks.collect::<Vec<_>>(),
+    })
 }

@@ -80,7 +80,8 @@ impl<'a> Walker<'a> {
 
     async fn open_all(self, entries: Vec<(JobCursor, Option<Status>)>) -> VecDeque<Visit> {
         let store = entries.first().and_then(|(_, listed)| self.fs.stores.get(listed.as_ref()?.spot.mount).ok());
-        let is_local = store.is_some_and(|store| ["file:", "ofs:"].iter().any(|it| store.uri().starts_with(it)));
+        let uri = store.and_then(|store| ufs::StoreUri::parse(store.uri()).ok());
+        let is_local = uri.is_some_and(|uri| uri.scheme.is_host_file_system());
         let parallelism = if is_local { PARALLEL_LOCAL_LISTINGS } else { PARALLEL_LISTINGS };
         let opened = stream::iter(entries).map(move |(cursor, listed)| async move {
             match listed {

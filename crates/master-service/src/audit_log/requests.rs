@@ -236,6 +236,7 @@ requests! { |it, call|
         None => call.paths(NO_PATHS),
     };
     native::AuditMetadataRequest => call.paths(NO_PATHS).flag("repair", it.repair);
+    native::ListStoreQuirksRequest,
     native::CheckStoresRequest, native::CheckpointNowRequest, native::CompactMetastoreRequest,
     native::DamagedFilesRequest, native::ListAccessKeysRequest, native::ListJobsRequest, native::ListLeftoversRequest,
     native::ListFreshnessRequest, native::ListSuspendedRulesRequest, native::ResumeRulesRequest,

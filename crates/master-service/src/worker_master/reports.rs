@@ -16,7 +16,7 @@ use proto::internal::{
     register_request,
 };
 use tonic::{Request, Response, Streaming};
-use types::{BlockId, ContainerId, SessionEpoch, WorkerId};
+use types::{BlockId, ContainerId, MountId, Quirks, SessionEpoch, WorkerId};
 
 /// Maximum damaged blocks recorded for one worker.
 const DAMAGED_BLOCKS_MAX: usize = 10_000;
@@ -129,6 +129,15 @@ impl WorkerService {
                 if leads {
                     self.ledger.add(&shared, &heartbeat.usage);
                     self.jobs.hot_blocks.report(id, &heartbeat.hot_blocks);
+                }
+                if leads && shared.feature_level() >= meta::LEVEL_STORES {
+                    for report in &heartbeat.quirks {
+                        self.stores.add_quirks(
+                            MountId(report.mount),
+                            report.revision,
+                            Quirks::from_bits(report.quirks),
+                        );
+                    }
                 }
                 if let Some(estimate) = heartbeat.capacity_estimate {
                     self.ledger.set_estimate(id, estimate);

@@ -55,6 +55,7 @@ impl Op {
             | Op::RestrictCache(_)
             | Op::ShareCache(_)
             | Op::SetLimits(_)
+            | Op::RecordCapabilities(_)
             | Op::Pin(_)
             | Op::UpdateRootMount(_)
             | Op::RemoveListed(_)

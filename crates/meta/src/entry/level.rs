@@ -89,6 +89,7 @@ impl Op {
             )
             | Op::CreatePrivateMount(_) => Feature::CREDENTIALS,
             Op::SetLimits(_) => Feature::TEAMS,
+            Op::RecordCapabilities(_) => Feature::CAPABILITIES,
         }
     }
 }

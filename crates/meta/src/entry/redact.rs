@@ -66,6 +66,7 @@ impl Op {
             | Op::RestrictCache(_)
             | Op::ShareCache(_)
             | Op::SetLimits(_)
+            | Op::RecordCapabilities(_)
             | Op::Pin(_)
             | Op::AdvanceTree(_)
             | Op::RemoveListed(_)

@@ -12,7 +12,8 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &UpdateRootMount) -> Outcome {
     step.caller.check_superuser("change the root store")?;
     let root = step.index.mounts.get(&ROOT_MOUNT).ok_or_else(|| Reject::NoNamespace("/".to_owned()))?;
 
-    let updated = Mount { properties: op.properties.clone(), secrets: op.secrets.clone(), ..root.clone() };
+    let mut updated = Mount { properties: op.properties.clone(), secrets: op.secrets.clone(), ..root.clone() };
+    updated.forget_quirks(step.counters.rules);
     step.txn.put(Family::Mounts, mount_key(ROOT_MOUNT), &updated);
     step.effects.push(Effect::MountsChanged);
     Ok(Done::Mount(ROOT_MOUNT))

@@ -220,6 +220,7 @@ fn ops() -> Vec<(&'static str, Op)> {
         Op::CreatePrivateMount(CreateMount { name: name(), spec: MountSpec::plain("s3://b") }),
         Op::SetLimits(SetLimits { scope: LimitScope::User("u".into()), changes: vec![(Limit::Jobs, Some(7))] }),
         Op::User(UserOp::Disable("u".into())),
+        Op::RecordCapabilities(crate::RecordCapabilities { mount: MountId(1), capabilities: capabilities() }),
     ];
     ops.into_iter().map(|op| (op_name(&op), op)).collect()
 }
@@ -320,6 +321,7 @@ fn op_name(op: &Op) -> &'static str {
         Op::ForgetWorker(_) => "ForgetWorker",
         Op::Worker(_) => "Worker",
         Op::User(_) => "User",
+        Op::RecordCapabilities(_) => "RecordCapabilities",
         Op::Credential(_) => "Credential",
         Op::CreatePrivateMount(_) => "CreatePrivateMount",
         Op::Job(_) => "Job",
@@ -328,6 +330,11 @@ fn op_name(op: &Op) -> &'static str {
         Op::Native(_) => "Native",
         Op::Batch(_) => "Batch",
     }
+}
+
+fn capabilities() -> crate::StoreCapabilities {
+    let quirks = types::Quirks::NONE.with(types::Quirk::UnquotedEtags).with(types::Quirk::RealDirectories);
+    crate::StoreCapabilities { has_modes: false, is_remote: true, quirks, revision: 2 }
 }
 
 fn advance(step: TreeStep, failure: Option<TreeFailure>) -> Op {
@@ -487,6 +494,7 @@ fn records_are_pinned() {
         cached: Vec::new(),
         share: None,
         freshness: types::FreshnessPolicy::Unset,
+        capabilities: None,
     };
     let mount_with_cache_rules = Mount { cached: vec![path("/n/a")], share: Some(share()), ..mount.clone() };
     let load = Load {
@@ -563,6 +571,7 @@ fn records_are_pinned() {
     let period = |number| TrackingPeriod { number, began: AgeMs(900), at: LogIndex(300) };
     text += &line("uses", &TrackingPeriods { times: vec![period(3), period(4)] });
     text += &line("used", &AccessBitmap { words: vec![1 << 63, 2] });
+    text += &line("mount-capabilities", &Mount { capabilities: Some(capabilities()), ..mount.clone() });
     text += &line("mount-freshness", &Mount { freshness: types::FreshnessPolicy::WithinMs(300), ..mount });
     text += &line("counters-restored", &Counters { inode_offset: 1 << 40, ..counters });
     let mut listed = flat;

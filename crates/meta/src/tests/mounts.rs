@@ -3,7 +3,7 @@
 use super::files::update;
 use super::world::*;
 use crate::*;
-use types::{CachePolicy, CacheShare, PersistenceState, ReadPolicy, WriteType};
+use types::{CachePolicy, CacheShare, PersistenceState, Quirk, Quirks, ReadPolicy, WriteType};
 
 fn world_with_mount(setup: &str) -> World {
     let mut world = World::with("");
@@ -81,6 +81,28 @@ fn read_only_namespace_rejects_changes() {
     }
     world.run_ok("mkdir /elsewhere");
     world.run_ok("rm -g /n/f");
+}
+
+#[test]
+fn quirks_accumulate_until_the_settings_change() {
+    let mut world = world_with_mount("");
+    world.run(Op::RaiseRules(RaiseRules { version: MAX_FEATURE_LEVEL })).outcome.expect("a known level");
+    let mount = world.status("/n").mount;
+    let record = |world: &mut World, quirk| {
+        let capabilities =
+            StoreCapabilities { has_modes: true, quirks: Quirks::NONE.with(quirk), ..mount.store_capabilities() };
+        world
+            .run(Op::RecordCapabilities(RecordCapabilities { mount: mount.id, capabilities }))
+            .outcome
+            .expect("allowed");
+        world.status("/n").mount.store_capabilities().quirks.iter().collect::<Vec<_>>()
+    };
+    assert_eq!(record(&mut world, Quirk::NoPartCopy), [Quirk::NoPartCopy]);
+    assert_eq!(record(&mut world, Quirk::EqualParts), [Quirk::NoPartCopy, Quirk::EqualParts]);
+    let op = UpdateMount { properties: Some(mount.properties.clone()), ..update("n") };
+    world.run(Op::UpdateMount(op)).outcome.expect("the target exists");
+    assert!(record(&mut world, Quirk::EqualParts).is_empty(), "the report is about the previous settings");
+    assert!(world.status("/n").mount.has_modes(), "the record takes precedence over the URI");
 }
 
 #[test]

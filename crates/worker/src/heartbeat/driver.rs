@@ -440,6 +440,7 @@ impl Driver {
             written_bytes: components.metrics.write_bytes.get(),
             problems: components.store.problems(),
             hot_blocks: components.hot_blocks.latest(),
+            quirks: components.mounts.unrecorded_quirks(),
             security: Some(components.security.status().to_wire(&components.listen_addresses)),
         };
         state.pending_request = Some(request.clone());

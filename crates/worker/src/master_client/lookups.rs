@@ -67,6 +67,8 @@ impl MasterLink {
                 .map(convert::cache_share::from_wire)
                 .transpose()
                 .map_err(invalid_response)?,
+            revision: response.revision,
+            quirks: types::Quirks::from_bits(response.quirks),
             uri: response.uri,
             read_only: response.read_only,
             properties: response.properties.into_iter().collect(),

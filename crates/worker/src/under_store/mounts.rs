@@ -8,6 +8,7 @@ use crate::metrics::Metrics;
 use crate::mount_info::MountInfo;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
+use proto::internal::MountQuirks;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -51,6 +52,16 @@ impl Mounted {
 
     pub fn read_only(&self) -> bool {
         self.info.read_only
+    }
+
+    fn has_settings_of(&self, info: &MountInfo) -> bool {
+        *self.info == MountInfo { quirks: self.info.quirks, ..info.clone() }
+    }
+
+    fn adopt_quirks(&self) {
+        if let Some(learned) = self.store.learned_quirks() {
+            learned.add(self.info.quirks);
+        }
     }
 }
 
@@ -102,6 +113,16 @@ impl Mounts {
         self.generation.fetch_add(1, Ordering::AcqRel);
     }
 
+    /// Returns the stores that have learned quirks since the master last described them.
+    pub fn unrecorded_quirks(&self) -> Vec<MountQuirks> {
+        let report = |(mount, mounted): (&MountId, &Mounted)| {
+            let quirks = mounted.store.learned_quirks()?.get();
+            let report = MountQuirks { mount: mount.0, revision: mounted.info.revision, quirks: quirks.bits() };
+            (quirks != mounted.info.quirks).then_some(report)
+        };
+        self.open.lock().iter().filter_map(report).collect()
+    }
+
     /// Returns the store of a mount. An open store remains in use while no master responds.
     pub async fn get(&self, mount: MountId) -> Result<Mounted, WorkerError> {
         let cached = self.open.lock().get(&mount).cloned();
@@ -116,8 +137,9 @@ impl Mounts {
         // Concurrent callers must share one store: it holds the connection pool and the concurrency limits.
         let mut open = self.open.lock();
         let info = match (fetched, open.get(&mount).cloned()) {
-            (Ok(info), Some(mounted)) if *mounted.info == info => {
-                let mounted = Mounted { fetched_at: now, generation, ..mounted };
+            (Ok(info), Some(mounted)) if mounted.has_settings_of(&info) => {
+                let mounted = Mounted { info: Arc::new(info), fetched_at: now, generation, ..mounted };
+                mounted.adopt_quirks();
                 open.insert(mount, mounted.clone());
                 return Ok(mounted);
             }
@@ -133,6 +155,7 @@ impl Mounts {
         let layered = layered.metered(Arc::clone(&self.metrics.spaces.stats_of_mount(mount).usage));
         let layered = layered.rate_limited(Arc::clone(&self.rates), mount);
         let mounted = Mounted { store: Arc::new(layered), info: Arc::new(info), fetched_at: now, generation };
+        mounted.adopt_quirks();
         open.insert(mount, mounted.clone());
         Ok(mounted)
     }

@@ -1,6 +1,7 @@
 //! `goosefs fsadmin doctor`: one file per category.
 
 mod buckets;
+mod capabilities;
 mod capacity;
 mod damage;
 mod keys;
@@ -63,6 +64,8 @@ enum Category {
     Persists,
     /// Under stores that are unreachable or reject their credential
     Stores,
+    /// Under stores that have refused a feature; they do not affect the exit code
+    Capabilities,
     /// Buckets that S3 clients created in the root store; they do not affect the exit code
     Buckets,
     /// Objects that a rename or delete left in an under store
@@ -173,6 +176,7 @@ async fn check(
         Category::Persists => ("persists", if_supported(fs.failed_persists().await, persists::finding)?),
         Category::Stores => ("stores", if_supported(fs.check_stores().await, stores::finding)?),
         Category::Buckets => ("buckets", Box::pin(buckets::check(fs)).await?),
+        Category::Capabilities => ("capabilities", if_supported(fs.store_quirks().await, capabilities::finding)?),
         Category::Leftovers => ("leftovers", if_supported(fs.leftovers().await, leftovers::finding)?),
         Category::Restored => ("restored", if_supported(fs.suspended_rules().await, restored::finding)?),
         Category::Rights => ("rights", if_supported(fs.remembered_rights().await, rights::finding)?),

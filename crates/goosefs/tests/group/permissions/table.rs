@@ -181,6 +181,7 @@ fn superuser_only(table: &mut Table, ports: &Ports) {
     table.denied(admin::ChangeMembersRequest { step });
     table.denied(admin::CheckpointNowRequest {});
     table.denied(admin::CheckStoresRequest {});
+    table.denied(admin::ListStoreQuirksRequest {});
     table.denied(admin::DamagedFilesRequest {});
     table.denied(admin::FailedPersistsRequest::default());
     table.denied(admin::ActivateWorkerRequest::default());
