@@ -51,7 +51,10 @@ pub(super) fn unused_reason(settings: &Settings, key: &str) -> Option<&'static s
     let Some(name) = key.strip_prefix(ROOT_OPTION).or(belongs_to(root).then_some(key)) else {
         let reason =
             "it applies only to a root store of that type; for a namespace, pass it to `ns create` or `ns update`";
-        return [Scheme::S3, Scheme::Cos, Scheme::Hdfs, Scheme::Ofs].into_iter().any(belongs_to).then_some(reason);
+        return [Scheme::S3, Scheme::Cos, Scheme::Gcs, Scheme::Oss, Scheme::Hdfs, Scheme::Ofs]
+            .into_iter()
+            .any(belongs_to)
+            .then_some(reason);
     };
     match ufs::classify_property(root, name, &settings.text(key).ok()??) {
         PropertyUse::NoEffect => Some("the store connector does not use this option"),

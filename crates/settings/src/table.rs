@@ -482,6 +482,10 @@ pub const TABLE: &[Setting] = &[
     unneeded("fs.ofs.impl", HADOOP),
     unneeded("fs.AbstractFileSystem.{name}.impl", HADOOP),
     row("fs.cosn.{rest}", Text, "", Master, "COS option for the root store."),
+    row("fs.gs.{rest}", Text, "", Master, "GCS option for the root store."),
+    row("fs.gcs.{rest}", Text, "", Master, "GCS credential for the root store."),
+    row("goosefs.underfs.gcs.{rest}", Text, "", Master, "GCS option for the root store."),
+    row("fs.oss.{rest}", Text, "", Master, "OSS option for the root store."),
 ];
 
 #[cfg(test)]

@@ -30,6 +30,8 @@ pub fn open(
         Scheme::Memory => MemoryStore::named(&uri),
         Scheme::S3 => Arc::new(ObjectStore::s3(S3Options::from_properties(&properties)?)?),
         Scheme::Cos => Arc::new(ObjectStore::cos(CosOptions::from_properties(&properties)?)?),
+        Scheme::Gcs => Arc::new(ObjectStore::gcs(&properties)?),
+        Scheme::Oss => Arc::new(ObjectStore::oss(&properties)?),
         Scheme::Hdfs => Arc::new(HdfsStore::open(&properties)?),
         Scheme::Ofs => Arc::new(LocalStore::chdfs(&properties)?),
     })

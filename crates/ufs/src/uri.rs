@@ -16,6 +16,10 @@ pub enum Scheme {
     S3,
     /// `cosn://bucket-appid/prefix`, also `cos://`.
     Cos,
+    /// `gs://bucket/prefix`: Google Cloud Storage.
+    Gcs,
+    /// `oss://bucket/prefix`: Alibaba Cloud OSS.
+    Oss,
     /// `hdfs://host:port/dir` or `hdfs://nameservice/dir`.
     Hdfs,
     /// `ofs://mount-point/dir`: CHDFS, through `chdfs-fuse`.
@@ -41,6 +45,8 @@ impl Scheme {
             Scheme::Local => "file",
             Scheme::S3 => "s3",
             Scheme::Cos => "cosn",
+            Scheme::Gcs => "gs",
+            Scheme::Oss => "oss",
             Scheme::Hdfs => "hdfs",
             Scheme::Ofs => "ofs",
             Scheme::Memory => "mem",
@@ -76,10 +82,17 @@ impl StoreUri {
             "file" => Scheme::Local,
             "s3" | "s3a" => Scheme::S3,
             "cosn" | "cos" => Scheme::Cos,
+            "gs" => Scheme::Gcs,
+            "oss" => Scheme::Oss,
             "hdfs" => Scheme::Hdfs,
             "ofs" => Scheme::Ofs,
             "mem" => Scheme::Memory,
-            _ => return Err(invalid_uri(text, "known schemes are file, s3 (s3a), cosn (cos), hdfs, ofs and mem")),
+            _ => {
+                return Err(invalid_uri(
+                    text,
+                    "known schemes are file, s3 (s3a), cosn (cos), gs, oss, hdfs, ofs and mem",
+                ));
+            }
         };
         if scheme == Scheme::Local {
             if !rest.starts_with('/') {
@@ -94,7 +107,9 @@ impl StoreUri {
             }
             (Scheme::Hdfs, split) => ("host", split.map_or(authority, |(host, _)| host)),
             (Scheme::Ofs, _) => ("host", authority),
-            (Scheme::Local | Scheme::S3 | Scheme::Cos | Scheme::Memory, _) => ("bucket", authority),
+            (Scheme::Local | Scheme::S3 | Scheme::Cos | Scheme::Gcs | Scheme::Oss | Scheme::Memory, _) => {
+                ("bucket", authority)
+            }
         };
         if name.is_empty() {
             return Err(invalid_uri(text, &format!("the {authority_kind} is missing")));
@@ -116,8 +131,8 @@ impl StoreUri {
         }
         let StoreUri { scheme, base, .. } = StoreUri::parse(address).ok()?;
         let limit = match scheme {
-            Scheme::S3 | Scheme::Cos if base.is_empty() => OBJECT_KEY_BYTES_MAX,
-            Scheme::S3 | Scheme::Cos => OBJECT_KEY_BYTES_MAX.saturating_sub(base.len() + 1),
+            Scheme::S3 | Scheme::Cos | Scheme::Gcs | Scheme::Oss if base.is_empty() => OBJECT_KEY_BYTES_MAX,
+            Scheme::S3 | Scheme::Cos | Scheme::Gcs | Scheme::Oss => OBJECT_KEY_BYTES_MAX.saturating_sub(base.len() + 1),
             Scheme::Local => LOCAL_PATH_BYTES_MAX.saturating_sub(base.trim_end_matches('/').len() + 1),
             Scheme::Hdfs | Scheme::Ofs | Scheme::Memory => return None,
         };

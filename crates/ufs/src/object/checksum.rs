@@ -1,7 +1,7 @@
 //! Verifies downloaded data against the checksums in the store's responses.
 
 use super::multipart::Receipt;
-use super::transport::{CRC64, text};
+use super::transport::{crc64_of, text};
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt};
 use http::header::ETAG;
@@ -42,12 +42,13 @@ pub(super) struct EtagTracker {
 impl EtagTracker {
     /// Returns the checksum that a response reports for its object, if there is a usable one.
     pub(super) fn checksum_of(&self, headers: &HeaderMap) -> Option<Checksum> {
-        if let Some(crc) = text(headers, &CRC64).and_then(|crc| crc.parse().ok()) {
+        if let Some(crc) = crc64_of(headers) {
             return Some(Checksum::Crc64(crc));
         }
         let tag = text(headers, &ETAG).filter(|_| self.are_md5.get() != Some(&false))?.trim_matches('"');
         let is_md5 = looks_like_md5(tag);
         let is_encrypted = headers.contains_key(&CUSTOMER_ENCRYPTION)
+            || headers.contains_key("x-goog-encryption-kms-key-name")
             || text(headers, &ENCRYPTION).is_some_and(|kind| kind.starts_with("aws:kms"));
         (is_md5 && !is_encrypted).then(|| Checksum::Md5(tag.to_ascii_lowercase()))
     }

@@ -65,6 +65,9 @@ impl Call<'_> {
         let bucket = self.bucket;
         let tag = match condition {
             Condition::Any => None,
+            Condition::Is(expected) if bucket.provider.guards_by_generation => {
+                return Box::pin(self.send_if_generation(expected)).await;
+            }
             Condition::Is(expected) => header_tag(expected),
             Condition::Absent => {
                 let guard = &bucket.provider.if_absent;

@@ -205,7 +205,7 @@ impl CopyJob<'_> {
         // A source with a KMS key keeps it. Otherwise the mount's encryption, if any, is at least as strong.
         let algorithm = text(&self.source.headers, &bucket.provider.header("server-side-encryption"));
         let is_unconfigured = options.encryption.is_empty() && options.customer_key.is_empty();
-        if is_unconfigured || algorithm.is_some_and(|algorithm| algorithm.contains("kms")) {
+        if is_unconfigured || algorithm.is_some_and(|algorithm| algorithm.to_ascii_lowercase().contains("kms")) {
             headers.extend(self.vendor_headers(&["server-side-encryption"]));
         } else {
             headers.extend(options.encryption.clone());

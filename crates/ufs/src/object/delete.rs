@@ -1,6 +1,7 @@
 //! Bulk deletion of recorded object versions.
 
 use super::condition::Mutation;
+use super::provider::BulkDelete;
 use super::request::is_addressable;
 use super::{Bucket, fail, header_tag, xml};
 use crate::error::{Failure, UfsError, Verb};
@@ -10,7 +11,7 @@ use crate::version::{ObjectVersion, VERSION_BATCH_MAX};
 use futures::{StreamExt, stream};
 use http::Method;
 use quick_xml::escape::escape;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use types::Quirk;
 
 /// Concurrent requests for objects that must be deleted one by one.
@@ -46,8 +47,18 @@ async fn bulk(bucket: &Bucket, objects: &[ObjectVersion]) -> Result<HashMap<Stri
     }
     let first = Key::unchecked(&objects[0].key);
     let call = bucket.bucket_call(Verb::Delete, Method::POST, &first).query("delete", "");
-    let call = call.xml(format!("<Delete><Quiet>true</Quiet>{elements}</Delete>"));
+    let is_quiet = bucket.provider.bulk_delete == BulkDelete::ListsFailures;
+    let call = call.xml(format!("<Delete><Quiet>{is_quiet}</Quiet>{elements}</Delete>"));
     let result: xml::Deleted = call.document("DeleteResult").await?;
+    if !is_quiet {
+        // The remaining objects are deleted one by one, which gives the reason.
+        let deleted: HashSet<&str> =
+            result.deleted.iter().filter_map(|entry| entry.key.strip_prefix(&bucket.prefix)).collect();
+        let remaining = objects.iter().filter(|object| !deleted.contains(object.key.as_str()));
+        return Ok(remaining
+            .map(|object| (object.key.clone(), Failure::Unsupported { words: String::new() }))
+            .collect());
+    }
     let failure = |refusal: &xml::Refusal| {
         let key =
             refusal.key.strip_prefix(&bucket.prefix).filter(|key| objects.iter().any(|object| object.key == *key));
@@ -62,7 +73,10 @@ async fn bulk(bucket: &Bucket, objects: &[ObjectVersion]) -> Result<HashMap<Stri
 /// trim element text, which would delete another key.
 fn fits_bulk(bucket: &Bucket, object: &ObjectVersion) -> bool {
     let key = format!("{}{}", bucket.prefix, object.key);
-    !object.key.is_empty() && !key.contains(char::is_control) && (key.trim() == key || !is_addressable(&key))
+    bucket.provider.bulk_delete != BulkDelete::Unsupported
+        && !object.key.is_empty()
+        && !key.contains(char::is_control)
+        && (key.trim() == key || !is_addressable(&key))
 }
 
 /// Returns the result for one object, deleting it now if the bulk request did not cover it.

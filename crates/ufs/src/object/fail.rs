@@ -125,7 +125,7 @@ pub(super) fn classify_response(status: u16, refusal: &Refusal, redactor: &Redac
         _ if has_code(ARCHIVED_CODES) => {
             Failure::BadRequest { words: format!("{ARCHIVED} ({detail}); restore it in the store first") }
         }
-        ("ObjectLocked", _) => {
+        ("ObjectLocked" | "FileImmutable" | "RetentionPolicyNotMet", _) => {
             Failure::BadRequest { words: format!("{LOCKED} ({detail}); wait until its retention ends") }
         }
         ("PreconditionFailed" | "FileAlreadyExists", _) | (_, 304 | 412) => {

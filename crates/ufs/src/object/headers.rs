@@ -8,15 +8,16 @@ use std::collections::BTreeMap;
 
 pub(super) fn to_request(headers: &BTreeMap<String, String>, provider: &Provider) -> Result<HeaderMap, String> {
     check_headers(headers)?;
+    if !provider.has_tags && headers.contains_key(TAGS_HEADER) {
+        return Err(super::tags::NO_TAGS.to_owned());
+    }
     let translate = |(name, value): (&String, &String)| {
         let name = match name.strip_prefix(METADATA_PREFIX) {
             Some(rest) => provider.header(&format!("meta-{rest}")),
             None if name == TAGS_HEADER => provider.header("tagging"),
             None => HeaderName::try_from(name).expect("the name was checked"),
         };
-        // SigV4 signs runs of spaces as one. Sending that form keeps the signature valid.
-        let value = value.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
-        (name, HeaderValue::try_from(value).expect("the value was checked"))
+        (name, HeaderValue::try_from(value.trim()).expect("the value was checked"))
     };
     Ok(headers.iter().map(translate).collect())
 }

@@ -90,14 +90,14 @@ impl BucketOptions {
         let implied = (properties.flag(Setting::Encrypt)? == Some(true)).then_some("AES256");
         let method = properties.text(Setting::Encryption).or(implied).map(str::to_ascii_uppercase);
         let context = properties.text(Setting::EncryptionContext);
-        let is_kms = method.as_deref().is_some_and(|method| method.ends_with("-KMS"));
+        let is_kms = method.as_deref().is_some_and(|method| method.ends_with("KMS"));
         if context.is_some() && !is_kms {
             return Err(properties.invalid(Setting::EncryptionContext, "requires the algorithm SSE-KMS"));
         }
         let algorithm = match method.as_deref() {
             None => None,
             Some("AES256" | "SSE-S3" | "SSE-COS") => Some("AES256"),
-            Some("SSE-KMS") if provider.kms_algorithm.is_some() => provider.kms_algorithm,
+            Some("SSE-KMS" | "KMS") if provider.kms_algorithm.is_some() => provider.kms_algorithm,
             Some("DSSE-KMS") if provider.dual_kms_algorithm.is_some() => provider.dual_kms_algorithm,
             Some("SSE-C") => {
                 self.customer_key = customer_key(properties, provider, key)?;

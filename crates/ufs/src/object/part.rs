@@ -128,6 +128,9 @@ impl Part {
     /// Makes this part the body of `call`, with its CRC32C if the store checks one.
     pub fn attach<'a>(&self, call: Call<'a>) -> Call<'a> {
         let call = self.attach_body(call);
+        if call.bucket.provider.has_hash_header {
+            return call.vendor_header("hash", format!("crc32c={}", self.crc32c));
+        }
         if call.bucket.provider.accepts_crc32c { call.vendor_header("checksum-crc32c", &self.crc32c) } else { call }
     }
 

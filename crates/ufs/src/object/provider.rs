@@ -15,6 +15,8 @@ pub(super) struct Provider {
     pub quirks: Quirks,
     /// The header that makes a write fail if the object exists.
     pub if_absent: Header,
+    /// A write depends on a version through its generation number instead of its ETag.
+    pub guards_by_generation: bool,
     /// The vendor promises to enforce every condition. Other servers may accept one and ignore it.
     pub enforces_conditions: bool,
     /// The vendor promises that a listing shows all earlier writes and deletes.
@@ -25,6 +27,10 @@ pub(super) struct Provider {
     pub has_accelerated_buckets: bool,
     /// Uploads may carry `x-amz-checksum-crc32c`.
     pub accepts_crc32c: bool,
+    /// Uploads and their responses carry a CRC32C in the vendor's `hash` header.
+    pub has_hash_header: bool,
+    pub has_tags: bool,
+    pub bulk_delete: BulkDelete,
     /// Responses carry the CRC-64 of the whole object.
     pub reports_crc64: bool,
     /// A read that does not accept gzip gets a compressed object decompressed.
@@ -53,6 +59,15 @@ pub(super) struct Header {
     pub value: &'static str,
 }
 
+/// How a store reports the outcome of DeleteObjects.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum BulkDelete {
+    ListsFailures,
+    /// Only a verbose response has a body, which omits the objects that remain.
+    ListsSuccesses,
+    Unsupported,
+}
+
 /// The quirks of a store whose writes and deletes cannot depend on a version.
 const NO_IF_MATCH: Quirks = Quirks::NONE
     .with(Quirk::NoPutIfMatch)
@@ -66,11 +81,15 @@ impl Provider {
         header_prefix: "x-amz-",
         quirks: Quirks::NONE,
         if_absent: Header { name: "if-none-match", value: "*" },
+        guards_by_generation: false,
         enforces_conditions: false,
         has_current_listings: false,
         has_list_v2: true,
         has_accelerated_buckets: false,
         accepts_crc32c: true,
+        has_hash_header: false,
+        has_tags: true,
+        bulk_delete: BulkDelete::ListsFailures,
         reports_crc64: false,
         decompresses_objects: false,
         accepts_uneven_parts: false,
@@ -109,11 +128,47 @@ impl Provider {
         ..Provider::S3
     };
 
+    pub const GCS: Provider = Provider {
+        header_prefix: "x-goog-",
+        quirks: Quirks::NONE.with(Quirk::NoCompleteIfAbsent).with(Quirk::NoCompleteIfMatch).with(Quirk::NoPartCopy),
+        if_absent: Header { name: "x-goog-if-generation-match", value: "0" },
+        guards_by_generation: true,
+        accepts_crc32c: false,
+        has_hash_header: true,
+        has_tags: false,
+        bulk_delete: BulkDelete::Unsupported,
+        decompresses_objects: true,
+        copy_bytes_max: 5 << 40,
+        kms_algorithm: None,
+        dual_kms_algorithm: None,
+        ..Provider::AWS
+    };
+
+    pub const OSS: Provider = Provider {
+        header_prefix: "x-oss-",
+        quirks: NO_IF_MATCH,
+        if_absent: Header { name: "x-oss-forbid-overwrite", value: "true" },
+        has_current_listings: true,
+        has_list_v2: false,
+        accepts_crc32c: false,
+        bulk_delete: BulkDelete::ListsSuccesses,
+        reports_crc64: true,
+        accepts_uneven_parts: true,
+        part_bytes_min: 1 << 20,
+        copy_bytes_max: 1_000_000_000,
+        kms_algorithm: Some("KMS"),
+        dual_kms_algorithm: None,
+        kms_key_header: "server-side-encryption-key-id",
+        ..Provider::S3
+    };
+
     /// Returns the provider whose protocol a scheme uses, or `None` if that is not like S3's.
     pub fn of_scheme(scheme: Scheme) -> Option<&'static Provider> {
         match scheme {
             Scheme::S3 => Some(&Provider::S3),
             Scheme::Cos => Some(&Provider::COS),
+            Scheme::Gcs => Some(&Provider::GCS),
+            Scheme::Oss => Some(&Provider::OSS),
             Scheme::Local | Scheme::Hdfs | Scheme::Ofs | Scheme::Memory => None,
         }
     }

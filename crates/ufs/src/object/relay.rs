@@ -59,6 +59,13 @@ impl ObjectStore {
 
     /// Returns the header that sets these URL-encoded tags, or no header if there are none.
     pub(super) fn tagging_header(&self, key: &Key, tagging: &str) -> Result<HeaderMap, UfsError> {
+        if !tagging.is_empty() && !self.bucket.provider.has_tags {
+            return Err(self.bucket.error(
+                Verb::Write,
+                key,
+                Failure::Unsupported { words: super::tags::NO_TAGS.into() },
+            ));
+        }
         let value = HeaderValue::try_from(tagging).ok().filter(|_| tagging.is_ascii()).ok_or_else(|| {
             self.bucket.error(Verb::Write, key, Failure::BadRequest { words: "the tags are not URL-encoded".into() })
         })?;

@@ -108,21 +108,45 @@ impl S3Options {
         // A wildcard certificate does not cover a bucket name with dots.
         let is_path_style =
             self.is_path_style || self.bucket.contains('.') || (self.endpoint.is_none() && is_local(&endpoint));
-        let url =
-            if is_path_style { format!("{endpoint}/{}", self.bucket) } else { virtual_host(&endpoint, &self.bucket) };
-        Ok(Address { region, endpoint, is_path_style, url })
+        Ok(Address::new(region, endpoint, &self.bucket, is_path_style))
     }
 }
 
-struct Address {
-    region: String,
+/// The location of a bucket whose objects are read as in S3.
+pub(super) struct Address {
+    pub region: String,
     endpoint: String,
-    is_path_style: bool,
+    pub is_path_style: bool,
     /// The endpoint combined with the bucket.
-    url: String,
+    pub url: String,
 }
 
-fn is_local(endpoint: &str) -> bool {
+impl Address {
+    pub fn new(region: String, endpoint: String, bucket: &str, is_path_style: bool) -> Address {
+        let url = if is_path_style { format!("{endpoint}/{bucket}") } else { virtual_host(&endpoint, bucket) };
+        Address { region, endpoint, is_path_style, url }
+    }
+
+    /// Opens the bucket. Its errors do not show `key`.
+    pub fn open(
+        self,
+        uri: &StoreUri,
+        signed: SigningTransport,
+        key: Option<&Credential>,
+    ) -> Result<ObjectStore, UfsError> {
+        // OpenDAL removes a leading bucket name from every host. An empty user name prevents that, and is dropped when
+        // OpenDAL parses the URL.
+        let endpoint = self.endpoint.replacen(&format!("//{}.", uri.bucket), &format!("//@{}.", uri.bucket), 1);
+        let service = S3::default().bucket(&uri.bucket).root(&uri.base).endpoint(&endpoint);
+        let mut service = service.region(&self.region).skip_signature().disable_config_load();
+        if !self.is_path_style {
+            service = service.enable_virtual_host_style();
+        }
+        ObjectStore::new(uri, self.url, service, signed, Credential::redactor(key), Some(false))
+    }
+}
+
+pub(super) fn is_local(endpoint: &str) -> bool {
     host_of(endpoint).is_some_and(|host| host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok())
 }
 
@@ -174,14 +198,6 @@ impl ObjectStore {
         let uri = StoreUri { scheme: Scheme::S3, bucket: options.bucket.clone(), base: options.prefix.clone() };
         let config = AwsConfig::read(Context::new().with_env(OsEnv));
         let address = options.address(&config).map_err(|reason| bad_setting(&uri, reason))?;
-        // OpenDAL removes a leading bucket name from every host. An empty user name prevents that, and is dropped when
-        // OpenDAL parses the URL.
-        let endpoint = address.endpoint.replacen(&format!("//{}.", uri.bucket), &format!("//@{}.", uri.bucket), 1);
-        let service = S3::default().bucket(&uri.bucket).root(&uri.base).endpoint(&endpoint);
-        let mut service = service.region(&address.region).skip_signature().disable_config_load();
-        if !address.is_path_style {
-            service = service.enable_virtual_host_style();
-        }
         let (key, common) = (options.credential.as_ref(), options.common);
         let authorities = config.setting("ca_bundle").map(|path| network::read_ca_bundle(&path)).transpose();
         let authorities = authorities.map_err(|reason| bad_setting(&uri, reason))?.unwrap_or_default();
@@ -190,7 +206,7 @@ impl ObjectStore {
         let region = Region::new(&address.region, &address.url);
         let signer = credential::aws(credential::context(&network), &common.credential_sources, key, region);
         let signed = SigningTransport { network, signer, options: common };
-        ObjectStore::new(&uri, address.url, service, signed, Credential::redactor(key), Some(false))
+        address.open(&uri, signed, key)
     }
 }
 

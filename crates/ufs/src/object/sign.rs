@@ -141,6 +141,10 @@ impl SigningTransport {
         parts.headers.extend(self.options.request_payer.clone());
         if parts.extensions.get() == Some(&Operation::Read) {
             parts.headers.extend(self.options.customer_key.clone());
+            // By default, OSS responds to a range past the end with the whole object.
+            if matches!(self.signer, Signer::V4 { variant: Variant::Oss { .. }, .. }) {
+                parts.headers.insert("x-oss-range-behavior", HeaderValue::from_static("standard"));
+            }
         }
         if let Some(uri) = self.signer.s3_region().and_then(|region| region.relocate(&parts.uri, &attempt.region)) {
             parts.uri = uri;

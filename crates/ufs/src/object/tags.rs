@@ -9,6 +9,8 @@ use crate::tags::Tags;
 use http::Method;
 use quick_xml::escape::escape;
 
+pub(super) const NO_TAGS: &str = "this store has no object tags";
+
 impl Bucket {
     pub(super) async fn tags(&self, verb: Verb, key: &Key) -> Result<Tags, UfsError> {
         let tagging: xml::Tagging = self.tagging_call(verb, Method::GET, key)?.document("Tagging").await?;
@@ -34,6 +36,9 @@ impl Bucket {
         // The request could address the tags of the bucket.
         if key.is_root() {
             return Err(self.error(verb, key, Failure::IsDirectory));
+        }
+        if !self.provider.has_tags {
+            return Err(self.error(verb, key, Failure::Unsupported { words: NO_TAGS.into() }));
         }
         Ok(self.call(verb, method, key).query("tagging", ""))
     }

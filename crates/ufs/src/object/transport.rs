@@ -10,9 +10,9 @@ use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport, Result};
 use std::cell::Cell;
 use std::sync::Arc;
 
-/// The CRC-64/XZ of the whole object, in decimal. COS includes it in every response about an object, even over the S3
-/// protocol.
-pub(super) const CRC64: HeaderName = HeaderName::from_static("x-cos-hash-crc64ecma");
+/// The CRC-64/XZ of the whole object, in decimal. COS and OSS include it in every response about an object, even over
+/// the S3 protocol.
+const CRC64_HEADERS: [&str; 2] = ["x-cos-hash-crc64ecma", "x-oss-hash-crc64ecma"];
 /// A whole object up to this size is buffered and verified before any of it is delivered. A larger one is hashed as it
 /// streams, and its last chunk is withheld until the checksum matches.
 const BUFFERED_BYTES_MAX: u64 = 1 << 20;
@@ -157,6 +157,19 @@ fn check_range(start: u64, end: u64, status: StatusCode, headers: &HeaderMap) ->
 fn bounds(text: &str) -> Option<(u64, u64)> {
     let (start, end) = text.split_once('-')?;
     Some((start.parse().ok()?, end.parse().ok()?))
+}
+
+pub(super) fn crc64_of(headers: &HeaderMap) -> Option<u64> {
+    CRC64_HEADERS.into_iter().find_map(|name| headers.get(name))?.to_str().ok()?.parse().ok()
+}
+
+/// Returns the CRC32C, in base 64, with which S3 or GCS acknowledges an upload.
+pub(super) fn crc32c_of(headers: &HeaderMap) -> Option<&str> {
+    if let Some(crc) = headers.get("x-amz-checksum-crc32c") {
+        return crc.to_str().ok();
+    }
+    let hashes = headers.get_all("x-goog-hash").into_iter().filter_map(|value| value.to_str().ok());
+    hashes.flat_map(|list| list.split(',')).find_map(|hash| hash.trim().strip_prefix("crc32c="))
 }
 
 pub(super) fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {

@@ -5,7 +5,7 @@ use super::multipart::{Multipart, Receipt, Target, is_conflict, part_bytes};
 use super::part::{Part, PartBuffer};
 use super::read_back::SentBytes;
 use super::request::Head;
-use super::transport::{CRC64, text};
+use super::transport::{crc32c_of, crc64_of, text};
 use super::{ObjectStore, bare_tag, checksum, copy, header_tag, headers, info, read};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
@@ -183,13 +183,12 @@ impl ObjectWriter {
     /// Describes the new object if the response to its PUT repeats a checksum of the bytes sent.
     async fn confirmed_by(&self, response: &HeaderMap, part: &Part) -> Option<ObjectInfo> {
         let tag = text(response, &ETAG).map(bare_tag).filter(|tag| !tag.is_empty())?;
-        let is_intact =
-            match (crc64_of(response), text(response, &self.store.bucket.provider.header("checksum-crc32c"))) {
-                (Some(crc), _) => crc == part.crc64,
-                (None, Some(crc)) => crc == part.crc32c,
-                (None, None) if part.length > MD5_BYTES_MAX => false,
-                (None, None) => checksum::md5_of_stream(part.clone().into_stream()).await.as_ref() == Some(&tag),
-            };
+        let is_intact = match (crc64_of(response), crc32c_of(response)) {
+            (Some(crc), _) => crc == part.crc64,
+            (None, Some(crc)) => crc == part.crc32c,
+            (None, None) if part.length > MD5_BYTES_MAX => false,
+            (None, None) => checksum::md5_of_stream(part.clone().into_stream()).await.as_ref() == Some(&tag),
+        };
         let version = ObjectVersion {
             key: self.key.to_string(),
             length: self.length,
@@ -372,10 +371,6 @@ pub(super) async fn send_part(
         tag,
         crc32c: (call.bucket.provider.accepts_crc32c && digest == Digest::Crc).then_some(part.crc32c),
     })
-}
-
-fn crc64_of(headers: &HeaderMap) -> Option<u64> {
-    text(headers, &CRC64)?.parse().ok()
 }
 
 #[async_trait]

@@ -76,11 +76,19 @@ pub(super) struct Stored {
     pub last_modified: Option<String>,
 }
 
-/// `DeleteResult` in quiet mode, which lists only failures.
+/// `DeleteResult`. In quiet mode it lists only failures.
 #[derive(Deserialize)]
 pub(super) struct Deleted {
     #[serde(default, rename = "Error")]
     pub errors: Vec<Refusal>,
+    #[serde(default, rename = "Deleted")]
+    pub deleted: Vec<DeletedKey>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct DeletedKey {
+    pub key: String,
 }
 
 /// `Tagging`.

@@ -69,6 +69,8 @@ pub fn property_prefixes(scheme: Scheme) -> &'static [&'static str] {
     match scheme {
         Scheme::S3 => &["goosefs.underfs.s3.", "s3a.", "aws.", "fs.s3a."],
         Scheme::Cos => &["fs.cosn.", "goosefs.underfs.cos."],
+        Scheme::Gcs => &["fs.gs.", "fs.gcs.", "goosefs.underfs.gcs."],
+        Scheme::Oss => &["fs.oss."],
         Scheme::Hdfs => &["goosefs.underfs.hdfs.", "dfs.", "hadoop."],
         Scheme::Ofs => &["goosefs.underfs.ofs."],
         Scheme::Local | Scheme::Memory => &[],

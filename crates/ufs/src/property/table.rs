@@ -1,6 +1,6 @@
 //! The mount properties that take effect, under their GooseFS, S3A, Hadoop-COS and HDFS names.
 
-use crate::uri::Scheme::{self, Cos, Hdfs, Ofs, S3};
+use crate::uri::Scheme::{self, Cos, Gcs, Hdfs, Ofs, Oss, S3};
 
 /// The value that one or more property names set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -12,6 +12,7 @@ pub(crate) enum Setting {
     AppId,
     KeyId,
     Key,
+    KeyFile,
     Token,
     Providers,
     Anonymous,
@@ -165,6 +166,37 @@ pub(super) const PROPERTIES: &[Property] = &[
         "goosefs.underfs.cos.metadata.acceleration",
         "Whether the bucket is metadata-accelerated. Default: detected with HeadBucket.",
     ),
+    row(Gcs, Setting::Endpoint, "fs.gs.storage.root.url", "Address of the service. Default: storage.googleapis.com."),
+    row(
+        Gcs,
+        Setting::KeyFile,
+        "fs.gs.auth.service.account.json.keyfile",
+        "Path of a credential file on each server. Default: application default credentials.",
+    ),
+    row(Gcs, Setting::KeyId, "fs.gcs.accessKeyId", "Access id of an HMAC key."),
+    row(Gcs, Setting::Key, "fs.gcs.secretAccessKey", "Secret of an HMAC key."),
+    row(Gcs, Setting::Anonymous, "goosefs.underfs.gcs.anonymous", "Send unsigned requests, for a public bucket."),
+    row(Gcs, Setting::StorageClass, "goosefs.underfs.gcs.storage.class", "Storage class of new objects."),
+    row(Gcs, Setting::PartSize, "fs.gs.outputstream.upload.chunk.size", "Initial size of upload parts. Default: 8MB."),
+    row(Oss, Setting::Region, "fs.oss.region", "Region, such as cn-hangzhou. Default: that of the endpoint."),
+    row(Oss, Setting::Endpoint, "fs.oss.endpoint", "Address of the service. Default: oss-<region>.aliyuncs.com."),
+    row(
+        Oss,
+        Setting::Https,
+        "fs.oss.connection.secure.enabled",
+        "Use HTTPS if the endpoint has no scheme. Default: true.",
+    ),
+    row(Oss, Setting::KeyId, "fs.oss.accessKeyId", "Access key id. Default: the environment, then a RAM role."),
+    row(Oss, Setting::Key, "fs.oss.accessKeySecret", "Access key secret."),
+    row(Oss, Setting::Token, "fs.oss.securityToken", "Security token of a temporary credential."),
+    row(Oss, Setting::Encryption, "fs.oss.server-side-encryption-algorithm", "AES256 or KMS."),
+    row(Oss, Setting::EncryptionKey, "fs.oss.server-side-encryption-key-id", "KMS key id."),
+    row(Oss, Setting::PartSize, "fs.oss.multipart.upload.size", "Initial size of upload parts. Default: 8MB."),
+    row(Oss, Setting::PartsInFlight, "fs.oss.upload.active.blocks", "Concurrent parts per upload or copy."),
+    row(Oss, Setting::ProxyHost, "fs.oss.proxy.host", "Host of an HTTP proxy."),
+    row(Oss, Setting::ProxyPort, "fs.oss.proxy.port", "Port of the proxy."),
+    row(Oss, Setting::ProxyUser, "fs.oss.proxy.username", "User name for the proxy."),
+    row(Oss, Setting::ProxyPassword, "fs.oss.proxy.password", "Password for the proxy."),
     row(Ofs, Setting::FuseDir, "goosefs.underfs.ofs.fuse.dir", "Directory at which chdfs-fuse mounts the file system."),
     row(
         Hdfs,

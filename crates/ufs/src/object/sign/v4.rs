@@ -68,7 +68,7 @@ impl Variant {
             format!("{}={names}", if self.is_oss() { "AdditionalHeaders" } else { "SignedHeaders" }),
             format!("Signature={}", hex_hmac_sha256(&secret, text.as_bytes())),
         ];
-        parts.headers.insert(AUTHORIZATION, sensitive(&fields.join(", "))?);
+        parts.headers.insert(AUTHORIZATION, sensitive(&fields.join(if self.is_oss() { "," } else { ", " }))?);
         Ok(())
     }
 

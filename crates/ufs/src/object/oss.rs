@@ -1,0 +1,73 @@
+//! Alibaba Cloud Object Storage Service (OSS), over its native protocol.
+
+use super::options::BucketOptions;
+use super::provider::Provider;
+use super::s3::{Address, Credential, endpoint_url, host_of, is_local, service_url};
+use super::sign::{Region, Signer, SigningTransport, Variant};
+use super::{ObjectStore, credential, network};
+use crate::error::UfsError;
+use crate::property::{Properties, Setting};
+
+impl ObjectStore {
+    /// Opens an OSS bucket without sending a request. Fails on unusable settings.
+    pub(crate) fn oss(properties: &Properties<'_>) -> Result<ObjectStore, UfsError> {
+        let uri = properties.uri;
+        let address = address(properties)?;
+        let options = BucketOptions::from_properties(properties, &Provider::OSS)?;
+        if !options.customer_key.is_empty() {
+            return Err(properties.invalid(Setting::Encryption, "must be AES256 or KMS"));
+        }
+        let network =
+            network::client(&address.url, options.proxy.as_ref()).map_err(|reason| properties.refuse(reason))?;
+        let key = Credential::from_properties(properties)?;
+        let keys = key.as_ref().map_or_else(|| credential::alibaba(credential::context(&network)), credential::fixed);
+        let path_prefix = if address.is_path_style { String::new() } else { format!("/{}", uri.bucket) };
+        let region = Region::new(&address.region, &address.url);
+        let signer = Signer::V4 { keys: Some(keys), variant: Variant::Oss { path_prefix }, region };
+        address.open(uri, SigningTransport { network, signer, options }, key.as_ref())
+    }
+}
+
+/// Derives the endpoint from the region, or the region from the endpoint.
+fn address(properties: &Properties<'_>) -> Result<Address, UfsError> {
+    let bucket = &properties.uri.bucket;
+    let missing = || properties.invalid(Setting::Region, "is missing");
+    let region = properties.text(Setting::Region).map(|region| region.trim_start_matches("oss-"));
+    let endpoint = match properties.text(Setting::Endpoint) {
+        Some(endpoint) => endpoint.to_owned(),
+        None => format!("oss-{}.aliyuncs.com", region.ok_or_else(missing)?),
+    };
+    let endpoint =
+        service_url(&endpoint_url(properties, &endpoint)?, bucket).map_err(|reason| properties.refuse(reason))?;
+    let host = host_of(&endpoint).unwrap_or_default();
+    let region = region.or_else(|| region_of(&host)).ok_or_else(missing)?;
+    let is_path_style = is_local(&endpoint);
+    Ok(Address::new(region.to_owned(), endpoint, bucket, is_path_style))
+}
+
+fn region_of(host: &str) -> Option<&str> {
+    let name = host.strip_prefix("oss-")?.strip_suffix(".aliyuncs.com")?.trim_end_matches("-internal");
+    Some(name).filter(|name| !name.starts_with("accelerate"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::uri::StoreUri;
+    use std::collections::BTreeMap;
+
+    fn resolve(name: &str, value: &str) -> Option<String> {
+        let uri = StoreUri::parse("oss://b").expect("a URI");
+        let plain = BTreeMap::from([(format!("fs.oss.{name}"), value.to_owned())]);
+        let found = address(&Properties::check(&uri, &plain, &BTreeMap::new()).expect("a known property")).ok()?;
+        Some(format!("{} {}", found.region, found.url))
+    }
+
+    #[test]
+    fn a_region_or_a_regional_endpoint_suffices() {
+        assert_eq!(resolve("region", "oss-cn-x").as_deref(), Some("cn-x https://b.oss-cn-x.aliyuncs.com"));
+        let internal = resolve("endpoint", "b.oss-cn-x-internal.aliyuncs.com");
+        assert_eq!(internal.as_deref(), Some("cn-x https://b.oss-cn-x-internal.aliyuncs.com"));
+        assert_eq!(resolve("endpoint", "oss-accelerate.aliyuncs.com"), None);
+    }
+}
