@@ -572,7 +572,7 @@ case $command in
         fi
         if selects "peers dlio" "$@"; then prepare_peers; fi
         if selects dlio "$@"; then prepare_dlio; fi
-        if selects "peers spark hdfs soak" "$@"; then build_programs goosefs hadoop bench; else build_programs goosefs bench; fi
+        if selects "peers spark hdfs soak checkpoints" "$@"; then build_programs goosefs hadoop bench; else build_programs goosefs bench; fi
         ;;
     esac
     exec "$output/bench" bench "$@"

@@ -8,7 +8,7 @@ import statistics
 from collections.abc import Iterator
 from pathlib import Path
 
-from bench import harness
+from bench import builds, harness
 from bench.driver import MIB
 from bench.fuse import CACHE, mount, skipped
 from bench.harness import Figure, Run, timed
@@ -84,4 +84,10 @@ def checkpoint(run: Run) -> Iterator[Figure]:
 
 
 if __name__ == "__main__":
-    harness.main({"checkpoint": skipped if why_unavailable() else checkpoint})
+    harness.main(
+        {
+            "checkpoint": skipped if why_unavailable() else checkpoint,
+            "mount": skipped if why_unavailable() else functools.partial(builds.compare, builds.MOUNT),
+            "jar": functools.partial(builds.compare, builds.JAR),
+        }
+    )
