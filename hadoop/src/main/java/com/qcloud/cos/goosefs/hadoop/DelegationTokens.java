@@ -5,6 +5,7 @@ import java.io.DataInputStream;
 import java.io.IOException;
 import java.io.InterruptedIOException;
 import java.util.Arrays;
+import java.util.Comparator;
 import org.apache.hadoop.io.Text;
 import org.apache.hadoop.security.UserGroupInformation;
 import org.apache.hadoop.security.token.DelegationTokenIssuer;
@@ -26,12 +27,21 @@ final class DelegationTokens {
     return new Token<>(identifier.getBytes(), password, identifier.getKind(), new Text(service));
   }
 
-  /** Returns the user's token for a cluster, or null. */
+  /** Returns the user's latest token for a cluster, or null. */
   static Token<?> select(UserGroupInformation user, String service) {
     return user.getTokens().stream()
         .filter(token -> DelegationTokenIdentifier.KIND.equals(token.getKind()))
         .filter(token -> service.equals(token.getService().toString()))
-        .findAny().orElse(null);
+        .max(Comparator.comparingLong(DelegationTokens::issueDate)).orElse(null);
+  }
+
+  /** Sorts a malformed token before all others. */
+  private static long issueDate(Token<?> token) {
+    try {
+      return identifier(token).getIssueDate();
+    } catch (IOException e) {
+      return Long.MIN_VALUE;
+    }
   }
 
   /** Decodes an identifier without Hadoop's registry, which may have been filled before this JAR was loaded. */
