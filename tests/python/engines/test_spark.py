@@ -52,3 +52,25 @@ def test_the_history_server_reads_an_event_log_on_gfs(start_spark, servers, buck
         assert history.getApplicationInfo(application_id).get().attempts().head().completed()
         history.stop()
     assert counted["cached"] and behind.requests("GetObject") == []
+
+
+def test_the_history_server_follows_a_running_application(start_spark, servers):
+    servers.cli("fs", "mkdir", "/lake/events")
+    with start_spark(documented("Event log") | {"spark.hadoop.goosefs.fuse.commit.interval": "1s"}) as spark:
+        context = spark.session.sparkContext()
+        application_id = context.applicationId()
+        # With another setting, the reader shares no client with the writer.
+        settings = context.getConf().set("spark.hadoop.goosefs.fuse.commit.interval", "-1")
+        settings.set("spark.hadoop.fs.gfs.impl.disable.cache", "true")
+        history = spark.java.org.apache.spark.deploy.history.FsHistoryProvider(settings)
+
+        def replayed_jobs():
+            history.checkForLogs()
+            loaded = history.getAppUI(application_id, spark.java.scala.Option.empty())
+            return loaded.get().ui().store().jobsList(None).size() if loaded.isDefined() else 0
+
+        for count in (1, 2):
+            spark.sql("SELECT * FROM range(3)")
+            eventually(lambda count=count: replayed_jobs() == count, 120, f"job {count} in the history")
+        assert not history.getApplicationInfo(application_id).get().attempts().head().completed()
+        history.stop()

@@ -8,7 +8,7 @@ import pytest
 from conftest import eventually
 from hadoop import junit
 
-QUICK_CONTRACTS = ["Create", "Open", "Rename", "Delete", "Unbuffer"]
+QUICK_CONTRACTS = ["Create", "Append", "Open", "Rename", "Delete", "Unbuffer"]
 OTHER_CONTRACTS = ["Seek", "Mkdir", "GetFileStatus", "SetTimes", "VectoredRead", "ContentSummary"]
 OWN_TESTS = ["FileSystemTest", "OpenFilesTest", "NamespacesTest", "SafetyTest", "MountTableTest", "OfsTest", "AclTest"]
 
@@ -53,6 +53,10 @@ def test_gfs_ofs_and_jvm_safety(start_local):
     run(start_local(), OWN_TESTS)
 
 
+def test_appends_and_flushes(start_local):
+    run(start_local(), ["AppendTest"])
+
+
 def test_an_outdated_read_does_not_destroy_the_current_version(start_local):
     run(start_local(), ["GuardTest"])
 
@@ -64,7 +68,7 @@ def test_outside_writers_and_restarts(start_local):
 @pytest.mark.full
 @pytest.mark.parametrize(("java", "hadoop"), [("8.0.412", "hadoop-oldest"), ("21.0.6", "hadoop")])
 def test_oldest_and_newest_runtime(java, hadoop, start_local):
-    run(start_local(), OWN_TESTS, java=junit.java_of(java), hadoop=hadoop)
+    run(start_local(), [*OWN_TESTS, "AppendTest"], java=junit.java_of(java), hadoop=hadoop)
 
 
 @pytest.mark.full

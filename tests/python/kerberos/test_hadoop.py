@@ -1,11 +1,14 @@
 """Runs KerberosTest.java: logins in a Subject, proxy users and delegation tokens."""
 
+import contextlib
 from pathlib import Path
 
 import pytest
 
 from conftest import eventually
 from hadoop import junit
+from kerberos.settings import master_settings
+from security.clusters import SecuredCluster
 
 pytestmark = pytest.mark.full
 
@@ -30,3 +33,16 @@ def test_the_jar(kerberized, kdc, java, hadoop, tmp_path):
     }
     properties = {"realm": kdc.directory, "rules": RULE_CASES, **junit.secured_properties(kerberized, tmp_path.name)}
     junit.run(["KerberosTest"], properties, actions, java=junit.java_of(java) if java else "java", hadoop=hadoop)
+
+
+def test_a_stream_outlives_its_delegation_token(kdc, tmp_path):
+    kdc.keytab("ann")
+    settings = master_settings(kdc) | {"goosefs.security.delegation.token.renew.interval.ms": "20s"}
+    with contextlib.closing(SecuredCluster(tmp_path, settings)) as cluster:
+        properties = {"realm": kdc.directory, **junit.secured_properties(cluster.start(), "test")}
+
+        def await_uploads(count):
+            # Each open upload has a temporary file in the store.
+            eventually(lambda: sum(path.is_file() for path in cluster.store.rglob("*")) == int(count), 120)
+
+        junit.run(["TokenChangeTest"], properties, {"await_uploads": await_uploads})

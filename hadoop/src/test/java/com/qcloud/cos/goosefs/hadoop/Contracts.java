@@ -4,6 +4,7 @@ import java.util.Arrays;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.contract.AbstractBondedFSContract;
+import org.apache.hadoop.fs.contract.AbstractContractAppendTest;
 import org.apache.hadoop.fs.contract.AbstractContractContentSummaryTest;
 import org.apache.hadoop.fs.contract.AbstractContractCreateTest;
 import org.apache.hadoop.fs.contract.AbstractContractDeleteTest;
@@ -26,7 +27,7 @@ public final class Contracts {
   private static final class Contract extends AbstractBondedFSContract implements ContractOptions {
     private static final String[] OPTIONS = {
         CREATE_VISIBILITY_DELAYED, IS_CASE_SENSITIVE, REJECTS_SEEK_PAST_EOF, RENAME_RETURNS_FALSE_IF_DEST_EXISTS,
-        RENAME_RETURNS_FALSE_IF_SOURCE_MISSING, SUPPORTS_BLOCK_LOCALITY, SUPPORTS_GETFILESTATUS,
+        RENAME_RETURNS_FALSE_IF_SOURCE_MISSING, SUPPORTS_APPEND, SUPPORTS_BLOCK_LOCALITY, SUPPORTS_GETFILESTATUS,
         SUPPORTS_POSITIONED_READABLE, SUPPORTS_SEEK, SUPPORTS_SETTIMES, SUPPORTS_STRICT_EXCEPTIONS, SUPPORTS_UNBUFFER,
         SUPPORTS_UNIX_PERMISSIONS, TEST_ROOT_TESTS_ENABLED, VECTOR_IO_EARLY_EOF_CHECK,
     };
@@ -49,6 +50,13 @@ public final class Contracts {
   }
 
   public static class CreateSuite extends AbstractContractCreateTest {
+    @Override
+    protected AbstractFSContract createContract(Configuration conf) {
+      return new Contract(conf);
+    }
+  }
+
+  public static class AppendSuite extends AbstractContractAppendTest {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return new Contract(conf);

@@ -76,11 +76,12 @@ public class FileSystemTest extends Fixture {
   }
 
   @Test
-  public void appendAndTruncateAreUnsupported() throws IOException {
+  public void appendIsSupportedButTruncateIsNot() throws IOException {
     Path file = write("file", data(10));
-    assertFalse(fs.hasPathCapability(file, CommonPathCapabilities.FS_APPEND));
+    assertTrue(fs.hasPathCapability(file, CommonPathCapabilities.FS_APPEND));
     assertFalse(fs.hasPathCapability(file, CommonPathCapabilities.FS_TRUNCATE));
-    assertThrows(UnsupportedOperationException.class, () -> fs.append(file));
+    fs.append(file).close();
+    assertArrayEquals(data(10), read(file));
     assertThrows(UnsupportedOperationException.class, () -> fs.truncate(file, 1));
   }
 

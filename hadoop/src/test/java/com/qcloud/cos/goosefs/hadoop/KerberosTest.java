@@ -204,7 +204,7 @@ public class KerberosTest extends SecuredFixture {
     });
   }
 
-  private static UserGroupInformation logIn(String principal) throws IOException {
+  static UserGroupInformation logIn(String principal) throws IOException {
     return UserGroupInformation.loginUserFromKeytabAndReturnUGI(principal, keytab(principal));
   }
 
@@ -213,7 +213,7 @@ public class KerberosTest extends SecuredFixture {
   }
 
   /** Returns a user as YARN and Spark create it for a task. */
-  private static UserGroupInformation task(String name, Token<?> token) {
+  static UserGroupInformation task(String name, Token<?> token) {
     UserGroupInformation user = createRemoteUser(name);
     user.addToken(token);
     return user;
