@@ -352,6 +352,27 @@ unpack_prometheus() (
   touch complete
 )
 
+# Unpacks Debian's Ceph into $1, with the libraries that this machine lacks. Installing it would add a user and services.
+unpack_ceph() (
+  exec </dev/null >&2
+  lock_apt
+  [ ! -f "$1/complete" ] || exit 0
+  say "unpacking Ceph into $1"
+  rm -rf "$1"
+  mkdir -p "$1"
+  cd "$1"
+  programs="ceph-base ceph-common ceph-mon ceph-osd radosgw"
+  # shellcheck disable=SC2046,SC2086 # word splitting is intended
+  download() {
+    apt-get download -qq $programs \
+      $(apt-get install --simulate --no-install-recommends $programs | awk '$1 == "Inst" && $2 ~ /^lib/ && $3 !~ /^\[/ { print $2 }')
+  }
+  download || { apt-get update -qq; download; }
+  for package in *.deb; do dpkg-deb -x "$package" .; done
+  rm ./*.deb
+  touch complete
+)
+
 # Installs or builds the prerequisite $1, and prints its path.
 prepare() {
   mkdir -p "$cache"
@@ -374,6 +395,14 @@ prepare() {
     prometheus | promtool)
       if command -v apt-get >/dev/null; then unpack_prometheus "$cache/prometheus"; fi
       command -v "$cache/prometheus/usr/bin/$1" || command -v "$1" || unavailable "$1 is not on PATH"
+      ;;
+    ceph)
+      command -v apt-get >/dev/null || unavailable "unpacking Ceph needs Debian"
+      unpack_ceph "$cache/ceph"
+      printf '%s\n' "$cache/ceph"
+      ;;
+    seaweedfs)
+      conda_program weed seaweedfs 4.18 || unavailable "SeaweedFS is not installed; put micromamba or weed on PATH"
       ;;
     kubernetes)
       command -v micromamba >/dev/null || unavailable "installing Kubernetes needs micromamba on PATH"
@@ -402,7 +431,7 @@ prepare() {
       ;;
     *)
       die "there is no prerequisite named '$1'; choose chromium, fio, helm, kubernetes, prometheus, promtool, rclone," \
-        "static-rocksdb, static-binary, previous-release, second-release or first-release"
+        "ceph, seaweedfs, static-rocksdb, static-binary, previous-release, second-release or first-release"
       ;;
   esac
 }

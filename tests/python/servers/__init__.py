@@ -1,0 +1,1 @@
+"""One suite against real object stores: MinIO, Ceph RGW, SeaweedFS and Azurite."""
