@@ -11,7 +11,8 @@ from launcher import ServerProcess
 from prerequisites import prepare
 from stores.s3 import ACCESS_KEY, SECRET_KEY, Bucket, clean_environment, s3_client
 
-PORT_FLAGS = [f"{role}.{port}" for role in ["s3", "master", "volume", "filer"] for port in ["port", "port.grpc"]]
+ROLES = ["s3", "master", "volume", "filer"]
+PORT_FLAGS = [f"{role}.{port}" for role in ROLES for port in ["port", "port.grpc"]]
 IDENTITY = {"name": "test", "credentials": [{"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY}], "actions": ["Admin"]}
 
 
@@ -47,12 +48,17 @@ class SeaweedFs:
         }
         command = [self._program, "-logtostderr", "server", *(f"-{name}={value}" for name, value in flags.items())]
         log = self.directory / "output.log"
-        self.process = ServerProcess(command, log, cwd=self.directory, env=clean_environment())
+        environment = clean_environment() | {"WEED_MASTER_VOLUME_GROWTH_COPY_1": "1"}
+        self.process = ServerProcess(command, log, cwd=self.directory, env=environment)
         self.process.wait_until(self._accepts_writes)
         return self
 
     def __exit__(self, *_: object) -> None:
         self.process.close()
+        # No flag moves these sockets.
+        for role in ROLES:
+            port = self._ports[f"{role}.port.grpc"]
+            Path(f"/tmp/seaweedfs-{role}-grpc-{port}.sock").unlink(missing_ok=True)
 
     def _accepts_writes(self) -> bool:
         try:
