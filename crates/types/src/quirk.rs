@@ -25,6 +25,10 @@ pub enum Quirk {
     UnorderedListings,
     /// A directory exists, and answers HEAD, without a marker object.
     RealDirectories,
+    /// A backslash in a key is taken for a slash.
+    NoBackslashes,
+    /// A copy's condition on its source can fail for the current ETag of a multipart object.
+    NoMultipartSourceIfMatch,
 }
 
 impl Quirk {
@@ -41,6 +45,8 @@ impl Quirk {
         Quirk::EqualParts,
         Quirk::UnorderedListings,
         Quirk::RealDirectories,
+        Quirk::NoBackslashes,
+        Quirk::NoMultipartSourceIfMatch,
     ];
 
     /// Returns the name that reports use.
@@ -58,6 +64,8 @@ impl Quirk {
             Quirk::EqualParts => "equal-parts",
             Quirk::UnorderedListings => "unordered-listings",
             Quirk::RealDirectories => "real-directories",
+            Quirk::NoBackslashes => "no-backslashes",
+            Quirk::NoMultipartSourceIfMatch => "no-multipart-source-if-match",
         }
     }
 
@@ -79,7 +87,12 @@ impl Quirk {
             Quirk::EqualParts => {
                 "a stream is limited to 10,000 parts of one size, and S3 clients must send equal parts"
             }
-            Quirk::UnquotedEtags | Quirk::UnorderedListings | Quirk::RealDirectories => return None,
+            Quirk::RealDirectories => "a directory stays listed for a while after its last object is deleted",
+            Quirk::NoBackslashes => "a name cannot contain a backslash",
+            Quirk::NoMultipartSourceIfMatch => {
+                "a copy of a large file can take a version that another program writes at that moment"
+            }
+            Quirk::UnquotedEtags | Quirk::UnorderedListings => return None,
         })
     }
 

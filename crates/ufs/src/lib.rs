@@ -17,6 +17,7 @@ mod key;
 mod layered;
 mod local;
 mod memory;
+mod name_order;
 mod object;
 mod open;
 mod property;

@@ -15,6 +15,7 @@ mod copy;
 mod cos;
 mod credential;
 mod delete;
+mod directories;
 mod encoding;
 mod exclusive;
 mod fail;
@@ -25,6 +26,7 @@ mod metered;
 mod multipart;
 mod network;
 mod options;
+mod order;
 mod oss;
 mod part;
 mod probe;
@@ -94,6 +96,7 @@ struct Bucket {
     prefix: String,
     provider: &'static Provider,
     learned: LearnedQuirks,
+    known_order: order::KnownOrder,
     /// Empty until the kind of a COS bucket has been detected.
     is_accelerated: OnceCell<bool>,
     exclusive_creates: exclusive::ExclusiveCreates,
@@ -130,6 +133,7 @@ impl ObjectStore {
             name: uri.bucket.clone(),
             provider,
             learned: LearnedQuirks::default(),
+            known_order: order::KnownOrder::default(),
             is_accelerated: OnceCell::new_with(is_accelerated),
             exclusive_creates: exclusive::ExclusiveCreates::default(),
             part_etags: parking_lot::Mutex::default(),
@@ -166,6 +170,10 @@ impl Bucket {
     }
 
     fn check_key_length(&self, verb: Verb, key: &Key) -> Result<(), UfsError> {
+        if self.has(Quirk::NoBackslashes) && key.as_str().contains('\\') {
+            let words = "the store would turn the backslash into a slash; choose another name".to_owned();
+            return Err(self.error(verb, key, Failure::BadRequest { words }));
+        }
         let bytes = self.prefix.len() + key.as_str().len();
         if bytes <= OBJECT_KEY_BYTES_MAX {
             return Ok(());
@@ -233,6 +241,9 @@ impl Bucket {
         let call = self.call(Verb::Delete, Method::DELETE, key);
         if key.is_root() {
             return Err(call.error(Failure::IsDirectory));
+        }
+        if self.is_missing_directory(key).await? {
+            return Ok(());
         }
         match call.send_if(condition::Mutation::Delete, &expected.cloned().map_or(Condition::Any, Condition::Is)).await
         {
@@ -461,6 +472,9 @@ impl UnderStore for ObjectStore {
         let (from, to) = (Key::unchecked(&source.key), Key::unchecked(to));
         if from.is_dir() && self.detect_capabilities().await?.directories {
             return accelerated::copy_dir(&self.bucket, &to).await;
+        }
+        if source.key.ends_with('/') && source.length == 0 && to.as_str().ends_with('/') {
+            return Box::pin(self.copy_marker(source, &to)).await;
         }
         copy::copy(self, &from, |found| source.check(found), &to, &Condition::Absent).await
     }

@@ -47,14 +47,16 @@ pub(super) async fn run(stores: &Stores, task: &TreeTask) -> Result<TaskOutput, 
         page: &task.page,
         term: stores.shared.term(),
     };
-    match &task.tree.phase {
+    let output = match &task.tree.phase {
         TreePhase::Listing { after } => step.list(after.as_deref()).await,
         TreePhase::Renaming => step.rename_natively(task).await,
         TreePhase::Copying { .. } => step.copy().await,
         TreePhase::Deleting { .. } => step.delete_sources().await,
         TreePhase::RollingBack { .. } => step.delete_copies().await,
         TreePhase::Renewing { .. } | TreePhase::Pruning { .. } => unreachable!("these phases change only metadata"),
-    }
+    }?;
+    step.remove_empty_directories(&output).await;
+    Ok(output)
 }
 
 impl Step<'_> {

@@ -103,6 +103,12 @@ pub(super) async fn special_characters_in_names(store: Subject<'_>) -> Outcome {
         "dir . /file . ",
         " d/ e",
     ];
+    if store.capabilities().quirks.contains(types::Quirk::NoBackslashes) {
+        names.retain(|name| !name.contains('\\'));
+        names.push("quote'\"tick`");
+        let written = store.put("back\\slash", "x").await;
+        fails("writing a name with a backslash", written, |failure| matches!(failure, Failure::BadRequest { .. }))?;
+    }
     // HDFS forbids colons. A store may refuse a name, but must not alter it.
     match store.put("a:b", "a:b").await {
         Err(error) if store.capabilities().directories && matches!(error.failure(), Failure::BadRequest { .. }) => {}

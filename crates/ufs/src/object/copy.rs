@@ -133,6 +133,10 @@ impl CopyJob<'_> {
             })
         };
         let copy = policy.publish(Verb::Copy, self.from, RequestCost::Bytes(self.source.version.length), send).await?;
+        // Such a store gives a copy the ETag of its source, so another ETag suggests another version.
+        if bucket.has(Quirk::NoMultipartSourceIfMatch) && copy.fingerprint != self.source.version.fingerprint {
+            head_of_version(self.store, &self.source.version).await?;
+        }
         if copy.mtime_ns.is_some() { Ok(copy) } else { self.with_time(copy).await }
     }
 
@@ -295,7 +299,8 @@ pub(super) async fn copy_part(
 /// Names the source of a copy request and pins its content.
 pub(super) fn with_source<'a>(mut call: Call<'a>, source: &ObjectVersion) -> Call<'a> {
     let bucket = call.bucket;
-    if let Some(tag) = source.fingerprint.as_ref().and_then(header_tag) {
+    let is_comparable = |tag: &String| !(tag.contains('-') && bucket.has(Quirk::NoMultipartSourceIfMatch));
+    if let Some(tag) = source.fingerprint.as_ref().and_then(header_tag).filter(is_comparable) {
         call = call.vendor_header("copy-source-if-match", tag);
     }
     for (name, value) in &bucket.options.customer_key {

@@ -75,6 +75,7 @@ fn fits_bulk(bucket: &Bucket, object: &ObjectVersion) -> bool {
     let key = format!("{}{}", bucket.prefix, object.key);
     bucket.provider.bulk_delete != BulkDelete::Unsupported
         && !object.key.is_empty()
+        && !bucket.is_real_directory(&object.key)
         && !key.contains(char::is_control)
         && (key.trim() == key || !is_addressable(&key))
 }
@@ -89,6 +90,9 @@ async fn finish_delete(
     let call = bucket.call(Verb::Delete, Method::DELETE, &key);
     if key.is_root() {
         return Err(call.error(Failure::BadRequest { words: "the store's root cannot be deleted".into() }));
+    }
+    if bucket.is_missing_directory(&key).await? {
+        return Ok(Removal::Missing);
     }
     let outcome = match bulk_failures.filter(|_| fits_bulk(bucket, object)).map(|all| all.get(&object.key)) {
         Some(None) => Ok(()),

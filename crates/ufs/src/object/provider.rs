@@ -4,8 +4,10 @@
 
 use super::Bucket;
 use super::s3::host_of;
+use super::transport::text;
 use crate::uri::Scheme;
-use http::HeaderName;
+use http::header::SERVER;
+use http::{HeaderMap, HeaderName};
 use types::{Quirk, Quirks};
 
 /// One vendor's variant of the S3 protocol, and the behaviour that the vendor documents.
@@ -21,6 +23,8 @@ pub(super) struct Provider {
     pub enforces_conditions: bool,
     /// The vendor promises that a listing shows all earlier writes and deletes.
     pub has_current_listings: bool,
+    /// The vendor promises to list keys in byte order. The order of other servers is tested.
+    pub lists_in_byte_order: bool,
     /// Listings use ListObjectsV2. Otherwise they use `marker`.
     pub has_list_v2: bool,
     /// Some buckets have real directories, and cannot be listed recursively.
@@ -75,6 +79,10 @@ const NO_IF_MATCH: Quirks = Quirks::NONE
     .with(Quirk::NoCopyIfMatch)
     .with(Quirk::NoDeleteIfMatch);
 
+/// SeaweedFS shows most of these by no refusal, so it is recognised by its headers.
+const SEAWEEDFS: [Quirk; 4] =
+    [Quirk::UnorderedListings, Quirk::RealDirectories, Quirk::NoBackslashes, Quirk::NoMultipartSourceIfMatch];
+
 impl Provider {
     /// An unknown S3-compatible server.
     pub const S3: Provider = Provider {
@@ -84,6 +92,7 @@ impl Provider {
         guards_by_generation: false,
         enforces_conditions: false,
         has_current_listings: false,
+        lists_in_byte_order: false,
         has_list_v2: true,
         has_accelerated_buckets: false,
         accepts_crc32c: true,
@@ -103,8 +112,13 @@ impl Provider {
         kms_key_header: "server-side-encryption-aws-kms-key-id",
     };
 
-    const AWS: Provider =
-        Provider { enforces_conditions: true, accepts_uneven_parts: true, has_current_listings: true, ..Provider::S3 };
+    const AWS: Provider = Provider {
+        enforces_conditions: true,
+        lists_in_byte_order: true,
+        accepts_uneven_parts: true,
+        has_current_listings: true,
+        ..Provider::S3
+    };
 
     const R2: Provider =
         Provider { quirks: Quirks::NONE.with(Quirk::EqualParts), has_current_listings: true, ..Provider::S3 };
@@ -113,6 +127,7 @@ impl Provider {
         header_prefix: "x-cos-",
         quirks: NO_IF_MATCH,
         if_absent: Header { name: "x-cos-forbid-overwrite", value: "true" },
+        lists_in_byte_order: true,
         has_list_v2: false,
         has_accelerated_buckets: true,
         accepts_crc32c: false,
@@ -152,6 +167,7 @@ impl Provider {
         has_list_v2: false,
         accepts_crc32c: false,
         bulk_delete: BulkDelete::ListsSuccesses,
+        lists_in_byte_order: true,
         reports_crc64: true,
         accepts_uneven_parts: true,
         part_bytes_min: 1 << 20,
@@ -206,6 +222,16 @@ impl Bucket {
 
     pub(super) fn has(&self, quirk: Quirk) -> bool {
         self.quirks().contains(quirk)
+    }
+
+    /// Applies what is known about the server that sent a response. A reverse proxy may have replaced `Server`.
+    pub(super) fn recognise_server(&self, headers: &HeaderMap) {
+        let server = text(headers, &SERVER).unwrap_or_default();
+        if server.starts_with("SeaweedFS") || headers.keys().any(|name| name.as_str().starts_with("seaweed-")) {
+            SEAWEEDFS.into_iter().for_each(|quirk| self.learn(quirk));
+        } else if matches!(server, "MinIO" | "AmazonS3") {
+            self.known_order.trust();
+        }
     }
 
     /// Remembers a quirk that a response has proved. The master records it with the mount.

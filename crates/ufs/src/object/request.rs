@@ -49,8 +49,8 @@ impl Bucket {
         percent_encode_path(&format!("{}{key}", self.prefix))
     }
 
-    /// Returns the object at exactly this key. A missing bucket also gives `None`.
-    pub(super) async fn head(&self, verb: Verb, key: &Key) -> Result<Option<Head>, UfsError> {
+    /// Sends one HEAD request. A missing bucket also gives `None`.
+    pub(super) async fn send_head(&self, verb: Verb, key: &Key) -> Result<Option<Head>, UfsError> {
         let call = self.call(verb, Method::HEAD, key).headers(&self.options.customer_key);
         let headers = match call.send().await {
             Err(error) if error.is_not_found() => return Ok(None),
@@ -114,6 +114,7 @@ impl Call<'_> {
         let response = Box::pin(self.bucket.transport.send(self.build()?)).await;
         let response = response.map_err(|error| self.bucket.opendal_error(self.verb, self.key, &error))?;
         let response = response.map(|body| body.to_bytes());
+        self.bucket.recognise_server(response.headers());
         // A copy or a completion can fail after the store has sent status 200.
         let refusal = xml::parse::<xml::Refusal>("Error", response.body()).ok();
         if response.status().is_success() && refusal.is_none() {

@@ -1,11 +1,15 @@
 //! Stateless listing of a bucket: each call starts after a key and keeps no cursor. The keys are raw, so they need not
 //! be valid GooseFS paths.
 
+use super::order::Order;
 use super::storage_class::StorageClasses;
 use super::{Bucket, fingerprint_of, xml};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
+use crate::name_order::{self, Position, Response};
 use crate::version::{ObjectVersion, VERSION_BATCH_MAX, VersionPage};
+use async_trait::async_trait;
+use futures::future::BoxFuture;
 use http::Method;
 use opendal::raw::percent_decode_path;
 
@@ -21,8 +25,18 @@ pub(super) enum Depth {
     Tree,
 }
 
+/// The listing of the keys that begin with `prefix`.
+#[derive(Clone, Copy)]
+pub(super) struct Listing<'a> {
+    pub bucket: &'a Bucket,
+    pub verb: Verb,
+    pub prefix: &'a Key,
+    pub depth: Depth,
+}
+
 impl Bucket {
-    /// Returns up to `limit` entries that begin with `prefix` and sort after `after`.
+    /// Returns up to `limit` entries that begin with `prefix` and sort after `after`, in byte order whatever the
+    /// store's own order is.
     pub(super) async fn scan(
         &self,
         verb: Verb,
@@ -31,70 +45,161 @@ impl Bucket {
         after: Option<&str>,
         limit: usize,
     ) -> Result<VersionPage, UfsError> {
-        let full_prefix = format!("{}{prefix}", self.prefix);
-        let mut base = self.bucket_call(verb, Method::GET, prefix);
-        let (start_name, next_name) = match self.provider.has_list_v2 {
-            true => {
-                base = base.query("list-type", "2");
-                ("start-after", "continuation-token")
-            }
-            false => ("marker", "marker"),
-        };
-        if !full_prefix.is_empty() {
-            base = base.query("prefix", &full_prefix);
-        }
-        if depth == Depth::Level {
-            base = base.query("delimiter", "/");
-        }
-        let mut position = after.filter(|after| *after > prefix.as_str()).map(|after| {
-            // Unlike the `marker` parameter of COS, S3's `start-after` does not skip the keys below a common prefix.
-            // Appending the highest code point skips them.
-            let skips_subtree = self.provider.has_list_v2 && depth == Depth::Level && after.ends_with('/');
-            (start_name, format!("{}{after}{}", self.prefix, if skips_subtree { "\u{10FFFF}" } else { "" }))
-        });
-        let mut objects: Vec<ObjectVersion> = Vec::new();
+        let listing = Listing { bucket: self, verb, prefix, depth };
+        let levels: &dyn name_order::Levels = &listing;
         loop {
-            let max_keys = (limit - objects.len()).clamp(MAX_KEYS_MIN, VERSION_BATCH_MAX);
-            let mut call = base.clone().query("encoding-type", "url").query("max-keys", &max_keys.to_string());
-            if let Some((name, value)) = &position {
-                call = call.query(name, value);
+            let order = self.order();
+            let page: BoxFuture<'_, Result<VersionPage, UfsError>> = match (order, depth) {
+                (Order::Bytes, _) => Box::pin(listing.sorted_page(after, limit)),
+                (Order::Names, Depth::Level) => Box::pin(levels.level(prefix.as_str(), after, limit)),
+                (Order::Names, Depth::Tree) => Box::pin(levels.tree(prefix.as_str(), after, limit)),
+                (Order::Arbitrary, _) => Box::pin(listing.unsorted_page(after, limit)),
+            };
+            let page = page.await?;
+            // The responses may have revealed another order, which happens at most twice.
+            if self.order() == order {
+                return Ok(page);
             }
-            let (entries, next) =
-                parse(call.send().await?.body(), &self.classes).map_err(|reason| call.malformed(&reason))?;
-            for mut entry in entries {
-                if !entry.key.starts_with(&full_prefix) {
-                    return Err(call.malformed(&format!("the key {:?} is outside the listed prefix", entry.key)));
-                }
-                // Only a listing of one level has common prefixes, which have no fingerprint.
-                if depth == Depth::Tree && self.provider.has_accelerated_buckets && entry.fingerprint.is_none() {
-                    let message = "the bucket does not list recursively, so it seems to be metadata-accelerated; allow \
-                                 HeadBucket, or set goosefs.underfs.cos.metadata.acceleration=true";
-                    return Err(call.error(Failure::BadSetting { words: message.to_owned() }));
-                }
-                entry.key.drain(..self.prefix.len());
-                if after.is_none_or(|after| entry.key.as_str() > after) {
-                    objects.push(entry);
-                }
-            }
-            objects.sort_by(|a, b| a.key.cmp(&b.key));
-            objects.dedup_by(|a, b| a.key == b.key);
-            if next.is_none() || objects.len() >= limit {
-                let more = next.is_some() || objects.len() > limit;
-                objects.truncate(limit);
-                return Ok(VersionPage { objects, more });
-            }
-            let next = next.map(|next| (next_name, next));
-            if next == position {
-                return Err(call.malformed("the listing does not advance"));
-            }
-            position = next;
         }
     }
 
     /// Returns whether any key begins with `dir`. Unlike HEAD, this fails if the bucket is missing.
     pub(super) async fn has_dir(&self, verb: Verb, dir: &Key) -> Result<bool, UfsError> {
-        Ok(!self.scan(verb, dir, Depth::Tree, None, 1).await?.objects.is_empty())
+        let listing = Listing { bucket: self, verb, prefix: dir, depth: Depth::Tree };
+        if self.order() != Order::Names && !listing.first_entries().await?.is_empty() {
+            return Ok(true);
+        }
+        Ok(self.order() == Order::Names && !self.scan(verb, dir, Depth::Tree, None, 1).await?.objects.is_empty())
     }
+}
+
+impl Listing<'_> {
+    /// Reads a page from a store that lists in byte order.
+    async fn sorted_page(&self, after: Option<&str>, limit: usize) -> Result<VersionPage, UfsError> {
+        let mut position = after.filter(|after| *after > self.prefix.as_str()).map_or(Position::Start, |after| {
+            // Unlike the `marker` parameter of COS, S3's `start-after` does not skip the keys below a common prefix.
+            // Appending the highest code point skips them.
+            let skips_subtree = self.bucket.provider.has_list_v2 && self.depth == Depth::Level && after.ends_with('/');
+            Position::After(format!("{after}{}", if skips_subtree { "\u{10FFFF}" } else { "" }))
+        });
+        let mut objects = Vec::new();
+        loop {
+            let Response { entries, next } = self.request(&position, limit - objects.len()).await?;
+            if let Position::After(after) = &position {
+                self.check_resumed(after, &entries)?;
+            }
+            merge(&mut objects, entries, after);
+            match next {
+                Some(next) if objects.len() < limit => position = next,
+                next => {
+                    let more = next.is_some() || objects.len() > limit;
+                    if more && self.bucket.order() == Order::Bytes {
+                        self.test_order(&objects).await?;
+                    }
+                    objects.truncate(limit);
+                    return Ok(VersionPage { objects, more });
+                }
+            }
+        }
+    }
+
+    /// Selects a page from the whole listing.
+    async fn unsorted_page(&self, after: Option<&str>, limit: usize) -> Result<VersionPage, UfsError> {
+        let mut page = VersionPage::default();
+        let mut next = Some(Position::Start);
+        while let Some(position) = next {
+            let response = self.request(&position, VERSION_BATCH_MAX).await?;
+            merge(&mut page.objects, response.entries, after);
+            page.more |= page.objects.len() > limit;
+            page.objects.truncate(limit);
+            next = response.next;
+        }
+        Ok(page)
+    }
+
+    /// Returns the first few entries in the store's own order.
+    pub async fn first_entries(&self) -> Result<Vec<ObjectVersion>, UfsError> {
+        let mut position = Position::Start;
+        loop {
+            let Response { entries, next } = self.request(&position, 1).await?;
+            match next {
+                Some(next) if entries.is_empty() => position = next,
+                _ => return Ok(entries),
+            }
+        }
+    }
+
+    /// Sends one request for about `limit` entries, and returns them in the store's own order.
+    pub async fn request(&self, position: &Position, limit: usize) -> Result<Response, UfsError> {
+        let Listing { bucket, verb, prefix, depth } = *self;
+        let full_prefix = format!("{}{prefix}", bucket.prefix);
+        let mut call = bucket.bucket_call(verb, Method::GET, prefix);
+        let (start_name, next_name) = match bucket.provider.has_list_v2 {
+            true => {
+                call = call.query("list-type", "2");
+                ("start-after", "continuation-token")
+            }
+            false => ("marker", "marker"),
+        };
+        if !full_prefix.is_empty() {
+            call = call.query("prefix", &full_prefix);
+        }
+        if depth == Depth::Level {
+            call = call.query("delimiter", "/");
+        }
+        let max_keys = limit.clamp(MAX_KEYS_MIN, VERSION_BATCH_MAX);
+        call = call.query("encoding-type", "url").query("max-keys", &max_keys.to_string());
+        call = match position {
+            Position::Start => call,
+            Position::After(key) => call.query(start_name, &format!("{}{key}", bucket.prefix)),
+            Position::Token(token) => call.query(next_name, token),
+        };
+        let (mut entries, next) =
+            parse(call.send().await?.body(), &bucket.classes).map_err(|reason| call.malformed(&reason))?;
+        for entry in &mut entries {
+            if !entry.key.starts_with(&full_prefix) {
+                return Err(call.malformed(&format!("the key {:?} is outside the listed prefix", entry.key)));
+            }
+            // Only a listing of one level has common prefixes, which have no fingerprint.
+            if depth == Depth::Tree && bucket.provider.has_accelerated_buckets && entry.fingerprint.is_none() {
+                let message = "the bucket does not list recursively, so it seems to be metadata-accelerated; allow \
+                               HeadBucket, or set goosefs.underfs.cos.metadata.acceleration=true";
+                return Err(call.error(Failure::BadSetting { words: message.to_owned() }));
+            }
+            entry.key.drain(..bucket.prefix.len());
+        }
+        let next = next.map(Position::Token);
+        if next.as_ref() == Some(position) {
+            return Err(call.malformed("the listing does not advance"));
+        }
+        // The order within a complete listing does not matter.
+        if next.is_some() || *position != Position::Start {
+            self.observe_order(&entries);
+        }
+        Ok(Response { entries, next })
+    }
+}
+
+#[async_trait]
+impl name_order::Levels for Listing<'_> {
+    async fn request_level(&self, prefix: &str, position: &Position, limit: usize) -> Result<Response, UfsError> {
+        let prefix = Key::unchecked(prefix);
+        let listing = Listing { prefix: &prefix, depth: Depth::Level, ..*self };
+        match listing.request(position, limit).await {
+            // A metadata-accelerated bucket reports a missing directory.
+            Err(error) if error.is_not_found() && self.bucket.provider.has_accelerated_buckets => {
+                Ok(Response { entries: Vec::new(), next: None })
+            }
+            response => response,
+        }
+    }
+}
+
+/// Adds the `entries` that follow `after` to the sorted `objects`.
+fn merge(objects: &mut Vec<ObjectVersion>, entries: Vec<ObjectVersion>, after: Option<&str>) {
+    objects.extend(entries.into_iter().filter(|entry| after.is_none_or(|after| entry.key.as_str() > after)));
+    objects.sort_by(|a, b| a.key.cmp(&b.key));
+    objects.dedup_by(|a, b| a.key == b.key);
 }
 
 /// Returns the entries of one response, with full keys, and the position at which the listing continues. Records

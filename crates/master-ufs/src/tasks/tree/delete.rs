@@ -1,10 +1,10 @@
 //! Deletes the unchanged objects of a manifest page, or their copies, in parallel bulk requests.
 
 use super::{Side, Step, is_unchanged};
-use crate::tasks::store_error;
+use crate::tasks::{parse, store_error};
 use futures::future::{join_all, try_join};
 use master_shared::ufs_task::{TaskError, TaskOutput};
-use meta::{ObjectRole, TreeStep};
+use meta::{ObjectRole, TreePhase, TreeStep};
 use ufs::{Failure, ObjectVersion};
 
 /// Objects in one bulk request.
@@ -29,6 +29,24 @@ impl Step<'_> {
                 && is_unchanged(sources[number].as_ref(), &object.version)
         };
         self.delete(targets, may_delete).await
+    }
+
+    /// Removes the directories that some buckets keep without keys, if this step has left a tree without objects.
+    pub(super) async fn remove_empty_directories(&self, output: &TaskOutput) {
+        let is_empty = matches!(output, TaskOutput::Tree(TreeStep::Listed { objects, .. }, _) if objects.is_empty());
+        let side = match self.tree.phase {
+            TreePhase::Listing { after: None } if is_empty => Side::Source,
+            TreePhase::Deleting { page: 0 } => Side::Source,
+            TreePhase::RollingBack { page: 0 } => Side::Target,
+            _ => return,
+        };
+        let has_lease = || self.check_lease().is_ok();
+        if let Some(bucket) = self.store.as_object_store()
+            && let Ok(top) = parse(&self.key(side, &self.tree.source.key))
+            && let Err(error) = bucket.remove_empty_directories(&top, &has_lease).await
+        {
+            tracing::warn!(%error, "leaving empty directories to the under store's own cleanup");
+        }
     }
 
     async fn delete(

@@ -1,0 +1,100 @@
+//! Detects a bucket that does not list in byte order.
+//!
+//! A partial listing can look sorted although it has passed over keys. So before the first one that includes a
+//! directory is trusted, one request tests how an unknown server sorts that directory.
+
+use super::Bucket;
+use super::scan::{Depth, Listing};
+use crate::error::{Failure, UfsError};
+use crate::key::Key;
+use crate::name_order::{Position, Response, between_orders, child, compare};
+use crate::version::ObjectVersion;
+use std::sync::atomic::{AtomicBool, Ordering};
+use types::Quirk;
+
+/// What this process knows about the order of a bucket's listings, apart from [`Quirk::UnorderedListings`].
+#[derive(Default)]
+pub(super) struct KnownOrder {
+    /// The order needs no test.
+    is_trusted: AtomicBool,
+    /// A response was in neither byte order nor name order.
+    is_arbitrary: AtomicBool,
+}
+
+impl KnownOrder {
+    pub fn trust(&self) {
+        self.is_trusted.store(true, Ordering::Relaxed);
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Order {
+    Bytes,
+    Names,
+    Arbitrary,
+}
+
+impl Bucket {
+    pub(super) fn order(&self) -> Order {
+        if self.known_order.is_arbitrary.load(Ordering::Relaxed) {
+            Order::Arbitrary
+        } else if self.has(Quirk::UnorderedListings) {
+            Order::Names
+        } else {
+            Order::Bytes
+        }
+    }
+}
+
+impl Listing<'_> {
+    /// Learns from the order of one response. Its objects and its common prefixes are sorted separately.
+    pub(super) fn observe_order(&self, entries: &[ObjectVersion]) {
+        let is_rolled_up = |entry: &ObjectVersion| entry.fingerprint.is_none() && entry.key.ends_with('/');
+        for run in entries.chunk_by(|a, b| is_rolled_up(a) == is_rolled_up(b)) {
+            if run.is_sorted_by(|a, b| a.key <= b.key) {
+                continue;
+            }
+            if run.is_sorted_by(|a, b| compare(&a.key, &b.key).is_le()) {
+                self.bucket.learn(Quirk::UnorderedListings);
+            } else if !self.bucket.known_order.is_arbitrary.swap(true, Ordering::Relaxed) {
+                tracing::warn!(uri = %self.bucket.uri, "the under store does not sort listings; large ones will be slow");
+            }
+        }
+    }
+
+    /// Fails if the first response after the key `after` holds keys that earlier pages should have had.
+    pub(super) fn check_resumed(&self, after: &str, entries: &[ObjectVersion]) -> Result<(), UfsError> {
+        // A store that ignores the position merely repeats keys.
+        let follows_by_name = entries.iter().all(|entry| compare(&entry.key, after).is_gt());
+        if !follows_by_name || entries.iter().all(|entry| entry.key.as_str() > after) {
+            return Ok(());
+        }
+        self.bucket.learn(Quirk::UnorderedListings);
+        let words = "the store turned out not to list keys in byte order; GooseFS has adapted, so try again".to_owned();
+        Err(self.bucket.error(self.verb, self.prefix, Failure::Contradiction { words }))
+    }
+
+    /// Tests the order with one of the directories in a partial listing, unless it is known.
+    pub(super) async fn test_order(&self, entries: &[ObjectVersion]) -> Result<(), UfsError> {
+        let bucket = self.bucket;
+        if bucket.provider.lists_in_byte_order || bucket.known_order.is_trusted.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let name = entries.iter().find_map(|entry| child(self.prefix.as_str(), &entry.key)?.strip_suffix('/'));
+        let Some(name) = name else { return Ok(()) };
+        let dir = Key::unchecked(&format!("{name}/"));
+        let Response { entries, next } = self.request(&between_orders(name), 1).await?;
+        if entries.iter().any(|entry| entry.key.starts_with(dir.as_str())) {
+            bucket.known_order.trust();
+        } else if entries.iter().all(|entry| entry.key.as_str() > dir.as_str())
+            && (next.is_none() || !entries.is_empty())
+        {
+            // The directory may also have been deleted meanwhile.
+            let contents = Listing { prefix: &dir, depth: Depth::Level, ..*self };
+            if !contents.request(&Position::Start, 1).await?.entries.is_empty() {
+                bucket.learn(Quirk::UnorderedListings);
+            }
+        }
+        Ok(())
+    }
+}
