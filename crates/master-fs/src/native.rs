@@ -65,6 +65,19 @@ impl FileSystem {
         self.begin_as(if has_appends { NativeOp::BeginAppend } else { NativeOp::Begin }, principal, operation, op).await
     }
 
+    /// Like [`FileSystem::begin_draft`], for a draft that changes the generation in its condition in place. Below the
+    /// feature level of patches, it is an ordinary draft.
+    pub async fn begin_patch(
+        &self,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        mut op: BeginGeneration,
+    ) -> Result<(Status, InodeId), Error> {
+        Box::pin(self.keep_tags(principal, &mut op, false)).await?;
+        let has_patches = self.shared().feature_level() >= meta::LEVEL_OPEN_FILES;
+        self.begin_as(if has_patches { NativeOp::BeginPatch } else { NativeOp::Begin }, principal, operation, op).await
+    }
+
     async fn begin_as(
         &self,
         entry: impl FnOnce(BeginGeneration) -> NativeOp,

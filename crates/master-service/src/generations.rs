@@ -41,6 +41,7 @@ impl Generations for Services {
             let creation = super::files::parse_creation(request.creation)?;
             match request.append {
                 true => self.begin_append(&principal, operation, parse_begin(request)?).await,
+                false if request.patch => self.begin_patch(&principal, operation, parse_begin(request)?).await,
                 false => self.begin_draft_with(&principal, operation, parse_begin(request)?, creation).await,
             }
         };

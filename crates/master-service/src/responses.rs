@@ -37,6 +37,7 @@ pub fn entry_with(shared: &Shared, info: FileInfo, status: &Status) -> Entry {
         headers: extension.headers.clone().map(|headers| Headers { values: headers.into_iter().collect() }),
         implicit: extension.implicit,
         origin: extension.origin.map_or(0, |origin| origin.file().to_wire()),
+        patch_origin: extension.patch_origin.map_or(0, |origin| origin.file().to_wire()),
         stable_for_ms: 0,
         stored_unix_ms: inode.modified_in_store().map(|time| time.0),
         is_in_table_log: false,

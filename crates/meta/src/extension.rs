@@ -62,6 +62,9 @@ pub struct Extension {
     pub acl: Acl,
     /// The table of remembered rights that the inode took over from an earlier inode of its name.
     pub rights_table: Option<TableId>,
+    /// The generation has changed its predecessor in place and kept its length, and this is the first generation of
+    /// that chain. Set from [`crate::LEVEL_OPEN_FILES`] on.
+    pub patch_origin: Option<ContainerId>,
 }
 
 /// The former location of a replaced generation, and the cluster age at which it was replaced.
@@ -95,6 +98,7 @@ pub(crate) enum Field {
     /// Follows `Retention`.
     AncestorAcls(Vec<Acl>),
     RightsTable(TableId),
+    PatchOrigin(ContainerId),
 }
 
 impl Extension {
@@ -107,7 +111,7 @@ impl Extension {
     pub(crate) fn is_reloadable(&self) -> bool {
         let without_times = Extension { changed: None, store_time: None, follows_time: false, ..self.clone() };
         let without_rights = Extension { acl: Acl::EMPTY, rights_table: None, follows_store: false, ..without_times };
-        Extension { headers: None, dropped_name: None, ..without_rights } == *UNSET
+        Extension { headers: None, dropped_name: None, patch_origin: None, ..without_rights } == *UNSET
     }
 
     pub(crate) fn into_fields(self) -> Vec<Field> {
@@ -133,6 +137,7 @@ impl Extension {
             (!self.acl.is_empty()).then_some(Field::Acl(self.acl)),
             acls_above.map(Field::AncestorAcls),
             self.rights_table.map(Field::RightsTable),
+            self.patch_origin.map(Field::PatchOrigin),
         ];
         fields.into_iter().flatten().collect()
     }
@@ -157,6 +162,7 @@ impl Extension {
             Field::StoreTime(time) => self.store_time = Some(time),
             Field::FollowsTime => self.follows_time = true,
             Field::RightsTable(table) => self.rights_table = Some(table),
+            Field::PatchOrigin(container) => self.patch_origin = Some(container),
             Field::Acl(acl) => self.acl = acl,
             Field::AncestorAcls(acls) => {
                 if let Some(retention) = &mut self.retention {

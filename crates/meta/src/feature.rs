@@ -2,8 +2,8 @@
 
 use crate::entry::{
     FIRST_FEATURE_LEVEL, LEVEL_BATCHES, LEVEL_CACHE_RULES, LEVEL_CREDENTIALS, LEVEL_EXPIRY, LEVEL_FRESHNESS,
-    LEVEL_JOBS, LEVEL_LOADED_HEADERS, LEVEL_NATIVE, LEVEL_OBJECTS, LEVEL_PINS, LEVEL_REASONS, LEVEL_REPAIRS,
-    LEVEL_SESSIONS, LEVEL_STORES, LEVEL_TEAMS, LEVEL_UFS_SAFETY, LEVEL_USAGE, LEVEL_WORKERS,
+    LEVEL_JOBS, LEVEL_LOADED_HEADERS, LEVEL_NATIVE, LEVEL_OBJECTS, LEVEL_OPEN_FILES, LEVEL_PINS, LEVEL_REASONS,
+    LEVEL_REPAIRS, LEVEL_SESSIONS, LEVEL_STORES, LEVEL_TEAMS, LEVEL_UFS_SAFETY, LEVEL_USAGE, LEVEL_WORKERS,
 };
 
 /// A group of operations that a leader may propose only from one feature level on.
@@ -40,6 +40,7 @@ impl Feature {
     pub const LOADED_HEADERS: Feature = Feature::new(LEVEL_LOADED_HEADERS, "batches of object headers");
     pub const TEAMS: Feature = Feature::new(LEVEL_TEAMS, "ACLs, groups, disabled users and limits");
     pub const CAPABILITIES: Feature = Feature::new(LEVEL_STORES, "recorded store capabilities");
+    pub const PATCHES: Feature = Feature::new(LEVEL_OPEN_FILES, "merges of changes in place");
 
     const fn new(level: u32, name: &'static str) -> Feature {
         Feature { level, name }

@@ -57,6 +57,9 @@ pub enum NativeOp {
     BeginWith(BeginGeneration, Creation),
     /// Like [`crate::Op::CreateDirectory`], with options for its rights.
     CreateDirectoryWith(CreateDirectory, Creation),
+    /// Like `Begin`, for a draft that changes the generation in its condition in place. Proposed only from
+    /// [`crate::LEVEL_OPEN_FILES`] on.
+    BeginPatch(BeginGeneration),
 }
 
 /// The headers of one generation, as read from the under store.

@@ -59,11 +59,12 @@ pub struct Commit {
     pub xattrs: BTreeMap<String, Option<Vec<u8>>>,
 }
 
-/// Whether a draft starts with the content of the generation that it replaces.
+/// How a draft's content relates to that of the generation that it replaces.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Content {
     New,
     Appended,
+    Patched,
 }
 
 /// An uncommitted generation, invisible to readers. Dropping it aborts the write in the background.
@@ -93,6 +94,14 @@ impl Files {
         self.begin_draft(path, options, Content::New).await
     }
 
+    /// Starts a generation of `path` that changes `base` in place. The caller writes all of the content. If the length
+    /// stays the same, mounts may merge their own changes of `base` into it. The condition in `options` is ignored.
+    ///
+    /// Errors: as [`Files::begin`], with `ConditionFailed` if `base` is no longer the file's generation.
+    pub async fn begin_patch(&self, path: &GfsPath, base: FileId, options: Begin) -> Result<Draft> {
+        self.begin_draft(path, Begin { condition: Condition::Generation(base), ..options }, Content::Patched).await
+    }
+
     pub(super) async fn begin_draft(&self, path: &GfsPath, options: Begin, content: Content) -> Result<Draft> {
         use begin_generation_request::Condition::{Absent, Generation};
         let Begin { write, condition, headers } = options;
@@ -115,6 +124,7 @@ impl Files {
             },
             headers: headers.map(|headers| wire::Headers { values: headers.into_iter().collect() }),
             append: content == Content::Appended,
+            patch: content == Content::Patched,
         };
         let response = self.fs.shared.master.call("write", path.as_str(), request).await?;
         FileError::check("write", path.as_str(), response.failure)?;

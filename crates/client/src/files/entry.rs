@@ -31,6 +31,9 @@ pub struct Entry {
     /// The first generation of the chain of appends that led to this one; `status.file` if it is no append. Of two
     /// generations of an inode with equal `origin`, the shorter is a prefix of the longer.
     pub origin: FileId,
+    /// Like `origin`, for the chain of [patches](Files::begin_patch). Between two generations of an inode with equal
+    /// `patch_origin` and length, the file was only changed in place.
+    pub patch_origin: FileId,
     /// How long after the request the entry may be used without another lookup, at most a minute. The master would not
     /// recheck the under store in that time. Zero except for lookups and listings in a read-only namespace.
     pub stable_for: Duration,
@@ -100,6 +103,7 @@ impl Entry {
         }
         Ok(Entry {
             origin: FileId::from_wire(entry.origin).unwrap_or(status.file),
+            patch_origin: FileId::from_wire(entry.patch_origin).unwrap_or(status.file),
             status,
             inode: InodeId(entry.inode),
             parent: entry.parent.map(InodeId),

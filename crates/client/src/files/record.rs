@@ -26,6 +26,7 @@ impl Entry {
             headers,
             implicit,
             origin,
+            patch_origin,
             stable_for,
             stored,
             is_in_table_log,
@@ -36,6 +37,7 @@ impl Entry {
         proto::convert::acl::add_to_info(&mut info, status.mode, acl);
         let message = wire::Entry {
             origin: origin.to_wire(),
+            patch_origin: if *patch_origin == status.file { 0 } else { patch_origin.to_wire() },
             info: Some(info),
             inode: inode.0,
             parent: parent.map(|parent| parent.0),
@@ -181,6 +183,7 @@ mod tests {
                 stored: stored.map(UnixMs),
                 origin: status.file,
                 storage: headers.clone().unwrap_or_default(),
+                patch_origin: if implicit { status.file } else { ContainerId(1).file() },
                 status, etag, headers, implicit, is_in_table_log,
             }
         }

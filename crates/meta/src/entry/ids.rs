@@ -86,7 +86,7 @@ impl NativeOp {
             NativeOp::Seal(_, completion) | NativeOp::Commit(_, completion) => {
                 SYSTEM_INODES + usize::from(completion.depth)
             }
-            NativeOp::BeginWith(..) => SYSTEM_INODES + 1,
+            NativeOp::BeginWith(..) | NativeOp::BeginPatch(_) => SYSTEM_INODES + 1,
             NativeOp::CreateDirectoryWith(op, _) => op.path.depth(),
             NativeOp::Symlink { .. } => 1,
             NativeOp::Abort(_)

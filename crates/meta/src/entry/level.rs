@@ -150,6 +150,7 @@ fn native(op: &NativeOp) -> Feature {
         | NativeOp::RecordHeaders(_, _)
         | NativeOp::CreateStaging => Feature::NATIVE,
         NativeOp::BeginAppend(_) => Feature::APPENDS,
+        NativeOp::BeginPatch(_) => Feature::PATCHES,
         NativeOp::SettleInDoubt(_, _) => Feature::UPLOADS_IN_DOUBT,
         NativeOp::RemovePlaceholder(_, _) => Feature::PLACEHOLDERS,
         NativeOp::SetAcl(_) | NativeOp::BeginWith(_, _) | NativeOp::CreateDirectoryWith(_, _) => Feature::TEAMS,

@@ -156,6 +156,7 @@ fn native(op: &mut NativeOp) {
         | NativeOp::RecordHeaders(_, _)
         | NativeOp::CreateStaging
         | NativeOp::BeginAppend(_)
+        | NativeOp::BeginPatch(_)
         | NativeOp::SettleInDoubt(_, _)
         | NativeOp::RemovePlaceholder(_, _)
         | NativeOp::ChangeObjects(_) => {}

@@ -6,6 +6,7 @@ mod attributes;
 mod begin;
 mod commit;
 mod objects;
+mod patch;
 mod placeholder;
 mod symlink;
 
@@ -41,6 +42,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &NativeOp) -> Outcome {
         NativeOp::RecordHeaders(container, headers) => attributes::record_headers(step, *container, headers),
         NativeOp::CreateStaging => Ok(Done::Inode(step.system_directory(SystemDirectory::Staging)?.inode.id)),
         NativeOp::BeginAppend(op) => append::begin(step, op),
+        NativeOp::BeginPatch(op) => patch::begin(step, op),
         NativeOp::SettleInDoubt(intent, found) => abort::settle_in_doubt(step, *intent, found),
     }
 }

@@ -136,6 +136,7 @@ pub(super) fn begin_generation(step: &mut Step<'_, '_>, resolved: &Resolved, fou
         inode.container = container;
         inode.touch(modified);
         inode.extend(|extension| (extension.etag, extension.headers, extension.origin) = (None, None, None));
+        inode.extend(|extension| extension.patch_origin = None);
         inode.changed = log_index;
         inode.node = Node::File(load_page::loaded_file(found));
     })?;

@@ -184,3 +184,33 @@ fn a_cache_only_draft_does_not_hide_an_object_that_appeared_meanwhile() {
     world.run_ok("complete /f 10");
     assert_eq!(run(&mut world, NativeOp::Commit(draft, seven_bytes())), "ConditionFailed");
 }
+
+/// Commits a generation of `/f` that is conditional on the current one. Returns the origin of its chain of patches.
+fn commit_next(world: &mut World, kind: fn(BeginGeneration) -> NativeOp, length: u64) -> Option<ContainerId> {
+    let file =
+        CreateFile { path: path("/f"), block_bytes: 1 << 20, recursive: false, mode: Mode::new(0), write_type: None };
+    let op = BeginGeneration { file, condition: Condition::Generation(world.container("/f")), headers: None };
+    let Ok(Done::Inode(draft)) = world.run(Op::Native(kind(op))).outcome else { panic!("refused") };
+    let container = by_inode(&world.store, draft).unwrap().unwrap().spot.inode.container;
+    assert_eq!(run(world, NativeOp::Seal(container, Completion { length, ..Completion::default() })), "ok");
+    world.run(Op::CloseStream(CloseStream { container, fingerprint: etag("next"), length })).outcome.unwrap();
+    assert_eq!(run(world, NativeOp::Commit(container, Completion::default())), "ok");
+    world.status("/f").spot.inode.extension().patch_origin
+}
+
+#[test]
+fn a_chain_of_patches_ends_with_a_rewrite_or_another_length() {
+    let mut world = with_appends("/f!");
+    let mut length = world.file("/f").length;
+    assert_eq!(commit_next(&mut world, NativeOp::BeginAppend, length), None);
+    world.run(Op::RaiseRules(RaiseRules { version: LEVEL_OPEN_FILES })).outcome.unwrap();
+    let ends = [NativeOp::Begin, NativeOp::BeginPatch, NativeOp::BeginAppend];
+    for (growth_bytes, end) in (0..).zip(ends) {
+        let first = world.container("/f");
+        for kind in [NativeOp::BeginPatch, NativeOp::BeginAppend, NativeOp::BeginPatch] {
+            assert_eq!(commit_next(&mut world, kind, length), Some(first));
+        }
+        length += growth_bytes;
+        assert_eq!(commit_next(&mut world, end, length), None);
+    }
+}

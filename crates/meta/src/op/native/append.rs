@@ -1,6 +1,6 @@
 //! Appends: generations that start with the content of the generation that they replace, their *base*.
 
-use super::{OpenDraft, begin};
+use super::{OpenDraft, begin, patch};
 use crate::access::Creation;
 use crate::effect::Done;
 use crate::native::{BeginGeneration, Condition};
@@ -21,6 +21,8 @@ pub(super) fn begin(step: &mut Step<'_, '_>, op: &BeginGeneration) -> Outcome {
     let block_bytes = base.file().expect("the condition holds").block_bytes;
     step.edit_file(draft.last(), |file| file.block_bytes = block_bytes)?;
     step.edit(draft.last(), |inode| inode.extend(|extension| extension.origin = Some(base.origin())))?;
+    // An append of no bytes, as after an `ftruncate` to the present length, is also a patch.
+    patch::continue_chain(step, draft.last(), base)?;
     Ok(done)
 }
 

@@ -1,6 +1,6 @@
 //! Publishes a draft at its path. A draft that is uploaded is sealed first.
 
-use super::{OpenDraft, append, check_target, hidden_name};
+use super::{OpenDraft, append, check_target, hidden_name, patch};
 use crate::access::Requested;
 use crate::effect::{Done, Effect};
 use crate::entry::CompleteFile;
@@ -117,7 +117,7 @@ fn merged_xattrs(
 fn publish(step: &mut Step<'_, '_>, open: &OpenDraft, target: &Resolved, completion: &Completion) -> Outcome {
     let (draft, placement) = (open.resolved(), &open.draft.placement);
     match &target.missing[..] {
-        [] => replace_content(step, open, target.last())?,
+        [] => replace_content(step, open, target.last(), completion.length)?,
         [name] => step.move_edge(draft, open.hidden.parent(), target.last(), name, |inode| {
             inode.extend(|extension| extension.draft = None);
         })?,
@@ -156,7 +156,7 @@ fn publish(step: &mut Step<'_, '_>, open: &OpenDraft, target: &Resolved, complet
 }
 
 /// Gives the draft's container to the existing inode, which keeps its id and attributes.
-fn replace_content(step: &mut Step<'_, '_>, open: &OpenDraft, old: &ResolvedInode) -> Result<(), OpError> {
+fn replace_content(step: &mut Step<'_, '_>, open: &OpenDraft, old: &ResolvedInode, length: u64) -> Result<(), OpError> {
     let draft = open.resolved();
     step.txn.delete(Family::Edges, draft.edge_key());
     step.txn.delete(Family::Inodes, inode_key(draft.inode.id));
@@ -171,6 +171,7 @@ fn replace_content(step: &mut Step<'_, '_>, open: &OpenDraft, old: &ResolvedInod
         inode.extend(|extension| {
             extension.headers.clone_from(&draft.inode.extension().headers);
             extension.origin = draft.inode.extension().origin;
+            extension.patch_origin = patch::origin_at_commit(&draft.inode, &old.inode, length);
             // The new object may belong to the worker's account.
             extension.follows_store = false;
         });
