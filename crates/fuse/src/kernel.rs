@@ -72,8 +72,9 @@ impl Kernel {
     }
 
     fn serve_read(&self, request: &Request, handle: FileHandle, offset: u64, size: u32, reply: ReplyData) {
-        let task =
-            self.task(request, "read", reply, |vfs, _| async move { vfs.read(handle, offset, size.into()).await });
+        let task = self.task(request, "read", reply, |vfs, caller| async move {
+            vfs.read(caller, handle, offset, size.into()).await
+        });
         match (size >= LARGE_READ_BYTES).then(|| self.waiting_threads.try_acquire()) {
             Some(Ok(_permit)) => deferred::run_here_for(LARGE_READ_WAIT, &self.runtime, task),
             Some(Err(_)) | None => deferred::run(&self.runtime, task),

@@ -38,6 +38,6 @@ pub use config::Config;
 pub use daemon::{is_supervised, report_failure, serve};
 pub use error::Error;
 pub use keeper::Keeper;
-pub use mount_table::{Daemon, Mounted, mounts};
+pub use mount_table::{Daemon, LostWrites, Mounted, mounts};
 pub use options::Options;
 pub use supervisor::{Launch, Mount};

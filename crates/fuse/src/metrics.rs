@@ -7,7 +7,7 @@ use axum::http::header;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use fuser::Errno;
-use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
@@ -63,6 +63,7 @@ async fn prometheus(State(vfs): State<Arc<Vfs>>) -> impl IntoResponse {
     registry.register("read_bytes", "Bytes read through the daemon", metrics.read_bytes.clone());
     registry.register("written_bytes", "Bytes written", metrics.written_bytes.clone());
     registry.register("passthrough_opens", "Opens that used passthrough", metrics.passthrough_opens.clone());
+    registry.register("lost_writes", "Losses of uncommitted changes", ConstCounter::new(vfs.lost_write_count()));
     registry.register("open_handles", "Open files and directories", gauge(vfs.handles.count()));
     registry.register("inode_bytes", "Estimated memory of cached inodes", gauge(vfs.nodes.bytes()));
     registry.register("spool_bytes", "Spool space in use", gauge(vfs.spool.used_bytes()));

@@ -21,6 +21,8 @@ pub(crate) const SUBTYPE: &str = "goosefs-fuse";
 pub(crate) const DAEMON_XATTR: &str = "system.goosefs.daemon";
 /// Likewise, with the supervisor's process id and the name of its control socket.
 pub(crate) const SUPERVISOR_XATTR: &str = "system.goosefs.supervisor";
+/// Likewise, with the number of lost writes and a description of the last one.
+pub(crate) const LOST_WRITES_XATTR: &str = "system.goosefs.lost_writes";
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(3);
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -42,6 +44,15 @@ pub enum Daemon {
     Exited,
     /// The daemon does not respond, or the mount belongs to another user.
     Unknown,
+}
+
+/// The changes that a mount has accepted and then lost.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct LostWrites {
+    pub count: u64,
+    /// The path and the error of the last loss, if the caller is root or the user who mounted.
+    pub last: Option<String>,
 }
 
 /// Lists the GooseFS mounts in this mount namespace.
@@ -77,6 +88,13 @@ impl Mounted {
     /// Returns the process id of the supervisor, if the daemon responds and has one.
     pub fn supervisor(&self) -> Option<i32> {
         self.query(SUPERVISOR_XATTR).ok().map(|(pid, _)| pid)
+    }
+
+    /// Returns the losses since the mount was made, if the daemon responds and is of release 0.4.0 or later.
+    pub fn lost_writes(&self) -> Option<LostWrites> {
+        let value = self.read_attribute(LOST_WRITES_XATTR).ok()?;
+        let (count, last) = str::from_utf8(&value).ok()?.split_once(' ')?;
+        Some(LostWrites { count: count.parse().ok()?, last: (!last.is_empty()).then(|| last.to_owned()) })
     }
 
     /// Replaces the daemon by one that runs `program`, and waits up to `timeout` until that one serves.
@@ -137,14 +155,18 @@ impl Mounted {
         }
     }
 
-    /// Reads an attribute of the root that holds a process id and a text.
-    fn query(&self, name: &'static str) -> rustix::io::Result<(i32, String)> {
+    fn read_attribute(&self, name: &'static str) -> rustix::io::Result<Vec<u8>> {
         let (path, (sender, receiver)) = (self.mount_point.clone(), mpsc::sync_channel(1));
         thread::spawn(move || {
             let mut value = [0; 2 * types::MAX_PATH_BYTES];
             sender.send(rustix::fs::getxattr(&path, name, &mut value[..]).map(|length| value[..length].to_vec()))
         });
-        let value = receiver.recv_timeout(DAEMON_TIMEOUT).map_err(|_| rustix::io::Errno::TIMEDOUT)??;
+        receiver.recv_timeout(DAEMON_TIMEOUT).map_err(|_| rustix::io::Errno::TIMEDOUT)?
+    }
+
+    /// Reads an attribute of the root that holds a process id and a text.
+    fn query(&self, name: &'static str) -> rustix::io::Result<(i32, String)> {
+        let value = self.read_attribute(name)?;
         let parse = || {
             let (pid, text) = str::from_utf8(&value).ok()?.split_once(' ')?;
             Some((pid.parse().ok().filter(|pid| *pid > 0)?, text.to_owned()))

@@ -4,7 +4,7 @@
 //! by other clients, and locks. Any other generation that was written elsewhere gets a new node, and open files keep
 //! the old one.
 
-use crate::edit::Edit;
+use crate::edit::{Edit, OpenEdit};
 use crate::nodes::inode_number;
 use crate::vfs::{Passthrough, now};
 use client::files::Entry;
@@ -27,7 +27,7 @@ pub(crate) struct Node {
 
 #[derive(Default)]
 pub(crate) struct Content {
-    pub edit: Option<Box<Edit>>,
+    pub changes: Option<Box<OpenEdit>>,
     pub passthrough: Passthrough,
 }
 
@@ -47,6 +47,12 @@ pub(crate) struct State {
     pub dirty: Option<Dirty>,
     /// An editor is working, and may be about to set `dirty`.
     pub is_editing: bool,
+    /// The node has taken over another client's changes, so that client may write again.
+    pub is_shared: bool,
+    /// When a commit on behalf of a reader last failed.
+    pub follower_commit_failed: Option<Instant>,
+    /// Pages of a mapping were refused since the last commit, and that has been reported.
+    pub has_lost_pages: bool,
     pub handles: u32,
     /// The number of handles that are open for writing.
     pub writers: u32,
@@ -88,6 +94,12 @@ pub(crate) struct Dirty {
     pub since: Instant,
 }
 
+impl Content {
+    pub fn edit(&self) -> Option<&Edit> {
+        self.changes.as_ref().map(|changes| &changes.edit)
+    }
+}
+
 impl Dirty {
     pub fn new(length: u64) -> Dirty {
         let now = now();
@@ -112,6 +124,9 @@ impl Node {
             link,
             dirty: None,
             is_editing: false,
+            is_shared: false,
+            follower_commit_failed: None,
+            has_lost_pages: false,
             handles: 0,
             writers: 0,
             overwriters: 0,
@@ -161,6 +176,7 @@ impl Node {
         let is_same = entry.status.folder || version(entry) == version(&state.entry);
         let is_rewritten = state.overwriters > 0 && entry.origin != state.entry.origin;
         if is_same || (!has_changes && !is_rewritten && state.backing_id.is_none() && extends(entry, &state.entry)) {
+            state.is_shared |= !is_same;
             (state.entry, state.fetched, state.is_path_unverified) = (entry.clone(), requested, false);
         } else if !has_changes {
             state.link = Link::Superseded;
@@ -215,6 +231,7 @@ impl State {
     /// Continues with the inode's current generation. The caller must discard the kernel's pages.
     pub fn move_to_generation(&mut self, entry: Arc<Entry>) {
         (self.entry, self.fetched) = (entry, Instant::now());
+        self.is_shared = true;
         if self.link == Link::Superseded {
             self.link = Link::Current;
         }

@@ -3,9 +3,11 @@
 mod acl;
 mod attributes;
 mod cache;
+mod followers;
 mod identity;
 mod list;
 mod locks;
+mod lost_writes;
 mod maintenance;
 mod moved;
 mod names;
@@ -42,13 +44,14 @@ use crate::metrics::Metrics;
 use crate::nodes::Nodes;
 use crate::process::{Caller, Processes};
 use crate::recovery::Records;
-use crate::recovery::record::Identity;
+use crate::recovery::record::{Identity, LostWritesRecord};
 use crate::spool::Spool;
 use crate::users::Users;
 use client::FileSystem;
 use client::files::{Entry, Files};
 use client::guard::Guard;
 use fuser::{Errno, InitFlags};
+use parking_lot::Mutex;
 use std::ffi::OsStr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -78,6 +81,7 @@ pub(crate) struct Vfs {
     open_predictor: cache::OpenPredictor,
     reopens: reopen::Reopens,
     guard: Guard,
+    lost_writes: Mutex<LostWritesRecord>,
     /// The sources of renames in progress.
     moving: watch::Sender<Vec<GfsPath>>,
 }
@@ -108,6 +112,7 @@ impl Vfs {
             open_predictor: cache::OpenPredictor::default(),
             reopens: reopen::Reopens::default(),
             guard: Guard::default(),
+            lost_writes: Mutex::default(),
             moving: watch::Sender::default(),
             config,
             budget,

@@ -1,87 +1,99 @@
 //! Moves an edit's data to a draft, and committed data to the spool.
 
 use super::Editor;
-use super::commit::{Failure, Uploaded};
-use super::pipeline::Pipeline;
-use crate::budget::{CHUNK_BYTES, Reservation, length_of, to_usize};
-use crate::error::{Result, inode_errno};
-use crate::spool::SpoolFile;
+use super::host::{Guard, Host, LocalCopy, Source, Uploaded};
+use super::state::{Attempt, Basis, DraftPlan, Generation};
+use crate::budget::{CHUNK_BYTES, length_of, to_usize};
 use bytes::Bytes;
-use client::files::{Begin, Condition, Entry, FileError};
-use client::{Reader, WriteOptions};
 use fuser::Errno;
 use std::ops::Range;
-use std::sync::Arc;
 
-pub(super) struct Upload {
-    pub pipeline: Pipeline,
+pub(super) struct Upload<S> {
+    pub stream: S,
     /// The file as it was when the draft began.
-    pub replaces: Arc<Entry>,
+    pub replaces: Generation,
     /// The offset of the edit's content from which the draft has it, and the offset that it has in the draft.
     pub from: u64,
     pub at: u64,
-    _memory: Reservation,
+    pub is_merge: bool,
+    pub _memory: Guard,
 }
 
-impl Editor<'_> {
-    /// Starts a draft that follows `current`, and sends it the content up to `end`.
-    pub(super) async fn begin(&self, current: Arc<Entry>, memory: Reservation) -> Uploaded<Box<Upload>> {
-        let (edit, status, files) = (&*self.edit, &current.status, self.fs.files());
-        let is_expected = status.file == edit.expected;
-        let overwrites = edit.overwrites && !self.is_early;
-        if !is_expected && !edit.only_appends && !overwrites {
-            tracing::warn!(path = %status.path, "another client has replaced the file while this mount was changing it");
-            return Err(Errno::ESTALE.into());
+/// The position of a sequential read of an edit's content.
+struct Cursor<R> {
+    remaining: Range<u64>,
+    base: Option<R>,
+}
+
+impl<H: Host> Editor<'_, H> {
+    /// Starts a stream, unless an earlier attempt is not settled. The data then waits in the spool.
+    pub(super) async fn begin_stream(&self, memory: Guard) -> Uploaded<Option<Box<Upload<H::Stream>>>> {
+        if self.edit().attempt().is_some() {
+            return Ok(None);
         }
-        // The master lets an owner replace a read-only file only if the commit is conditional on the file's generation.
-        // A substitute user must not replace a file that has taken the name.
-        let is_unconditional = overwrites && !self.is_substitute && status.mode.bits() & 0o200 != 0;
-        let condition = if is_unconditional { Condition::Any } else { Condition::Generation(status.file) };
-        let write = WriteOptions { mode: status.mode, recursive: false, ..WriteOptions::default() };
-        // The old object's headers are dropped, because they describe the old content: tools such as rclone keep a
-        // checksum and a time there.
-        let begin = Begin { write, condition, headers: Some(Default::default()) };
-        let appends_from = edit.extends.filter(|length| match edit.only_appends {
-            true => edit.end > *length,
-            false => is_expected && *length > 0,
-        });
-        self.vfs.hold_if_write_only(&self.fs, &current).await;
-        let (draft, from, at) = match appends_from {
-            Some(from) => (files.begin_append(&status.path, &current, begin).await?, from, status.length),
-            None => (files.begin(&status.path, begin).await?, 0, 0),
+        self.begin(self.host.locate().await?, memory).await.map(Some)
+    }
+
+    /// Returns a draft that follows `current` and has all content. It continues `stream` if it can.
+    pub(super) async fn upload(
+        &self,
+        current: H::Entry,
+        stream: Option<Box<Upload<H::Stream>>>,
+    ) -> Uploaded<Box<Upload<H::Stream>>> {
+        // A stream may be unconditional.
+        let may_replace = !self.is_early || self.edit().expects(H::generation(&current));
+        let mut upload = match stream.filter(|upload| may_replace && H::has_same_path(&upload.stream, &current)) {
+            Some(upload) => upload,
+            None if self.edit().is_unspooled() => return Err(Errno::ESTALE.into()),
+            None => {
+                let memory = self.host.reserve_memory(2 * self.length().min(CHUNK_BYTES)).await;
+                self.begin(current, memory).await?
+            }
         };
-        let pipeline = Pipeline::new(draft);
-        let mut upload = Box::new(Upload { pipeline, replaces: current, from, at, _memory: memory });
-        self.send(&mut upload, from..edit.end).await?;
+        self.send(&mut upload.stream, self.edit().data().end..self.length()).await?;
         Ok(upload)
     }
 
-    pub(super) async fn send(&self, upload: &mut Upload, range: Range<u64>) -> Uploaded<()> {
-        let mut chunks = self.chunks(range)?;
-        while let Some(chunk) = chunks.next().await? {
-            upload.pipeline.write(&chunk, &self.vfs.budget.write_behind).await?;
+    /// Starts a draft that follows `current`, and sends it the content up to the end of the data.
+    async fn begin(&self, current: H::Entry, memory: Guard) -> Uploaded<Box<Upload<H::Stream>>> {
+        let replaces = H::generation(&current);
+        let Some(DraftPlan { basis, from }) = self.edit().plan_draft(replaces, self.length(), self.is_early) else {
+            self.host.warn("another client has replaced the file while this mount was changing it");
+            return Err(Errno::ESTALE.into());
+        };
+        let mut stream = self.host.begin(current, basis).await?;
+        self.send(&mut stream, from..self.edit().data().end).await?;
+        let at = if basis == Basis::Append { replaces.length } else { 0 };
+        Ok(Box::new(Upload { stream, replaces, from, at, is_merge: false, _memory: memory }))
+    }
+
+    async fn send(&self, stream: &mut H::Stream, range: Range<u64>) -> Uploaded<()> {
+        let mut cursor = Cursor { remaining: range, base: None };
+        while let Some(chunk) = self.next_chunk(&mut cursor).await? {
+            self.host.send(stream, &chunk).await?;
         }
         Ok(())
     }
 
-    /// Copies the first `length` bytes of a generation.
-    pub(super) async fn download(&self, entry: &Entry, length: u64, copy: &mut SpoolFile) -> Result<()> {
-        let _memory = self.vfs.budget.copies.reserve(length.min(2 * CHUNK_BYTES)).await;
-        self.vfs.hold_if_write_only(&self.fs, entry).await;
-        let mut reader = self.fs.open_pinned(entry.status.clone()).map_err(inode_errno)?;
-        while reader.position() < length {
-            let offset = reader.position();
-            copy.write(offset, &next_chunk(&mut reader, length - offset).await.map_err(Failure::errno)?)?;
+    /// Copies the first `length` bytes of the base.
+    pub(super) async fn copy_base(&self, length: u64, copy: &mut H::Copy) -> Uploaded<()> {
+        let _memory = self.host.reserve_memory(length.min(2 * CHUNK_BYTES)).await;
+        let mut cursor = Cursor { remaining: 0..length, base: None };
+        while let Some(chunk) = self.next_chunk(&mut cursor).await? {
+            copy.write(cursor.remaining.start - length_of(&chunk), &chunk)?;
         }
         Ok(())
     }
 
-    /// Returns whether a generation has the content of `range` at the offset `at`.
-    pub(super) async fn is_stored_in(&self, entry: &Entry, range: Range<u64>, mut at: u64) -> Uploaded<bool> {
-        let _memory = self.vfs.budget.copies.reserve(2 * CHUNK_BYTES).await;
-        let (reader, mut chunks) = (self.fs.open_pinned(entry.status.clone())?, self.chunks(range)?);
-        while let Some(chunk) = chunks.next().await? {
-            if at >= entry.status.length || reader.read_at(at, length_of(&chunk)).await? != chunk {
+    /// Returns whether a generation has the data of an attempt where its draft had it.
+    pub(super) async fn is_stored_in(&self, entry: H::Entry, attempt: Attempt) -> Uploaded<bool> {
+        let _memory = self.host.reserve_memory(2 * CHUNK_BYTES).await;
+        let length = H::generation(&entry).length;
+        let reader = self.host.open(entry, 0).await?;
+        let mut cursor = Cursor { remaining: attempt.from..attempt.end, base: None };
+        let mut at = attempt.at;
+        while let Some(chunk) = self.next_chunk(&mut cursor).await? {
+            if at >= length || reader.read_range(at..at + length_of(&chunk)).await? != chunk {
                 return Ok(false);
             }
             at += length_of(&chunk);
@@ -89,37 +101,23 @@ impl Editor<'_> {
         Ok(true)
     }
 
-    fn chunks(&self, range: Range<u64>) -> Result<Chunks<'_>> {
-        let mut committed = self.fs.open_pinned(self.node.entry().status.clone()).map_err(inode_errno)?;
-        committed.seek(range.start.min(self.edit.start));
-        Ok(Chunks { edit: self.edit, committed, range })
-    }
-}
-
-/// Reads a range of an edit's content in order.
-struct Chunks<'a> {
-    edit: &'a super::Edit,
-    committed: Reader,
-    range: Range<u64>,
-}
-
-impl Chunks<'_> {
-    async fn next(&mut self) -> Uploaded<Option<Bytes>> {
-        let Range { start, end } = self.range;
+    async fn next_chunk(&self, cursor: &mut Cursor<H::Reader>) -> Uploaded<Option<Bytes>> {
+        let Range { start, end } = cursor.remaining;
+        let local_start = self.changes.local_start();
         let chunk = if start >= end {
             return Ok(None);
-        } else if start < self.edit.start {
-            next_chunk(&mut self.committed, end.min(self.edit.start) - start).await?
+        } else if start < local_start {
+            let base = match &mut cursor.base {
+                Some(base) => base,
+                unopened => unopened.insert(self.host.open(self.host.entry(), start).await?),
+            };
+            let mut chunk = base.read_next().await?;
+            chunk.truncate(to_usize(end.min(local_start) - start));
+            chunk
         } else {
-            self.edit.read(start..end.min(start + CHUNK_BYTES))?.swap_remove(0)
+            self.changes.read(start..end.min(start + CHUNK_BYTES))?.swap_remove(0)
         };
-        self.range.start += length_of(&chunk);
+        cursor.remaining.start += length_of(&chunk);
         Ok(Some(chunk))
     }
-}
-
-async fn next_chunk(reader: &mut Reader, bytes_max: u64) -> Uploaded<Bytes> {
-    let mut chunk = reader.next_chunk().await.map_err(FileError::from)?.ok_or(Errno::ESTALE)?;
-    chunk.truncate(to_usize(bytes_max));
-    Ok(chunk)
 }

@@ -212,14 +212,19 @@ impl Filesystem for Kernel {
     ) {
         // Blocking this thread leaves the data of further writes in the kernel.
         let memory = self.runtime.block_on(self.vfs.budget.writes.reserve(length_of(data)));
-        let appends = flags.0 & libc::O_APPEND != 0 && !write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let is_writeback = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let appends = flags.0 & libc::O_APPEND != 0 && !is_writeback;
         // The kernel sends no `fsync` after a direct write.
         let options = &self.vfs.config.options;
         let syncs = (appends || options.direct_io) && flags.0 & libc::O_DSYNC != 0;
         let (offset, data) = ((!appends).then_some(offset), data.to_vec());
         self.serve(request, "write", reply, |vfs, caller| async move {
             let _memory = memory;
-            vfs.write(caller, handle, offset, &data).await?;
+            vfs.write(caller, handle, offset, &data).await.inspect_err(|errno| {
+                if is_writeback {
+                    vfs.report_lost_pages(handle, *errno);
+                }
+            })?;
             if syncs {
                 vfs.fsync(handle).await?;
             }

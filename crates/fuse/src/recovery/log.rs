@@ -40,6 +40,7 @@ pub(crate) enum Kind {
     /// Replaces `Mount` if the kernel leaves the umask to the daemon. A daemon of release 0.3.0 would create files
     /// that everybody can write, and now refuses to start instead.
     MountWithAcls = 11,
+    LostWrites = 12,
 }
 
 #[derive(Message)]

@@ -101,6 +101,25 @@ pub(crate) struct EditRecord {
     /// The start and end of each written range, while the file has range locks.
     #[prost(uint64, repeated, tag = "15")]
     pub written: Vec<u64>,
+    /// Committed bytes were overwritten, but none were cut off. This field and the next two are new in 0.4.0.
+    #[prost(bool, tag = "16")]
+    pub is_patch: bool,
+    /// The draft of `attempt` also has the changes of other hosts.
+    #[prost(bool, tag = "17")]
+    pub is_merging: bool,
+    /// The spool file that stands in for the content of `base`.
+    #[prost(string, optional, tag = "18")]
+    pub base_file: Option<String>,
+}
+
+/// The changes that the mount has accepted and then lost.
+#[derive(Message)]
+pub(crate) struct LostWritesRecord {
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    /// The path and the error of the last loss.
+    #[prost(string, tag = "2")]
+    pub last: String,
 }
 
 #[derive(Clone, Message)]

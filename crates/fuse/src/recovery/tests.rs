@@ -3,10 +3,12 @@
 use super::record::{EditRecord, HandleRecord, Identity, ListingRecord, LocksRecord};
 use super::*;
 use crate::channel::RECORDS;
+use crate::edit::Edit;
 use crate::node::Link;
 use std::fs::File;
 
 const LOG: &str = "../goosefs/tests/fixtures/0.3.0/mount-records.bin";
+const LOG_OF_EDITS: &str = "../goosefs/tests/fixtures/0.3.0/mount-edits.bin";
 
 struct OpenFile {
     node_id: u64,
@@ -16,9 +18,9 @@ struct OpenFile {
     handle: HandleRecord,
 }
 
-fn recover() -> Records {
+fn recover(log: &str) -> Records {
     let (channel, _supervisor) = Channel::pair().unwrap();
-    let mut kept = HashMap::from([(RECORDS.to_owned(), File::open(LOG).unwrap().into())]);
+    let mut kept = HashMap::from([(RECORDS.to_owned(), File::open(log).unwrap().into())]);
     let (records, root) = Records::open(Arc::new(channel), &mut kept, None, Kind::Mount).unwrap();
     assert!(root.status.folder && root.status.path.is_root());
     records
@@ -39,7 +41,7 @@ fn open_file(records: &Records, path: &str) -> OpenFile {
 
 #[test]
 fn the_identity_and_open_files_of_an_earlier_release_are_recovered() {
-    let records = recover();
+    let records = recover(LOG);
     assert_eq!(records.epoch, 2);
     let unlinked = open_file(&records, "/unlinked");
     assert!(unlinked.link == Link::Unlinked && !unlinked.handle.is_writable);
@@ -51,7 +53,7 @@ fn the_identity_and_open_files_of_an_earlier_release_are_recovered() {
 
 #[test]
 fn uncommitted_changes_of_an_earlier_release_are_recovered() {
-    let records = recover();
+    let records = recover(LOG);
     for (path, start, is_append) in [("/appended", 3, true), ("/rewritten", 0, false)] {
         let file = open_file(&records, path);
         assert!(file.link == Link::Current && file.handle.is_writable, "{path}");
@@ -64,11 +66,38 @@ fn uncommitted_changes_of_an_earlier_release_are_recovered() {
 
 #[test]
 fn locks_of_an_earlier_release_keep_their_session() {
-    let records = recover();
+    let records = recover(LOG);
     let file = open_file(&records, "/locked");
     let locks: LocksRecord = value(&records, Kind::Locks, file.entry.inode.0);
     let [holder] = locks.holders[..] else { panic!("expected one holder: {locks:?}") };
     assert!(holder.is_flock && holder.is_exclusive);
     assert_eq!(holder.handle, file.handle_id);
     assert_eq!(records.session(), Some(SessionId(holder.session.into())));
+}
+
+#[test]
+fn every_kind_of_edit_is_recorded_again_as_an_earlier_release_did() {
+    let records = recover(LOG_OF_EDITS);
+    let data_ends = [
+        ("/appended", 12),
+        ("/created", 0),
+        ("/extended", 3),
+        ("/patched", 3),
+        ("/ranges", 3),
+        ("/rewritten", 5),
+        ("/shortened", 2),
+        ("/synced", 3),
+    ];
+    for (path, end) in data_ends {
+        let file = open_file(&records, path);
+        let old: EditRecord = value(&records, Kind::Edit, file.node_id);
+        let edit = Edit::from_record((&file.entry).into(), &old, end).expect(path);
+        let dirty_length = old.dirty_length.map(|length| length.max(end));
+        edit.check_invariants(dirty_length);
+        let new = EditRecord { spool_file: old.spool_file.clone(), ..edit.to_record(dirty_length, path == "/ranges") };
+        assert_eq!(new.encode_to_vec(), old.encode_to_vec(), "{path}");
+    }
+    let streamed = open_file(&records, "/streamed");
+    let record = value(&records, Kind::Edit, streamed.node_id);
+    assert!(Edit::from_record((&streamed.entry).into(), &record, 0).is_none());
 }

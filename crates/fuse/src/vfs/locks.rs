@@ -230,7 +230,7 @@ impl Vfs {
             let is_lost = self.current_session().await != Ok(holder.session());
             let mut content = handle.node.content.write().await;
             let length = handle.node.state.lock().length();
-            let may_commit = content.edit.as_ref().is_some_and(|edit| edit.may_commit_early(length));
+            let may_commit = content.edit().is_some_and(|edit| edit.may_commit_early(length));
             if is_on_file(handle) || may_commit || is_lost {
                 outcome = outcome.and(Editor::of(self, handle, &mut content).commit().await);
             }

@@ -46,7 +46,7 @@ impl Vfs {
     async fn commit_early(self: Arc<Vfs>, handle: Arc<Handle>) {
         let mut content = handle.node.content.write().await;
         let Some(dirty) = handle.node.dirty() else { return };
-        if content.edit.as_ref().is_some_and(|edit| edit.may_commit_early(dirty.length))
+        if content.edit().is_some_and(|edit| edit.may_commit_early(dirty.length))
             && Editor::of(&self, &handle, &mut content).commit_early().await.is_err()
         {
             tracing::warn!(path = %handle.node.path(), "cannot commit an open file; its changes stay in the spool");

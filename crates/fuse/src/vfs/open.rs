@@ -186,9 +186,10 @@ impl Vfs {
         if is_closed {
             (state.dirty, state.backing_id, content.passthrough.backing) = (None, None, None);
         }
-        if is_closed || (state.writers == 0 && state.dirty.is_none() && state.link != Link::Unlinked) {
+        let is_only_local = state.link == Link::Unlinked || content.changes.as_ref().is_some_and(|it| it.is_diverged());
+        if is_closed || (state.writers == 0 && state.dirty.is_none() && !is_only_local) {
             // The next daemon ignores the record of an edit without changes whose copy is gone.
-            content.edit = None;
+            content.changes = None;
         }
     }
 

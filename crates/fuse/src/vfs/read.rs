@@ -5,7 +5,8 @@ use crate::budget::{CHUNK_BYTES, Reservation, length_of, to_usize};
 use crate::edit::Editor;
 use crate::error::{Result, inode_errno};
 use crate::handle::Handle;
-use crate::node::{Content, Node};
+use crate::node::Content;
+use crate::process::Caller;
 use bytes::Bytes;
 use client::Reader;
 use client::files::Entry;
@@ -29,7 +30,13 @@ pub(crate) struct Reading {
 
 impl Vfs {
     /// Returns the data in parts, with the reservation that covers it.
-    pub async fn read(&self, handle: FileHandle, offset: u64, size: u64) -> Result<(Vec<Bytes>, Reservation)> {
+    pub async fn read(
+        &self,
+        caller: Caller,
+        handle: FileHandle,
+        offset: u64,
+        size: u64,
+    ) -> Result<(Vec<Bytes>, Reservation)> {
         let handle = self.handles.get(handle)?;
         self.note_use(&handle);
         self.check_file_locks(&handle).await?;
@@ -37,7 +44,7 @@ impl Vfs {
         if offset >= handle.node.state.lock().length() {
             self.follow_appends(&handle.fs, &handle.node).await;
         }
-        let content = self.readable(&handle.node, offset..offset + size).await?;
+        let content = self.readable(caller, &handle, offset..offset + size).await?;
         let (entry, length) = {
             let mut state = handle.node.state.lock();
             // The next daemon must not go back to a generation before the appends that this read returns.
@@ -46,29 +53,42 @@ impl Vfs {
         };
         let end = length.clamp(offset, offset + size);
         let memory = self.budget.reads.reserve(end - offset).await;
-        let edit = content.edit.as_ref().filter(|edit| edit.is_based_on(&entry));
-        let committed_end = edit.map_or(end, |edit| edit.start.clamp(offset, end));
+        let changes = content.changes.as_ref().filter(|changes| changes.edit.is_based_on(entry.status.file));
+        let committed_end = changes.map_or(end, |changes| changes.local_start().clamp(offset, end));
         let mut parts = Vec::new();
         if offset < committed_end {
             parts = self.read_committed(&handle, &entry, offset..committed_end).await?;
         }
-        if let Some(edit) = edit {
-            parts.extend(edit.read(committed_end..end)?);
+        if let Some(changes) = changes {
+            parts.extend(changes.read(committed_end..end)?);
         }
         self.metrics.read_bytes.inc_by(end - offset);
         Ok((parts, memory))
     }
 
-    /// Locks the content for reading. Data that exists only in a stream has to be committed first.
-    async fn readable<'a>(&self, node: &'a Node, range: Range<u64>) -> Result<RwLockReadGuard<'a, Content>> {
+    /// Locks the content for reading. Data that exists only in a stream, or that could move, is committed first.
+    async fn readable<'a>(
+        &self,
+        caller: Caller,
+        handle: &'a Handle,
+        range: Range<u64>,
+    ) -> Result<RwLockReadGuard<'a, Content>> {
+        let node = &handle.node;
         let content = node.content.read().await;
-        if !content.edit.as_ref().is_some_and(|edit| edit.is_unreadable(&range)) {
+        if !content
+            .edit()
+            .is_some_and(|edit| edit.is_unreadable(&range) || self.is_follower(caller, handle, edit, &range))
+        {
             return Ok(content);
         }
         drop(content);
         let mut content = node.content.write().await;
         if let Some(writer) = self.handles.writers(node).pop() {
-            Box::pin(Editor::of(self, &writer, &mut content).end_stream()).await?;
+            if content.edit().is_some_and(|edit| edit.is_unreadable(&range)) {
+                Box::pin(Editor::of(self, &writer, &mut content).end_stream()).await?;
+            } else if content.edit().is_some_and(|edit| self.is_follower(caller, handle, edit, &range)) {
+                Box::pin(self.commit_for_follower(&writer, &mut content)).await;
+            }
         }
         Ok(content.downgrade())
     }

@@ -55,7 +55,7 @@ impl Vfs {
             if Some(handle.node.inode) == target {
                 self.preserve(handle, &mut content).await;
                 replaced.push(&handle.node);
-            } else if let Some(edit) = &content.edit
+            } else if let Some(edit) = content.edit()
                 && self.commits_before_rename(caller, handle, edit, &source)?
             {
                 Editor::of(self, handle, &mut content).commit().await?;

@@ -1,9 +1,9 @@
 //! Rebuilds the state of the previous daemon: open files from its records, and other nodes from the master.
 
 use super::{Actor, Backing, Listing, Vfs};
-use crate::edit::{Edit, Editor};
+use crate::edit::{Editor, OpenEdit};
 use crate::error::{Result, inode_errno};
-use crate::node::{Link, Node};
+use crate::node::{Dirty, Link, Node};
 use crate::nodes::inode_of;
 use crate::process::Caller;
 use crate::recovery::record::{EditRecord, HandleRecord, NodeRecord};
@@ -14,13 +14,16 @@ use std::collections::HashMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use types::InodeId;
+use types::{InodeId, UnixMs};
 
 impl Vfs {
     /// Restores the recorded handles, changes and locks. Takes the spool files that they need from `kept`.
     pub fn restore(self: &Arc<Vfs>, kept: &mut HashMap<String, OwnedFd>) -> io::Result<()> {
         if let Some((_, identity)) = self.records.values(Kind::Identity)?.pop() {
             self.set_identity(identity);
+        }
+        if let Some((_, lost)) = self.records.values(Kind::LostWrites)?.pop() {
+            *self.lost_writes.lock() = lost;
         }
         for (id, record) in self.records.values::<NodeRecord>(Kind::Node)? {
             let node = self.restore_node(INodeNo(id), &record)?;
@@ -65,15 +68,22 @@ impl Vfs {
         record: &EditRecord,
         kept: &mut HashMap<String, OwnedFd>,
     ) -> io::Result<()> {
-        let file = record.spool_file.as_ref().and_then(|name| kept.remove_entry(name));
-        let copy = file.map(|(name, file)| self.spool.restore(name, file.into(), record.start)).transpose()?;
+        let mut take_copy = |name: Option<&String>, start: u64| {
+            let file = name.and_then(|name| kept.remove_entry(name));
+            file.map(|(name, file)| self.spool.restore(name, file.into(), start)).transpose()
+        };
+        let copy = take_copy(record.spool_file.as_ref(), record.start)?;
+        let base_copy = take_copy(record.base_file.as_ref(), 0)?;
         let mut content = node.content.try_write().map_err(io::Error::other)?;
-        if let Some((edit, dirty)) = Edit::restore(&node.entry(), record, copy) {
-            (content.edit, node.state.lock().dirty) = (Some(Box::new(edit)), dirty);
+        if let Some(changes) = OpenEdit::restore((&*node.entry()).into(), record, copy, base_copy) {
+            let dirty = changes.restored_length(record).map(Dirty::new);
+            node.state.lock().dirty =
+                dirty.map(|dirty| record.modified.map_or(dirty, |time| dirty.with_time(UnixMs(time))));
+            content.changes = Some(Box::new(changes));
         } else if record.dirty_length.is_none() {
             self.records.write([Change::delete(Kind::Edit, node.id.0)]);
         } else {
-            tracing::warn!(path = %node.path(), "uncommitted data that was not in the spool is lost; its writers get EIO");
+            self.report_lost_write(&node, Errno::EIO, "they were not in the spool when the daemon ended");
             let writer = self.handles.writers(&node).pop().filter(|_| record.is_placeholder);
             self.fail_writers(&node, Errno::EIO);
             Editor::new(self, &self.fs, Actor { handle: None, process_group: 0 }, &node, &mut content).save();

@@ -3,7 +3,7 @@
 use super::cache::INVALIDATION_WAIT;
 use super::{Actor, Vfs};
 use crate::budget::length_of;
-use crate::edit::{Edit, Editor};
+use crate::edit::{Edit, Editor, MountHost};
 use crate::error::Result;
 use crate::handle::Handle;
 use crate::node::{Content, Node};
@@ -25,7 +25,7 @@ impl Vfs {
             let mut editor = self.editor(caller, &handle, &mut content)?;
             match offset {
                 Some(offset) => editor.write(offset, data).await,
-                None => editor.append(caller, data).await,
+                None => editor.append(caller.request, data).await,
             }
         };
         let written = written.await;
@@ -86,7 +86,7 @@ impl Vfs {
             // A shell's `>file` and `dd` close one descriptor before they write to its duplicate. A commit would put an
             // empty file into the store, which the data could only replace by writing through.
             let is_redirection = |edit: &Edit| edit.is_only_a_name() && is_standard_output(caller, &handle.node);
-            if content.edit.as_ref().is_some_and(|edit| edit.was_changed_by(process) && !is_redirection(edit)) {
+            if content.edit().is_some_and(|edit| edit.was_changed_by(process) && !is_redirection(edit)) {
                 // The handle keeps the error.
                 Editor::of(&self, &handle, &mut content).commit().await.ok();
             }
@@ -117,7 +117,12 @@ impl Vfs {
     }
 
     /// Returns an editor for a change that the caller makes through a handle.
-    fn editor<'a>(&'a self, caller: Caller, handle: &'a Handle, content: &'a mut Content) -> Result<Editor<'a>> {
+    fn editor<'a>(
+        &'a self,
+        caller: Caller,
+        handle: &'a Handle,
+        content: &'a mut Content,
+    ) -> Result<Editor<'a, MountHost<'a>>> {
         handle.check()?;
         let mut editor = Editor::of(self, handle, content);
         editor.add_process(handle.open.process);

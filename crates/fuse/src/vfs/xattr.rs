@@ -3,7 +3,7 @@
 use super::{Vfs, acl, utf8};
 use crate::daemon::CONTROL_VARIABLE;
 use crate::error::{Result, inode_errno};
-use crate::mount_table::{DAEMON_XATTR, SUPERVISOR_XATTR};
+use crate::mount_table::{DAEMON_XATTR, LOST_WRITES_XATTR, SUPERVISOR_XATTR};
 use crate::node::Link;
 use crate::process::Caller;
 use client::files::XattrMode;
@@ -21,6 +21,9 @@ impl Vfs {
         if id == INodeNo::ROOT && name == SUPERVISOR_XATTR {
             let control = std::env::var(CONTROL_VARIABLE).ok().filter(|_| parent_id() == self.supervisor_pid);
             return Ok(format!("{} {}", self.supervisor_pid, control.ok_or(Errno::NO_XATTR)?).into_bytes());
+        }
+        if id == INodeNo::ROOT && name == LOST_WRITES_XATTR {
+            return Ok(self.describe_lost_writes(caller).into_bytes());
         }
         if let Some(scope) = acl::scope_of(name) {
             return self.get_acl(caller, id, scope).await;

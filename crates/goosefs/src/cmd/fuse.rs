@@ -67,6 +67,7 @@ impl Command {
 fn stat(json: bool) -> anyhow::Result<()> {
     let mut out = std::io::stdout().lock();
     let mut rows = vec![["pid", "mount_point", "goosefs_path", "state"].map(String::from).to_vec()];
+    let mut losses = String::new();
     for mounted in ::fuse::mounts()? {
         let mount_point = mounted.mount_point.display().to_string();
         let (state, pid, path) = match mounted.daemon() {
@@ -74,19 +75,26 @@ fn stat(json: bool) -> anyhow::Result<()> {
             Daemon::Exited => ("stale", None, None),
             Daemon::Unknown => ("unknown", None, None),
         };
+        let lost = pid.and_then(|_| mounted.lost_writes());
         if json {
             let supervisor = pid.and_then(|_| mounted.supervisor());
             let row = serde_json::json!({
                 "pid": pid, "supervisorPid": supervisor, "mountPoint": mount_point, "path": path, "state": state,
+                "lostWrites": lost.as_ref().map(|lost| lost.count),
+                "lastLostWrite": lost.as_ref().and_then(|lost| lost.last.as_deref()),
             });
             writeln!(out, "{row}")?;
         } else {
+            if let Some(lost) = lost.filter(|lost| lost.count > 0) {
+                let last = lost.last.map(|last| format!(", the last to {}", last.escape_debug())).unwrap_or_default();
+                losses += &format!("lost writes at {mount_point}: {}{last}; see the mount's log\n", lost.count);
+            }
             let [pid, path] = [pid.map(|pid| pid.to_string()), path].map(|cell| cell.unwrap_or_else(|| "-".into()));
             rows.push(vec![pid, mount_point, path, state.into()]);
         }
     }
     if !json {
-        write!(out, "{}", output::columns(&rows))?;
+        write!(out, "{}{losses}", output::columns(&rows))?;
     }
     Ok(())
 }
