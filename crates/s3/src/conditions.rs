@@ -27,7 +27,7 @@ pub(crate) fn is_modified(call: &Call, headers: Headers, entry: &Entry) -> S3Res
     if if_match.map(differs).or_else(|| is_newer(unmodified_since?)) == Some(true) {
         return Err(failed_on(headers[usize::from(if_match.is_none())]));
     }
-    let differs_weakly = |etags: &str| differs(&etags.replace("W/\"", "\""));
+    let differs_weakly = |etags: &str| !matches_weakly(etags, entry);
     Ok(if_none_match.map(differs_weakly).or_else(|| is_newer(modified_since?)).unwrap_or(true))
 }
 
@@ -44,7 +44,11 @@ pub(crate) async fn for_write(call: &Call, target: &Location) -> S3Result<Condit
     let current = call.find(target, Lookup { freshness: Some(Freshness::CURRENT), ..Lookup::default() });
     match (call.header("if-match"), call.header("if-none-match")) {
         (None, None) => Ok(Condition::Any),
-        (None, Some("*")) => current.await?.map_or(Ok(Condition::Absent), |_| Err(failed_on("if-none-match"))),
+        (None, Some(etags)) => match current.await? {
+            None => Ok(Condition::Absent),
+            Some(current) if matches_weakly(etags, &current) => Err(failed_on("if-none-match")),
+            Some(current) => Ok(Condition::Generation(current.status.file)),
+        },
         (Some(etags), None) => {
             let current = current.await?.ok_or_else(|| object::no_such_key(&target.bucket, &target.key))?;
             if matches(etags, &current) {
@@ -53,7 +57,7 @@ pub(crate) async fn for_write(call: &Call, target: &Location) -> S3Result<Condit
                 Err(failed_on("if-match"))
             }
         }
-        (_, Some(_)) => Err(unsupported::refusal("If-None-Match on a write, except `*` without If-Match")),
+        (Some(_), Some(_)) => Err(unsupported::refusal("both If-Match and If-None-Match on a write")),
     }
 }
 
@@ -73,6 +77,10 @@ fn matches(etags: &str, entry: &Entry) -> bool {
     let current = [Some(object::etag(entry).into_value()), object::store_etag(entry)];
     let is_current = |etag: &str| current.iter().flatten().any(|own| own == etag.trim().trim_matches('"'));
     etags == "*" || etags.split(',').any(is_current)
+}
+
+fn matches_weakly(etags: &str, entry: &Entry) -> bool {
+    matches(&etags.replace("W/\"", "\""), entry)
 }
 
 fn parse_date(text: &str) -> Option<Timestamp> {

@@ -6,7 +6,7 @@ use crate::error::to_s3;
 use crate::unsupported;
 use client::Namespace;
 use client::files::Entry;
-use s3s::{S3ErrorCode, S3Result};
+use s3s::{S3ErrorCode, S3Result, s3_error};
 use std::collections::BTreeMap;
 use types::{GfsPath, WriteType};
 use ufs::{STANDARD_CLASS, STORAGE_CLASS_HEADER};
@@ -32,9 +32,12 @@ pub(crate) async fn check(call: &Call) -> S3Result<()> {
     let is_write = WRITES.contains(&call.exchange.operation());
     let requested = |name: &str| call.header(name).filter(|value| !value.is_empty());
     let algorithm = requested(ENCRYPTION_HEADER);
-    let key_id = requested(KMS_KEY_HEADER).filter(|_| is_write);
+    let key_id = requested(KMS_KEY_HEADER);
+    if key_id.is_some() && !(is_write && algorithm.is_some()) {
+        return Err(s3_error!(InvalidArgument, "{KMS_KEY_HEADER} applies only to a write with {ENCRYPTION_HEADER}"));
+    }
     let class = requested(STORAGE_CLASS_HEADER).filter(|class| is_write && !class.eq_ignore_ascii_case(STANDARD_CLASS));
-    if algorithm.or(key_id).or(class).is_none() {
+    if algorithm.or(class).is_none() {
         return Ok(());
     }
     let Some(path) = target(call).await? else { return Ok(()) };

@@ -5,7 +5,7 @@
 
 use crate::call::{header, parameter, parameters};
 use crate::checksum::Hasher;
-use crate::{attributes, checksum, unsupported};
+use crate::{attributes, checksum, storage, unsupported};
 use http::header::Entry;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use s3s::{S3Result, dto, s3_error};
@@ -32,6 +32,7 @@ pub(super) fn copy_from_query(method: &Method, uri: &Uri, headers: &mut HeaderMa
         // Like other unknown parameters, an unsupported option in the query of a read is ignored.
         let is_ignored = SIGNATURE_PARAMETERS.contains(&suffix)
             || (method.is_safe() && unsupported::check_header(&name, value.as_bytes()).is_err())
+            || (method.is_safe() && name == storage::KMS_KEY_HEADER)
             || is_placeholder(uri, &name, &value);
         if is_ignored && !is_v2 {
             continue;
