@@ -68,7 +68,7 @@ def test_refused_operations_and_documents(gateway, intact):
         ("NotImplemented", "PUT", "/data/d/k?x-amz-acl=public-read"),
         ("InvalidArgument", "DELETE", "/data/d/k?versionId=1"),
         ("NotImplemented", "DELETE", "/data/d/k", b"", {"If-Match": '"other"'}),
-        ("NotImplemented", "POST", "/data", b"form", {"Content-Type": "multipart/form-data; boundary=b"}),
+        ("MalformedPOSTRequest", "POST", "/data", b"form", {"Content-Type": "multipart/form-data; boundary=b"}),
         ("InvalidArgument", "GET", "/data?max-keys=-1"),
         ("InvalidArgument", "GET", "/data?list-type=2&continuation-token=%21"),
         ("InvalidRequest", "GET", "/data/d/k?response-content-type=a%0D%0Ab"),

@@ -242,3 +242,13 @@ def test_delete_keeps_a_parent_marker_that_has_content(s3, bucket):
     bucket.put_many({"d/": b"content", "d/k": b""})
     s3.delete_object(**AT)
     assert (bucket.keys(), bucket.get("d/")) == (["d/"], b"content")
+
+
+def test_a_write_unless_the_object_has_an_etag(s3, bucket):
+    at = {"Bucket": "data", "Key": "k"}
+    etag = s3.put_object(**at, Body=b"1", IfNoneMatch='"other"')["ETag"]
+    with fails("PreconditionFailed"):
+        s3.put_object(**at, Body=b"2", IfNoneMatch=etag)
+    bucket.put("k", b"outside")
+    s3.put_object(**at, Body=b"3", IfNoneMatch=etag)
+    assert bucket.get("k") == b"3"

@@ -210,3 +210,22 @@ def test_tags_of_release_0_2_stay(start_cluster, connect, bucket, second_binary)
     assert stored(bucket) == TAGS | {"theirs": "1"}
     s3.delete_object_tagging(**AT)
     assert tags(s3) == {}
+
+
+def test_bucket_tags(cluster, connect, s3, bucket):
+    tags = [{"Key": f"{number:02}", "Value": "v"} for number in range(51)]
+    s3.put_bucket_tagging(Bucket="data", Tagging={"TagSet": tags[:50]})
+    with fails("InvalidTag"):
+        s3.put_bucket_tagging(Bucket="data", Tagging={"TagSet": tags})
+    cluster.cli("fs", "chmod", "711", "/data")
+    bob = connect(cluster, "bob").client()
+    for denied in [bob.get_bucket_tagging, bob.delete_bucket_tagging]:
+        with fails("AccessDenied"):
+            denied(Bucket="data")
+    assert s3.get_bucket_tagging(Bucket="data")["TagSet"] == tags[:50]
+    for _ in range(2):
+        s3.delete_bucket_tagging(Bucket="data")
+    for code, name in [("NoSuchTagSet", "data"), ("NoSuchBucket", "missing")]:
+        with fails(code):
+            s3.get_bucket_tagging(Bucket=name)
+    assert bucket.keys() == []

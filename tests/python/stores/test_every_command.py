@@ -170,6 +170,7 @@ TRANSCRIPTS = {
             "persists",
             "stores",
             "capabilities",
+            "buckets",
             "leftovers",
             "sync",
             "settings",
@@ -281,6 +282,17 @@ def test_fuse_commands(shared):
         assert mount.pid != old
         shared.cli("fuse", "umount", mount.path)
         assert str(mount.path) not in shared.cli("fuse", "stat", "--json")
+
+
+@covers("ns createAll")
+def test_namespaces_for_all_buckets(start_local, bucket, proxy):
+    bucket.put("f", b"hello")
+    first_page = b"<ListAllMyBucketsResult><Buckets/><ContinuationToken>a</ContinuationToken></ListAllMyBucketsResult>"
+    proxy.respond(where=lambda request: not request.bucket, body=first_page, times=1)
+    cluster = start_local()
+    cluster.cli("ns", "createAll", "--prefix", bucket.name, *store_flags(proxy.endpoint))
+    assert [it.query.get("continuation-token") for it in proxy.requests() if not it.bucket] == [None, "a"]
+    assert cluster.cli("fs", "cat", f"/{bucket.name}/f") == "hello"
 
 
 @covers("ns update")
