@@ -430,7 +430,7 @@ prepare() {
       exec nice "$CARGO_TARGET_DIR/debug/xtask" prepare "$@" </dev/null
       ;;
     *)
-      die "there is no prerequisite named '$1'; choose chromium, fio, helm, kubernetes, prometheus, promtool, rclone," \
+      die "there is no prerequisite named '$1'; choose azurite, chromium, fio, helm, kubernetes, prometheus, promtool, rclone," \
         "ceph, seaweedfs, static-rocksdb, static-binary, previous-release, second-release or first-release"
       ;;
   esac

@@ -8,6 +8,7 @@ use master_ufs::stores::SECRET_CONTEXT;
 use meta::{CreateMount, Mount, MountSpec, Op};
 use std::collections::{BTreeMap, HashMap};
 use types::{GfsPath, Name, OperationId, Principal, ReadPolicy, Secret, WriteType};
+use ufs::{Scheme, StoreUri};
 
 /// The settings of a new namespace.
 pub struct MountRequest {
@@ -35,6 +36,11 @@ impl FileSystem {
     ) -> Result<(), Error> {
         self.require_superuser(principal, "create a namespace")?;
         let name = name(&request.name)?;
+        // An older master could not open the store after a failover.
+        let scheme = StoreUri::parse(&request.uri).ok().map(|uri| uri.scheme);
+        if matches!(scheme, Some(Scheme::Azure | Scheme::Gcs | Scheme::Oss)) {
+            self.shared().check_feature(meta::Feature::MORE_STORES)?;
+        }
         let (properties, secrets) = split_secrets(request.properties);
         let probed = match self.has_run(operation).await? {
             true => Ok(request.uri.clone()),

@@ -35,8 +35,11 @@ pub fn without_userinfo(text: &str) -> String {
     let mut hidden = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let authority = part.split(|c: char| c == '/' || c.is_whitespace()).next().unwrap_or_default();
+        // In Azure's addresses, the container takes the place of the user.
+        let is_container =
+            ["abfss", "abfs", "az"].iter().any(|scheme| hidden.ends_with(scheme)) && !authority.contains(':');
         hidden.push_str("://");
-        match authority.rfind('@') {
+        match authority.rfind('@').filter(|_| !is_container) {
             Some(at) => hidden.extend([HIDDEN, &part[at..]]),
             None => hidden.push_str(part),
         }

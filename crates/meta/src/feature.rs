@@ -40,6 +40,7 @@ impl Feature {
     pub const LOADED_HEADERS: Feature = Feature::new(LEVEL_LOADED_HEADERS, "batches of object headers");
     pub const TEAMS: Feature = Feature::new(LEVEL_TEAMS, "ACLs, groups, disabled users and limits");
     pub const CAPABILITIES: Feature = Feature::new(LEVEL_STORES, "recorded store capabilities");
+    pub const MORE_STORES: Feature = Feature::new(LEVEL_STORES, "Azure, GCS and OSS stores");
     pub const PATCHES: Feature = Feature::new(LEVEL_OPEN_FILES, "merges of changes in place");
 
     const fn new(level: u32, name: &'static str) -> Feature {

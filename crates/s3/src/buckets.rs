@@ -70,7 +70,8 @@ impl MountTable {
             let location = format!("{}/", location.trim_end_matches('/'));
             let (bucket, prefix) = location.split_once('/')?;
             Some(MountedStore {
-                bucket: bucket.to_owned(),
+                // An Azure container may be followed by its account.
+                bucket: bucket.split('@').next()?.to_owned(),
                 created: UnixMs(namespace.created_unix_ms),
                 prefix: prefix.to_owned(),
                 root: GfsPath::parse(&namespace.path).ok()?,

@@ -51,7 +51,7 @@ pub(super) fn unused_reason(settings: &Settings, key: &str) -> Option<&'static s
     let Some(name) = key.strip_prefix(ROOT_OPTION).or(belongs_to(root).then_some(key)) else {
         let reason =
             "it applies only to a root store of that type; for a namespace, pass it to `ns create` or `ns update`";
-        return [Scheme::S3, Scheme::Cos, Scheme::Gcs, Scheme::Oss, Scheme::Hdfs, Scheme::Ofs]
+        return [Scheme::S3, Scheme::Cos, Scheme::Azure, Scheme::Gcs, Scheme::Oss, Scheme::Hdfs, Scheme::Ofs]
             .into_iter()
             .any(belongs_to)
             .then_some(reason);

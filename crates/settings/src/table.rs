@@ -106,13 +106,15 @@ fn rows_by_key() -> HashMap<&'static str, &'static Setting> {
 /// Returns whether the value of `key` must be hidden: its row is marked as secret, or it is an unknown or free-form key
 /// whose name suggests a credential.
 pub fn is_secret(key: &str) -> bool {
-    const WORDS: [&str; 9] = [
+    const WORDS: [&str; 11] = [
         "secret",
         "password",
         "token",
         "accesskey",
         "access_key",
         "access.key",
+        "account.key",
+        ".sas.",
         "encryption.key",
         "credential",
         "keytab",
@@ -482,6 +484,8 @@ pub const TABLE: &[Setting] = &[
     unneeded("fs.ofs.impl", HADOOP),
     unneeded("fs.AbstractFileSystem.{name}.impl", HADOOP),
     row("fs.cosn.{rest}", Text, "", Master, "COS option for the root store."),
+    row("fs.azure.{rest}", Text, "", Master, "Azure option for the root store."),
+    row("goosefs.underfs.azure.{rest}", Text, "", Master, "Azure option for the root store."),
     row("fs.gs.{rest}", Text, "", Master, "GCS option for the root store."),
     row("fs.gcs.{rest}", Text, "", Master, "GCS credential for the root store."),
     row("goosefs.underfs.gcs.{rest}", Text, "", Master, "GCS option for the root store."),

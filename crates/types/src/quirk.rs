@@ -29,6 +29,8 @@ pub enum Quirk {
     NoBackslashes,
     /// A copy's condition on its source can fail for the current ETag of a multipart object.
     NoMultipartSourceIfMatch,
+    /// A dot at the end of a name would be dropped.
+    NoTrailingDots,
 }
 
 impl Quirk {
@@ -47,6 +49,7 @@ impl Quirk {
         Quirk::RealDirectories,
         Quirk::NoBackslashes,
         Quirk::NoMultipartSourceIfMatch,
+        Quirk::NoTrailingDots,
     ];
 
     /// Returns the name that reports use.
@@ -64,6 +67,7 @@ impl Quirk {
             Quirk::EqualParts => "equal-parts",
             Quirk::UnorderedListings => "unordered-listings",
             Quirk::RealDirectories => "real-directories",
+            Quirk::NoTrailingDots => "no-trailing-dots",
             Quirk::NoBackslashes => "no-backslashes",
             Quirk::NoMultipartSourceIfMatch => "no-multipart-source-if-match",
         }
@@ -89,6 +93,7 @@ impl Quirk {
             }
             Quirk::RealDirectories => "a directory stays listed for a while after its last object is deleted",
             Quirk::NoBackslashes => "a name cannot contain a backslash",
+            Quirk::NoTrailingDots => "a name cannot end in a dot",
             Quirk::NoMultipartSourceIfMatch => {
                 "a copy of a large file can take a version that another program writes at that moment"
             }

@@ -7,6 +7,7 @@
 //! transports: `transport` validates responses, `sign` adds the credential and `network` sends.
 
 mod accelerated;
+mod azure;
 mod buckets;
 mod checksum;
 mod clock;
@@ -65,7 +66,7 @@ pub use multipart::PART_BYTES_MIN;
 use opendal::raw::Servicer;
 use opendal::{HttpTransporter, Metadata, OperationContext, Operator};
 pub use options::{BucketOptions, encryption_algorithm, new_object_class};
-use provider::Provider;
+use provider::{Protocol, Provider};
 pub use relay::{PartWriter, RelayedUpload};
 pub use s3::{Credential, S3Options};
 use scan::Depth;
@@ -97,7 +98,7 @@ struct Bucket {
     provider: &'static Provider,
     learned: LearnedQuirks,
     known_order: order::KnownOrder,
-    /// Empty until the kind of a COS bucket has been detected.
+    /// Empty until it is known whether a COS bucket or an Azure account has real directories.
     is_accelerated: OnceCell<bool>,
     exclusive_creates: exclusive::ExclusiveCreates,
     part_etags: parking_lot::Mutex<relay::PartEtags>,
@@ -126,11 +127,14 @@ impl ObjectStore {
         let provider = Provider::of_bucket(uri.scheme, &url);
         let accepts_gzip = provider.decompresses_objects.into();
         let network = HttpTransporter::new(encoding::StoredEncoding { network, accepts_gzip });
-        let transport =
-            HttpTransporter::new(transport::ValidatingTransport::new(sign::SigningTransport { network, ..signed }));
+        let signed = sign::SigningTransport { network, ..signed };
+        let transport = match provider.protocol {
+            Protocol::S3 => HttpTransporter::new(transport::ValidatingTransport::new(signed)),
+            Protocol::Blob => HttpTransporter::new(transport::ValidatingTransport::new(azure::BlobTransport(signed))),
+        };
         let bucket = Bucket {
             uri: uri.to_string().into(),
-            name: uri.bucket.clone(),
+            name: uri.bucket_name().to_owned(),
             provider,
             learned: LearnedQuirks::default(),
             known_order: order::KnownOrder::default(),
@@ -172,6 +176,10 @@ impl Bucket {
     fn check_key_length(&self, verb: Verb, key: &Key) -> Result<(), UfsError> {
         if self.has(Quirk::NoBackslashes) && key.as_str().contains('\\') {
             let words = "the store would turn the backslash into a slash; choose another name".to_owned();
+            return Err(self.error(verb, key, Failure::BadRequest { words }));
+        }
+        if self.has(Quirk::NoTrailingDots) && key.as_str().split('/').any(|name| name.ends_with('.')) {
+            let words = "the store would drop the dot at the end of a name; choose another name".to_owned();
             return Err(self.error(verb, key, Failure::BadRequest { words }));
         }
         let bytes = self.prefix.len() + key.as_str().len();
@@ -307,7 +315,9 @@ impl UnderStore for ObjectStore {
             // Where versions cannot be guarded, as on COS, a versioned bucket ignores this condition too.
             exclusive_create: !self.bucket.has(Quirk::NoPutIfAbsent)
                 && !self.bucket.provider.quirks.contains(Quirk::NoPutIfMatch),
-            conditional_delete: self.bucket.provider.enforces_conditions && !self.bucket.has(Quirk::NoDeleteIfMatch),
+            conditional_delete: !is_accelerated
+                && self.bucket.provider.enforces_conditions
+                && !self.bucket.has(Quirk::NoDeleteIfMatch),
             modes: false,
             directories: is_accelerated,
             lagging_listings: !is_accelerated && !self.bucket.provider.has_current_listings,

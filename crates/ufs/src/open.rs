@@ -30,6 +30,7 @@ pub fn open(
         Scheme::Memory => MemoryStore::named(&uri),
         Scheme::S3 => Arc::new(ObjectStore::s3(S3Options::from_properties(&properties)?)?),
         Scheme::Cos => Arc::new(ObjectStore::cos(CosOptions::from_properties(&properties)?)?),
+        Scheme::Azure => Arc::new(ObjectStore::azure(&properties)?),
         Scheme::Gcs => Arc::new(ObjectStore::gcs(&properties)?),
         Scheme::Oss => Arc::new(ObjectStore::oss(&properties)?),
         Scheme::Hdfs => Arc::new(HdfsStore::open(&properties)?),

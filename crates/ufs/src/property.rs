@@ -26,7 +26,17 @@ pub fn known_properties() -> &'static [Property] {
 /// Returns whether a property's value is a credential. Unknown names that sound like one count too.
 pub fn is_secret(name: &str) -> bool {
     let lower = name.to_ascii_lowercase();
-    let secret_words = ["secret", "password", "token", "accesskey", "access.key", "encryption.key", "credential"];
+    let secret_words = [
+        "secret",
+        "password",
+        "token",
+        "accesskey",
+        "access.key",
+        "account.key",
+        ".sas.",
+        "encryption.key",
+        "credential",
+    ];
     find(name).map_or_else(|| secret_words.iter().any(|word| lower.contains(word)), |property| property.is_secret)
 }
 
@@ -36,8 +46,13 @@ fn find(name: &str) -> Option<&'static Property> {
     exact.or_else(|| PROPERTIES.iter().find(|property| bucket_of(name, property).is_some()))
 }
 
-/// Returns the bucket if `name` is a per-bucket name of `property`.
+/// Returns the bucket if `name` is a per-bucket name of `property`. Azure's names end in the host of an account
+/// instead, and give that account.
 fn bucket_of<'a>(name: &'a str, property: &Property) -> Option<&'a str> {
+    if property.name.starts_with("fs.azure.") {
+        let (account, domain) = name.strip_prefix(property.name)?.strip_prefix('.')?.split_once('.')?;
+        return (domain.starts_with("dfs.") || domain.starts_with("blob.")).then_some(account);
+    }
     PER_BUCKET_PREFIXES.iter().find_map(|prefix| {
         let option = property.name.strip_prefix(prefix)?;
         name.strip_prefix(prefix)?.strip_prefix("bucket.")?.strip_suffix(option)?.strip_suffix('.')
@@ -62,7 +77,8 @@ impl<'a> Properties<'a> {
         let mut properties = Properties { uri, values };
         for (name, secret) in secrets {
             // An empty key would silently fall back to the host's role.
-            let is_key = find(name).is_some_and(|known| matches!(known.setting, Setting::KeyId | Setting::Key));
+            let is_key = find(name)
+                .is_some_and(|known| matches!(known.setting, Setting::KeyId | Setting::Key | Setting::SasToken));
             match secret.expose_str().map(str::trim).filter(|text| !(is_key && text.is_empty())) {
                 Some(text) => properties.values.insert(name, text),
                 None => return Err(properties.refuse(format!("property {name} is empty or not printable text"))),
@@ -83,8 +99,10 @@ impl<'a> Properties<'a> {
     pub fn name(&self, setting: Setting) -> &'a str {
         let rows = || PROPERTIES.iter().filter(|row| row.scheme == self.uri.scheme && row.setting == setting);
         let given = || self.values.keys().copied();
+        let account = self.uri.account().or_else(|| self.values.get(table::AZURE_ACCOUNT).copied());
+        let scope = account.unwrap_or(&self.uri.bucket);
         rows()
-            .find_map(|row| given().find(|name| bucket_of(name, row) == Some(&self.uri.bucket)))
+            .find_map(|row| given().find(|name| bucket_of(name, row) == Some(scope)))
             .or_else(|| rows().find_map(|row| given().find(|name| *name == row.name)))
             .unwrap_or_else(|| rows().next().map_or("", |row| row.name))
     }

@@ -6,6 +6,7 @@ use std::fmt;
 
 /// `PATH_MAX` of Linux, without the final NUL.
 const LOCAL_PATH_BYTES_MAX: usize = 4095;
+const AZURE_SCHEMES: [&str; 3] = ["abfss", "abfs", "az"];
 
 /// The kind of store that an address refers to.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -16,6 +17,8 @@ pub enum Scheme {
     S3,
     /// `cosn://bucket-appid/prefix`, also `cos://`.
     Cos,
+    /// `abfss://container@account.dfs.core.windows.net/prefix`, also `abfs://` and `az://`. The account is optional.
+    Azure,
     /// `gs://bucket/prefix`: Google Cloud Storage.
     Gcs,
     /// `oss://bucket/prefix`: Alibaba Cloud OSS.
@@ -45,6 +48,7 @@ impl Scheme {
             Scheme::Local => "file",
             Scheme::S3 => "s3",
             Scheme::Cos => "cosn",
+            Scheme::Azure => "abfss",
             Scheme::Gcs => "gs",
             Scheme::Oss => "oss",
             Scheme::Hdfs => "hdfs",
@@ -58,7 +62,8 @@ impl Scheme {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct StoreUri {
     pub scheme: Scheme,
-    /// Empty for local directories. For HDFS, the NameNode's `host:port` or a nameservice.
+    /// Empty for local directories. For HDFS, the NameNode's `host:port` or a nameservice. For Azure, `container` or
+    /// `container@host`.
     pub bucket: String,
     /// The path below the bucket, without leading or trailing slashes. For local directories, the absolute path.
     pub base: String,
@@ -75,13 +80,20 @@ impl StoreUri {
             }
         };
         let authority = rest.split('/').next().unwrap_or("");
-        if authority.contains('@') {
+        let is_azure = AZURE_SCHEMES.contains(&scheme);
+        let has_credential = if is_azure {
+            authority.contains(':') || rest.contains("?sig=") || rest.contains("&sig=")
+        } else {
+            authority.contains('@')
+        };
+        if has_credential {
             return Err(invalid_uri(scheme, "an address must not contain a credential; pass it as a secret property"));
         }
         let scheme = match scheme {
             "file" => Scheme::Local,
             "s3" | "s3a" => Scheme::S3,
             "cosn" | "cos" => Scheme::Cos,
+            _ if is_azure => Scheme::Azure,
             "gs" => Scheme::Gcs,
             "oss" => Scheme::Oss,
             "hdfs" => Scheme::Hdfs,
@@ -90,7 +102,7 @@ impl StoreUri {
             _ => {
                 return Err(invalid_uri(
                     text,
-                    "known schemes are file, s3 (s3a), cosn (cos), gs, oss, hdfs, ofs and mem",
+                    "known schemes are file, s3 (s3a), cosn (cos), abfss (abfs, az), gs, oss, hdfs, ofs and mem",
                 ));
             }
         };
@@ -106,6 +118,12 @@ impl StoreUri {
                 return Err(invalid_uri(text, "the port must be a number from 1 to 65535"));
             }
             (Scheme::Hdfs, split) => ("host", split.map_or(authority, |(host, _)| host)),
+            (Scheme::Azure, _) => match authority.split_once('@') {
+                Some((_, host)) if !is_account_host(host) => {
+                    return Err(invalid_uri(text, "expected abfss://CONTAINER@ACCOUNT.dfs.core.windows.net"));
+                }
+                split => ("container", split.map_or(authority, |(container, _)| container)),
+            },
             (Scheme::Ofs, _) => ("host", authority),
             (Scheme::Local | Scheme::S3 | Scheme::Cos | Scheme::Gcs | Scheme::Oss | Scheme::Memory, _) => {
                 ("bucket", authority)
@@ -123,6 +141,20 @@ impl StoreUri {
         Ok(StoreUri { scheme, bucket: authority.to_owned(), base: normalize_path(text, &rest[authority.len()..])? })
     }
 
+    /// Returns the name of the bucket, or of the Azure container.
+    pub fn bucket_name(&self) -> &str {
+        self.bucket.split_once('@').map_or(self.bucket.as_str(), |(container, _)| container)
+    }
+
+    /// Returns the host of the Azure storage account, if the address names one.
+    pub(crate) fn account_host(&self) -> Option<&str> {
+        self.bucket.split_once('@').map(|(_, host)| host)
+    }
+
+    pub(crate) fn account(&self) -> Option<&str> {
+        self.account_host()?.split('.').next()
+    }
+
     /// Returns the longest key that the store at `address` can hold, in bytes, if `key_bytes` exceeds that. Parses the
     /// address only for a long key.
     pub fn exceeded_key_limit(address: &str, key_bytes: usize) -> Option<usize> {
@@ -131,13 +163,23 @@ impl StoreUri {
         }
         let StoreUri { scheme, base, .. } = StoreUri::parse(address).ok()?;
         let limit = match scheme {
-            Scheme::S3 | Scheme::Cos | Scheme::Gcs | Scheme::Oss if base.is_empty() => OBJECT_KEY_BYTES_MAX,
-            Scheme::S3 | Scheme::Cos | Scheme::Gcs | Scheme::Oss => OBJECT_KEY_BYTES_MAX.saturating_sub(base.len() + 1),
+            Scheme::S3 | Scheme::Cos | Scheme::Gcs | Scheme::Oss | Scheme::Azure if base.is_empty() => {
+                OBJECT_KEY_BYTES_MAX
+            }
+            Scheme::S3 | Scheme::Cos | Scheme::Gcs | Scheme::Oss | Scheme::Azure => {
+                OBJECT_KEY_BYTES_MAX.saturating_sub(base.len() + 1)
+            }
             Scheme::Local => LOCAL_PATH_BYTES_MAX.saturating_sub(base.trim_end_matches('/').len() + 1),
             Scheme::Hdfs | Scheme::Ofs | Scheme::Memory => return None,
         };
         (key_bytes > limit).then_some(limit)
     }
+}
+
+fn is_account_host(host: &str) -> bool {
+    let is_label =
+        |label: &str| !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    host.contains('.') && host.split('.').all(is_label)
 }
 
 fn is_port(text: &str) -> bool {
@@ -189,6 +231,8 @@ mod tests {
         assert_eq!(normalized("s3a://b/p/q/").as_deref(), Ok("s3://b/p/q"));
         assert_eq!(normalized("cos://b-125/").as_deref(), Ok("cosn://b-125"));
         assert_eq!(normalized("hdfs://name-node:8020/a/").as_deref(), Ok("hdfs://name-node:8020/a"));
+        assert_eq!(normalized("abfs://c@a.dfs.test/p/").as_deref(), Ok("abfss://c@a.dfs.test/p"));
+        assert!(["az://c@a", "az://@a.test", "az://c@a@b.test"].iter().all(|text| normalized(text).is_err()));
         for invalid in ["hdfs:///a", "hdfs://:1/a", "hdfs://n:0", "hdfs://n:x", "hdfs://n:+1", "s3://b:1"] {
             assert!(normalized(invalid).is_err(), "{invalid} was accepted");
         }

@@ -73,13 +73,14 @@ impl Fallbacks {
     /// Returns the fallback for `file`. There is none if this client cannot read its store or its version is unknown.
     pub(crate) fn for_file(&self, file: &FileStatus) -> Option<Fallback> {
         let version = Fingerprint::parse(&file.fingerprint)?;
-        let StoreUri { scheme, bucket, base } = StoreUri::parse(&file.ufs_path).ok()?;
+        let location = StoreUri::parse(&file.ufs_path).ok()?;
+        let scheme = location.scheme;
         let find = |name: Option<&str>| {
             self.access.iter().find(|access| access.scheme == scheme.name() && access.bucket.as_deref() == name)
         };
-        let access = find(Some(&bucket)).or_else(|| find(None))?;
-        let key = Key::parse(&base).ok()?;
-        let uri = StoreUri { scheme, bucket, base: String::new() }.to_string();
+        let access = find(Some(location.bucket_name())).or_else(|| find(None))?;
+        let key = Key::parse(&location.base).ok()?;
+        let uri = StoreUri { base: String::new(), ..location }.to_string();
         let mut stores = self.stores.lock();
         let mount = MountId(file.mount_id.cast_unsigned());
         let (store, meter) = match stores.get(&(mount, uri.clone())) {

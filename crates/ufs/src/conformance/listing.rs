@@ -109,6 +109,11 @@ pub(super) async fn special_characters_in_names(store: Subject<'_>) -> Outcome {
         let written = store.put("back\\slash", "x").await;
         fails("writing a name with a backslash", written, |failure| matches!(failure, Failure::BadRequest { .. }))?;
     }
+    if store.capabilities().quirks.contains(types::Quirk::NoTrailingDots) {
+        names.retain(|name| !name.ends_with('.'));
+        let written = store.put("...", "x").await;
+        fails("writing a name that ends in a dot", written, |failure| matches!(failure, Failure::BadRequest { .. }))?;
+    }
     // HDFS forbids colons. A store may refuse a name, but must not alter it.
     match store.put("a:b", "a:b").await {
         Err(error) if store.capabilities().directories && matches!(error.failure(), Failure::BadRequest { .. }) => {}

@@ -1,8 +1,10 @@
-//! Metadata-accelerated COS buckets, which keep their metadata in CHDFS.
+//! Metadata-accelerated COS buckets, which keep their metadata in CHDFS, and Azure accounts with a hierarchical namespace.
 //!
 //! Such a bucket has real directories and an atomic rename, and lists only one directory per request. Reads, uploads
 //! and copies of files are the same as in any other bucket.
 
+use super::azure::hierarchy as data_lake;
+use super::provider::Protocol;
 use super::provider::Provider;
 use super::scan::Depth;
 use super::transport::text;
@@ -23,6 +25,9 @@ impl Bucket {
     }
 
     async fn detect(&self, verb: Verb) -> Result<bool, UfsError> {
+        if self.provider.protocol == Protocol::Blob {
+            return Box::pin(data_lake::detect(self, verb)).await;
+        }
         let root = Key::root();
         match self.bucket_call(verb, Method::HEAD, &root).send().await {
             Ok(response) => {
@@ -38,12 +43,23 @@ impl Bucket {
         }
     }
 
+    async fn create_directory(&self, dir: &Key) -> Result<(), UfsError> {
+        match self.provider.protocol {
+            Protocol::S3 => self.put_marker(dir).await,
+            Protocol::Blob => data_lake::create_directory(self, dir).await,
+        }
+    }
+
     /// Sends one rename request. The service may or may not honour `condition`.
     async fn send_rename(&self, from: &Key, to: &Key, condition: &Condition) -> Result<(), UfsError> {
         // The service decodes the source, so an unencoded `a%20b` would name `a b`.
         let (source, target) = (format!("/{}", self.encoded_path(&from.to_file())), to.to_file());
-        let call = self.call(Verb::Rename, Method::PUT, &target).query("rename", "");
-        match call.vendor_header("rename-source", source).send_if(super::condition::Mutation::Copy, condition).await {
+        let call = self.call(Verb::Rename, Method::PUT, &target);
+        let call = match self.provider.protocol {
+            Protocol::S3 => call.query("rename", "").vendor_header("rename-source", source),
+            Protocol::Blob => data_lake::rename(call, &source),
+        };
+        match call.send_if(super::condition::Mutation::Copy, condition).await {
             Err(error) if error.is_changed() => Err(self.error(Verb::Rename, to, Failure::AlreadyExists)),
             outcome => outcome.map(drop),
         }
@@ -60,11 +76,14 @@ impl Hierarchy for Bucket {
         let name = key.to_file();
         let head = if key.is_root() { None } else { self.head(verb, &name).await? };
         let Some(head) = head else {
-            // Unlike HEAD, a listing fails if the bucket itself is gone.
-            self.children(&key.to_dir(), None, 1).await?;
+            // Unlike HEAD, a listing fails if the bucket itself is gone. Azure's HEAD does too.
+            if key.is_root() || self.provider.protocol == Protocol::S3 {
+                self.children(&key.to_dir(), None, 1).await?;
+            }
             return Ok(key.is_root().then(|| ObjectInfo::dir(Key::root())));
         };
-        let is_dir = text(&head.headers, &Provider::COS.header("file-mode-dir")).is_some_and(|flag| flag != "false");
+        let is_dir = text(&head.headers, &Provider::COS.header("file-mode-dir")).is_some_and(|flag| flag != "false")
+            || data_lake::is_directory(&head.headers);
         Ok(Some(info(if is_dir { key.to_dir() } else { name }, &head.version)))
     }
 
@@ -80,7 +99,8 @@ impl Hierarchy for Bucket {
         if key.is_dir() && !self.children(key, None, 1).await?.entries.is_empty() {
             return Err(self.error(Verb::Delete, key, Failure::NotEmpty));
         }
-        match self.call(Verb::Delete, Method::DELETE, key).send().await {
+        let name = if self.provider.protocol == Protocol::Blob { key.to_file() } else { key.clone() };
+        match self.call(Verb::Delete, Method::DELETE, &name).send().await {
             Err(error) if error.is_not_found() => Ok(Removal::Missing),
             outcome => outcome.map(|_| Removal::Deleted),
         }
@@ -124,7 +144,7 @@ pub(super) async fn rename(store: &ObjectStore, from: &Key, to: &Key, replace: b
 /// Creates a directory unless it exists.
 pub(super) async fn make_dir(bucket: &Bucket, dir: &Key) -> Result<(), UfsError> {
     match bucket.entry(Verb::MakeDir, dir).await? {
-        None => bucket.put_marker(dir).await,
+        None => bucket.create_directory(dir).await,
         Some(found) if found.key.is_dir() => Ok(()),
         Some(_) => Err(bucket.error(Verb::MakeDir, dir, Failure::NotDirectory)),
     }
@@ -135,5 +155,5 @@ pub(super) async fn copy_dir(bucket: &Bucket, to: &Key) -> Result<ObjectVersion,
     if bucket.entry(Verb::Copy, to).await?.is_some() {
         return Err(bucket.error(Verb::Copy, to, Failure::AlreadyExists));
     }
-    bucket.put_marker(to).await.map(|()| version_of(ObjectInfo::dir(to.clone())))
+    bucket.create_directory(to).await.map(|()| version_of(ObjectInfo::dir(to.clone())))
 }

@@ -8,10 +8,11 @@ pub use new_object::CopyDirectives;
 
 use super::condition::Mutation;
 use super::multipart::{Multipart, PART_BYTES_MAX, Receipt, Target, is_conflict, part_bytes};
+use super::provider::Protocol;
 use super::request::{Call, Head};
 use super::s3::host_of;
 use super::transport::text;
-use super::{Bucket, ObjectStore, bare_tag, header_tag, xml};
+use super::{Bucket, ObjectStore, azure, bare_tag, header_tag, xml};
 use crate::error::{Failure, UfsError, Verb};
 use crate::headers::CONTENT_HEADERS;
 use crate::key::Key;
@@ -101,6 +102,9 @@ struct CopyJob<'a> {
 impl CopyJob<'_> {
     async fn run(&self) -> Result<ObjectVersion, UfsError> {
         let bucket = &self.store.bucket;
+        if bucket.provider.protocol == Protocol::Blob {
+            return Box::pin(self.as_blob()).await;
+        }
         let mut uploads = 0;
         while !bucket.copies_in_one_request(self.source.version.length) {
             uploads += 1;
@@ -111,6 +115,17 @@ impl CopyJob<'_> {
             }
         }
         self.in_one_request().await
+    }
+
+    /// Sends Copy Blob, which takes any size and keeps everything but the tags and the tier.
+    async fn as_blob(&self) -> Result<ObjectVersion, UfsError> {
+        let mut headers = self.storage_headers();
+        if self.reports_tags() {
+            headers.extend(self.tagging_header().await?);
+        }
+        let source = &self.source.version;
+        let call = with_source(self.store.bucket.call(Verb::Copy, Method::PUT, self.to).headers(&headers), source);
+        azure::copy::copy_blob(self.store, &call, self.condition, source.length).await
     }
 
     async fn in_one_request(&self) -> Result<ObjectVersion, UfsError> {
@@ -288,6 +303,10 @@ pub(super) async fn copy_part(
     }
     let call = with_source(target.part_call(number), &source);
     let call = call.vendor_header("copy-source-range", format!("bytes={}-{}", range.start, range.end - 1));
+    if bucket.provider.protocol == Protocol::Blob {
+        azure::copy::copy_block(&target.store, &call, range.end - range.start).await?;
+        return Ok(Receipt { number, tag: String::new(), crc32c: None });
+    }
     let send = || call.document::<xml::Stored>("CopyPartResult");
     let stored = policy.run(Verb::Copy, &target.key, RequestCost::Bytes(range.end - range.start), send).await;
     if stored.as_ref().is_err_and(UfsError::is_unsupported) {
@@ -308,7 +327,10 @@ pub(super) fn with_source<'a>(mut call: Call<'a>, source: &ObjectVersion) -> Cal
     }
     // COS names the source bucket by its host.
     let host = host_of(&bucket.url).filter(|host| bucket.provider.copies_by_host && host.starts_with(&bucket.name));
-    let origin = host.unwrap_or_else(|| format!("/{}", bucket.name));
+    let origin = match bucket.provider.protocol {
+        Protocol::S3 => host.unwrap_or_else(|| format!("/{}", bucket.name)),
+        Protocol::Blob => bucket.url.clone(),
+    };
     call.vendor_header("copy-source", format!("{origin}/{}", bucket.encoded_path(&Key::unchecked(&source.key))))
 }
 

@@ -2,6 +2,7 @@
 
 mod alibaba;
 mod aws_config;
+mod azure;
 mod cache;
 mod chain;
 mod cvm;
@@ -13,6 +14,7 @@ mod tests;
 
 pub(super) use alibaba::alibaba;
 pub(super) use aws_config::{AwsConfig, amazon_endpoint};
+pub(super) use azure::azure;
 pub(super) use cache::KeyCache;
 pub(super) use chain::NoKey;
 pub(super) use google::google;

@@ -1,9 +1,9 @@
 //! Bulk deletion of recorded object versions.
 
 use super::condition::Mutation;
-use super::provider::BulkDelete;
+use super::provider::{BulkDelete, Protocol};
 use super::request::is_addressable;
-use super::{Bucket, fail, header_tag, xml};
+use super::{Bucket, azure, fail, header_tag, xml};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::store::{Condition, Removal};
@@ -36,6 +36,9 @@ pub(super) async fn versions(
 
 /// Deletes the objects that [`fits_bulk`] accepts, and returns the failures by key.
 async fn bulk(bucket: &Bucket, objects: &[ObjectVersion]) -> Result<HashMap<String, Failure>, UfsError> {
+    if bucket.provider.protocol == Protocol::Blob {
+        return azure::batch::delete(bucket, objects).await;
+    }
     let mut elements = String::new();
     for object in objects.iter().filter(|object| fits_bulk(bucket, object)) {
         let tag = object.fingerprint.as_ref().and_then(header_tag).filter(|_| !bucket.has(Quirk::NoDeleteIfMatch));
@@ -71,7 +74,7 @@ async fn bulk(bucket: &Bucket, objects: &[ObjectVersion]) -> Result<HashMap<Stri
 
 /// Returns whether a bulk request can safely name the object. XML cannot carry control characters, and some servers
 /// trim element text, which would delete another key.
-fn fits_bulk(bucket: &Bucket, object: &ObjectVersion) -> bool {
+pub(super) fn fits_bulk(bucket: &Bucket, object: &ObjectVersion) -> bool {
     let key = format!("{}{}", bucket.prefix, object.key);
     bucket.provider.bulk_delete != BulkDelete::Unsupported
         && !object.key.is_empty()

@@ -51,6 +51,8 @@ pub(super) const CREDENTIAL_CODES: &[&str] = &[
     "InvalidSecurityToken",
     "SecurityTokenExpired",
     "AuthenticationRequired",
+    "AuthenticationFailed",
+    "InvalidAuthenticationInfo",
 ];
 /// Error codes that indicate that another endpoint or region serves the bucket.
 const WRONG_ENDPOINT_CODES: &[&str] = &[
@@ -61,7 +63,16 @@ const WRONG_ENDPOINT_CODES: &[&str] = &[
     "IllegalLocationConstraintException",
     "NoSuchUpload.Region",
 ];
-const BUCKET_CODES: &[&str] = &["NoSuchBucket", "InvalidBucketName", "InvalidBucketState", "AllAccessDisabled"];
+const BUCKET_CODES: &[&str] = &[
+    "NoSuchBucket",
+    "InvalidBucketName",
+    "InvalidBucketState",
+    "AllAccessDisabled",
+    "ContainerNotFound",
+    "ContainerBeingDeleted",
+    "FilesystemNotFound",
+    "AccountIsDisabled",
+];
 const FULL_CODES: &[&str] =
     &["QuotaExceeded", "XMinioStorageFull", "InsufficientStorage", "EntityTooLarge", "AccountProblem"];
 const BUSY_CODES: &[&str] = &[
@@ -74,6 +85,8 @@ const BUSY_CODES: &[&str] = &[
     "ConditionalRequestConflict",
     "PathConflict",
     "UploadConflict",
+    "ServerBusy",
+    "PendingCopyOperation",
 ];
 /// Error codes that are retried regardless of their status: the request was too slow or corrupted, or the server
 /// failed.
@@ -81,12 +94,20 @@ const TRANSIENT_CODES: &[&str] = &[
     "RequestTimeout",
     "UserNetworkTooSlow",
     "BadDigest",
+    "Crc64Mismatch",
+    "Md5Mismatch",
     "XAmzContentChecksumMismatch",
     "IncompleteBody",
     "InternalError",
     "ServiceUnavailable",
 ];
-const ARCHIVED_CODES: &[&str] = &["InvalidObjectState", "ObjectNotInActiveTierError", "RestoreAlreadyInProgress"];
+const ARCHIVED_CODES: &[&str] = &[
+    "InvalidObjectState",
+    "ObjectNotInActiveTierError",
+    "RestoreAlreadyInProgress",
+    "BlobArchived",
+    "BlobBeingRehydrated",
+];
 
 /// Classifies an error of OpenDAL or of the transport.
 pub(super) fn failure_of(error: &opendal::Error, redactor: &Redactor) -> Failure {
@@ -125,12 +146,17 @@ pub(super) fn classify_response(status: u16, refusal: &Refusal, redactor: &Redac
         _ if has_code(ARCHIVED_CODES) => {
             Failure::BadRequest { words: format!("{ARCHIVED} ({detail}); restore it in the store first") }
         }
-        ("ObjectLocked" | "FileImmutable" | "RetentionPolicyNotMet", _) => {
+        // Its status is 412, although the version is the expected one.
+        ("LeaseIdMissing", _) => {
+            Failure::BadRequest { words: format!("{LOCKED} ({detail}); wait until its lease ends, or break it") }
+        }
+        ("DirectoryIsNotEmpty", _) => Failure::NotEmpty,
+        ("FeatureNotYetSupportedForHierarchicalNamespaceAccounts", _) => Failure::Unsupported { words: detail },
+        ("ObjectLocked" | "FileImmutable" | "BlobImmutableDueToPolicy" | "RetentionPolicyNotMet", _) => {
             Failure::BadRequest { words: format!("{LOCKED} ({detail}); wait until its retention ends") }
         }
-        ("PreconditionFailed" | "FileAlreadyExists", _) | (_, 304 | 412) => {
-            Failure::Changed { expected: "the known version".into(), found: detail }
-        }
+        ("PreconditionFailed" | "FileAlreadyExists" | "BlobAlreadyExists" | "PathAlreadyExists", _)
+        | (_, 304 | 412) => Failure::Changed { expected: "the known version".into(), found: detail },
         ("NotImplemented" | "MethodNotAllowed", _) | (_, 405 | 501) => Failure::Unsupported { words: detail },
         ("NoSuchKey" | "NoSuchUpload", _) | (_, 404) => Failure::NotFound,
         ("AccessDenied", _) | (_, 401 | 403) => Failure::Refused { words: detail },

@@ -1,6 +1,8 @@
 //! The life cycle of a multipart upload, shared by writes and large copies. An upload that is dropped is aborted.
 
+use super::azure::blocks;
 use super::condition::Mutation;
+use super::provider::Protocol;
 use super::request::Call;
 use super::{Bucket, ObjectStore, bare_tag, xml};
 use crate::error::{Failure, UfsError, Verb};
@@ -49,11 +51,14 @@ pub(super) struct Target {
     verb: Verb,
     id: String,
     log: Option<Arc<dyn UploadLog>>,
+    /// The headers of the new object, for a store that takes them with the completion.
+    headers: HeaderMap,
 }
 
 /// The store's acknowledgement of a part.
 pub(super) struct Receipt {
     pub number: u64,
+    /// Empty for a block in Azure.
     pub tag: String,
     pub crc32c: Option<String>,
 }
@@ -75,11 +80,22 @@ impl Multipart {
         headers: HeaderMap,
         log: Option<Arc<dyn UploadLog>>,
     ) -> Result<Multipart, UfsError> {
-        let mut target = Target { store: store.clone(), key: key.clone(), verb, id: String::new(), log };
+        let mut target = Target { store: store.clone(), key: key.clone(), verb, id: String::new(), log, headers };
+        if store.bucket.provider.protocol == Protocol::Blob {
+            // Blocks cannot be aborted, so there is nothing to log.
+            let target = Arc::new(Target { id: blocks::new_upload_id(), log: None, ..target });
+            return Ok(Multipart {
+                target,
+                in_flight: JoinSet::new(),
+                receipts: Vec::new(),
+                part_count: 0,
+                is_open: true,
+            });
+        }
         // The task outlives a cancelled caller, so that the new upload is dropped and aborted instead of leaked.
         let task = tokio::spawn(async move {
             let Target { store, key, .. } = &target;
-            let call = store.bucket.call(verb, Method::POST, key).query("uploads", "").headers(&headers);
+            let call = store.bucket.call(verb, Method::POST, key).query("uploads", "").headers(&target.headers);
             let create = || call.document::<xml::Initiated>("InitiateMultipartUploadResult");
             let id = store.policy.run(verb, key, RequestCost::Metadata, create).await?.upload_id;
             if id.is_empty() {
@@ -159,6 +175,9 @@ impl Multipart {
     pub async fn complete(&self, condition: &Condition) -> Result<String, UfsError> {
         let call = self.completion_call();
         let response = call.send_if(Mutation::Complete, condition).await.map_err(|error| self.interpret(error))?;
+        if call.bucket.provider.protocol == Protocol::Blob {
+            return call.etag(response.headers());
+        }
         let stored: xml::Stored = call.parse("CompleteMultipartUploadResult", &response)?;
         Some(bare_tag(&stored.e_tag)).filter(|tag| !tag.is_empty()).ok_or_else(|| call.malformed("its ETag is empty"))
     }
@@ -166,7 +185,7 @@ impl Multipart {
     /// Learns from the error of a completion, and makes it final if a retry cannot succeed.
     fn interpret(&self, error: UfsError) -> UfsError {
         match error.failure() {
-            Failure::Busy { words } if words.starts_with(CONFLICT_CODE) => {
+            Failure::Busy { words } | Failure::BadRequest { words } if names_conflict(words) => {
                 self.target.error(Failure::Changed { expected: "no concurrent change".into(), found: words.clone() })
             }
             Failure::BadRequest { words } if words.starts_with("InvalidPart") && words.contains("same length") => {
@@ -185,6 +204,10 @@ impl Multipart {
     pub fn completion_call(&self) -> Call<'_> {
         assert_eq!(u64::try_from(self.receipts.len()), Ok(self.part_count), "a part is missing");
         let Target { store, key, verb, id, .. } = &*self.target;
+        if store.bucket.provider.protocol == Protocol::Blob {
+            let put = store.bucket.call(*verb, Method::PUT, key).headers(&self.target.headers);
+            return blocks::put_block_list(put, id, &self.receipts);
+        }
         let mut parts = String::new();
         for Receipt { number, tag, crc32c } in &self.receipts {
             let checksum = crc32c
@@ -237,13 +260,23 @@ impl Drop for Multipart {
 
 impl Target {
     pub fn existing(store: &ObjectStore, key: &Key, id: &str) -> Target {
-        Target { store: store.clone(), key: key.clone(), verb: Verb::Write, id: id.to_owned(), log: None }
+        Target {
+            store: store.clone(),
+            key: key.clone(),
+            verb: Verb::Write,
+            id: id.to_owned(),
+            log: None,
+            headers: HeaderMap::new(),
+        }
     }
 
     pub fn part_call(&self, number: u64) -> Call<'_> {
         let bucket = &self.store.bucket;
         let call = bucket.call(self.verb, Method::PUT, &self.key).headers(&bucket.options.customer_key);
-        call.query("partNumber", &number.to_string()).query("uploadId", &self.id)
+        match bucket.provider.protocol {
+            Protocol::S3 => call.query("partNumber", &number.to_string()).query("uploadId", &self.id),
+            Protocol::Blob => blocks::put_block(call, &self.id, number),
+        }
     }
 
     async fn abort(&self) -> Result<(), UfsError> {
@@ -266,6 +299,10 @@ impl Target {
 
 /// Aborts one upload. Succeeds if it no longer exists.
 pub(super) async fn abort(bucket: &Bucket, key: &Key, id: &str) -> Result<(), UfsError> {
+    // Azure expires uncommitted blocks by itself, and would take the request for the deletion of the blob.
+    if bucket.provider.protocol == Protocol::Blob {
+        return Ok(());
+    }
     let call = bucket.call(Verb::Delete, Method::DELETE, key).query("uploadId", id);
     if id.is_empty() || key.is_root() {
         // A store could take such a request for the deletion of the object or the bucket.
@@ -279,7 +316,11 @@ pub(super) async fn abort(bucket: &Bucket, key: &Key, id: &str) -> Result<(), Uf
 
 /// Returns whether a completion failed in a race, after which its condition may still hold for a new upload.
 pub(super) fn is_conflict(error: &UfsError) -> bool {
-    matches!(error.failure(), Failure::Changed { found, .. } if found.starts_with(CONFLICT_CODE))
+    matches!(error.failure(), Failure::Changed { found, .. } if names_conflict(found))
+}
+
+fn names_conflict(detail: &str) -> bool {
+    detail.starts_with(CONFLICT_CODE) || detail.starts_with(blocks::DISCARDED_CODE)
 }
 
 fn interrupted(error: &JoinError) -> Failure {

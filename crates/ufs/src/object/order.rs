@@ -4,6 +4,7 @@
 //! directory is trusted, one request tests how an unknown server sorts that directory.
 
 use super::Bucket;
+use super::provider::Protocol;
 use super::scan::{Depth, Listing};
 use crate::error::{Failure, UfsError};
 use crate::key::Key;
@@ -36,9 +37,10 @@ pub(super) enum Order {
 
 impl Bucket {
     pub(super) fn order(&self) -> Order {
+        let is_data_lake = self.provider.protocol == Protocol::Blob && self.is_accelerated.get() == Some(&true);
         if self.known_order.is_arbitrary.load(Ordering::Relaxed) {
             Order::Arbitrary
-        } else if self.has(Quirk::UnorderedListings) {
+        } else if self.has(Quirk::UnorderedListings) || is_data_lake {
             Order::Names
         } else {
             Order::Bytes

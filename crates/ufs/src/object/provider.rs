@@ -13,6 +13,7 @@ use types::{Quirk, Quirks};
 /// One vendor's variant of the S3 protocol, and the behaviour that the vendor documents.
 #[derive(Debug)]
 pub(super) struct Provider {
+    pub protocol: Protocol,
     pub header_prefix: &'static str,
     pub quirks: Quirks,
     /// The header that makes a write fail if the object exists.
@@ -42,6 +43,7 @@ pub(super) struct Provider {
     /// The vendor promises to accept parts of different sizes in one upload.
     pub accepts_uneven_parts: bool,
     pub part_bytes_min: u64,
+    pub part_bytes_max: u64,
     /// The largest object that one request copies.
     pub copy_bytes_max: u64,
     /// A copy names the bucket of its source by its host.
@@ -61,6 +63,14 @@ pub(super) struct Provider {
 pub(super) struct Header {
     pub name: &'static str,
     pub value: &'static str,
+}
+
+/// The form of listings, multipart uploads, copies and bulk deletes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Protocol {
+    S3,
+    /// Azure's; see [`super::azure`].
+    Blob,
 }
 
 /// How a store reports the outcome of DeleteObjects.
@@ -86,6 +96,7 @@ const SEAWEEDFS: [Quirk; 4] =
 impl Provider {
     /// An unknown S3-compatible server.
     pub const S3: Provider = Provider {
+        protocol: Protocol::S3,
         header_prefix: "x-amz-",
         quirks: Quirks::NONE,
         if_absent: Header { name: "if-none-match", value: "*" },
@@ -103,6 +114,7 @@ impl Provider {
         decompresses_objects: false,
         accepts_uneven_parts: false,
         part_bytes_min: 5 << 20,
+        part_bytes_max: super::multipart::PART_BYTES_MAX,
         copy_bytes_max: 5_000_000_000,
         copies_by_host: false,
         replace_directive: "REPLACE",
@@ -178,11 +190,25 @@ impl Provider {
         ..Provider::S3
     };
 
-    /// Returns the provider whose protocol a scheme uses, or `None` if that is not like S3's.
+    /// Headers keep their S3 names until they reach the transport.
+    pub const AZURE: Provider = Provider {
+        protocol: Protocol::Blob,
+        quirks: Quirks::NONE.with(Quirk::NoBackslashes).with(Quirk::NoTrailingDots),
+        accepts_crc32c: false,
+        part_bytes_min: 1 << 20,
+        part_bytes_max: 4000 << 20,
+        copy_bytes_max: u64::MAX,
+        kms_algorithm: None,
+        dual_kms_algorithm: None,
+        ..Provider::AWS
+    };
+
+    /// Returns the provider whose protocol a scheme uses, or `None` if it is not an object store.
     pub fn of_scheme(scheme: Scheme) -> Option<&'static Provider> {
         match scheme {
             Scheme::S3 => Some(&Provider::S3),
             Scheme::Cos => Some(&Provider::COS),
+            Scheme::Azure => Some(&Provider::AZURE),
             Scheme::Gcs => Some(&Provider::GCS),
             Scheme::Oss => Some(&Provider::OSS),
             Scheme::Local | Scheme::Hdfs | Scheme::Ofs | Scheme::Memory => None,

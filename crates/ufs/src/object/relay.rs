@@ -9,6 +9,7 @@ pub use part_writer::PartWriter;
 pub(super) use part_writer::{LiveBody, PartEtags};
 
 use super::multipart::{Multipart, Receipt, Target};
+use super::provider::Protocol;
 use super::write::ObjectWriter;
 use super::{ObjectStore, bare_tag, copy, headers};
 use crate::error::{Failure, UfsError, Verb};
@@ -36,6 +37,10 @@ impl ObjectStore {
         tagging: &str,
     ) -> Result<String, UfsError> {
         self.bucket.check_file_key(Verb::Write, key)?;
+        if self.bucket.provider.protocol == Protocol::Blob {
+            let words = "any other write to the blob would discard the parts of an open upload".to_owned();
+            return Err(self.bucket.error(Verb::Write, key, Failure::Unsupported { words }));
+        }
         let mut headers = self.content_request_headers(key, headers)?;
         headers.extend(self.tagging_header(key, tagging)?);
         headers.extend(self.bucket.options.new_object_headers());

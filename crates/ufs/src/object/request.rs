@@ -136,6 +136,12 @@ impl Call<'_> {
         xml::parse(root, response.body()).map_err(|reason| self.malformed(&reason))
     }
 
+    /// Returns the ETag header of a response, without quotes.
+    pub fn etag(&self, headers: &HeaderMap) -> Result<String, UfsError> {
+        let tag = text(headers, &ETAG).map(super::bare_tag).filter(|tag| !tag.is_empty());
+        tag.ok_or_else(|| self.malformed("it has no ETag"))
+    }
+
     pub fn malformed(&self, reason: &str) -> UfsError {
         let reason = self.bucket.redactor.redact(reason);
         self.error(Failure::Unreachable {

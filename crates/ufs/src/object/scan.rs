@@ -2,8 +2,10 @@
 //! be valid GooseFS paths.
 
 use super::order::Order;
+use super::provider::Protocol;
+use super::request::Call;
 use super::storage_class::StorageClasses;
-use super::{Bucket, fingerprint_of, xml};
+use super::{Bucket, azure, fingerprint_of, xml};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::name_order::{self, Position, Response};
@@ -134,12 +136,10 @@ impl Listing<'_> {
         let Listing { bucket, verb, prefix, depth } = *self;
         let full_prefix = format!("{}{prefix}", bucket.prefix);
         let mut call = bucket.bucket_call(verb, Method::GET, prefix);
-        let (start_name, next_name) = match bucket.provider.has_list_v2 {
-            true => {
-                call = call.query("list-type", "2");
-                ("start-after", "continuation-token")
-            }
-            false => ("marker", "marker"),
+        call = match bucket.provider.protocol {
+            Protocol::S3 if bucket.provider.has_list_v2 => call.query("list-type", "2"),
+            Protocol::S3 => call,
+            Protocol::Blob => call.query("restype", "container"),
         };
         if !full_prefix.is_empty() {
             call = call.query("prefix", &full_prefix);
@@ -148,14 +148,10 @@ impl Listing<'_> {
             call = call.query("delimiter", "/");
         }
         let max_keys = limit.clamp(MAX_KEYS_MIN, VERSION_BATCH_MAX);
-        call = call.query("encoding-type", "url").query("max-keys", &max_keys.to_string());
-        call = match position {
-            Position::Start => call,
-            Position::After(key) => call.query(start_name, &format!("{}{key}", bucket.prefix)),
-            Position::Token(token) => call.query(next_name, token),
+        let Response { mut entries, next } = match bucket.provider.protocol {
+            Protocol::S3 => list_objects(&call, position, max_keys).await?,
+            Protocol::Blob => Box::pin(azure::list::request(&call, position, max_keys)).await?,
         };
-        let (mut entries, next) =
-            parse(call.send().await?.body(), &bucket.classes).map_err(|reason| call.malformed(&reason))?;
         for entry in &mut entries {
             if !entry.key.starts_with(&full_prefix) {
                 return Err(call.malformed(&format!("the key {:?} is outside the listed prefix", entry.key)));
@@ -168,7 +164,6 @@ impl Listing<'_> {
             }
             entry.key.drain(..bucket.prefix.len());
         }
-        let next = next.map(Position::Token);
         if next.as_ref() == Some(position) {
             return Err(call.malformed("the listing does not advance"));
         }
@@ -193,6 +188,21 @@ impl name_order::Levels for Listing<'_> {
             response => response,
         }
     }
+}
+
+/// Sends `base`, which has the prefix and the delimiter, as ListObjects. Returns full keys.
+async fn list_objects(base: &Call<'_>, position: &Position, max_keys: usize) -> Result<Response, UfsError> {
+    let bucket = base.bucket;
+    let name = |in_v2| if bucket.provider.has_list_v2 { in_v2 } else { "marker" };
+    let call = base.clone().query("encoding-type", "url").query("max-keys", &max_keys.to_string());
+    let call = match position {
+        Position::Start => call,
+        Position::After(key) => call.query(name("start-after"), &format!("{}{key}", bucket.prefix)),
+        Position::Token(token) => call.query(name("continuation-token"), token),
+    };
+    let (entries, next) =
+        parse(call.send().await?.body(), &bucket.classes).map_err(|reason| call.malformed(&reason))?;
+    Ok(Response { entries, next: next.map(Position::Token) })
 }
 
 /// Adds the `entries` that follow `after` to the sorted `objects`.

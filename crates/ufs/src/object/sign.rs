@@ -1,5 +1,6 @@
 //! Signs every request to a bucket, so that OpenDAL's requests and ours share one credential and its refresh.
 
+mod azure;
 mod cos;
 mod recover;
 mod region;
@@ -34,6 +35,10 @@ pub(super) enum Signer {
     },
     Tencent(Arc<KeyCache<reqsign_tencent_cos::Credential>>),
     Google(Arc<KeyCache<reqsign_google::Token>>),
+    Azure {
+        keys: Arc<KeyCache<reqsign_azure_storage::Credential>>,
+        container: String,
+    },
 }
 
 /// The inputs of a signature that a refusal can correct.
@@ -64,6 +69,10 @@ impl Signer {
                 let key = keys.get().await.map_err(no_key)?;
                 cos::sign(parts, &key, attempt.time)
             }
+            Signer::Azure { keys, container } => {
+                let key = keys.get().await.map_err(no_key)?;
+                Box::pin(azure::sign(keys.context(), parts, &key, container)).await
+            }
             Signer::Google(keys) => {
                 let token = keys.get().await.map_err(no_key)?;
                 sensitive(&format!("Bearer {}", token.access_token)).map(|value| {
@@ -77,7 +86,7 @@ impl Signer {
     /// Returns the store's clock if signatures use the time of their [`Attempt`].
     fn clock(&self) -> Option<&Arc<StoreClock>> {
         match self {
-            Signer::Anonymous | Signer::V4 { keys: None, .. } | Signer::Google(_) => None,
+            Signer::Anonymous | Signer::V4 { keys: None, .. } | Signer::Google(_) | Signer::Azure { .. } => None,
             Signer::V4 { keys: Some(keys), .. } => Some(keys.clock()),
             Signer::Tencent(keys) => Some(keys.clock()),
         }
@@ -93,6 +102,7 @@ impl Signer {
             Signer::V4 { keys: Some(keys), .. } => keys.generation(),
             Signer::Tencent(keys) => keys.generation(),
             Signer::Google(keys) => keys.generation(),
+            Signer::Azure { keys, .. } => keys.generation(),
         }
     }
 
@@ -103,6 +113,7 @@ impl Signer {
             Signer::V4 { keys: Some(keys), .. } => keys.replace(generation).await,
             Signer::Tencent(keys) => keys.replace(generation).await,
             Signer::Google(keys) => keys.replace(generation).await,
+            Signer::Azure { keys, .. } => keys.replace(generation).await,
         }
     }
 }

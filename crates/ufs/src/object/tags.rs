@@ -1,5 +1,6 @@
 //! Reads and replaces the tags of an object or directory marker.
 
+use super::provider::Protocol;
 use super::request::Call;
 use super::transport::text;
 use super::{Bucket, xml};
@@ -13,18 +14,19 @@ pub(super) const NO_TAGS: &str = "this store has no object tags";
 
 impl Bucket {
     pub(super) async fn tags(&self, verb: Verb, key: &Key) -> Result<Tags, UfsError> {
-        let tagging: xml::Tagging = self.tagging_call(verb, Method::GET, key)?.document("Tagging").await?;
+        let tagging: xml::Tagging = self.tagging_call(verb, Method::GET, key)?.document(self.tags_element()).await?;
         Ok(tagging.tag_set.tags.into_iter().map(|tag| (tag.key, tag.value)).collect())
     }
 
     pub(super) async fn set_tags(&self, key: &Key, tags: &Tags) -> Result<(), UfsError> {
-        if tags.is_empty() {
+        if tags.is_empty() && self.provider.protocol == Protocol::S3 {
             return self.tagging_call(Verb::SetAttributes, Method::DELETE, key)?.send().await.map(drop);
         }
         let element = |(key, value): (&String, &String)| {
             format!("<Tag><Key>{}</Key><Value>{}</Value></Tag>", escape(key), escape(value))
         };
-        let document = format!("<Tagging><TagSet>{}</TagSet></Tagging>", tags.iter().map(element).collect::<String>());
+        let root = self.tags_element();
+        let document = format!("<{root}><TagSet>{}</TagSet></{root}>", tags.iter().map(element).collect::<String>());
         self.tagging_call(Verb::SetAttributes, Method::PUT, key)?.xml(document).send().await.map(drop)
     }
 
@@ -40,6 +42,17 @@ impl Bucket {
         if !self.provider.has_tags {
             return Err(self.error(verb, key, Failure::Unsupported { words: NO_TAGS.into() }));
         }
-        Ok(self.call(verb, method, key).query("tagging", ""))
+        let call = self.call(verb, method, key);
+        Ok(match self.provider.protocol {
+            Protocol::S3 => call.query("tagging", ""),
+            Protocol::Blob => call.query("comp", "tags"),
+        })
+    }
+
+    fn tags_element(&self) -> &'static str {
+        match self.provider.protocol {
+            Protocol::S3 => "Tagging",
+            Protocol::Blob => "Tags",
+        }
     }
 }

@@ -3,6 +3,7 @@
 use super::condition::Mutation;
 use super::multipart::{Multipart, Receipt, Target, is_conflict, part_bytes};
 use super::part::{Part, PartBuffer};
+use super::provider::Protocol;
 use super::read_back::SentBytes;
 use super::request::Head;
 use super::transport::{crc32c_of, crc64_of, text};
@@ -104,6 +105,7 @@ impl ObjectWriter {
     fn free_bytes(&self) -> usize {
         let index = self.upload.as_ref().filter(|_| self.may_grow_parts).map_or(0, Multipart::part_count);
         let size = part_bytes(self.initial_part_bytes, self.options.length_hint, index);
+        let size = size.min(self.store.bucket.provider.part_bytes_max);
         usize::try_from(size - self.buffer.length()).unwrap_or(usize::MAX)
     }
 
@@ -186,6 +188,8 @@ impl ObjectWriter {
         let is_intact = match (crc64_of(response), crc32c_of(response)) {
             (Some(crc), _) => crc == part.crc64,
             (None, Some(crc)) => crc == part.crc32c,
+            // The request had a checksum, which Azure always verifies.
+            (None, None) if self.store.bucket.provider.protocol == Protocol::Blob => true,
             (None, None) if part.length > MD5_BYTES_MAX => false,
             (None, None) => checksum::md5_of_stream(part.clone().into_stream()).await.as_ref() == Some(&tag),
         };
@@ -363,7 +367,12 @@ pub(super) async fn send_part(
         if crc64_of(response.headers()).is_some_and(|crc| crc != part.crc64) {
             return Err(call.error(Failure::Unreachable { words: format!("part {number} was corrupted in transit") }));
         }
-        text(response.headers(), &ETAG).map(str::to_owned).ok_or_else(|| call.malformed("it has no ETag"))
+        match call.bucket.provider.protocol {
+            Protocol::S3 => {
+                text(response.headers(), &ETAG).map(str::to_owned).ok_or_else(|| call.malformed("it has no ETag"))
+            }
+            Protocol::Blob => Ok(String::new()),
+        }
     };
     let tag = target.store.policy.run(Verb::Write, &target.key, RequestCost::Bytes(part.length), send).await?;
     Ok(Receipt {

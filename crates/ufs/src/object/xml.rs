@@ -6,8 +6,8 @@ use serde::de::DeserializeOwned;
 
 /// Parses a document whose root element is `root`. Without that check, any HTML page would parse as an empty result.
 pub(super) fn parse<T: DeserializeOwned>(root: &str, body: &[u8]) -> Result<T, String> {
-    // Stores send whitespace to keep the connection alive during a long request.
-    let text = std::str::from_utf8(body).map_err(|_| "it is not UTF-8")?.trim_start();
+    // Stores send whitespace to keep the connection alive during a long request. Azure sends a byte order mark.
+    let text = std::str::from_utf8(body).map_err(|_| "it is not UTF-8")?.trim_start_matches('\u{feff}').trim_start();
     let mut reader = quick_xml::Reader::from_str(text);
     loop {
         match reader.read_event() {

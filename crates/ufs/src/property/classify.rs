@@ -32,9 +32,9 @@ pub(crate) enum CredentialSource {
 }
 
 /// An unsupported option whose name contains one of these is refused. Domains and access points choose where data goes.
-const SECURITY_WORDS: &str = "accesskey access.key access.grants accesspoint acl auth. authentication cert credential \
-    custom.headers domain encrypt kerberos keytab kms oidc password protection proxy ranger role secret secur signer signing .sse \
-    ssl .sts tls token";
+const SECURITY_WORDS: &str = "accesskey access.key access.grants accesspoint account.key acl auth. authentication \
+    cert credential custom.headers domain encrypt kerberos keytab kms oidc password protection proxy ranger role \
+    secret secur signer signing .sse oauth .sas. ssl .sts tls token";
 /// Tuning options that contain a security word.
 const HARMLESS: [&str; 3] = ["ssl.channel.mode", "assumed.role.session.duration", "assumed.role.credentials.provider"];
 /// Prefixes of the Java connectors' other options, after the connector's own prefix.
@@ -69,6 +69,7 @@ pub fn property_prefixes(scheme: Scheme) -> &'static [&'static str] {
     match scheme {
         Scheme::S3 => &["goosefs.underfs.s3.", "s3a.", "aws.", "fs.s3a."],
         Scheme::Cos => &["fs.cosn.", "goosefs.underfs.cos."],
+        Scheme::Azure => &["fs.azure.", "goosefs.underfs.azure."],
         Scheme::Gcs => &["fs.gs.", "fs.gcs.", "goosefs.underfs.gcs."],
         Scheme::Oss => &["fs.oss."],
         Scheme::Hdfs => &["goosefs.underfs.hdfs.", "dfs.", "hadoop."],

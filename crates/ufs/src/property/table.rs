@@ -1,6 +1,6 @@
 //! The mount properties that take effect, under their GooseFS, S3A, Hadoop-COS and HDFS names.
 
-use crate::uri::Scheme::{self, Cos, Gcs, Hdfs, Ofs, Oss, S3};
+use crate::uri::Scheme::{self, Azure, Cos, Gcs, Hdfs, Ofs, Oss, S3};
 
 /// The value that one or more property names set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,6 +38,8 @@ pub(crate) enum Setting {
     BlockSize,
     FuseDir,
     Accelerated,
+    Account,
+    SasToken,
 }
 
 /// One property of a kind of store.
@@ -55,10 +57,17 @@ pub struct Property {
 const fn row(scheme: Scheme, setting: Setting, name: &'static str, meaning: &'static str) -> Property {
     let is_secret = matches!(
         setting,
-        Setting::KeyId | Setting::Key | Setting::Token | Setting::EncryptionKey | Setting::ProxyPassword
+        Setting::KeyId
+            | Setting::Key
+            | Setting::Token
+            | Setting::SasToken
+            | Setting::EncryptionKey
+            | Setting::ProxyPassword
     );
     Property { name, scheme, is_secret, meaning, setting }
 }
+
+pub(super) const AZURE_ACCOUNT: &str = "goosefs.underfs.azure.account";
 
 /// If several names of one setting are given, the first in this table wins.
 pub(super) const PROPERTIES: &[Property] = &[
@@ -197,6 +206,20 @@ pub(super) const PROPERTIES: &[Property] = &[
     row(Oss, Setting::ProxyPort, "fs.oss.proxy.port", "Port of the proxy."),
     row(Oss, Setting::ProxyUser, "fs.oss.proxy.username", "User name for the proxy."),
     row(Oss, Setting::ProxyPassword, "fs.oss.proxy.password", "Password for the proxy."),
+    row(Azure, Setting::Account, AZURE_ACCOUNT, "Storage account, if the address names none."),
+    row(Azure, Setting::Endpoint, "goosefs.underfs.azure.endpoint", "URL of the account's blob service."),
+    row(Azure, Setting::Key, "fs.azure.account.key", "Account key. Default: workload, then managed identity."),
+    row(Azure, Setting::SasToken, "fs.azure.sas.fixed.token", "SAS token, instead of an account key."),
+    row(
+        Azure,
+        Setting::Accelerated,
+        "fs.azure.account.hns.enabled",
+        "Whether the account has a hierarchical namespace. Default: detected.",
+    ),
+    row(Azure, Setting::PartSize, "fs.azure.write.request.size", "Initial size of blocks. Default: 8MB."),
+    row(Azure, Setting::PartsInFlight, "fs.azure.write.max.concurrent.requests", "Concurrent blocks per upload."),
+    row(Azure, Setting::ProxyHost, "goosefs.underfs.azure.proxy.host", "Host of an HTTP proxy."),
+    row(Azure, Setting::ProxyPort, "goosefs.underfs.azure.proxy.port", "Port of the proxy."),
     row(Ofs, Setting::FuseDir, "goosefs.underfs.ofs.fuse.dir", "Directory at which chdfs-fuse mounts the file system."),
     row(
         Hdfs,

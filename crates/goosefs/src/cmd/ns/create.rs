@@ -15,7 +15,7 @@ pub struct Args {
     /// Name of the namespace, which is mounted at /NAMESPACE
     #[arg(value_name = "NAMESPACE")]
     name: String,
-    /// The under store: a directory, or an s3://, cosn://, gs://, oss://, hdfs:// or ofs:// URI
+    /// The under store: a directory, or an s3://, cosn://, abfss://, gs://, oss://, hdfs:// or ofs:// URI
     #[arg(value_name = "UFS URI")]
     ufs_uri: String,
     #[command(flatten)]

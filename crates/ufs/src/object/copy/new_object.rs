@@ -7,9 +7,9 @@ use crate::key::Key;
 use crate::layered::RequestCost;
 use crate::object::condition::Mutation;
 use crate::object::multipart::{Multipart, part_bytes};
-use crate::object::provider::Provider;
+use crate::object::provider::{Protocol, Provider};
 use crate::object::write::ObjectWriter;
-use crate::object::{ObjectStore, bare_tag, info, xml};
+use crate::object::{ObjectStore, azure, bare_tag, info, xml};
 use crate::store::{Condition, ObjectInfo, WriteOptions, Writer};
 use crate::version::ObjectVersion;
 use async_trait::async_trait;
@@ -56,8 +56,25 @@ impl ObjectStore {
         if from == *to && !std::mem::replace(&mut directives.replaces_headers, true) {
             headers.extend(job.metadata_headers());
         }
+        let is_blob = self.bucket.provider.protocol == Protocol::Blob;
+        // Copy Blob can neither replace the headers nor keep the tags.
+        if is_blob && !directives.replaces_headers {
+            if directives.tagging.is_none() && job.reports_tags() {
+                headers.extend(job.tagging_header().await?);
+            }
+            let condition = condition.clone();
+            return Ok(Box::new(SingleCopy {
+                store: self.clone(),
+                source: source.clone(),
+                to: to.clone(),
+                headers,
+                condition,
+            }));
+        }
         // More stores enforce a condition on the completion of an upload than on a copy.
-        if source.length == 0 || (self.bucket.copies_in_one_request(source.length) && condition == Condition::Any) {
+        let is_single =
+            source.length == 0 || (self.bucket.copies_in_one_request(source.length) && condition == Condition::Any);
+        if is_single && !is_blob {
             // MinIO drops this header unless the request repeats it.
             if !directives.replaces_headers && job.source.headers.contains_key("expires") {
                 headers.extend(job.metadata_headers());
@@ -71,7 +88,7 @@ impl ObjectStore {
         if !directives.replaces_headers {
             headers.extend(job.metadata_headers());
         }
-        if directives.tagging.is_none() {
+        if directives.tagging.is_none() && (!is_blob || job.reports_tags()) {
             match job.tagging_header().await {
                 Err(error) if matches!(error.failure(), Failure::Unsupported { .. }) => {}
                 Err(error) if matches!(error.failure(), Failure::Refused { .. }) && !job.reports_tags() => {}
@@ -86,7 +103,9 @@ impl ObjectStore {
         }
         upload.drain_to(0).await?;
         // A store that ignores the condition on each part could have mixed two versions of the source.
-        head_of_version(self, source).await?;
+        if !is_blob {
+            head_of_version(self, source).await?;
+        }
         Ok(Box::new(ObjectWriter::completing(self, to, options, upload, source.length, false)))
     }
 }
@@ -123,6 +142,9 @@ impl Writer for SingleCopy {
     async fn finish(&mut self) -> Result<ObjectInfo, UfsError> {
         let SingleCopy { store, source, to, headers, condition } = &*self;
         let call = with_source(store.bucket.call(Verb::Copy, Method::PUT, to).headers(headers), source);
+        if store.bucket.provider.protocol == Protocol::Blob {
+            return Ok(info(to.clone(), &azure::copy::copy_blob(store, &call, condition, source.length).await?));
+        }
         let send = || async {
             store.bucket.check_condition(to, condition).await?;
             call.parse::<xml::Stored>("CopyObjectResult", &call.send_if(Mutation::Copy, condition).await?)

@@ -1,0 +1,162 @@
+//! List Blobs.
+
+use super::headers::storage_class;
+use super::time_ns;
+use crate::error::{Failure, UfsError};
+use crate::name_order::{Position, Response};
+use crate::object::request::Call;
+use crate::object::{fingerprint_of, xml};
+use crate::version::ObjectVersion;
+use opendal::raw::percent_decode_path;
+use serde::Deserialize;
+
+const ROOT: &str = "EnumerationResults";
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Enumeration {
+    blobs: Entries,
+    #[serde(default)]
+    next_marker: String,
+}
+
+#[derive(Deserialize)]
+struct Entries {
+    #[serde(default, rename = "Blob")]
+    blobs: Vec<Blob>,
+    #[serde(default, rename = "BlobPrefix")]
+    prefixes: Vec<Prefix>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Blob {
+    name: Name,
+    properties: Properties,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Prefix {
+    name: Name,
+}
+
+#[derive(Deserialize)]
+struct Name {
+    /// Set if the name has a character that XML cannot carry.
+    #[serde(default, rename = "@Encoded")]
+    is_encoded: bool,
+    #[serde(rename = "$text")]
+    text: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Properties {
+    #[serde(rename = "Content-Length")]
+    length: u64,
+    #[serde(rename = "Last-Modified")]
+    modified: String,
+    etag: String,
+    #[serde(default)]
+    access_tier: String,
+    #[serde(default)]
+    access_tier_inferred: String,
+    /// Empty without a hierarchical namespace.
+    #[serde(default)]
+    resource_type: String,
+}
+
+impl Name {
+    fn decode(self) -> String {
+        if self.is_encoded { percent_decode_path(&self.text) } else { self.text }
+    }
+}
+
+/// Sends `base`, which has the prefix and the delimiter, as a request for about `limit` entries. Returns full keys.
+pub(in crate::object) async fn request(
+    base: &Call<'_>,
+    position: &Position,
+    limit: usize,
+) -> Result<Response, UfsError> {
+    let bucket = base.bucket;
+    let after = if let Position::After(key) = position { Some(format!("{}{key}", bucket.prefix)) } else { None };
+    // The start is inclusive, so the response may repeat one entry.
+    let count = limit + usize::from(after.is_some());
+    let mut call = base.clone().query("comp", "list").query("maxresults", &count.to_string());
+    if let Some(after) = &after {
+        call = call.query("startFrom", &start_from(after));
+    } else if let Position::Token(token) = position {
+        call = call.query("marker", token);
+    }
+    let Enumeration { blobs: listed, next_marker } = match call.send().await {
+        Ok(response) => xml::parse(ROOT, response.body()).map_err(|reason| call.malformed(&reason))?,
+        // A hierarchical namespace may report a missing directory. A missing container is another error.
+        Err(error) if error.is_not_found() && bucket.is_accelerated.get() == Some(&true) => {
+            return Ok(Response { entries: Vec::new(), next: None });
+        }
+        Err(error) => return Err(error),
+    };
+    let mut entries = Vec::new();
+    for Blob { name, properties } in listed.blobs {
+        if properties.resource_type != "directory" {
+            let version = version_of(name.decode(), &properties);
+            let class = storage_class(&properties.access_tier).filter(|_| properties.access_tier_inferred != "true");
+            bucket.classes.record_listed(&version, class);
+            entries.push(version);
+        } else if bucket.is_accelerated.get() == Some(&false) {
+            let words = "the account has a hierarchical namespace; set fs.azure.account.hns.enabled=true".to_owned();
+            return Err(call.error(Failure::BadSetting { words }));
+        } else {
+            entries.push(directory(format!("{}/", name.decode())));
+        }
+    }
+    entries.extend(listed.prefixes.into_iter().map(|prefix| directory(prefix.name.decode())));
+    entries.retain(|entry| Some(&entry.key) != after.as_ref());
+    Ok(Response { entries, next: Some(next_marker).filter(|marker| !marker.is_empty()).map(Position::Token) })
+}
+
+/// Returns the name to start from. A position that ends in the highest code point skips a directory, but Azure does not
+/// allow that character. `0` is the one that follows the slash.
+fn start_from(after: &str) -> String {
+    let skipped = after.strip_suffix(char::MAX).and_then(|rest| rest.strip_suffix(['/', '.']));
+    skipped.map_or_else(|| after.to_owned(), |directory| format!("{directory}0"))
+}
+
+fn version_of(key: String, properties: &Properties) -> ObjectVersion {
+    let mtime_ns = time_ns(&properties.modified);
+    let fingerprint = fingerprint_of(Some(properties.etag.as_str()), mtime_ns, properties.length);
+    ObjectVersion { key, length: properties.length, mtime_ns, fingerprint, version_id: None }
+}
+
+fn directory(key: String) -> ObjectVersion {
+    ObjectVersion { key, length: 0, mtime_ns: None, fingerprint: None, version_id: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Unlike Azurite, Azure sends a byte order mark, and interleaves blobs and prefixes.
+    const LISTING: &str = "\u{feff}<?xml version=\"1.0\" encoding=\"utf-8\"?><EnumerationResults><Blobs>\
+        <BlobPrefix><Name> a%20+/</Name></BlobPrefix><Blob><Name>b</Name><Properties><Etag>0x1</Etag>\
+        <Last-Modified>Thu, 01 Jan 1970 00:00:01 GMT</Last-Modified><Content-Length>3</Content-Length></Properties></Blob>\
+        <BlobPrefix><Name Encoded=\"true\">c%EF%BF%BF%2F</Name></BlobPrefix></Blobs><NextMarker /></EnumerationResults>";
+
+    #[test]
+    fn names_are_decoded_only_if_azure_encoded_them() {
+        let listed = xml::parse::<Enumeration>(ROOT, LISTING.as_bytes()).expect("a listing").blobs;
+        let names: Vec<String> = listed.prefixes.into_iter().map(|prefix| prefix.name.decode()).collect();
+        assert_eq!(names, [" a%20+/", "c\u{ffff}/"]);
+        assert_eq!(version_of("b".into(), &listed.blobs[0].properties).mtime_ns, Some(1_000_000_000));
+    }
+
+    #[test]
+    fn fuzz_azure_listing() {
+        testkit::fuzz::fuzz("azure_listing", &[LISTING.as_bytes().to_vec()], |bytes| {
+            assert!(
+                xml::parse::<Enumeration>(ROOT, bytes).is_err() || String::from_utf8_lossy(bytes).contains("Blobs")
+            );
+        });
+    }
+}
