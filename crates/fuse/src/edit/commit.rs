@@ -171,6 +171,7 @@ impl<H: Host> Editor<'_, H> {
             Settlement::Repeat => self.changes.edit.reject_attempt(),
             Settlement::Finish => self.finish(current),
             Settlement::Adopt => self.adopt(current),
+            Settlement::Revert => self.revert(),
             Settlement::Diverge => {
                 Box::pin(self.complete_copy()).await?;
                 self.diverge();

@@ -56,6 +56,8 @@ pub(in crate::edit) enum Settlement {
     /// Keep showing the edit's content, although the current generation has other changes too. A mapping may still
     /// write back pages that lack those changes, and they must not count as changed back.
     Diverge,
+    /// The attempt has changed no byte. Stay with the base, for the same reason.
+    Revert,
     /// Only the content up to `from` is committed.
     Continue {
         from: u64,
@@ -77,14 +79,13 @@ impl Edit {
         if let Some(written) = self.locked_ranges(has_range_locks) {
             return Step::Rebase(written);
         }
-        let has_kept_length = length > 0 && length == self.base.length && length == current.length;
-        if !has_kept_length || current.patch_origin != self.base.patch_origin || self.expected != self.base.id {
-            return Step::Upload;
-        }
-        match self.kind {
-            Kind::Patch => Step::Merge,
-            Kind::Extension { .. } => Step::Revert,
-            Kind::Append { .. } | Kind::Replacement => Step::Upload,
+        let was_only_patched = current.patch_origin == self.base.patch_origin && current.length == self.base.length;
+        if was_only_patched && self.is_in_place(length) {
+            Step::Merge
+        } else if was_only_patched && self.is_unchanged(length) {
+            Step::Revert
+        } else {
+            Step::Upload
         }
     }
 
@@ -136,12 +137,55 @@ impl Edit {
             Settlement::Finish
         } else if self.is_in_place(length) {
             Settlement::Diverge
+        } else if self.is_unchanged(length) {
+            Settlement::Revert
         } else {
             Settlement::Adopt
         }
     }
 
+    /// Returns whether the only change is a truncation to the present length, as many programs make before `mmap`.
+    fn is_unchanged(&self, length: u64) -> bool {
+        length > 0 && length == self.base.length && self.kind == Kind::Extension { from: length }
+    }
+
     pub(super) fn is_in_place(&self, length: u64) -> bool {
         self.kind == Kind::Patch && length == self.base.length
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use types::ContainerId;
+
+    fn generation(number: u64, length: u64) -> Generation {
+        let id = ContainerId(number).file();
+        Generation { id, origin: id, patch_origin: id, length }
+    }
+
+    #[test]
+    fn an_overtaken_commit_of_no_change_stays_with_its_base() {
+        let base = generation(1, 4);
+        let mut edit = Edit::new(base);
+        edit.begin_truncation(4);
+        let attempt = Attempt { draft: generation(2, 4).id, origin: base.id, from: 4, end: 4, at: 4, is_merge: false };
+        assert!(matches!(edit.settlement(attempt, Outcome::Overtaken, generation(3, 4), 4), Settlement::Revert));
+    }
+
+    #[test]
+    fn a_write_after_a_moved_append_cannot_replace_the_other_hosts_data() {
+        let base = generation(1, 4);
+        let current = generation(3, 8);
+        let mut edit = Edit::new(base);
+        edit.set_data(4..6);
+        let attempt = Attempt { draft: current.id, origin: base.id, from: 4, end: 5, at: 7, is_merge: false };
+        let Settlement::Continue { from, expected } = edit.settlement(attempt, Outcome::Current, current, 6) else {
+            panic!("one byte is not committed");
+        };
+        edit.accept_attempt(from, expected);
+        assert!(matches!(edit.plan_draft(current, 6, false), Some(DraftPlan { basis: Basis::Append, from: 5 })));
+        edit.begin_write(0, b"x", false);
+        assert!(edit.plan_draft(current, 6, false).is_none());
     }
 }

@@ -21,6 +21,8 @@ const FAULTS: [Fault; 4] = [Fault::Crash, Fault::Timeout, Fault::Refusal, Fault:
 /// A second fault follows within this many steps, so that it often strikes the recovery from the first.
 const SECOND_FAULT_STEPS: u64 = 24;
 const TURNS_MAX: u32 = 10_000;
+/// A seed takes hundreds of runs, so it counts as several rounds.
+const ROUNDS_PER_SEED: u64 = 4;
 
 #[derive(Debug)]
 pub enum Request {
@@ -42,7 +44,7 @@ pub struct OpenFile {
 
 /// Runs `workload` on both mounts at once: for each seed, without faults and then with each fault at each step.
 pub fn explore(workload: impl AsyncFn(OpenFile)) {
-    for seed in 0..testkit::rounds(4) {
+    for seed in 0..testkit::rounds(4 * ROUNDS_PER_SEED).div_ceil(ROUNDS_PER_SEED) {
         let run = |faults: BTreeMap<u64, Fault>| {
             let world = World::new(seed, FIRST_CONTENT, faults.clone());
             catch_unwind(AssertUnwindSafe(|| interleave(world, &workload)))

@@ -86,6 +86,18 @@ fn append_entries_and_records_are_pinned() {
 }
 
 #[test]
+fn patch_entries_and_records_are_pinned() {
+    let file =
+        CreateFile { path: path("/a"), block_bytes: 4, recursive: true, mode: Mode::new(0o640), write_type: None };
+    let begin = BeginGeneration { file, condition: Condition::Generation(ContainerId(5)), headers: None };
+    let mut text = line("entry", &entry(Op::Native(NativeOp::BeginPatch(begin))));
+    let mut inode = Inode::clone(&World::native("/a!").status("/a").spot.inode);
+    inode.extend(|extension| extension.patch_origin = Some(ContainerId(5)));
+    text += &line("inode-patched", &inode);
+    expect_file!["../../../golden/patches.txt"].assert_eq(&text);
+}
+
+#[test]
 fn object_changes_are_pinned() {
     let changes = vec![
         ObjectChange::Deleted { path: path("/a"), generation: Some(ContainerId(5)) },
