@@ -15,6 +15,7 @@ import traceback
 from pathlib import Path
 
 LIBC = ctypes.CDLL(None, use_errno=True)
+MS_SYNC = 4
 # struct flock: type, whence, start, length and pid.
 FLOCK = struct.Struct("hhqqi4x")
 FLOCK_MODES = {"shared": fcntl.LOCK_SH, "exclusive": fcntl.LOCK_EX, "free": fcntl.LOCK_UN}
@@ -88,17 +89,32 @@ def fallocate(fd, mode, offset, length):
     libc("fallocate64", fd, mode, ctypes.c_int64(offset), ctypes.c_int64(length))
 
 
-def map_file(name):
+def map_file(name, is_writable=False):
     """Maps a file and closes it. Python's `mmap` would keep a copy of the descriptor."""
     LIBC.mmap.restype = ctypes.c_void_p
-    with open(name, "rb") as file:
+    protection = mmap.PROT_READ | (mmap.PROT_WRITE if is_writable else 0)
+    with open(name, "r+b" if is_writable else "rb") as file:
         size = os.fstat(file.fileno()).st_size
-        address = LIBC.mmap(None, ctypes.c_size_t(size), mmap.PROT_READ, mmap.MAP_SHARED, file.fileno(), None)
+        address = LIBC.mmap(None, ctypes.c_size_t(size), protection, mmap.MAP_SHARED, file.fileno(), None)
     mappings[name] = address, size
 
 
 def read_mapping(name):
     return ctypes.string_at(*mappings[name])
+
+
+def write_mapping(name, offset, data):
+    ctypes.memmove(mappings[name][0] + offset, data, len(data))
+
+
+def sync_mapping(name):
+    address, size = mappings[name]
+    libc("msync", ctypes.c_void_p(address), ctypes.c_size_t(size), MS_SYNC)
+
+
+def unmap(name):
+    address, size = mappings.pop(name)
+    libc("munmap", ctypes.c_void_p(address), ctypes.c_size_t(size))
 
 
 def begin_listing(name):
