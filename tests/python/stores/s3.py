@@ -31,6 +31,8 @@ def clean_environment():
     }
     return inherited | {
         "AWS_EC2_METADATA_DISABLED": "true",
+        "ALIBABA_CLOUD_ECS_METADATA_DISABLED": "true",
+        "NO_GCE_CHECK": "true",
         "AWS_CONFIG_FILE": os.devnull,
         "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
     }

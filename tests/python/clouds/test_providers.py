@@ -1,0 +1,118 @@
+"""Namespaces over `gs://` and `oss://`, against mocks."""
+
+import concurrent.futures
+import contextlib
+import getpass
+import io
+import random
+import subprocess
+
+import pytest
+from botocore.exceptions import ClientError
+
+from clouds.vendors import Gcs, Oss
+from conftest import eventually
+from fuse.mount import Mount, why_unavailable
+from s3.gateway import Endpoint, local_port
+from stores import conformance
+
+LARGE = random.Random(0).randbytes(9 << 20)
+both = pytest.mark.parametrize("vendor", [Gcs, Oss])
+
+
+@pytest.fixture
+def store(cluster, vendor):
+    with vendor() as store:
+        cluster.cli(*store.create_arguments("data"), "--wPolicy", "CACHE_THROUGH")
+        yield store
+
+
+@pytest.fixture(scope="module")
+def s3(running):
+    return Endpoint.create_key(running.cli, local_port(running), getpass.getuser()).client()
+
+
+@pytest.mark.full
+@both
+def test_the_store_conforms(vendor):
+    with vendor() as store:
+        found = conformance.capabilities(f"{store.uri}scratch", *store.flags())
+        assert ("conditionalDelete" in found) == (vendor is Gcs)
+        assert not store.objects
+
+
+@both
+def test_files_are_written_read_renamed_and_deleted(cluster, store):
+    name = "a b+é(1)%"
+    store.put(f"dir/{name}", b"outside")
+    fs = cluster.client()
+    assert fs.read_file(f"/data/dir/{name}") == b"outside"
+    fs.write_file("/data/dir/large", LARGE)
+    cluster.cli("fs", "mv", "/data/dir", "/data/moved")
+    assert store.contents() == {f"moved/{name}": b"outside", "moved/large": LARGE}
+    cluster.cli("fs", "rm", "-R", "/data/moved")
+    assert not store.objects and not store.uploads
+    assert not store.requests(where=lambda request: request.status == 400)
+
+
+@both
+def test_the_gateway_uploads_and_copies(store, s3):
+    s3.upload_fileobj(io.BytesIO(LARGE), "data", "large", {"Metadata": {"note": "two  spaces"}})
+    s3.copy_object(Bucket="data", Key="copy", CopySource="data/large", IfNoneMatch="*")
+    assert store.objects["copy"].metadata[f"{store.prefix}meta-note"] == "two  spaces"
+    s3.copy({"Bucket": "data", "Key": "large"}, "data", "parts")
+    assert store.contents() == dict.fromkeys(["large", "copy", "parts"], LARGE)
+
+
+@both
+def test_a_mount_appends(cluster, store, tmp_path):
+    if reason := why_unavailable():
+        pytest.skip(reason)
+    store.put("small", b"one\n")
+    store.put("large", LARGE)
+    with contextlib.closing(MOUNT) as mount:
+        subprocess.run("echo two >>small && echo two >>large", shell=True, cwd=mount.path, check=True)
+        eventually(lambda: store.contents() == {"small": b"one\ntwo\n", "large": LARGE + b"two\n"})
+
+
+@pytest.mark.parametrize(("vendor", "exists"), [(Gcs, False), (Gcs, True), (Oss, False)])
+def test_a_conditional_put_keeps_a_racing_write(store, s3, exists):
+    condition = {"IfMatch": store.put("key", b"old").etag} if exists else {"IfNoneMatch": "*"}
+    with concurrent.futures.ThreadPoolExecutor() as pool, store.hold("PutObject", "key") as held:
+        put = pool.submit(s3.put_object, Bucket="data", Key="key", Body=b"ours", **condition)
+        held.wait()
+        store.put("key", b"theirs")
+    with pytest.raises(ClientError, match="PreconditionFailed"):
+        put.result()
+    assert store.contents() == {"key": b"theirs"}
+
+
+@pytest.mark.parametrize("vendor", [Gcs])
+def test_a_delete_keeps_a_racing_write(cluster, store):
+    store.put("dir/key", b"old")
+    with store.hold("DeleteObject", "dir/key") as held:
+        delete = cluster.spawn("fs", "rm", "-R", "/data/dir")
+        held.wait()
+        store.put("dir/key", b"theirs")
+    delete.communicate(timeout=60)
+    assert store.contents() == {"dir/key": b"theirs"}
+
+
+@pytest.mark.parametrize("vendor", [Gcs])
+def test_tags_are_refused_by_a_store_without_them(store, s3):
+    store.put("key", b"content")
+    with pytest.raises(ClientError, match="tags"):
+        s3.put_object_tagging(Bucket="data", Key="key", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    with pytest.raises(ClientError, match="tags"):
+        s3.put_object(Bucket="data", Key="key", Body=b"tagged", Tagging="a=b")
+    assert not store.requests(where=lambda request: request.method == "PUT")
+    assert s3.get_object_tagging(Bucket="data", Key="key")["TagSet"] == []
+
+
+@pytest.mark.parametrize("vendor", [Oss])
+def test_an_object_that_a_bulk_delete_omits_fails_the_delete(cluster, store):
+    for name in ["a", "b", "locked"]:
+        store.put(f"dir/{name}", b"content")
+    store.locked = {"dir/locked"}
+    assert "FileImmutable" in cluster.run("fs", "rm", "-R", "/data/dir").stderr
+    assert list(store.contents()) == ["dir/locked"]
