@@ -151,7 +151,11 @@ class MockBucket(Proxy):
 
     def _list(self, query):
         prefix = query.get("prefix", "")
-        after = query.get("marker") or query.get("start-after") or bytes.fromhex(query.get("continuation-token", "")).decode()
+        after = (
+            query.get("marker")
+            or query.get("start-after")
+            or bytes.fromhex(query.get("continuation-token", "")).decode()
+        )
         entries = {}
         for key in sorted(key for key in self.objects if key.startswith(prefix)):
             found = self.objects[key]

@@ -1,7 +1,6 @@
 """Namespaces over `gs://` and `oss://`, against mocks."""
 
 import concurrent.futures
-import contextlib
 import getpass
 import io
 import random
@@ -65,13 +64,13 @@ def test_the_gateway_uploads_and_copies(store, s3):
 
 
 @both
-def test_a_mount_appends(cluster, store, tmp_path):
+def test_a_mount_appends(cluster, store):
     if reason := why_unavailable():
         pytest.skip(reason)
     store.put("small", b"one\n")
     store.put("large", LARGE)
-    with contextlib.closing(MOUNT) as mount:
-        subprocess.run("echo two >>small && echo two >>large", shell=True, cwd=mount.path, check=True)
+    with Mount(cluster) as mount:
+        subprocess.run(["sh", "-ec", 'cd "$0"; echo two >>small; echo two >>large', mount.path], check=True)
         eventually(lambda: store.contents() == {"small": b"one\ntwo\n", "large": LARGE + b"two\n"})
 
 
@@ -99,14 +98,14 @@ def test_a_delete_keeps_a_racing_write(cluster, store):
 
 
 @pytest.mark.parametrize("vendor", [Gcs])
-def test_tags_are_refused_by_a_store_without_them(store, s3):
+def test_tags_never_reach_a_store_without_them(store, s3):
     store.put("key", b"content")
-    with pytest.raises(ClientError, match="tags"):
-        s3.put_object_tagging(Bucket="data", Key="key", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    tags = [{"Key": "a", "Value": "b"}]
+    s3.put_object_tagging(Bucket="data", Key="key", Tagging={"TagSet": tags})
     with pytest.raises(ClientError, match="tags"):
         s3.put_object(Bucket="data", Key="key", Body=b"tagged", Tagging="a=b")
     assert not store.requests(where=lambda request: request.method == "PUT")
-    assert s3.get_object_tagging(Bucket="data", Key="key")["TagSet"] == []
+    assert s3.get_object_tagging(Bucket="data", Key="key")["TagSet"] == tags
 
 
 @pytest.mark.parametrize("vendor", [Oss])

@@ -24,7 +24,10 @@ def refused(store):
     return store.requests(where=lambda request: request.status in (301, 400, 403))
 
 
-@pytest.mark.parametrize(("vendor", "minutes", "warning"), [(S3, 20, "20 min behind"), (Gcs, -30, "30 min ahead"), (Oss, 40, "40 min behind")])
+@pytest.mark.parametrize(
+    ("vendor", "minutes", "warning"),
+    [(S3, 20, "20 min behind"), (Gcs, -30, "30 min ahead"), (Oss, 40, "40 min behind")],
+)
 def test_a_wrong_clock_is_corrected_and_reported(cluster, vendor, minutes, warning):
     with vendor() as store:
         store.skew = datetime.timedelta(minutes=minutes)

@@ -27,7 +27,8 @@ def clean_environment():
     inherited = {
         name: value
         for name, value in os.environ.items()
-        if not name.startswith(("GOOSEFS_", "AWS_", "AZURE_", "MINIO_")) and not name.lower().endswith("_proxy")
+        if not name.startswith(("GOOSEFS_", "AWS_", "AZURE_", "MINIO_", "GOOGLE_", "ALIBABA_", "OSS_"))
+        and not name.lower().endswith("_proxy")
     }
     return inherited | {
         "AWS_EC2_METADATA_DISABLED": "true",
