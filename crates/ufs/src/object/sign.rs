@@ -71,7 +71,7 @@ impl Signer {
             }
             Signer::Azure { keys, container } => {
                 let key = keys.get().await.map_err(no_key)?;
-                Box::pin(azure::sign(keys.context(), parts, &key, container)).await
+                Box::pin(azure::sign(keys.context(), parts, &key, container, attempt.time)).await
             }
             Signer::Google(keys) => {
                 let token = keys.get().await.map_err(no_key)?;
@@ -86,7 +86,8 @@ impl Signer {
     /// Returns the store's clock if signatures use the time of their [`Attempt`].
     fn clock(&self) -> Option<&Arc<StoreClock>> {
         match self {
-            Signer::Anonymous | Signer::V4 { keys: None, .. } | Signer::Google(_) | Signer::Azure { .. } => None,
+            Signer::Anonymous | Signer::V4 { keys: None, .. } | Signer::Google(_) => None,
+            Signer::Azure { keys, .. } => Some(keys.clock()),
             Signer::V4 { keys: Some(keys), .. } => Some(keys.clock()),
             Signer::Tencent(keys) => Some(keys.clock()),
         }

@@ -69,6 +69,22 @@ async fn cos_signs_as_reqsign_does() {
     assert_eq!(parts.headers, expected);
 }
 
+#[tokio::test]
+async fn azure_signs_as_reqsign_does_but_for_the_given_time() {
+    use reqsign_azure_storage::{Credential, RequestSigner};
+    let context = Context::new();
+    let key = Credential::SharedKey { account_name: "account".into(), account_key: "a2V5".into() };
+    let mut parts = request("a");
+    parts.uri = http::Uri::from_static("https://store.test/c/a%20b?comp=block&blockid=x%3D");
+    let mut expected = parts.clone();
+    RequestSigner::new().sign_request(&context, &mut expected, Some(&key), None).await.expect("a signature");
+    let time = Timestamp::parse_rfc2822(expected.headers["x-ms-date"].to_str().expect("ASCII")).expect("a date");
+    azure::sign(&context, &mut parts, &key, "c", time).await.expect("a signature");
+    assert_eq!(parts.headers[AUTHORIZATION], expected.headers[AUTHORIZATION]);
+    azure::sign(&context, &mut parts, &key, "c", Timestamp::default()).await.expect("a signature");
+    assert_eq!(parts.headers["x-ms-date"], "Thu, 01 Jan 1970 00:00:00 GMT");
+}
+
 #[test]
 fn only_amazons_public_endpoints_follow_a_region() {
     let region = Region::new("old", "");
