@@ -1,11 +1,13 @@
 """`goosefs runUfsTests` on a bucket. test_every_command.py runs it on a local directory."""
 
+import json
 import signal
 
 import pytest
 
 from stores import conformance
 from stores.cluster import store_flags
+from stores.quirks import is_conditional
 
 EXISTING = {"scratch/keep": b"the operator's data"}
 
@@ -48,3 +50,17 @@ def test_an_interrupted_run_removes_its_prefix(bucket, proxy):
 def test_a_missing_store_is_one_error(tmp_path):
     code, stdout, stderr = conformance.run(tmp_path / "missing")
     assert (code, stdout) == (1, "") and "does not exist" in stderr
+
+
+@pytest.mark.minio
+def test_refused_and_ignored_conditions_are_reported(bucket, proxy):
+    # Every check fails at once, which leaves only the probe.
+    proxy.refuse("PutObject", "*/*/")
+    proxy.respond("PutObject", where=lambda request: "if-match" in request.headers)
+    proxy.refuse(("CopyObject", "DeleteObject"), where=is_conditional, status=501, code="NotImplemented")
+    arguments = [f"s3://{bucket.name}", *store_flags(proxy.endpoint)]
+    report = json.loads(conformance.run(*arguments, "--json")[1])
+    assert report["quirks"] == ["no-put-if-match", "no-copy-if-absent", "no-copy-if-match", "no-delete-if-match"]
+    assert report["capabilities"]["exclusiveCreate"] and not report["capabilities"]["conditionalWrite"]
+    assert "Weaker guarantees:\n  changing a small file can overwrite" in conformance.run(*arguments)[1]
+    assert bucket.keys() == [] and not bucket.open_uploads()

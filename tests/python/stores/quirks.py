@@ -1,0 +1,93 @@
+"""Makes a `Proxy` behave like other stores, and reads the quirks that a cluster has recorded."""
+
+import gzip
+import json
+import re
+
+from conftest import eventually
+
+WRITES = ("PutObject", "CompleteMultipartUpload", "CopyObject", "DeleteObject")
+
+
+def is_conditional(request):
+    return "if-match" in request.headers or "if-none-match" in request.headers
+
+
+def match_only_unquoted_etags(proxy):
+    """As Ceph does."""
+
+    def is_quoted(request):
+        return '"' in request.headers.get("if-match", "")
+
+    return proxy.refuse(WRITES, where=is_quoted, status=412, code="PreconditionFailed")
+
+
+def refuse_conditions(proxy):
+    """As OSS does."""
+    return proxy.refuse(WRITES, where=is_conditional, status=400, code="NotImplemented")
+
+
+def refuse_part_copies(proxy):
+    """As GCS does."""
+    return proxy.refuse("UploadPartCopy", status=400, code="NotImplemented")
+
+
+def require_equal_parts(proxy):
+    """As R2 does, at the completion."""
+    uploads = {}
+
+    def is_uneven_completion(request):
+        parts = uploads.setdefault(request.query["uploadId"], {})
+        if request.operation == "CompleteMultipartUpload":
+            sizes = [size for _, size in sorted(parts.items())]
+            return len(set(sizes[:-1])) > 1 or sizes[-1] > sizes[0]
+        copied = re.fullmatch(r"bytes=(\d+)-(\d+)", request.headers.get("x-amz-copy-source-range", ""))
+        size = int(copied[2]) - int(copied[1]) + 1 if copied else request.request_bytes
+        parts[int(request.query["partNumber"])] = size
+        return False
+
+    message = b"All non-trailing parts must have the same length."
+    body = b"<Error><Code>InvalidPart</Code><Message>%s</Message></Error>" % message
+    operations = ("UploadPart", "UploadPartCopy", "CompleteMultipartUpload")
+    return proxy.respond(operations, where=is_uneven_completion, status=400, body=body)
+
+
+def decompress(proxy, bucket, key, headers):
+    """Serves an object decompressed, whole and with these headers unless the request accepts gzip, as GCS does."""
+
+    def rejects_gzip(request):
+        return "gzip" not in request.headers.get("accept-encoding", "")
+
+    headers = headers | {"ETag": "W/" + bucket.head(key)["ETag"]}
+    body = gzip.decompress(bucket.get(key))
+    return proxy.respond(("GetObject", "HeadObject"), key, rejects_gzip, headers=headers, body=body)
+
+
+def use_opaque_etags(proxy):
+    """Gives objects ETags that a writer cannot compute, as KMS encryption does. The server must ignore signatures."""
+    forward = proxy._forward
+
+    def reverse(text):
+        return re.sub("[0-9a-f]{32}", lambda found: found[0][::-1], text)
+
+    def in_document(body):
+        return re.sub(rb"<ETag>.*?</ETag>", lambda found: reverse(found[0].decode()).encode(), body)
+
+    def in_headers(headers):
+        names = ("etag", "if-match")
+        return [(name.lower(), reverse(value) if name.lower().endswith(names) else value) for name, value in headers]
+
+    def translate(method, target, headers, body):
+        status, headers, body = forward(method, target, dict(in_headers(headers.items())), in_document(body))
+        return status, in_headers(headers), in_document(body)
+
+    proxy._forward = translate
+
+
+def recorded(cluster):
+    stores = json.loads(cluster.cli("fsadmin", "doctor", "capabilities", "--json"))["capabilities"]
+    return {quirk for store in stores for quirk in store["quirks"]}
+
+
+def wait_until_recorded(cluster, *quirks):
+    eventually(lambda: recorded(cluster) == set(quirks), 60, f"the mount to record {quirks}")
