@@ -64,6 +64,11 @@ impl Objects for Folder {
     }
 
     async fn create(&self, name: &str, content: Bytes) -> Result<bool, Error> {
+        // Fencing depends on the condition, so one refusal by a proxy must not disable it for good.
+        if let Some(learned) = self.0.learned_quirks() {
+            learned
+                .remove(types::Quirks::NONE.with(types::Quirk::NoPutIfAbsent).with(types::Quirk::NoCompleteIfAbsent));
+        }
         let length_hint = Some(content.len() as u64);
         let options = WriteOptions { condition: Condition::Absent, length_hint, ..WriteOptions::default() };
         let key = self.key(name)?;

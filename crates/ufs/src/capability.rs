@@ -53,6 +53,11 @@ impl LearnedQuirks {
         Quirks::from_bits(self.0.load(Ordering::Relaxed))
     }
 
+    /// Makes the store try these features again.
+    pub fn remove(&self, quirks: Quirks) {
+        self.0.fetch_and(!quirks.bits(), Ordering::Relaxed);
+    }
+
     pub fn add(&self, quirks: Quirks) {
         self.0.fetch_or(quirks.bits(), Ordering::Relaxed);
     }

@@ -69,3 +69,4 @@ def test_an_append_with_a_lost_response_is_applied_once(mount, bucket, proxy, ap
     append(mount, b"line")
     assert lost.requests and bucket.get("log") == base + b"line"
     assert len(proxy.requests("CreateMultipartUpload")) == 1
+    assert proxy.requests("GetObject")[-1].response_bytes == len(b"line")
