@@ -73,7 +73,10 @@ impl FileSystem {
         loop {
             let changed = self.shared().lock_waiters.changed(inode);
             self.check_session(session).await?;
-            let conflict = self.handle.read(|read| meta::locks(read, inode)).await?.conflict(session, lock).cloned();
+            let conflict = match self.handle.read(|read| meta::locks(read, inode)).await?.conflict(session, lock) {
+                Some(held) => Some(held.clone()),
+                None => self.handle.read(|read| meta::fenced_conflict(read, inode, session, lock)).await?,
+            };
             if conflict.is_none() || Instant::now() >= deadline || timeout_at(deadline, changed).await.is_err() {
                 return Ok(conflict);
             }
@@ -134,8 +137,8 @@ impl FileSystem {
         Ok(status)
     }
 
-    /// Waits until a sealed draft of the file has been committed or discarded. Its writer may be a holder whose session
-    /// ended after the seal, and the commit must not overtake the next holder.
+    /// Waits until a sealed draft of the file has been committed or discarded. Its writer may have given up its lock
+    /// after a timeout, or lost it below [`meta::LEVEL_OPEN_FILES`], and the commit must not overtake the next holder.
     async fn wait_for_publication(&self, inode: InodeId) -> Result<(), Error> {
         let find = |read: &dyn Read| {
             let status = meta::by_inode(read, inode)?.map_or(Ok(None), |status| status.placed(read))?;

@@ -638,6 +638,7 @@ fn check_state_record(read: &dyn Read, key: &[u8], value: &Bytes) -> Result<(), 
             decode_record::<session::Session>(value).map(drop)
         }
         StateKey::InodeLocks => check_locks(read, key, value),
+        StateKey::Fence => check_fence(read, key, value),
         StateKey::RememberedRights => check_remembered(read, key, value),
         StateKey::RightsTable => {
             or_malformed(rights::table::parse_header_key(key))?;
@@ -653,6 +654,14 @@ fn check_remembered(read: &dyn Read, key: &[u8], value: &Bytes) -> Result<(), Au
         return Err(AuditError::Record("it has remembered rights whose table is missing".to_owned()));
     }
     decode_record::<rights::Remembered>(value).map(drop)
+}
+
+fn check_fence(read: &dyn Read, key: &[u8], value: &Bytes) -> Result<(), AuditError> {
+    let intent = or_malformed(crate::fence::parse_fence_key(key))?;
+    if read.get(Family::Intents, &crate::intent_key(intent))?.is_none() {
+        return Err(AuditError::Record("it keeps locks for a commit that has ended".to_owned()));
+    }
+    decode_record::<crate::fence::Fence>(value).map(drop)
 }
 
 fn check_locks(read: &dyn Read, key: &[u8], value: &Bytes) -> Result<(), AuditError> {

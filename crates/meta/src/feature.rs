@@ -42,6 +42,7 @@ impl Feature {
     pub const CAPABILITIES: Feature = Feature::new(LEVEL_STORES, "recorded store capabilities");
     pub const MORE_STORES: Feature = Feature::new(LEVEL_STORES, "Azure, GCS and OSS stores");
     pub const PATCHES: Feature = Feature::new(LEVEL_OPEN_FILES, "merges of changes in place");
+    pub const FENCES: Feature = Feature::new(LEVEL_OPEN_FILES, "locks that outlast their session");
 
     const fn new(level: u32, name: &'static str) -> Feature {
         Feature { level, name }

@@ -22,6 +22,7 @@ mod effect;
 mod entry;
 mod extension;
 mod feature;
+mod fence;
 mod freshness;
 mod index;
 mod invariants;
@@ -84,6 +85,7 @@ pub use effect::{Applied, Done, Effect};
 pub use entry::*;
 pub use extension::{Extension, Headers, Retired};
 pub use feature::Feature;
+pub use fence::fenced_conflict;
 pub use freshness::{FreshnessOp, LoadRange, NewNames};
 pub use job::*;
 pub use key::{

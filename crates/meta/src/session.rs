@@ -1,5 +1,6 @@
 //! Client sessions: their records, log entries and in-memory index. See `docs/design/0039-sessions.md`.
 
+use crate::fence::{Fence, parse_fence_key};
 use crate::key::{StateKey, malformed, parse_u64};
 use crate::lock::{InodeLocks, Lock, LockOwner, LockRange};
 use crate::native::NativeOp;
@@ -12,7 +13,7 @@ use smol_str::SmolStr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
-use types::InodeId;
+use types::{InodeId, IntentId};
 
 /// The id of a session, which its client chooses at random. Knowing the id is the permission to use the session, so it
 /// is never printed.
@@ -57,7 +58,8 @@ pub enum SessionOp {
     Lock { inode: InodeId, lock: Lock },
     /// Returns `Done::Inode` if the owner still has locks on the inode, and `Done::Nothing` otherwise.
     Unlock { inode: InodeId, owner: LockOwner, range: LockRange },
-    /// A seal or commit that fails if the session has ended. The commit of a sealed draft proceeds regardless.
+    /// A seal or commit that fails if the session has ended. The commit of a sealed draft proceeds regardless, and
+    /// from [`crate::LEVEL_OPEN_FILES`] on the session's locks stay in force until then.
     Fenced(NativeOp),
 }
 
@@ -105,13 +107,14 @@ pub(crate) struct SessionIndex {
     /// The keys of `by_inode` and of its values, ordered by session.
     holdings: BTreeSet<(SessionId, InodeId)>,
     pub lock_count: usize,
+    pub fences: BTreeMap<IntentId, Fence>,
 }
 
 impl SessionIndex {
     /// Builds the index. Cost: a scan of the sessions and locks.
     pub fn load(read: &dyn Read) -> Result<SessionIndex, StoreError> {
         let mut index = SessionIndex::default();
-        for prefix in [StateKey::Session, StateKey::InodeLocks] {
+        for prefix in [StateKey::Session, StateKey::InodeLocks, StateKey::Fence] {
             for_each_between(read, Family::State, (prefix.bytes(), &prefix.end()), |key, value| {
                 index.apply_change(key, Some(value))
             })?;
@@ -130,6 +133,12 @@ impl SessionIndex {
         } else if StateKey::InodeLocks.covers(key) {
             let locks = value.map(|value| InodeLocks::decode(value)).transpose()?;
             self.replace_locks(parse_locks_key(key)?, &locks.unwrap_or_default());
+        } else if StateKey::Fence.covers(key) {
+            let intent = parse_fence_key(key)?;
+            match value {
+                Some(value) => self.fences.insert(intent, Fence::decode(value)?),
+                None => self.fences.remove(&intent),
+            };
         }
         Ok(())
     }

@@ -639,6 +639,7 @@ impl<'r> Step<'_, 'r> {
     /// outcome is recorded, so the operation may run again.
     pub fn drop_intent(&mut self, intent: &Intent, decided: Option<Option<InodeId>>) -> Result<(), StoreError> {
         self.txn.delete(Family::Intents, intent_key(intent.id));
+        self.remove_fence(intent.id);
         if let Some(tree) = intent.tree() {
             (0..tree.page_count()).for_each(|page| self.txn.delete(Family::State, tree.page_key(intent.id, page)));
         }

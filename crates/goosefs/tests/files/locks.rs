@@ -175,19 +175,33 @@ async fn outlast(period: Duration) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_next_holder_waits_for_a_draft_that_was_sealed_before_its_session_ended() {
+    check_wait_for_sealed_draft(true).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_grant_waits_for_a_sealed_draft_that_names_no_session() {
+    check_wait_for_sealed_draft(false).await;
+}
+
+async fn check_wait_for_sealed_draft(is_fenced: bool) {
     let world = World::start().await;
     let (mount, proxy) = (&world.s3, &world.bucket.proxy);
     let inode = mount.write("file", "old").await.inode;
     let ((id, holder), (_, next)) = (open_session(mount, TIMEOUT).await, open_session(mount, TIMEOUT).await);
     assert!(is_granted(&holder, inode, &flock(true)).await);
     let mut draft = mount.draft("file", "newer", Begin::default()).await.expect("started");
-    draft.fence(id);
+    if is_fenced {
+        draft.fence(id);
+    }
     let (generation, held) = (draft.file(), proxy.inject(Rule::once(Fault::Late).method("PUT")));
     let committing = tokio::spawn(commit(draft));
     eventually(TIMEOUT, || proxy.hits(held) == 1);
     holder.close().await.expect("closed");
 
-    let mut locking = tokio::spawn(async move { granted_entry(&next, inode).await });
+    let mut locking = tokio::spawn(async move {
+        while next.conflict(inode, &flock(true), SHORT).await.expect("answered").is_some() {}
+        granted_entry(&next, inode).await
+    });
     tokio::time::timeout(SHORT / 4, &mut locking).await.expect_err("the grant waits for the commit");
     proxy.clear();
     committing.await.expect("no panic").expect("a sealed draft is committed");

@@ -85,6 +85,8 @@ state_keys! {
     RevokedCertificate b"revoked/" CREDENTIALS;
     Users b"users" TEAMS;
     Limits b"limits" TEAMS;
+    /// Followed by the intent id.
+    Fence b"fence/" FENCES;
 }
 
 impl StateKey {

@@ -2,7 +2,7 @@
 
 use crate::effect::{Done, Effect};
 use crate::entry::LEVEL_SESSIONS;
-use crate::lock::{HeldLock, InodeLocks, Lock, LockOwner, LockRange, check_lockable, locks, locks_key};
+use crate::lock::{HeldLock, InodeLocks, Lock, LockKind, LockOwner, LockRange, check_lockable, locks, locks_key};
 use crate::native::NativeOp;
 use crate::op::user::check_enabled;
 use crate::op::{NOTHING, native};
@@ -12,6 +12,7 @@ use crate::step::{Outcome, Step};
 use crate::store::Family;
 use crate::system::SystemDirectory;
 use crate::walk::OpError;
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use types::InodeId;
 
@@ -98,12 +99,14 @@ fn open(step: &mut Step<'_, '_>, id: SessionId, description: &str, timeout_ms: u
 
 fn close(step: &mut Step<'_, '_>, id: SessionId) -> Outcome {
     let sessions = &step.index.sessions;
+    let mut released = BTreeMap::new();
     for inode in sessions.locked_by(id) {
         let mut remaining = locks(step.read(), inode)?;
-        remaining.0.retain(|held| held.session != id);
+        released.insert(inode, InodeLocks(remaining.0.extract_if(.., |held| held.session == id).collect()));
         put_locks(step, inode, &remaining);
     }
     if sessions.open.contains_key(&id) {
+        step.pass_locks_to_fences(id, released);
         step.txn.delete(Family::State, session_key(id));
         step.effects.push(Effect::SessionEnded(id));
     }
@@ -118,7 +121,14 @@ fn lock(step: &mut Step<'_, '_>, session: SessionId, inode: InodeId, wanted: &Lo
     check_enabled(step, &step.caller.user)?;
     check_lockable(step.read(), step.caller, inode)??;
     let new = HeldLock { session, lock: *wanted, user: step.caller.user.clone() };
-    change_locks(step, session, inode, wanted.range, |locks| locks.acquire(new))
+    let is_fenced = step.index.sessions.fences.values().any(|fence| fence.conflict(inode, session, wanted).is_some());
+    change_locks(step, session, inode, wanted.range, |locks| {
+        // Any refused conversion of a `flock` drops the old lock.
+        if is_fenced && wanted.owner.kind == LockKind::Flock {
+            locks.release(session, wanted.owner, wanted.range);
+        }
+        !is_fenced && locks.acquire(new)
+    })
 }
 
 fn unlock(step: &mut Step<'_, '_>, session: SessionId, inode: InodeId, owner: LockOwner, range: LockRange) -> Outcome {
@@ -173,7 +183,15 @@ fn fenced(step: &mut Step<'_, '_>, session: SessionId, op: &NativeOp) -> Outcome
     if !is_past_seal(step, op)? {
         check_open(step, session)?;
     }
-    native::apply(step, op)
+    let done = native::apply(step, op)?;
+    if let NativeOp::Seal(container, _) = op
+        && let Some(resolved) = step.locate_container(*container)?
+        && let Some(draft) = &resolved.last().inode.extension().draft
+        && let Some((intent, _)) = &draft.sealed
+    {
+        step.add_fence(*intent, session);
+    }
+    Ok(done)
 }
 
 /// Returns whether `op` commits a draft that was sealed or committed earlier. Its object may be in the store by now, so

@@ -126,6 +126,7 @@ fn state_members(key: StateKey) -> BTreeSet<String> {
         StateKey::Session => members::<Session>(),
         StateKey::InodeLocks => members::<InodeLocks>(),
         StateKey::FormerPlace => members::<retention::FormerPlace>(),
+        StateKey::Fence => members::<fence::Fence>(),
         StateKey::Pinners => members::<Pinners>(),
         StateKey::Limits => members::<Limits>(),
         StateKey::WorkerOrders => members::<WorkerOrders>(),

@@ -164,16 +164,18 @@ fn a_sync_keeps_a_locked_file_and_its_directory() {
     assert_eq!(sync_all(&mut world), "");
 }
 
+fn begin_upload(world: &mut World, text: &str) -> ContainerId {
+    let write_type = Some(WriteType::CacheThrough);
+    let file = CreateFile { path: path(text), block_bytes: 4, recursive: true, mode: Mode::new(0o644), write_type };
+    let begin = NativeOp::Begin(BeginGeneration { file, condition: Condition::Any, headers: None });
+    let Ok(Done::Inode(draft)) = world.run(Op::Native(begin)).outcome else { panic!("the draft was refused") };
+    by_inode(&world.store, draft).unwrap().unwrap().spot.inode.container
+}
+
 #[test]
 fn a_draft_is_fenced_until_it_is_sealed() {
     let mut world = with_sessions("");
-    let [sealed, unsealed] = ["/a", "/b"].map(|text| {
-        let write_type = Some(WriteType::CacheThrough);
-        let file = CreateFile { path: path(text), block_bytes: 4, recursive: true, mode: Mode::new(0o644), write_type };
-        let begin = NativeOp::Begin(BeginGeneration { file, condition: Condition::Any, headers: None });
-        let Ok(Done::Inode(draft)) = world.run(Op::Native(begin)).outcome else { panic!("the draft was refused") };
-        by_inode(&world.store, draft).unwrap().unwrap().spot.inode.container
-    });
+    let [sealed, unsealed] = ["/a", "/b"].map(|text| begin_upload(&mut world, text));
     let seal = |container| SessionOp::Fenced(NativeOp::Seal(container, Completion::default()));
     let commit = |container| SessionOp::Fenced(NativeOp::Commit(container, Completion::default()));
     assert_eq!(run(&mut world, A, seal(sealed)), "ok");
@@ -181,6 +183,36 @@ fn a_draft_is_fenced_until_it_is_sealed() {
     world.run(Op::CloseStream(CloseStream { container: sealed, fingerprint: etag("new"), length: 0 }));
     let outcomes = [seal(unsealed), commit(unsealed), commit(sealed)].map(|op| run(&mut world, A, op));
     assert_eq!(outcomes, ["SessionEnded", "SessionEnded", "ok"]);
+}
+
+#[test]
+fn the_locks_of_an_ended_session_last_until_its_sealed_drafts_are_settled() {
+    for level in [LEVEL_OPEN_FILES - 1, LEVEL_OPEN_FILES] {
+        let mut world = with_sessions("/lock /other");
+        world.run(Op::RaiseRules(RaiseRules { version: level })).outcome.unwrap();
+        let [locked, other] = ["/lock", "/other"].map(|text| world.inode(text));
+        assert!(take(&mut world, A, locked, FLOCK));
+        let [committed, abandoned] = ["/a", "/b"].map(|text| begin_upload(&mut world, text));
+        for container in [committed, abandoned] {
+            assert_eq!(run(&mut world, A, SessionOp::Fenced(NativeOp::Seal(container, Completion::default()))), "ok");
+        }
+        let is_fenced = level == LEVEL_OPEN_FILES;
+        for _ in 0..2 {
+            run(&mut world, A, SessionOp::Close);
+            assert_eq!(fenced_conflict(&world.store, locked, B, &FLOCK).unwrap().is_some(), is_fenced);
+        }
+        assert!(take(&mut world, B, other, FLOCK));
+
+        world.run(Op::CloseStream(CloseStream { container: committed, fingerprint: etag("new"), length: 0 }));
+        assert_eq!(run(&mut world, A, SessionOp::Fenced(NativeOp::Commit(committed, Completion::default()))), "ok");
+        assert_eq!(take(&mut world, B, locked, FLOCK), !is_fenced);
+        let Ok(Done::Pending(intent)) = world.run(Op::Native(NativeOp::Abort(abandoned))).outcome else {
+            panic!("the draft was not sealed")
+        };
+        let settled = world.run(Op::Native(NativeOp::Settle(intent, None)));
+        assert_eq!(settled.effects.contains(&Effect::LocksChanged(locked)), is_fenced);
+        assert!(take(&mut world, B, locked, FLOCK));
+    }
 }
 
 /// Returns the path of a retained generation, and whether bob may reach it.
