@@ -139,7 +139,7 @@ async fn answer<T, R: Reply<T>>(
             if let Some(handle) = handle {
                 Box::pin(vfs.clone().release(handle)).await.ok();
             }
-            node.into_iter().for_each(|node| vfs.nodes.forget(node, 1));
+            node.into_iter().for_each(|node| vfs.forget(node, 1));
             error
         }
     };

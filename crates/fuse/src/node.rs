@@ -2,7 +2,7 @@
 //!
 //! The kernel keeps one page cache per node, so a node's content changes only through this mount's own writes, appends
 //! by other clients, and locks. Any other generation that was written elsewhere gets a new node, and open files keep
-//! the old one.
+//! the old one. The exceptions serve bind mounts; see `vfs::bound`.
 
 use crate::edit::{Edit, OpenEdit};
 use crate::nodes::inode_number;
@@ -160,10 +160,34 @@ impl Node {
         self.state.lock().invalidated = Some(Instant::now());
     }
 
+    pub fn is_closed_file(&self) -> bool {
+        let state = self.state.lock();
+        state.handles == 0 && is_regular(&state.entry)
+    }
+
+    pub fn is_inode_of(&self, entry: &Entry) -> bool {
+        entry.inode == self.inode && entry.status.created == self.created
+    }
+
+    /// Continues with any generation of the inode, unless the node is in use. Returns whether it could.
+    pub fn move_if_closed(&self, entry: &Arc<Entry>, requested: Instant) -> bool {
+        let mut state = self.state.lock();
+        let may_move = self.is_inode_of(entry) && state.handles == 0 && !state.is_editing;
+        if may_move && requested >= state.fetched {
+            state.entry = entry.clone();
+            state.fetched = requested;
+            state.link = Link::Current;
+            state.is_path_unverified = false;
+            state.has_stale_pages = true;
+            state.was_opened = false;
+        }
+        may_move
+    }
+
     /// Applies metadata that was requested at `requested`. Returns false if the metadata needs another node.
     pub fn update(&self, entry: &Arc<Entry>, requested: Instant) -> bool {
         let mut state = self.state.lock();
-        if entry.inode != self.inode || entry.status.created != self.created || state.link != Link::Current {
+        if !self.is_inode_of(entry) || state.link != Link::Current {
             return false;
         }
         if requested < state.fetched {
@@ -183,6 +207,10 @@ impl Node {
         }
         state.link == Link::Current
     }
+}
+
+pub(crate) fn is_regular(entry: &Entry) -> bool {
+    !entry.status.folder && entry.status.symlink.is_none()
 }
 
 /// Gives `target` the block locations of `source`, if it has none and both are the same version.

@@ -112,18 +112,29 @@ impl Nodes {
         node
     }
 
+    /// Makes a node id stand for the inode of `entry`, unless another one is open under it. Returns the id's node.
+    pub fn rebind(&self, id: INodeNo, entry: &Arc<Entry>, requested: Instant) -> Arc<Node> {
+        let mut table = self.table.lock();
+        if let Some(slot) = table.slots.get(&id)
+            && (slot.node.is_inode_of(entry) || !slot.node.is_closed_file())
+        {
+            return slot.node.clone();
+        }
+        let old = table.remove(id);
+        let parent = old.as_ref().map_or(INodeNo::ROOT, |old| old.node.state.lock().parent);
+        let node = Node::new(id, parent, entry.clone(), requested);
+        table.insert(node.clone(), old.map_or(0, |old| old.lookups));
+        node.state.lock().has_stale_pages = true;
+        node
+    }
+
     pub fn forget(&self, id: INodeNo, lookups: u64) {
         let mut table = self.table.lock();
         let is_restarted = table.is_restarted;
         let Some(slot) = table.slots.get_mut(&id).filter(|_| id != INodeNo::ROOT) else { return };
         slot.lookups = slot.lookups.saturating_sub(lookups);
         if slot.lookups == 0 && !(is_restarted && slot.node.state.lock().handles > 0) {
-            let (inode, bytes) = (slot.node.inode, slot.bytes);
-            table.slots.remove(&id);
-            table.bytes -= bytes;
-            if table.aliases.get(&inode) == Some(&id) {
-                table.aliases.remove(&inode);
-            }
+            table.remove(id);
         }
     }
 
@@ -173,7 +184,17 @@ impl Nodes {
 
 impl Table {
     fn newest(&mut self, inode: InodeId) -> Option<&mut Slot> {
-        self.slots.get_mut(self.aliases.get(&inode).unwrap_or(&inode_number(inode)))
+        let id = self.aliases.get(&inode).copied().unwrap_or(inode_number(inode));
+        self.slots.get_mut(&id).filter(|slot| slot.node.inode == inode)
+    }
+
+    fn remove(&mut self, id: INodeNo) -> Option<Slot> {
+        let slot = self.slots.remove(&id)?;
+        self.bytes -= slot.bytes;
+        if self.aliases.get(&slot.node.inode) == Some(&id) {
+            self.aliases.remove(&slot.node.inode);
+        }
+        Some(slot)
     }
 
     fn allocate_id(&mut self, inode: InodeId) -> INodeNo {

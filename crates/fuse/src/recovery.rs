@@ -13,7 +13,7 @@ use crate::node::{Node, State};
 use client::files::{Entry, SessionId};
 use log::Log;
 use prost::Message;
-use record::{MountRecord, NodeRecord, NumberRecord};
+use record::{AliasRecord, MountRecord, NodeRecord, NumberRecord};
 use std::collections::HashMap;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -65,6 +65,16 @@ impl Records {
     /// Returns the records of one kind with their ids.
     pub fn values<T: Message + Default>(&self, kind: Kind) -> io::Result<Vec<(u64, T)>> {
         self.log.values(kind)
+    }
+
+    pub fn value<T: Message + Default>(&self, kind: Kind, id: u64) -> Option<T> {
+        self.log.value(kind, id)
+    }
+
+    /// Records the file that a node stands for, until the kernel forgets the node.
+    pub fn save_alias(&self, node: &Node) {
+        let record = AliasRecord { inode: node.inode.0, path: node.path().to_string() };
+        self.write([Change::put(Kind::Alias, node.id.0, &record)]);
     }
 
     /// Brings the records of a node up to date, atomically with `other`. The caller holds the node's state.

@@ -2,9 +2,11 @@
 
 mod acl;
 mod attributes;
+mod bound;
 mod cache;
 mod followers;
 mod identity;
+mod link;
 mod list;
 mod locks;
 mod lost_writes;
@@ -17,6 +19,7 @@ mod passthrough;
 mod paths;
 mod permissions;
 mod read;
+mod refusals;
 mod rename;
 mod reopen;
 mod restore;
@@ -52,6 +55,7 @@ use client::files::{Entry, Files};
 use client::guard::Guard;
 use fuser::{Errno, InitFlags};
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -80,6 +84,9 @@ pub(crate) struct Vfs {
     recent_names: cache::RecentNames,
     open_predictor: cache::OpenPredictor,
     reopens: reopen::Reopens,
+    refusals: refusals::Refusals,
+    /// The inodes whose creator is recorded.
+    created_inodes: Mutex<BTreeSet<u64>>,
     guard: Guard,
     lost_writes: Mutex<LostWritesRecord>,
     /// The sources of renames in progress.
@@ -111,6 +118,8 @@ impl Vfs {
             recent_names: cache::RecentNames::default(),
             open_predictor: cache::OpenPredictor::default(),
             reopens: reopen::Reopens::default(),
+            refusals: refusals::Refusals::default(),
+            created_inodes: Mutex::default(),
             guard: Guard::default(),
             lost_writes: Mutex::default(),
             moving: watch::Sender::default(),

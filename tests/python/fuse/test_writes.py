@@ -291,7 +291,7 @@ def test_attributes_reach_other_mounts(scratch, start_scratch):
 
 def test_conventional_errors(scratch):
     path = scratch / "f"
-    path.touch()
+    scratch.sh("touch f")
     os.setxattr(path, "user.a", b"1")
     with open(path) as first, open(path) as second:
         fcntl.flock(first, fcntl.LOCK_EX)

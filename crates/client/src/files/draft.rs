@@ -179,6 +179,12 @@ impl Draft {
         self.data.accepted_bytes()
     }
 
+    /// Returns the draft's entry, which has the owner, group, mode and ACL that a new file will get.
+    #[doc(hidden)]
+    pub fn entry(&self) -> &Entry {
+        &self.entry
+    }
+
     /// Returns the id of the new generation.
     pub fn file(&self) -> FileId {
         self.entry.status.file

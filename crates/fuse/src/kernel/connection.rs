@@ -104,6 +104,11 @@ impl Connection {
         spawn_blocking(move || drop(notifier.wait().inval_inode(id, 0, 0)))
     }
 
+    /// Raises the length that the kernel has for a file. Never blocks, because it stores no page.
+    pub fn extend(&self, id: INodeNo, length: u64) {
+        self.notifier.get().map(|notifier| notifier.store(id, length, &[]));
+    }
+
     /// Makes the next use of each name a lookup, if the kernel can (Linux 6.2). It waits for the directories' locks.
     pub fn expire_names(&self, names: Vec<(INodeNo, String)>) -> JoinHandle<()> {
         let notifier = self.notifier.clone();

@@ -38,11 +38,13 @@ impl Filesystem for Kernel {
 
     fn forget(&self, _: &Request, id: INodeNo, lookups: u64) {
         let _runtime = self.runtime.enter();
-        self.vfs.nodes.forget(id, lookups);
+        self.vfs.forget(id, lookups);
     }
 
     fn getattr(&self, request: &Request, id: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        self.serve(request, "getattr", reply, |vfs, caller| async move { vfs.getattr(caller, id).await });
+        self.serve(request, "getattr", reply, |vfs, caller| async move {
+            vfs.with_current_node(caller, id, Box::pin(vfs.getattr(caller, id))).await
+        });
     }
 
     fn setattr(
@@ -65,11 +67,15 @@ impl Filesystem for Kernel {
         reply: ReplyAttr,
     ) {
         let set = SetAttributes { mode: mode.map(permissions), uid, gid, size, atime, mtime, handle };
-        self.serve(request, "setattr", reply, |vfs, caller| async move { vfs.setattr(caller, id, set).await });
+        self.serve(request, "setattr", reply, |vfs, caller| async move {
+            vfs.with_current_node(caller, id, Box::pin(vfs.setattr(caller, id, set))).await
+        });
     }
 
     fn access(&self, request: &Request, id: INodeNo, mask: AccessFlags, reply: ReplyEmpty) {
-        self.serve(request, "access", reply, |vfs, caller| async move { vfs.access(caller, id, mask.bits()).await });
+        self.serve(request, "access", reply, |vfs, caller| async move {
+            vfs.with_current_node(caller, id, Box::pin(vfs.access(caller, id, mask.bits()))).await
+        });
     }
 
     fn readlink(&self, request: &Request, id: INodeNo, reply: ReplyData) {
@@ -119,8 +125,9 @@ impl Filesystem for Kernel {
         });
     }
 
-    fn link(&self, _: &Request, _: INodeNo, _: INodeNo, _: &OsStr, reply: ReplyEntry) {
-        reply.error(Errno::EPERM);
+    fn link(&self, request: &Request, id: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let name = name.to_owned();
+        self.serve(request, "link", reply, |vfs, caller| async move { vfs.link(caller, id, parent, &name).await });
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -281,17 +288,14 @@ impl Filesystem for Kernel {
         }
         let name = name.to_owned();
         self.serve(request, "getxattr", reply, |vfs, caller| async move {
-            Ok((vfs.getxattr(caller, id, &name).await?, size))
+            Ok((vfs.with_current_node(caller, id, Box::pin(vfs.getxattr(caller, id, &name))).await?, size))
         });
     }
 
     fn listxattr(&self, request: &Request, id: INodeNo, size: u32, reply: ReplyXattr) {
-        self.serve(
-            request,
-            "listxattr",
-            reply,
-            |vfs, caller| async move { Ok((vfs.listxattr(caller, id).await?, size)) },
-        );
+        self.serve(request, "listxattr", reply, |vfs, caller| async move {
+            Ok((vfs.with_current_node(caller, id, Box::pin(vfs.listxattr(caller, id))).await?, size))
+        });
     }
 
     fn setxattr(
@@ -312,14 +316,14 @@ impl Filesystem for Kernel {
         };
         let (name, value) = (name.to_owned(), value.to_vec());
         self.serve(request, "setxattr", reply, |vfs, caller| async move {
-            vfs.change_xattr(caller, id, &name, Some((&value, mode))).await
+            vfs.with_current_node(caller, id, Box::pin(vfs.change_xattr(caller, id, &name, Some((&value, mode))))).await
         });
     }
 
     fn removexattr(&self, request: &Request, id: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let name = name.to_owned();
         self.serve(request, "removexattr", reply, |vfs, caller| async move {
-            vfs.change_xattr(caller, id, &name, None).await
+            vfs.with_current_node(caller, id, Box::pin(vfs.change_xattr(caller, id, &name, None))).await
         });
     }
 

@@ -41,6 +41,10 @@ pub(crate) enum Kind {
     /// that everybody can write, and now refuses to start instead.
     MountWithAcls = 11,
     LostWrites = 12,
+    /// By node id.
+    Alias = 13,
+    /// By inode number.
+    Creation = 14,
 }
 
 #[derive(Message)]
@@ -123,6 +127,10 @@ impl Log {
                 Err(_) => segment.length_max += GROWTH_BYTES,
             }
         }
+    }
+
+    pub fn value<T: Message + Default>(&self, kind: Kind, id: u64) -> Option<T> {
+        T::decode(&self.state.lock().0.get(&(kind as u32, id))?[..]).ok()
     }
 
     pub fn values<T: Message + Default>(&self, kind: Kind) -> io::Result<Vec<(u64, T)>> {

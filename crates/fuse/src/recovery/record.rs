@@ -50,6 +50,27 @@ pub(crate) struct NodeRecord {
     pub number: u64,
 }
 
+/// A node whose id does not tell its inode, or that is known to be bound. The kernel may never look it up again.
+#[derive(Message)]
+pub(crate) struct AliasRecord {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    #[prost(string, tag = "2")]
+    pub path: String,
+}
+
+/// A file that its creator may link.
+#[derive(Message)]
+pub(crate) struct CreationRecord {
+    #[prost(uint32, tag = "1")]
+    pub process: u32,
+    /// The last `link` that began to commit, and its draft.
+    #[prost(uint64, tag = "2")]
+    pub link_request: u64,
+    #[prost(int64, tag = "3")]
+    pub link_draft: i64,
+}
+
 /// A call that failed with `ESTALE`, and that the kernel is about to retry.
 #[derive(Message)]
 pub(crate) struct ReopenRecord {
@@ -60,6 +81,9 @@ pub(crate) struct ReopenRecord {
     pub node_id: u64,
     #[prost(message, optional, tag = "3")]
     pub node: Option<NodeRecord>,
+    /// The refused request, until that lookup.
+    #[prost(uint64, tag = "4")]
+    pub request: u64,
 }
 
 /// The fields of an [`crate::edit::Edit`]. The end of its data is the length of its spool file.

@@ -5,6 +5,7 @@ use crate::budget::length_of;
 use crate::edit::Editor;
 use crate::error::{Result, errno, inode_errno};
 use crate::node::{Link, Node};
+use crate::nodes::inode_of;
 use crate::process::Caller;
 use client::FileSystem;
 use client::files::{Change, Entry, Lookup, Time};
@@ -52,7 +53,17 @@ impl Vfs {
             self.follow_appends(&self.client(caller), node).await;
             return Ok(());
         }
-        self.refresh(&self.client(caller), node).await
+        let mut renewed = self.refresh(&self.client(caller), node).await;
+        if renewed.is_ok() && node.is_closed_file() {
+            renewed = match node.link() {
+                Link::Current => Ok(()),
+                Link::Superseded => Box::pin(self.follow_rewrite(caller, node)).await,
+                Link::Unlinked => Box::pin(self.check_not_replaced(caller, node)).await,
+                Link::Removed => Err(Errno::ESTALE),
+            };
+        }
+        // The kernel does not retry the permission check of a retry.
+        if renewed == Err(Errno::ESTALE) && self.is_reopen(caller, node) { Ok(()) } else { renewed }
     }
 
     /// Looks for appends by other clients to an open file. Reads do this too, so it must not depend on a master.
@@ -101,7 +112,11 @@ impl Vfs {
         let Some(right) = u8::try_from(mask).ok().filter(|bits| *bits != 0).and_then(Right::from_bits) else {
             return Ok(());
         };
-        let status = &self.fetch(caller, &node, right, false).await?.status;
+        let fetched = self.fetch(caller, &node, right, false).await;
+        if matches!(fetched, Err(Errno::ESTALE)) && node.is_closed_file() {
+            self.note_refusal(caller, id).await;
+        }
+        let status = &fetched?.status;
         // The master grants the superuser everything, but execution needs an execute bit.
         let is_executable = status.folder || status.mode.bits() & 0o111 != 0;
         if mask & libc::X_OK == 0 || is_executable { Ok(()) } else { Err(Errno::EACCES) }
@@ -167,6 +182,9 @@ impl Vfs {
     /// once, and `stat` gets the real inode number from `getattr`.
     pub(super) fn entry_attributes(&self, node: &Node) -> Attributes {
         let mut attributes = self.announce(node);
+        if inode_of(node.id).is_none() {
+            self.records.save_alias(node);
+        }
         if attributes.attr.ino != node.id {
             (attributes.attr.ino, attributes.attr_ttl) = (node.id, Duration::ZERO);
         }

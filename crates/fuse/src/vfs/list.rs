@@ -92,7 +92,7 @@ impl Vfs {
             offset += 1;
             if add(offset, name, &self.entry_attributes(&node)) {
                 node.state.lock().announced = None;
-                self.nodes.forget(node.id, 1);
+                self.forget(node.id, 1);
                 break;
             }
             listing.position.sent.push(name.to_owned());

@@ -58,6 +58,7 @@ impl Vfs {
         loop {
             sleep(INTERVAL).await;
             self.expire_reopens();
+            self.refusals.expire();
             for handle in self.handles.matching(|handle| handle.used.lock().elapsed() > IDLE_FOR) {
                 if let (Ok(mut reading), Ok(mut listing)) = (handle.reading.try_lock(), handle.listing.try_lock()) {
                     (*reading, listing.page) = (None, None);

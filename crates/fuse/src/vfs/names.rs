@@ -6,6 +6,7 @@ use crate::error::{Result, errno};
 use crate::handle::Handle;
 use crate::node::{Content, Link, Node};
 use crate::process::Caller;
+use crate::recovery::{self, Kind};
 use client::files::{Begin, Change, Commit, Condition, Entry, Lookup};
 use client::guard::Action;
 use client::{FileSystem, MakeDirectory, Remove, WriteOptions};
@@ -33,7 +34,10 @@ impl Vfs {
         let entry = self.entry_at(caller, &path, Lookup::default(), expects_open).await.map_err(errno);
         // Another client has replaced a cached directory, perhaps by a link. The kernel's retry walks the path again.
         let entry = entry.map_err(|error| if error == Errno::ENOTDIR { Errno::ESTALE } else { error });
-        let entry = Arc::new(entry.inspect_err(|_| _ = self.end_reopen(caller))?);
+        let entry = Arc::new(entry.inspect_err(|_| {
+            self.end_reopen(caller);
+            self.refusals.note_lookup(caller, None);
+        })?);
         let node = self.remember_found(parent, entry.clone(), requested);
         let is_repeated = node.state.lock().opener == Some(caller.pid);
         let mut attributes = self.entry_attributes(&node);
@@ -44,12 +48,23 @@ impl Vfs {
         if !entry.status.folder && entry.status.symlink.is_none() {
             self.prepare_reopen(caller, &path, &node);
             self.open_predictor.note_lookup(caller, is_repeated);
+            // If the permission check of an `open` has used up the kernel's retry, the `open` must know that.
+            let may_be_open = self.refusals.note_lookup(caller, Some(node.id))
+                && self.config.options.default_permissions
+                && !self.is_reopen(caller, &node);
             // A node with changes does not take the new entry, and a stable one needs no second call anyway.
-            if expects_open && !is_repeated && entry.stable_for.is_zero() && node.dirty().is_none() {
+            if may_be_open || (expects_open && !is_repeated && entry.stable_for.is_zero() && node.dirty().is_none()) {
                 (attributes.entry_ttl, node.state.lock().opener) = (Duration::ZERO, Some(caller.pid));
             }
         }
         Ok(attributes)
+    }
+
+    pub fn forget(&self, id: INodeNo, lookups: u64) {
+        self.nodes.forget(id, lookups);
+        if self.nodes.get(id).is_err() {
+            self.records.write([recovery::Change::delete(Kind::Alias, id.0)]);
+        }
     }
 
     pub async fn readlink(&self, caller: Caller, id: INodeNo) -> Result<String> {
@@ -173,7 +188,9 @@ impl Vfs {
         let begin = Begin { write, condition: Condition::Absent, ..Begin::default() };
         let draft = self.files_for_change(caller).with_umask(mode.umask).begin(&path, begin).await.map_err(errno)?;
         let entry = Box::pin(draft.commit(Commit::default())).await.map_err(errno)?;
-        Ok(self.adopt(caller, &parent, entry).await)
+        let node = self.adopt(caller, &parent, entry).await;
+        self.note_creation(caller, &node);
+        Ok(node)
     }
 
     /// Removes the name of a new file whose first commit has failed, unless another client has written the file.

@@ -1,14 +1,15 @@
 //! `open`, `create` and `release`, and the revalidation that gives close-to-open consistency.
 
 use super::passthrough::Backing;
+use super::refusals::Retry;
 use super::{Attributes, NewMode, Vfs};
 use crate::edit::Editor;
-use crate::error::Result;
+use crate::error::{Result, errno};
 use crate::handle::Handle;
-use crate::node::{Content, Link, Node};
+use crate::node::{Content, Link, Node, is_regular};
 use crate::process::Caller;
 use crate::recovery::record::HandleRecord;
-use client::files::{Change, Entry, Time};
+use client::files::{Change, Entry, Lookup, Time};
 use fuser::{Errno, FileHandle, FopenFlags, INodeNo, InitFlags, OpenAccMode, OpenFlags};
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -27,49 +28,74 @@ pub(crate) struct Opened {
     pub backing: Option<Arc<Backing>>,
 }
 
+/// The position of a request within its system call. Only the first may fail because the file has changed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Attempt {
+    First,
+    /// The kernel's retry, after a new lookup.
+    Retry,
+    /// The daemon has just found the file itself, and has checked the caller's permission.
+    Checked,
+}
+
 impl Vfs {
     pub async fn open(&self, caller: Caller, id: INodeNo, flags: OpenFlags) -> Result<Opened> {
         let was_accepted = self.close_duplicate(caller).await;
-        let Ok(node) = self.nodes.get(id) else {
-            // Only the previous daemon knew the node. The kernel looks it up again, unless this was its retry.
-            if !self.end_reopen(caller) || caller.is_resent {
-                self.expect_reopen(caller, None, Instant::now());
-            }
+        let opened = if self.refusals.is_repeated(caller, id) || self.is_inherited_refusal(caller) {
+            let opened = Box::pin(self.open_bound(caller, id, flags)).await;
+            self.end_retries(caller, id);
+            opened?
+        } else if let Ok(node) = self.nodes.get(id) {
+            // The previous daemon has found the node recent enough for this request, which may be a retry.
+            let attempt = if was_accepted { Attempt::Retry } else { self.attempt(caller, &node) };
+            self.finish_attempt(caller, id, self.open_node(caller, node, flags, attempt).await)?
+        } else {
+            // Only the previous daemon knew the node.
+            self.expect_reopen(caller, None, Instant::now());
+            self.note_refusal(caller, id).await;
             return Err(Errno::ESTALE);
         };
-        if was_accepted {
-            // The previous daemon has found the node recent enough for this request, which may be a retry.
-            let fetched = node.state.lock().fetched;
-            self.expect_reopen(caller, Some(node.path()), fetched);
-        }
-        self.finish_attempt(caller, self.open_node(caller, node, flags).await)
+        self.announce_length(&self.handles.get(opened.handle)?.node).await;
+        Ok(opened)
     }
 
-    async fn open_node(&self, caller: Caller, node: Arc<Node>, flags: OpenFlags) -> Result<Opened> {
+    async fn open_bound(&self, caller: Caller, id: INodeNo, flags: OpenFlags) -> Result<Opened> {
+        let node = self.catch_up(caller, id, Some(right_for(flags))).await?;
+        self.open_checked(caller, node, flags).await
+    }
+
+    /// Opens a node that was just found with the permission [`right_for`] the flags.
+    async fn open_checked(&self, caller: Caller, node: Arc<Node>, flags: OpenFlags) -> Result<Opened> {
+        let needs_more = self.right_to_open(caller, &node.entry(), flags) != right_for(flags);
+        self.open_node(caller, node, flags, if needs_more { Attempt::Retry } else { Attempt::Checked }).await
+    }
+
+    fn attempt(&self, caller: Caller, node: &Node) -> Attempt {
+        let is_same_call = || node.state.lock().opener == Some(caller.pid);
+        let follows_refusal = self.refusals.retry(caller, node.id) == Some(Retry::LookedUp(node.id)) && is_same_call();
+        if follows_refusal || self.is_reopen(caller, node) { Attempt::Retry } else { Attempt::First }
+    }
+
+    async fn open_node(&self, caller: Caller, node: Arc<Node>, flags: OpenFlags, attempt: Attempt) -> Result<Opened> {
         let truncates = flags.0 & libc::O_TRUNC != 0;
-        let right = match flags.acc_mode() {
-            OpenAccMode::O_RDONLY if !truncates => Right::READ,
-            OpenAccMode::O_WRONLY => Right::WRITE,
-            OpenAccMode::O_RDONLY | OpenAccMode::O_RDWR => Right::READ.and(Right::WRITE),
-        };
+        let right = right_for(flags);
         let is_writable = right != Right::READ;
         // vim opens without O_TRUNC, and ignores a failure of the `ftruncate` that follows.
         if truncates || (right == Right::WRITE && flags.0 & libc::O_APPEND == 0) {
             self.guard_content(caller, &node).await?;
         }
-        if is_writable || !self.is_fresh_for_reading(caller, &node) {
-            let must_read = !truncates && self.needs_read_permission_to_change(caller, &node.entry());
-            self.check_current(caller, &node, if must_read { right.and(Right::READ) } else { right }).await?;
+        if attempt != Attempt::Checked && (is_writable || !self.is_fresh_for_reading(caller, &node)) {
+            self.check_current(caller, &node, self.right_to_open(caller, &node.entry(), flags), attempt).await?;
         }
         if !node.entry().status.completed {
             return Err(Errno::EBUSY);
         }
         if !is_writable {
-            return self.open_for_reading(caller, node, flags).await;
+            return self.open_for_reading(caller, node, flags, attempt).await;
         }
         if !truncates {
             let requested = Instant::now();
-            Box::pin(self.verify_for_writing(caller, &node)).await?;
+            Box::pin(self.verify_for_writing(caller, &node, attempt)).await?;
             // The verification gives up on a slow store.
             let is_verified = node.state.lock().fetched >= requested;
             if is_verified && flags.acc_mode() == OpenAccMode::O_RDWR {
@@ -95,14 +121,25 @@ impl Vfs {
         Ok(self.opened(&handle, flags))
     }
 
+    fn right_to_open(&self, caller: Caller, entry: &Entry, flags: OpenFlags) -> Right {
+        let must_read = flags.0 & libc::O_TRUNC == 0 && self.needs_read_permission_to_change(caller, entry);
+        if must_read { right_for(flags).and(Right::READ) } else { right_for(flags) }
+    }
+
     /// Returns whether a commit, which reads the old content, would have neither a substitute user nor the owner's
     /// exemption. Refusing the `open` is better than losing the data at `close`.
     fn needs_read_permission_to_change(&self, caller: Caller, entry: &Entry) -> bool {
         self.is_own_user(caller.uid) && entry.status.length > 0 && entry.status.owner != self.users.own.read().user
     }
 
-    async fn open_for_reading(&self, caller: Caller, node: Arc<Node>, flags: OpenFlags) -> Result<Opened> {
-        let preread = Box::pin(self.verify_for_reading(caller, &node)).await?;
+    async fn open_for_reading(
+        &self,
+        caller: Caller,
+        node: Arc<Node>,
+        flags: OpenFlags,
+        attempt: Attempt,
+    ) -> Result<Opened> {
+        let preread = Box::pin(self.verify_for_reading(caller, &node, attempt)).await?;
         let entry = node.entry();
         if node.dirty().is_none() {
             self.guard.record_open(Some(self.process_of(caller)), &entry);
@@ -116,7 +153,11 @@ impl Vfs {
         let mut content = node.content.write().await;
         let backing = Box::pin(self.backing(&self.client(caller), &node, &mut content.passthrough)).await;
         let opened = self.opened(&self.add_handle(caller, node.clone(), flags, false), flags);
-        Ok(if backing.is_some() { Opened { flags: FopenFlags::FOPEN_NOFLUSH, backing, ..opened } } else { opened })
+        Ok(if backing.is_some() {
+            Opened { flags: opened.flags & FopenFlags::FOPEN_NOFLUSH, backing, ..opened }
+        } else {
+            opened
+        })
     }
 
     /// Claims the name with an empty file that exists only on the master. The first commit uploads it.
@@ -128,15 +169,16 @@ impl Vfs {
         flags: OpenFlags,
     ) -> Result<(Attributes, Opened)> {
         self.close_duplicate(caller).await;
-        let requested = Instant::now();
-        let node = match self.create_placeholder(caller, parent, name, mode).await {
-            // Another client was faster. The kernel's retry checks the permissions of that file and opens it.
-            Err(Errno::EEXIST) if flags.0 & libc::O_EXCL == 0 => {
-                let path = self.cached_child_path(caller, &*self.node(caller, parent).await?, name).await?;
-                self.expect_reopen(caller, Some(path), requested);
-                return Err(Errno::ESTALE);
+        let started = Instant::now();
+        let node = loop {
+            match self.create_placeholder(caller, parent, name, mode).await {
+                Err(Errno::EEXIST) if flags.0 & libc::O_EXCL == 0 => {}
+                created => break created?,
             }
-            created => created?,
+            match Box::pin(self.open_existing(caller, parent, name, flags)).await {
+                Err(Errno::ENOENT) if started.elapsed() < self.config.timeout => {}
+                opened => return opened,
+            }
         };
         let mut content = node.content.write().await;
         let handle = self.add_handle(caller, node.clone(), flags, true);
@@ -145,6 +187,40 @@ impl Vfs {
         editor.create();
         drop(editor);
         Ok((self.entry_attributes(&node), self.opened(&handle, flags)))
+    }
+
+    /// Serves a `create` with the file of a faster client, because the kernel may have used up its retry.
+    ///
+    /// The kernel checks no permission on a file that it takes for new. Errors: `ESTALE` if only it can decide.
+    async fn open_existing(
+        &self,
+        caller: Caller,
+        parent: INodeNo,
+        name: &OsStr,
+        flags: OpenFlags,
+    ) -> Result<(Attributes, Opened)> {
+        let directory = self.node(caller, parent).await?;
+        let path = self.cached_child_path(caller, &directory, name).await?;
+        let right = right_for(flags);
+        let requested = Instant::now();
+        let lookup = Lookup { access: Some(right), ..Lookup::default() };
+        let is_permitted = |entry: &Entry| {
+            let owner = self.config.options.uid.unwrap_or_else(|| self.users.uid(&entry.status.owner));
+            // See fs.protected_regular in proc_sys_fs(5).
+            let is_protected = directory.entry().status.mode.is_sticky() && owner != caller.uid;
+            is_regular(entry) && !is_protected && !self.kernel_may_deny(caller, entry, right)
+        };
+        let entry = match self.entry_at(caller, &path, lookup, true).await.map_err(errno) {
+            Ok(entry) if is_permitted(&entry) => Arc::new(entry),
+            Ok(_) => {
+                self.expect_reopen(caller, Some(path), requested);
+                return Err(Errno::ESTALE);
+            }
+            Err(errno) => return Err(errno),
+        };
+        let node = self.remember_found(parent, entry, requested);
+        let opened = self.open_checked(caller, node.clone(), flags).await.inspect_err(|_| self.forget(node.id, 1))?;
+        Ok((self.entry_attributes(&node), opened))
     }
 
     pub async fn opendir(&self, caller: Caller, id: INodeNo) -> Result<Opened> {
@@ -195,31 +271,40 @@ impl Vfs {
 
     /// Checks the permission `right`, and that the kernel's inode is still the file at its path. Errors: `ESTALE`.
     pub(super) async fn revalidate(&self, caller: Caller, node: &Node, right: Right) -> Result<()> {
-        self.finish_attempt(caller, self.check_current(caller, node, right).await)
+        self.finish_attempt(caller, node.id, self.check_current(caller, node, right, self.attempt(caller, node)).await)
     }
 
     /// Passes on the outcome of a call. No retry follows, unless it is `ESTALE`.
-    fn finish_attempt<T>(&self, caller: Caller, outcome: Result<T>) -> Result<T> {
+    fn finish_attempt<T>(&self, caller: Caller, id: INodeNo, outcome: Result<T>) -> Result<T> {
         if !matches!(outcome, Err(Errno::ESTALE)) {
-            self.end_reopen(caller);
+            self.end_retries(caller, id);
         }
         outcome
     }
 
-    async fn check_current(&self, caller: Caller, node: &Node, right: Right) -> Result<()> {
+    fn end_retries(&self, caller: Caller, id: INodeNo) {
+        self.end_reopen(caller);
+        self.refusals.remove(caller, id);
+    }
+
+    async fn check_current(&self, caller: Caller, node: &Node, right: Right, attempt: Attempt) -> Result<()> {
         if node.link() == Link::Unlinked && node.state.lock().handles > 0 {
             return Ok(());
         }
-        let (is_retry, known, requested) = (self.is_reopen(caller, node), node.entry(), Instant::now());
+        let known = node.entry();
+        let requested = Instant::now();
         let is_current = match self.fetch(caller, node, right, true).await {
             Ok(entry) => node.update(&entry, requested) && has_same_rights(&entry, &known),
             Err(Errno::ESTALE) => false,
             Err(errno) => return Err(errno),
         };
-        if is_current || is_retry {
+        if is_current || attempt != Attempt::First {
             return Ok(());
         }
         self.expect_reopen(caller, Some(node.path()), requested);
+        // The retry through a bind mount checks permissions by the cached attributes.
+        self.kernel.invalidate_attributes(node.id);
+        self.note_refusal(caller, node.id).await;
         Err(Errno::ESTALE)
     }
 
@@ -268,7 +353,7 @@ impl Vfs {
         self.handles.open(FileHandle(caller.request), node, self.client_of(caller.uid, &open.gids), open, &self.records)
     }
 
-    fn is_running(&self, id: INodeNo) -> bool {
+    pub(super) fn is_running(&self, id: INodeNo) -> bool {
         !self.handles.matching(|handle| handle.node.id == id && handle.open.is_program).is_empty()
     }
 
@@ -286,8 +371,8 @@ impl Vfs {
         let mut flags = FopenFlags::empty();
         flags.set(FopenFlags::FOPEN_DIRECT_IO, options.direct_io || appends);
         flags.set(FopenFlags::FOPEN_KEEP_CACHE, !state.has_stale_pages);
-        // Closing any descriptor releases a process's `fcntl` locks. On a read-only mount, `release` has to do.
-        flags.set(FopenFlags::FOPEN_NOFLUSH, !handle.open.is_writable && (options.read_only || options.local_lock));
+        // Closing any descriptor releases a process's `fcntl` locks.
+        flags.set(FopenFlags::FOPEN_NOFLUSH, !handle.open.is_writable && options.local_lock);
         handle.drops_pages.store(state.has_stale_pages, Relaxed);
         Opened { handle: handle.id, flags, backing: None }
     }
@@ -300,7 +385,15 @@ impl Vfs {
     }
 }
 
-fn has_same_rights(new: &Entry, old: &Entry) -> bool {
+fn right_for(flags: OpenFlags) -> Right {
+    match flags.acc_mode() {
+        OpenAccMode::O_RDONLY if flags.0 & libc::O_TRUNC == 0 => Right::READ,
+        OpenAccMode::O_WRONLY => Right::WRITE,
+        OpenAccMode::O_RDONLY | OpenAccMode::O_RDWR => Right::READ.and(Right::WRITE),
+    }
+}
+
+pub(super) fn has_same_rights(new: &Entry, old: &Entry) -> bool {
     new.status.mode == old.status.mode
         && new.status.owner == old.status.owner
         && new.status.group == old.status.group

@@ -62,6 +62,26 @@ impl Vfs {
             && (self.is_own_user(caller.uid) || !(passes_for_owner() || passes_for_member()))
     }
 
+    /// Stands in for a check that the kernel has skipped, where the master sees only the mount's own user.
+    pub(super) fn kernel_may_deny(&self, caller: Caller, entry: &Entry, right: Right) -> bool {
+        let options = &self.config.options;
+        if !options.default_permissions || !self.is_own_user(caller.uid) || caller.uid == 0 {
+            return false;
+        }
+        let mode = entry.status.mode;
+        let gid = options.gid.unwrap_or_else(|| self.shown_gid(entry));
+        let bits = if caller.uid == options.uid.unwrap_or_else(|| self.users.uid(&entry.status.owner)) {
+            mode.owner()
+        } else if entry.acl.has(AclScope::Access) {
+            0
+        } else if caller.gid == gid || self.processes.status(caller).groups.contains(&gid) {
+            mode.group()
+        } else {
+            mode.other()
+        };
+        !Right::truncate(bits).contains(right)
+    }
+
     /// Returns whether the kernel checks only the mode, although an ACL or a group may deny more. It reads no ACL if
     /// the mode's group bits are empty, or if an earlier release has mounted.
     pub(super) fn kernel_may_overgrant(&self, entry: &Entry) -> bool {

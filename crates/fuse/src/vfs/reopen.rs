@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use types::GfsPath;
 
 /// How long after an `ESTALE` a call from the same thread counts as the kernel's retry.
-const REOPEN_WITHIN: Duration = Duration::from_secs(5);
+pub(super) const REOPEN_WITHIN: Duration = Duration::from_secs(5);
 
 /// The expected retries, by thread id. Lock order: this table before any node's state.
 #[derive(Default)]
@@ -28,14 +28,20 @@ struct Reopen {
     path: Option<GfsPath>,
     /// The retry needs metadata that was requested at this time or later.
     since: Instant,
+    /// The previous daemon sent the `ESTALE`.
+    is_inherited: bool,
 }
 
 impl Vfs {
     /// Notes that the caller gets `ESTALE` because of metadata that was requested at `since`.
     pub(super) fn expect_reopen(&self, caller: Caller, path: Option<GfsPath>, since: Instant) {
-        let record = ReopenRecord { path: path.as_ref().map(GfsPath::to_string), ..ReopenRecord::default() };
+        let record = ReopenRecord {
+            path: path.as_ref().map(GfsPath::to_string),
+            request: caller.request,
+            ..ReopenRecord::default()
+        };
         let mut expected = self.reopens.0.lock();
-        expected.insert(caller.pid, Reopen { path, since });
+        expected.insert(caller.pid, Reopen { path, since, is_inherited: false });
         self.records.write([Change::put(Kind::Reopen, caller.pid.into(), &record)]);
     }
 
@@ -46,26 +52,34 @@ impl Vfs {
             && *reopen.path.get_or_insert_with(|| path.clone()) == *path
         {
             let found = NodeRecord::of(&node.state.lock());
-            let record = ReopenRecord { path: Some(path.to_string()), node_id: node.id.0, node: Some(found) };
+            let record =
+                ReopenRecord { path: Some(path.to_string()), node_id: node.id.0, node: Some(found), request: 0 };
             self.records.write([Change::put(Kind::Reopen, caller.pid.into(), &record)]);
         }
     }
 
     /// Returns whether this call is the expected retry, with a node that has been refreshed since the failure.
     pub(super) fn is_reopen(&self, caller: Caller, node: &Node) -> bool {
-        self.reopens.0.lock().get(&caller.pid).is_some_and(|Reopen { path, since }| {
+        self.reopens.0.lock().get(&caller.pid).is_some_and(|Reopen { path, since, .. }| {
             since.elapsed() < REOPEN_WITHIN && *path == Some(node.path()) && node.state.lock().fetched >= *since
         })
     }
 
-    /// Stops expecting a retry by the caller. Returns whether one was expected.
-    pub(super) fn end_reopen(&self, caller: Caller) -> bool {
+    /// Returns whether the previous daemon has refused the caller, who has looked nothing up since.
+    pub(super) fn is_inherited_refusal(&self, caller: Caller) -> bool {
+        let is_inherited = self.reopens.0.lock().get(&caller.pid).is_some_and(|reopen| reopen.is_inherited);
+        let record = || self.records.value::<ReopenRecord>(Kind::Reopen, caller.pid.into());
+        is_inherited
+            && caller.pid != 0
+            && record().is_some_and(|record| record.node.is_none() && record.request != caller.request)
+    }
+
+    /// Stops expecting a retry by the caller.
+    pub(super) fn end_reopen(&self, caller: Caller) {
         let mut expected = self.reopens.0.lock();
-        let was_expected = expected.remove(&caller.pid).is_some();
-        if was_expected {
+        if expected.remove(&caller.pid).is_some() {
             self.records.write([Change::delete(Kind::Reopen, caller.pid.into())]);
         }
-        was_expected
     }
 
     /// Forgets the retries that never came, for example because the caller was killed.
@@ -82,7 +96,8 @@ impl Vfs {
             let node = record.node.map(|found| self.nodes.get(id).or_else(|_| self.restore_node(id, &found)));
             let since = node.transpose()?.map_or_else(Instant::now, |node| node.state.lock().fetched);
             let path = record.path.map(|path| GfsPath::parse(&path)).transpose().map_err(io::Error::other)?;
-            self.reopens.0.lock().insert(u32::try_from(thread).map_err(io::Error::other)?, Reopen { path, since });
+            let reopen = Reopen { path, since, is_inherited: true };
+            self.reopens.0.lock().insert(u32::try_from(thread).map_err(io::Error::other)?, reopen);
         }
         Ok(())
     }

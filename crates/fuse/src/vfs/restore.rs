@@ -6,7 +6,7 @@ use crate::error::{Result, inode_errno};
 use crate::node::{Dirty, Link, Node};
 use crate::nodes::inode_of;
 use crate::process::Caller;
-use crate::recovery::record::{EditRecord, HandleRecord, NodeRecord};
+use crate::recovery::record::{CreationRecord, EditRecord, HandleRecord, NodeRecord};
 use crate::recovery::{Change, Kind};
 use client::files::Entry;
 use fuser::{Errno, FileHandle, INodeNo};
@@ -49,6 +49,8 @@ impl Vfs {
         for (inode, record) in self.records.values(Kind::Locks)? {
             self.locks.restore(InodeId(inode), record);
         }
+        let creations = self.records.values::<CreationRecord>(Kind::Creation)?;
+        self.created_inodes.lock().extend(creations.into_iter().map(|(inode, _)| inode));
         self.restore_reopens()
     }
 

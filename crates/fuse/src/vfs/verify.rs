@@ -4,6 +4,7 @@
 //! then. A failed `open` makes the kernel look the file up again.
 
 use super::Vfs;
+use super::open::Attempt;
 use crate::budget::Reservation;
 use crate::error::Result;
 use crate::node::Node;
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use client::Freshness;
 use client::files::{Entry, Lookup};
 use fuser::Errno;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 use types::{ErrorKind, GfsPath, PersistenceState};
@@ -31,7 +33,12 @@ pub(crate) struct Preread {
 impl Vfs {
     /// Checks a persisted file that is not fully cached, at its first `open`. Returns the content if the check read all
     /// of it. Errors: `ESTALE`.
-    pub(super) async fn verify_for_reading(&self, caller: Caller, node: &Node) -> Result<Option<Preread>> {
+    pub(super) async fn verify_for_reading(
+        &self,
+        caller: Caller,
+        node: &Node,
+        attempt: Attempt,
+    ) -> Result<Option<Preread>> {
         let status = node.entry().status.clone();
         let needs_store = status.cached_percent < 100 && status.length > 0 && node.dirty().is_none();
         if std::mem::replace(&mut node.state.lock().was_opened, true) || !needs_store || !is_stored(node) {
@@ -48,12 +55,16 @@ impl Vfs {
                 Ok(Err(_)) | Err(_) => return Ok(None),
             }
         }
-        self.verify_in_store(caller, node).await.map(|()| None)
+        self.verify_in_store(caller, node, attempt).await.map(|()| None)
     }
 
     /// Checks a file whose content is about to be changed in part. Errors: `ESTALE`.
-    pub(super) async fn verify_for_writing(&self, caller: Caller, node: &Node) -> Result<()> {
-        if is_stored(node) && node.dirty().is_none() { self.verify_in_store(caller, node).await } else { Ok(()) }
+    pub(super) async fn verify_for_writing(&self, caller: Caller, node: &Node, attempt: Attempt) -> Result<()> {
+        if is_stored(node) && node.dirty().is_none() {
+            self.verify_in_store(caller, node, attempt).await
+        } else {
+            Ok(())
+        }
     }
 
     /// Makes the master compare a path with the store.
@@ -64,17 +75,21 @@ impl Vfs {
             .await
     }
 
-    async fn verify_in_store(&self, caller: Caller, node: &Node) -> Result<()> {
+    async fn verify_in_store(&self, caller: Caller, node: &Node, attempt: Attempt) -> Result<()> {
         let (path, requested) = (self.settled_path(node).await, Instant::now());
         let is_current = match timeout(STORE_WAIT, self.current_entry(caller, &path)).await {
-            Ok(Ok(entry)) => node.update(&entry.into(), requested),
+            Ok(Ok(entry)) => {
+                let entry = Arc::new(entry);
+                node.update(&entry, requested) || (attempt != Attempt::First && node.move_if_closed(&entry, requested))
+            }
             Ok(Err(error)) => error.kind() != ErrorKind::NotFound,
             Err(_) => true,
         };
-        if is_current {
+        if is_current || attempt != Attempt::First {
             return Ok(());
         }
         self.expect_reopen(caller, Some(path), requested);
+        self.note_refusal(caller, node.id).await;
         Err(Errno::ESTALE)
     }
 }

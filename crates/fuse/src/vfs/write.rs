@@ -106,7 +106,7 @@ impl Vfs {
     }
 
     /// Commits the file as one of its writers, for a caller who may only be a reader.
-    async fn commit_as_writer(&self, node: &Node, content: &mut Content) -> Result<()> {
+    pub(super) async fn commit_as_writer(&self, node: &Node, content: &mut Content) -> Result<()> {
         let Some(writer) = self.handles.writers(node).pop() else { return Ok(()) };
         Editor::of(self, &writer, content).commit().await
     }

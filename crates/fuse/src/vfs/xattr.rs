@@ -11,7 +11,7 @@ use fuser::{Errno, INodeNo};
 use std::ffi::OsStr;
 use std::os::unix::process::parent_id;
 
-const NAMESPACE: &str = "user.";
+pub(super) const NAMESPACE: &str = "user.";
 
 impl Vfs {
     pub async fn getxattr(&self, caller: Caller, id: INodeNo, name: &OsStr) -> Result<Vec<u8>> {
