@@ -50,7 +50,7 @@ impl<H: Host> Editor<'_, H> {
                 Failure::Transient(_) if failing_for < timeout => Some(RETRY.delay(retries)),
                 Failure::Transient(_) | Failure::Final(_) => None,
             };
-            self.host.sleep(delay.ok_or(failure.errno())?).await;
+            self.host.back_off(delay.ok_or(failure.errno())?).await;
             retries += 1;
         }
         Ok(())

@@ -80,7 +80,7 @@ pub(crate) trait Host {
     fn overcomes(&mut self, errno: Errno) -> bool;
 
     fn now(&self) -> Instant;
-    fn sleep(&self, delay: Duration) -> BoxFuture<'_, ()>;
+    fn back_off(&self, delay: Duration) -> BoxFuture<'_, ()>;
     fn random(&self) -> u64;
     /// Returns how long transient failures are retried.
     fn timeout(&self) -> Duration;

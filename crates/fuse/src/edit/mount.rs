@@ -289,7 +289,7 @@ impl Host for MountHost<'_> {
         Instant::now()
     }
 
-    fn sleep(&self, delay: Duration) -> BoxFuture<'_, ()> {
+    fn back_off(&self, delay: Duration) -> BoxFuture<'_, ()> {
         Box::pin(tokio::time::sleep(delay))
     }
 

@@ -375,7 +375,7 @@ impl Host for ModelHost {
         self.world.lock().now
     }
 
-    fn sleep(&self, delay: Duration) -> BoxFuture<'_, ()> {
+    fn back_off(&self, delay: Duration) -> BoxFuture<'_, ()> {
         self.world.lock().now += delay;
         Box::pin(yield_now())
     }
