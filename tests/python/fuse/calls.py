@@ -85,6 +85,21 @@ def write_file(name, data, mode="wb"):
         file.write(data)
 
 
+def try_link(source, target):
+    try:
+        os.link(source, target)
+    except FileExistsError:
+        return False
+    return True
+
+
+def fork_idle_child():
+    if child := os.fork():
+        return child
+    while True:
+        signal.pause()
+
+
 def fallocate(fd, mode, offset, length):
     libc("fallocate64", fd, mode, ctypes.c_int64(offset), ctypes.c_int64(length))
 
@@ -155,6 +170,18 @@ def is_free(name, kind):
         if is_locked := try_lock(file.fileno(), kind):
             unlock(file.fileno(), kind)
     return is_locked
+
+
+def cycle_lock_file(name, flags, times):
+    """Creates, locks and removes a file, as filelock does. Returns how often it got the lock."""
+    count = 0
+    for _ in range(times):
+        fd = create(name, flags)
+        if try_lock(fd, "flock"):
+            count += 1
+            Path(name).unlink(missing_ok=True)
+        os.close(fd)
+    return count
 
 
 def conflict(fd, mode, start, length):

@@ -10,6 +10,7 @@ import tempfile
 from pathlib import Path
 
 from conftest import START_SECONDS, eventually, free_ports, get
+from fuse import binds
 from stores.s3 import clean_environment
 
 LIFETIME_SECONDS = 300
@@ -36,6 +37,10 @@ class Mount:
         self.home.chmod(0o755)
         self.path = self.home / "mnt"
         self.path.mkdir()
+        # A test may replace `path` by a bind mount.
+        self._mount_point = self.path
+        self.binds = self.home / "binds"
+        self.binds.mkdir()
         [self.port] = free_ports(1)
         web = f"goosefs.fuse.web.enabled=true,goosefs.fuse.web.bind.host=127.0.0.1,goosefs.fuse.web.port={self.port}"
         self.binary = cluster.binary
@@ -57,17 +62,22 @@ class Mount:
 
     def __exit__(self, *_):
         self.kill()
-        subprocess.run(["fusermount3", "-uzq", self.path], stderr=subprocess.DEVNULL, timeout=60)
-        self.path.rmdir()
+        binds.unbind_all(self.binds)
+        subprocess.run(["fusermount3", "-uzq", self._mount_point], stderr=subprocess.DEVNULL, timeout=60)
+        self._mount_point.rmdir()
         shutil.rmtree(self.home)
 
     def __truediv__(self, name):
         return self.path / name
 
+    def bind(self, name):
+        """Returns a new bind mount of a file or directory. Needs root."""
+        return binds.bind(self / name, self.binds / str(len(os.listdir(self.binds))))
+
     @property
     def pid(self):
         """The process id of the current daemon."""
-        return int(os.getxattr(self.path, "system.goosefs.daemon").split()[0])
+        return int(os.getxattr(self._mount_point, "system.goosefs.daemon").split()[0])
 
     def kill(self):
         """Kills the supervisor and the daemon, as the failure of their host would."""
@@ -91,7 +101,7 @@ class Mount:
         """Ends the daemon in one of the ways "kill", "terminate" and "restart", and waits for its successor."""
         old = self.pid
         if how == "restart":
-            self.cli("restart", self.path)
+            self.cli("restart", self._mount_point)
         else:
             os.kill(old, {"kill": signal.SIGKILL, "terminate": signal.SIGTERM}[how])
         eventually(lambda: self.pid != old, what="a new daemon")

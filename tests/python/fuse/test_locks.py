@@ -7,7 +7,17 @@ import signal
 import pytest
 
 from conftest import eventually
-from fuse.conftest import APPEND, LONG_TIMEOUTS, NO_PERIODIC_COMMITS, REWRITE, UPDATE, fails, master_calls
+from fuse.conftest import (
+    APPEND,
+    LONG_TIMEOUTS,
+    MIB,
+    NO_PERIODIC_COMMITS,
+    REWRITE,
+    UPDATE,
+    fails,
+    master_calls,
+    needs_root,
+)
 from fuse.process import together
 
 KINDS = ["flock", "posix", "ofd"]
@@ -325,3 +335,43 @@ def test_an_uncontended_lock_and_unlock_cost_two_master_calls(shared, scratch, s
             process.lock(fd, kind)
             process.unlock(fd, kind)
     assert 0 < calls.total() <= 20, calls
+
+
+@pytest.mark.parametrize("options", ["", pytest.param("allow_other", marks=needs_root)])
+def test_lock_files_that_come_and_go_can_always_be_created(start_scratch, start_process, options):
+    processes = [start_process(mount) for mount in [start_scratch(options), start_scratch(options)] * 2]
+    flags = [UPDATE, REWRITE, REWRITE, UPDATE]
+    calls = [(process, "cycle_lock_file", "lock", mode, 50) for process, mode in zip(processes, flags, strict=True)]
+    assert sum(together(*calls)) > 0
+
+
+@pytest.mark.parametrize("options", ["ro", pytest.param("ro,passthrough", marks=needs_root)])
+def test_an_inherited_descriptor_does_not_keep_a_dead_holders_posix_lock(start_scratch, start_process, options):
+    other = start_process(start_scratch())
+    other.write_file("f", bytes(MIB))
+    holder = start_process(start_scratch(options))
+    holder.lock(holder.open("f", os.O_RDONLY), "posix", "shared")
+    child = holder.fork_idle_child()
+    try:
+        assert not other.is_free("f", "posix")
+        holder.popen.kill()
+        eventually(lambda: other.is_free("f", "posix"))
+    finally:
+        os.kill(child, signal.SIGKILL)
+
+
+def test_a_lock_outlasts_its_session_until_the_holders_commit_is_settled(cluster, proxy, start_mount, start_process):
+    holder = start_process(start_mount(cluster, options=SHORT_SESSION))
+    waiter = start_process(start_mount(cluster))
+    holder.write_file("data", b"old")
+    holder.write_file("lock", b"")
+    hold(holder, "lock", "flock")
+    with proxy.hold("PutObject", "*data") as upload:
+        holder.start("write_file", "data", b"new")
+        upload.wait()
+        with holder.mount.paused():
+            eventually(lambda: "/data/lock" not in cluster.cli("fsadmin", "locks"), what="the session to expire")
+            assert not waiter.is_free("lock", "flock")
+            begin_waiting(waiter, "lock", "flock")
+    waiter.result()
+    assert waiter.read_file("data") == b"new"

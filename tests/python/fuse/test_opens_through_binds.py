@@ -1,0 +1,79 @@
+"""Repeats the other modules' tests of `open` through bind mounts of the files, and of their directory."""
+
+import importlib
+
+import pytest
+
+from fuse import binds
+from fuse.conftest import needs_root
+from fuse.test_logs import start_pair  # noqa: F401
+from fuse.test_replaced_paths import reader, writer  # noqa: F401
+from fuse.test_users import start_user  # noqa: F401
+
+pytestmark = [pytest.mark.full, needs_root]
+
+MODULES = ["faults", "locks", "logs", "merges", "reads", "replaced_paths", "restarts", "users", "writes"]
+# A test is repeated if its name contains one of these.
+TOPICS = [
+    "open",
+    "page_cache",
+    "overwritten_object",
+    "stays_readable",
+    "another_programs_object",
+    "several_rewrites",
+    "rewrite_of_an_empty_file",
+    "access_of_its_groups",
+    "locked_counter",
+]
+# These tests expect what only a lookup can give. test_binds.py has the results for a bound file.
+NEEDS_LOOKUP = {
+    # A bound file stays with its inode when its path changes.
+    "test_an_open_follows_a_replaced_link",
+    "test_a_rotated_file_that_is_open_loses_its_old_name",
+    # All descriptors of a bound file have one version.
+    "test_an_open_file_keeps_its_version",
+    "test_an_open_file_keeps_its_own_version_after_a_merge_until_it_is_locked",
+    # The test waits for the lookup of the retry.
+    "test_the_kernels_retry_of_a_stale_open_survives_a_restart",
+}
+
+for module in MODULES:
+    for name, test in vars(importlib.import_module(f"fuse.test_{module}")).items():
+        is_heavy = any(mark.name == "full" for mark in getattr(test, "pytestmark", []))
+        if name.startswith("test_") and any(topic in name for topic in TOPICS) and not is_heavy:
+            globals()[name] = test
+
+
+def pytest_generate_tests(metafunc):
+    metafunc.parametrize(
+        "bound", ["directory"] if metafunc.function.__name__ in NEEDS_LOOKUP else ["directory", "file"]
+    )
+
+
+@pytest.fixture
+def start_mount(start_mount, bound, monkeypatch):
+    def start(cluster, root="/data", options=""):
+        if bound == "file":
+            mount = start_mount(cluster, root, options)
+            binds.open_through_binds(mount.path, mount.binds, monkeypatch.setattr)
+        else:
+            mount = start_mount(cluster, "/", options)
+            mount.path = mount.bind(root.lstrip("/"))
+        return mount
+
+    return start
+
+
+@pytest.fixture
+def start_process(start_process, bound):
+    def start(mount):
+        process = start_process(mount)
+        if bound == "file":
+            # The process may give up the privilege to mount.
+            for path in mount.path.rglob("*"):
+                binds.bound_file(mount.path, mount.binds, path)
+            process.load(binds.__file__)
+            process.open_through_binds(mount.path, mount.binds)
+        return process
+
+    return start
