@@ -84,7 +84,7 @@ def inside(request, cluster):
 
 @pytest.fixture
 def delta_rs_mount(mount):
-    return DeltaRs(str(mount / "t"), {"allow_unsafe_rename": "true"})
+    return DeltaRs(str(mount / "t"), {})
 
 
 @pytest.fixture
