@@ -6,7 +6,6 @@ import subprocess
 import sys
 import uuid
 from pathlib import Path
-from typing import Self
 
 from conftest import free_ports
 from launcher import ServerProcess
@@ -84,7 +83,7 @@ class Ceph:
             "LD_LIBRARY_PATH": ":".join(map(str, search_path)),
         }
 
-    def __enter__(self) -> Self:
+    def __enter__(self) -> "Ceph":
         fsid = str(uuid.uuid4())
         osd = str(uuid.uuid4())
         configuration = CONFIGURATION.format(

@@ -2,7 +2,6 @@
 
 import json
 from pathlib import Path
-from typing import Self
 
 import botocore.exceptions
 
@@ -29,7 +28,7 @@ class SeaweedFs:
         self.endpoint = f"http://127.0.0.1:{self.port}"
         self.client = s3_client(self.endpoint)
 
-    def __enter__(self) -> Self:
+    def __enter__(self) -> "SeaweedFs":
         (self.directory / "s3.json").write_text(json.dumps({"identities": [IDENTITY]}))
         flags = {
             **self._ports,

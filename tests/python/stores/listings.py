@@ -51,16 +51,18 @@ def render(objects: Sequence[Listed], request: Request) -> str:
                 f"<IsTruncated>true</IsTruncated><NextContinuationToken>{escape(last)}</NextContinuationToken>"
             )
             break
-        if isinstance(entry, str):
-            last = entry + chr(0x10FFFD)
-            parts.append(f"<CommonPrefixes><Prefix>{urllib.parse.quote(entry)}</Prefix></CommonPrefixes>")
-        else:
-            last = entry.key
-            parts.append(
-                f"<Contents><Key>{urllib.parse.quote(entry.key)}</Key><Size>{entry.size}</Size>"
-                f"<ETag>{entry.etag}</ETag><LastModified>{entry.modified}</LastModified></Contents>"
-            )
+        last = entry + chr(0x10FFFD) if isinstance(entry, str) else entry.key
+        parts.append(render_entry(entry))
     return f"<ListBucketResult><EncodingType>url</EncodingType>{''.join(parts)}</ListBucketResult>"
+
+
+def render_entry(entry: Listed | str) -> str:
+    if isinstance(entry, str):
+        return f"<CommonPrefixes><Prefix>{urllib.parse.quote(entry)}</Prefix></CommonPrefixes>"
+    return (
+        f"<Contents><Key>{urllib.parse.quote(entry.key)}</Key><Size>{entry.size}</Size>"
+        f"<ETag>{entry.etag}</ETag><LastModified>{entry.modified}</LastModified></Contents>"
+    )
 
 
 def entries(objects: Sequence[Listed], prefix: str, after: str, has_delimiter: bool) -> Iterator[Listed | str]:

@@ -1,0 +1,93 @@
+"""S3 servers that have real directories and do not list in byte order. The shard `servers` runs a real one."""
+
+import zlib
+
+import pytest
+
+from freshness.support import keys, known, names, start_sync
+from s3.gateway import MIB, Upload, fails, listed
+from stores.directory_proxy import DirectoryProxy
+
+pytestmark = [pytest.mark.minio, pytest.mark.shared_cluster]
+
+# A reverse proxy hides the server's name.
+any_server = pytest.mark.parametrize("server", ["SeaweedFS 30GB 4.18", "nginx"])
+DATASET = ["d/train-v2/0.jpg", "d/train.csv", *(f"d/train/{number:04}.jpg" for number in range(1001))]
+
+
+@pytest.fixture
+def server():
+    return "SeaweedFS 30GB 4.18"
+
+
+@pytest.fixture
+def proxy(bucket, server):
+    with DirectoryProxy(bucket, server) as proxy:
+        yield proxy
+
+
+@any_server
+def test_a_listing_includes_the_keys_that_the_store_sorts_after_a_large_directory(proxy, s3):
+    proxy.only_listed = DATASET
+    assert keys(s3) == DATASET
+
+
+@any_server
+def test_a_listing_includes_a_directory_that_the_store_sorts_before_many_files(proxy, cluster):
+    files = [f"part-{number:04}" for number in range(1001)]
+    proxy.only_listed = ["part/x", *files]
+    assert names(cluster, "/data") == ["part", *files]
+
+
+@pytest.mark.own_cluster
+def test_active_sync_loads_keys_that_are_out_of_order(proxy, cluster):
+    proxy.only_listed = DATASET
+    start_sync(cluster, "/data")
+    assert sorted(path for path, length in known(cluster).items() if length) == DATASET
+
+
+@pytest.mark.parametrize("server", ["unsorted"])
+def test_a_listing_in_no_order_is_complete(proxy, s3):
+    proxy.order = lambda key: zlib.crc32(key.encode())
+    proxy.only_listed = DATASET
+    assert keys(s3) == DATASET
+
+
+def test_keys_after_empty_directories_are_found(bucket, proxy, s3):
+    proxy.directories |= {f"d/{number}/" for number in range(8)}
+    bucket.put("d/z", b"x")
+    assert keys(s3, Prefix="d/") == ["d/z"]
+
+
+@any_server
+def test_a_real_directory_is_renamed_and_leaves_nothing_behind(bucket, proxy, cluster):
+    files = {"a/b/c": b"1", "a-2/c": b"2", "a.csv": b"3"}
+    bucket.put_many({f"d/{name}": content for name, content in files.items()} | {"d/empty/": b""})
+    cluster.cli("fs", "ls", "-R", "/data")
+    cluster.cli("fs", "mv", "/data/d", "/data/e")
+    assert bucket.contents() == {f"e/{name}": content for name, content in files.items()}
+    assert "e/empty/" in bucket.keys()
+    assert "d/" not in proxy.directories
+    cluster.cli("fs", "rm", "-R", "/data/e")
+    assert bucket.keys() == [] and proxy.directories == set()
+
+
+def test_a_real_directory_is_no_marker(bucket, s3):
+    bucket.put_many({"implied/x": b"x", "marked/": b"", "marked/x": b"x"})
+    with fails("404"):
+        s3.head_object(Bucket="data", Key="implied/")
+    assert s3.head_object(Bucket="data", Key="marked/")["ContentLength"] == 0
+    assert listed(s3) == (bucket.keys(), [])
+
+
+def test_a_multipart_object_is_renamed_although_the_store_rejects_its_etag(bucket, cluster):
+    Upload(bucket.client, "old", bucket.name).put(1, b"x" * MIB).complete()
+    cluster.cli("fs", "mv", "/data/old", "/data/new")
+    assert bucket.contents() == {"new": b"x" * MIB}
+
+
+def test_a_name_that_the_store_would_alter_is_refused(bucket, cluster):
+    assert names(cluster, "/data") == []
+    done = cluster.run("fs", "mkdir", "/data/a\\b")
+    assert done.returncode != 0 and "backslash" in done.stderr
+    assert bucket.keys() == []
