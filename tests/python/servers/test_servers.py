@@ -104,6 +104,8 @@ def test_listings_resume_anywhere_among_names_that_sort_next_to_a_slash(cluster,
     files = ["a!", "a-1", "a-a.x", "a.csv", "b"]
     stored = sorted({"".join(rng.choices(directories, k=rng.randrange(3))) + rng.choice(files) for _ in range(100)})
     bucket.put_many(dict.fromkeys(stored, b"x"))
+    for prefix in ["a/a/", "a-", "a/"]:
+        assert keys(s3, Prefix=prefix) == [key for key in stored if key.startswith(prefix)]
     for after in ["a", "a-", "a.", "a/", "a/a", *rng.sample(stored, 8)]:
         page = s3.list_objects_v2(Bucket="data", StartAfter=after, MaxKeys=7)
         assert [it["Key"] for it in page.get("Contents", [])] == [key for key in stored if key > after][:7], after

@@ -116,11 +116,14 @@ pub(in crate::object) async fn request(
     Ok(Response { entries, next: Some(next_marker).filter(|marker| !marker.is_empty()).map(Position::Token) })
 }
 
-/// Returns the name to start from. A position that ends in the highest code point skips a directory, but Azure does not
-/// allow that character. `0` is the one that follows the slash.
+/// Returns the name to start from. A position that ends in the highest code point skips all keys with its prefix. Azure
+/// does not allow that character, so the listing starts at the next prefix.
 fn start_from(after: &str) -> String {
-    let skipped = after.strip_suffix(char::MAX).and_then(|rest| rest.strip_suffix(['/', '.']));
-    skipped.map_or_else(|| after.to_owned(), |directory| format!("{directory}0"))
+    let Some(skipped) = after.strip_suffix(char::MAX) else { return after.to_owned() };
+    let mut start = skipped.to_owned();
+    let next = start.pop().and_then(|last| (last..=char::MAX).nth(1));
+    start.extend(next);
+    start
 }
 
 fn version_of(key: String, properties: &Properties) -> ObjectVersion {
@@ -149,6 +152,14 @@ mod tests {
         let names: Vec<String> = listed.prefixes.into_iter().map(|prefix| prefix.name.decode()).collect();
         assert_eq!(names, [" a%20+/", "c\u{ffff}/"]);
         assert_eq!(version_of("b".into(), &listed.blobs[0].properties).mtime_ns, Some(1_000_000_000));
+    }
+
+    #[test]
+    fn a_listing_from_just_before_a_directory_includes_it() {
+        assert_eq!(start_from("a.\u{10FFFF}"), "a/");
+        assert_eq!(start_from("a/\u{10FFFF}"), "a0");
+        assert_eq!(start_from("a/b\u{10FFFF}"), "a/c");
+        assert_eq!(start_from("a.csv"), "a.csv");
     }
 
     #[test]
