@@ -1,0 +1,1 @@
+"""Azure Blob Storage as an under store."""
