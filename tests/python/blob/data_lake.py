@@ -140,6 +140,7 @@ class DataLake(Proxy):
         start = query.get("marker", query.get("startFrom", "")).split("/")
         paths = [path for path in self.entries if path.startswith(prefix) and path.split("/") >= start]
         if "delimiter" in query:
+            require("/" not in query.get("startFrom", "").removeprefix(prefix), 400, "InvalidQueryParameterValue")
             paths = [path for path in paths if "/" not in path.removeprefix(prefix)]
         paths.sort(key=lambda path: path.split("/"))
         count = min(int(query["maxresults"]), self.page_size)

@@ -85,7 +85,10 @@ pub(in crate::object) async fn request(
     let count = limit + usize::from(after.is_some());
     let mut call = base.clone().query("comp", "list").query("maxresults", &count.to_string());
     if let Some(after) = &after {
-        call = call.query("startFrom", &start_from(after));
+        let start = start_from(after);
+        // A hierarchical namespace accepts only a name of the listed level, and has already passed that directory.
+        let passed = start.strip_suffix('/').filter(|_| bucket.is_accelerated.get() == Some(&true));
+        call = call.query("startFrom", &passed.map_or_else(|| start.clone(), |name| format!("{name}0")));
     } else if let Position::Token(token) = position {
         call = call.query("marker", token);
     }
