@@ -53,7 +53,7 @@ class Signature:
         request = oss.HttpRequest(self.method, self.url, headers=self._text_headers())
         credentials = oss.Credentials(self.key_id, self.secret)
         context = oss.SigningContext("oss", self.region, bucket, key, request, credentials, self.time)
-        context.additional_headers = set(self.fields["AdditionalHeaders"].split(";"))
+        context.additional_headers = set(self.fields.get("AdditionalHeaders", "").split(";"))
         oss_signer.SignerV4().sign(context)
         return request.headers["authorization"] == self.headers["authorization"]
 

@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 from botocore.exceptions import ClientError
+from goosefs import WriteType
 
 from clouds.vendors import Gcs, Oss
 from conftest import eventually
@@ -46,7 +47,7 @@ def test_files_are_written_read_renamed_and_deleted(cluster, store):
     store.put(f"dir/{name}", b"outside")
     fs = cluster.client()
     assert fs.read_file(f"/data/dir/{name}") == b"outside"
-    fs.write_file("/data/dir/large", LARGE)
+    fs.write_file("/data/dir/large", LARGE, write_type=WriteType.CacheThrough)
     cluster.cli("fs", "mv", "/data/dir", "/data/moved")
     assert store.contents() == {f"moved/{name}": b"outside", "moved/large": LARGE}
     cluster.cli("fs", "rm", "-R", "/data/moved")

@@ -7,6 +7,7 @@ import ssl
 import subprocess
 
 import pytest
+from goosefs import WriteType
 
 from clouds.vendors import S3, Gcs, Oss
 from conftest import eventually
@@ -16,7 +17,7 @@ from stores.s3 import Bucket, Server
 def read_and_write(cluster, store, name):
     store.put(name, b"content")
     assert cluster.cli("fs", "cat", f"/data/{name}") == "content"
-    cluster.client().write_file(f"/data/{name}.new", b"new")
+    cluster.client().write_file(f"/data/{name}.new", b"new", write_type=WriteType.CacheThrough)
     assert store.contents()[f"{name}.new"] == b"new"
 
 
@@ -31,7 +32,7 @@ def refused(store):
 def test_a_wrong_clock_is_corrected_and_reported(cluster, vendor, minutes, warning):
     with vendor() as store:
         store.skew = datetime.timedelta(minutes=minutes)
-        cluster.cli(*store.create_arguments("data"), "--wPolicy", "CACHE_THROUGH")
+        cluster.cli(*store.create_arguments("data"))
         read_and_write(cluster, store, "first")
         store.clear()
         read_and_write(cluster, store, "second")
@@ -44,7 +45,7 @@ def test_a_wrong_clock_is_corrected_and_reported(cluster, vendor, minutes, warni
 
 def test_a_denial_with_a_wrong_date_does_not_affect_other_requests(cluster):
     with S3() as store:
-        cluster.cli(*store.create_arguments("data"), "--wPolicy", "CACHE_THROUGH")
+        cluster.cli(*store.create_arguments("data"))
         with store.respond(status=403, headers={"Date": "Sat, 01 Jan 2000 00:00:00 GMT"}):
             assert "403" in cluster.run("fs", "stat", "/data/private").stderr
         store.clear()
@@ -61,7 +62,7 @@ def test_a_redirect_to_another_region_is_followed_once(cluster, operation):
         store.region = "eu-west-1"
         store.respond(operation, where=is_misdirected, status=301, headers={"x-amz-bucket-region": store.region})
         store.respond(where=is_misdirected, status=301)
-        cluster.cli(*store.create_arguments("data"), "--wPolicy", "CACHE_THROUGH")
+        cluster.cli(*store.create_arguments("data"))
         read_and_write(cluster, store, "first")
         store.clear()
         read_and_write(cluster, store, "second")
@@ -107,6 +108,6 @@ def test_the_endpoint_ca_bundle_and_region_come_from_the_sdk_settings(start_loca
     }
     with store:
         cluster = start_local(environment=environment)
-        cluster.cli("ns", "create", "data", store.uri, "--wPolicy", "CACHE_THROUGH")
+        cluster.cli("ns", "create", "data", store.uri)
         read_and_write(cluster, store, "file")
         assert not refused(store)
