@@ -29,6 +29,7 @@ TOPICS = [
 NEEDS_LOOKUP = {
     # A bound file stays with its inode when its path changes.
     "test_an_open_follows_a_replaced_link",
+    "test_a_rotated_file_does_not_open_by_its_old_name",
     "test_a_rotated_file_that_is_open_loses_its_old_name",
     # All descriptors of a bound file have one version.
     "test_an_open_file_keeps_its_version",
@@ -38,10 +39,10 @@ NEEDS_LOOKUP = {
 }
 
 for module in MODULES:
-    for name, test in vars(importlib.import_module(f"fuse.test_{module}")).items():
-        is_heavy = any(mark.name == "full" for mark in getattr(test, "pytestmark", []))
+    for name, function in vars(importlib.import_module(f"fuse.test_{module}")).items():
+        is_heavy = any(mark.name == "full" for mark in getattr(function, "pytestmark", []))
         if name.startswith("test_") and any(topic in name for topic in TOPICS) and not is_heavy:
-            globals()[name] = test
+            globals()[name] = function
 
 
 def pytest_generate_tests(metafunc):
