@@ -63,7 +63,7 @@ def test_a_root_store_is_synced_and_hides_its_key(start_local, container, front)
     container.put_many({"base/d/changed": b"22", "base/d/new": b"333"})
     container.delete("base/d/deleted")
     eventually(lambda: known(cluster, "/d") == {"changed": 2, "new": 3})
-    shown = cluster.cli("getConf", "--master")
+    shown = cluster.cli("getConf", *(f"-D{name}={value}" for name, value in settings.items()))
     assert "fs.azure.account.key" in shown and ACCOUNT_KEY not in shown + cluster.output()
 
 
