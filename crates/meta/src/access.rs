@@ -1,4 +1,4 @@
-//! The rights of an entry: its owner, group, mode and ACL. Only this module interprets permission bits.
+//! The rights of an entry: its owner, group, mode and ACL. Only this module decides whom they admit.
 
 mod change;
 mod creation;
@@ -71,6 +71,20 @@ impl Access {
     pub fn of_loaded_child(&self, is_directory: bool) -> Access {
         let unmasked = if is_directory { 0o777 } else { 0o666 };
         self.inherited(Mode::new(unmasked & 0o755), Mode::new(unmasked), is_directory)
+    }
+
+    /// Closes an entry to all but its owner. Its ACL stays, with an empty mask, so that a `chmod` can open it again.
+    pub(crate) fn owner_only(self) -> Access {
+        Access { mode: Mode::new(self.mode.bits() & 0o7700), ..self }
+    }
+
+    /// Converts the rights of a file that returns as a directory, or the reverse. Readers of the file may enter the
+    /// directory, and only those who could list and enter the directory may read the file.
+    pub(crate) fn converted(&self, to_directory: bool) -> Access {
+        // Without its ACL, the mode could admit a user whom an entry excluded.
+        let bits = self.mode.bits() & if self.acl.has(AclScope::Access) { 0o700 } else { 0o777 };
+        let bits = if to_directory { (bits & 0o666) | ((bits & 0o444) >> 2) } else { bits & ((bits & 0o111) * 0o6) };
+        Access { mode: Mode::new(bits), acl: Acl::EMPTY, ..self.clone() }
     }
 
     /// Returns the rights of a new entry that has this directory's owner and group. A default ACL replaces the umask.

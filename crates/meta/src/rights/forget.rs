@@ -1,7 +1,7 @@
 //! Remembers the rights of inodes that are dropped without being deleted. [`Step::unlink`] calls
 //! [`Step::remember_tree`] for every kind of forgetting.
 
-use super::inherit::{Inheritance, owner_only};
+use super::inherit::Inheritance;
 use super::table::held_table;
 use super::{Priority, Remembered, RightsTable, TableHolder, TableId, rights_table, rights_usage};
 use crate::access::Access;
@@ -83,7 +83,7 @@ impl Step<'_, '_> {
     pub fn remember_copy(&mut self, parent: &Inode, name: &Name, original: &Inode) -> Result<(), StoreError> {
         let mut access = original.access();
         if self.may_hold_private(original)? {
-            access = owner_only(access);
+            access = access.owner_only();
         }
         let is_directory = original.is_directory();
         if access == Inheritance::of(self.read(), parent)?.child_access(None, is_directory) {

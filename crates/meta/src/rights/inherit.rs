@@ -10,7 +10,7 @@ use crate::step::Step;
 use crate::store::{Read, StoreError};
 use crate::walk::{OpError, Resolved, ResolvedInode, locate};
 use std::sync::Arc;
-use types::{Acl, AclScope, Mode, Name, Right};
+use types::{Name, Right};
 
 /// The rights of an entry that need not be loaded, and the source of its own entries' rights.
 pub(crate) struct Inheritance {
@@ -42,8 +42,8 @@ impl Inheritance {
     pub fn child_access(&self, rights: Option<&Remembered>, is_directory: bool) -> Access {
         match rights {
             Some(rights) if rights.is_directory == is_directory => rights.access.clone(),
-            Some(rights) if self.is_private(rights) => converted(&rights.access, is_directory),
-            Some(_) | None if self.is_owner_only => owner_only(self.access.of_loaded_child(is_directory)),
+            Some(rights) if self.is_private(rights) => rights.access.converted(is_directory),
+            Some(_) | None if self.is_owner_only => self.access.of_loaded_child(is_directory).owner_only(),
             Some(_) | None => self.access.of_loaded_child(is_directory),
         }
     }
@@ -91,7 +91,7 @@ impl Step<'_, '_> {
             let access = Access { owner: owner.into(), group: group.into(), mode, acl: inode.acl().clone() };
             inode.set_access(access);
         } else if parent.is_owner_only {
-            inode.set_access(owner_only(inode.access()));
+            inode.set_access(inode.access().owner_only());
             inode.extend(|extension| extension.follows_store = false);
         }
         Ok(())
@@ -127,18 +127,4 @@ impl Step<'_, '_> {
         }
         Ok(())
     }
-}
-
-/// Closes an entry to all but its owner. Its ACL stays, with an empty mask, so that a `chmod` can open it again.
-pub(super) fn owner_only(access: Access) -> Access {
-    Access { mode: Mode::new(access.mode.bits() & 0o7700), ..access }
-}
-
-/// Converts the rights of a file that returns as a directory, or the reverse. Readers of the file may enter the
-/// directory, and only those who could list and enter the directory may read the file.
-fn converted(access: &Access, to_directory: bool) -> Access {
-    // Without its ACL, the mode could admit a user whom an entry excluded.
-    let bits = access.mode.bits() & if access.acl.has(AclScope::Access) { 0o700 } else { 0o777 };
-    let bits = if to_directory { (bits & 0o666) | ((bits & 0o444) >> 2) } else { bits & ((bits & 0o111) * 0o6) };
-    Access { mode: Mode::new(bits), acl: Acl::EMPTY, ..access.clone() }
 }
