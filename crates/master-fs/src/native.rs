@@ -106,6 +106,7 @@ impl FileSystem {
         completion: Completion,
         fence: Option<SessionId>,
     ) -> Result<(), Error> {
+        let _guard = self.reload_target(principal, container).await?;
         self.submit(principal, None, fenced(fence, NativeOp::Seal(container, completion))).await.map(drop)
     }
 
@@ -135,6 +136,7 @@ impl FileSystem {
             // The writer still has the file open.
             self.shared().sessions.lock().hold(session, container);
         }
+        let _guard = self.reload_target(principal, container).await?;
         if let Done::Inode(_) =
             self.submit(principal, operation, fenced(fence, NativeOp::Commit(container, completion))).await?
         {

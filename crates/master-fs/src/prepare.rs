@@ -175,7 +175,11 @@ impl FileSystem {
             return Ok(());
         }
         // Under a policy that uploads later, wrongly presuming that the name is absent would park the upload.
-        let absence = if writes_through || kind.needs_existence { kind.absence } else { Absence::Verified };
+        let mut absence = if writes_through || kind.needs_existence { kind.absence } else { Absence::Verified };
+        // Creating a name ends its remembered rights, which would leave an existing object unprotected.
+        if absence != Absence::Verified && self.handle.read(|read| meta::is_remembered(read, resolved)).await? {
+            absence = Absence::Verified;
+        }
         let load_name = self.find_missing(path, resolved, demand, absence);
         futures::try_join!(load_name, self.load_ancestors(path, demand, absence)).map(drop)
     }

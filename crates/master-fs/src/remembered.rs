@@ -2,12 +2,22 @@
 
 use super::FileSystem;
 use master_shared::error::Error;
+use master_shared::expiry_guards::ExpiryGuard;
 use master_shared::timers::yield_now;
 use master_shared::yielding::ENTRIES_PER_STEP;
-use meta::{AccessChange, RightsOp, TableId};
-use types::{GfsPath, Principal};
+use meta::{AccessChange, Caller, RightsOp, TableId};
+use types::{ContainerId, GfsPath, Principal};
 
 impl FileSystem {
+    /// Loads a draft's target again if it was forgotten during the write, so that its rights decide the commit and
+    /// survive it.
+    pub async fn reload_target(&self, principal: &Principal, container: ContainerId) -> Result<ExpiryGuard, Error> {
+        match self.handle.read(|read| remembered_target(read, container)).await? {
+            Some(path) => Box::pin(self.prepare(principal, None, &path)).await,
+            None => Ok(ExpiryGuard::none()),
+        }
+    }
+
     /// Drops a table of remembered rights.
     pub async fn clear_rights(&self, table: TableId) -> Result<(), Error> {
         while self.handle.read(|read| meta::rights_table(read, table)).await?.is_some() {
@@ -61,4 +71,19 @@ impl FileSystem {
             yield_now().await;
         }
     }
+}
+
+/// Returns the path of an unsealed draft, if remembered rights apply to it.
+fn remembered_target(read: &dyn meta::Read, container: ContainerId) -> Result<Option<GfsPath>, meta::StoreError> {
+    let usage = meta::rights_usage(read)?;
+    if usage.entries == 0 && usage.owner_only_tables == 0 {
+        return Ok(None);
+    }
+    let Some(status) = meta::by_container(read, container)? else { return Ok(None) };
+    let Some(draft) = status.spot.inode.extension().draft.as_ref().filter(|draft| draft.sealed.is_none()) else {
+        return Ok(None);
+    };
+    let path = &draft.placement.path;
+    let Ok(resolved) = meta::resolve(read, &Caller::system(), path)? else { return Ok(None) };
+    Ok(meta::is_remembered(read, &resolved)?.then(|| path.clone()))
 }

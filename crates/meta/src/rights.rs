@@ -19,7 +19,8 @@ pub use grant::Grant;
 pub use inherit::has_inherited_rights;
 pub(crate) use priority::Priority;
 pub use table::{
-    is_abandoned_table, remembered, remembered_below, rights_table, rights_tables, rights_usage, table_place,
+    is_abandoned_table, is_remembered, remembered, remembered_below, rights_table, rights_tables, rights_usage,
+    table_place,
 };
 
 use crate::access::{Access, AccessChange};

@@ -7,7 +7,7 @@ use crate::record::{Inode, Record};
 use crate::step::Step;
 use crate::store::{Family, Read, StoreError};
 use crate::txn::{after, fetch};
-use crate::walk::{MAX_LEVELS, locate};
+use crate::walk::{MAX_LEVELS, Resolved, locate};
 use types::Name;
 
 pub fn rights_usage(read: &dyn Read) -> Result<RightsUsage, StoreError> {
@@ -40,6 +40,14 @@ pub fn remembered(
     let start = after(&record_key(table, last.map_or("", Name::as_str)));
     let page = read.scan(Family::State, &start, &record_key(TableId(table.0.saturating_add(1)), ""), limit)?;
     page.iter().map(|(key, value)| Ok((parse_record_key(key)?.1, Remembered::decode(value)?))).collect()
+}
+
+/// Returns whether the first missing name of a path has remembered rights, or lies in an owner-only directory.
+pub fn is_remembered(read: &dyn Read, resolved: &Resolved) -> Result<bool, StoreError> {
+    let Some(name) = resolved.missing.first() else { return Ok(false) };
+    let table = resolved.last().inode.rights_table();
+    let Some(header) = rights_table(read, table)? else { return Ok(false) };
+    Ok(header.is_owner_only || record(read, table, name)?.is_some())
 }
 
 /// Counts the records in a table and below it. Stops as soon as they exceed `limit`.
