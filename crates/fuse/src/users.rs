@@ -57,6 +57,12 @@ impl Users {
     pub fn group_name(&self, gid: u32) -> String {
         self.group_names.get(&gid, || Some(Group::from_gid(gid.into()).ok()??.name)).unwrap_or_else(|| gid.to_string())
     }
+
+    /// Returns the group that a `chown` to `gid` stores. `sed -i` and `cp -a` pass back the id that they saw, which
+    /// must not replace a group that this host lacks.
+    pub fn changed_group(&self, current: &str, gid: u32) -> String {
+        if gid == NOBODY && self.gid(current) == NOBODY { current.to_owned() } else { self.group_name(gid) }
+    }
 }
 
 /// Recent results from the system's user database, which may be remote.

@@ -82,9 +82,9 @@ impl Vfs {
         let gid = gid.filter(|gid| !self.is_personal() || *gid != self.shown_gid(&node.entry()));
         if set.mode.is_some() || uid.or(gid).is_some() || set.atime.or(mtime).is_some() {
             let change = Change {
-                mode: set.mode,
+                mode: set.mode.map(|mode| self.keep_setgid(caller, &node.entry(), mode)),
                 owner: uid.map(|uid| self.users.user_name(uid)),
-                group: gid.map(|gid| self.users.group_name(gid)),
+                group: gid.map(|gid| self.users.changed_group(&node.entry().status.group, gid)),
                 modified: mtime.map(time_to_set),
                 accessed: set.atime.map(time_to_set),
             };

@@ -14,8 +14,9 @@ use fuser::INodeNo;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use types::{AclEntry, AclScope, AclTag, ErrorKind, RecentMap, Right};
+use types::{AclEntry, AclScope, AclTag, ErrorKind, Mode, RecentMap, Right};
 
+const SETGID: u16 = 0o2000;
 const CACHED_MAX: usize = 4096;
 /// A caller's groups are cached for the attribute timeout, within these bounds.
 const CACHED_FOR_MIN: Duration = Duration::from_secs(1);
@@ -69,6 +70,19 @@ impl Vfs {
         let ignores_acl = !self.kernel.has_acls() || status.mode.group() == 0;
         let mask_may_overgrant = entry.acl.has(AclScope::Access) && status.mode.group() != 0;
         ignores_acl && (mask_may_overgrant || restricts_a_group(entry))
+    }
+
+    /// Returns the mode to request for a `chmod`. The kernel removes the setgid bit if the process lacks the group.
+    /// A directory gets it back, and the master clears it unless the caller is a member in the cluster.
+    pub(super) fn keep_setgid(&self, caller: Caller, entry: &Entry, mode: Mode) -> Mode {
+        let options = &self.config.options;
+        let is_setgid_directory = entry.status.folder && entry.status.mode.bits() & SETGID != 0;
+        if !is_setgid_directory || !options.default_permissions || options.has_one_user() || caller.uid == 0 {
+            return mode;
+        }
+        let gid = self.shown_gid(entry);
+        let is_member = caller.gid == gid || self.processes.status(caller).groups.contains(&gid);
+        if is_member { mode } else { Mode::new(mode.bits() | SETGID) }
     }
 
     /// Returns whether the mount's own user may read an entry, whichever groups that user is in.
