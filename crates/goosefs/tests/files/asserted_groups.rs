@@ -42,10 +42,13 @@ async fn masters_and_workers_check_exactly_the_asserted_groups() {
     let file = team_file(&world.s3).await;
     let member = in_groups(&world.s3, "4321", "100 34567");
     assert_eq!(member.read("team/file").await, "shared");
+    assert_eq!(member.write("team/setgid", "ours").await.status.group, "34567");
+    let without_setgid = Change { mode: Some(Mode::new(0o770)), ..Change::default() };
+    world.s3.files.change(&world.s3.at("team"), without_setgid).await.expect("changed");
     let written = member.write("team/new", "mine").await.status;
     assert_eq!((written.owner.as_str(), written.group.as_str()), ("4321", "100"));
     // A streamed listing uses gRPC.
-    assert_eq!(member.fs.list_all(&member.at("team")).await.expect("listed").len(), 2);
+    assert_eq!(member.fs.list_all(&member.at("team")).await.expect("listed").len(), 3);
 
     // The worker has cached the permission of a caller with the same name.
     let strangers = [in_groups(&world.s3, "4321", "100"), in_groups(&world.s3, "4321", ""), member.as_user("4321")];
