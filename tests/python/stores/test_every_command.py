@@ -83,7 +83,7 @@ TRANSCRIPTS = {
     "fs getCapacityBytes": [("fs getCapacityBytes", f"^Capacity Bytes: {256 << 20}$")],
     "fs getUsedBytes": [*LOAD, USED],
     "fs getfacl": [("fs chmod 640 {d}/f", 0), ("fs getfacl {d}/f", "^user::rw-\ngroup::r--\nother::---$")],
-    "fs grant": [("fs grant ann:team {d}", 0), ("fs stat {d}/f", "^owner: ann\ngroup: team$")],
+    "fs grant": [("fs grant ann:team {d}", 0), ("fs stat {d}", "^owner: ann\ngroup: team$")],
     "fs head": [("fs head -c 2 {d}/f", "^he$")],
     "fs leader": [("fs leader", r"^127.0.0.1:\d+$")],
     "fs masterInfo": [("fs masterInfo", r"^Current leader master: (.*)\nAll masters: \[\1\]\nMode: SINGLE$")],

@@ -256,6 +256,14 @@ def test_a_grant_creates_its_prefix_and_refuses_bad_input(cluster, bucket):
     assert "teams/ads/" in bucket.keys()
 
 
+def test_a_grant_warns_if_the_store_has_its_own_owners(start_cluster, tmp_path):
+    cluster = start_cluster()
+    (tmp_path / "disk").mkdir()
+    cluster.cli("ns", "create", "disk", tmp_path / "disk")
+    assert "its own owners and modes" in cluster.run("fs", "grant", "bob:ads", "/disk/ads").stderr
+    assert cluster.run("fs", "grant", "bob:ads", "/data/ads").stderr == ""
+
+
 def test_entries_of_the_previous_release_keep_their_rights(start_cluster, bucket, old_binary):
     cluster = start_cluster(binary=old_binary)
     put_private(cluster, bucket)

@@ -3,6 +3,7 @@
 use crate::cmd::{CommandResult, Context, PathArg};
 use client::Team;
 use std::process::ExitCode;
+use ufs::{Scheme, StoreUri};
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Creates the directory if it is missing, and replaces the rights of everything in it. \
@@ -46,9 +47,18 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
             Reader::Group(name) => team.reader_groups.push(name.clone()),
         }
     }
-    let closed = context.connect_at(&[&args.path]).await?.grant(&args.path.path, team).await?;
+    let path = &args.path.path;
+    let fs = context.connect_at(&[&args.path]).await?;
+    let closed = fs.grant(path, team).await?;
     let Team { owner, group, .. } = &args.team;
-    println!("Granted {} to {owner}:{group}", args.path.path);
+    println!("Granted {path} to {owner}:{group}");
+    let store = StoreUri::parse(&fs.status(path).await?.ufs_path);
+    if store.is_ok_and(|store| matches!(store.scheme, Scheme::Local | Scheme::Hdfs | Scheme::Ofs)) {
+        eprintln!(
+            "The store of {path} has its own owners and modes, which still apply to the files in it. \
+             Change them with `goosefs fs chown -R` and `goosefs fs chmod -R`."
+        );
+    }
     for ancestor in closed {
         eprintln!(
             "The team and its readers also need to traverse {ancestor}. Admit each of them, as in: \
