@@ -4,7 +4,7 @@ use super::{FileSystem, Freshness, MAX_LOOKUP_ATTEMPTS, check_changeable, store_
 use crate::freshness::{Absence, Demand};
 use master_shared::error::Error;
 use master_shared::expiry_guards::ExpiryGuard;
-use meta::{BeginGeneration, Caller, Condition, CreateDirectory, CreateFile, Reject, Resolved};
+use meta::{BeginGeneration, Caller, Condition, CreateDirectory, CreateFile, Reject, Resolved, RightsOp};
 use types::{GfsPath, MAX_DEPTH, OperationId, Principal, WriteType};
 
 /// The checks that a mutation needs for its path.
@@ -171,7 +171,8 @@ impl FileSystem {
         if !needs_no_lookup || !store_keys::stays_in_cache(resolved) {
             store_keys::check(path, resolved)?;
         }
-        if needs_no_lookup || resolved.is_hidden() || self.has_run(operation).await? {
+        let pending = self.handle.read(|read| meta::pending_lookup(read, resolved)).await?;
+        if (needs_no_lookup && pending.is_none()) || resolved.is_hidden() || self.has_run(operation).await? {
             return Ok(());
         }
         // Under a policy that uploads later, wrongly presuming that the name is absent would park the upload.
@@ -181,7 +182,14 @@ impl FileSystem {
             absence = Absence::Verified;
         }
         let load_name = self.find_missing(path, resolved, demand, absence);
-        futures::try_join!(load_name, self.load_ancestors(path, demand, absence)).map(drop)
+        futures::try_join!(load_name, self.load_ancestors(path, demand, absence))?;
+        // Loading the name would have removed its record.
+        if let Some(lookup) = pending
+            && self.handle.read(|read| meta::pending_lookup(read, resolved)).await?.is_some()
+        {
+            self.handle.submit(&Principal::system(), None, RightsOp::ConfirmAbsent(lookup).into()).await?;
+        }
+        Ok(())
     }
 
     /// Loads the missing ancestors of `path` from the top down, until one is missing in the store too. A name that the

@@ -102,9 +102,9 @@ pub use record::*;
 pub use reject::Reject;
 pub use retention::{AncestorAccess, Retention, placed_generation};
 pub use rights::{
-    FORGOTTEN_INODES_MAX, Grant, Remembered, Review, RightsLimit, RightsOp, RightsTable, RightsUsage, TableId,
-    has_inherited_rights, is_abandoned_table, is_remembered, is_small_tree, remembered, remembered_below, rights_table,
-    rights_tables, rights_usage, table_place,
+    FORGOTTEN_INODES_MAX, Grant, PendingLookup, Remembered, Review, RightsLimit, RightsOp, RightsTable, RightsUsage,
+    TableId, has_inherited_rights, is_abandoned_table, is_remembered, is_small_tree, pending_lookup, remembered,
+    remembered_below, rights_table, rights_tables, rights_usage, table_place,
 };
 pub use savings::{RecordUsage, Resolution, USAGE_NAMESPACES_MAX, UsageBucket, usage_history, usage_sequence};
 pub use seek::entries_from;

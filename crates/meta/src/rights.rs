@@ -19,8 +19,8 @@ pub use grant::Grant;
 pub use inherit::has_inherited_rights;
 pub(crate) use priority::Priority;
 pub use table::{
-    is_abandoned_table, is_remembered, remembered, remembered_below, rights_table, rights_tables, rights_usage,
-    table_place,
+    is_abandoned_table, is_remembered, pending_lookup, remembered, remembered_below, rights_table, rights_tables,
+    rights_usage, table_place,
 };
 
 use crate::access::{Access, AccessChange};
@@ -46,6 +46,9 @@ pub struct Remembered {
     pub table: Option<TableId>,
     /// When the entry was forgotten, or was last found in the store.
     pub since: UnixMs,
+    /// A user dropped a private entry whose object may still exist. A request that looked the name up before that must
+    /// not create it, because that would end these rights.
+    pub needs_lookup: bool,
 }
 
 /// The header of a table.
@@ -119,6 +122,17 @@ pub enum RightsOp {
         directory: InodeId,
         inodes: Vec<InodeId>,
     },
+    /// Clears [`Remembered::needs_lookup`], because the store lacks the name.
+    ConfirmAbsent(PendingLookup),
+}
+
+/// Identifies a record that has [`Remembered::needs_lookup`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PendingLookup {
+    pub table: TableId,
+    pub name: Name,
+    /// As [`Review::since`].
+    pub since: UnixMs,
 }
 
 /// The result of looking up a remembered name in the store.

@@ -294,6 +294,7 @@ impl<'r> Step<'_, 'r> {
         self.check_unreserved(parent.inode.id, &resolved.missing[0])?;
         resolved.check_writable()?;
         self.caller.check(Right::WRITE.and(Right::EXECUTE), &parent.inode, &parent.path)?;
+        self.check_looked_up(resolved)?;
         Ok(self.check_covered(parent.mount, &resolved.missing_key(), path)?)
     }
 

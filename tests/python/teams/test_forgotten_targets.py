@@ -1,6 +1,7 @@
 """A write checks and keeps the rights of an object that the cache has forgotten."""
 
 import socket
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -20,6 +21,30 @@ def test_mkdir_does_not_publish_a_private_object_that_was_listed_as_absent(start
     recheck(cluster)
     assert rights(cluster, SECRET_PATH) == PRIVATE
     assert "already exists" in made.stderr
+
+
+def test_a_mkdir_that_races_with_forgetting_does_not_publish_a_private_object(cluster, bucket):
+    put_private(cluster, bucket)
+    cluster.cli("fs", "chmod", "777", "/data/hr/2026")
+    bob = cluster.client({"goosefs.security.login.username": "bob"})
+    with ThreadPoolExecutor() as pool:
+        for _ in range(20):
+            forgetting = pool.submit(bob.delete, SECRET_PATH, goosefs_only=True)
+            creations = [pool.submit(bob.mkdir, SECRET_PATH) for _ in range(3)]
+            forgetting.result()
+            assert all(creation.exception() for creation in creations)
+            assert rights(cluster, SECRET_PATH) == PRIVATE
+
+
+def test_a_forgotten_private_name_can_be_created_once_its_object_is_gone(cluster, bucket):
+    put_private(cluster, bucket)
+    cluster.cli("fs", "chmod", "777", "/data/hr")
+    cluster.cli("fs", "rm", "-R", "--goosefsOnly", "/data/hr/2026")
+    bucket.put("hr/keep", b"x")
+    bucket.delete(SECRET)
+    cluster.cli("fs", "mkdir", "/data/hr/2026", user="bob")
+    cluster.cli("fs", "touch", SECRET_PATH, user="bob")
+    assert rights(cluster, SECRET_PATH).startswith("bob:")
 
 
 @pytest.mark.parametrize(("user", "status"), [("alice", 200), ("bob", 403)])

@@ -7,8 +7,8 @@ use crate::op::{NOTHING, change_remembered, remove};
 use crate::reject::Reject;
 use crate::rights::table::record;
 use crate::rights::{
-    FORGOTTEN_INODES_MAX, Grant, Remembered, Review, RightsOp, RightsTable, RightsUsage, TableId, remembered,
-    rights_table, rights_usage, table_place,
+    FORGOTTEN_INODES_MAX, Grant, PendingLookup, Remembered, Review, RightsOp, RightsTable, RightsUsage, TableId,
+    remembered, rights_table, rights_usage, table_place,
 };
 use crate::step::{Outcome, Removal, Step};
 use crate::store::{Family, StoreError};
@@ -34,6 +34,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &RightsOp) -> Outcome {
         RightsOp::Change { table, names, change } => change_remembered::apply(step, *table, names, change),
         RightsOp::Grant(op) => grant(step, op),
         RightsOp::Inherit { directory, inodes } => inherit(step, *directory, inodes),
+        RightsOp::ConfirmAbsent(lookup) => confirm_absent(step, lookup),
     }
 }
 
@@ -63,6 +64,14 @@ fn review(step: &mut Step<'_, '_>, table: TableId, key: &str, reviews: &[Review]
             let renewed = Remembered { since: step.wall, ..rights };
             step.put_remembered(table, name, &renewed);
         }
+    }
+    NOTHING
+}
+
+fn confirm_absent(step: &mut Step<'_, '_>, lookup: &PendingLookup) -> Outcome {
+    let PendingLookup { table, name, since } = lookup;
+    if let Some(rights) = record(step.read(), *table, name)?.filter(|rights| rights.since == *since) {
+        step.put_remembered(*table, name, &Remembered { needs_lookup: false, ..rights });
     }
     NOTHING
 }

@@ -70,12 +70,12 @@ impl Step<'_, '_> {
             Some(below) => {
                 for entry in below.iter().rev() {
                     let directory = entry.parent.map_or(&*top.inode, |position| &below[position].inode);
-                    self.remember(directory, &entry.name, &entry.inode, source)?;
+                    self.remember(directory, &entry.name, &entry.inode, source, removal)?;
                 }
             }
             None => self.make_owner_only(&top.inode)?,
         }
-        self.remember(parent, name, &top.inode, source)
+        self.remember(parent, name, &top.inode, source, removal)
     }
 
     /// Keeps the objects that a rename of `original` has left at another name as private as the original. A directory
@@ -91,7 +91,8 @@ impl Step<'_, '_> {
         }
         let priority = inherited_priority(parent, &access, is_directory);
         let table = self.take_remembered(parent.rights_table(), name)?.and_then(|rights| rights.table);
-        let rights = Remembered { access, is_directory, follows_store: false, table, since: self.wall };
+        let rights =
+            Remembered { access, is_directory, follows_store: false, table, since: self.wall, needs_lookup: false };
         self.insert_remembered(parent, name, &rights, priority)
     }
 
@@ -122,7 +123,14 @@ impl Step<'_, '_> {
         }))
     }
 
-    fn remember(&mut self, parent: &Inode, name: &Name, inode: &Inode, source: Source) -> Result<(), StoreError> {
+    fn remember(
+        &mut self,
+        parent: &Inode,
+        name: &Name,
+        inode: &Inode,
+        source: Source,
+        removal: Removal,
+    ) -> Result<(), StoreError> {
         let below = held_table(self.read(), inode)?.map(|table| table.priority);
         let own = self.own_priority(parent, inode, source)?;
         let Some(priority) = own.max(below) else { return Ok(()) };
@@ -132,6 +140,7 @@ impl Step<'_, '_> {
             follows_store: inode.extension().follows_store || (own.is_none() && source != Source::Directory),
             table: below.map(|_| inode.rights_table()),
             since: self.wall,
+            needs_lookup: removal == Removal::MetadataOnly && priority == Priority::Private,
         };
         self.insert_remembered(parent, name, &rights, priority)
     }

@@ -1,11 +1,12 @@
 //! Decides the rights of a name that has no inode. Every load passes through [`Step::restore_rights`].
 
 use super::table::record;
-use super::{Priority, Remembered, TableId, rights_table};
+use super::{Priority, Remembered, TableId, pending_lookup, rights_table};
 use crate::access::{Access, Requested};
 use crate::entry::UfsEntry;
 use crate::op::sync::attributes_after;
 use crate::record::{Inode, Node};
+use crate::reject::Reject;
 use crate::step::Step;
 use crate::store::{Read, StoreError};
 use crate::walk::{OpError, Resolved, ResolvedInode, locate};
@@ -115,6 +116,17 @@ impl Step<'_, '_> {
             self.edit(&created, |inode| inode.set_access(rights.access))?;
         }
         Ok(created)
+    }
+
+    /// Fails if the first missing name was forgotten after the request had looked it up. The retry looks again.
+    pub fn check_looked_up(&self, resolved: &Resolved) -> Result<(), OpError> {
+        if !self.caller.superuser
+            && let Some(pending) = pending_lookup(self.read(), resolved)?
+        {
+            let path = resolved.last().path.child(&pending.name);
+            return Err(Reject::Busy(format!("{path} was just dropped from the cache; try again")).into());
+        }
+        Ok(())
     }
 
     /// Ends the remembered rights of a name that a user creates. A directory keeps those of its former entries, whose

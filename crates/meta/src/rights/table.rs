@@ -1,6 +1,6 @@
 //! Reads and writes the tables of remembered rights, and keeps their counts.
 
-use super::{Remembered, RightsTable, RightsUsage, TableHolder, TableId};
+use super::{PendingLookup, Remembered, RightsTable, RightsUsage, TableHolder, TableId};
 use crate::key::{StateKey, malformed, parse_edge_key, parse_u64};
 use crate::native::Placement;
 use crate::record::{Inode, Record};
@@ -48,6 +48,14 @@ pub fn is_remembered(read: &dyn Read, resolved: &Resolved) -> Result<bool, Store
     let table = resolved.last().inode.rights_table();
     let Some(header) = rights_table(read, table)? else { return Ok(false) };
     Ok(header.is_owner_only || record(read, table, name)?.is_some())
+}
+
+/// Returns the record of a path's first missing name, if that name must be looked up before a user creates it.
+pub fn pending_lookup(read: &dyn Read, resolved: &Resolved) -> Result<Option<PendingLookup>, StoreError> {
+    let Some(name) = resolved.missing.first() else { return Ok(None) };
+    let table = resolved.last().inode.rights_table();
+    let rights = record(read, table, name)?.filter(|rights| rights.needs_lookup);
+    Ok(rights.map(|rights| PendingLookup { table, name: name.clone(), since: rights.since }))
 }
 
 /// Counts the records in a table and below it. Stops as soon as they exceed `limit`.

@@ -5,7 +5,7 @@ use super::world::*;
 use crate::*;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
-use types::{AgeMs, InodeId, Mode};
+use types::{AgeMs, InodeId, Mode, UnixMs};
 
 fn raise(world: &mut World, version: u32) {
     world.run(Op::RaiseRules(RaiseRules { version })).outcome.expect("the feature level is supported");
@@ -111,6 +111,22 @@ fn a_recreated_parent_gets_its_rights_back() {
     world.run_ok("create -p /d/new");
     assert_eq!(shown(&mut world, "/d/"), "root 750");
     assert_eq!(shown(&mut world, "/d/secret"), "root 600");
+}
+
+#[test]
+fn a_dropped_private_name_is_created_only_after_a_lookup() {
+    let mut world = loaded(&["/f"]);
+    run_all(&mut world, &["chmod 777 /", "chmod 600 /f", "bob: mkdir /own", "bob: rm -g /f"]);
+    let resolved = resolve(&world.store, &root_user(), &path("/f")).unwrap().unwrap();
+    let lookup = pending_lookup(&world.store, &resolved).unwrap().expect("the object may exist");
+    let earlier = PendingLookup { since: UnixMs(lookup.since.0 - 1), ..lookup.clone() };
+    submit(&mut world, RightsOp::ConfirmAbsent(earlier));
+    for command in ["bob: mkdir /f", "bob: create /f", "bob: create -p /f/below", "bob: mv /own /f"] {
+        assert_eq!(outcome_name(&world.command(command)), "Busy", "{command}");
+    }
+    submit(&mut world, RightsOp::ConfirmAbsent(lookup));
+    assert_eq!(usage(&world).entries, 1, "the object may still return");
+    world.run_ok("bob: mkdir /f");
 }
 
 #[test]

@@ -9,7 +9,8 @@ fn rights_entries_and_records_are_pinned() {
     let since = UnixMs(8);
     let limit = RightsLimit::default();
     let access = Access { owner: "u".into(), group: "g".into(), mode: Mode::new(0o700), acl: types::Acl::EMPTY };
-    let rights = Remembered { access, is_directory: true, follows_store: false, table: Some(table), since };
+    let rights =
+        Remembered { access, is_directory: true, follows_store: false, table: Some(table), since, needs_lookup: true };
     let mut text = line("remembered", &rights);
     text += &line("usage", &RightsUsage { entries: 3, owner_only_tables: 2, limit });
     for (holder, priority) in [
@@ -33,6 +34,7 @@ fn rights_entries_and_records_are_pinned() {
             reader_groups: vec!["s".into()],
         }),
         RightsOp::Inherit { directory: InodeId(6), inodes: vec![InodeId(7)] },
+        RightsOp::ConfirmAbsent(PendingLookup { table, name: name(), since }),
     ] {
         text += &line("entry", &entry(op.into()));
     }
