@@ -49,6 +49,7 @@ pub use roster::{MasterPort, Roster};
 pub use server::calls::active_calls_on_thread;
 pub use server::latencies::CallLatencies;
 pub use server::load_shedder::LoadShedder;
+pub use server::socket::Socket as Http2Socket;
 pub use server::{
     Core, LoadShedService, MAX_MESSAGE_BYTES, MAX_RESPONSE_BYTES, Overload, Running, Server, ServerConfig, Stopping,
 };

@@ -12,7 +12,7 @@ pub mod load_shedder;
 mod opening;
 mod overload;
 mod preface;
-mod socket;
+pub(crate) mod socket;
 
 pub(crate) use self::core::{ACCEPT_RETRY_DELAY, Dispatcher};
 use crate::clock::SystemClock;

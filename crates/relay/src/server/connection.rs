@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use proto::grpc::sasl::sasl_authentication_service_server::SaslAuthenticationServiceServer;
-use rpc::{GrpcResponse, ServerConfig};
+use rpc::{GrpcResponse, Http2Socket, ServerConfig};
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -50,13 +50,14 @@ pub(super) async fn serve(socket: TcpStream, services: Arc<Services>) {
         };
         response.map(|response| Ok::<_, Infallible>(response.unwrap_or_else(Status::into_http))).boxed()
     });
-    let mut connection = Box::pin(builder().serve_connection(TokioIo::new(socket), service));
+    let socket = Http2Socket::plain(socket);
+    let mut connection = Box::pin(builder().serve_connection(TokioIo::new(socket.clone()), service));
     let served = tokio::select! {
-        served = connection.as_mut() => served,
+        served = socket.serve(connection.as_mut()) => served,
         () = tokio::time::sleep(REFUSAL_TIMEOUT), if is_refused => return,
         () = stopping.cancelled() => {
             connection.as_mut().graceful_shutdown();
-            connection.await
+            socket.serve(connection).await
         }
     };
     if let Err(error) = served {

@@ -1,39 +1,40 @@
-//! The socket under an HTTP/2 connection. It replays the preface bytes and coalesces full data frames.
+//! The socket under an HTTP/2 connection. It replays the preface bytes, and sends data together with what follows it.
 //!
-//! Clients default to 16 KiB frames, which are expensive to send one by one. Pending bytes are flushed whenever the
-//! connection yields.
+//! Clients default to 16 KiB frames, which are expensive to send one by one. Official clients also cancel a read as soon
+//! as they have its data, and close their connection once 1,024 trailers have arrived too late. Pending bytes are
+//! flushed whenever the connection yields.
 
 use crate::stream::Stream;
 use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
-use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
+use rustix::net::sockopt::set_tcp_cork;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
-use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
-
-/// The size of a full frame, including its header, at the default HTTP/2 frame size. More data probably follows such a
-/// frame.
-const FULL_FRAME_BYTES: usize = 9 + (16 << 10);
-/// Writes of at least this size fill packets without coalescing.
-const PACKET_BYTES: usize = 64 << 10;
+use std::task::{Context, Poll};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 
 /// A shared handle to the socket. Clones refer to the same socket.
 #[derive(Clone)]
-pub(super) struct Socket(Arc<Mutex<Inner>>);
+pub struct Socket(Arc<Mutex<Inner>>);
 
 struct Inner {
     /// Bytes that were read during protocol detection and have not been replayed yet.
     buffered: Bytes,
     stream: Stream,
-    /// Whether the kernel may be holding back data because of MSG_MORE.
+    /// Whether the kernel may be holding back data because of TCP_CORK.
     is_corked: bool,
 }
 
 impl Socket {
-    pub fn new(buffered: Bytes, stream: Stream) -> Socket {
+    /// Wraps a plaintext socket from which nothing has been read.
+    pub fn plain(socket: TcpStream) -> Socket {
+        Socket::new(Bytes::new(), Stream::Plain(socket))
+    }
+
+    pub(super) fn new(buffered: Bytes, stream: Stream) -> Socket {
         Socket(Arc::new(Mutex::new(Inner { buffered, stream, is_corked: false })))
     }
 
@@ -52,32 +53,17 @@ impl Socket {
 
 impl Inner {
     fn write(&mut self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        let bytes: usize = slices.iter().map(|slice| slice.len()).sum();
-        if self.stream.is_tls() || !(FULL_FRAME_BYTES..PACKET_BYTES).contains(&bytes) {
-            let sent = ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, slices));
-            // A write without MSG_MORE also sends the held-back data.
-            self.is_corked = false;
-            return Poll::Ready(sent);
+        // h2 ends a write after each payload, which it passes as a slice of its own.
+        if slices.len() > 1 && !self.is_corked {
+            self.is_corked = set_tcp_cork(self.stream.socket(), true).is_ok();
         }
-        let (socket, flags) = (self.stream.socket(), SendFlags::MORE | SendFlags::NOSIGNAL);
-        let send = || Ok(sendmsg(socket, slices, &mut SendAncillaryBuffer::default(), flags)?);
-        loop {
-            ready!(socket.poll_write_ready(cx))?;
-            match socket.try_io(Interest::WRITABLE, send) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                sent => {
-                    self.is_corked = true;
-                    return Poll::Ready(sent);
-                }
-            }
-        }
+        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
     }
 
     fn uncork(&mut self) {
         if std::mem::take(&mut self.is_corked) {
-            // Linux sends pending data whenever TCP_NODELAY is set, even if it was already set. A failure means that
-            // the connection is broken, which the next IO detects.
-            let _ = self.stream.socket().set_nodelay(true);
+            // A failure means that the connection is broken, which the next IO detects.
+            let _ = set_tcp_cork(self.stream.socket(), false);
         }
     }
 }
@@ -123,7 +109,6 @@ mod tests {
     use super::*;
     use std::os::fd::AsRawFd;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpStream;
 
     /// Returns the bytes that the kernel has accepted but not sent.
     fn unsent_bytes(socket: &Socket) -> i32 {
@@ -137,27 +122,31 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn full_frames_are_coalesced_and_flushed_after_each_poll() {
+    async fn data_and_its_trailers_are_sent_together_after_each_poll() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bind a free port");
         let mut client = TcpStream::connect(listener.local_addr().expect("the listener has an address"))
             .await
             .expect("the server is listening");
         let (stream, _) = listener.accept().await.expect("accept the client");
+        stream.set_nodelay(true).expect("the socket is open");
         let socket = Socket::new(Bytes::from_static(b"said"), Stream::Plain(stream));
-        let (mut writer, frame) = (socket.clone(), [7; FULL_FRAME_BYTES]);
-        socket
-            .serve(async {
-                writer.write_all(&frame).await.expect("the socket buffer has space");
-                // The kernel holds the first frame back. Check now, because a new connection sends its data once it has
-                // two frames.
-                assert_eq!(usize::try_from(unsent_bytes(&socket)), Ok(FULL_FRAME_BYTES));
-                writer.write_all(&frame).await.expect("the socket buffer has space");
-            })
-            .await;
-        assert_eq!(unsent_bytes(&socket), 0);
-        let mut received = vec![0; 2 * FULL_FRAME_BYTES];
-        client.read_exact(&mut received).await.expect("both frames arrive");
-        assert!(received.iter().all(|byte| *byte == 7));
+        let mut writer = socket.clone();
+        let header = [7; 9];
+        let trailers = [7; 20];
+        for payload in [vec![7; 1000], vec![7; 16 << 10]] {
+            let total = header.len() + payload.len() + trailers.len();
+            let respond = async {
+                let mut frame = Buf::chain(&header[..], &payload[..]);
+                writer.write_all_buf(&mut frame).await.expect("the socket buffer has space");
+                writer.write_all(&trailers).await.expect("the socket buffer has space");
+                assert_eq!(usize::try_from(unsent_bytes(&socket)), Ok(total));
+            };
+            socket.serve(respond).await;
+            assert_eq!(unsent_bytes(&socket), 0);
+            let mut received = vec![0; total];
+            client.read_exact(&mut received).await.expect("both frames arrive");
+            assert!(received.iter().all(|byte| *byte == 7));
+        }
 
         client.write_all(b" more").await.expect("the connection is open");
         let mut text = [0; 9];
