@@ -33,11 +33,14 @@ NOT_UPGRADED = 2
 WRITE_SETTINGS = write.SETTINGS | {"goosefs.master.embedded.journal.election.timeout": "5s"}
 
 
-def lead(group, stack):
-    """Makes `LEADER` the leader, and starts a gateway with TLS and one without."""
+def elect_leader(group):
     group.caught_up(LEADER)
     if group.leader() != LEADER:
         group.elect(LEADER)
+
+
+def start_gateways(group, stack):
+    """Starts a gateway with TLS and one without."""
     group.start_gateway()
     servers = Servers(group.binary, group.directory, group.address, group.ports[LEADER]["web"])
     start_gateway(servers, stack)
@@ -96,7 +99,8 @@ def write_and_kill(group, level, bucket, proxy):
     expected = {}
     group.recorded = {}
     with contextlib.ExitStack() as clients:
-        servers = lead(group, clients)
+        elect_leader(group)
+        servers = start_gateways(group, clients)
         for part in PARTS:
             group.run("fsadmin", "journal", "checkpoint")
             group.recorded[part] = SecuredPart(group, part, bucket, clients).write()
@@ -125,8 +129,10 @@ def rolled_back(tmp_path_factory, moto_server, old_binary):
         checks = [run_offline(group, n, "fsck", "--offline") for n in group.MASTERS]
         group.overrides |= conftest.SETTINGS
         group.start_masters()
+        # A leader saves its usage when it hands over. With workers, that would include the reads of a resumed job.
+        elect_leader(group)
         group.start_workers(*group.workers)
-        servers = lead(group, stack)
+        servers = start_gateways(group, stack)
         yield types.SimpleNamespace(group=group, servers=servers, expected=expected, journals=journals, checks=checks)
 
 
