@@ -82,7 +82,8 @@ class SharedGroup(Group):
             settings = {key: value for key, value in settings.items() if not key.endswith(".addresses")} | {
                 "goosefs.zookeeper.enabled": "true",
                 "goosefs.zookeeper.address": self.zookeeper_address,
-                "goosefs.zookeeper.election.path": f"/goosefs/{self.ports[0]['rpc']}",
+                # Groups share no parent, because one with a digest closes the nodes that it creates.
+                "goosefs.zookeeper.election.path": f"/goosefs-{self.ports[0]['rpc']}/election",
                 "goosefs.zookeeper.session.timeout": "4s",
                 "goosefs.master.journal.type": "UFS",
                 FOLDER: self.folder,
