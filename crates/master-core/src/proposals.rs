@@ -74,8 +74,9 @@ impl Core {
             }
             let Request { who: caller, operation, op, came: arrived_at, among: queue_length, deadline } =
                 proposal.request;
-            let (wall, age, ids) = (self.stamper.wall(now), self.stamper.age(now), self.stamper.allocate_ids(&op));
-            let entry = Entry { wall, age, who: caller, operation, ids, op };
+            let age = self.stamper.age(now);
+            let ids = self.stamper.allocate_ids(&op);
+            let entry = Entry { wall: now.unix, age, who: caller, operation, ids, op };
             let payload = entry.encode();
             proposal.request =
                 Request { who: entry.who, operation, op: entry.op, came: arrived_at, among: queue_length, deadline };

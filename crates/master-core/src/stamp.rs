@@ -1,4 +1,4 @@
-//! Adds the wall time, the cluster age and newly allocated ids to each proposed entry.
+//! Adds the cluster age and newly allocated ids to each proposed entry.
 
 use super::Now;
 use meta::{Ids, Namespace, Op};
@@ -6,7 +6,6 @@ use types::{AgeMs, ContainerId, InodeId, Monotonic, UnixMs};
 
 /// Continues times and ids from the last applied values. Ids given to entries that are lost or rejected stay unused.
 pub struct Stamper {
-    wall: UnixMs,
     age: AgeMs,
     since: Monotonic,
     next_inode: u64,
@@ -15,8 +14,7 @@ pub struct Stamper {
 
 impl Stamper {
     pub fn new(namespace: &Namespace) -> Stamper {
-        let mut stamper =
-            Stamper { wall: UnixMs(0), age: AgeMs(0), since: Monotonic::default(), next_inode: 0, next_container: 0 };
+        let mut stamper = Stamper { age: AgeMs(0), since: Monotonic::default(), next_inode: 0, next_container: 0 };
         stamper.lead(namespace, Now { unix: UnixMs(0), mono: Monotonic::default() });
         stamper
     }
@@ -25,7 +23,6 @@ impl Stamper {
     /// applied.
     pub fn lead(&mut self, namespace: &Namespace, now: Now) {
         let counters = namespace.counters();
-        self.wall = counters.wall;
         self.age = counters.age;
         self.since = now.mono;
         self.next_inode = counters.next_inode.0;
@@ -46,12 +43,6 @@ impl Stamper {
     pub fn start_at_random(&mut self, random: u64) {
         self.next_inode += random >> 34;
         self.next_container += random & ((1 << 28) - 1);
-    }
-
-    /// Returns the wall time for the next entry. It never decreases.
-    pub fn wall(&mut self, now: Now) -> UnixMs {
-        self.wall = self.wall.max(now.unix);
-        self.wall
     }
 
     pub fn age(&self, now: Now) -> AgeMs {

@@ -19,7 +19,7 @@ use types::{
 };
 
 /// The highest feature level that this release supports. A feature level is a version of the apply logic.
-pub const MAX_FEATURE_LEVEL: u32 = 20;
+pub const MAX_FEATURE_LEVEL: u32 = 21;
 /// The feature level of a new journal, regardless of the release that created it. [`RaiseRules`] raises it.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;
 /// From this level, requesting a persist that is waiting for a retry cancels the retry delay.
@@ -76,6 +76,8 @@ pub const LEVEL_TEAMS: u32 = 18;
 pub const LEVEL_STORES: u32 = 19;
 /// From this level, changes in place from several hosts are merged, and a lock waits for the drafts of its last holder.
 pub const LEVEL_OPEN_FILES: u32 = 20;
+/// From this level, the namespace's wall time follows a clock that is set back.
+pub const LEVEL_CORRECTED_CLOCK: u32 = 21;
 
 /// The ids that the leader reserves for the inodes that an entry may create: `count` inode ids starting at `inode`, and
 /// `count` containers starting at `container`. A rejected entry consumes them too.

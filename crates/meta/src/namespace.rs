@@ -2,7 +2,10 @@
 
 use crate::audit::{Fault, repair::repair};
 use crate::effect::{Applied, Done};
-use crate::entry::{Batch, Entry, FIRST_FEATURE_LEVEL, Ids, LEVEL_BATCHES, MAX_BATCH_ITEMS, MAX_FEATURE_LEVEL, Op};
+use crate::entry::{
+    Batch, Entry, FIRST_FEATURE_LEVEL, Ids, LEVEL_BATCHES, LEVEL_CORRECTED_CLOCK, MAX_BATCH_ITEMS, MAX_FEATURE_LEVEL,
+    Op,
+};
 use crate::index::Index;
 use crate::key::StateKey;
 use crate::op;
@@ -21,6 +24,10 @@ use types::{
     AgeMs, ClusterId, ContainerId, ErrorKind, Incarnation, InodeId, IntentId, LogIndex, MountId, OperationId, UnixMs,
     UserTable, WorkerId,
 };
+
+/// The wall time waits for a clock that is at most this far behind, so that the skew between two leaders does not
+/// reorder modification times.
+const MAX_CLOCK_STALL_MS: u64 = 2_000;
 
 /// The result of repairing one fault.
 pub type RepairOutcome = Result<(), Reject>;
@@ -93,7 +100,9 @@ impl Namespace {
         );
         let counters = &mut self.counters;
         counters.applied = log_index;
-        counters.wall = counters.wall.max(entry.wall);
+        let is_corrected =
+            counters.rules >= LEVEL_CORRECTED_CLOCK && counters.wall.0.abs_diff(entry.wall.0) > MAX_CLOCK_STALL_MS;
+        counters.wall = if is_corrected { entry.wall } else { counters.wall.max(entry.wall) };
         counters.age = counters.age.max(entry.age);
         let reserved = u64::from(entry.ids.count);
         if reserved > 0 {

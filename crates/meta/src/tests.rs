@@ -3,7 +3,8 @@
 mod acls;
 mod audit;
 mod batches;
-pub(crate) mod credentials;
+pub(crate) mod clock;
+mod credentials;
 mod expiry;
 mod fake_store;
 mod files;

@@ -3,8 +3,8 @@
 //! An entry that adds a record also deletes the outdated ones of its kind, so no background task is needed. The limits
 //! keep that scan short.
 //!
-//! Expiry is judged by the time in the operation. The namespace's wall time never decreases, so one wrong clock would
-//! make every later credential look expired.
+//! Expiry is judged by the time in the operation. Below feature level 21 the namespace's wall time never decreases, so
+//! one wrong clock would make every later credential look expired.
 
 use crate::credentials::*;
 use crate::op::NOTHING;
