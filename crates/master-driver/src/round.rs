@@ -50,7 +50,7 @@ pub(super) enum State {
 /// The thread that runs a round.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Thread {
-    /// A caller, which can write its batch after it has released the driver.
+    /// A thread that serves clients or workers.
     Caller,
     Other,
 }
@@ -61,8 +61,6 @@ enum WriteMode {
     LogThread,
     /// On this thread, while it holds the driver.
     Locked,
-    /// On this thread, after it has released the driver.
-    Unlocked,
 }
 
 impl Driver {
@@ -76,8 +74,8 @@ impl Driver {
     }
 
     /// Processes the peers' messages, `first` and the queued messages, in this order, and executes the resulting
-    /// actions. A round on [`Thread::Caller`] may return a batch, which the caller must write.
-    pub(super) fn round(&mut self, first: Option<Message>, thread: Thread) -> Option<AppendBatch> {
+    /// actions.
+    pub(super) fn round(&mut self, first: Option<Message>, thread: Thread) {
         let mut messages: Vec<Message> = first.into_iter().collect();
         messages.extend(self.handle.queue.take(ROUND_MESSAGES_MAX));
         let peer_events = self.peers.take_events();
@@ -93,22 +91,19 @@ impl Driver {
         if now.mono - self.progress.last_tick >= TICK {
             self.tick(now);
         }
-        let unwritten = self.turn(now, mode).unwrap_or_else(|reason| {
+        if let Err(reason) = self.turn(now, mode) {
             self.progress.state = State::Failed(reason);
-            None
-        });
+        }
         self.handle.queue.set_batching(self.core.is_batching() && self.is_running());
-        unwritten
     }
 
-    /// A follower, or a single master with one request, has nothing else to do until its batch is durable. A group's
-    /// leader must not hold the driver while it writes, because its followers' disks may be faster than its own.
+    /// A follower, or a single master with one request, has nothing else to do until its batch is durable. In a group,
+    /// a stalled disk must block neither the leader's driver, which hands over, nor a thread that redirects clients.
     fn write_mode(&self, message_count: usize, thread: Thread) -> WriteMode {
         let is_uncontended = message_count <= 1;
         match (self.core.is_single_master(), self.handle.shared.leads()) {
             (true, _) if is_uncontended => WriteMode::Locked,
-            (false, false) => WriteMode::Locked,
-            (false, true) if is_uncontended && thread == Thread::Caller => WriteMode::Unlocked,
+            (false, false) if thread == Thread::Other => WriteMode::Locked,
             _ => WriteMode::LogThread,
         }
     }
@@ -154,16 +149,15 @@ impl Driver {
         }
     }
 
-    /// Turns the core and writes its batch. Returns the batch instead in [`WriteMode::Unlocked`]. Errors are fatal.
-    fn turn(&mut self, now: Now, mode: WriteMode) -> Result<Option<AppendBatch>, String> {
-        let Some(batch) = self.execute_actions(now)? else { return Ok(None) };
+    /// Turns the core and writes its batch. Errors are fatal.
+    fn turn(&mut self, now: Now, mode: WriteMode) -> Result<(), String> {
+        let Some(batch) = self.execute_actions(now)? else { return Ok(()) };
         let writer = self.writer.clone();
         let inline = match mode {
-            WriteMode::Unlocked => return Ok(Some(batch)),
             WriteMode::Locked if batch.entries.len() <= 1 || !self.core.is_single_master() => writer.try_inline(),
             WriteMode::Locked | WriteMode::LogThread => None,
         };
-        let Some(inline) = inline else { return self.send_to_log_thread(batch).map(|()| None) };
+        let Some(inline) = inline else { return self.send_to_log_thread(batch) };
         inline.append(&batch).map_err(|error| describe_write_failure(&error))?;
         let now = self.now();
         self.core.step(now, Event::Persisted(batch.seq));
@@ -171,7 +165,7 @@ impl Driver {
         if let Some(next) = self.execute_actions(now)? {
             self.send_to_log_thread(next)?;
         }
-        Ok(None)
+        Ok(())
     }
 
     fn send_to_log_thread(&self, batch: AppendBatch) -> Result<(), String> {

@@ -1,12 +1,9 @@
 //! Lets a caller or a network thread run the core itself, which saves waking the state thread.
 
 use super::round::{Driver, Thread};
-use super::{Handle, Message, describe_write_failure};
-use journal::{AppendBatch, LogWriter};
-use master_core::Event;
+use super::{Handle, Message};
 use parking_lot::{Mutex, MutexGuard};
 use std::cell::Cell;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// A thread that has served more reads than this since its last call to the core is too busy to wait for a disk.
@@ -105,52 +102,18 @@ impl Handle {
         if is_busy || self.slot.pending_calls() > 1 {
             return Some(message);
         }
-        let Some(guard) = self.slot.try_lock() else { return Some(message) };
-        if let Some((batch, writer)) = self.run_rounds(guard, message, Thread::Caller) {
-            self.write_unlocked(&writer, batch);
-        }
-        None
-    }
-
-    /// Runs a round for `message` and, if needed, a second one to apply the entries that it committed. Leaves further
-    /// work to the state thread. Returns the batch that the caller must write, now that the lock is released.
-    fn run_rounds(
-        &self,
-        mut guard: DriverGuard<'_>,
-        message: Message,
-        thread: Thread,
-    ) -> Option<(AppendBatch, Arc<LogWriter>)> {
-        let (unwritten, is_idle) = guard.run(|driver| {
-            let unwritten = driver.round(Some(message), thread);
+        let Some(mut guard) = self.slot.try_lock() else { return Some(message) };
+        let is_idle = guard.run(|driver| {
+            driver.round(Some(message), Thread::Caller);
+            // A second round applies the entries that the first has committed.
             if driver.core.has_pending_work() {
-                driver.round(None, Thread::Other);
+                driver.round(None, Thread::Caller);
             }
-            let is_idle = !driver.core.has_pending_work() && driver.is_running();
-            (unwritten.map(|batch| (batch, driver.writer.clone())), is_idle)
-        })?;
-        if !is_idle {
+            !driver.core.has_pending_work() && driver.is_running()
+        });
+        if is_idle == Some(false) {
             self.queue.wake();
         }
-        unwritten
-    }
-
-    /// Writes a leader's batch without holding the driver, and then reports the result to the core. Other threads can
-    /// process the followers' acknowledgements meanwhile.
-    fn write_unlocked(&self, writer: &LogWriter, batch: AppendBatch) {
-        let message = match writer.try_inline() {
-            Some(inline) => match inline.append(&batch) {
-                Ok(()) => Message::Event(Event::Persisted(batch.seq)),
-                Err(error) => Message::Failed(describe_write_failure(&error)),
-            },
-            None => match writer.append(batch) {
-                // The log thread reports the result.
-                Ok(()) => return,
-                Err(error) => Message::Failed(types::sentence(&error)),
-            },
-        };
-        match self.slot.try_lock() {
-            Some(guard) => drop(self.run_rounds(guard, message, Thread::Other)),
-            None => self.queue.push_unbounded(message),
-        }
+        None
     }
 }
