@@ -36,6 +36,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Master {{ $labels.instance }} will stop when its journal or metastore disk fills."
+      - alert: GooseFSMasterImpaired
+        expr: Master_Impairments > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Master {{ $labels.instance }} reports a stalled disk, an unreachable store or a member's wrong clock. Run goosefs fsadmin doctor servers."
       - alert: GooseFSMasterOverloaded
         expr: rate(Master_RefusedCalls[5m]) > 0
         for: 10m

@@ -36,8 +36,8 @@ pub use log::{JournalLog, LogReader};
 pub use log::{MemLog, conformance};
 pub use membership::{Change, Member, Membership};
 pub use node::{
-    Boot, Committed, Follower, MAX_VOTERS, Node, NodeConfig, Outgoing, Output, Refused, Role, RoleChange, SnapshotMark,
-    SnapshotOffer,
+    Boot, Committed, Follower, Health, MAX_VOTERS, Node, NodeConfig, Outgoing, Output, Refused, Role, RoleChange,
+    SnapshotMark, SnapshotOffer, StoreProbe,
 };
 pub use segment::{LogHead, ResetPoint, SegmentLog, SegmentOptions, StoredBatch, head, inspect};
 pub use writer::{InlineWriter, LogWriter, WriterStats};

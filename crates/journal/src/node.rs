@@ -6,6 +6,8 @@
 
 mod catch_up;
 mod config;
+mod disk_watch;
+mod health;
 mod lease;
 mod logger;
 mod output;
@@ -18,12 +20,14 @@ mod tests;
 mod wire;
 
 pub use config::{Boot, MAX_VOTERS, NodeConfig};
+pub use health::{Health, StoreProbe};
 pub use output::{Committed, Follower, Outgoing, Output, Refused, Role, RoleChange, SnapshotMark, SnapshotOffer};
 
 use crate::membership::MemberUpdate;
 use crate::{BatchSeq, Change, Error, LogEntry, LogReader, MemberId, Membership, Recovered};
 use bytes::Bytes;
 use config::{MAX_INFLIGHT_MESSAGES, MAX_MESSAGE_BYTES};
+use disk_watch::DiskWatch;
 use lease::Lease;
 use pipeline::Pipeline;
 use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
@@ -62,6 +66,8 @@ pub struct Node {
     quarantine_until: Monotonic,
     /// The member does not vote or campaign before this time, because it acknowledged a leader's heartbeat.
     promise_until: Monotonic,
+    /// The member does not campaign before this time, because votes may still be on their way to slow disks.
+    campaign_after: Monotonic,
     rng: SeededRng,
     election_timeout: usize,
     /// The term and role for which `election_timeout` was drawn.
@@ -70,6 +76,11 @@ pub struct Node {
     /// The time of the last message from each member.
     last_contact: BTreeMap<MemberId, Monotonic>,
     pipeline: Pipeline,
+    durable_term: Term,
+    disk_watch: DiskWatch,
+    health: Health,
+    /// The latest health report of each other member.
+    reports: BTreeMap<MemberId, health::Report>,
     /// Uncommitted proposals of this term, oldest first. `pending_bytes` is their total payload size.
     pending: VecDeque<PendingProposal>,
     pending_bytes: usize,
@@ -133,12 +144,17 @@ impl Node {
             ticks: 0,
             quarantine_until: boot.now + quarantine,
             promise_until: boot.now,
+            campaign_after: boot.now,
             rng,
             election_timeout,
             election_timeout_for,
             lease: Lease::default(),
             last_contact: BTreeMap::new(),
             pipeline,
+            durable_term: Term(raft.raft.term),
+            disk_watch: DiskWatch::default(),
+            health: Health::default(),
+            reports: BTreeMap::new(),
             pending: VecDeque::new(),
             pending_bytes: 0,
             unsubmitted: Vec::new(),
@@ -286,6 +302,7 @@ impl Node {
         let from = MemberId(message.from);
         if self.config.members.member(from).is_some() {
             self.last_contact.insert(from, self.now);
+            self.record_health(&message);
         }
         if message.term >= self.raft.raft.term {
             self.catch_up.observe(&message);
@@ -317,6 +334,9 @@ impl Node {
         self.raft.mut_store().persisted_to(completed.last_index);
         self.raft.on_persist_ready(completed.last_ready);
         self.messages.extend(completed.messages);
+        self.durable_term = Term(completed.term);
+        let write_time = self.disk_watch.write_finished(self.now, self.raft.raft.raft_log.persisted);
+        self.wait_for_slow_voters(write_time);
         self.after_raft_call();
     }
 
@@ -401,6 +421,7 @@ impl Node {
                 active: is_active(MemberId(*id)),
                 voter: self.config.members.is_voter(MemberId(*id)),
                 needs_snapshot: progress.state == ProgressState::Snapshot,
+                health: self.health_of(MemberId(*id)),
             })
             .collect();
         followers.sort_by_key(|follower| follower.id);
@@ -512,7 +533,12 @@ impl Node {
         }
         self.drop_stale_requests(&mut out);
         let hard_state = self.raft.raft.hard_state();
+        let is_leader = self.role() == Role::Leader;
+        self.disk_watch.observe(self.now, is_leader.then_some(hard_state.commit));
         out.append = self.pipeline.start(&hard_state);
+        if out.append.is_some() {
+            self.disk_watch.write_started(self.now);
+        }
         if self.config.is_shared {
             self.messages.clear();
         }
@@ -533,11 +559,19 @@ impl Node {
         for entry in committed {
             out.committed.push(self.commit(entry)?);
         }
-        let immediate_messages = self.encode_messages(ready.take_messages());
+        let mut deferred_messages = ready.take_persisted_messages();
+        let mut immediate_messages = ready.take_messages();
+        immediate_messages.extend(self.take_heartbeat_responses(&mut deferred_messages));
+        let immediate_messages = self.encode_messages(immediate_messages);
         self.messages.extend(immediate_messages);
-        let deferred_messages = self.encode_messages(ready.take_persisted_messages());
+        let deferred_messages = self.encode_messages(deferred_messages);
         let entries: Vec<LogEntry> = ready.take_entries().into_iter().map(tail::from_raft).collect();
         self.raft.mut_store().append(&entries);
+        if let Some(last) = entries.last()
+            && self.role() == Role::Leader
+        {
+            self.disk_watch.appended(self.now, last.index.0);
+        }
         let (number, must_sync) = (ready.number(), ready.must_sync());
         self.raft.advance_append_async(ready);
         let released = self.pipeline.add(number, must_sync, entries, deferred_messages);
@@ -592,6 +626,7 @@ impl Node {
     fn encode_messages(&mut self, messages: Vec<Message>) -> Vec<Outgoing> {
         let mut heartbeat_seq = None;
         let encode = |mut message: Message| {
+            self.attach_health(&mut message);
             if message.get_msg_type() == MessageType::MsgHeartbeat {
                 let heartbeat_seq = *heartbeat_seq.get_or_insert_with(|| self.lease.next_heartbeat(self.now));
                 lease::prepend_seq(&mut message, heartbeat_seq);
@@ -673,7 +708,8 @@ impl Node {
             return false;
         }
         let would_campaign = raft.state != StateRole::Leader && raft.election_elapsed + 1 >= self.election_timeout;
-        let is_blocked = self.now < self.quarantine_until || self.now < self.promise_until || !self.pipeline.is_idle();
+        let blocked_until = self.quarantine_until.max(self.promise_until).max(self.campaign_after);
+        let is_blocked = self.now < blocked_until || !self.pipeline.is_idle();
         !(would_campaign && is_blocked)
     }
 

@@ -191,14 +191,16 @@ impl Core {
     }
 
     /// Returns the best successor: the active voter with the longest log. A member that has just started abstains from
-    /// elections for a while, so it ranks only above members that lag far behind.
-    fn successor(&self, now: Now, followers: &[Follower]) -> Option<MemberId> {
+    /// elections for a while, so it ranks only above members that are unfit or lag far behind.
+    pub(super) fn successor(&self, now: Now, followers: &[Follower]) -> Option<MemberId> {
         let last = self.node.last_index().0;
         let is_caught_up = |follower: &Follower| follower.acknowledged.0 + CAUGHT_UP_LAG_ENTRIES >= last;
         let connected_at = |follower: &Follower| self.group.connected_at.get(&follower.id).copied().unwrap_or_default();
         let may_campaign = |follower: &Follower| now.mono - connected_at(follower) > self.node.promise();
         let candidates = followers.iter().filter(|follower| can_lead(follower));
-        candidates.max_by_key(|f| (is_caught_up(f), may_campaign(f), f.acknowledged)).map(|follower| follower.id)
+        candidates
+            .max_by_key(|f| (is_caught_up(f), self.is_fit(f), may_campaign(f), f.acknowledged))
+            .map(|follower| follower.id)
     }
 
     /// Transfers leadership to a master of higher priority, once that master has been active and caught up for
@@ -207,7 +209,7 @@ impl Core {
         let own_priority = self.shared.config.group.as_ref().map_or(0, |group| group.priority);
         let priority = |follower: &Follower| self.group.peers.get(&follower.id).map_or(0, |status| status.priority);
         let last = self.node.last_index().0;
-        let followers = self.node.followers().into_iter().filter(can_lead);
+        let followers = self.node.followers().into_iter().filter(|f| can_lead(f) && self.is_fit(f));
         let candidates =
             followers.filter(|f| priority(f) > own_priority && f.acknowledged.0 + CAUGHT_UP_LAG_ENTRIES >= last);
         let Some(best) = candidates.max_by_key(|follower| (priority(follower), follower.acknowledged)) else {

@@ -21,6 +21,7 @@ mod batches;
 mod compat;
 mod event;
 mod expiry;
+mod fitness;
 mod flush;
 mod group;
 mod housekeeping;
@@ -176,6 +177,7 @@ pub struct Core {
     /// Whether the metastore has been behind for so long that new requests are rejected.
     is_behind: bool,
     group: group::GroupState,
+    fitness_timers: fitness::FitnessTimers,
     actions: Vec<Action>,
 }
 
@@ -220,6 +222,7 @@ impl Core {
             behind_since: None,
             is_behind: false,
             group,
+            fitness_timers: Default::default(),
             actions: Vec::new(),
         }
     }
@@ -303,6 +306,7 @@ impl Core {
             }
         }
         self.flush_if_draining();
+        self.publish_journal_fitness();
         Ok(std::mem::take(&mut self.actions))
     }
 
@@ -353,6 +357,7 @@ impl Core {
         }
         self.flush_if_due();
         self.update_session_gauges();
+        self.tick_fitness(now);
         if !self.is_leading {
             return;
         }

@@ -57,9 +57,19 @@ impl Services {
         }
     }
 
+    /// Returns whether this standby has yet to apply entries that were committed before it started.
+    pub fn is_catching_up(&self) -> bool {
+        let shared = self.fs.shared();
+        shared.group().is_catching_up || (shared.config.zookeeper.is_some() && !self.shared_journal.has_caught_up())
+    }
+
     /// Runs the background services. Never returns.
     pub async fn run(self) {
-        futures::join!(self.follow_leadership(), self.fs.shared().count_unevictable_forever());
+        futures::join!(
+            self.follow_leadership(),
+            self.fs.shared().count_unevictable_forever(),
+            Box::pin(self.fs.stores.probe_forever())
+        );
     }
 
     /// Runs the leader's services whenever this master leads.

@@ -116,6 +116,7 @@ fn background(services: &Services) -> Vec<Sample> {
     let lag = points.iter().map(|point| point.lag).max().unwrap_or_default();
     let (low, free) = (services.disk_space.local(), &services.disk_space.free_bytes);
     let (journal_free, metastore_free) = (free.journal.load(Relaxed), free.metastore.load(Relaxed));
+    let impairments = problems::impairments(services).len() as u64;
     let lost_records = services.audit_log.lost();
     let stale_stores = services.stale_stores().len() as u64;
     vec![
@@ -132,6 +133,7 @@ fn background(services: &Services) -> Vec<Sample> {
             "Records that could not be written to the audit log",
             lost_records,
         ),
+        Sample::gauge("Master.Impairments", "Stalled disks, wrong clocks and lost routes to stores", impairments),
         Sample::gauge("Master.JournalDiskShort", "1 while the journal's disk is nearly full", low.journal.into()),
         Sample::gauge("Master.JournalDiskFreeBytes", "Free space on the journal's disk, in bytes", journal_free),
         Sample::gauge("Master.MetastoreDiskShort", "1 while the metastore's disk is nearly full", low.metastore.into()),

@@ -16,6 +16,7 @@ pub mod disk_space;
 pub mod error;
 pub mod expiry_guards;
 mod features;
+pub mod fitness;
 pub mod gateways;
 mod group;
 pub mod level;
@@ -85,6 +86,7 @@ pub struct Shared {
     counters: RwLock<Option<Arc<meta::Counters>>>,
     applied: AtomicU64,
     group: GroupStatus,
+    pub fitness: Mutex<fitness::Fitness>,
     pub master_certificates: Mutex<MasterCertificates>,
 
     // Time and scheduling.
@@ -144,6 +146,7 @@ impl Shared {
             clock,
             entropy,
             timers: Timers::default(),
+            fitness: Mutex::default(),
             admission: Admission::new(config.late),
             rates: Rates::default(),
             yield_queue: YieldQueue::new(config.rpc_threads),

@@ -71,6 +71,24 @@ pub enum UfsTask {
     Tree(Box<TreeTask>),
 }
 
+impl UfsTask {
+    pub fn mount(&self) -> MountId {
+        match self {
+            UfsTask::Stat { mount, .. }
+            | UfsTask::Chain { mount, .. }
+            | UfsTask::List { mount, .. }
+            | UfsTask::DeleteFile { mount, .. }
+            | UfsTask::DeleteTree { mount, .. }
+            | UfsTask::MoveFile { mount, .. }
+            | UfsTask::MoveTree { mount, .. }
+            | UfsTask::MakeDirectory { mount, .. }
+            | UfsTask::FinishMove { mount, .. }
+            | UfsTask::SetAttributes { mount, .. } => *mount,
+            UfsTask::Tree(task) => task.mount,
+        }
+    }
+}
+
 /// The next step of a rename or delete.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TreeTask {

@@ -3,5 +3,6 @@
 pub mod lag;
 pub mod ledger;
 pub mod opener;
+mod probe;
 pub mod stores;
 pub mod tasks;

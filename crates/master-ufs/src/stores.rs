@@ -26,6 +26,8 @@ pub struct Stores {
 #[derive(Clone)]
 struct OpenStore {
     store: Arc<dyn UnderStore>,
+    /// The same store without retries, queues and rate limits.
+    direct: Arc<dyn UnderStore>,
     /// The revision of the mount's settings with which the store was opened. `None` for a store that a test has set.
     revision: Option<u32>,
 }
@@ -43,7 +45,7 @@ impl Stores {
     /// Sets the store of a mount, for tests.
     #[cfg(any(test, feature = "test-support"))]
     pub fn put(&self, id: MountId, store: Arc<dyn UnderStore>) {
-        self.open.lock().insert(id, OpenStore { store, revision: None });
+        self.open.lock().insert(id, OpenStore { direct: store.clone(), store, revision: None });
     }
 
     /// Decrypts the secrets of a mount. Fails if they were encrypted with another key file.
@@ -64,6 +66,11 @@ impl Stores {
         self.open_store(id).map(|open| open.store)
     }
 
+    /// Like [`Stores::get`], for a request that must not wait behind this master's other requests.
+    pub(crate) fn get_direct(&self, id: MountId) -> Result<Arc<dyn UnderStore>, TaskError> {
+        self.open_store(id).map(|open| open.direct)
+    }
+
     /// Returns the mounts whose stores are open, in order.
     pub fn open_mounts(&self) -> Vec<MountId> {
         let mut mounts: Vec<MountId> = self.open.lock().keys().copied().collect();
@@ -73,7 +80,7 @@ impl Stores {
 
     /// Returns the capabilities to record for a mount, or `None` if its store cannot be opened.
     pub fn capabilities(&self, id: MountId) -> Option<StoreCapabilities> {
-        let OpenStore { store, revision } = self.open_store(id).ok()?;
+        let OpenStore { store, revision, .. } = self.open_store(id).ok()?;
         Some(StoreCapabilities {
             revision: revision?,
             has_modes: store.capabilities().modes,
@@ -114,8 +121,8 @@ impl Stores {
             learned.add(recorded.quirks);
         }
         let meter = self.ledger.meter(&self.shared, id);
-        let layered = opener.layered(store).metered(meter).rate_limited(self.shared.rates.limits.clone(), id);
-        let store = OpenStore { store: Arc::new(layered), revision: Some(recorded.revision) };
+        let layered = opener.layered(store.clone()).metered(meter).rate_limited(self.shared.rates.limits.clone(), id);
+        let store = OpenStore { store: Arc::new(layered), direct: store, revision: Some(recorded.revision) };
         open.insert(id, store.clone());
         Ok(store)
     }

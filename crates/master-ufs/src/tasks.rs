@@ -33,6 +33,15 @@ impl Stores {
 
     /// Executes one task. A mutation is sent only while this master holds its lease.
     pub async fn execute(&self, task: UfsTask) -> Result<TaskOutput, TaskError> {
+        let mount = task.mount();
+        let result = self.dispatch(task).await;
+        if let Err(error) | Ok(TaskOutput::Tree(_, Some(error))) = &result {
+            self.record_failure(mount, error.kind);
+        }
+        result
+    }
+
+    async fn dispatch(&self, task: UfsTask) -> Result<TaskOutput, TaskError> {
         match task {
             UfsTask::Stat { mount, key } => {
                 Ok(TaskOutput::Found(self.stat(mount, &parse(&key)?).await?.as_ref().and_then(to_found)))

@@ -64,7 +64,7 @@ async fn ready(State(services): State<Services>) -> impl IntoResponse {
         "the worker has not registered yet"
     } else if !shared.is_ready() {
         "this master is not the leader and follows no leader yet"
-    } else if shared.group().is_catching_up {
+    } else if services.is_catching_up() {
         monitoring::problems::CATCHING_UP
     } else {
         return (StatusCode::OK, "ready\n".to_owned());

@@ -134,6 +134,9 @@ impl Builder {
     }
 }
 
+/// The source of a preloaded library that blocks every sync while the file `$STALL_FILE` exists.
+pub const STALLED_SYNC_SOURCE: &str = include_str!("stalled_sync.c");
+
 /// Compiles C source into a shared library for `LD_PRELOAD`, and returns its path.
 pub fn compile_preload_library(dir: &Path, name: &str, source: &str) -> PathBuf {
     let (file, library) = (dir.join(format!("{name}.c")), dir.join(format!("{name}.so")));

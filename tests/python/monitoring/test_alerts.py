@@ -6,8 +6,10 @@ import getpass
 import itertools
 import os
 import re
+import subprocess
 import threading
 import time
+from pathlib import Path
 
 import botocore.exceptions
 import pytest
@@ -25,6 +27,7 @@ NOT_STAGED = {"BlockLocationDrift"}
 STAGED = {"CertificateExpiring", "SecurityReloadFailed", "AuthenticationFailures"}
 # The long election timeout lets a commit take seconds, and the short queueing limit lets one client overload a master.
 SETTINGS = {"goosefs.master.embedded.journal.election.timeout": "4s", "goosefs.master.overload.wait": "20ms"}
+STALLED_SYNC = Path(__file__).parents[3] / "crates/testkit/src/stalled_sync.c"
 
 
 def stages(*alerts):
@@ -114,6 +117,27 @@ def test_a_standby_that_the_leader_cannot_reach(fleet, tmp_path):
         finally:
             fleet.kill(n)
             fleet.start_master(n)
+
+
+@stages("MasterImpaired")
+def test_a_standby_with_a_stalled_disk(fleet, tmp_path):
+    library = tmp_path / "stalled_sync.so"
+    stall = tmp_path / "stall"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, STALLED_SYNC], check=True)
+    n = standbys(fleet)[0]
+    fleet.kill(n)
+    command = fleet.command(["master"], f"master{n}", fleet.master(n))
+    fleet.spawn(f"master{n}", ["env", f"LD_PRELOAD={library}", f"STALL_FILE={stall}", *command])
+    eventually(lambda: get(fleet.ports[n]["web"], "/readyz"), SECONDS, "the standby to return")
+    with watching(fleet, tmp_path) as fires:
+        stall.touch()
+        try:
+            mkdir(fleet)
+            fires("MasterImpaired")
+            web_port = fleet.ports[fleet.leader()]["web"]
+            eventually(lambda: "journal disk is stalled" in (get(web_port, "/") or ""), SECONDS, "the UI")
+        finally:
+            stall.unlink()
 
 
 @stages("CommitsSlow")

@@ -5,6 +5,7 @@ import json
 import re
 import shutil
 import subprocess
+import time
 import urllib.error
 import urllib.request
 
@@ -47,6 +48,23 @@ def test_a_command_started_during_a_failover_waits_for_the_successor(masters):
     masters.kill(leader)
     assert masters.run("fs", "leader").strip() != masters.address(leader)
     assert "has no quorum" in masters.run("fsadmin", "journal", "quorum", "info")
+
+
+def test_a_standby_is_ready_only_after_it_has_caught_up(masters):
+    applied = "Master_LastAppliedCommitJournalIndex"
+    leader = masters.leader()
+    standby = (leader + 1) % 3
+    masters.kill(standby)
+    client = masters.client()
+    for number in range(2000):
+        client.mkdir(f"/d{number}")
+    target = masters.metric(leader, applied)
+    masters.start_master(standby)
+    # A pause between polls could miss the whole replay.
+    deadline = time.monotonic() + START_SECONDS
+    while not get(masters.ports[standby]["web"], "/readyz"):
+        assert time.monotonic() < deadline
+    assert masters.metric(standby, applied) >= target
 
 
 def test_the_web_ui_of_a_standby_links_to_the_leader(masters):

@@ -14,6 +14,7 @@ mod sessions;
 mod silent_master;
 mod support;
 mod unfinished;
+mod unfit;
 mod writes;
 
 use client::{FileSystem, MakeDirectory, WriteOptions};

@@ -100,12 +100,13 @@ impl Group {
         masters.iter_mut().chain(workers).for_each(|node| node.set_env("GOOSEFS_CONFIG_FILE", file));
     }
 
-    /// Preloads `clock.c` or `disk.c` into the masters that start from now on.
+    /// Preloads `clock.c`, `disk.c` or `stalled_sync.c` into the masters that start from now on.
     pub fn preload(&mut self, library: PathBuf) {
         let dir = &self.cluster.dir;
         for master in &mut self.cluster.masters {
             master.set_env("LD_PRELOAD", &library);
             master.set_env("CLOCK_OFFSET", dir.join(format!("{}.offset", master.name)));
+            master.set_env("STALL_FILE", dir.join(format!("{}.stall", master.name)));
             master.set_env("DISK", dir.join(&master.name));
             master.set_env("DISK_ERRORS", disk_fault_file(dir, &master.name));
         }

@@ -1,6 +1,6 @@
 //! The actions that a member requests from its driver.
 
-use crate::{AppendBatch, MemberId, Membership};
+use crate::{AppendBatch, Health, MemberId, Membership};
 use bytes::Bytes;
 use raft::StateRole;
 use types::{ErrorKind, LogIndex, Term};
@@ -58,6 +58,7 @@ pub struct Follower {
     pub voter: bool,
     /// Whether the member is waiting for a snapshot or fetching one.
     pub needs_snapshot: bool,
+    pub health: Health,
 }
 
 /// A committed entry. An empty payload marks the no-op entry that starts a leader's term.

@@ -31,6 +31,8 @@ struct NextBatch {
 #[derive(Default)]
 pub(super) struct BatchCompletion {
     pub last_ready: u64,
+    /// The term that the batch stores.
+    pub term: u64,
     /// The index of the batch's last entry, if it has entries.
     pub last_index: Option<u64>,
     pub messages: Vec<Outgoing>,
@@ -96,8 +98,10 @@ impl Pipeline {
         self.last_submitted = last_index.unwrap_or(self.last_submitted);
         self.last_seq += 1;
         let seq = BatchSeq(self.last_seq);
-        self.outstanding =
-            Some(OutstandingBatch { seq, completion: BatchCompletion { last_ready, last_index, messages } });
+        self.outstanding = Some(OutstandingBatch {
+            seq,
+            completion: BatchCompletion { last_ready, term: state.term, last_index, messages },
+        });
         // A leader's commit index can be ahead of its own disk, but the stored commit index must not be.
         let commit = LogIndex(state.commit.min(self.last_submitted));
         let hard_state = HardState { term: Term(state.term), vote: super::output::member(state.vote), commit };

@@ -40,6 +40,11 @@ impl Status {
         self.members.lock().clone().unwrap_or_default()
     }
 
+    /// Returns whether this master has reached the end of the journal since it started.
+    pub fn has_caught_up(&self) -> bool {
+        self.members.lock().is_some()
+    }
+
     /// Waits for a checkpoint that starts after this call. Only a leader may call it. Cancel-safe.
     pub async fn checkpoint(&self) -> Result<(), Error> {
         let (done, outcome) = oneshot::channel();

@@ -11,9 +11,10 @@ const LAG_ENTRIES: u64 = 100_000;
 
 /// Returns the problems of this master. Low disk space is in `MasterInfo`, which covers the whole group.
 pub fn of_master(services: &Services) -> Vec<ServerProblem> {
-    let (shared, mut problems) = (services.shared(), Vec::new());
+    let shared = services.shared();
+    let mut problems = impairments(services);
     let group = shared.group();
-    if group.is_catching_up {
+    if services.is_catching_up() {
         problems.push(problem(ProblemKind::MasterLag, CATCHING_UP.to_owned()));
     }
     for follower in group.followers.iter().filter(|follower| follower.active) {
@@ -34,6 +35,33 @@ pub fn of_master(services: &Services) -> Vec<ServerProblem> {
     }
     // The kinds are part of the client's API, which cannot gain variants.
     problems.extend(ufs::clock_problem().map(|text| problem(ProblemKind::Unknown, text)));
+    problems
+}
+
+/// Returns the faults that make a running master unfit to lead. The leader reports the clocks of all members.
+pub fn impairments(services: &Services) -> Vec<ServerProblem> {
+    let shared = services.shared();
+    let now = shared.clock.monotonic();
+    let fitness = shared.fitness.lock().clone();
+    let mut problems = Vec::new();
+    let stalled =
+        |disk: &str| problem(ProblemKind::MasterDisk, format!("its {disk} disk is stalled or slow; check it"));
+    if fitness.is_journal_stalled(now) {
+        problems.push(stalled("journal"));
+    }
+    if fitness.is_metastore_stalled(now) {
+        problems.push(stalled("metastore"));
+    }
+    if fitness.cut_off_from.is_some() {
+        let text = "it cannot reach an under store that another master reached; its log names the store";
+        problems.push(problem(ProblemKind::Unknown, text.to_owned()));
+    }
+    let members = shared.group().members;
+    for member in fitness.wrong_clocks.iter().filter_map(|id| members.as_ref()?.member(*id)) {
+        let text =
+            format!("the clock of {} is over a minute from those of the other masters; correct it", member.address);
+        problems.push(problem(ProblemKind::Unknown, text));
+    }
     problems
 }
 

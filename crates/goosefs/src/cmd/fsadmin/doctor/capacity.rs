@@ -5,7 +5,7 @@ use super::problems::Problems;
 use client::MasterInfo;
 use proto::admin::{ProblemKind, Server};
 
-pub const KINDS: [ProblemKind; 3] = [ProblemKind::MasterDisk, ProblemKind::Unevictable, ProblemKind::ShrunkenDirectory];
+pub const KINDS: [ProblemKind; 2] = [ProblemKind::Unevictable, ProblemKind::ShrunkenDirectory];
 
 pub fn finding(info: &MasterInfo, servers: &[Server]) -> Finding {
     let mut problems = Problems::of(servers, |kind| KINDS.contains(&kind));
