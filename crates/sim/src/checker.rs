@@ -43,6 +43,8 @@ pub enum Kind {
     Places,
     /// The cluster did not recover in time after the faults.
     NotHealed,
+    /// Calls did not complete, although enough servers were healthy.
+    NoProgress,
     /// A server refused to start on its own files.
     Start,
     /// A client received a response that a correct cluster never sends.

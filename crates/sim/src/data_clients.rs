@@ -251,6 +251,7 @@ pub struct DataWorkload {
     in_final_reads: bool,
     /// Bytes that were read and verified.
     pub read_bytes: u64,
+    pub written_files: u64,
 }
 
 /// Returns `length` pseudo-random bytes that are unique to `tag`.
@@ -313,6 +314,7 @@ impl DataWorkload {
             is_native: plan.native,
             in_final_reads: false,
             read_bytes: 0,
+            written_files: 0,
         };
         if workers > 0 {
             (0..OUTSIDE_PATHS).for_each(|number| workload.overwrite_outside(number, under_store));
@@ -635,6 +637,7 @@ impl DataWorkload {
                 Some(Job::Write(writing))
             }
             (Some(file), Reply::Done) => {
+                self.written_files += 1;
                 let state = SlotState::Stored { file, write: writing.write, data: writing.data };
                 self.clients[client_index].slots[writing.slot].state = state;
                 None

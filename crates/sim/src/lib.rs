@@ -13,6 +13,7 @@ mod calls;
 mod checker;
 mod clients;
 mod data_clients;
+mod degraded;
 mod history;
 mod jobs;
 mod lag;
@@ -87,6 +88,8 @@ pub struct Plan {
     pub jobs: bool,
     /// Data clients also use the native service: generations, rename with replace, times and extended attributes.
     pub native: bool,
+    /// Replaces the random faults with lasting ones that leave enough servers healthy, and checks progress meanwhile.
+    pub degraded: bool,
     pub bug: Option<Bug>,
 }
 
@@ -110,6 +113,7 @@ impl Plan {
             active_sync: false,
             jobs: false,
             native: false,
+            degraded: false,
             bug: None,
         }
     }
@@ -160,6 +164,9 @@ impl Plan {
 
     /// Generates the fault schedule for the seed.
     pub fn schedule(&self) -> Schedule {
+        if self.degraded {
+            return degraded::schedule(self);
+        }
         let mut schedule = match self.workers {
             0 => Schedule::of(self.seed, self.masters, self.faults_ms),
             workers => Schedule::with_workers(self.seed, self.masters, workers, self.faults_ms),

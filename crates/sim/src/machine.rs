@@ -133,6 +133,8 @@ pub struct Machine {
     /// Whether the process is suspended.
     pub is_paused: bool,
     pub fsync_ms: u64,
+    /// No sync completes before this time.
+    pub stalled_until_us: u64,
     /// Whether a bit of the log was flipped.
     pub is_corrupt: bool,
     /// Whether the master refused its log and stays down.
@@ -220,6 +222,7 @@ impl Machine {
             process: None,
             is_paused: false,
             fsync_ms: 0,
+            stalled_until_us: 0,
             is_corrupt: false,
             is_lost: false,
             is_wanted: true,
@@ -355,7 +358,7 @@ impl Machine {
             recovered,
             log: log.reader(),
             state: metastore.clone(),
-            under: Arc::new(under_store.clone()),
+            under: Arc::new(under_store.seen_from(&self.address)),
             key: key.clone(),
             clock,
             entropy: Arc::new(rng),

@@ -63,6 +63,9 @@ struct Cli {
     /// Let clocks drift beyond the lease's tolerance; stale reads are then allowed
     #[arg(long)]
     wild_clocks: bool,
+    /// Keep servers slow or wrong throughout, and check progress; use with --faults-ms 30000
+    #[arg(long, conflicts_with_all = ["plain", "changes", "log_rot", "wild_clocks"])]
+    degraded: bool,
     /// How many masters
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=7))]
     masters: u8,
@@ -104,6 +107,7 @@ impl Cli {
             active_sync: self.active_sync,
             jobs: self.jobs,
             native: self.native,
+            degraded: self.degraded,
             own_clients: self.own_clients,
             changes: self.changes || self.bug.is_some_and(Bug::needs_changes),
             ..Plan::new(seed)
@@ -124,6 +128,7 @@ impl Cli {
             self.jobs,
             self.native,
             self.wild_clocks,
+            self.degraded,
         ];
         let has_options = has_options.contains(&true);
         self.plain || has_options || self.workers.is_some() || self.bug.is_some()
@@ -141,6 +146,7 @@ impl Cli {
         flag(plan.forgets, " --forgets".to_owned());
         flag(plan.outside_writer, " --outside-writer".to_owned());
         flag(plan.active_sync, " --active-sync".to_owned());
+        flag(plan.degraded, " --degraded".to_owned());
         flag(plan.jobs, " --jobs".to_owned());
         flag(plan.native, " --native".to_owned());
         flag(plan.first_rules, " --first-rules".to_owned());

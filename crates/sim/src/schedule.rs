@@ -25,6 +25,10 @@ pub enum Fault {
     SlowLink { from: usize, to: usize, ms: u64 },
     /// Each sync takes `ms` longer.
     SlowDisk { master: usize, ms: u64 },
+    /// No sync completes until the fault ends.
+    StalledDisk { master: usize },
+    /// All requests from the master to the under store fail.
+    StoreCut { master: usize },
     /// The next write to the log fails.
     WriteError { master: usize },
     /// The next sync of the log fails.
@@ -72,6 +76,10 @@ pub enum WorkerFault {
     Isolate { worker: usize },
     /// Each disk step takes `ms` longer.
     SlowDisk { worker: usize, ms: u64 },
+    /// Each disk step that starts during the fault takes as long as the fault.
+    StalledDisk { worker: usize },
+    /// All requests from the worker to the under store fail.
+    StoreCut { worker: usize },
     /// The disk is replaced with an empty one.
     LoseDisk { worker: usize },
     /// `per_mille` in 1000 registrations, heartbeats and reports are duplicated, and the duplicate arrives late.

@@ -58,6 +58,8 @@ type Effect = Box<dyn FnOnce() + Send>;
 #[derive(Default)]
 struct State {
     faults: StoreFaults,
+    /// The servers whose requests fail.
+    cut_off: BTreeSet<String>,
     next_id: u64,
     /// The requests that have not taken effect yet, keyed by due time in microseconds and then by send order.
     effects: BTreeMap<(u64, u64), Effect>,
@@ -79,6 +81,8 @@ struct State {
 #[derive(Clone)]
 pub struct SimUnderStore {
     inner: Arc<MemoryStore>,
+    /// The server that sends requests through this handle, or empty for any other sender.
+    server: String,
     timeline: Timeline,
     effect_delay_max_us: u64,
     rng: Arc<Rng>,
@@ -114,6 +118,7 @@ impl SimUnderStore {
             inner: Arc::new(MemoryStore::with_clock("root", clock)),
             timeline,
             effect_delay_max_us,
+            server: String::new(),
             rng,
             state: Arc::default(),
         }
@@ -149,6 +154,19 @@ impl SimUnderStore {
             content.extend_from_slice(&bytes.ok()?);
         }
         Some(content.freeze())
+    }
+
+    /// Returns a handle for the requests of `server`.
+    pub fn seen_from(&self, server: &str) -> SimUnderStore {
+        SimUnderStore { server: server.to_owned(), ..self.clone() }
+    }
+
+    pub fn cut_off(&self, server: &str) {
+        self.state.lock().cut_off.insert(server.to_owned());
+    }
+
+    pub fn reconnect(&self, server: &str) {
+        self.state.lock().cut_off.remove(server);
     }
 
     pub fn update_faults(&self, change: impl FnOnce(&mut StoreFaults)) {
@@ -307,7 +325,7 @@ impl SimUnderStore {
         let failure = UfsError::new(verb, URI, Some(key), unreachable);
         let mut state = self.state.lock();
         state.response_times.insert(response_us);
-        if faults.is_down {
+        if faults.is_down || state.cut_off.contains(&self.server) {
             *slot.lock() = Some(Err(failure));
             return response_us;
         }

@@ -91,7 +91,7 @@ impl WorkerMachine {
     ) -> Result<(), String> {
         let outbox = Outbox::default();
         let entropy = Arc::new(rng);
-        let (store, has_stale_reads) = (under_store.clone(), bug == Some(Bug::OldBlock));
+        let (store, has_stale_reads) = (under_store.seen_from(&self.name), bug == Some(Bug::OldBlock));
         let open_store = move |_: &MountFacts| -> Result<Arc<dyn UnderStore>, ufs::UfsError> {
             let store = store.clone();
             Ok(if has_stale_reads { Arc::new(StaleReadStore(store)) } else { Arc::new(store) })

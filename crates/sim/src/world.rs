@@ -4,6 +4,7 @@ mod faults;
 mod masters;
 mod members;
 mod native_traffic;
+mod progress;
 mod snapshots;
 mod traffic;
 mod workers;
@@ -219,6 +220,8 @@ pub struct World {
     phase: Phase,
     recovery_start_us: u64,
     checker: Checker,
+    /// The progress of each kind of work, by its description.
+    progress: BTreeMap<String, progress::Progress>,
     trace: Trace,
     runtime: tokio::runtime::Runtime,
     statistics: Statistics,
@@ -260,6 +263,7 @@ impl World {
         let workers = WorkerPool::new(&plan, &timeline, &under_store, &key);
         let mut world = World {
             checker: Checker::new(),
+            progress: BTreeMap::new(),
             sync_workload: plan.active_sync.then(|| SyncWorkload::new(&plan, &under_store)),
             jobs: plan.jobs.then(|| JobOperator::new(plan.seed, &under_store)),
             machines,
@@ -428,6 +432,7 @@ impl World {
                 }
             }
             Phase::Faults if now_us >= self.recovery_start_us => self.start_recovery()?,
+            Phase::Faults if self.plan.degraded => self.check_calls_complete()?,
             Phase::Faults => {}
             Phase::Recovery => {
                 let blockers = self.recovery_blockers();

@@ -47,6 +47,10 @@ impl World {
             Fault::Rain { loss, twice, late } => self.network.fault_rates = (loss, twice, late),
             Fault::SlowLink { from, to, ms } => self.network.slow_ms[from][to] = ms,
             Fault::SlowDisk { master, ms } => self.machines[master].fsync_ms = ms,
+            Fault::StalledDisk { master } => {
+                self.machines[master].stalled_until_us = self.timeline.now_us() + duration_us
+            }
+            Fault::StoreCut { master } => self.under_store.cut_off(&self.machines[master].address),
             Fault::WriteError { master } => self.machines[master].dirs.log.fail_next(DiskOp::Write, ErrorKind::Other),
             Fault::SyncError { master } => self.machines[master].dirs.log.fail_next(DiskOp::Sync, ErrorKind::Other),
             Fault::DatabaseError { master } => self.machines[master].dirs.metastore.fail_next(),
@@ -119,6 +123,7 @@ impl World {
             }
             Fault::Rain { .. } => self.network.fault_rates = (0, 0, 0),
             Fault::SlowLink { from, to, .. } => self.network.slow_ms[from][to] = 0,
+            Fault::StoreCut { master } => self.under_store.reconnect(&self.machines[master].address),
             Fault::SlowDisk { master, .. } => self.machines[master].fsync_ms = 0,
             Fault::DiskFull { master } => {
                 self.machines[master].dirs.log.set_capacity(usize::MAX);
@@ -132,6 +137,7 @@ impl World {
             | Fault::Blackout
             | Fault::Kill { .. }
             | Fault::Pause { .. }
+            | Fault::StalledDisk { .. }
             | Fault::WriteError { .. }
             | Fault::SyncError { .. }
             | Fault::DatabaseError { .. }
@@ -161,6 +167,8 @@ impl World {
         for master in 0..count {
             let machine = &mut self.machines[master];
             machine.fsync_ms = 0;
+            machine.stalled_until_us = 0;
+            self.under_store.reconnect(&machine.address);
             machine.dirs.log.set_capacity(usize::MAX);
             machine.dirs.metastore.repair();
             let run_id = machine.run_id;

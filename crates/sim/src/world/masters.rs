@@ -349,7 +349,7 @@ impl World {
                         MasterEvent::Flush { is_acknowledged: true },
                     );
                 }
-                let delay_us = self.rng.between(500, 30_000) + 1000 * self.machines[master].fsync_ms;
+                let delay_us = self.rng.between(500, 30_000) + self.sync_delay_us(master);
                 self.enqueue_for_master(master, delay_us, MasterEvent::Flush { is_acknowledged: false });
             }
             Action::Purge(below) => {
@@ -388,12 +388,18 @@ impl World {
         let batch =
             Batch { seq: batch.seq, state: batch.hard_state, last: batch.entries.last().map(|entry| entry.index) };
         let mut sync_us = if self.rng.one_in(40) { 25_000 } else { self.rng.between(200, 2_500) };
-        sync_us += 1000 * self.machines[master].fsync_ms;
+        sync_us += self.sync_delay_us(master);
         if self.plan.bug == Some(Bug::AckBeforeFsync) {
             self.acknowledge_batch(master, batch);
             sync_us += WRITEBACK_DELAY_US;
         }
         self.enqueue_for_master(master, sync_us, MasterEvent::Synced(batch));
+    }
+
+    /// Returns the time that faults add to a sync which starts now.
+    fn sync_delay_us(&self, master: usize) -> u64 {
+        let machine = &self.machines[master];
+        1000 * machine.fsync_ms + machine.stalled_until_us.saturating_sub(self.timeline.now_us())
     }
 
     fn acknowledge_batch(&mut self, master: usize, batch: Batch) {

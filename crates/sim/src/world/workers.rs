@@ -738,6 +738,10 @@ impl World {
             }
             WorkerFault::Isolate { worker } => self.workers.machines[worker].isolated += 1,
             WorkerFault::SlowDisk { worker, ms } => self.workers.machines[worker].disk.set_extra_latency(ms),
+            WorkerFault::StalledDisk { worker } => {
+                self.workers.machines[worker].disk.set_extra_latency(duration_us / 1000)
+            }
+            WorkerFault::StoreCut { worker } => self.under_store.cut_off(&self.workers.machines[worker].name),
             WorkerFault::LoseDisk { worker } => {
                 self.workers.machines[worker].kill();
                 self.workers.machines[worker].disk.erase();
@@ -790,7 +794,10 @@ impl World {
                 let machine = &mut self.workers.machines[worker];
                 machine.isolated = machine.isolated.saturating_sub(1);
             }
-            WorkerFault::SlowDisk { worker, .. } => self.workers.machines[worker].disk.set_extra_latency(0),
+            WorkerFault::StoreCut { worker } => self.under_store.reconnect(&self.workers.machines[worker].name),
+            WorkerFault::SlowDisk { worker, .. } | WorkerFault::StalledDisk { worker } => {
+                self.workers.machines[worker].disk.set_extra_latency(0)
+            }
             WorkerFault::Echo { .. } => self.workers.duplicate_per_mille = 0,
             WorkerFault::ReadErrors { worker, .. }
             | WorkerFault::WriteErrors { worker, .. }
@@ -818,6 +825,7 @@ impl World {
                 (0, None, None, 0);
             machine.disk.set_extra_latency(0);
             machine.disk.lose_power_at(0);
+            self.under_store.reconnect(&machine.name);
             let run_id = machine.run_id;
             self.resume_worker(worker, run_id)?;
             self.start_worker(worker)?;

@@ -1,5 +1,6 @@
 //! Runs the simulator with fixed seeds.
 
+mod degraded;
 mod jobs;
 mod lake;
 mod masters;
