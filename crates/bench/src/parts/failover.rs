@@ -173,13 +173,14 @@ pub async fn measure(mut masters: Cluster, failovers: usize) -> Result<Vec<Figur
     ])
 }
 
-/// Measures the pauses of write-through files and renames, for a killed and for a silent leader.
+/// Measures the pauses of write-through files and renames, for a leader that is killed, silent or stalled.
 pub async fn measure_writes(setup: &Setup) -> Result<Vec<Figure>> {
     if setup.failovers == 0 {
         return Ok(Vec::new());
     }
     let mut figures = write_through::measure_kills(setup).await?;
-    figures.push(write_through::measure_silences(setup).await?);
+    figures.extend(write_through::measure_silences(setup).await?);
+    figures.extend(write_through::measure_stalls(setup).await?);
     Ok(figures)
 }
 
