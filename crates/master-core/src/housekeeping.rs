@@ -23,9 +23,9 @@ const EXPIRE_BATCH: usize = 1_000;
 const MAX_QUEUED_DIRECTORIES: usize = 100_000;
 /// Number of detached directories that one metastore read returns.
 const SCAN_PAGE: usize = 1_000;
-/// Number of location table chunks that one tick compares with the namespace. Each takes some ten microseconds, and ten
-/// million blocks take about three minutes.
-const AUDIT_CHUNKS_PER_TICK: usize = 4;
+/// Number of location table pages that one tick compares with the namespace. Each takes some ten microseconds, and ten
+/// million blocks take three to six minutes.
+const AUDIT_PAGES_PER_TICK: usize = 4;
 /// Maximum number of suspect containers in one round.
 const MAX_SUSPECTS: usize = 10_000;
 /// Interval between rounds. A round drops old outcomes, expires incomplete files and rechecks suspect containers.
@@ -180,7 +180,7 @@ impl Core {
             return;
         }
         let (containers, next_cursor) =
-            self.shared.locations.containers(self.housekeeping.audit_cursor, AUDIT_CHUNKS_PER_TICK);
+            self.shared.locations.containers(self.housekeeping.audit_cursor, AUDIT_PAGES_PER_TICK);
         self.housekeeping.audit_cursor = next_cursor.unwrap_or_default();
         if next_cursor.is_none() {
             self.shared.metrics.location_audits.fetch_add(1, Ordering::Relaxed);

@@ -345,7 +345,7 @@ impl Core {
 
     /// Drops the block locations of a worker, and takes back its persists.
     fn worker_lost(&mut self, worker: types::WorkerId, session: Option<master_shared::workers::locations::Session>) {
-        session.into_iter().for_each(|session| self.shared.locations.close(session));
+        session.into_iter().for_each(|session| self.shared.locations.retire(session));
         self.persists.worker_lost(worker);
     }
 
@@ -355,6 +355,7 @@ impl Core {
         for (worker, session) in lost {
             self.worker_lost(worker, session);
         }
+        self.shared.locations.sweep_retired();
         self.flush_if_due();
         self.update_session_gauges();
         self.tick_fitness(now);

@@ -88,8 +88,7 @@ pub fn intact_copies(
     block: BlockId,
     filter: impl Fn(&Worker) -> bool,
 ) -> Vec<String> {
-    let mut replicas = shared.locations.of(block.container());
-    replicas.retain(|(index, ..)| *index == block.index());
+    let mut replicas = shared.locations.of_block(block);
     replicas.sort_by_key(|(.., resident_bytes)| *resident_bytes);
     let others = replicas.iter().filter(|(_, holder, _)| *holder != worker);
     let registry = shared.registry.lock();

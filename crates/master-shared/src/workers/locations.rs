@@ -1,29 +1,37 @@
 //! Block locations: soft state rebuilt from worker reports, indexed by container and by worker.
 //!
-//! Rows are sorted in chunks of neighbouring containers, and each worker's containers are chunked by their low bits.
+//! Rows are grouped in chunks of neighbouring containers, and sorted by container, session and block index. Each
+//! worker's containers are chunked by their low bits.
 //! Dense ids take about 11 bytes per replica. Arrays keep little spare capacity, so deletes release memory.
 //!
 //! Chunks are spread over separately locked shards, so a large registration does not stall readers. Lock order:
-//! sessions, one shard, a session's container list.
+//! retired sessions, sessions, one shard, a session's container list.
 //!
-//! Invariants: a chunk exists exactly when it has a row; an open session lists exactly the containers for which it has
+//! Invariants: no page is empty or oversized; an open session lists exactly the containers for which it has
 //! a row; removing a container or a worker takes time proportional to the rows freed; a closed session gains no rows.
+
+mod shard;
 
 use super::read_order::Rotation;
 use parking_lot::{Mutex, RwLock};
-use std::collections::{BTreeMap, BTreeSet};
+use shard::{Key, Shard, Span};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::iter::Peekable;
 use types::{BlockId, ContainerId, WorkerId};
 
 /// Number of shards. Consecutive chunks belong to different shards.
 const SHARDS: u64 = 64;
-/// Log2 of the number of containers in one chunk of rows. With this value, a container's offset in its chunk and a
-/// block index fill 32 bits.
+/// Log2 of the number of containers in one chunk of rows. With this value, a [`Row`] fills 64 bits.
 const ROW_CHUNK_BITS: u32 = 8;
 /// Log2 of the number of containers in one chunk of a session's [`ContainerSet`]. A chunk is small enough for an
 /// insertion to move little, and large enough that its overhead stays below its contents with a hundred workers.
 const SET_CHUNK_BITS: u32 = 14;
 /// An array's spare capacity is at most its length divided by this, plus one.
 const SPARE_CAPACITY_DIVISOR: usize = 64;
+/// Number of pages that [`Locations::retire`] sweeps at once. A partition may retire every worker in one tick.
+const PAGES_PER_RETIREMENT: usize = 64;
+/// Number of pages that one call of [`Locations::sweep_retired`] sweeps.
+const PAGES_PER_SWEEP: usize = 1_024;
 
 /// One registration of a worker. Late reports from an earlier registration do not affect it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -37,18 +45,29 @@ type Slot = u16;
 /// The slot of a session whose reports are not recorded.
 const NO_SLOT: Slot = Slot::MAX;
 
-/// One replica of one block.
+/// One replica of one block. From the highest bits down: the container's offset in its chunk, the session's slot, the
+/// block index and the resident size.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Row {
-    /// The container's offset in its chunk, followed by the block index.
-    position: u32,
-    slot: Slot,
-    resident: ApproximateSize,
-}
+struct Row(u64);
 
 impl Row {
-    fn key(&self) -> (u32, Slot) {
-        (self.position, self.slot)
+    fn new(block: BlockId, slot: Slot, resident: ApproximateSize) -> Row {
+        Row(key(block.container(), slot, block.index()).row << u16::BITS | u64::from(resident.0))
+    }
+    fn key(&self) -> u64 {
+        self.0 >> u16::BITS
+    }
+    fn container(&self, chunk: u64) -> ContainerId {
+        ContainerId(chunk << ROW_CHUNK_BITS | self.key() >> (Slot::BITS + INDEX_BITS))
+    }
+    fn slot(&self) -> Slot {
+        low_u16(self.key() >> INDEX_BITS)
+    }
+    fn index(&self) -> u64 {
+        self.key() & INDEX_MASK
+    }
+    fn resident_bytes(&self) -> u64 {
+        ApproximateSize(low_u16(self.0)).bytes()
     }
 }
 
@@ -102,25 +121,25 @@ struct Sessions {
     last_number: u32,
 }
 
-#[derive(Default)]
-struct Shard {
-    rows: BTreeMap<u64, Vec<Row>>,
-    replicas: usize,
-    /// The rows that are extra copies, by chunk and row key. They are too rare to justify a wider row.
-    extra: BTreeSet<(u64, (u32, Slot))>,
+/// A closed session whose rows are being removed.
+struct ClosedSession {
+    slot: Slot,
+    /// The containers that may still have rows, in ascending order.
+    containers: Peekable<Box<dyn Iterator<Item = ContainerId> + Send>>,
 }
 
 /// The position of a scan through the whole table. The scan order has no meaning.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Cursor {
     shard: usize,
-    chunk: u64,
+    page: Key,
 }
 
 /// The table of all block locations.
 pub struct Locations {
     sessions: RwLock<Sessions>,
     shards: Vec<RwLock<Shard>>,
+    retired: Mutex<VecDeque<ClosedSession>>,
     pub rotation: Rotation,
 }
 
@@ -129,6 +148,7 @@ impl Default for Locations {
         Locations {
             sessions: RwLock::default(),
             shards: (0..SHARDS).map(|_| RwLock::default()).collect(),
+            retired: Mutex::default(),
             rotation: Rotation::default(),
         }
     }
@@ -138,23 +158,42 @@ impl Default for Locations {
 /// dropping the iterator removes the rest.
 pub struct Closing<'a> {
     locations: &'a Locations,
-    /// None if the session was already closed.
-    slot: Option<Slot>,
-    chunks: Box<dyn Iterator<Item = u64> + Send>,
+    /// None once no row is left.
+    session: Option<ClosedSession>,
 }
 
 impl Iterator for Closing<'_> {
     type Item = usize;
     fn next(&mut self) -> Option<usize> {
-        let (chunk, slot) = (self.chunks.next()?, self.slot?);
-        Some(self.locations.shard(chunk).write().retain_in(chunk, |row| row.slot != slot))
+        let session = self.session.as_mut()?;
+        let slot = session.slot;
+        while let Some(&container) = session.containers.peek() {
+            let mut shard = self.locations.shard(chunk(container)).write();
+            if let Some(swept) = shard.sweep_page(session_span(container, slot), |row| row.slot() == slot) {
+                // The rows of the page's last container may continue on the next page.
+                let last = swept.last.container(chunk(container));
+                while session.containers.next_if(|next| *next < last).is_some() {}
+                return Some(swept.removed);
+            }
+            session.containers.next();
+        }
+        self.session = None;
+        self.locations.sessions.write().free_slots.push(slot);
+        None
+    }
+}
+
+impl Closing<'_> {
+    /// Sweeps at most `pages` pages, and returns the session if it may have more rows.
+    fn suspend_after(mut self, pages: usize) -> Option<ClosedSession> {
+        self.by_ref().take(pages).for_each(drop);
+        self.session.take()
     }
 }
 
 impl Drop for Closing<'_> {
     fn drop(&mut self) {
         while self.next().is_some() {}
-        self.locations.sessions.write().free_slots.extend(self.slot);
     }
 }
 
@@ -185,10 +224,25 @@ impl Locations {
     /// Like [`Locations::close`], but removes the rows in steps of a few hundred.
     pub fn closing(&self, session: Session) -> Closing<'_> {
         let open_session = self.sessions.write().close(session);
-        let slot = open_session.as_ref().map(|_| session.slot);
-        let sets = open_session.into_iter().flat_map(|open_session| open_session.containers.into_inner().0);
-        let chunks = sets.flat_map(|(upper, lowers)| chunks_of(upper, &lowers));
-        Closing { locations: self, slot, chunks: Box::new(chunks) }
+        let closed = open_session.map(|open_session| ClosedSession {
+            slot: session.slot,
+            containers: open_session.containers.into_inner().into_ids().peekable(),
+        });
+        Closing { locations: self, session: closed }
+    }
+
+    /// Like [`Locations::close`], but leaves most rows of a large session to [`Locations::sweep_retired`]. Lookups
+    /// ignore them meanwhile.
+    pub fn retire(&self, session: Session) {
+        let unfinished = self.closing(session).suspend_after(PAGES_PER_RETIREMENT);
+        self.retired.lock().extend(unfinished);
+    }
+
+    /// Removes a bounded number of the rows that retired sessions have left.
+    pub fn sweep_retired(&self) {
+        let mut retired = self.retired.lock();
+        let closing = Closing { locations: self, session: retired.pop_front() };
+        retired.extend(closing.suspend_after(PAGES_PER_SWEEP));
     }
 
     /// Records that the worker of `session` holds `resident_bytes` of `block`, replacing any earlier report.
@@ -201,37 +255,22 @@ impl Locations {
         let container = block.container();
         let sessions = self.sessions.read();
         let Some(open_session) = sessions.open_session(session) else { return };
-        let row = Row {
-            position: row_position(container, block.index()),
-            slot: session.slot,
-            resident: ApproximateSize::from_bytes(resident_bytes),
-        };
+        let row = Row::new(block, session.slot, ApproximateSize::from_bytes(resident_bytes));
         let mut shard = self.shard(chunk(container)).write();
-        if is_extra {
-            shard.extra.insert((chunk(container), row.key()));
-        } else {
-            shard.extra.remove(&(chunk(container), row.key()));
-        }
-        let rows = shard.rows.entry(chunk(container)).or_default();
-        match rows.binary_search_by_key(&row.key(), Row::key) {
-            Ok(index) => rows[index] = row,
-            Err(index) => {
-                insert(rows, index, row);
-                shard.replicas += 1;
-                open_session.containers.lock().add(container);
-            }
+        if shard.put(chunk(container), row, is_extra) {
+            open_session.containers.lock().add(container);
         }
     }
 
     /// Removes one replica, if it is known. Returns whether the session now has no block of the container.
     pub fn remove(&self, session: Session, block: BlockId) -> bool {
         let container = block.container();
-        let position = row_position(container, block.index());
+        let first = key(container, session.slot, block.index());
         let sessions = self.sessions.read();
         let Some(open_session) = sessions.open_session(session) else { return true };
         let mut shard = self.shard(chunk(container)).write();
-        shard.retain_in(chunk(container), |row| row.key() != (position, session.slot));
-        let is_last = !shard.rows_of(container).any(|row| row.slot == session.slot);
+        shard.remove(Span { first, last_row: first.row });
+        let is_last = shard.rows(session_span(container, session.slot)).next().is_none();
         if is_last {
             open_session.containers.lock().remove(container);
         }
@@ -242,19 +281,13 @@ impl Locations {
     pub fn remove_container(&self, container: ContainerId) -> Vec<(WorkerId, usize)> {
         let sessions = self.sessions.read();
         let mut shard = self.shard(chunk(container)).write();
-        let slots = shard.slots_of(container);
-        if slots.is_empty() {
-            return Vec::new();
-        }
-        let blocks = |slot| shard.rows_of(container).filter(|row| row.slot == slot).count();
-        let counts: Vec<usize> = slots.iter().map(|slot| blocks(*slot)).collect();
-        let range = position_range(container);
-        shard.retain_in(chunk(container), |row| !range.contains(&row.position));
+        let slots: Vec<Slot> = shard.rows(container_span(container)).map(Row::slot).collect();
+        shard.remove(container_span(container));
         let mut workers = BTreeMap::new();
-        for (slot, count) in slots.into_iter().zip(counts) {
-            if let Some(open_session) = &sessions.by_slot[usize::from(slot)] {
+        for run in slots.chunk_by(|one, other| one == other) {
+            if let Some(open_session) = &sessions.by_slot[usize::from(run[0])] {
                 open_session.containers.lock().remove(container);
-                *workers.entry(open_session.worker).or_default() += count;
+                *workers.entry(open_session.worker).or_default() += run.len();
             }
         }
         workers.into_iter().collect()
@@ -262,11 +295,23 @@ impl Locations {
 
     /// Returns (block index, worker, resident bytes) for every replica of a container, sorted by index and worker.
     pub fn of(&self, container: ContainerId) -> Vec<(u64, WorkerId, u64)> {
-        let sessions = self.sessions.read();
-        let to_replica =
-            |row: &Row| Some((u64::from(row.position) & INDEX_MASK, sessions.worker(row.slot)?, row.resident.bytes()));
-        let mut out: Vec<_> = self.shard(chunk(container)).read().rows_of(container).filter_map(to_replica).collect();
-        out.sort_unstable();
+        self.replicas(container, |_| true)
+    }
+
+    /// Like [`Locations::of`], for one block.
+    pub fn of_block(&self, block: BlockId) -> Vec<(u64, WorkerId, u64)> {
+        self.replicas(block.container(), |row| row.index() == block.index())
+    }
+
+    fn replicas(&self, container: ContainerId, matches: impl Fn(&Row) -> bool) -> Vec<(u64, WorkerId, u64)> {
+        let mut out: Vec<_> = {
+            let sessions = self.sessions.read();
+            let shard = self.shard(chunk(container)).read();
+            let rows = shard.rows(container_span(container)).filter(|row| matches(row));
+            rows.filter_map(|row| Some((row.index(), sessions.worker(row.slot())?, row.resident_bytes()))).collect()
+        };
+        // The stable sort merges the workers' sorted runs.
+        out.sort();
         out
     }
 
@@ -274,13 +319,16 @@ impl Locations {
     pub fn extra_copies(&self, container: ContainerId) -> BTreeSet<(u64, WorkerId)> {
         let sessions = self.sessions.read();
         let shard = self.shard(chunk(container)).read();
-        let extra = shard.rows_of(container).filter(|row| shard.extra.contains(&(chunk(container), row.key())));
-        extra.filter_map(|row| Some((u64::from(row.position) & INDEX_MASK, sessions.worker(row.slot)?))).collect()
+        let is_extra = |row: &&Row| shard.extra.contains(&Key { chunk: chunk(container), row: row.key() });
+        let extra = shard.rows(container_span(container)).filter(is_extra);
+        extra.filter_map(|row| Some((row.index(), sessions.worker(row.slot())?))).collect()
     }
 
     /// Returns whether any worker holds a block of a container.
     pub fn has(&self, container: ContainerId) -> bool {
-        self.shard(chunk(container)).read().rows_of(container).next().is_some()
+        let sessions = self.sessions.read();
+        let shard = self.shard(chunk(container)).read();
+        shard.rows(container_span(container)).any(|row| sessions.worker(row.slot()).is_some())
     }
 
     /// Returns the containers of which the worker of `session` holds blocks, in ascending order.
@@ -292,30 +340,32 @@ impl Locations {
     /// Returns the workers that hold any block of a container.
     pub fn holders(&self, container: ContainerId) -> Vec<WorkerId> {
         let sessions = self.sessions.read();
-        let slots = self.shard(chunk(container)).read().slots_of(container);
+        let mut slots: Vec<Slot> =
+            self.shard(chunk(container)).read().rows(container_span(container)).map(Row::slot).collect();
+        slots.dedup();
         let mut out: Vec<_> = slots.into_iter().filter_map(|slot| sessions.worker(slot)).collect();
         out.sort_unstable();
         out.dedup();
         out
     }
 
-    /// Returns the containers of at most `chunks` chunks, and the cursor at which to continue, or None at the end of
+    /// Returns the containers of at most `pages` pages, and the cursor at which to continue, or None at the end of
     /// the table. A locked shard is left for the next call, so that the caller never waits for a registration.
-    pub fn containers(&self, mut cursor: Cursor, mut chunks: usize) -> (Vec<ContainerId>, Option<Cursor>) {
+    /// Consecutive calls may both return a container that spans pages.
+    pub fn containers(&self, mut cursor: Cursor, mut pages: usize) -> (Vec<ContainerId>, Option<Cursor>) {
         let mut out = Vec::new();
         while let Some(shard) = self.shards.get(cursor.shard) {
-            let (shard, from) = (shard.try_read(), cursor.chunk);
-            let mut remaining = shard.iter().flat_map(|shard| shard.rows.range(from..));
-            for (upper, rows) in remaining.by_ref().take(chunks) {
-                out.extend(
-                    rows.iter().map(|row| ContainerId(upper << ROW_CHUNK_BITS | u64::from(row.position >> INDEX_BITS))),
-                );
-                (cursor.chunk, chunks) = (upper + 1, chunks - 1);
+            let Some(shard) = shard.try_read() else { break };
+            let mut remaining = shard.pages.range(cursor.page..);
+            for (bound, page) in remaining.by_ref().take(pages) {
+                out.extend(page.iter().map(|row| row.container(bound.chunk)));
+                pages -= 1;
             }
-            if remaining.next().is_some() || shard.is_none() {
+            if let Some((bound, _)) = remaining.next() {
+                cursor.page = *bound;
                 break;
             }
-            cursor = Cursor { shard: cursor.shard + 1, chunk: 0 };
+            cursor = Cursor { shard: cursor.shard + 1, page: Key::default() };
         }
         out.dedup();
         (out, (cursor.shard < self.shards.len()).then_some(cursor))
@@ -326,15 +376,9 @@ impl Locations {
         self.shards.iter().map(|shard| shard.read().replicas).sum()
     }
 
-    /// Returns the table's size in memory, without allocator overhead. Visits every chunk.
+    /// Returns the table's size in memory, without allocator overhead. Visits every page.
     pub fn memory_bytes(&self) -> usize {
-        let shard_bytes = |shard: &RwLock<Shard>| {
-            let shard = shard.read();
-            let rows: usize = shard.rows.values().map(|rows| rows.capacity() * size_of::<Row>()).sum();
-            rows + tree_bytes::<u64, Vec<Row>>(shard.rows.len())
-                + tree_bytes::<(u64, (u32, Slot)), ()>(shard.extra.len())
-        };
-        let shards: usize = self.shards.iter().map(shard_bytes).sum();
+        let shards: usize = self.shards.iter().map(|shard| shard.read().memory_bytes()).sum();
         let session_bytes = |open_session: &OpenSession| {
             let containers = open_session.containers.lock();
             let lowers: usize = containers.0.values().map(|lowers| lowers.capacity() * size_of::<u16>()).sum();
@@ -344,39 +388,25 @@ impl Locations {
     }
 
     /// Asserts the invariants of the module documentation by recounting the whole table. The table must not change
-    /// meanwhile, and no session may be closing.
+    /// meanwhile, and no session may be closing or awaiting its sweep.
     pub fn check_invariants(&self) {
         let sessions = self.sessions.read();
         let mut in_rows = 0;
         for (number, shard) in (0..).zip(&self.shards) {
             let shard = shard.read();
-            let replicas: usize = shard.rows.values().map(Vec::len).sum();
-            assert_eq!(replicas, shard.replicas, "the count of replicas has drifted");
-            for (upper, rows) in &shard.rows {
-                assert_eq!(upper % SHARDS, number, "chunk {upper} is in the wrong shard");
-                assert!(!rows.is_empty(), "chunk {upper} has no row");
-                assert!(rows.is_sorted_by_key(Row::key), "chunk {upper} is not sorted");
-                assert!(
-                    rows.capacity() <= max_capacity(rows.len()),
-                    "chunk {upper} holds {} for {}",
-                    rows.capacity(),
-                    rows.len()
-                );
-                let mut pairs: Vec<_> = rows.iter().map(|row| (row.position >> INDEX_BITS, row.slot)).collect();
-                pairs.sort_unstable();
-                pairs.dedup();
-                in_rows += pairs.len();
-                for (low, slot) in pairs {
-                    let container = ContainerId(upper << ROW_CHUNK_BITS | u64::from(low));
-                    let open_session = &sessions.by_slot[usize::from(slot)];
-                    let open_session =
-                        open_session.as_ref().unwrap_or_else(|| panic!("{container} has a row of a closed session"));
-                    assert!(
-                        open_session.containers.lock().contains(container),
-                        "{container} is not listed under {}",
-                        open_session.worker
-                    );
-                }
+            shard.check_invariants();
+            let mut pairs = Vec::new();
+            for (bound, page) in &shard.pages {
+                assert_eq!(bound.chunk % SHARDS, number, "page {bound:?} is in the wrong shard");
+                pairs.extend(page.iter().map(|row| (row.container(bound.chunk), row.slot())));
+            }
+            pairs.dedup();
+            in_rows += pairs.len();
+            for (container, slot) in pairs {
+                let open_session = sessions.by_slot[usize::from(slot)].as_ref();
+                let open_session = open_session.unwrap_or_else(|| panic!("{container} has a row of a closed session"));
+                let is_listed = open_session.containers.lock().contains(container);
+                assert!(is_listed, "{container} is not listed under {}", open_session.worker);
             }
         }
         let open_sessions = sessions.by_slot.iter().flatten();
@@ -416,46 +446,13 @@ impl Sessions {
     }
 }
 
-impl Shard {
-    fn rows_of(&self, container: ContainerId) -> impl Iterator<Item = &Row> {
-        let range = position_range(container);
-        let rows = self.rows.get(&chunk(container)).map_or(&[][..], Vec::as_slice);
-        let first = rows.partition_point(|row| row.position < *range.start());
-        rows[first..].iter().take_while(move |row| range.contains(&row.position))
-    }
-
-    fn slots_of(&self, container: ContainerId) -> Vec<Slot> {
-        let mut out: Vec<_> = self.rows_of(container).map(|row| row.slot).collect();
-        out.sort_unstable();
-        out.dedup();
-        out
-    }
-
-    fn retain_in(&mut self, chunk: u64, keep: impl Fn(&Row) -> bool) -> usize {
-        let Some(rows) = self.rows.get_mut(&chunk) else { return 0 };
-        let before = rows.len();
-        rows.retain(|row| {
-            let is_kept = keep(row);
-            if !is_kept {
-                self.extra.remove(&(chunk, row.key()));
-            }
-            is_kept
-        });
-        let removed = before - rows.len();
-        self.replicas -= removed;
-        if rows.is_empty() {
-            self.rows.remove(&chunk);
-        } else {
-            trim(rows);
-        }
-        removed
-    }
-}
-
 impl ContainerSet {
     fn split(container: ContainerId) -> (u64, u16) {
         let low = container.0 & ((1 << SET_CHUNK_BITS) - 1);
         (container.0 >> SET_CHUNK_BITS, u16::try_from(low).expect("the lower bits fit in u16"))
+    }
+    fn join(upper: u64, low: u16) -> ContainerId {
+        ContainerId(upper << SET_CHUNK_BITS | u64::from(low))
     }
     fn add(&mut self, container: ContainerId) {
         let (upper, low) = ContainerSet::split(container);
@@ -476,8 +473,11 @@ impl ContainerSet {
         }
     }
     fn iter(&self) -> impl Iterator<Item = ContainerId> {
-        let id = |upper: u64, low: u16| ContainerId(upper << SET_CHUNK_BITS | u64::from(low));
-        self.0.iter().flat_map(move |(upper, lowers)| lowers.iter().map(move |low| id(*upper, *low)))
+        self.0.iter().flat_map(|(upper, lowers)| lowers.iter().map(|low| ContainerSet::join(*upper, *low)))
+    }
+    fn into_ids(self) -> Box<dyn Iterator<Item = ContainerId> + Send> {
+        let sets = self.0.into_iter();
+        Box::new(sets.flat_map(|(upper, lowers)| lowers.into_iter().map(move |low| ContainerSet::join(upper, low))))
     }
     fn contains(&self, container: ContainerId) -> bool {
         let (upper, low) = ContainerSet::split(container);
@@ -485,29 +485,29 @@ impl ContainerSet {
     }
 }
 
-const INDEX_BITS: u32 = 32 - ROW_CHUNK_BITS;
+const INDEX_BITS: u32 = 24;
 const INDEX_MASK: u64 = (1 << INDEX_BITS) - 1;
 
 fn chunk(container: ContainerId) -> u64 {
     container.0 >> ROW_CHUNK_BITS
 }
 
-fn row_position(container: ContainerId, index: u64) -> u32 {
-    let low = container.0 & ((1 << ROW_CHUNK_BITS) - 1);
-    u32::try_from(low << INDEX_BITS | index).expect("block indexes have 24 bits")
+fn key(container: ContainerId, slot: Slot, index: u64) -> Key {
+    let offset = container.0 & ((1 << ROW_CHUNK_BITS) - 1);
+    Key { chunk: chunk(container), row: (offset << Slot::BITS | u64::from(slot)) << INDEX_BITS | index }
 }
 
-/// Returns the row positions of all blocks of a container.
-fn position_range(container: ContainerId) -> std::ops::RangeInclusive<u32> {
-    row_position(container, 0)..=row_position(container, INDEX_MASK)
+fn container_span(container: ContainerId) -> Span {
+    Span { first: key(container, 0, 0), last_row: key(container, Slot::MAX, INDEX_MASK).row }
 }
 
-/// Returns the row chunks of the containers that have these upper and lower bits.
-fn chunks_of(upper: u64, lowers: &[u16]) -> Vec<u64> {
-    let mut chunks: Vec<u64> =
-        lowers.iter().map(|low| chunk(ContainerId(upper << SET_CHUNK_BITS | u64::from(*low)))).collect();
-    chunks.dedup();
-    chunks
+/// Returns the span of one session's blocks of a container.
+fn session_span(container: ContainerId, slot: Slot) -> Span {
+    Span { first: key(container, slot, 0), last_row: key(container, slot, INDEX_MASK).row }
+}
+
+fn low_u16(bits: u64) -> u16 {
+    u16::try_from(bits & u64::from(u16::MAX)).expect("the mask leaves 16 bits")
 }
 
 /// Returns the maximum capacity of an array of this length.

@@ -153,3 +153,57 @@ fn slot_is_not_reused_while_it_has_rows() {
     assert_eq!(table.count(), 3);
     table.check_invariants();
 }
+
+#[test]
+fn large_files_match_a_reference_set_in_bounded_pages() {
+    let rng = types::SeededRng::new(1);
+    let table = Locations::default();
+    let mut sessions = [0, 1, 2].map(|index| table.open(worker(index)));
+    let mut model = BTreeSet::new();
+    for round in 0..12 {
+        for _ in 0..3_000 {
+            let holder = rng.index(3);
+            let block = block(254 + rng.below(3), rng.below(600));
+            if rng.once_in(4) {
+                table.remove(sessions[holder], block);
+                model.remove(&(block, worker(holder)));
+            } else {
+                table.add(sessions[holder], block, 7);
+                model.insert((block, worker(holder)));
+            }
+        }
+        if round % 2 == 0 {
+            let holder = rng.index(3);
+            assert!(table.closing(sessions[holder]).all(|removed| removed <= shard::PAGE_ROWS_MAX));
+            sessions[holder] = table.open(worker(holder));
+            model.retain(|(_, other)| *other != worker(holder));
+        } else {
+            let container = ContainerId(254 + rng.below(3));
+            let removed: usize = table.remove_container(container).iter().map(|(_, blocks)| blocks).sum();
+            assert_eq!(removed, model.extract_if(.., |(block, _)| block.container() == container).count());
+        }
+        table.check_invariants();
+        let listed: Vec<_> = (254..257).flat_map(|container| table.of(ContainerId(container))).collect();
+        assert_eq!(listed, model.iter().map(|(block, holder)| (block.index(), *holder, 7)).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn lost_worker_disappears_at_once_and_is_swept_in_steps() {
+    const FILES: usize = 2_000;
+    let table = Locations::default();
+    let session = table.open(WorkerId(1));
+    let blocks: Vec<BlockId> = (1..).take(FILES).map(|chunk| block(chunk << ROW_CHUNK_BITS, 0)).collect();
+    blocks.iter().for_each(|block| table.add(session, *block, 1));
+    assert_eq!(table.of_block(blocks[0]), [(0, WorkerId(1), 1)]);
+    table.retire(session);
+    table.open(WorkerId(2));
+    assert!(blocks.iter().all(|block| !table.has(block.container()) && table.of_block(*block).is_empty()));
+    assert_eq!(table.count(), FILES - PAGES_PER_RETIREMENT);
+    table.sweep_retired();
+    assert_eq!(table.count(), FILES - PAGES_PER_RETIREMENT - PAGES_PER_SWEEP);
+    table.sweep_retired();
+    assert_eq!(table.count(), 0);
+    assert_eq!(table.open(WorkerId(3)).slot, session.slot);
+    table.check_invariants();
+}
