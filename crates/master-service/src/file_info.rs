@@ -1,16 +1,17 @@
 //! Converts inodes and mounts to messages of the official protocol.
 
+pub use master_shared::workers::addresses::net_address;
+
 use master_shared::Shared;
+use master_shared::workers::addresses::Endpoint;
 use master_shared::workers::read_order::{Rank, arrange};
-use master_shared::workers::registry::Worker;
 use meta::{Node, ResolvedInode, Status};
 use proto::grpc::file::{FileBlockInfo, FileInfo, MountPointInfo};
-use proto::grpc::{BlockInfo, BlockLocation, WorkerNetAddress};
+use proto::grpc::{BlockInfo, BlockLocation};
 use std::cell::LazyCell;
-use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
-use types::{PersistenceState, RateKind, WorkerId};
+use types::{Monotonic, PersistenceState, RateKind};
 
 /// Block size shown for directories.
 const NO_BLOCKS: i64 = 0;
@@ -105,26 +106,27 @@ pub fn mount_point_info(mount: meta::Mount) -> MountPointInfo {
 /// Fills in the block list, in index order and with actual lengths, and the percentage that is cached.
 fn add_blocks(shared: &Shared, status: &Status, reader: Option<IpAddr>, info: &mut FileInfo) {
     let reported = shared.locations.of(status.spot.inode.container);
-    let mut replicas: Vec<(u64, WorkerId, u64)> = Vec::new();
-    for block in status.blocks() {
-        let index = block.id.index();
-        let block_replicas = reported.iter().filter(|(block_index, _, _)| *block_index == index);
-        let journaled =
-            block.workers.iter().filter(|worker| !block_replicas.clone().any(|(_, holder, _)| holder == *worker));
-        replicas.extend(journaled.map(|worker| (index, *worker, block.length)));
-        replicas.extend(block_replicas);
-    }
-    let addresses = addresses(shared, &replicas, reader);
+    let mut remaining = reported.as_slice();
+    let addresses = shared.addresses.load();
+    let now = LazyCell::new(|| shared.clock.monotonic());
     let turn = LazyCell::new(|| shared.locations.rotation.next_turn(status.spot.inode.container));
     let (mut cached_bytes, mut length) = (0, 0);
     for block in status.blocks() {
-        let block_replicas = replicas.iter().filter(|(block_index, _, _)| *block_index == block.id.index());
+        // Both lists are in index order, and the blocks have no gaps.
+        let index = block.id.index();
+        let count = remaining.iter().take_while(|(other, _, _)| *other == index).count();
+        let (held, later) = remaining.split_at(count);
+        remaining = later;
+        let journaled = block.workers.iter().filter(|worker| !held.iter().any(|(_, holder, _)| holder == *worker));
+        let block_replicas = journaled.map(|worker| (index, *worker, block.length)).chain(held.iter().copied());
         length += block.length;
-        cached_bytes += block_replicas.clone().map(|(_, _, bytes)| *bytes).max().unwrap_or(0).min(block.length);
+        cached_bytes += block_replicas.clone().map(|(_, _, bytes)| bytes).max().unwrap_or(0).min(block.length);
         let mut copies: Vec<(Rank, BlockLocation)> = block_replicas
             .filter_map(|(_, worker, bytes)| {
-                let (address, rank) = addresses.get(worker)?.clone();
-                let rank = if *bytes < block.length { rank.max(Rank::Partial) } else { rank };
+                let endpoint = addresses.get(worker)?;
+                let address = endpoint.address.clone();
+                let rank = rank(shared, endpoint, reader, *now);
+                let rank = if bytes < block.length { rank.max(Rank::Partial) } else { rank };
                 Some((rank, BlockLocation { worker_id: Some(worker.0.cast_signed()), worker_address: Some(address) }))
             })
             .collect();
@@ -147,39 +149,16 @@ fn add_blocks(shared: &Shared, status: &Status, reader: Option<IpAddr>, info: &m
     info.in_goose_fs_percentage = i32::try_from(percent).ok();
 }
 
-/// Returns the address of each holder that can be read from, and the rank of its whole copies.
-fn addresses(
-    shared: &Shared,
-    replicas: &[(u64, WorkerId, u64)],
-    reader: Option<IpAddr>,
-) -> HashMap<WorkerId, (WorkerNetAddress, Rank)> {
-    if replicas.is_empty() {
-        return HashMap::new();
-    }
-    let registry = shared.registry.lock();
-    let serving = replicas.iter().filter_map(|(_, id, _)| registry.get(*id)).filter(|worker| worker.is_serving());
-    serving.map(|worker| (worker.id, (net_address(worker), rank(shared, worker, reader)))).collect()
-}
-
-fn rank(shared: &Shared, worker: &Worker, reader: Option<IpAddr>) -> Rank {
+/// Returns the rank of a worker's whole copies.
+fn rank(shared: &Shared, worker: &Endpoint, reader: Option<IpAddr>, now: Monotonic) -> Rank {
     let silence_max = (shared.config.heartbeat_interval * MISSED_HEARTBEATS).max(SILENCE_MIN);
-    if shared.clock.monotonic() - worker.last_contact > silence_max {
+    if now - worker.last_contact() > silence_max {
         Rank::Silent
-    } else if worker.is_departing() {
+    } else if worker.is_departing {
         Rank::Departing
     } else if reader.is_some() && worker.source_ip == reader {
         Rank::Local
     } else {
         Rank::Remote
-    }
-}
-
-pub fn net_address(worker: &Worker) -> WorkerNetAddress {
-    WorkerNetAddress {
-        host: Some(worker.host.clone()),
-        rpc_port: Some(i32::from(worker.rpc_port)),
-        data_port: Some(i32::from(worker.rpc_port)),
-        web_port: Some(i32::from(worker.web_port)),
-        ..WorkerNetAddress::default()
     }
 }

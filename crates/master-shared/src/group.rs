@@ -155,6 +155,6 @@ impl Shared {
     }
 }
 
-fn nanos(time: Monotonic) -> u64 {
+pub(crate) fn nanos(time: Monotonic) -> u64 {
     u64::try_from(time.0.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -47,6 +47,7 @@ pub use streams::STREAM_LIVE;
 use crate::config::MasterConfig;
 use crate::error::Error;
 use crate::metrics::Metrics;
+use crate::workers::addresses::Addresses;
 use crate::workers::locations::Locations;
 use crate::workers::registry::Registry;
 use access_tracking::AccessTracker;
@@ -100,6 +101,7 @@ pub struct Shared {
 
     // The workers and their work in progress.
     pub registry: Mutex<Registry>,
+    pub addresses: Arc<Addresses>,
     pub locations: Locations,
     pub streams: Mutex<Streams>,
     pub unevictable: Mutex<unevictable::Ledger>,
@@ -133,6 +135,7 @@ impl Shared {
     ) -> Shared {
         let authority = Authority { superusers: config.superusers(), enabled: config.permission_enabled };
         let applied = state.store().applied();
+        let registry = Registry::default();
         Shared {
             authority,
             groups: rpc::Groups::system(clock.clone()),
@@ -150,7 +153,8 @@ impl Shared {
             admission: Admission::new(config.late),
             rates: Rates::default(),
             yield_queue: YieldQueue::new(config.rpc_threads),
-            registry: Mutex::default(),
+            addresses: registry.addresses.clone(),
+            registry: Mutex::new(registry),
             locations: Locations::default(),
             streams: Mutex::default(),
             unevictable: Mutex::default(),

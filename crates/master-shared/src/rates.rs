@@ -100,7 +100,7 @@ impl Shared {
             let loaded = self.rates.loaded.read();
             (loaded.term == Some(term)).then(|| self.rates.limits.all())?
         };
-        let worker_count = if limiters.is_empty() { 0 } else { self.registry.lock().live_count() as u64 };
+        let worker_count = if limiters.is_empty() { 0 } else { self.addresses.live_count() as u64 };
         let limits = limiters.iter().map(|limiter| RateTableEntry {
             mount: limiter.key().mount.map(|mount| mount.0),
             kind: limiter.key().kind.name().to_owned(),

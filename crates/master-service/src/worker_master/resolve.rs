@@ -310,7 +310,7 @@ impl WorkerService {
             mode: u32::from(resolved.inode.store_mode().bits()),
             stays_in_cache: file.persistence == PersistenceState::NotPersisted && !may_be_stored,
             promotes: status.mount.read_policy.is_some_and(ReadPolicy::promotes),
-            sole_worker: shared.registry.lock().has_sole_worker(),
+            sole_worker: shared.addresses.live_count() == 1,
             successor: None,
             has_quota: false,
         }

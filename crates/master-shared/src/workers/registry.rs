@@ -8,11 +8,13 @@ mod traffic;
 pub use lifecycle::{CheckStart, Departure, DepartureKind, Listed, departure_kind};
 pub use traffic::Traffic;
 
+use crate::workers::addresses::Addresses;
 use crate::workers::locations::Session;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::time::Duration;
 use types::{BlockId, ContainerId, LogIndex, Monotonic, SessionEpoch, WorkerId};
 
@@ -160,6 +162,8 @@ pub enum HeartbeatAction {
 #[derive(Default)]
 pub struct Registry {
     workers: BTreeMap<WorkerId, Worker>,
+    /// Must follow every change of a worker's state, address, orders or last contact.
+    pub(crate) addresses: Arc<Addresses>,
     /// A log index at or after this master's last change of store settings. Heartbeat responses carry it.
     mounts_version: u64,
     /// Counts the workers that registered again with less unevictable data, as after the replacement of a disk.
@@ -170,11 +174,14 @@ impl Registry {
     /// Adds a worker that is recorded in the log but has not contacted this master yet. Its timeout starts `now`.
     pub fn add_expected(&mut self, record: &meta::WorkerRecord, now: Monotonic) {
         self.workers.entry(record.id).or_insert_with(|| Worker::new(record, now));
+        self.addresses.publish(&self.workers, [record.id]);
     }
 
     /// Removes a worker that the log no longer records, and returns its location session.
     pub fn remove(&mut self, id: WorkerId) -> Option<Session> {
-        self.workers.remove(&id)?.location_session
+        let worker = self.workers.remove(&id)?;
+        self.addresses.publish(&self.workers, [id]);
+        worker.location_session
     }
 
     /// Starts a registration whose blocks are recorded under `location_session`, and ends the worker's older sessions.
@@ -199,6 +206,7 @@ impl Registry {
             previous_session = old.location_session;
         }
         self.workers.insert(record.id, worker);
+        self.addresses.publish(&self.workers, [record.id]);
         previous_session
     }
 
@@ -216,6 +224,7 @@ impl Registry {
         worker.last_contact = now;
         let has_shrunk = worker.persist_used_bytes < worker.earlier_persist_used_bytes;
         self.shrunken_returns += u64::from(has_shrunk);
+        self.addresses.publish(&self.workers, [id]);
         true
     }
 
@@ -282,6 +291,7 @@ impl Registry {
     pub fn set_source_ip(&mut self, id: WorkerId, epoch: SessionEpoch, source_ip: Option<IpAddr>) {
         if let Some(worker) = self.worker_in_epoch(id, epoch) {
             worker.source_ip = source_ip;
+            self.addresses.publish(&self.workers, [id]);
         }
     }
 
@@ -338,13 +348,16 @@ impl Registry {
         }
         if sequence == worker.sequence && sequence > 0 {
             worker.last_contact = now;
-            return HeartbeatAction::Repeat(worker.last_commands.clone());
+            let commands = worker.last_commands.clone();
+            self.addresses.record_contact(id, now);
+            return HeartbeatAction::Repeat(commands);
         }
         if sequence != worker.sequence + 1 {
             return HeartbeatAction::Register;
         }
         worker.sequence = sequence;
         worker.last_contact = now;
+        self.addresses.record_contact(id, now);
         HeartbeatAction::Apply
     }
 
@@ -489,6 +502,9 @@ impl Registry {
                 lost.push((worker.id, worker.location_session.take()));
             }
         }
+        if !lost.is_empty() {
+            self.addresses.publish(&self.workers, lost.iter().map(|(id, _)| *id));
+        }
         lost
     }
 
@@ -514,12 +530,7 @@ impl Registry {
     }
 
     pub fn live_count(&self) -> usize {
-        self.workers.values().filter(|worker| worker.state == State::Live).count()
-    }
-
-    /// Returns whether exactly one worker is live, without counting them all.
-    pub fn has_sole_worker(&self) -> bool {
-        self.workers.values().filter(|worker| worker.state == State::Live).take(2).count() == 1
+        self.addresses.live_count()
     }
 
     pub fn lost_count(&self) -> usize {

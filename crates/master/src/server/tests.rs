@@ -5,6 +5,7 @@ mod backup;
 mod damage;
 mod fsck;
 mod fuzz;
+mod large_files;
 mod official_rpcs;
 mod savings;
 

@@ -125,6 +125,7 @@ impl Registry {
         if orders.shutdown == Some(Shutdown::Stopped) && worker.state != State::Lost {
             worker.state = State::Stopped;
         }
+        self.addresses.publish(&self.workers, [id]);
     }
 
     /// Records the result of a check, unless the worker's orders or its registration have changed since it began.

@@ -93,3 +93,32 @@ fn standby_keeps_commands_until_the_worker_drops_the_last_block() {
     assert_eq!(commands_after(&[0, 2]), (vec![deleted], vec![pinned]));
     assert_eq!(commands_after(&[0, 2, 1]), (vec![], vec![]));
 }
+
+#[test]
+fn address_table_follows_a_worker_and_is_not_copied_for_heartbeats() {
+    let id = WorkerId(7);
+    let mut registry = Registry::default();
+    let addresses = registry.addresses.clone();
+    let register = |registry: &mut Registry| {
+        registry.begin_registration(&record(1), Locations::default().open(id), 0, at(0));
+        assert!(addresses.load().get(id).is_some());
+        assert_eq!(addresses.live_count(), 0);
+        registry.finish_registration(id, SessionEpoch(1), at(0));
+        assert_eq!(addresses.live_count(), 1);
+    };
+    register(&mut registry);
+    let table = addresses.load();
+    for now in [at(1), at(2)] {
+        registry.check_heartbeat(id, SessionEpoch(1), 1, now);
+        assert_eq!(table.get(id).map(|endpoint| endpoint.last_contact()), Some(now));
+    }
+    registry.expire(at(5_000), Duration::from_secs(1));
+    assert!(addresses.load().get(id).is_none());
+    register(&mut registry);
+    registry.remove(id);
+    assert!(addresses.load().get(id).is_none());
+    register(&mut registry);
+    let stopped = meta::Orders { shutdown: Some(meta::Shutdown::Stopped), ..meta::Orders::default() };
+    registry.set_orders(id, stopped, at(0));
+    assert!(addresses.load().get(id).is_none());
+}
