@@ -50,9 +50,14 @@ impl Jobs {
         Jobs { fs, dispatcher: Dispatcher::default(), hot_blocks: HotBlocks::default() }
     }
 
-    /// Runs jobs, the replication checker, the drains of workers and the copying of hot blocks for as long as it is polled.
+    /// Runs jobs, the replication checker and the drains of workers for as long as it is polled.
     pub async fn run(&self) {
-        futures::join!(schedule(self), replication::check_forever(self), departure::run(self), hot_blocks::run(self));
+        futures::join!(schedule(self), replication::check_forever(self), departure::run(self));
+    }
+
+    /// Copies hot blocks for as long as it is polled.
+    pub async fn copy_hot_blocks(&self) {
+        hot_blocks::run(self).await;
     }
 }
 

@@ -1,10 +1,11 @@
 //! Assembles the master's long-lived services, such as the job scheduler, and runs them on the leader.
 //!
-//! The leader's services are one future, which a server spawns and the simulator polls. They therefore spawn no tasks,
-//! take time only from [`Shared::sleep`] and the master's clock, and use `biased` selects. They are dropped when the
-//! term ends, so each must be able to start again from the replicated state.
+//! Each service is a future. A server spawns them separately, and the simulator polls them together. They therefore
+//! spawn no tasks, take time only from [`Shared::sleep`] and the master's clock, and use `biased` selects. They are
+//! dropped when the term ends, so each must be able to start again from the replicated state.
 
 use crate::audit_log::AuditLog;
+use futures::future::{BoxFuture, join_all};
 use master_background::active_sync::ActiveSync;
 use master_background::jobs::Jobs;
 use master_background::savings::Savings;
@@ -22,6 +23,21 @@ use std::time::Duration;
 use types::Term;
 
 const LEADERSHIP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+type LeaderService = fn(&Services) -> BoxFuture<'_, ()>;
+
+const LEADER_SERVICES: &[LeaderService] = &[
+    |services| Box::pin(crate::rates::run(services.fs.shared())),
+    |services| Box::pin(services.jobs.run()),
+    |services| Box::pin(services.jobs.copy_hot_blocks()),
+    |services| Box::pin(services.active_sync.run()),
+    |services| Box::pin(master_fs::freshness::run(&services.fs)),
+    |services| Box::pin(master_background::ttl::run(&services.fs)),
+    |services| Box::pin(master_background::rights::run(&services.fs)),
+    |services| Box::pin(master_fs::capabilities::run(&services.fs)),
+    |services| Box::pin(master_fs::store_uploads::run(&services.fs)),
+    |services| Box::pin(services.savings.run()),
+];
 
 /// The file system and the background services of one master, each with its own state. Cheap to clone.
 ///
@@ -63,17 +79,26 @@ impl Services {
         shared.group().is_catching_up || (shared.config.zookeeper.is_some() && !self.shared_journal.has_caught_up())
     }
 
-    /// Runs the background services. Never returns.
+    /// Runs all background services in one task. Never returns.
     pub async fn run(self) {
-        futures::join!(
-            self.follow_leadership(),
-            self.fs.shared().count_unevictable_forever(),
-            Box::pin(self.fs.stores.probe_forever())
-        );
+        join_all(self.tasks()).await;
     }
 
-    /// Runs the leader's services whenever this master leads.
-    async fn follow_leadership(&self) {
+    /// Returns a future for each background service. None of them ends.
+    pub fn tasks(&self) -> Vec<BoxFuture<'static, ()>> {
+        let mut tasks: Vec<BoxFuture<'static, ()>> = Vec::new();
+        for service in LEADER_SERVICES {
+            tasks.push(Box::pin(self.clone().follow_leadership(*service)));
+        }
+        let fs = self.fs.clone();
+        tasks.push(Box::pin(async move { fs.shared().count_unevictable_forever().await }));
+        let stores = self.fs.stores.clone();
+        tasks.push(Box::pin(async move { stores.probe_forever().await }));
+        tasks
+    }
+
+    /// Runs a service whenever this master leads.
+    async fn follow_leadership(self, service: LeaderService) {
         let shared = self.fs.shared();
         loop {
             let term = active_term(shared);
@@ -82,26 +107,17 @@ impl Services {
                     shared.sleep(LEADERSHIP_CHECK_INTERVAL).await;
                 }
             };
+            let lead = async {
+                service(&self).await;
+                // A service that is turned off returns at once.
+                std::future::pending::<()>().await;
+            };
             tokio::select! {
                 biased;
                 () = changed => {}
-                () = self.lead(), if term.is_some() => {}
+                () = lead, if term.is_some() => {}
             }
         }
-    }
-
-    async fn lead(&self) {
-        futures::join!(
-            crate::rates::run(self.fs.shared()),
-            self.jobs.run(),
-            self.active_sync.run(),
-            master_fs::freshness::run(&self.fs),
-            master_background::ttl::run(&self.fs),
-            master_background::rights::run(&self.fs),
-            master_fs::capabilities::run(&self.fs),
-            master_fs::store_uploads::run(&self.fs),
-            self.savings.run()
-        );
     }
 }
 

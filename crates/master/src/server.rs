@@ -172,7 +172,9 @@ impl Master {
             if is_single && tokio::time::timeout(ROOT_UPDATE_WAIT, background.join_next()).await.is_err() {
                 tracing::warn!("serving with the previous settings of the root store until the new ones are verified");
             }
-            background.spawn(services.clone().run());
+            for task in services.tasks() {
+                background.spawn(task);
+            }
             let admin = Arc::new(AdminService {
                 services: services.clone(),
                 backups: Arc::new(Backups::new(shared.clone(), services.stores.clone(), key.clone())),
