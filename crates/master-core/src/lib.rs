@@ -116,7 +116,7 @@ pub struct CoreConfig {
     pub intent_wait: Duration,
     pub operation_retention: Duration,
     pub incomplete_expiry: Duration,
-    pub persist_concurrency: usize,
+    pub persist_concurrency: Option<usize>,
     pub worker_timeout: Duration,
     /// Timeout of the core's internal proposals.
     pub task_timeout: Duration,

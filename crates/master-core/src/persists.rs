@@ -27,6 +27,12 @@ const GRANTED_WAIT_MS: u64 = 3_000;
 const RESEND_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval at which running uploads are checked for a rename of their file or of one of its parents.
 const RENAME_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// Unless a limit is set, the cluster runs this many uploads per live worker. That is twice a worker's default
+/// concurrency, because the next task reaches it only with a heartbeat.
+const SLOTS_PER_WORKER: usize = 8;
+const SLOTS_MIN: usize = 64;
+/// Maximum number of uploads that one tick starts, or checks for a rename.
+const UPLOADS_PER_TICK: usize = 256;
 
 enum Stage {
     Beginning,
@@ -57,6 +63,8 @@ pub struct Persists {
     /// Whether all persist records must be scanned again.
     needs_rescan: bool,
     next_rename_check: Monotonic,
+    /// The first upload of the next check for renames.
+    rename_cursor: ContainerId,
 }
 
 /// A worker's rank for a persist task: the number of the file's blocks that it holds.
@@ -127,7 +135,8 @@ impl Core {
             }
         }
         let age = self.stamper.age(now);
-        while self.persists.runs.len() < self.config.persist_concurrency {
+        let limit = self.persist_slots().min(self.persists.runs.len() + UPLOADS_PER_TICK);
+        while self.persists.runs.len() < limit {
             let Some(container) = self.persists.schedule.pop_due(age) else { break };
             let Some(record) = self.persist_record(container) else { continue };
             if record.is_parked() || self.persists.runs.contains_key(&container) || self.defer_if_throttled(container) {
@@ -139,6 +148,13 @@ impl Core {
             let op = Op::BeginPersist(BeginPersist { container, attempt });
             self.queue_internal(now, Origin::BeginPersist(container), op);
         }
+    }
+
+    /// Returns the maximum number of concurrent uploads in the cluster.
+    fn persist_slots(&self) -> usize {
+        self.config
+            .persist_concurrency
+            .unwrap_or_else(|| SLOTS_MIN.max(self.shared.addresses.live_count() * SLOTS_PER_WORKER))
     }
 
     fn fail_lost_persists(&mut self, now: Now) {
@@ -162,9 +178,11 @@ impl Core {
             return;
         }
         self.persists.next_rename_check = now.mono + RENAME_CHECK_INTERVAL;
-        let runs = self.persists.runs.iter();
+        let mut remaining = self.persists.runs.range(self.persists.rename_cursor..);
+        let runs = remaining.by_ref().take(UPLOADS_PER_TICK);
         let renamed: Vec<ContainerId> =
             runs.filter_map(|(container, run)| self.was_renamed(*container, run).then_some(*container)).collect();
+        self.persists.rename_cursor = remaining.next().map(|(container, _)| *container).unwrap_or_default();
         for container in renamed {
             self.cancel_persist(container);
             self.persists.reschedule(container);
@@ -269,17 +287,22 @@ impl Core {
         locations.sort_unstable();
         locations.dedup_by_key(|(index, worker, _)| (*index, *worker));
         let blocks = file.length.div_ceil(file.block_bytes);
-        let missing = (0..blocks).find(|index| !locations.iter().any(|(other, _, _)| other == index));
+        let copies_of = |index: u64| {
+            let first = locations.partition_point(|(other, _, _)| *other < index);
+            locations[first..].iter().take_while(move |(other, _, _)| *other == index)
+        };
+        let missing = (0..blocks).find(|index| copies_of(*index).next().is_none());
         if let Some(index) = missing {
             return Err(format!("no live worker holds block {index} of {}", status.spot.path));
         }
-        let is_holder = |id: WorkerId| locations.iter().any(|(_, holder, _)| *holder == id);
+        let mut held: BTreeMap<WorkerId, usize> = BTreeMap::new();
+        for (_, worker, _) in &locations {
+            *held.entry(*worker).or_default() += 1;
+        }
+        let is_holder = |id: WorkerId| held.contains_key(&id);
         let live = registry.list().filter(|worker| worker.is_active() || is_holder(worker.id));
         let mut candidates: Vec<PersistPlace> = live
-            .map(|worker| PersistPlace {
-                blocks: locations.iter().filter(|(_, other, _)| *other == worker.id).count(),
-                worker: worker.id,
-            })
+            .map(|worker| PersistPlace { blocks: held.get(&worker.id).copied().unwrap_or(0), worker: worker.id })
             .collect();
         candidates.sort_unstable_by(|one, other| other.cmp(one));
         if candidates.is_empty() {
@@ -294,7 +317,7 @@ impl Core {
         let blocks = (0..blocks)
             .filter_map(|index| {
                 let block = container.block(index)?;
-                let other = locations.iter().filter(|(i, worker, _)| *i == index && *worker != chosen);
+                let other = copies_of(index).filter(|(_, worker, _)| *worker != chosen);
                 let addresses = other.filter_map(|(_, worker, _)| address(worker)).collect();
                 Some(BlockPlace { block: block.to_wire().cast_unsigned(), addresses })
             })

@@ -405,7 +405,7 @@ fn boot_on(
         incomplete_expiry: Duration::from_secs(3600),
         walk: Some(WalkConfig { per_second: 1_000, every: Duration::from_secs(1) }),
         expiry: None,
-        persist_concurrency: 4,
+        persist_concurrency: Some(4),
         worker_timeout: Duration::from_secs(10),
         task_timeout: Duration::from_secs(60),
         format: format(),

@@ -182,8 +182,8 @@ pub struct MasterConfig {
     pub walk: Option<WalkConfig>,
     /// Expiry of unused metadata, which requires `walk`. None turns it off.
     pub expiry: Option<ExpiryConfig>,
-    /// Maximum number of files that are persisted concurrently.
-    pub persist_concurrency: usize,
+    /// Maximum number of files that are persisted concurrently. With `None`, it follows the number of live workers.
+    pub persist_concurrency: Option<usize>,
     /// Time between the starts of two polls of a sync point.
     pub active_sync_interval: Duration,
     /// Bearer token of the event webhook. None turns the webhook off.
@@ -308,7 +308,7 @@ impl MasterConfig {
             staging_lifetime: Duration::from_secs(24 * 3600),
             incomplete_expiry: Duration::from_secs(3600),
             persist_delay: Duration::from_secs(1),
-            persist_concurrency: 4,
+            persist_concurrency: Some(4),
             active_sync_interval: Duration::from_millis(300),
             active_sync_token: None,
             ttl_check_interval: None,

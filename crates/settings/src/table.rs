@@ -220,7 +220,7 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.master.metadata.sync.executor.pool.size", "metadata loads are tasks, not threads."),
     unneeded("goosefs.master.metadata.sync.ufs.prefetch.pool.size", "metadata loads are tasks, not threads."),
     row("goosefs.master.persistence.initial.wait.time", Duration, "1s", Master, "Delay between the completion of an ASYNC_THROUGH file and its first upload attempt."),
-    row("goosefs.master.persistence.max.concurrent", COUNT, "64", Master, "Maximum number of concurrent asynchronous uploads in the cluster."),
+    row("goosefs.master.persistence.max.concurrent", COUNT, "", Master, "Maximum number of concurrent asynchronous uploads in the cluster. If unset, 8 per live worker, and at least 64."),
     row("goosefs.master.savings.save.interval", Duration, "1min", Master, "Time between two saves of the savings report's counts. A crash of the leader loses the counts since the last save."),
     row("goosefs.master.savings.currency", Text, "USD", Master, "Currency of the prices in the savings report. It is only a label."),
     row("goosefs.master.savings.price.get", Kind::Price, "0.0004", Master, "Price of 1,000 GET or HEAD requests to an under store. The default is an example; set your provider's price."),

@@ -118,7 +118,7 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         walk,
         expiry: expiry(settings, walk.is_some())?,
         persist_delay: settings.duration("goosefs.master.persistence.initial.wait.time")?,
-        persist_concurrency: size(settings, "goosefs.master.persistence.max.concurrent"),
+        persist_concurrency: if_set(settings, "goosefs.master.persistence.max.concurrent", size),
         active_sync_interval: settings.duration("goosefs.master.ufs.active.sync.interval")?,
         active_sync_token: settings
             .word_if_set("goosefs.master.ufs.active.sync.webhook.token")
@@ -147,6 +147,11 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         worker_list_lifetime: settings.duration("goosefs.master.worker.list.lifetime")?,
         virtual_nodes: small(settings, "goosefs.master.consistent.hash.virtual.node.num.per.worker"),
     })
+}
+
+/// Reads a setting that has no default.
+fn if_set<T>(settings: &Settings, key: &str, read: fn(&Settings, &str) -> T) -> Option<T> {
+    settings.value(key).map(|_| read(settings, key))
 }
 
 /// Returns the settings of ZooKeeper mode, if it is enabled. Fails if they contradict those of Raft.

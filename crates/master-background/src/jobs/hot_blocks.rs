@@ -23,7 +23,8 @@ use types::{BlockId, WorkerId};
 const JOB: JobId = JobId(u64::MAX);
 /// A block gains one copy for this many waiting readers.
 const READERS_PER_COPY: u32 = 2;
-const ACTIVE_BLOCKS_MAX: usize = 32;
+/// The leader handles one block per live worker at once, but at least this many.
+const ACTIVE_BLOCKS_MIN: usize = 32;
 const QUEUED_BLOCKS_MAX: usize = 10_000;
 /// How long reports of a block are ignored after it was copied, so that readers can find the copies first.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
@@ -84,7 +85,7 @@ pub async fn run(jobs: &Jobs) {
     // Workers poll for tasks while a submitter exists, so it lives only as long as the runs that share it.
     let mut submitter = Weak::new();
     loop {
-        while active.len() < ACTIVE_BLOCKS_MAX
+        while active.len() < ACTIVE_BLOCKS_MIN.max(shared.addresses.live_count())
             && let Some((block, need)) = jobs.hot_blocks.take(&active)
         {
             let spec = JobSpec { priority: 1, ..JobSpec::automatic(JobWork::Replicate) };

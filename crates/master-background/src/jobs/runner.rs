@@ -27,6 +27,8 @@ pub const WINDOW_BLOCKS: u32 = 4_096;
 /// Default numbers of files in progress: for work on the cache alone, and for work that writes log entries.
 const CACHE_FILES: u32 = 1_024;
 const JOURNALED_FILES: u32 = 64;
+/// A large cluster raises these defaults to this many files per live worker, unless the master does all the work.
+const FILES_PER_WORKER: usize = 4;
 const REASON_CHARS_MAX: usize = 500;
 
 /// The state of a job that is shared by the work on all of its files.
@@ -288,6 +290,9 @@ impl Context<'_> {
 
     fn files_max(&self, phase: JobPhase) -> usize {
         let default = if matches!(self.spec.work, JobWork::Load { .. }) { CACHE_FILES } else { JOURNALED_FILES };
+        let uses_workers = !matches!(self.spec.work, JobWork::SetAttributes(_) | JobWork::SetAcl(_));
+        let workers = if uses_workers { self.fs.shared().addresses.live_count() } else { 0 };
+        let default = default.max(u32::try_from(workers * FILES_PER_WORKER).unwrap_or(u32::MAX));
         // A directory can be removed only after its subdirectories.
         let is_serial = matches!(phase, JobPhase::Scan | JobPhase::Cleanup);
         if is_serial { 1 } else { self.spec.files_max.unwrap_or(default).clamp(1, WINDOW_BLOCKS) as usize }

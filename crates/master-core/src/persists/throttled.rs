@@ -24,8 +24,9 @@ impl Core {
         let status = meta::by_container(&self.shared.state.latest(), container).ok().flatten();
         let mount = status.map(|status| status.mount.id);
         let Some(mount) = mount.filter(|mount| limits.has_own(*mount, &RateKind::STORE)) else { return false };
+        let slots = self.persist_slots().div_ceil(SLOT_DIVISOR);
         let uploads = self.persists.throttled.entry(mount).or_default();
-        let is_full = uploads.running.len() >= self.config.persist_concurrency.div_ceil(SLOT_DIVISOR);
+        let is_full = uploads.running.len() >= slots;
         let set = if is_full { &mut uploads.deferred } else { &mut uploads.running };
         set.insert(container);
         is_full
@@ -33,7 +34,7 @@ impl Core {
 
     /// Schedules as many deferred uploads again as their namespaces have free slots.
     pub(super) fn resume_throttled_persists(&mut self) {
-        let slots = self.config.persist_concurrency.div_ceil(SLOT_DIVISOR);
+        let slots = self.persist_slots().div_ceil(SLOT_DIVISOR);
         let persists = &mut self.persists;
         for (mount, uploads) in &mut persists.throttled {
             uploads.running.retain(|container| persists.runs.contains_key(container));

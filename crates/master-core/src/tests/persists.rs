@@ -3,6 +3,7 @@
 use super::*;
 use meta::{CompleteFile, FailPersist, FinishPersist};
 use proto::internal::PersistTask;
+use std::collections::BTreeSet;
 use types::{Attempt, ContainerId, SessionEpoch, WorkerId};
 
 const EPOCH: SessionEpoch = SessionEpoch(1);
@@ -32,27 +33,7 @@ impl Upload {
             assert!(world.shared.registry.lock().begin_registration(&record, session, 0, now).is_none());
             assert!(world.shared.registry.lock().finish_registration(id, EPOCH, now));
         }
-        let path = GfsPath::parse("/f").expect("a path");
-        world.request(Op::CreateFile(CreateFile {
-            path: path.clone(),
-            block_bytes: 1 << 20,
-            recursive: false,
-            mode: Mode::new(0o644),
-            write_type: Some(WriteType::AsyncThrough),
-        }));
-        world.settle();
-        let status = meta::status(&world.shared.state.latest(), &Caller::system(), &path);
-        let container = status.expect("readable").expect("the file exists").spot.inode.container;
-        world.request(Op::CompleteFile(CompleteFile {
-            path,
-            file: Some(container.file()),
-            length: 0,
-            checksum: None,
-            locations: Vec::new(),
-            persist_after_ms: Some(0),
-            force_persisted: false,
-        }));
-        world.settle();
+        let container = write_empty_file(&mut world, "/f");
         Upload { world, workers: workers.to_vec(), container, heartbeats: 0 }
     }
 
@@ -71,6 +52,45 @@ impl Upload {
             }
         }
         sent
+    }
+}
+
+fn write_empty_file(world: &mut World, path: &str) -> ContainerId {
+    let path = GfsPath::parse(path).expect("a path");
+    world.request(Op::CreateFile(CreateFile {
+        path: path.clone(),
+        block_bytes: 1 << 20,
+        recursive: false,
+        mode: Mode::new(0o644),
+        write_type: Some(WriteType::AsyncThrough),
+    }));
+    world.settle();
+    let status = meta::status(&world.shared.state.latest(), &Caller::system(), &path);
+    let container = status.expect("readable").expect("the file exists").spot.inode.container;
+    world.request(Op::CompleteFile(CompleteFile {
+        path,
+        file: Some(container.file()),
+        length: 0,
+        checksum: None,
+        locations: Vec::new(),
+        persist_after_ms: Some(0),
+        force_persisted: false,
+    }));
+    world.settle();
+    container
+}
+
+#[test]
+fn concurrent_uploads_follow_the_number_of_workers_unless_a_limit_is_set() {
+    for (workers, limit, expected) in [(1, None, 64), (10, None, 80), (10, Some(5), 5)] {
+        let mut upload = Upload::new(&(1..=workers).map(WorkerId).collect::<Vec<_>>());
+        upload.world.core.config.persist_concurrency = limit;
+        upload.world.core.config.worker_timeout = Duration::MAX;
+        for number in 0..90 {
+            write_empty_file(&mut upload.world, &format!("/{number}"));
+        }
+        let started: BTreeSet<u64> = upload.tasks_sent_during(3).iter().map(|(_, task)| task.container).collect();
+        assert_eq!(started.len(), expected);
     }
 }
 
