@@ -41,6 +41,7 @@ const FILES: &[&str] = &[
     "goosefs/tasks.proto",
     "goosefs/transfers.proto",
     "goosefs/trees.proto",
+    "goosefs/upgrades.proto",
     "goosefs/users.proto",
     "goosefs/workers.proto",
     "goosefs/access_keys.proto",

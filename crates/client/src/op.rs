@@ -27,6 +27,7 @@ mod savings;
 pub(crate) mod set_attributes;
 pub(crate) mod status;
 mod tree;
+mod upgrades;
 pub(crate) mod users;
 mod workers;
 

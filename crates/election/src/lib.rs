@@ -37,6 +37,9 @@ pub struct Member {
     pub web_port: u16,
     /// The newest feature level that the master's release supports.
     pub feature_level: u32,
+    /// The master's `goosefs.feature.level.hold`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level_hold: Option<u32>,
     /// The id of the master's shared journal.
     pub journal: u64,
     /// The id of the master's metastore. It lets a restarted master recognise its old node.

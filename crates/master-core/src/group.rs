@@ -337,8 +337,8 @@ impl Core {
         self.queue.rotate_right(1);
     }
 
-    /// Proposes a higher feature level once every member supports it. The entry makes all members switch at the same
-    /// index.
+    /// Proposes a higher feature level once every member supports it and none holds it. The entry makes all members
+    /// switch at the same index.
     pub(super) fn raise_feature_level(&mut self, now: Now) {
         let (own_id, in_force) = (self.node.id(), self.namespace.counters().rules);
         let supported_level = |id| {
@@ -355,7 +355,11 @@ impl Core {
             .map(|(id, _)| supported_level(id))
             .min()
             .map_or(0, |lowest| lowest.min(MAX_FEATURE_LEVEL));
-        let version = version.min(self.shared.level_limit());
+        if !self.node.is_shared() {
+            let holds = self.group.members.iter().filter_map(|(id, _)| self.group.peers.get(&id)?.level_hold);
+            self.shared.set_peer_hold(holds.min());
+        }
+        let version = version.min(self.shared.level_limit()).min(self.shared.level_hold().unwrap_or(u32::MAX));
         let is_proposed = self.group.level_proposed_at.is_some_and(|at| now.mono - at < self.config.task_timeout);
         if version <= in_force || is_proposed || self.namespace.cluster().is_none() {
             return;

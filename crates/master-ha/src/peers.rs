@@ -64,6 +64,7 @@ struct Identity {
     web_port: u16,
     rpc_port: u16,
     internal_port: u16,
+    level_hold: Option<u32>,
     cluster: ClusterId,
     token: WorkerToken,
     dialer: Dialer,
@@ -96,6 +97,7 @@ impl Identity {
             web_port: 0,
             rpc_port: 0,
             internal_port: 0,
+            level_hold: None,
             cluster: key.group_id(),
             token: key.peer_token(),
             dialer: Dialer::default(),
@@ -241,6 +243,7 @@ impl Peers {
             web_port: config.web_port,
             rpc_port: handle.shared.config.rpc_addr.port(),
             internal_port: handle.shared.config.internal_addr.port(),
+            level_hold: handle.shared.config.level_hold,
             dialer: Dialer::to_masters(&handle.shared.config.security),
             ..identity
         });

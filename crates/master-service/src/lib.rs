@@ -36,6 +36,7 @@ pub mod savings;
 pub mod sessions;
 pub mod trees;
 pub mod ui_tokens;
+pub mod upgrades;
 pub mod users;
 pub mod version;
 pub mod web;

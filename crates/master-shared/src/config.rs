@@ -116,6 +116,8 @@ pub struct MasterConfig {
     pub key_file: PathBuf,
     /// `goosefs.master.backup.directory`: a path in the root under store.
     pub backup_dir: String,
+    /// `goosefs.feature.level.hold`: the highest feature level that is adopted without an operator's command.
+    pub level_hold: Option<u32>,
 
     /// `goosefs.master.mount.table.root.ufs`. It is recorded when the namespace is created, and must not change
     /// afterwards.
@@ -278,6 +280,7 @@ impl MasterConfig {
             work_dir: "/none".into(),
             key_file: "/none".into(),
             backup_dir: String::new(),
+            level_hold: None,
             root_ufs: "mem://root".into(),
             root_properties: BTreeMap::new(),
             root_secrets: BTreeMap::new(),

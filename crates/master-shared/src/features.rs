@@ -25,10 +25,12 @@ impl Shared {
         if current >= level {
             return Ok(());
         }
-        if self.should_wait_for(feature) && self.group().peers.values().all(|peer| peer.rules >= level) {
+        let is_held = self.level_hold().is_some_and(|hold| hold < level);
+        if !is_held && self.should_wait_for(feature) && self.group().peers.values().all(|peer| peer.rules >= level) {
             return Err(Error::Starting("it must hear from every other master before it raises the feature level"));
         }
         let remedy = match feature {
+            _ if is_held => "the level is held until you run goosefs fsadmin upgrade finalize",
             Feature::BATCHES => "send one request for each change",
             Feature::SESSIONS => "start and upgrade the other masters first",
             _ => "upgrade the other masters first",

@@ -26,6 +26,8 @@ pub struct Leadership {
 pub struct PeerStatus {
     /// The highest feature level that the master supports.
     pub rules: u32,
+    /// The master's `goosefs.feature.level.hold`.
+    pub level_hold: Option<u32>,
     /// Among the masters that have caught up, the one with the highest priority leads.
     pub priority: u32,
     /// The port of the master's web UI, or 0 if it is unknown.
@@ -64,6 +66,8 @@ pub(super) struct GroupStatus {
     term_starts: Mutex<Vec<(LogIndex, Term)>>,
     /// In ZooKeeper mode, the highest feature level that all registered masters support.
     level_limit: Mutex<Option<u32>>,
+    /// The lowest feature level hold of the other masters.
+    peer_hold: Mutex<Option<u32>>,
 }
 
 impl Shared {
@@ -148,6 +152,16 @@ impl Shared {
     /// Returns the highest feature level that masters outside the Raft membership allow. Only ZooKeeper mode has any.
     pub fn level_limit(&self) -> u32 {
         self.group.level_limit.lock().unwrap_or(u32::MAX)
+    }
+
+    /// Returns the lowest feature level hold of all masters. Only the leader knows those of the others.
+    pub fn level_hold(&self) -> Option<u32> {
+        let peer_hold = *self.group.peer_hold.lock();
+        self.config.level_hold.into_iter().chain(peer_hold).min()
+    }
+
+    pub fn set_peer_hold(&self, level: Option<u32>) {
+        *self.group.peer_hold.lock() = level;
     }
 
     pub fn set_level_limit(&self, level: u32) {

@@ -77,7 +77,7 @@ impl Backup {
     /// Fills an empty metastore as a restore does. Returns the index after which the new log must begin.
     pub fn restore_into(&self, state: &dyn meta::Store, now: types::UnixMs) -> Result<LogIndex, StoreError> {
         state.commit(&self.records)?;
-        master_admin::backup::close_pending_operations(state, now, &mut master_admin::backup::Restored::default())
+        master_admin::backup::close_pending_operations(state, now, None, &mut master_admin::backup::Restored::default())
     }
 }
 

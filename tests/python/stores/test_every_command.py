@@ -174,6 +174,7 @@ TRANSCRIPTS = {
             "leftovers",
             "sync",
             "settings",
+            "upgrade",
         ]
     },
     "fsadmin journal checkpoint": [("fsadmin journal checkpoint", "up to .*[1-9]")],
@@ -196,6 +197,7 @@ TRANSCRIPTS = {
     "fsadmin worker activate": [("fsadmin worker activate {worker} --json", '"state":"ACTIVE"')],
     "fsadmin worker forget": [("fsadmin worker forget --force {worker}", 1), ("fsadmin report", "Live Workers: 1$")],
     "fsadmin ui": [("fsadmin ui", r"^http://127.0.0.1:\d+/login\?token=[\w-]+$")],
+    "fsadmin upgrade finalize": [("fsadmin upgrade finalize", "^The upgrade is final")],
     "fsadmin report": [("fsadmin report", "Live Workers: 1$")],
     "fsadmin report servers": [("fsadmin report servers", "^worker +{worker} +active")],
     "fsadmin report summary": [("fsadmin report summary --json", '"liveWorkers":1,')],

@@ -1,8 +1,8 @@
 """The previous release opens all that the current masters and workers write at its feature level.
 
-One master of three stays on the previous release, which keeps the level. The current leader and workers write the
-contents of both families of archives, and fail some operations in the store. All servers are then killed and rolled
-back, and the tests of the archives run against them.
+Either one master of three stays on the previous release, or all are upgraded and hold the level. The current leader and
+workers write the contents of both families of archives, and fail some operations in the store. All servers are then
+killed and rolled back, and the tests of the archives run against them.
 """
 
 import contextlib
@@ -27,8 +27,6 @@ from upgrade.test_secured import *  # noqa: F403
 pytestmark = pytest.mark.full
 
 LEADER = 0
-UPGRADED = (LEADER, 1)
-NOT_UPGRADED = 2
 # A busy machine must not move the leadership to the previous release.
 WRITE_SETTINGS = write.SETTINGS | {"goosefs.master.embedded.journal.election.timeout": "5s"}
 
@@ -72,7 +70,7 @@ def run_offline(group, n, *words):
     return User(group.binary, group.sites[name]).run(*group.command(words, name, group.master(n))[1:])
 
 
-def upgrade_all_but_one_master(group, old_binary):
+def upgrade_masters(group, old_binary, upgraded):
     """Returns the feature level of the previous release."""
     current = group.binary
     group.use(old_binary)
@@ -82,7 +80,9 @@ def upgrade_all_but_one_master(group, old_binary):
     level = group.document("fsadmin", "report", "servers")["supportedFeatureLevel"]
     eventually(lambda: feature_level(group) == level, what="the feature level")
     group.use(current)
-    for n in UPGRADED:
+    if len(upgraded) == len(group.MASTERS):
+        group.overrides["goosefs.feature.level.hold"] = level
+    for n in upgraded:
         group.stop_master(n)
         group.start_master(n)
         group.caught_up(n)
@@ -94,7 +94,7 @@ def feature_level(group):
     return group.document("fsadmin", "report", "servers")["featureLevel"]
 
 
-def write_and_kill(group, level, bucket, proxy):
+def write_and_kill(group, upgraded, level, bucket, proxy):
     """Returns the expected values of the `features` family, and leaves the others in `group.recorded`."""
     expected = {}
     group.recorded = {}
@@ -106,23 +106,24 @@ def write_and_kill(group, level, bucket, proxy):
             group.recorded[part] = SecuredPart(group, part, bucket, clients).write()
             expected[part] = write.Part(servers, part, clients).write()
             fail_in_the_store(group, part, bucket, proxy)
-        group.caught_up(NOT_UPGRADED)
-        assert group.leader() in UPGRADED
+        for n in group.MASTERS:
+            group.caught_up(n)
+        assert group.leader() in upgraded
         assert feature_level(group) == level
         for process in group.processes.values():
             process.close()
     return expected
 
 
-@pytest.fixture(scope="module")
-def rolled_back(tmp_path_factory, moto_server, old_binary):
+@pytest.fixture(scope="module", params=[(LEADER, 1), (LEADER, 1, 2)], ids=["mixed", "held"])
+def rolled_back(request, tmp_path_factory, moto_server, old_binary):
     if reason := why_unavailable():
         pytest.skip(reason)
     with Proxy(moto_server.port) as proxy, contextlib.ExitStack() as stack:
         group = MovableGroup(tmp_path_factory.mktemp("rollback"), proxy.server_port, WRITE_SETTINGS, mode="accept")
         stack.callback(group.stop)
-        level = upgrade_all_but_one_master(group, old_binary)
-        expected = write_and_kill(group, level, Bucket(moto_server), proxy)
+        level = upgrade_masters(group, old_binary, request.param)
+        expected = write_and_kill(group, request.param, level, Bucket(moto_server), proxy)
 
         group.use(old_binary)
         journals = [run_offline(group, n, "readJournal") for n in group.MASTERS]

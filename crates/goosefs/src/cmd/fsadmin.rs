@@ -11,6 +11,7 @@ mod reload_worker;
 mod report;
 mod restored;
 mod ui;
+mod upgrade;
 mod worker;
 
 use super::{CommandResult, Context};
@@ -46,6 +47,9 @@ pub enum Command {
     Restored(restored::Command),
     /// Print a link that logs in to the web UI
     Ui(ui::Args),
+    /// Finish an upgrade whose feature level is held
+    #[command(subcommand)]
+    Upgrade(upgrade::Command),
     /// Manage workers
     #[command(subcommand)]
     Worker(worker::Command),
@@ -65,6 +69,7 @@ impl Command {
             Command::Report(args) => report::run(&args, context).await,
             Command::Restored(command) => command.run(context).await,
             Command::Ui(args) => ui::run(&args, context).await,
+            Command::Upgrade(command) => command.run(context).await,
             Command::Worker(command) => command.run(context).await,
         }
     }

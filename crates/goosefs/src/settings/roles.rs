@@ -83,6 +83,7 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         metastore,
         work_dir: settings.path("goosefs.work.dir").join("master"),
         backup_dir: settings.word("goosefs.master.backup.directory"),
+        level_hold: if_set(settings, "goosefs.feature.level.hold", small),
         key_file: settings.path("goosefs.security.secret.key.file"),
         root_ufs,
         root_properties,

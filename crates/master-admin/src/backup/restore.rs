@@ -147,7 +147,8 @@ pub async fn format_from_backup(
         header.cluster, incarnation.0, header.index.0
     );
     let mut restored = Restored { cluster, records, written: *written, origin, ..Restored::default() };
-    let index = make_safe(&*staging.store, clock.unix(), &mut restored).map_err(|reason| refuse(&reason))?;
+    let index =
+        make_safe(&*staging.store, clock.unix(), config.level_hold, &mut restored).map_err(|reason| refuse(&reason))?;
     let incoming = config.metastore_dir.join(INCOMING);
     remove(&incoming)?;
     staging.store.flush()?;
@@ -240,7 +241,12 @@ fn mounts_with_secrets(records: &[Record]) -> Result<Vec<GfsPath>, StoreError> {
 }
 
 /// Ends all unfinished work, and lists the backup's contents in `restored`. Returns the index of the last entry.
-fn make_safe(store: &dyn Store, now: types::UnixMs, restored: &mut Restored) -> Result<LogIndex, StoreError> {
+fn make_safe(
+    store: &dyn Store,
+    now: types::UnixMs,
+    level_hold: Option<u32>,
+    restored: &mut Restored,
+) -> Result<LogIndex, StoreError> {
     let mut sections = vec![
         inventory::namespaces(store),
         inventory::cache_only_files(store, &mut restored.tree),
@@ -248,7 +254,7 @@ fn make_safe(store: &dyn Store, now: types::UnixMs, restored: &mut Restored) -> 
         inventory::store_operations(store),
         inventory::jobs(store),
     ];
-    close_pending_operations(store, now, restored)?;
+    close_pending_operations(store, now, level_hold, restored)?;
     let (index, open_files) = open_files::quarantine(store, now)?;
     sections.extend([
         open_files,
@@ -269,6 +275,7 @@ fn make_safe(store: &dyn Store, now: types::UnixMs, restored: &mut Restored) -> 
 pub fn close_pending_operations(
     store: &dyn Store,
     now: types::UnixMs,
+    level_hold: Option<u32>,
     restored: &mut Restored,
 ) -> Result<LogIndex, StoreError> {
     let mut log = Replay::after(store, INDEX_GAP, now)?;
@@ -308,7 +315,8 @@ pub fn close_pending_operations(
     }
     log.apply(cancellations)?;
     // The restored master is the only member, so it can raise the feature level immediately.
-    let raise = Op::RaiseRules(RaiseRules { version: meta::MAX_FEATURE_LEVEL });
+    let version = level_hold.unwrap_or(u32::MAX).clamp(log.namespace.counters().rules, meta::MAX_FEATURE_LEVEL);
+    let raise = Op::RaiseRules(RaiseRules { version });
     let begin = Op::BeginIncarnation(BeginIncarnation { after: log.namespace.counters().incarnation });
     log.apply(vec![raise, begin, Op::Freshness(FreshnessOp::SuspendRules)])?;
     restored.suspended = meta::count_suspended(store, usize::MAX)?;

@@ -312,6 +312,7 @@ async fn handshake<C: HandshakeClient>(route: &Route, mut client: C) -> Result<P
     let port = |port: u32| u16::try_from(port).unwrap_or(0);
     let status = PeerStatus {
         rules: response.rules.max(meta::FIRST_FEATURE_LEVEL),
+        level_hold: response.level_hold,
         priority: response.priority,
         web_port: port(response.web_port),
         rpc_port: port(response.rpc_port),

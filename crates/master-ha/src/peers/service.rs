@@ -216,6 +216,7 @@ impl Peers for PeerService {
             challenge: challenge.into(),
             session: session_id.into(),
             rules: meta::MAX_FEATURE_LEVEL,
+            level_hold: identity.level_hold,
             priority: identity.priority,
             web_port: identity.web_port.into(),
             rpc_port: identity.rpc_port.into(),

@@ -63,6 +63,7 @@ impl Supervisor {
             internal_port,
             web_port: handle.shared.config.web_addr.port(),
             feature_level: meta::MAX_FEATURE_LEVEL,
+            level_hold: handle.shared.config.level_hold,
             journal: marker.journal,
             instance: marker.instance,
         };
@@ -201,6 +202,9 @@ impl Context {
 
     fn publish_members(&self, participant: &Participant) {
         let members = participant.members();
+        // A master that is down has no node, so its hold must outlast it until this leader restarts.
+        let holds = members.iter().filter_map(|member| member.level_hold);
+        self.handle.shared.set_peer_hold(holds.chain(self.handle.shared.level_hold()).min());
         self.handle.shared.set_level_limit(members.iter().map(|member| member.feature_level).min().unwrap_or(0));
         *self.status.members.lock() = Some(members);
     }

@@ -210,6 +210,7 @@ requests! { |it, call|
         call.paths(NO_PATHS).text("scope", scope).text("name", &it.name).text("limits", &changes.join(","))
     };
     native::ListLimitsRequest => call.paths(NO_PATHS);
+    native::GetUpgradeRequest, native::FinalizeUpgradeRequest => call.paths(NO_PATHS);
     native::BackupRequest => call.paths(NO_PATHS).text("target", &it.directory);
     native::ForgetWorkerRequest => call.paths(NO_PATHS).text("worker", &it.worker).flag("force", it.force);
     native::DrainWorkerRequest => call.paths(NO_PATHS).text("worker", &it.worker).flag("handOver", it.hand_over);

@@ -18,6 +18,7 @@ mod settings;
 mod storage;
 mod stores;
 mod sync;
+mod upgrade;
 
 use crate::cmd::local::connectable_address;
 use crate::cmd::{CommandResult, Context};
@@ -80,6 +81,8 @@ enum Category {
     Security,
     /// Start-up warnings about settings; they do not affect the exit code
     Settings,
+    /// An upgrade that is not final yet; it does not affect the exit code
+    Upgrade,
     /// Inconsistent metadata records; runs only on request
     Metadata,
 }
@@ -183,6 +186,7 @@ async fn check(
         Category::Sync => ("sync", if_supported(fs.sync_points().await, sync::finding)?),
         Category::Security => ("security", security::finding(servers().await?, rpc::SystemClock.unix())),
         Category::Settings => ("settings", if_supported(fs.setting_warnings().await, settings::finding)?),
+        Category::Upgrade => ("upgrade", if_supported(fs.upgrade_status().await, upgrade::finding)?),
         Category::Metadata => ("metadata", metadata::check(fs, repair).await?),
     })
 }

@@ -106,6 +106,7 @@ fn open_to_all(table: &mut Table) {
     open("/goosefs.v1.Members", "ListMasters");
     open("/goosefs.v1.Workers", "ListWorkers");
     open("/goosefs.v1.Limits", "ListLimits");
+    open("/goosefs.v1.Upgrades", "GetUpgrade");
     open("/goosefs.v1.Savings", "GetSavings ReportFallback GetRates");
     // `ListTreeOperations` lists only the caller's own operations.
     open("/goosefs.v1.TreeOperations", "ListTreeOperations");
@@ -225,6 +226,7 @@ fn namespaces(table: &mut Table, store: &NewNamespace) {
     table.denied(message!(SetNamespaceAttributePRequest { namespace: "lake", options: options }));
     table.denied(message!(admin::SetPolicyRequest { name: "lake", write_policy: 1 }));
     table.denied(message!(admin::SetLimitsRequest { name: "lake" }));
+    table.denied(admin::FinalizeUpgradeRequest {});
     table.denied(message!(admin::SetCacheShareRequest { name: "lake" }));
     table.denied(message!(admin::RestrictCacheRequest { paths: ["/lake/public".to_owned()] }));
 }

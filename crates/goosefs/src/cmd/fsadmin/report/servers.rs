@@ -31,7 +31,9 @@ pub async fn run(fs: &FileSystem, json: bool) -> anyhow::Result<()> {
 
 pub fn feature_level(listed: &ListServersResponse) -> String {
     match (listed.feature_level, listed.supported_feature_level) {
-        (level, supported) if level < supported => format!("{level} ({supported} once every master supports it)"),
+        (level, supported) if level < supported => {
+            format!("{level} ({supported} once every master supports it and none holds it)")
+        }
         (level, _) => level.to_string(),
     }
 }
