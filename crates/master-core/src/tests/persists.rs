@@ -85,7 +85,7 @@ fn concurrent_uploads_follow_the_number_of_workers_unless_a_limit_is_set() {
     for (workers, limit, expected) in [(1, None, 64), (10, None, 80), (10, Some(5), 5)] {
         let mut upload = Upload::new(&(1..=workers).map(WorkerId).collect::<Vec<_>>());
         upload.world.core.config.persist_concurrency = limit;
-        upload.world.core.config.worker_timeout = Duration::MAX;
+        upload.world.core.config.worker_timeout = Duration::from_secs(3_600);
         for number in 0..90 {
             write_empty_file(&mut upload.world, &format!("/{number}"));
         }

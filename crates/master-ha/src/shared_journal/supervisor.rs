@@ -202,7 +202,7 @@ impl Context {
 
     fn publish_members(&self, participant: &Participant) {
         let members = participant.members();
-        // A master that is down has no node, so its hold must outlast it until this leader restarts.
+        // A master that is down has no node, so its hold must outlast it until this master restarts.
         let holds = members.iter().filter_map(|member| member.level_hold);
         self.handle.shared.set_peer_hold(holds.chain(self.handle.shared.level_hold()).min());
         self.handle.shared.set_level_limit(members.iter().map(|member| member.feature_level).min().unwrap_or(0));

@@ -533,6 +533,11 @@ impl Registry {
         self.addresses.live_count()
     }
 
+    /// Returns whether exactly one worker is live, without counting them all.
+    pub fn has_sole_worker(&self) -> bool {
+        self.live_count() == 1
+    }
+
     pub fn lost_count(&self) -> usize {
         self.workers.values().filter(|worker| worker.state == State::Lost).count()
     }

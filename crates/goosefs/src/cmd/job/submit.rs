@@ -27,7 +27,7 @@ pub struct Options {
     /// Maximum number of tasks that run at once, over all workers
     #[arg(long, value_name = "N", default_value_t = 3000, value_parser = clap::value_parser!(u32).range(1..))]
     active_jobs: u32,
-    /// Maximum number of files in progress, up to 4096 [default: 1024 for a load, otherwise 64]
+    /// Maximum number of files in progress, up to 4096 [default: 1024 for a load, otherwise 64; at least 4 per worker]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=BATCH_SIZE_MAX))]
     batch_size: Option<u32>,
     /// Fail the job if it has not finished after this time, such as 30min; -1 for no limit

@@ -17,7 +17,8 @@ async fn status_locates_every_cached_block_while_the_registry_is_locked() {
 
     let shared = master.handle.shared.clone();
     let mut status = shared.read_any(|read| meta::by_container(read, container)).expect("readable").expect("a file");
-    let meta::Node::File(file) = &mut status.spot.inode.node else { panic!("not a file") };
+    let inode = Arc::make_mut(&mut status.spot.inode);
+    let meta::Node::File(file) = &mut inode.node else { panic!("not a file") };
     file.length = BLOCKS * BLOCK_BYTES;
     let info = {
         let _registry = shared.registry.lock();
