@@ -82,6 +82,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Workers have stopped sending heartbeats. Run goosefs fsadmin report capacity -lost."
+      - alert: GooseFSWorkerCutOff
+        expr: Cluster_CutOffWorkers > 0 and Master_IsLeader == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A worker cannot reach an under store that others reach. Run goosefs fsadmin doctor servers."
       - alert: GooseFSDrainBlocked
         expr: Cluster_BlockedDrains > 0 and Master_IsLeader == 1
         for: 15m

@@ -301,6 +301,7 @@ impl Core {
         }
         let is_holder = |id: WorkerId| held.contains_key(&id);
         let live = registry.list().filter(|worker| worker.is_active() || is_holder(worker.id));
+        let live = live.filter(|worker| !worker.is_cut_off_from(record.mount));
         let mut candidates: Vec<PersistPlace> = live
             .map(|worker| PersistPlace { blocks: held.get(&worker.id).copied().unwrap_or(0), worker: worker.id })
             .collect();

@@ -5,6 +5,7 @@
 
 mod metrics;
 mod policy;
+mod reachability;
 mod read;
 mod retry;
 mod write;
@@ -21,6 +22,7 @@ use futures::future::BoxFuture;
 pub use metrics::{BUCKET_COUNT, LATENCY_BOUNDS_US, Metrics, VerbCounts};
 pub(crate) use policy::RequestCost;
 pub use policy::RequestPolicy;
+pub use reachability::Reachability;
 use retry::{Backoff, RetryBudget, RetryLimit};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -94,6 +96,7 @@ struct Core {
     uri: Arc<str>,
     options: LayerOptions,
     metrics: Arc<Metrics>,
+    reachability: Arc<Reachability>,
     calls: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     writes: Semaphore,
@@ -134,6 +137,7 @@ impl Layered {
         let core = Core {
             uri: inner.uri().into(),
             metrics: Arc::default(),
+            reachability: Arc::default(),
             calls: Arc::new(Semaphore::new(options.calls_max)),
             streams: Arc::new(Semaphore::new(options.streams_max)),
             writes: Semaphore::new(options.writes_max),
@@ -162,6 +166,10 @@ impl Layered {
     pub fn rate_limited(self, limits: Arc<RateLimits>, mount: MountId) -> Layered {
         self.core.rates.get_or_init(|| MountRates { limits, mount });
         self
+    }
+
+    pub fn reachability(&self) -> &Arc<Reachability> {
+        &self.core.reachability
     }
 
     /// Returns the live counters of this store.
@@ -282,10 +290,14 @@ impl Core {
         operation: impl Future<Output = Result<T, UfsError>>,
     ) -> Result<T, UfsError> {
         let start_time = self.clock.monotonic();
-        let outcome = match timeout(limit, operation).await {
-            Ok(outcome) => outcome,
-            Err(_) => Err(self.error(verb, key, timed_out(limit))),
+        self.reachability.record_request(start_time);
+        let operation = std::pin::pin!(operation);
+        let outcome = tokio::select! {
+            biased;
+            failure = self.reachability.wait_for_refusal() => Err(self.error(verb, key, failure)),
+            outcome = timeout(limit, operation) => outcome.unwrap_or_else(|_| Err(self.error(verb, key, timed_out(limit)))),
         };
+        self.reachability.record_outcome(outcome.as_ref().err());
         self.metrics.record(verb, self.clock.monotonic() - start_time, outcome.is_ok());
         outcome
     }
@@ -327,6 +339,9 @@ impl Core {
         attempts: &mut Attempts,
         error: &UfsError,
     ) -> bool {
+        if self.reachability.refusal().is_some() {
+            return false;
+        }
         // Never retry an unknown outcome blindly. The caller must check the store first.
         if matches!(error.failure(), Failure::OutcomeUnknown { .. }) || !error.kind().is_transient() {
             return false;

@@ -39,7 +39,9 @@ pub use error::{Failure, UfsError, Verb};
 pub use hdfs::principal;
 pub use headers::check_headers;
 pub use key::{Key, KeyError, RESERVED_PREFIX};
-pub use layered::{BUCKET_COUNT, LATENCY_BOUNDS_US, LayerOptions, Layered, Metrics, RequestPolicy, VerbCounts};
+pub use layered::{
+    BUCKET_COUNT, LATENCY_BOUNDS_US, LayerOptions, Layered, Metrics, Reachability, RequestPolicy, VerbCounts,
+};
 pub use local::LocalStore;
 pub use memory::MemoryStore;
 pub use object::{

@@ -3,5 +3,6 @@
 pub(crate) mod fetch;
 pub(crate) mod mounts;
 pub(crate) mod persist;
+pub(crate) mod probes;
 pub(crate) mod report;
 pub(crate) mod uploads;

@@ -68,6 +68,10 @@ pub fn impairments(services: &Services) -> Vec<ServerProblem> {
 /// Returns the problems of a live worker. Without `may_name_files`, a drain's obstacle is not described.
 pub fn of_worker(worker: &Worker, may_name_files: bool) -> Vec<ServerProblem> {
     let mut problems = if worker.state == State::Live { worker.problems.clone() } else { Vec::new() };
+    problems.extend(worker.unreachable_namespaces().map(|path| {
+        let text = format!("it is cut off from the under store of {path}, which other workers reach; see its log");
+        problem(ProblemKind::Unknown, text)
+    }));
     problems.extend(drain_obstacle(worker).map(|obstacle| {
         let obstacle = if may_name_files { obstacle } else { "only a superuser may see the cause" };
         problem(ProblemKind::BlockedDrain, format!("its drain is blocked: {obstacle}"))

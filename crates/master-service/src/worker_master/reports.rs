@@ -147,6 +147,7 @@ impl WorkerService {
                 registry.set_usage(id, epoch, directories, heartbeat.persist_used_bytes, None);
                 registry.acknowledge_mounts(id, epoch, heartbeat.mounts_version);
                 registry.set_health(id, epoch, heartbeat.problems, heartbeat.security);
+                registry.set_store_probes(id, epoch, heartbeat.store_probes);
                 registry.set_traffic(id, epoch, heartbeat.read_bytes, heartbeat.written_bytes, heartbeat.active_writes);
                 // Only the leader sends commands. A standby queues them and sends them once it leads.
                 if leads {
@@ -158,6 +159,7 @@ impl WorkerService {
             }
         };
         let mounts_version = shared.registry.lock().mounts_version();
+        let store_orders = shared.registry.lock().store_orders(id).filter(|_| leads);
         let users = shared.groups.table();
         let sends_users = leads && heartbeat.users_version.is_some_and(|version| version != users.version);
         let has_jobs = heartbeat
@@ -172,6 +174,7 @@ impl WorkerService {
             rates: shared.rate_table(),
             mounts_version,
             has_jobs,
+            store_orders,
             users: sends_users.then(|| proto::convert::user_table::to_wire(&users)),
             usage_recorded,
             ..heartbeat_response(commands)

@@ -3,6 +3,7 @@
 //! Registrations rebuild this soft state; ids, epochs and addresses are in the log. Callers pass in the time.
 
 mod lifecycle;
+mod reachability;
 mod traffic;
 
 pub use lifecycle::{CheckStart, Departure, DepartureKind, Listed, departure_kind};
@@ -89,6 +90,7 @@ pub struct Worker {
     /// The number of write streams that were open at the last heartbeat.
     pub write_streams: u32,
     pub orders: meta::Orders,
+    reachability: reachability::Reachability,
     /// The result of the leader's last check of a draining or stopping worker.
     pub departure: Option<Departure>,
     /// The last time at which this master's worker list may have included the worker.
@@ -489,6 +491,7 @@ impl Registry {
     /// Marks the workers that have been silent for `timeout` as lost, and returns them with their location sessions.
     pub fn expire(&mut self, now: Monotonic, timeout: Duration) -> Vec<(WorkerId, Option<Session>)> {
         self.record_listing(now);
+        self.compare_probes(now);
         let mut lost = Vec::new();
         for worker in self.workers.values_mut() {
             let is_awaited = match worker.state {
@@ -575,6 +578,7 @@ impl Worker {
             source_ip: None,
             write_streams: 0,
             orders: meta::Orders::default(),
+            reachability: reachability::Reachability::default(),
             departure: None,
             last_listed: now,
             earlier_persist_used_bytes: 0,

@@ -20,6 +20,7 @@ use crate::metrics::Metrics;
 use crate::repair::Repairer;
 use crate::under_store::mounts::Mounts;
 use crate::under_store::persist::{Persister, Task};
+use crate::under_store::probes::StoreProber;
 use crate::write::completing::CompletingStreams;
 use parking_lot::Mutex;
 use proto::internal::{HeartbeatRequest, HeartbeatResponse, ReportUploadsRequest};
@@ -49,6 +50,7 @@ pub struct Components {
     pub leader: Arc<MasterLink>,
     pub resolver: Arc<Resolver>,
     pub mounts: Arc<Mounts>,
+    pub prober: Arc<StoreProber>,
     pub completing: Arc<CompletingStreams>,
     pub persister: Arc<Persister>,
     pub repairer: Arc<Repairer>,
@@ -153,6 +155,7 @@ impl Driver {
         self.tasks.spawn(async move { repairer.run().await });
         self.tasks.spawn(Arc::clone(&self.components.jobs).run());
         self.tasks.spawn(Arc::clone(&self.components.hot_blocks).run(self.components.rpc_port));
+        self.tasks.spawn(Arc::clone(&self.components.prober).run());
         let mut ticker = tokio::time::interval(TICK);
         ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -374,6 +377,9 @@ impl Driver {
                 apply_table(&components.mounts.rates, table);
                 components.metrics.rate_limits.set(i64::try_from(table.limits.len()).unwrap_or(i64::MAX));
             }
+            if let Some(orders) = &response.store_orders {
+                components.prober.set_orders(orders.clone());
+            }
             if let Some(list) = &response.masters {
                 link.update_members(list);
             }
@@ -441,6 +447,7 @@ impl Driver {
             problems: components.store.problems(),
             hot_blocks: components.hot_blocks.latest(),
             quirks: components.mounts.unrecorded_quirks(),
+            store_probes: Some(components.prober.report()),
             security: Some(components.security.status().to_wire(&components.listen_addresses)),
         };
         state.pending_request = Some(request.clone());

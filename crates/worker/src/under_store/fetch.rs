@@ -244,7 +244,7 @@ impl Fetcher {
 
     /// Returns whether an object can be read in ranges without losing a checksum verification.
     pub async fn splits_whole_read(&self, mount: MountId, version: &Fingerprint) -> Result<bool, WorkerError> {
-        Ok(self.inner.mounts.get(mount).await?.store.splits_whole_read(version))
+        Ok(self.inner.mounts.get_unchecked(mount).await?.store.splits_whole_read(version))
     }
 
     /// Prefetches a byte range of a file in the background. Parts that fail or exceed [`PREDICTED_FETCHES_MAX`] are

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use types::{Clock, Entropy, Monotonic, MountId};
-use ufs::{Key, LayerOptions, Layered, RateLimits, UfsError, UnderStore};
+use ufs::{Key, LayerOptions, Layered, RateLimits, Reachability, UfsError, UnderStore, Verb};
 
 /// How long a mount's settings are cached if no master announces a change.
 const SETTINGS_TTL: Duration = Duration::from_secs(30);
@@ -30,7 +30,10 @@ pub fn open_described(info: &MountInfo) -> Result<Arc<dyn UnderStore>, UfsError>
 #[derive(Clone)]
 pub struct Mounted {
     pub store: Arc<dyn UnderStore>,
-    info: Arc<MountInfo>,
+    /// The same store without retries, deadlines and queues, for probes.
+    pub(super) direct: Arc<dyn UnderStore>,
+    pub(super) reachability: Arc<Reachability>,
+    pub(super) info: Arc<MountInfo>,
     fetched_at: Monotonic,
     /// The value of [`Mounts::generation`] before the settings were fetched.
     generation: u64,
@@ -123,8 +126,30 @@ impl Mounts {
         self.open.lock().iter().filter_map(report).collect()
     }
 
-    /// Returns the store of a mount. An open store remains in use while no master responds.
+    /// Returns the mounts whose stores have left all requests without a useful response for `duration`.
+    pub(super) fn silent_for(&self, duration: Duration) -> Vec<MountId> {
+        let now = self.clock.monotonic();
+        let is_silent =
+            |mounted: &Mounted| mounted.reachability.silent_since().is_some_and(|since| now - since >= duration);
+        self.open.lock().iter().filter(|(_, mounted)| is_silent(mounted)).map(|(mount, _)| *mount).collect()
+    }
+
+    /// Drops the store of a deleted mount.
+    pub(super) fn forget(&self, mount: MountId) {
+        self.open.lock().remove(&mount);
+    }
+
+    /// Returns the store of a mount. Fails as Unavailable if this worker is cut off from it, so that the client turns to
+    /// another worker before it sends data.
     pub async fn get(&self, mount: MountId) -> Result<Mounted, WorkerError> {
+        let mounted = self.get_unchecked(mount).await?;
+        let Some(failure) = mounted.reachability.refusal() else { return Ok(mounted) };
+        // The caller's permissions may not be checked yet, so the error must not name the store.
+        Err(WorkerError::StoreOpen { mount: mount.0, source: UfsError::new(Verb::Open, "the store", None, failure) })
+    }
+
+    /// Returns the store of a mount. An open store remains in use while no master responds.
+    pub(super) async fn get_unchecked(&self, mount: MountId) -> Result<Mounted, WorkerError> {
         let cached = self.open.lock().get(&mount).cloned();
         let now = self.clock.monotonic();
         let generation = self.generation.load(Ordering::Acquire);
@@ -150,11 +175,20 @@ impl Mounts {
             }
             (Err(error), _) => return Err(error),
         };
-        let store = (self.opener)(&info).map_err(|source| WorkerError::StoreOpen { mount: mount.0, source })?;
-        let layered = Layered::new(store, self.options.clone(), Arc::clone(&self.clock), Arc::clone(&self.entropy));
+        let direct = (self.opener)(&info).map_err(|source| WorkerError::StoreOpen { mount: mount.0, source })?;
+        let layered =
+            Layered::new(Arc::clone(&direct), self.options.clone(), Arc::clone(&self.clock), Arc::clone(&self.entropy));
         let layered = layered.metered(Arc::clone(&self.metrics.spaces.stats_of_mount(mount).usage));
         let layered = layered.rate_limited(Arc::clone(&self.rates), mount);
-        let mounted = Mounted { store: Arc::new(layered), info: Arc::new(info), fetched_at: now, generation };
+        let reachability = Arc::clone(layered.reachability());
+        let mounted = Mounted {
+            store: Arc::new(layered),
+            direct,
+            reachability,
+            info: Arc::new(info),
+            fetched_at: now,
+            generation,
+        };
         mounted.adopt_quirks();
         open.insert(mount, mounted.clone());
         Ok(mounted)

@@ -20,6 +20,7 @@ use crate::service::grpc::{ASYNC_CACHES_MAX, Operators, Service};
 use crate::under_store::fetch::{AccessHistory, Fetcher, Windows};
 use crate::under_store::mounts::{Mounts, OpenStore};
 use crate::under_store::persist::Persister;
+use crate::under_store::probes::StoreProber;
 use crate::under_store::uploads::Uploads;
 use crate::write::Writes;
 use crate::write::completing::CompletingStreams;
@@ -172,6 +173,7 @@ impl Assembly {
             resolver: Arc::clone(&self.service.reads.resolver),
             mounts: Arc::clone(&self.mounts),
             completing: Arc::clone(&self.service.writes.completing),
+            prober: Arc::new(StoreProber::new(Arc::clone(&self.mounts))),
             persister: Arc::new(persister),
             repairer: Arc::new(repairer),
             hot_blocks: Arc::clone(&self.service.reads.hot_blocks),

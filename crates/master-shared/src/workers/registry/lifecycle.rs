@@ -82,7 +82,9 @@ impl Worker {
 
     /// Returns whether the list needs the worker although active workers exist.
     fn wants_listing(&self) -> bool {
-        self.orders.shutdown.is_none() && self.orders.drain.is_none_or(|drain| !drain.is_unlisted)
+        !self.reachability.is_excluded
+            && self.orders.shutdown.is_none()
+            && self.orders.drain.is_none_or(|drain| !drain.is_unlisted)
     }
 }
 
@@ -98,7 +100,7 @@ enum Owners {
 impl Owners {
     fn include(self, worker: &Worker) -> bool {
         match self {
-            Owners::Active => worker.is_active(),
+            Owners::Active => worker.is_active() && !worker.reachability.is_excluded,
             Owners::NotStopping => worker.state == State::Live && worker.orders.shutdown.is_none(),
             Owners::All => worker.state == State::Live,
         }
