@@ -70,6 +70,27 @@ impl fmt::Display for Target {
     }
 }
 
+/// The effect of a full or failing cache on a block whose bytes also go to the under store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum OnCacheFailure {
+    /// The stream fails. Our clients then choose another worker, or continue without the cache.
+    Fail,
+    /// The block is dropped and the stream succeeds, because an official client would fail the whole file.
+    Discard,
+}
+
+impl OnCacheFailure {
+    /// Returns `error` unless the stream may continue without its block.
+    fn tolerate(self, file: &ResolvedFile, error: WorkerError) -> Result<(), WorkerError> {
+        let is_cache_fault = matches!(error.kind(), ErrorKind::Full | ErrorKind::Unavailable);
+        if self == OnCacheFailure::Fail || !file.write_type.is_through() || !is_cache_fault {
+            return Err(error);
+        }
+        tracing::warn!(container = %file.container, error = %error.sentence(), "cannot cache a block of a write-through file");
+        Ok(())
+    }
+}
+
 /// A write stream. Dropping it discards its data; [`Write::abort`] also waits for the cleanup.
 pub struct Write {
     destination: Destination,
@@ -87,11 +108,22 @@ enum Destination {
 impl Write {
     /// Opens a stream. Fails if the master does not allow the write, there is no space or the under store fails.
     pub async fn open(writes: &Arc<Writes>, caller: Principal, target: &Target) -> Result<Write, WorkerError> {
+        Write::open_with(writes, caller, target, OnCacheFailure::Fail).await
+    }
+
+    async fn open_with(
+        writes: &Arc<Writes>,
+        caller: Principal,
+        target: &Target,
+        on_failure: OnCacheFailure,
+    ) -> Result<Write, WorkerError> {
         let metrics_guard = MetricsGuard::new(writes);
         let mounts = Arc::clone(&writes.mounts);
         let writes = Arc::clone(writes);
         let destination = match target {
-            Target::Block(block) => Destination::Block(Box::new(BlockWrite::open(writes, caller, *block).await?)),
+            Target::Block(block) => {
+                Destination::Block(Box::new(BlockWrite::open(writes, caller, *block, on_failure).await?))
+            }
             Target::StoreFile { mount, path } => {
                 Destination::Store(Box::new(StoreWrite::open(writes, caller, *mount, path).await?))
             }
@@ -104,8 +136,9 @@ impl Write {
         writes: &Arc<Writes>,
         caller: Principal,
         target: &Target,
+        on_failure: OnCacheFailure,
     ) -> Result<Write, WorkerError> {
-        let mut write = Write::open(writes, caller, target).await?;
+        let mut write = Write::open_with(writes, caller, target, on_failure).await?;
         write.limited_mount = match &write.destination {
             // The same bytes are counted in the file's stream to the under store.
             Destination::Block(block) if block.file.write_type.is_through() => None,
@@ -236,12 +269,13 @@ struct BlockWrite {
     renewal: Renewal,
     reservation: Reservation,
     sink: Sink,
+    on_failure: OnCacheFailure,
 }
 
 /// The destination of a block's data.
 enum Sink {
     Cache(BlockStream),
-    /// The data is only counted, because the namespace does not cache it and the under store receives the same bytes.
+    /// The data is only counted, because the cache does not take it and the under store receives the same bytes.
     Discard {
         discarded_bytes: u64,
     },
@@ -250,13 +284,18 @@ enum Sink {
 impl BlockWrite {
     /// Opens a block stream. Fails if there is no such incomplete file, the caller lacks permission or there is no
     /// space.
-    async fn open(writes: Arc<Writes>, caller: Principal, block: BlockId) -> Result<BlockWrite, WorkerError> {
+    async fn open(
+        writes: Arc<Writes>,
+        caller: Principal,
+        block: BlockId,
+        on_failure: OnCacheFailure,
+    ) -> Result<BlockWrite, WorkerError> {
         let file = writes.resolver.for_new_block(&caller, block).await?;
         if file.complete {
             return Err(WorkerError::Refused(format!("{block} belongs to a file that is complete; write a new file")));
         }
         let class = class_of(file.write_type);
-        BlockWrite::begin(writes, caller, file, block, class).await
+        BlockWrite::begin_with(writes, caller, file, block, class, on_failure).await
     }
 
     async fn begin(
@@ -266,16 +305,33 @@ impl BlockWrite {
         block: BlockId,
         class: Class,
     ) -> Result<BlockWrite, WorkerError> {
+        BlockWrite::begin_with(writes, caller, file, block, class, OnCacheFailure::Fail).await
+    }
+
+    async fn begin_with(
+        writes: Arc<Writes>,
+        caller: Principal,
+        file: Arc<ResolvedFile>,
+        block: BlockId,
+        class: Class,
+        on_failure: OnCacheFailure,
+    ) -> Result<BlockWrite, WorkerError> {
         let reservation = Reservation::open(writes.resolver.link(), &file, block).await?;
         let sink = if file.cacheable || !file.write_type.is_through() {
             writes.incomplete.make_space_for(file.container, writes.store.evictable_capacity_bytes()).await;
-            Sink::Cache(writes.store.create(block, file.mount, class, file.block_bytes).await?)
+            match writes.store.create(block, file.mount, class, file.block_bytes).await {
+                Ok(stream) => Sink::Cache(stream),
+                Err(error) => {
+                    on_failure.tolerate(&file, error)?;
+                    Sink::Discard { discarded_bytes: 0 }
+                }
+            }
         } else {
             Sink::Discard { discarded_bytes: 0 }
         };
         writes.metrics.write_streams.inc();
         let renewal = Renewal { caller, renewed_at: writes.clock.monotonic() };
-        Ok(BlockWrite { writes, file, renewal, reservation, sink })
+        Ok(BlockWrite { writes, file, renewal, reservation, sink, on_failure })
     }
 
     async fn append(&mut self, data: Bytes, checksums: Checksums) -> Result<(), WorkerError> {
@@ -285,7 +341,11 @@ impl BlockWrite {
         self.reservation.cover(self.writes.resolver.link(), needed_bytes).await?;
         let _permit = self.writes.store.budget().acquire(bytes).await;
         match &mut self.sink {
-            Sink::Cache(stream) => stream.append(data, checksums).await?,
+            Sink::Cache(stream) => {
+                if let Err(error) = stream.append(data, checksums).await {
+                    self.discard_after(error, needed_bytes)?;
+                }
+            }
             Sink::Discard { discarded_bytes } => *discarded_bytes += bytes,
         }
         self.writes.metrics.write_bytes.inc_by(bytes);
@@ -293,10 +353,17 @@ impl BlockWrite {
     }
 
     async fn flush(&mut self) -> Result<u64, WorkerError> {
-        match &mut self.sink {
-            Sink::Cache(stream) => stream.flush().await,
-            Sink::Discard { discarded_bytes } => Ok(*discarded_bytes),
-        }
+        let written_bytes = self.written_bytes();
+        let Sink::Cache(stream) = &mut self.sink else { return Ok(written_bytes) };
+        let flushed = stream.flush().await;
+        flushed.or_else(|error| self.discard_after(error, written_bytes).map(|()| written_bytes))
+    }
+
+    /// Drops the block and only counts further data, if the stream may continue after `error`.
+    fn discard_after(&mut self, error: WorkerError, discarded_bytes: u64) -> Result<(), WorkerError> {
+        self.on_failure.tolerate(&self.file, error)?;
+        self.sink = Sink::Discard { discarded_bytes };
+        Ok(())
     }
 
     fn written_bytes(&self) -> u64 {
@@ -307,8 +374,12 @@ impl BlockWrite {
     }
 
     async fn commit(self) -> Result<u64, WorkerError> {
+        let written_bytes = self.written_bytes();
         let lease = match self.sink {
-            Sink::Cache(stream) => stream.commit().await?,
+            Sink::Cache(stream) => match stream.commit().await {
+                Ok(lease) => lease,
+                Err(error) => return self.on_failure.tolerate(&self.file, error).map(|()| written_bytes),
+            },
             Sink::Discard { discarded_bytes } => return Ok(discarded_bytes),
         };
         let length = lease.as_ref().map_or(0, Lease::length);

@@ -4,7 +4,7 @@ use crate::error::WorkerError;
 use crate::read::{BlockRead, ReadSpec, Reads};
 use crate::service::grpc::{Service, block_of, read_status, status_of};
 use crate::service::relay::Relay;
-use crate::write::{Target, Write};
+use crate::write::{OnCacheFailure, Target, Write};
 use bytes::Bytes;
 use futures::future::FutureExt;
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -90,7 +90,7 @@ pub fn write(service: &Service, request: WriteBytes, caller: &Principal) -> Writ
                 0 => Target::StoreFile { mount: MountId(request.mount), path: request.store_path },
                 block => Target::Block(block_of(Some(block.cast_signed()))?),
             };
-            Write::open_for_client(&writes, caller, &target).await
+            Write::open_for_client(&writes, caller, &target, OnCacheFailure::Fail).await
         };
         let write = opened.await.map_err(write_status)?;
         Ok(Box::new(NativeWrite { write, tasks }) as Box<dyn WriteSink>)

@@ -4,7 +4,7 @@ use super::replies::{Replies, replies};
 use super::service::Service;
 use super::{block_of, status_of};
 use crate::error::WorkerError;
-use crate::write::{Target, Write};
+use crate::write::{OnCacheFailure, Target, Write};
 use bytes::Bytes;
 use http::Request;
 use http_body::Body;
@@ -69,7 +69,7 @@ where
     }
     let target = target_of(command)?;
     let context = format!("while writing {target}");
-    let mut write = Write::open_for_client(&service.writes, caller, &target).await?;
+    let mut write = Write::open_for_client(&service.writes, caller, &target, OnCacheFailure::Discard).await?;
     if let Err(error) = receive_data(&mut write, &mut messages, replies, &context).await {
         write.abort().await;
         return Err(error);
