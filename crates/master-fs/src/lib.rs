@@ -4,6 +4,7 @@
 //! mutations to the core. It uses no protobuf types, so every service can share it.
 
 mod attributes;
+pub mod broken_writes;
 pub mod capabilities;
 mod cursor;
 mod forget;

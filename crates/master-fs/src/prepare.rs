@@ -18,16 +18,23 @@ pub struct MutationKind {
     absence: Absence,
     /// The mutation uploads unconditionally. The store is queried even if it lacked the parent directory.
     overwrites: bool,
+    /// The mutation may take the name of a failed write.
+    reclaims: bool,
 }
 
 impl MutationKind {
     /// Changing the attributes of an inode.
-    pub const FIND: MutationKind =
-        MutationKind { changes_entry: false, needs_existence: false, absence: Absence::Verified, overwrites: false };
+    pub const FIND: MutationKind = MutationKind {
+        changes_entry: false,
+        needs_existence: false,
+        absence: Absence::Verified,
+        overwrites: false,
+        reclaims: false,
+    };
     /// Removing or replacing a name. The operation itself finds the current versions in the store.
     pub const REMOVE: MutationKind = MutationKind { changes_entry: true, ..MutationKind::FIND };
     /// Creating a name that must not exist.
-    pub const CREATE: MutationKind = MutationKind { needs_existence: true, ..MutationKind::REMOVE };
+    pub const CREATE: MutationKind = MutationKind { needs_existence: true, reclaims: true, ..MutationKind::REMOVE };
 
     pub fn of_directory(op: &CreateDirectory) -> MutationKind {
         MutationKind { changes_entry: !op.allow_exists, absence: Absence::Presumed, ..MutationKind::CREATE }
@@ -42,7 +49,12 @@ impl MutationKind {
         // A cache-only generation must know the object that it replaces, because it then has to write through.
         let may_stay_cached = op.condition == Condition::Any && op.file.write_type.is_some_and(|it| !it.is_through());
         let absence = if may_stay_cached { Absence::Verified } else { Absence::Presumed };
-        MutationKind { needs_existence: op.condition == Condition::Absent, absence, ..MutationKind::FIND }
+        MutationKind {
+            needs_existence: op.condition == Condition::Absent,
+            absence,
+            reclaims: true,
+            ..MutationKind::FIND
+        }
     }
 }
 
@@ -88,6 +100,13 @@ impl FileSystem {
                 self.check_holds_no_journal(&caller, &resolved.mount, path)?;
             }
             let is_known = resolved.missing.is_empty();
+            if kind.reclaims
+                && is_known
+                && resolved.last().inode.file().is_some_and(|file| !file.complete)
+                && Box::pin(self.reclaim_name(principal, operation, &resolved.last().inode)).await?
+            {
+                continue;
+            }
             // If the parent is fully loaded, the state machine can distinguish a missing name from a missing
             // permission.
             let parent = resolved.last();

@@ -34,6 +34,7 @@ const LEADER_SERVICES: &[LeaderService] = &[
     |services| Box::pin(master_fs::freshness::run(&services.fs)),
     |services| Box::pin(master_background::ttl::run(&services.fs)),
     |services| Box::pin(master_background::rights::run(&services.fs)),
+    |services| Box::pin(master_fs::broken_writes::run(&services.fs)),
     |services| Box::pin(master_fs::capabilities::run(&services.fs)),
     |services| Box::pin(master_fs::store_uploads::run(&services.fs)),
     |services| Box::pin(services.savings.run()),

@@ -169,6 +169,8 @@ impl FileSystemMasterClientService for Services {
     }
 
     async fn create_file(&self, request: Request<CreateFilePRequest>) -> RpcResult<CreateFilePResponse> {
+        // Only gRPC has this header. Our clients use the native protocol, and remove their failed files themselves.
+        let is_official = request.metadata().contains_key("content-type");
         let principal = require_principal(&request)?;
         let request = request.into_inner();
         let options = request.options.unwrap_or_default();
@@ -187,7 +189,12 @@ impl FileSystemMasterClientService for Services {
         let operation = operation(options.common_options.as_ref())?;
         let done = self.submit_new(&principal, operation, &path, op).await?;
         let Done::Inode(inode) = done else { return Err(unexpected("create", &done)) };
-        let info = file_info(self.shared(), &self.status_of(&principal, &path, inode).await?);
+        let status = self.status_of(&principal, &path, inode).await?;
+        let shared = self.shared();
+        if is_official && status.spot.inode.file().is_some_and(|file| !file.complete) {
+            shared.streams.lock().official.record_creation(status.spot.inode.container, shared.clock.monotonic());
+        }
+        let info = file_info(shared, &status);
         Ok(Response::new(CreateFilePResponse { file_info: Some(info) }))
     }
 
@@ -213,7 +220,17 @@ impl FileSystemMasterClientService for Services {
             persist_after_ms,
             force_persisted: options.force_persisted(),
         });
-        self.submit(&principal, operation, op).await?;
+        let done = self.submit(&principal, operation, op).await?;
+        let completed = match (file_id(request.inode_id)?, done) {
+            (Some(file), _) => Some(file.container()),
+            (None, Done::Inode(inode)) => {
+                self.shared().read_any(|read| meta::by_inode(read, inode))?.map(|status| status.spot.inode.container)
+            }
+            (None, _) => None,
+        };
+        if let Some(container) = completed {
+            self.shared().streams.lock().official.forget(container);
+        }
         Ok(Response::new(CompleteFilePResponse {}))
     }
 

@@ -33,7 +33,7 @@ pub mod staging;
 pub mod statistics;
 pub mod storage;
 pub mod store_changes;
-mod streams;
+pub mod streams;
 pub mod timers;
 pub mod ufs_task;
 pub mod unevictable;

@@ -1,5 +1,9 @@
 //! Tracks the files that workers report as being written, so that the master does not expire them as abandoned.
 
+mod official;
+
+pub use official::{OfficialWrites, StreamKind, WriteActivity};
+
 use hashbrown::HashMap;
 use std::time::Duration;
 use types::{ContainerId, Monotonic};
@@ -11,6 +15,7 @@ pub const STREAM_LIVE: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub struct Streams {
+    pub official: OfficialWrites,
     last_report: HashMap<ContainerId, Monotonic>,
 }
 
@@ -27,6 +32,7 @@ impl Streams {
     /// Stops tracking the stream of a deleted file.
     pub fn forget(&mut self, container: ContainerId) {
         self.last_report.remove(&container);
+        self.official.forget(container);
     }
 
     pub fn is_live(&self, container: ContainerId, now: Monotonic) -> bool {

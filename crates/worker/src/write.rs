@@ -6,6 +6,7 @@ pub(crate) mod append;
 mod assembly;
 pub(crate) mod completing;
 pub(crate) mod incomplete;
+pub(crate) mod open_streams;
 mod part;
 mod reservation;
 pub(crate) mod transfer;
@@ -20,6 +21,7 @@ use crate::under_store::report::{report_with_retries, roll_back_upload};
 use crate::under_store::uploads::Uploads;
 use crate::write::completing::CompletingStreams;
 use crate::write::incomplete::IncompleteFiles;
+use crate::write::open_streams::{OpenStream, OpenStreams};
 use crate::write::reservation::Reservation;
 use bytes::Bytes;
 use rpc::Checksums;
@@ -46,6 +48,7 @@ pub struct Writes {
     pub uploads: Arc<Uploads>,
     pub incomplete: Arc<IncompleteFiles>,
     pub completing: Arc<CompletingStreams>,
+    pub open_streams: Arc<OpenStreams>,
     pub metrics: Arc<Metrics>,
     pub clock: Arc<dyn Clock>,
 }
@@ -269,6 +272,7 @@ struct BlockWrite {
     renewal: Renewal,
     reservation: Reservation,
     sink: Sink,
+    _listed: Option<OpenStream>,
     on_failure: OnCacheFailure,
 }
 
@@ -316,6 +320,7 @@ impl BlockWrite {
         class: Class,
         on_failure: OnCacheFailure,
     ) -> Result<BlockWrite, WorkerError> {
+        let listed = writes.open_streams.add(&file);
         let reservation = Reservation::open(writes.resolver.link(), &file, block).await?;
         let sink = if file.cacheable || !file.write_type.is_through() {
             writes.incomplete.make_space_for(file.container, writes.store.evictable_capacity_bytes()).await;
@@ -331,7 +336,7 @@ impl BlockWrite {
         };
         writes.metrics.write_streams.inc();
         let renewal = Renewal { caller, renewed_at: writes.clock.monotonic() };
-        Ok(BlockWrite { writes, file, renewal, reservation, sink, on_failure })
+        Ok(BlockWrite { writes, file, renewal, reservation, sink, _listed: listed, on_failure })
     }
 
     async fn append(&mut self, data: Bytes, checksums: Checksums) -> Result<(), WorkerError> {
@@ -434,6 +439,7 @@ struct StoreWrite {
     caches_next_block: bool,
     /// The cached copy of the current block.
     cached_block: Option<BlockWrite>,
+    _listed: Option<OpenStream>,
 }
 
 impl StoreWrite {
@@ -464,6 +470,7 @@ impl StoreWrite {
         if mounted.read_only() {
             return Err(WorkerError::Refused(format!("{mount} is mounted read-only; {store_path} cannot be written")));
         }
+        let listed = writes.open_streams.add(&file);
         let text = |value: &str| (!value.is_empty()).then(|| value.to_owned());
         let DraftUpload { condition, headers, .. } = file.draft.as_deref().cloned().unwrap_or_default();
         let options = WriteOptions {
@@ -497,6 +504,7 @@ impl StoreWrite {
             copied_bytes: 0,
             caches_next_block,
             cached_block,
+            _listed: listed,
         };
         if append.is_some() {
             Box::pin(write.copy_base()).await?;

@@ -59,6 +59,7 @@ impl WorkerService {
         // Processing a million blocks takes half a second, so yield to other requests in between.
         let mut since_yield = 0;
         if let Some(location_session) = previous_location_session {
+            shared.streams.lock().official.record_return(id, shared.clock.monotonic());
             for removed in shared.locations.closing(location_session) {
                 shared.yield_queue.yield_after(removed, &mut since_yield).await;
             }
@@ -127,6 +128,11 @@ impl WorkerService {
                 }
                 self.record_damaged(id, epoch, &heartbeat.damaged)?;
                 if leads {
+                    shared.streams.lock().official.record_heartbeat(
+                        id,
+                        &heartbeat.open_writes,
+                        shared.clock.monotonic(),
+                    );
                     self.ledger.add(&shared, &heartbeat.usage);
                     self.jobs.hot_blocks.report(id, &heartbeat.hot_blocks);
                 }

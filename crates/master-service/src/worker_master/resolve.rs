@@ -3,6 +3,7 @@
 
 use super::WorkerService;
 use master_shared::error::Error;
+use master_shared::streams::StreamKind;
 use meta::{
     AnnounceStream, Condition, Draft, Family, File, Inode, Intent, IntentKind, Op, Record, Reject, ResolvedInode,
     Status as FileStatus,
@@ -208,6 +209,7 @@ impl WorkerService {
                 return Err(meta::Reject::ReadOnly(status.mount.path.clone()).into());
             }
             shared.streams.lock().record_report(resolved.inode.container, shared.clock.monotonic());
+            self.record_new_stream(request, resolved.inode.container);
             if request.completing && draft.is_none() {
                 self.announce_stream(resolved).await?;
             }
@@ -223,6 +225,24 @@ impl WorkerService {
             self.add_deferred_condition(draft, upload).await?;
         }
         Ok(response)
+    }
+
+    /// Records the stream that a request for write access opens, if it opens one.
+    fn record_new_stream(&self, request: &ResolveRequest, container: ContainerId) {
+        let shared = &self.handle.shared;
+        let kind = if request.container == 0 { StreamKind::Upload } else { StreamKind::Block };
+        let mut streams = shared.streams.lock();
+        if request.stream_worker != 0 {
+            streams.official.record_stream(
+                container,
+                types::WorkerId(request.stream_worker),
+                kind,
+                shared.clock.monotonic(),
+            );
+        } else if request.block_writer != 0 || (kind == StreamKind::Upload && !request.completing) {
+            // A worker of an earlier release does not list its streams, so the write would seem to have none.
+            streams.official.forget(container);
+        }
     }
 
     /// Adds the store's condition for a sealed draft that began while the generation it replaces awaited its upload.

@@ -22,6 +22,7 @@ use crate::under_store::mounts::Mounts;
 use crate::under_store::persist::{Persister, Task};
 use crate::under_store::probes::StoreProber;
 use crate::write::completing::CompletingStreams;
+use crate::write::open_streams::OpenStreams;
 use parking_lot::Mutex;
 use proto::internal::{HeartbeatRequest, HeartbeatResponse, ReportUploadsRequest};
 use std::collections::{BTreeMap, HashMap};
@@ -52,6 +53,7 @@ pub struct Components {
     pub mounts: Arc<Mounts>,
     pub prober: Arc<StoreProber>,
     pub completing: Arc<CompletingStreams>,
+    pub open_streams: Arc<OpenStreams>,
     pub persister: Arc<Persister>,
     pub repairer: Arc<Repairer>,
     pub jobs: Arc<TaskRunner>,
@@ -448,6 +450,7 @@ impl Driver {
             hot_blocks: components.hot_blocks.latest(),
             quirks: components.mounts.unrecorded_quirks(),
             store_probes: Some(components.prober.report()),
+            open_writes: components.open_streams.containers(),
             security: Some(components.security.status().to_wire(&components.listen_addresses)),
         };
         state.pending_request = Some(request.clone());

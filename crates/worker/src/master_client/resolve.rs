@@ -247,7 +247,8 @@ impl Resolver {
     pub async fn for_new_block(&self, caller: &Principal, block: BlockId) -> Result<Arc<ResolvedFile>, WorkerError> {
         let request = ResolveRequest {
             container: block.container().0,
-            block_writer: self.link.identity().worker.map_or(0, |worker| worker.0),
+            block_writer: self.worker_id(),
+            stream_worker: self.worker_id(),
             ..store_write_request(caller, MountId(0), "")?
         };
         self.resolve_for_writer(&request).await
@@ -265,7 +266,8 @@ impl Resolver {
         mount: MountId,
         key: &str,
     ) -> Result<Arc<ResolvedFile>, WorkerError> {
-        self.resolve_for_writer(&store_write_request(caller, mount, key)?).await
+        let request = ResolveRequest { stream_worker: self.worker_id(), ..store_write_request(caller, mount, key)? };
+        self.resolve_for_writer(&request).await
     }
 
     /// Resolves an uploaded file just before its object becomes visible. The master checks that the upload may still
@@ -286,6 +288,11 @@ impl Resolver {
         let (directory, user) = (directory.to_owned(), user_of(caller)?.to_owned());
         let request = ResolveUploadRequest { directory, user, groups: groups_of(caller) };
         wait_for_master(WRITE_TIMEOUT, || self.link.resolve_upload(&request)).await
+    }
+
+    /// Returns 0 until a master has assigned an id.
+    fn worker_id(&self) -> u64 {
+        self.link.identity().worker.map_or(0, |worker| worker.0)
     }
 
     async fn resolve_for_writer(&self, request: &ResolveRequest) -> Result<Arc<ResolvedFile>, WorkerError> {

@@ -196,6 +196,7 @@ impl StoreWrite {
             copied_bytes: length,
             caches_next_block: false,
             cached_block: None,
+            _listed: None,
         }
     }
 }
