@@ -66,6 +66,9 @@ impl Session {
         } else {
             (options.lazy(&security), None)
         };
+        // A task or a token renewal may start while the masters fail over.
+        fs.trust_addresses();
+        impersonating.iter().for_each(FileSystem::trust_addresses);
         let writers = writer::config(&settings, temporary_directory)?;
         Ok(Session { guard: Arc::default(), writers, fs, impersonating, prover, prepared: OnceCell::new(), inputs })
     }

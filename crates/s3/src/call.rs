@@ -33,6 +33,7 @@ pub(crate) struct Shared {
 impl Shared {
     pub fn new(config: GatewayConfig, credentials: Arc<Credentials>) -> Shared {
         let fs = config.cluster.clone().lazy(&config.security);
+        fs.trust_addresses();
         Shared {
             keys: Keys::new(fs.clone(), credentials.clone()),
             credentials,

@@ -126,6 +126,7 @@ public class KerberosTest extends SecuredFixture {
 
   @Test
   public void aJobStartsOnAcceleratedPathsWhileTheCacheIsDown() throws Exception {
+    conf.set("goosefs.user.master.polling.timeout", "3s");
     perform("kill");
     try {
       assertEquals(0, accelerated(logIn("ann")).addDelegationTokens(RENEWER, new Credentials()).length);
