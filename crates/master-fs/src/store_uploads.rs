@@ -8,16 +8,18 @@ use crate::FileSystem;
 use master_shared::error::Error;
 use master_shared::staging::{UPLOAD_XATTR, is_expired, owns_upload};
 use master_shared::yielding::ENTRIES_PER_STEP;
-use meta::{Caller, Inode, NativeOp, Op, Remove, SetXattr, SystemDirectory, XattrMode};
+use meta::{Caller, DeleteMount, Done, Inode, NativeOp, Op, Remove, SetXattr, SystemDirectory, XattrMode};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use types::{ContainerId, ErrorKind, GfsPath, MountId, Name, Principal, WriteType};
+use types::{ContainerId, ErrorKind, GfsPath, MountId, Name, OperationId, Principal, WriteType};
 use ufs::{Failure, Key, UfsError, UnderStore};
 
 /// The feature level from which workers are asked for transfers.
 pub const LEVEL_TRANSFERS: u32 = meta::LEVEL_SESSIONS;
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(20);
+/// How long the deletion of a namespace waits for one abort.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The sealed content of [`UPLOAD_XATTR`], in JSON.
 #[derive(Serialize, Deserialize)]
@@ -92,6 +94,65 @@ impl FileSystem {
         }
     }
 
+    /// Deletes a namespace unless `checked` is an error, and then aborts its uploads. Their expiry would come too late,
+    /// because the store's credentials go with the namespace.
+    pub async fn delete_mount(
+        &self,
+        checked: Result<(), Error>,
+        principal: &Principal,
+        operation: Option<OperationId>,
+        name: Name,
+    ) -> Result<(), Error> {
+        let mount = self.mount_named(name.as_str()).await.ok().map(|mount| mount.id);
+        let store = mount.and_then(|mount| self.store_of(mount).ok());
+        let done = self.submit_after(checked, principal, operation, Op::DeleteMount(DeleteMount { name })).await?;
+        // A repeated request may find a new namespace of that name.
+        if let Done::Mount(deleted) = done
+            && let Some(store) = store.filter(|_| mount == Some(deleted))
+            && let Err(error) = Box::pin(self.abort_all(deleted, store.as_ref())).await
+        {
+            tracing::warn!(mount = %deleted, %error, "cannot find the multipart uploads of a deleted namespace");
+        }
+        Ok(())
+    }
+
+    async fn abort_all(&self, mount: MountId, store: &dyn UnderStore) -> Result<(), Error> {
+        let mut after: Option<Name> = None;
+        let mut is_working = true;
+        loop {
+            let page = self.staged_page(after.as_ref()).await?;
+            let Some((last, _)) = page.last() else { return Ok(()) };
+            after = Some(last.clone());
+            for (_, inode) in page {
+                let Some(upload) = self.unseal_upload(&inode).filter(|upload| upload.mount == mount.0) else {
+                    continue;
+                };
+                if is_working {
+                    let key = parse_key(&upload.key)?;
+                    let aborted = self.shared().timeout(ABORT_TIMEOUT, store.abort_upload(&key, &upload.id)).await;
+                    is_working = matches!(aborted, Some(Ok(())));
+                }
+                if !is_working {
+                    tracing::warn!(
+                        key = upload.key,
+                        id = upload.id,
+                        "a deleted namespace leaves a multipart upload; abort it in the store"
+                    );
+                }
+            }
+        }
+    }
+
+    /// Returns the next entries of the staging directory.
+    async fn staged_page(&self, after: Option<&Name>) -> Result<Vec<(Name, Inode)>, Error> {
+        let staging = SystemDirectory::Staging.path();
+        let found = self.handle.read(|read| meta::status(read, &Caller::system(), &staging)).await?;
+        let Some(parent) = found.ok().map(|status| status.spot.inode).filter(|inode| inode.extension().hidden) else {
+            return Ok(Vec::new());
+        };
+        self.handle.read(|read| meta::children(read, parent.id, after, ENTRIES_PER_STEP)).await
+    }
+
     /// Finds an entry of the staging directory that the caller owns.
     async fn staged_directory(&self, principal: &Principal, path: &GfsPath) -> Result<Arc<Inode>, Error> {
         let caller = self.caller(principal);
@@ -128,15 +189,11 @@ pub async fn run(fs: &FileSystem) {
 
 async fn expire_all(fs: &FileSystem) -> Result<(), Error> {
     let (shared, staging) = (fs.shared(), SystemDirectory::Staging.path());
-    let found = fs.handle.read(|read| meta::status(read, &Caller::system(), &staging)).await?;
-    let Some(parent) = found.ok().map(|status| status.spot.inode).filter(|inode| inode.extension().hidden) else {
-        return Ok(());
-    };
     let mut after: Option<Name> = None;
     // One failed abort per round is enough for a store that is unavailable.
     let mut failed_mounts = Vec::new();
     loop {
-        let page = fs.handle.read(|read| meta::children(read, parent.id, after.as_ref(), ENTRIES_PER_STEP)).await?;
+        let page = fs.staged_page(after.as_ref()).await?;
         let Some((last, _)) = page.last() else { return Ok(()) };
         after = Some(last.clone());
         for (name, inode) in page {

@@ -14,7 +14,7 @@ use master_shared::damage::damaged_files;
 use master_shared::disk_space::LowDisks;
 use master_shared::error::Error;
 use master_shared::workers::registry::{Registry, State, Worker};
-use meta::{DeleteMount, Mount, Op, Pin, RestrictCache, ShareCache};
+use meta::{Mount, Op, Pin, RestrictCache, ShareCache};
 use proto::admin::admin_server::Admin;
 use proto::admin::*;
 use proto::convert;
@@ -272,8 +272,8 @@ impl Admin for AdminService {
     ) -> RpcResult<ForceDeleteNamespaceResponse> {
         let principal = require_principal(&request)?;
         let ForceDeleteNamespaceRequest { name, operation } = request.into_inner();
-        let op = Op::DeleteMount(DeleteMount { name: master_fs::mounts::name(&name)? });
-        self.services.handle.submit(&principal, operation.map(convert::operation_id::from_admin), op).await?;
+        let operation = operation.map(convert::operation_id::from_admin);
+        self.services.delete_mount(Ok(()), &principal, operation, master_fs::mounts::name(&name)?).await?;
         Ok(Response::new(ForceDeleteNamespaceResponse {}))
     }
 

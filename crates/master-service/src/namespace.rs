@@ -7,7 +7,7 @@ use master_fs::{FileSystem, Freshness};
 use master_shared::Shared;
 use master_shared::error::Error;
 use master_ufs::opener::{probe_store, split_secrets};
-use meta::{DeleteMount, Mount, Op, UpdateMount, UpdateRootMount};
+use meta::{Mount, Op, UpdateMount, UpdateRootMount};
 use proto::convert;
 use proto::grpc::file::*;
 use std::collections::{BTreeMap, HashMap};
@@ -127,7 +127,7 @@ pub async fn delete(fs: &FileSystem, request: Request<DeleteNamespacePRequest>) 
     let operation = super::file_system::operation(common.as_ref())?;
     fs.require_superuser(&principal, "delete a namespace")?;
     let checked = fs.require_persisted(&principal, &name).await;
-    fs.submit_after(checked, &principal, operation, Op::DeleteMount(DeleteMount { name })).await?;
+    fs.delete_mount(checked, &principal, operation, name).await?;
     Ok(Response::new(DeleteNamespacePResponse {}))
 }
 
