@@ -33,12 +33,36 @@ pub struct Roster {
     unreachable: BTreeSet<usize>,
     /// The slots from which a member has moved, until one responds there again.
     vacated: BTreeSet<usize>,
+    /// The addresses that an earlier process learned. They stand in for the members until the first list arrives.
+    remembered: Vec<String>,
 }
 
 impl Roster {
     pub fn new(port: MasterPort, addresses: Vec<String>) -> Roster {
         let (configured, (members, slots, unreachable, vacated)) = (addresses.len(), Default::default());
-        Roster { port, configured, addresses, cluster: None, version: (0, 0), members, slots, unreachable, vacated }
+        Roster {
+            port,
+            configured,
+            addresses,
+            cluster: None,
+            version: (0, 0),
+            members,
+            slots,
+            unreachable,
+            vacated,
+            remembered: Vec::new(),
+        }
+    }
+
+    /// Adds the result of an earlier process's [`Roster::learned`] to the missing addresses.
+    pub fn remember(&mut self, addresses: Vec<String>) {
+        self.remembered = addresses;
+    }
+
+    /// Returns the addresses of the members that no configured address reaches, or `None` before the first list.
+    pub fn learned(&self) -> Option<Vec<String>> {
+        let in_use = self.in_use().into_iter().skip(self.configured).map(|(_, address)| address);
+        self.cluster.is_some().then(|| in_use.chain(self.missing()).collect())
     }
 
     /// Returns the number of slots, including those that are no longer in use.
@@ -52,7 +76,7 @@ impl Roster {
         let is_needed = self.members.iter().any(|(member, published)| {
             self.slots.get(member) == Some(&slot) || (!self.is_reached(*member) && published.as_ref() == Some(address))
         });
-        (slot < self.configured || is_needed).then_some(address)
+        (slot < self.configured || is_needed || self.remembered.contains(address)).then_some(address)
     }
 
     /// Returns the slots that are in use, with their addresses.
@@ -80,6 +104,7 @@ impl Roster {
         if !self.accepts(list) {
             return;
         }
+        self.remembered.clear();
         self.cluster.get_or_insert_with(|| list.cluster.clone());
         if list.incarnation > self.version.0 {
             // A restored cluster assigns its member ids anew.
@@ -138,6 +163,7 @@ impl Roster {
         let unreached = self.members.iter().filter(|(member, _)| !self.is_reached(**member));
         unreached
             .filter_map(|(_, address)| address.clone())
+            .chain(self.remembered.iter().cloned())
             .filter(|address| !self.addresses.contains(address))
             .collect()
     }
@@ -213,6 +239,16 @@ mod tests {
         assert!(roster.identify(1, &list(3, 1, &[1, 2])), "a restore may have shortened its log");
         assert_eq!(learn(&mut roster), ["proxy:1", "m1:1", "m2:1"]);
         assert!(!roster.identify(0, &list(4, 1, &[1, 2])) && roster.has_left(0));
+    }
+
+    #[test]
+    fn remembered_addresses_serve_until_a_master_lists_the_members() {
+        let mut roster = roster(&["m1:1"]);
+        roster.remember(vec!["m2:1".into(), "m3:1".into()]);
+        assert_eq!(learn(&mut roster), ["m1:1", "m2:1", "m3:1"]);
+        assert_eq!(roster.learned(), None);
+        roster.identify(2, &list(5, 3, &[3, 4]));
+        assert_eq!(roster.learned().expect("a list has arrived"), ["m3:1", "m4:1"]);
     }
 
     #[test]

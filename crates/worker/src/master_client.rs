@@ -8,6 +8,7 @@
 pub(crate) mod dial;
 pub(crate) mod discovery;
 mod handshake;
+mod learned;
 mod lookups;
 mod members;
 pub(crate) mod rates;

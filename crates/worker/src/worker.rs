@@ -82,6 +82,7 @@ pub struct Worker {
     driver: JoinHandle<()>,
     web: AbortOnDropHandle<()>,
     _cleanup: AbortOnDropHandle<()>,
+    _addresses: AbortOnDropHandle<()>,
 }
 
 impl Worker {
@@ -180,6 +181,7 @@ impl Worker {
             let _cleanup = AbortOnDropHandle::new(tokio::spawn(cleanup));
             let groups = Arc::clone(assembly.service.reads.resolver.groups());
             let Assembly { leader: link, fetcher, tasks, readiness, started, .. } = assembly;
+            let addresses = Arc::clone(&link).store_addresses(config.work_dir.join("masters"), config.masters.clone());
             let pages = router(Web {
                 store: store.clone(),
                 metrics: Arc::clone(&metrics),
@@ -202,6 +204,7 @@ impl Worker {
                 driver,
                 web,
                 _cleanup,
+                _addresses: AbortOnDropHandle::new(tokio::spawn(addresses)),
             })
         })
     }
