@@ -124,3 +124,15 @@ def test_a_worker_and_a_gateway_outlive_all_of_their_masters(start_group, tmp_pa
         "first",
         "last",
     ]
+
+
+def test_a_worker_restarts_while_its_only_configured_master_is_down(start_group):
+    group = start_group()
+    standby = (group.leader() + 1) % 3
+    configured = [group.address(standby, "internal")]
+    group.start_worker_with(configured)
+    eventually(lambda: list((group.directory / "worker").rglob("masters")), SECONDS, "the stored addresses")
+    group.processes["worker"].close()
+    group.kill(standby)
+    group.start_worker_with(configured)
+    eventually(lambda: group.registrations() >= 2, SECONDS, "registration with the other masters")

@@ -1,5 +1,6 @@
 """Open `gfs://` streams while workers, masters and the store fail."""
 
+import concurrent.futures
 import contextlib
 
 import pytest
@@ -154,3 +155,20 @@ def test_streams_leave_their_worker(start_fleet, bucket, connect, event):  # noq
     fleet.run("fs", "persist", "/data/MUST_CACHE")
     eventually(lambda: len(bucket.keys()) == len(write_types), SECONDS, "the uploads")
     assert bucket.contents() == dict.fromkeys(write_types, DATA + b"end")
+
+
+@pytest.mark.full
+@pytest.mark.own_cluster
+def test_the_first_call_of_a_session_waits_for_a_master(cluster, bucket, connect):
+    def first_call():
+        job = connect(cluster)
+        return job.fs.exists(job.path("file"))
+
+    bucket.put("file")
+    cluster.kill()
+    with concurrent.futures.ThreadPoolExecutor() as threads:
+        call = threads.submit(first_call)
+        assert cluster.run("fs", "ls", "/").returncode != 0
+        assert not concurrent.futures.wait([call], timeout=10).done
+        cluster.start()
+        assert call.result(SECONDS)

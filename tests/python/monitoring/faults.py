@@ -5,9 +5,11 @@ import dataclasses
 import itertools
 import subprocess
 from collections.abc import Callable
+from unittest import mock
 
 from conftest import eventually, get
 from monitoring.fleet import MIB, SECONDS
+from stores.proxy import Proxy
 
 FAULTS = []
 
@@ -73,6 +75,19 @@ def full_master_disk(fleet):
 def lost_worker(fleet):
     fleet.processes.pop("worker1").close()
     yield fleet.worker_address(1)
+    fleet.start_worker(1)
+
+
+@fault("servers", ["WorkerCutOff"], is_problem=False, report="capacity")
+def worker_without_a_route_to_the_store(fleet):
+    with Proxy(fleet.bucket.server.port) as route, route.refuse(status=500, code="InternalError"):
+        fleet.processes.pop("worker1").close()
+        with mock.patch.dict(fleet.environment, HTTP_PROXY=route.endpoint):
+            fleet.start_worker(1)
+        numbers = itertools.count()
+        eventually(lambda: not fleet.write(f"/data/routed-{next(numbers)}", 1000, "THROUGH"), SECONDS, "a failure")
+        yield "cut off from the under store of /data"
+    fleet.processes.pop("worker1").close()
     fleet.start_worker(1)
 
 

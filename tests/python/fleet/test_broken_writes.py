@@ -1,0 +1,52 @@
+"""The name of an official client's failed write becomes usable again, and that of a running write does not."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from goosefs import WriteType
+from goosefs.exceptions import AlreadyExists, GoosefsError
+
+from conftest import eventually
+from fleet.conftest import MIB, SECONDS, content
+
+
+def test_a_running_or_idle_writer_keeps_its_name(fs):
+    for n, write_type in enumerate([WriteType.CacheThrough, WriteType.MustCache]):
+        with fs.create_file(f"/data/{n}", write_type=write_type) as writer:
+            with pytest.raises(AlreadyExists):
+                fs.write_file(f"/data/{n}", b"second", write_type=write_type)
+            writer.write(b"first")
+        assert fs.read_file(f"/data/{n}") == b"first"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("write_type", [WriteType.CacheThrough, WriteType.MustCache], ids=str)
+def test_writes_that_a_killed_worker_failed_can_be_repeated(start_fleet, write_type):
+    fleet = start_fleet(1)
+    client = fleet.client()
+    writer = client.create_file("/data/open", write_type=write_type)
+    writer.write(content(0, 2 * MIB))
+    fleet.worker(0).close()
+    with pytest.raises(GoosefsError):
+        writer.close()
+    with pytest.raises(GoosefsError):
+        client.write_file("/data/unopened", b"lost", write_type=write_type)
+    fleet.start_workers(0)
+    client = fleet.client()
+    for path in ["/data/open", "/data/unopened"]:
+        client.write_file(path, b"again", write_type=write_type)
+        assert client.read_file(path) == b"again"
+
+
+@pytest.mark.full
+def test_the_object_of_a_broken_write_stays_and_becomes_readable(start_fleet, bucket, proxy):
+    fleet = start_fleet(1)
+    client = fleet.client()
+    with ThreadPoolExecutor() as threads, proxy.hold("PutObject", "file", after=True) as held:
+        write = threads.submit(client.write_file, "/data/file", b"stored", write_type=WriteType.CacheThrough)
+        held.wait()
+        fleet.worker(0).close()
+        assert isinstance(write.exception(SECONDS), GoosefsError)
+    fleet.start_workers(0)
+    eventually(lambda: fleet.attempt("fs", "cat", "/data/file").stdout == "stored", SECONDS, "the object")
+    assert bucket.get("file") == b"stored"

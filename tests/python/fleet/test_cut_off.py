@@ -1,0 +1,62 @@
+"""A worker that cannot reach the store gets no work on it, unless no worker can."""
+
+import itertools
+from unittest import mock
+
+import pytest
+from goosefs import WriteType
+from goosefs.exceptions import GoosefsError
+
+from conftest import eventually
+from fleet.conftest import ONE_REPLICA, SECONDS, check_files, content, write_files
+from stores.proxy import Proxy
+
+pytestmark = pytest.mark.full
+
+OUTAGE = {"status": 500, "code": "InternalError"}
+THROUGH = {"goosefs.user.file.writetype.default": "THROUGH"}
+
+
+def doctor(fleet):
+    return fleet.attempt("fsadmin", "doctor", "servers").stdout
+
+
+@pytest.mark.parametrize("is_silent", [False, True], ids=["errors", "silence"])
+def test_others_take_over_from_a_cut_off_worker_until_it_recovers(start_fleet, s3_server, bucket, tmp_path, is_silent):
+    fleet = start_fleet(2)
+    source = tmp_path / "source"
+    source.write_bytes(content(0))
+    numbers = itertools.count()
+
+    def upload():
+        return fleet.attempt("fs", "copyFromLocal", source, f"/data/{next(numbers)}", settings=THROUGH).returncode == 0
+
+    with Proxy(s3_server.port) as route:
+        with mock.patch.dict(fleet.environment, HTTP_PROXY=route.endpoint):
+            fleet.start_workers(2)
+        only_copies = write_files(fleet.client(), "/only", WriteType.MustCache)
+        eventually(lambda: upload() and route.requests(), SECONDS, "an upload through the third worker")
+        with route.hold() if is_silent else route.refuse(**OUTAGE):
+            eventually(lambda: not upload(), SECONDS, "the upload that meets the fault")
+            eventually(lambda: f"{fleet.workers[2][0]}: it is cut off" in doctor(fleet), SECONDS, "the verdict")
+            assert all(upload() for _ in range(12))
+            client = fleet.client(**ONE_REPLICA)
+            check_files(client, only_copies | write_files(client, "/data/through", WriteType.Through))
+            later = write_files(client, "/data/later", WriteType.AsyncThrough)
+            eventually(lambda: len(bucket.keys("later")) == len(later), SECONDS, "the background uploads")
+        eventually(lambda: "cut off" not in doctor(fleet), SECONDS, "the recovery")
+        route.clear()
+        eventually(lambda: upload() and route.requests("PutObject"), SECONDS, "an upload through the third worker")
+
+
+def test_an_outage_of_the_store_shuts_out_no_worker(start_fleet, proxy):
+    fleet = start_fleet(3)
+    writer = fleet.client().create_file("/data/file", write_type=WriteType.Through)
+    with proxy.refuse(**OUTAGE):
+        with pytest.raises(GoosefsError):
+            writer.close()
+        for n in range(3):
+            log = fleet.worker(n).log
+            eventually(lambda log=log: "a probe of an under store failed" in log.read_text(), SECONDS, "a probe")
+    write_files(fleet.client(), "/data/after", WriteType.Through)
+    assert not any("a worker is cut off" in fleet.processes[f"master{n}"].log.read_text() for n in fleet.MASTERS)
