@@ -5,7 +5,7 @@
 use crate::effect::Effect;
 use crate::entry::LEVEL_OPEN_FILES;
 use crate::key::{StateKey, intent_key, parse_u64};
-use crate::lock::{HeldLock, InodeLocks, Lock};
+use crate::lock::{HeldLock, InodeLocks, Lock, is_locked};
 use crate::record::Record;
 use crate::session::SessionId;
 use crate::step::Step;
@@ -53,6 +53,12 @@ pub fn fenced_conflict(
 }
 
 impl Step<'_, '_> {
+    /// Like [`is_locked`], but includes the locks that ended sessions still keep.
+    pub(crate) fn is_locked(&self, inode: InodeId) -> Result<bool, StoreError> {
+        let is_fenced = self.index.sessions.fences.values().any(|fence| fence.locks.contains_key(&inode));
+        Ok(is_fenced || is_locked(self.read(), inode)?)
+    }
+
     pub(crate) fn add_fence(&mut self, intent: IntentId, session: SessionId) {
         if self.counters.rules >= LEVEL_OPEN_FILES && !self.index.sessions.fences.contains_key(&intent) {
             self.txn.put(Family::State, fence_key(intent), &Fence { session, locks: BTreeMap::new() });

@@ -5,7 +5,6 @@
 use crate::access_tracking::{RecentAccesses, is_reloadable, is_unchanged_since_load, tracking_periods};
 use crate::effect::Done;
 use crate::entry::{Expire, LEVEL_EXPIRY};
-use crate::lock::is_locked;
 use crate::reject::Reject;
 use crate::rights::inherit::is_inherited;
 use crate::rights::table::held_table;
@@ -42,7 +41,7 @@ fn expire_inode(step: &mut Step<'_, '_>, inode: InodeId, accesses: &mut RecentAc
     let is_free = step.index.covering(target.mount, &target.key).is_none()
         && step.index.granted(target.mount, &target.key).is_none()
         && !step.index.loads.contains_key(&inode)
-        && !is_locked(step.read(), inode)?
+        && !step.is_locked(inode)?
         && !crate::is_synced_or_has_ttl(step.read(), inode)?;
     if !is_free
         || !is_reloadable(&target.inode)

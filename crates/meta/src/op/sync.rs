@@ -4,7 +4,6 @@
 use crate::effect::{Done, Effect};
 use crate::entry::{Sync, UfsEntry};
 use crate::key::{container_key, edge_range};
-use crate::lock::is_locked;
 use crate::op::load_page;
 use crate::record::{Directory, File, Inode, Node, Record};
 use crate::reject::Reject;
@@ -51,7 +50,7 @@ pub(super) fn sync_file(
         return Ok(Done::Nothing);
     }
     match found {
-        _ if found.is_none_or(|found| found.directory) && is_locked(step.read(), target.inode.id)? => {}
+        _ if found.is_none_or(|found| found.directory) && step.is_locked(target.inode.id)? => {}
         None => step.unlink(parent, target, Removal::External)?,
         // The next load inserts the directory that replaced the file.
         Some(found) if found.directory => step.unlink(parent, target, Removal::MetadataOnly)?,
@@ -169,7 +168,7 @@ fn sync_directory(step: &mut Step<'_, '_>, resolved: &Resolved, directory: &Dire
 /// Returns whether all descendants of `top` are persisted, complete and unchanged since `seen`, and nothing in the tree
 /// is locked. Returns `false` for a tree with more than [`MAX_INODES`] inodes.
 fn has_no_local_changes(step: &Step<'_, '_>, top: types::InodeId, seen: LogIndex) -> Result<bool, OpError> {
-    if is_locked(step.read(), top)? {
+    if step.is_locked(top)? {
         return Ok(false);
     }
     let mut remaining = MAX_INODES;
@@ -187,7 +186,7 @@ fn has_no_local_changes(step: &Step<'_, '_>, top: types::InodeId, seen: LogIndex
                 Node::File(file) => !is_fully_persisted(file),
                 Node::Directory(directory) => !directory.persisted || directory.removed_at > seen,
             };
-            if has_local_changes || inode.changed > seen || is_locked(step.read(), inode.id)? {
+            if has_local_changes || inode.changed > seen || step.is_locked(inode.id)? {
                 return Ok(false);
             }
             if inode.is_directory() {

@@ -1,7 +1,6 @@
 //! Sets TTL rules and removes expired files.
 
 use crate::entry::Remove;
-use crate::lock::is_locked;
 use crate::op::{NOTHING, remove};
 use crate::read::pins;
 use crate::reject::Reject;
@@ -64,7 +63,7 @@ fn remove_expired(step: &mut Step<'_, '_>, container: ContainerId) -> Outcome {
         && owner.user == step.caller.user
         && ttl.is_due(&target.inode, step.wall);
     // Dropping only the metadata would let the name return with a new inode id, and without its locks.
-    let would_lose_locks = ttl.action != TtlAction::Delete && is_locked(step.read(), target.inode.id)?;
+    let would_lose_locks = ttl.action != TtlAction::Delete && step.is_locked(target.inode.id)?;
     if !is_due || would_lose_locks || pins(step.read())?.covers(step.read(), target.inode.id)? {
         return Err(stale().into());
     }

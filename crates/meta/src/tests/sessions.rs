@@ -215,6 +215,26 @@ fn the_locks_of_an_ended_session_last_until_its_sealed_drafts_are_settled() {
     }
 }
 
+#[test]
+fn a_sync_keeps_a_file_whose_lock_outlasts_its_session() {
+    let mut world = with_sessions("/lock!");
+    world.run(Op::RaiseRules(RaiseRules { version: LEVEL_OPEN_FILES })).outcome.unwrap();
+    let inode = world.inode("/lock");
+    assert!(take(&mut world, A, inode, FLOCK));
+    let draft = begin_upload(&mut world, "/a");
+    assert_eq!(run(&mut world, A, SessionOp::Fenced(NativeOp::Seal(draft, Completion::default()))), "ok");
+    run(&mut world, A, SessionOp::Close);
+    let survives_sync = |world: &mut World| {
+        let sync = Sync { inode, key: "lock".into(), found: None, seen: world.namespace.applied() };
+        world.run(Op::Sync(sync)).outcome.unwrap();
+        world.find("/lock").is_ok()
+    };
+    assert!(survives_sync(&mut world));
+    world.run(Op::CloseStream(CloseStream { container: draft, fingerprint: etag("new"), length: 0 }));
+    assert_eq!(run(&mut world, A, SessionOp::Fenced(NativeOp::Commit(draft, Completion::default()))), "ok");
+    assert!(!survives_sync(&mut world));
+}
+
 /// Returns the path of a retained generation, and whether bob may reach it.
 fn retained(world: &World, container: ContainerId) -> Option<(String, bool)> {
     let spot = placed_generation(&world.store, container).unwrap()?.spot;

@@ -2,7 +2,6 @@
 
 use crate::effect::{Done, Effect};
 use crate::index::trim_slash;
-use crate::lock::is_locked;
 use crate::objects::{ObjectChange, TAGS_XATTR};
 use crate::op::sync::is_fully_persisted;
 use crate::rights::table::{held_table, record};
@@ -75,7 +74,7 @@ fn prune(step: &mut Step<'_, '_>, directory: InodeId, is_gone: bool) -> Result<(
     let is_unused = entry.inode.directory().is_some_and(|directory| directory.children == 0)
         && entry.inode.extension().headers.is_none()
         && step.index.covering(entry.mount, &entry.key).is_none()
-        && !is_locked(step.read(), directory)?;
+        && !step.is_locked(directory)?;
     if !(is_gone && is_unused) {
         return Ok(step.edit(entry, |inode| inode.extend(|extension| extension.emptied = false))?);
     }

@@ -2,7 +2,6 @@
 
 use crate::effect::Done;
 use crate::entry::Remove;
-use crate::lock::is_locked;
 use crate::op::remove;
 use crate::record::{File, Inode};
 use crate::reject::Reject;
@@ -22,7 +21,7 @@ pub(super) fn remove(step: &mut Step<'_, '_>, path: &GfsPath, container: Contain
     let parent = resolved.parent();
     step.caller.check(Right::WRITE.and(Right::EXECUTE), &parent.inode, &parent.path)?;
     // A new file of this name would have no locks, and could be locked a second time.
-    if entry.inode.container != container || !is_placeholder(&entry.inode) || is_locked(step.read(), entry.inode.id)? {
+    if entry.inode.container != container || !is_placeholder(&entry.inode) || step.is_locked(entry.inode.id)? {
         return Ok(Done::Nothing);
     }
     // Dropping only the metadata makes the directory look for an object of this name again.

@@ -1,6 +1,7 @@
 //! Golden bytes of the entries and records of sessions, locks and retained generations.
 
 use super::*;
+use crate::fence::{Fence, fence_key};
 use crate::retention::FormerPlace;
 use crate::tests::world::World;
 
@@ -29,5 +30,9 @@ fn session_entries_and_records_are_pinned() {
     for key in [session::session_key(id), lock::locks_key(inode), retention::former_place_key(inode)] {
         text += &format!("key {}\n", hex(&key));
     }
+    let held = InodeLocks(vec![HeldLock { session: id, lock, user: "u".into() }]);
+    text += &line("fence", &Fence { session: id, locks: [].into() });
+    text += &line("fence-ended", &Fence { session: id, locks: [(inode, held)].into() });
+    text += &format!("key {}\n", hex(&fence_key(IntentId(7))));
     expect_file!["../../../golden/sessions.txt"].assert_eq(&text);
 }
