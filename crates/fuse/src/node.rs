@@ -58,6 +58,9 @@ pub(crate) struct State {
     pub writers: u32,
     /// The number of handles that were opened with `O_TRUNC`, and must not write into another client's content.
     pub overwriters: u32,
+    /// Wrapping counts of reads and changes, either of which may leave pages in the kernel's cache.
+    pub read_count: u32,
+    pub change_count: u32,
     pub was_opened: bool,
     /// The generation whose attributes the kernel has.
     pub announced: Option<FileId>,
@@ -130,6 +133,8 @@ impl Node {
             handles: 0,
             writers: 0,
             overwriters: 0,
+            read_count: 0,
+            change_count: 0,
             was_opened: false,
             announced: None,
             has_stale_pages: false,
@@ -239,6 +244,7 @@ impl State {
     }
 
     pub fn mark_dirty(&mut self, length: u64) {
+        self.change_count = self.change_count.wrapping_add(1);
         let dirty = Dirty::new(length);
         self.dirty = Some(Dirty { since: self.dirty.map_or(dirty.since, |old| old.since), ..dirty });
     }

@@ -36,6 +36,7 @@ pub(crate) use open::Opened;
 pub(crate) use passthrough::{Backing, Passthrough};
 pub(crate) use read::Reading;
 pub(crate) use verify::Preread;
+pub(crate) use write::WriteKind;
 
 use crate::Config;
 use crate::budget::Budget;

@@ -122,6 +122,13 @@ def write_mapping(name, offset, data):
     ctypes.memmove(mappings[name][0] + offset, data, len(data))
 
 
+def count_in_mapping(name, offset, times):
+    """Increments a byte, and commits each value."""
+    for _ in range(times):
+        write_mapping(name, offset, bytes([read_mapping(name)[offset] + 1]))
+        sync_mapping(name)
+
+
 def sync_mapping(name):
     address, size = mappings[name]
     libc("msync", ctypes.c_void_p(address), ctypes.c_size_t(size), MS_SYNC)

@@ -70,6 +70,10 @@ class Mount:
     def __truediv__(self, name):
         return self.path / name
 
+    def path_to_open(self, name):
+        """Returns the path of a file for another program. A test may redirect it to a bind mount."""
+        return self / name
+
     def bind(self, name):
         """Returns a new bind mount of a file or directory. Needs root."""
         return binds.bind(self / name, self.binds / str(len(os.listdir(self.binds))))

@@ -4,6 +4,7 @@ import concurrent.futures
 import errno
 import os
 
+import numpy
 import pytest
 
 from conftest import eventually
@@ -116,6 +117,34 @@ def test_an_open_does_not_mix_another_version_into_a_rewrite(remote, start_scrat
             bound.read_bytes()
         file.write(b" two")
     assert (remote / "f").read_bytes() == b"one two"
+
+
+def test_the_creator_of_a_bound_array_reads_the_other_hosts_part(remote, start_scratch):
+    bound = start_scratch().bind("f")
+    ours = numpy.memmap(bound, mode="w+", shape=2)
+    theirs = numpy.memmap(remote / "f", mode="r+")
+    for value in (1, 2, 3):
+        ours[0] = value
+        theirs[1] = value
+        theirs.flush()
+        ours.flush()
+        assert bound.read_bytes() == bytes(ours) == (remote / "f").read_bytes() == bytes([value, value])
+
+
+def test_opens_of_a_mapped_bound_file_undo_no_merge(remote, start_scratch, start_process):
+    (remote / "f").write_bytes(bytes(2))
+    mount = start_scratch()
+    bound = mount.bind("f")
+    ranks = [start_process(), start_process()]
+    for offset, path in enumerate([bound, remote / "f"]):
+        ranks[offset].map_file(path, is_writable=True)
+        ranks[offset].start("count_in_mapping", path, offset, 50)
+    while not all(rank.is_done() for rank in ranks):
+        os.close(os.open(bound, os.O_RDONLY))
+    for rank in ranks:
+        rank.result()
+    assert bound.read_bytes() == (remote / "f").read_bytes() == bytes([50, 50])
+    assert mount.metric("lost_writes_total") == remote.metric("lost_writes_total") == 0
 
 
 def test_threads_open_a_bound_file_after_each_rewrite(remote, start_scratch):

@@ -1,5 +1,6 @@
 """Changes in place from several hosts, and the report of changes that are lost."""
 
+import contextlib
 import errno
 import json
 import os
@@ -14,13 +15,12 @@ from fuse.process import CALL_SECONDS, together
 
 pytestmark = pytest.mark.shared_cluster
 
-# Makes the calls of `numpy.memmap`, fills a range with one value, and exits without a flush at the end of its input.
+# Fills a third of an array with one value, and exits without a flush at the end of its input.
 RANK = """
-import mmap, sys
-rank, size = map(int, sys.argv[2:])
-with open(sys.argv[1], "r+b") as file:
-    array = mmap.mmap(file.fileno(), 0)
-array[rank * size : (rank + 1) * size] = bytes([rank + 1]) * size
+import numpy, sys
+rank, size = map(int, sys.argv[3:])
+array = numpy.memmap(sys.argv[1], mode=sys.argv[2], shape=(3, size))
+array[rank] = rank + 1
 print("filled", flush=True)
 sys.stdin.read()
 """
@@ -37,31 +37,44 @@ def patch(host, offset, data):
     return fd
 
 
-@pytest.mark.parametrize("creator", ["bucket", "CACHE_THROUGH", "MUST_CACHE", "ASYNC_THROUGH"])
+def run_ranks(mounts, modes, part_bytes):
+    """Starts a rank on each mount in turn, and lets them exit together."""
+    ranks = []
+    with contextlib.ExitStack() as stack:
+        for number, (mount, mode) in enumerate(zip(mounts, modes, strict=True)):
+            command = [sys.executable, "-c", RANK, mount.path_to_open("f"), mode, str(number), str(part_bytes)]
+            ranks.append(stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)))
+            assert ranks[-1].stdout.readline() == b"filled\n"
+        for rank in ranks:
+            rank.stdin.close()
+        assert [rank.wait(CALL_SECONDS) for rank in ranks] == [0, 0, 0]
+    for mount in mounts:
+        mount.wait_until_closed()
+
+
+@pytest.mark.parametrize("creator", ["bucket", "rank", "CACHE_THROUGH", "MUST_CACHE", "ASYNC_THROUGH"])
 def test_ranks_that_fill_one_mapped_file_and_exit_lose_nothing(cluster, bucket, start_mount, creator):
     part_bytes = MIB + 100
-    options = "" if creator == "bucket" else f"goosefs.user.file.writetype.default={creator}"
+    options = "" if creator in ("bucket", "rank") else f"goosefs.user.file.writetype.default={creator}"
     mounts = [start_mount(cluster, options=options) for _ in range(3)]
     if creator == "bucket":
         bucket.put("f", bytes(3 * part_bytes))
-    else:
+    elif creator != "rank":
         mounts[0].sh(f"truncate -s {3 * part_bytes} f")
-    commands = [[sys.executable, "-c", RANK, mount / "f", str(n), str(part_bytes)] for n, mount in enumerate(mounts)]
-    ranks = [subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) for command in commands]
-    for rank in ranks:
-        with rank.stdout:
-            assert rank.stdout.readline() == b"filled\n"
-    for rank in ranks:
-        rank.stdin.close()
-    assert [rank.wait(CALL_SECONDS) for rank in ranks] == [0, 0, 0]
-    for mount in mounts:
-        mount.wait_until_closed()
+    run_ranks(mounts, ["w+" if creator == "rank" else "r+", "r+", "r+"], part_bytes)
     expected = b"".join(bytes([n]) * part_bytes for n in (1, 2, 3))
     for mount in mounts:
         assert mount.metric("lost_writes_total") == 0
         assert (mount / "f").read_bytes() == expected
-    if creator in ("bucket", "CACHE_THROUGH"):
+    if creator in ("bucket", "rank", "CACHE_THROUGH"):
         assert bucket.get("f") == expected
+
+
+def test_ranks_that_each_replace_the_mapped_file_report_their_losses(start_scratch):
+    mounts = [start_scratch() for _ in range(3)]
+    run_ranks(mounts, ["w+"] * 3, 100)
+    assert [mount.metric("lost_writes_total") for mount in mounts] == [1, 1, 0]
+    assert (mounts[0] / "f").read_bytes() == bytes(200) + b"\3" * 100
 
 
 def test_mappings_of_one_page_are_flushed_in_turns_across_a_restart(hosts):

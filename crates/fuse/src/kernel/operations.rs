@@ -3,7 +3,7 @@
 use super::{Kernel, RESENT, negotiate};
 use crate::budget::length_of;
 use crate::error::Result;
-use crate::vfs::{NewMode, SetAttributes};
+use crate::vfs::{NewMode, SetAttributes, WriteKind};
 use client::files::{Existing, Lock, LockKind, XattrMode};
 use fuser::{
     AccessFlags, BsdFileFlags, Errno, FileHandle, FileType, Filesystem, INodeNo, IoctlFlags, KernelConfig, LockOwner,
@@ -224,10 +224,17 @@ impl Filesystem for Kernel {
         // The kernel sends no `fsync` after a direct write.
         let options = &self.vfs.config.options;
         let syncs = (appends || options.direct_io) && flags.0 & libc::O_DSYNC != 0;
-        let (offset, data) = ((!appends).then_some(offset), data.to_vec());
+        let kind = if is_writeback {
+            WriteKind::Writeback(offset)
+        } else if appends {
+            WriteKind::Append
+        } else {
+            WriteKind::At(offset)
+        };
+        let data = data.to_vec();
         self.serve(request, "write", reply, |vfs, caller| async move {
             let _memory = memory;
-            vfs.write(caller, handle, offset, &data).await.inspect_err(|errno| {
+            vfs.write(caller, handle, kind, &data).await.inspect_err(|errno| {
                 if is_writeback {
                     vfs.report_lost_pages(handle, *errno);
                 }

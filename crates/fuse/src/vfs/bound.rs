@@ -8,7 +8,7 @@ use super::cache::INVALIDATION_WAIT;
 use super::open::has_same_rights;
 use crate::edit::Editor;
 use crate::error::{Result, errno};
-use crate::node::{Link, Node, is_regular};
+use crate::node::{Content, Link, Node, is_regular};
 use crate::nodes::inode_of;
 use crate::process::Caller;
 use crate::recovery::Kind;
@@ -19,6 +19,9 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::time::timeout;
 use types::{GfsPath, InodeId, Right};
+
+/// How often an `open` tries to empty the page cache of a file that is being read.
+const MOVE_ATTEMPTS_MAX: u32 = 8;
 
 impl Vfs {
     /// Runs a call on the attributes of a node, which may be bound. An open file stays at its version.
@@ -105,7 +108,7 @@ impl Vfs {
             return Ok(node);
         }
         if !node.update(&entry, requested) && !node.move_if_closed(&entry, requested) && right.is_some() {
-            self.move_open_file(&node, entry, requested).await?;
+            self.move_open_file(caller, &node, &entry, requested).await?;
         }
         self.records.save_alias(&node);
         Ok(node)
@@ -129,28 +132,50 @@ impl Vfs {
     }
 
     /// Moves a node with all of its descriptors, because they share one page cache. One with changes stays.
-    async fn move_open_file(&self, node: &Node, entry: Arc<Entry>, requested: Instant) -> Result<()> {
+    ///
+    /// A node with writers moves only while the kernel has none of its pages. A mapping could dirty an old page, and
+    /// the next commit would then undo the other hosts' changes in it.
+    async fn move_open_file(&self, caller: Caller, node: &Node, entry: &Arc<Entry>, requested: Instant) -> Result<()> {
+        let change_count = node.state.lock().change_count;
+        let mut last_read_count = None;
+        for _ in 0..MOVE_ATTEMPTS_MAX {
+            let mut content = node.content.write().await;
+            let has_writers = node.state.lock().writers > 0;
+            let is_changing = has_writers && node.state.lock().change_count != change_count;
+            if is_changing || node.dirty().is_some() || node.update(entry, requested) {
+                return Ok(());
+            }
+            let read_count = node.state.lock().read_count;
+            if !has_writers || last_read_count == Some(read_count) {
+                return self.move_to_current(caller, node, &mut content).await;
+            }
+            last_read_count = Some(read_count);
+            drop(content);
+            // Also makes the kernel send what was written through a mapping.
+            self.kernel.invalidate_pages(node.id).await.ok();
+        }
+        tracing::warn!(path = %node.path(), "a bound file cannot be opened while its replaced version is being read");
+        Err(Errno::ESTALE)
+    }
+
+    async fn move_to_current(&self, caller: Caller, node: &Node, content: &mut Content) -> Result<()> {
+        // This mount may have committed while the caller waited for the content.
+        let requested = Instant::now();
+        let entry = self.locate_entry(&self.client(caller), node).await?;
         if !entry.status.completed {
             return Err(Errno::EBUSY);
         }
-        if node.state.lock().writers > 0 {
-            // Makes the kernel send what was written through a mapping.
-            self.kernel.invalidate_pages(node.id).await.ok();
-        }
-        let mut content = node.content.write().await;
         let Some(handle) = self.open_nodes(|handle| handle.node.id == node.id).pop() else {
             node.move_if_closed(&entry, requested);
             return Ok(());
         };
-        if node.dirty().is_some() || node.update(&entry, requested) {
-            return Ok(());
-        }
-        let is_rewriting = node.state.lock().overwriters > 0;
+        let was_only_patched = entry.patch_origin == node.entry().patch_origin;
+        let is_rewriting = !was_only_patched && node.state.lock().overwriters > 0;
         if is_rewriting || content.passthrough.backing.is_some() || self.is_running(node.id) {
             tracing::warn!(path = %node.path(), "a bound file cannot be opened until its replaced version is closed");
             return Err(Errno::ESTALE);
         }
-        Editor::of(self, &handle, &mut content).move_to(entry).await
+        Editor::of(self, &handle, content).move_to(entry).await
     }
 
     /// Gives the kernel the length of a generation whose attributes it lacks. `sendfile`, `splice` and page faults do

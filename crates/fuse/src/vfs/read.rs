@@ -47,6 +47,7 @@ impl Vfs {
         let content = self.readable(caller, &handle, offset..offset + size).await?;
         let (entry, length) = {
             let mut state = handle.node.state.lock();
+            state.read_count = state.read_count.wrapping_add(1);
             // The next daemon must not go back to a generation before the appends that this read returns.
             self.records.save_node(&handle.node, &mut state, []);
             (state.entry.clone(), state.length())

@@ -15,17 +15,30 @@ use std::sync::Arc;
 use tokio::time::timeout;
 use types::Right;
 
+/// The place and the source of written data.
+#[derive(Clone, Copy)]
+pub(crate) enum WriteKind {
+    At(u64),
+    Append,
+    /// Pages of a mapping, at this offset.
+    Writeback(u64),
+}
+
 impl Vfs {
-    /// Writes at `offset`, or appends if there is none.
-    pub async fn write(&self, caller: Caller, handle: FileHandle, offset: Option<u64>, data: &[u8]) -> Result<()> {
+    pub async fn write(&self, caller: Caller, handle: FileHandle, kind: WriteKind, data: &[u8]) -> Result<()> {
         let handle = self.handles.get(handle)?;
         let written = async {
             self.check_file_locks(&handle).await?;
             let mut content = handle.node.content.write().await;
             let mut editor = self.editor(caller, &handle, &mut content)?;
-            match offset {
-                Some(offset) => editor.write(offset, data).await,
-                None => editor.append(caller.request, data).await,
+            // A mapping changes a committed file in place, even if it was opened with O_TRUNC. Otherwise ranks that all
+            // create one `numpy.memmap` would silently replace each other's parts.
+            if handle.open.overwrites && !matches!(kind, WriteKind::Writeback(_)) {
+                editor.overwrite();
+            }
+            match kind {
+                WriteKind::At(offset) | WriteKind::Writeback(offset) => editor.write(offset, data).await,
+                WriteKind::Append => editor.append(caller.request, data).await,
             }
         };
         let written = written.await;
@@ -55,7 +68,11 @@ impl Vfs {
         length: u64,
     ) -> Result<()> {
         self.check_file_locks(handle).await?;
-        self.editor(caller, handle, content)?.truncate(length).await
+        let mut editor = self.editor(caller, handle, content)?;
+        if handle.open.overwrites {
+            editor.overwrite();
+        }
+        editor.truncate(length).await
     }
 
     /// Truncates and commits, because no `close` will follow.
@@ -131,9 +148,6 @@ impl Vfs {
             self.handles.writers(&handle.node).iter().for_each(|writer| editor.add_process(writer.open.process));
         } else {
             editor.add_process(self.processes.status(caller).process);
-        }
-        if handle.open.overwrites {
-            editor.overwrite();
         }
         Ok(editor)
     }
