@@ -83,7 +83,8 @@ impl Pipeline {
 
     /// Waits until the queued chunks are sent. If that succeeds, the caller may drop its copy of the data.
     pub async fn make_irreplaceable(&mut self) -> Result<()> {
-        let stream = self.take_stream().await?;
+        let mut stream = self.take_stream().await?;
+        stream.check_holders().await?;
         *self.stream.get_mut() = Some(Stream { is_replaceable: false, ..stream });
         Ok(())
     }
@@ -93,9 +94,7 @@ impl Pipeline {
         Box::pin(async move {
             let mut stream = self.take_stream().await?;
             stream.write(&self.buffer).await?;
-            if stream.is_replaceable && stream.draft.data.has_lost_block().await {
-                return Err(interrupted(&self.path, "a worker that holds a part of it has failed"));
-            }
+            stream.check_holders().await?;
             Ok(stream.draft)
         })
     }
@@ -148,6 +147,14 @@ impl Stream {
                 Err(_) => {}
             }
         }
+    }
+
+    /// Fails if a finished block is lost and the caller can still send it again.
+    async fn check_holders(&mut self) -> Result<()> {
+        if self.is_replaceable && self.draft.data.has_lost_block().await {
+            return Err(interrupted(&self.draft.entry.status.path, "a worker that holds a part of it has failed"));
+        }
+        Ok(())
     }
 
     async fn write(&mut self, data: &[u8]) -> Result<()> {

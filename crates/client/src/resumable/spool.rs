@@ -2,11 +2,11 @@
 
 use crate::units::{length_of, to_usize};
 use bytes::Bytes;
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io;
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -33,10 +33,13 @@ impl Spool {
         Arc::new(Spool { directory, limit_bytes, limit_key, used_bytes: AtomicU64::new(0) })
     }
 
-    /// Opens an unnamed file, creating the directory if it is missing.
+    /// Opens an unnamed file for its owner alone, creating the directory if it is missing.
     pub fn open_in(directory: &Path) -> io::Result<File> {
         let open = || tempfile::tempfile_in(directory);
-        open().or_else(|_| std::fs::create_dir_all(directory).and_then(|()| open()))
+        let file = open().or_else(|_| std::fs::create_dir_all(directory).and_then(|()| open()))?;
+        // Some file systems have no modes. The file is then still reachable only through its descriptor.
+        file.set_permissions(Permissions::from_mode(0o600)).ok();
+        Ok(file)
     }
 
     /// Creates a file for the data from `start` on.
