@@ -158,7 +158,9 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
   @Override
   public FSDataOutputStream create(Path path, FsPermission permission, EnumSet<CreateFlag> flags, int bufferSize,
       short replication, long blockSize, Progressable progress, ChecksumOpt checksum) throws IOException {
-    return createOrAppend(path, Operations.forFile(permission, getConf()), flags, true, blockSize);
+    return flags.contains(CreateFlag.APPEND)
+        ? createOrAppend(path, Operations.forFile(permission, getConf()), flags, true, blockSize)
+        : create(path, permission, flags.contains(CreateFlag.OVERWRITE), bufferSize, replication, blockSize, progress);
   }
 
   @Override
@@ -178,15 +180,18 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
     return createOrAppend(path, permission, flags, true, blockSize);
   }
 
+  /** Throws IOException as Hadoop's class declares. Declaring it here would stop existing callers from compiling. */
   @Override
-  public FSDataOutputStream append(Path path, int bufferSize, Progressable progress) throws IOException {
-    OpenFile file = operations.append(forWrite(path));
-    return new FSDataOutputStream(new GooseOutputStream(file), statistics, file.startPosition);
+  public FSDataOutputStream append(Path path, int bufferSize, Progressable progress) {
+    return IoCall.undeclared(() -> {
+      OpenFile file = operations.append(forWrite(path));
+      return new FSDataOutputStream(new GooseOutputStream(file), statistics, file.startPosition);
+    });
   }
 
   @Override
-  public boolean truncate(Path path, long length) throws IOException {
-    throw Unsupported.refuse("GooseFS does not support truncate; write a new file instead");
+  public boolean truncate(Path path, long length) {
+    throw IoCall.undeclared(() -> Unsupported.refuse("GooseFS does not support truncate; write a new file instead"));
   }
 
   @Override

@@ -51,6 +51,31 @@ public class AppendTest extends Fixture {
   }
 
   @Test
+  public void callersOfTheReleasedSignaturesNeedNoThrowsClause() {
+    FileSystem gfs = (FileSystem) fs;
+    Runnable append = () -> gfs.append(path("missing"), 4096, null);
+    Runnable truncate = () -> gfs.truncate(path("missing"), 0);
+    assertThrows(FileNotFoundException.class, append::run);
+    assertThrows(UnsupportedOperationException.class, truncate::run);
+  }
+
+  @Test
+  public void anotherUsersAppendKeepsTheAttributes() throws Exception {
+    Path file = write("file", "a".getBytes(UTF_8));
+    fs.setOwner(file, "ann", "staff");
+    fs.setPermission(file, new FsPermission("606"));
+    fs.setXAttr(file, "user.note", data(3));
+    try (org.apache.hadoop.fs.FileSystem guest = FileSystem.newInstance(URI_OF_CLUSTER, conf, "guest");
+        FSDataOutputStream out = guest.append(file)) {
+      out.writeBytes("b");
+    }
+    assertEquals("ab", text(file));
+    assertEquals("ann", fs.getFileStatus(file).getOwner());
+    assertEquals(new FsPermission("606"), fs.getFileStatus(file).getPermission());
+    assertArrayEquals(data(3), fs.getXAttr(file, "user.note"));
+  }
+
+  @Test
   public void anAppendKeepsAnotherProgramsObject() throws IOException {
     Path file = write("file", data(1));
     Files.write(OutsideChangesTest.inStore(file), "before ".getBytes(UTF_8));
