@@ -1,6 +1,9 @@
 """Open `gfs://` streams while workers, masters and the store fail."""
 
 import contextlib
+import stat
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 from py4j.protocol import Py4JJavaError
@@ -51,6 +54,54 @@ def test_many_flushes_cost_one_upload(cluster, bucket, proxy, connect):
     stream.hsync()
     stream.close()
     assert len(proxy.requests("PutObject")) == 1
+
+
+def test_an_exiting_jvm_publishes_only_flushed_data(cluster, bucket, tmp_path):
+    with contextlib.closing(Jvm(tmp_path, [])) as own:
+        job = Job(own, f"gfs://{cluster.address}/data", {INTERVAL: "1h", "fs.automatic.close": "false"})
+        streams = [create(job, key, b"line") for key in ("flushed", "unflushed")]
+        streams[0].hflush()
+        own.process.terminate()
+        own.process.wait(SECONDS)
+    assert bucket.contents() == {"flushed": b"line"}
+
+
+def test_closing_the_file_system_waits_for_a_running_commit(cluster, bucket, proxy, connect, jvm):
+    job = connect(cluster, {INTERVAL: "0ms"})
+    stream = create(job, "log", b"line")
+
+    def is_close_waiting():
+        stacks = jvm.java.Thread.getAllStackTraces().values().toArray()
+        return any("OpenFile.publishFlushed" in jvm.java.java.util.Arrays.toString(stack) for stack in stacks)
+
+    with ThreadPoolExecutor() as pool, proxy.hold("PutObject") as held:
+        stream.hflush()
+        held.wait()
+        closed = pool.submit(job.close)
+        eventually(lambda: closed.done() or is_close_waiting(), SECONDS)
+        assert not closed.done()
+    closed.result()
+    assert bucket.contents() == {"log": b"line"}
+
+
+def test_copies_are_private_and_end_with_their_streams(cluster, connect, jvm, tmp_path):
+    spool = tmp_path / "spool"
+    job = connect(cluster, {f"{SPOOL}.dir": spool})
+
+    def modes_of_copies():
+        modes = []
+        for descriptor in Path(f"/proc/{jvm.process.pid}/fd").iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                if descriptor.readlink().parent == spool:
+                    modes.append(stat.S_IMODE(descriptor.stat().st_mode))
+        return modes
+
+    streams = [create(job, key, DATA) for key in ("closed", "deleted")]
+    assert modes_of_copies() == [0o600, 0o600]
+    assert list(spool.iterdir()) == []
+    streams[0].close()
+    job.fs.delete(job.path("deleted"), False)
+    eventually(lambda: not modes_of_copies(), SECONDS)
 
 
 def test_an_append_to_a_large_object_uploads_only_the_new_bytes(cluster, bucket, proxy, connect):

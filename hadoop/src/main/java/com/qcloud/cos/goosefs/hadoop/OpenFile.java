@@ -30,7 +30,7 @@ final class OpenFile {
   private final Handle writer;
   private volatile IOException failure;
   private volatile boolean closed;
-  /** The scheduled commit of flushed data, or null. It keeps an abandoned file from being collected before then. */
+  /** The commit of flushed data, or null. It stays set while the commit runs, so that an exiting JVM waits for it. */
   private volatile Future<?> commit;
 
   OpenFile(Operations operations, String path, Handle writer, FsPermission permission, long blockBytes,
@@ -67,40 +67,53 @@ final class OpenFile {
       boolean isAccepted = response.flag();
       long dueInMs = response.number();
       if (commit == null && dueInMs >= 0) {
-        commit = Background.scheduleCommit(this::publishFlushed, dueInMs);
+        scheduleCommit(dueInMs);
       }
       return isAccepted;
     });
   }
 
-  /** Runs the scheduled commit, if there is one. A failure is logged, and the stream's next call reports it. */
+  /** Runs the scheduled commit now, or waits for it. Without one, it does not wait for a write in progress. */
   void publishFlushed() {
-    if (commit == null || !isOpen()) {
-      return;
+    if (commit != null) {
+      runCommit();
     }
+  }
+
+  /** Commits the flushed data. A failure is logged, and the stream's next call reports it. */
+  private void runCommit() {
+    boolean wasOpen = isOpen();
     try {
       step(() -> {
-        if (cancelCommit()) {
+        if (commit != null) {
           Response response = writer.request("publishFlushed").call();
           String obstacle = response.text();
           long dueInMs = response.number();
           if (dueInMs >= 0) {
             Log.LOG.warn("Cannot publish the flushed data of {} yet: {}", path, obstacle);
-            commit = Background.scheduleCommit(this::publishFlushed, Math.max(dueInMs, RETRY_DELAY_MS_MIN));
+            commit.cancel(false);
+            scheduleCommit(Math.max(dueInMs, RETRY_DELAY_MS_MIN));
+          } else {
+            cancelCommit();
           }
         }
         return null;
       });
     } catch (IOException e) {
-      Log.LOG.error("Discarded the unpublished data of {}: {}", path, e.getMessage());
+      if (wasOpen) {
+        Log.LOG.error("Discarded the unpublished data of {}: {}", path, e.getMessage());
+      }
     }
   }
 
   /** Commits the bytes sent so far. The file stays open. */
   void publish() throws IOException {
     step(() -> {
+      if (!closed) {
+        writer.request("publish").call();
+      }
       cancelCommit();
-      return closed ? null : writer.request("publish").call();
+      return null;
     });
   }
 
@@ -131,14 +144,17 @@ final class OpenFile {
     writer.close();
   }
 
-  /** Returns whether a commit was scheduled. */
-  private boolean cancelCommit() {
-    if (commit == null) {
-      return false;
+  private void scheduleCommit(long delayMs) {
+    FlushedFiles.add(this);
+    commit = Background.scheduleCommit(this::runCommit, delayMs);
+  }
+
+  private void cancelCommit() {
+    if (commit != null) {
+      commit.cancel(false);
+      commit = null;
+      FlushedFiles.remove(this);
     }
-    commit.cancel(false);
-    commit = null;
-    return true;
   }
 
   private <T> T step(IoCall<T> call) throws IOException {
@@ -150,6 +166,7 @@ final class OpenFile {
       return call.call();
     } catch (IOException e) {
       discard(e);
+      cancelCommit();
       throw failure;
     } finally {
       lock.unlock();
