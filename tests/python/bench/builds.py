@@ -1,6 +1,6 @@
 """Large writes by this build and by a baseline build, for the part `checkpoints`.
 
-$GOOSEFS_BENCH_BASELINE names a directory with the baseline's `goosefs` and `goosefs-hadoop.jar`. Each build has its own
+$GOOSEFS_BENCH_BASELINE names the baseline's `goosefs`, with `goosefs-hadoop.jar` beside it. Each build has its own
 cluster. They take turns to go first, and the first round is a warm-up. MUST_CACHE shows the cost in the client, which
 the remote store may hide.
 """
@@ -76,8 +76,8 @@ JAR = Workload("write through the JAR", connect_jar, parts=170, ratio_max=1.1)
 
 def start_build(run: Run, workload: Workload, policy: str, baseline: Path | None) -> Callable[[], float]:
     """Returns a function that writes, verifies and removes a file, and returns the seconds of the write."""
-    cluster = run.cluster(CACHE, ["--wPolicy", policy], binary=baseline and str(baseline / "goosefs"))
-    write = workload.connect(run, cluster, baseline and baseline / "goosefs-hadoop.jar")
+    cluster = run.cluster(CACHE, ["--wPolicy", policy], binary=baseline and str(baseline))
+    write = workload.connect(run, cluster, baseline and baseline.with_name("goosefs-hadoop.jar"))
     parts = run.scaled(workload.parts)
 
     def measure() -> float:
