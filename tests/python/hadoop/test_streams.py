@@ -184,6 +184,27 @@ def test_a_commit_that_a_crash_interrupts_is_applied_once(cluster, bucket, proxy
 
 
 @pytest.mark.full
+def test_streams_resend_the_blocks_that_a_restarted_worker_has_lost(start_fleet, connect):  # noqa: F811
+    fleet = start_fleet(1)
+    settings = ONE_REPLICA | {"goosefs.user.block.size.bytes.default": "1MB", f"{SPOOL}.quota": "16MB"}
+    asynchronous = connect(fleet, settings | {WRITE_TYPE: "ASYNC_THROUGH"})
+    cached = connect(fleet, settings | {WRITE_TYPE: "MUST_CACHE"})
+    small = create(asynchronous, "small", DATA)
+    larger_than_the_spool = create(cached, "large", DATA)
+    eventually(lambda: len(fleet.blocks(0)) >= 4, SECONDS, "the first blocks")
+    fleet.stop_worker(0)
+    for block in fleet.blocks(0):
+        block.unlink()
+    fleet.start_workers(0)
+    small.close()
+    for _ in range(7):
+        larger_than_the_spool.write(DATA)
+    larger_than_the_spool.close()
+    assert asynchronous.read("small") == DATA
+    assert cached.read("large") == DATA * 8
+
+
+@pytest.mark.full
 @pytest.mark.parametrize("event", ["drain", "loss"])
 def test_streams_leave_their_worker(start_fleet, bucket, connect, event):  # noqa: F811
     fleet = start_fleet(1)

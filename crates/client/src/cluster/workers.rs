@@ -423,7 +423,7 @@ impl Workers {
         self.avoid(worker, &Status::unavailable("the worker hangs"));
     }
 
-    pub(crate) fn probe<'a>(&'a self, worker: &'a WorkerStatus) -> BoxFuture<'a, bool> {
+    fn probe<'a>(&'a self, worker: &'a WorkerStatus) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             let last_probe = self.state.lock().last_probe.entry(worker.worker).or_default().clone();
             // One caller probes, and the others wait for its result.

@@ -15,7 +15,7 @@ use types::ErrorKind;
 /// Number of additional workers that a write tries if the first ones refuse.
 pub(super) const SPARE_WORKERS: usize = 2;
 /// How long a stalled worker may take to respond to a probe if no other worker can take over the write.
-pub(super) const LAST_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+const LAST_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// When the client learns whether a worker accepts a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
