@@ -17,16 +17,15 @@ use std::collections::BTreeMap;
 const FIELD_BYTES_MAX: usize = 32 << 10;
 /// RFC 2046 allows 70 characters, which some clients exceed.
 const BOUNDARY_BYTES_MAX: usize = 256;
+const FILE_NAME_VARIABLE: &str = "${filename}";
 const HEADERS_END: &[u8] = b"\r\n\r\n";
 
 /// The values of a form's fields, by lower-case name.
 pub(crate) type Fields = BTreeMap<String, String>;
 
 pub(crate) struct Form {
-    /// The fields before the file. As in S3, later ones are ignored.
+    /// The fields before the file, with `${filename}` expanded. As in S3, later ones are ignored.
     pub fields: Fields,
-    /// The name of the file on the client, without its directory.
-    pub file_name: String,
     /// Fails unless a boundary ends the content.
     pub file: Content,
 }
@@ -47,8 +46,9 @@ impl Form {
             let name = name.to_ascii_lowercase();
             if name == "file" {
                 let path = parameter(&disposition, "filename").unwrap_or_default();
-                let file_name = path.rsplit(['/', '\\']).next().unwrap_or_default().to_owned();
-                return Ok(Form { fields, file_name, file: reader.into_content() });
+                let file_name = path.rsplit(['/', '\\']).next().unwrap_or_default();
+                expand(&mut fields, file_name, reader.field_bytes)?;
+                return Ok(Form { fields, file: reader.into_content() });
             }
             let value = reader.text().await?;
             if fields.insert(name.clone(), value).is_some() {
@@ -57,6 +57,16 @@ impl Form {
         }
         Err(s3_error!(InvalidArgument, "the form needs a field named file"))
     }
+}
+
+/// Inserts the file's name into the fields. Each copy counts against their limit, of which `field_bytes` are used.
+fn expand(fields: &mut Fields, file_name: &str, field_bytes: usize) -> S3Result<()> {
+    let count: usize = fields.values().map(|value| value.matches(FILE_NAME_VARIABLE).count()).sum();
+    check_field_bytes(field_bytes + count * file_name.len())?;
+    for value in fields.values_mut() {
+        *value = value.replace(FILE_NAME_VARIABLE, file_name);
+    }
+    Ok(())
 }
 
 struct Reader {
@@ -174,22 +184,22 @@ mod tests {
     use super::*;
     use futures::FutureExt;
 
-    const BODY: &[u8] = b"--edge\r\nContent-Disposition: form-data; name=Key\r\n\r\nk\r\n--edge\r\n\
+    const BODY: &[u8] = b"--edge\r\nContent-Disposition: form-data; name=Key\r\n\r\nk/${filename}\r\n--edge\r\n\
         content-disposition: form-data; filename=\"C:\\d\\a; name=b\"; name=\"file\"\r\n\r\n\r\n--edg\r\n\r\n--edge--";
 
     /// Describes the form, or returns `None` if it is refused.
     fn read(body: &[u8], frame_bytes: usize) -> Option<String> {
         let frames: Vec<S3Result<Bytes>> = body.chunks(frame_bytes).map(Bytes::copy_from_slice).map(Ok).collect();
         let form = Form::read("multipart/form-data; boundary=\"edge\"", stream::iter(frames).boxed());
-        let Form { fields, file_name, file } = form.now_or_never()?.ok()?;
+        let Form { fields, file } = form.now_or_never()?.ok()?;
         let content = file.try_collect::<Vec<Bytes>>().now_or_never()?.ok()?.concat();
-        Some(format!("{fields:?} {file_name} {}", content.escape_ascii()))
+        Some(format!("{fields:?} {}", content.escape_ascii()))
     }
 
     #[test]
     fn frames_may_end_anywhere() {
         for frame_bytes in 1..=BODY.len() {
-            assert_eq!(read(BODY, frame_bytes).as_deref(), Some(r#"{"key": "k"} a; name=b \r\n--edg\r\n"#));
+            assert_eq!(read(BODY, frame_bytes).as_deref(), Some(r#"{"key": "k/a; name=b"} \r\n--edg\r\n"#));
         }
     }
 
@@ -203,5 +213,17 @@ mod tests {
     #[test]
     fn fuzz_s3_form() {
         testkit::fuzz::fuzz("s3_form", &[BODY.to_vec()], |bytes| assert_eq!(read(bytes, 37), read(bytes, 4096)));
+    }
+
+    #[test]
+    fn fuzz_s3_form_file() {
+        let head: &[u8] = b"--edge\r\nContent-Disposition: form-data; name=file\r\n\r\n";
+        let tail: &[u8] = b"\r\n--edge--";
+        testkit::fuzz::fuzz("s3_form_file", &[b"--edge\r\n\r\n--edg\n--edge--\r\n-".to_vec()], |file| {
+            if memmem::find(file, b"\r\n--edge").is_none() {
+                let expected = format!("{{}} {}", file.escape_ascii());
+                assert_eq!(read(&[head, file, tail].concat(), 13), Some(expected));
+            }
+        });
     }
 }

@@ -68,4 +68,15 @@ mod tests {
         assert_eq!(layout.ranges()[9_998..], [49_990..49_995, 49_995..49_997]);
         assert!(Layout::new(&(0..10_000).collect::<Vec<u64>>(), Vec::new()).is_none());
     }
+
+    #[test]
+    fn fuzz_s3_layout() {
+        let layout = Layout::new(&[5, 5, u64::MAX, 2], Vec::new()).expect("three runs");
+        testkit::fuzz::fuzz("s3_layout", &[to_json(&layout)], |bytes| {
+            let Ok(layout) = serde_json::from_slice::<Layout>(bytes) else { return };
+            let ranges = layout.ranges();
+            assert!(ranges.len() <= 10_000 && ranges.iter().all(|range| range.start <= range.end));
+            assert!(ranges.windows(2).all(|pair| pair[0].end == pair[1].start));
+        });
+    }
 }

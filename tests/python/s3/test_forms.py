@@ -108,6 +108,16 @@ def test_a_form_that_violates_its_policy_changes_nothing(gateway, s3, bucket):
     assert [post(gateway, fields, bytes(length)).status for length in [2, 4]] == [204, 204]
 
 
+def test_the_file_name_is_expanded_in_every_field_before_the_policy_applies(gateway, bucket):
+    fields = sign(gateway, conditions=[["starts-with", "$x-amz-meta-name", "cat"]]) | {"x-amz-meta-name": "${filename}"}
+    assert post(gateway, fields, file_name="dog.png").code == "AccessDenied"
+    repeated = fields | {"x-ignore-names": "${filename}" * 200}
+    assert post(gateway, repeated, file_name="cat" * 80).code == "MaxPostPreDataLengthExceededError"
+    assert post(gateway, sign(gateway, "${filename}"), file_name="").code == "InvalidArgument"
+    assert post(gateway, fields, file_name="cat.png").status == 204
+    assert bucket.head("k")["Metadata"] == {"name": "cat.png"}
+
+
 def test_a_form_is_refused_before_its_file_arrives(gateway):
     body, headers = encode(sign(gateway) | {"key": "other"})
     head = f"POST /data HTTP/1.1\r\nHost: localhost\r\nContent-Type: {headers['Content-Type']}\r\n"

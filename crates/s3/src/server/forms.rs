@@ -32,10 +32,12 @@ pub(super) async fn respond(shared: &Arc<Shared>, head: &Parts, body: RequestBod
     let bucket = bucket_of(shared, head)?;
     let exchange = Exchange::of(&head.extensions);
     let content_type = header(&head.headers, "content-type").unwrap_or_default();
-    let Form { mut fields, file_name, file } = Form::read(content_type, frames(body, exchange.clone())).await?;
-    let key = key_of(&fields, &file_name)?;
+    let Form { mut fields, file } = Form::read(content_type, frames(body, exchange.clone())).await?;
+    let key = policy::required(&fields, "key")?.to_owned();
+    if !s3s::path::check_key(&key) {
+        return Err(s3_error!(KeyTooLongError, "the key exceeds 1,024 bytes"));
+    }
     // The policy applies to the actual target.
-    fields.insert("key".to_owned(), key.clone());
     if fields.insert("bucket".to_owned(), bucket.clone()).is_some_and(|named| named != bucket) {
         return Err(s3_error!(AccessDenied, "the form is for another bucket than {bucket}"));
     }
@@ -59,8 +61,9 @@ async fn authenticate(shared: &Shared, headers: &HeaderMap, fields: &Fields) -> 
     };
     cors::check_signed_form(&shared.config, headers)?;
     let key = shared.keys.get(signature.key_id).await?;
-    let signed = signature.verify(key.secret.expose_str().ok_or_else(|| s3_error!(InvalidAccessKeyId))?)?;
-    let lengths = policy::check(&signed, fields, rpc::SystemClock.unix())?;
+    let secret = key.secret.expose_str().ok_or_else(|| s3_error!(InvalidAccessKeyId))?;
+    let now = rpc::SystemClock.unix();
+    let lengths = policy::check(&signature.verify(secret, now)?, fields, now)?;
     Ok(Grant { user: key.user.clone(), is_anonymous: false, lengths })
 }
 
@@ -79,21 +82,6 @@ fn bucket_of(shared: &Shared, head: &Parts) -> S3Result<String> {
         return Err(s3_error!(InvalidBucketName, "{bucket:?} is not a valid bucket name"));
     }
     Ok(bucket)
-}
-
-fn key_of(fields: &Fields, file_name: &str) -> S3Result<String> {
-    let mut key = String::new();
-    for (index, text) in policy::required(fields, "key")?.split("${filename}").enumerate() {
-        key.extend([if index == 0 { "" } else { file_name }, text]);
-        if !s3s::path::check_key(&key) {
-            return Err(s3_error!(KeyTooLongError, "the key exceeds 1,024 bytes"));
-        }
-    }
-    if key.is_empty() {
-        Err(s3_error!(InvalidArgument, "the key is empty, because the file has no name"))
-    } else {
-        Ok(key)
-    }
 }
 
 fn frames(body: RequestBody, exchange: Arc<Exchange>) -> Content {
