@@ -24,6 +24,9 @@ const HEADERS: &[(&str, &[&str])] = &[
     ("x-amz-write-offset-bytes", &[]),
 ];
 
+const CUSTOMER_KEY_HEADERS: [&str; 2] =
+    ["x-amz-server-side-encryption-customer-key", "x-amz-copy-source-server-side-encryption-customer-key"];
+
 /// Query parameters that SDKs add to any operation, in lower case. Those named `x-amz-*` have become headers.
 const COMMON_PARAMETERS: &[&str] = &["awsaccesskeyid", "expires", "x-id"];
 
@@ -56,6 +59,18 @@ pub(crate) fn check_header(name: &str, value: &[u8]) -> S3Result<()> {
         }
         _ => Ok(()),
     }
+}
+
+/// Checks a request that arrived without TLS. As in S3, a customer key in it is the client's error.
+pub(crate) fn check_plaintext(headers: &HeaderMap) -> S3Result<()> {
+    if CUSTOMER_KEY_HEADERS.iter().any(|name| headers.contains_key(*name)) {
+        return Err(s3_error!(
+            InvalidRequest,
+            "the customer key arrived over plain HTTP, which exposes it; GooseFS does not support customer keys over \
+             HTTPS either, so configure encryption on the namespace"
+        ));
+    }
+    Ok(())
 }
 
 /// Accepts only the version id that S3 gives to objects in an unversioned bucket.

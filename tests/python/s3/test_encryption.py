@@ -50,3 +50,14 @@ def test_encryption_is_refused_where_it_would_not_happen(start_cluster, connect,
                 call(Bucket=name, Key=key, **AES)
             failure.match("configure the same encryption on the namespace")
     assert bucket.contents() == {"encrypted/k": b""}
+
+
+@pytest.mark.parametrize("endpoint, code", [("gateway", "InvalidRequest"), ("https_gateway", "NotImplemented")])
+def test_a_customer_key_is_refused(request, bucket, endpoint, code):
+    s3 = request.getfixturevalue(endpoint).client()
+    key = "k" * 32
+    with fails(code):
+        s3.put_object(**AT, Body=b"1", SSECustomerAlgorithm="AES256", SSECustomerKey=key)
+    with fails(code):
+        s3.copy_object(**AT, CopySource=AT, CopySourceSSECustomerAlgorithm="AES256", CopySourceSSECustomerKey=key)
+    assert bucket.contents() == {}

@@ -7,7 +7,7 @@ use crate::access::{Access, XML_BYTES_MAX};
 use crate::call::{Shared, parameter};
 use crate::exchange::Exchange;
 use crate::op::Operations;
-use crate::{error, form, storage};
+use crate::{error, form, storage, unsupported};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
@@ -149,6 +149,9 @@ impl Handler {
         visitor.check_https().map_err(|why| s3_error!(AccessDenied, "{}", why.message()))?;
         visitor.count_if_plaintext();
         check_head(&head)?;
+        if !visitor.is_https {
+            unsupported::check_plaintext(&head.headers)?;
+        }
         if cors::is_preflight(&head) {
             exchange.set_operation("Preflight");
             return cors::preflight(&self.shared.config, &head);
