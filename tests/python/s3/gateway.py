@@ -7,6 +7,7 @@ import http.client
 import json
 import re
 import socket
+import ssl
 
 import boto3
 import botocore.auth
@@ -50,7 +51,7 @@ class Response:
 
 @dataclasses.dataclass
 class Endpoint:
-    """A port and an access key. With a `certificate`, only `client` and `variables` can be used."""
+    """A port and an access key. With a `certificate`, only `client`, `variables` and `unsigned` can be used."""
 
     port: int
     key_id: str
@@ -96,7 +97,12 @@ class Endpoint:
             return Response.read(connection, method)
 
     def unsigned(self, method, url, body=None, headers=()):
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)) as connection:
+        if self.certificate:
+            context = ssl.create_default_context(cafile=self.certificate)
+            connection = http.client.HTTPSConnection("127.0.0.1", self.port, timeout=60, context=context)
+        else:
+            connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
+        with contextlib.closing(connection):
             connection.request(method, url.removeprefix(self.url), body, dict(headers))
             response = connection.getresponse()
             return Response(response.status, response.headers, response.read())
