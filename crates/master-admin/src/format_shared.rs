@@ -8,7 +8,6 @@ use master_shared::storage::open_log;
 use master_shared::storage::{create_dir, make_directories_private};
 use rpc::ClusterKey;
 use sharedlog::{Checkpoint, Folder, Log, Manifest, Position};
-use std::path::Path;
 use std::sync::Arc;
 use types::{Clock, Entropy};
 
@@ -83,8 +82,8 @@ impl<'a> SharedFormat<'a> {
 
     async fn prepare(&self) -> Result<(), Error> {
         let uri = self.uri();
-        match uri.strip_prefix("file://") {
-            Some(dir) => create_dir(Path::new(dir))?,
+        match ufs::StoreUri::local_directory(uri) {
+            Some(dir) => create_dir(&dir)?,
             None if self.folder.0.capabilities().directories => {
                 with_timeout(uri, async { Ok(self.folder.0.make_dir(&ufs::Key::root(), None).await?) }).await?;
             }
@@ -96,7 +95,7 @@ impl<'a> SharedFormat<'a> {
             )));
         }
         make_directories_private(self.config);
-        if uri.starts_with("hdfs://") {
+        if ufs::StoreUri::parse(uri).is_ok_and(|uri| uri.scheme.has_modes() && !uri.scheme.is_host_file_system()) {
             let private = ufs::Attributes { mode: Some(types::Mode::new(0o700)), ..ufs::Attributes::default() };
             let change = async { Ok(self.folder.0.set_attributes(&ufs::Key::root(), &private).await?) };
             if let Err(error) = with_timeout(uri, change).await {

@@ -8,7 +8,7 @@ use master_ufs::stores::SECRET_CONTEXT;
 use meta::{CreateMount, Mount, MountSpec, Op};
 use std::collections::{BTreeMap, HashMap};
 use types::{GfsPath, Name, OperationId, Principal, ReadPolicy, Secret, WriteType};
-use ufs::{Scheme, StoreUri};
+use ufs::StoreUri;
 
 /// The settings of a new namespace.
 pub struct MountRequest {
@@ -37,8 +37,7 @@ impl FileSystem {
         self.require_superuser(principal, "create a namespace")?;
         let name = name(&request.name)?;
         // An older master could not open the store after a failover.
-        let scheme = StoreUri::parse(&request.uri).ok().map(|uri| uri.scheme);
-        if matches!(scheme, Some(Scheme::Azure | Scheme::Gcs | Scheme::Oss)) {
+        if StoreUri::parse(&request.uri).is_ok_and(|uri| !uri.scheme.is_in_release_0_3()) {
             self.shared().check_feature(meta::Feature::MORE_STORES)?;
         }
         let (properties, secrets) = split_secrets(request.properties);

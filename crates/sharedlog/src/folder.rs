@@ -4,7 +4,7 @@ use crate::Error;
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::sync::Arc;
-use ufs::{Condition, Failure, Key, ObjectInfo, UfsError, UnderStore, Verb, WriteOptions};
+use ufs::{Condition, Failure, Key, ObjectInfo, StoreUri, UfsError, UnderStore, Verb, WriteOptions};
 
 /// Immutable objects below one URI. The simulator implements this trait to pause a master between any two requests.
 #[async_trait]
@@ -82,7 +82,7 @@ impl Objects for Folder {
             Failure::Changed { .. } | Failure::AlreadyExists => Ok(false),
             // The file exists although the write failed, so the failed step was the directory's fsync. The name may be
             // lost in a crash, and reading the file back would not prove that it is durable.
-            _ if self.uri().starts_with("file://") && matches!(self.length(name).await, Ok(Some(_))) => {
+            _ if StoreUri::local_directory(self.uri()).is_some() && matches!(self.length(name).await, Ok(Some(_))) => {
                 Err(Error::NotDurable { uri: self.uri().to_owned(), name: name.to_owned(), source: Box::new(error) })
             }
             _ => Err(error.into()),

@@ -15,7 +15,7 @@ impl Folder {
     /// Races writers for the same names, and requires one winner for each. `nonce` must be random.
     pub async fn probe(&self, nonce: u64) -> Result<(), Error> {
         let refuse = |why: &str| Err(Error::CannotFence { uri: self.uri().to_owned(), why: why.to_owned() });
-        if let Some(dir) = self.uri().strip_prefix("file://").and_then(|dir| std::fs::canonicalize(dir).ok())
+        if let Some(dir) = ufs::StoreUri::local_directory(self.uri()).and_then(|dir| std::fs::canonicalize(dir).ok())
             && caches_missing_names(&std::fs::read_to_string("/proc/self/mounts").unwrap_or_default(), &dir)
         {
             return refuse("its NFS mount caches the absence of files; mount it with lookupcache=positive");

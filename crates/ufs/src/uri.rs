@@ -3,6 +3,7 @@
 use crate::error::{Failure, UfsError, Verb};
 use crate::object::OBJECT_KEY_BYTES_MAX;
 use std::fmt;
+use std::path::PathBuf;
 
 /// `PATH_MAX` of Linux, without the final NUL.
 const LOCAL_PATH_BYTES_MAX: usize = 4095;
@@ -40,6 +41,22 @@ impl Scheme {
     /// Returns whether the store is accessed through a file system that this host has mounted.
     pub fn is_host_file_system(self) -> bool {
         matches!(self, Scheme::Local | Scheme::Ofs)
+    }
+
+    /// Returns whether the store keeps owners and modes of its own, as [`crate::Capabilities::modes`] does once it is
+    /// open.
+    pub fn has_modes(self) -> bool {
+        matches!(self, Scheme::Local | Scheme::Hdfs | Scheme::Ofs)
+    }
+
+    /// Returns the length from which the store may copy the base of an append.
+    pub fn copied_prefix_bytes_min(self) -> u64 {
+        if self == Scheme::Local { 0 } else { crate::COPIED_PREFIX_BYTES_MIN }
+    }
+
+    /// Returns whether release 0.3.0 can open the store.
+    pub fn is_in_release_0_3(self) -> bool {
+        !matches!(self, Scheme::Azure | Scheme::Gcs | Scheme::Oss)
     }
 
     /// Returns the canonical URI scheme.
@@ -139,6 +156,11 @@ impl StoreUri {
             ));
         }
         Ok(StoreUri { scheme, bucket: authority.to_owned(), base: normalize_path(text, &rest[authority.len()..])? })
+    }
+
+    /// Returns the directory that `address` names, if it is a local store.
+    pub fn local_directory(address: &str) -> Option<PathBuf> {
+        StoreUri::parse(address).ok().filter(|uri| uri.scheme == Scheme::Local).map(|uri| PathBuf::from(uri.base))
     }
 
     /// Returns the name of the bucket, or of the Azure container.

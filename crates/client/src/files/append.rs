@@ -63,8 +63,9 @@ impl Files {
 
 /// Returns whether it is worth a request to ask the under store for a copy.
 fn may_be_copied(base: &FileStatus) -> bool {
-    let is_local = base.ufs_path.starts_with('/') || base.ufs_path.starts_with("file:");
-    !base.fingerprint.is_empty() && (is_local || base.length >= ufs::COPIED_PREFIX_BYTES_MIN)
+    let store = ufs::StoreUri::parse(&base.ufs_path);
+    let bytes_min = store.map_or(ufs::COPIED_PREFIX_BYTES_MIN, |store| store.scheme.copied_prefix_bytes_min());
+    !base.fingerprint.is_empty() && base.length >= bytes_min
 }
 
 /// Opens an upload that starts with a copy of `base`. Returns false if no worker can make one.

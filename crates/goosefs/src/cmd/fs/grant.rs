@@ -3,7 +3,7 @@
 use crate::cmd::{CommandResult, Context, PathArg};
 use client::Team;
 use std::process::ExitCode;
-use ufs::{Scheme, StoreUri};
+use ufs::StoreUri;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Creates the directory if it is missing, and replaces the rights of everything in it. \
@@ -53,7 +53,7 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let Team { owner, group, .. } = &args.team;
     println!("Granted {path} to {owner}:{group}");
     let store = StoreUri::parse(&fs.status(path).await?.ufs_path);
-    if store.is_ok_and(|store| matches!(store.scheme, Scheme::Local | Scheme::Hdfs | Scheme::Ofs)) {
+    if store.is_ok_and(|store| store.scheme.has_modes()) {
         eprintln!(
             "The store of {path} has its own owners and modes, which still apply to the files in it. \
              Change them with `goosefs fs chown -R` and `goosefs fs chmod -R`."
