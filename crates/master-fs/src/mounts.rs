@@ -57,10 +57,8 @@ impl FileSystem {
         // On a secured cluster, a new namespace must not expose its store to every user.
         let create = if self.shared().config.security.is_required() { Op::CreatePrivateMount } else { Op::CreateMount };
         self.submit_after(probed, principal, operation, create(CreateMount { name, spec })).await?;
-        // The namespace exists even if this fails. The background check then corrects any difference.
-        if let Ok(mount) = self.mount_named(&request.name).await {
-            crate::capabilities::record(self, mount.id).await.ok();
-        }
+        // The namespace exists even if this fails. The background check or the next leader then adds the record.
+        crate::capabilities::record_missing(self).await.ok();
         Ok(())
     }
 

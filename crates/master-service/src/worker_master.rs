@@ -283,6 +283,7 @@ impl WorkerMaster for WorkerService {
         let session = self.require_session(&request)?;
         let mount = self.mount_of(MountId(request.into_inner().mount)).await?;
         let secrets = self.stores.unseal(&mount).map_err(Error::from)?;
+        let quirks = self.stores.quirks(&mount);
         let sessions = self.sessions.lock();
         let key = sessions.authenticated(&session);
         let key =
@@ -299,7 +300,7 @@ impl WorkerMaster for WorkerService {
             path: mount.path.as_str().to_owned(),
             cache_share: mount.share.map(convert::cache_share::to_wire),
             revision: mount.store_capabilities().revision,
-            quirks: mount.store_capabilities().quirks.bits(),
+            quirks: quirks.bits(),
         }))
     }
 

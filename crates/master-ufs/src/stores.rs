@@ -82,6 +82,15 @@ impl Stores {
         })
     }
 
+    /// Returns the recorded quirks of a mount, and those that this master has yet to record.
+    pub fn quirks(&self, mount: &Mount) -> Quirks {
+        let recorded = mount.store_capabilities();
+        let stores = self.open.lock();
+        let open = stores.get(&mount.id).filter(|open| open.revision == Some(recorded.revision));
+        let learned = open.and_then(|open| open.store.learned_quirks());
+        recorded.quirks.union(learned.map_or(Quirks::NONE, ufs::LearnedQuirks::get))
+    }
+
     /// Adds quirks that another server has learned, unless the mount's settings have another revision.
     pub fn add_quirks(&self, id: MountId, revision: u32, quirks: Quirks) {
         if let Ok(open) = self.open_store(id)
