@@ -239,6 +239,7 @@ impl Bucket {
     }
 
     async fn put_marker_with(&self, dir: &Key, headers: &http::HeaderMap) -> Result<(), UfsError> {
+        self.check_parents(Verb::MakeDir, dir).await?;
         let call = self.call(Verb::MakeDir, Method::PUT, dir).headers(&self.options.marker_headers()).headers(headers);
         // Buckets with Object Lock require a checksum even for an empty body.
         part::PartBuffer::new(None).take().attach(call).send().await.map(drop)

@@ -86,6 +86,32 @@ def test_a_multipart_object_is_renamed_although_the_store_rejects_its_etag(bucke
     assert bucket.contents() == {"new": b"x" * MIB}
 
 
+def test_nothing_is_written_below_an_outside_file(bucket, proxy, cluster, s3):
+    bucket.put_many({"q/a/old": b"x", "source": b"x"})
+    cluster.cli("fs", "ls", "-R", "/data")
+    upload = Upload(s3, "q/a/parts").put(1, b"x")
+    bucket.delete("q/a/old")
+    proxy.directories.clear()
+    bucket.put("q", b"outside")
+    with fails("InvalidRequest"):
+        s3.put_object(Bucket="data", Key="q/a/x", Body=b"x")
+    with fails("InvalidRequest"):
+        upload.complete()
+    assert cluster.run("fs", "mv", "/data/source", "/data/q/a/moved").returncode != 0
+    assert cluster.run("fs", "mkdir", "/data/q/a/dir").returncode != 0
+    assert not proxy.requests(("PutObject", "CopyObject", "CompleteMultipartUpload"))
+    assert bucket.contents() == {"q": b"outside", "source": b"x"}
+
+
+def test_deleting_a_directory_spares_a_file_that_has_taken_its_name(bucket, proxy, cluster):
+    cluster.cli("fs", "mkdir", "/data/q")
+    bucket.delete("q/")
+    proxy.directories.clear()
+    bucket.put("q", b"outside")
+    cluster.cli("fs", "rm", "-R", "/data/q")
+    assert not proxy.requests(("DeleteObject", "DeleteObjects"))
+
+
 def test_a_name_that_the_store_would_alter_is_refused(bucket, cluster):
     assert names(cluster, "/data") == []
     done = cluster.run("fs", "mkdir", "/data/a\\b")

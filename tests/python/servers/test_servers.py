@@ -6,6 +6,7 @@ import random
 import shutil
 import sqlite3
 
+import botocore.exceptions
 import pytest
 
 from freshness.lake import Lake
@@ -96,6 +97,17 @@ def test_a_file_takes_the_name_of_a_removed_directory(bucket, mount):
         (mount / name).write_bytes(b"file")
     assert bucket.contents() == {"moved": b"file", "new/a/b": b"x", "removed": b"file"}
     assert "new/empty/" in bucket.keys()
+
+
+def test_an_outside_file_survives_a_write_below_its_name(cluster, bucket, s3):
+    cluster.cli("fs", "mkdir", "/data/q")
+    bucket.delete("q/")
+    bucket.put("q", b"outside")
+    # Only some servers can hold both.
+    with contextlib.suppress(botocore.exceptions.ClientError):
+        s3.put_object(Bucket="data", Key="q/x", Body=b"x")
+    cluster.run("fs", "mkdir", "/data/q/dir")
+    assert "q" in bucket.keys() and bucket.get("q") == b"outside"
 
 
 def test_listings_resume_anywhere_among_names_that_sort_next_to_a_slash(cluster, bucket, s3):

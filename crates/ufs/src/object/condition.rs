@@ -48,6 +48,9 @@ impl Call<'_> {
     /// Sends the request with `condition` on its target. If the store is known to lack the condition, or may ignore it,
     /// the caller must check the version first.
     pub async fn send_if(&self, mutation: Mutation, condition: &Condition) -> Result<Response<Bytes>, UfsError> {
+        if mutation != Mutation::Delete {
+            self.bucket.check_parents(self.verb, self.key).await?;
+        }
         let Some(quirk) = mutation.quirk(condition).filter(|quirk| !self.bucket.has(*quirk)) else {
             return self.send().await;
         };

@@ -12,7 +12,7 @@ use crate::layered::RequestCost;
 use crate::store::Condition;
 use crate::version::ObjectVersion;
 use futures::future::{BoxFuture, try_join_all};
-use types::Quirk;
+use types::{Quirk, Reason};
 
 const REQUESTS_IN_FLIGHT: usize = 16;
 /// A tree with more empty directories is left to the store's own cleanup.
@@ -38,6 +38,29 @@ impl Bucket {
     pub(super) async fn is_missing_directory(&self, key: &Key) -> Result<bool, UfsError> {
         Ok(self.is_real_directory(key.as_str()) && Box::pin(self.send_head(Verb::Delete, key)).await?.is_none())
     }
+
+    /// Fails if a file has the name of a parent of `key`. A write would turn that file into a directory.
+    ///
+    /// Cost: with real directories, one HEAD request, and two more for each missing parent.
+    pub(super) async fn check_parents(&self, verb: Verb, key: &Key) -> Result<(), UfsError> {
+        // For a marker, the first name is its own.
+        let mut rest = key.as_str();
+        while self.has(Quirk::RealDirectories)
+            && let Some((name, _)) = rest.rsplit_once('/')
+            && !name.is_empty()
+        {
+            let dir = Key::unchecked(&format!("{name}/"));
+            if Box::pin(self.send_head(verb, &dir)).await?.is_some() {
+                break;
+            }
+            let file = Key::unchecked(name);
+            if Box::pin(self.send_head(verb, &file)).await?.is_some() {
+                return Err(self.error(verb, key, Failure::NotDirectory));
+            }
+            rest = name;
+        }
+        Ok(())
+    }
 }
 
 impl ObjectStore {
@@ -48,7 +71,7 @@ impl ObjectStore {
         bucket.check_key_length(Verb::Copy, to)?;
         if !bucket.has(Quirk::RealDirectories) {
             match Box::pin(copy::copy(self, &from, |found| source.check(found), to, &Condition::Absent)).await {
-                Err(error) if matches!(error.failure(), Failure::BadRequest { .. } | Failure::NotFound) => {}
+                Err(error) if may_be_about_a_directory(&error) => {}
                 outcome => return outcome,
             }
         }
@@ -118,4 +141,9 @@ impl ObjectStore {
     async fn remove_directory(&self, dir: &Key) -> Result<(), UfsError> {
         self.policy.publish(Verb::Delete, dir, RequestCost::Metadata, || self.bucket.delete(dir, None)).await
     }
+}
+
+/// Returns whether a copy may have failed because its source is a real directory, and not an archived or locked marker.
+fn may_be_about_a_directory(error: &UfsError) -> bool {
+    matches!(error.failure(), Failure::BadRequest { .. } | Failure::NotFound) && error.reason() == Reason::Other
 }
