@@ -60,6 +60,18 @@ def test_an_append_is_sent_whole_where_parts_cannot_be_copied(cluster, mount, bu
     quirks.wait_until_recorded(cluster, "no-part-copy")
 
 
+@pytest.mark.parametrize("length", [0, 6 * MIB], ids=["new", "appended"])
+def test_a_mount_sends_its_bytes_again_after_a_conflict(mount, bucket, proxy, append, length):
+    base = content(length)
+    tail = content(9 * MIB, 1)
+    if base:
+        bucket.put("log", base)
+    conflicts = quirks.conflict_once(proxy)
+    append(mount, tail)
+    assert bucket.get("log") == base + tail
+    assert len(conflicts.requests) == 1
+
+
 @pytest.mark.moto
 def test_an_append_with_a_lost_response_is_applied_once(mount, bucket, proxy, append):
     base = content(6 * MIB)

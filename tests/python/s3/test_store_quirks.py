@@ -18,17 +18,6 @@ AT = {"Bucket": "data", "Key": "k"}
 SMALL_PARTS = ["--attribute", "fs.s3a.multipart.size=5M"]
 
 
-def conflict_once(proxy):
-    """Refuses every completion of the first upload."""
-    uploads = []
-
-    def is_first(request):
-        uploads.append(request.query["uploadId"])
-        return uploads[-1] == uploads[0]
-
-    return proxy.refuse("CompleteMultipartUpload", where=is_first, status=409, code="ConditionalRequestConflict")
-
-
 @pytest.mark.minio
 def test_an_unquoted_condition_still_protects_an_outside_write(s3, bucket, proxy):
     quirks.match_only_unquoted_etags(proxy)
@@ -101,7 +90,7 @@ def test_a_rename_survives_a_conflict_and_a_store_without_part_copies(start_clus
     data = os.urandom(41 * MIB)
     bucket.put("a", data)
     cluster = start_cluster(flags=SMALL_PARTS)
-    conflicts = conflict_once(proxy)
+    conflicts = quirks.conflict_once(proxy)
     cluster.cli("fs", "mv", "/data/a", "/data/b")
     assert len(conflicts.requests) == 1
     proxy.clear()
@@ -115,7 +104,7 @@ def test_a_rename_survives_a_conflict_and_a_store_without_part_copies(start_clus
 
 def test_a_persist_starts_a_new_upload_after_a_conflict(start_cluster, connect, bucket, proxy):
     data = os.urandom(9 * MIB)
-    conflicts = conflict_once(proxy)
+    conflicts = quirks.conflict_once(proxy)
     connect(start_cluster(flags=["--wPolicy", "5"])).client().put_object(**AT, Body=data)
     eventually(lambda: bucket.contents() == {"k": data} and not bucket.open_uploads(), 60, "the second upload")
     assert len(conflicts.requests) == 1
@@ -123,14 +112,26 @@ def test_a_persist_starts_a_new_upload_after_a_conflict(start_cluster, connect, 
 
 def test_a_conflict_makes_a_client_send_its_object_again(s3, bucket, proxy):
     data = os.urandom(9 * MIB)
-    with conflict_once(proxy) as conflicts, fails("SlowDown"):
+    with quirks.conflict_once(proxy) as conflicts, fails("SlowDown"):
         s3.put_object(**AT, Body=data, IfNoneMatch="*")
     assert len(conflicts.requests) == 1
-    with conflict_once(proxy) as conflicts, fails("PreconditionFailed"):
+    with quirks.conflict_once(proxy) as conflicts, fails("ConditionalRequestConflict"):
         Upload(s3, "k").put(1, b"part").complete(IfNoneMatch="*")
     assert len(conflicts.requests) == 1
     s3.put_object(**AT, Body=data, IfNoneMatch="*")
     assert bucket.get("k") == data
+
+
+@pytest.mark.minio
+def test_a_completion_that_loses_to_an_outside_write_is_no_conflict(s3, bucket, proxy):
+    upload = Upload(s3, "k").put(1, b"ours")
+    with concurrent.futures.ThreadPoolExecutor() as pool, proxy.hold("CompleteMultipartUpload") as held:
+        completion = pool.submit(upload.complete, IfNoneMatch="*")
+        held.wait()
+        bucket.put("k", b"outside")
+    with fails("PreconditionFailed"):
+        completion.result()
+    assert bucket.get("k") == b"outside"
 
 
 @pytest.mark.minio

@@ -32,6 +32,17 @@ def refuse_part_copies(proxy):
     return proxy.refuse("UploadPartCopy", status=400, code="NotImplemented")
 
 
+def conflict_once(proxy):
+    """Refuses every completion of the first upload."""
+    uploads = []
+
+    def is_first(request):
+        uploads.append(request.query["uploadId"])
+        return uploads[-1] == uploads[0]
+
+    return proxy.refuse("CompleteMultipartUpload", where=is_first, status=409, code="ConditionalRequestConflict")
+
+
 def require_equal_parts(proxy):
     """As R2 does, at the completion."""
     uploads = {}

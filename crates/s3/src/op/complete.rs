@@ -76,7 +76,10 @@ async fn complete(call: &Call, target: &Location, id: &str, listed: &[dto::Compl
     let layout = layout_of(&parts, composite);
     let receipt = Receipt { etag: multipart_etag(listed), checksum, upload: Some(id.to_owned()), layout };
     if upload.is_relayed {
-        return join_in_store(call, upload, &parts, sink, receipt).await;
+        return match join_in_store(call, upload, &parts, sink, receipt).await {
+            Err(error) => Err(Box::pin(distinguish_conflict(call, target, error)).await),
+            joined => joined,
+        };
     }
     let entry = sink.commit(call, receipt).await?;
     upload.remove_completed(call, None).await;
@@ -119,6 +122,15 @@ async fn join_in_store(
         Err(_) => {}
     }
     committed
+}
+
+/// Reports a failed precondition as a conflict if the condition still holds. A client that is wrongly told that the
+/// object exists would never send it again.
+async fn distinguish_conflict(call: &Call, target: &Location, error: S3Error) -> S3Error {
+    if *error.code() == S3ErrorCode::PreconditionFailed && conditions::for_write(call, target).await.is_ok() {
+        return s3_error!(ConditionalRequestConflict, "a concurrent request voided the upload; start a new one");
+    }
+    error
 }
 
 fn combine_checksums(algorithm: Option<Algorithm>, parts: &[Part]) -> S3Result<Option<Checksum>> {
