@@ -15,6 +15,8 @@ from stores.azure import ACCOUNT, ACCOUNT_KEY, KEY_FLAGS, azure_flags, sas_token
 pytestmark = pytest.mark.full
 
 LARGE = random.Random(0).randbytes(9 * MIB)
+EMOJI = "\N{GOAT}"
+FULL_WIDTH = "\N{FULLWIDTH LEFT PARENTHESIS}"
 
 
 def sas_flags(token):
@@ -190,6 +192,13 @@ def test_a_delete_works_without_batches_and_names_a_lease(cluster, container, fr
     front.refuse(where=component("batch"), code="AuthorizationPermissionMismatch")
     assert "lease" in cluster.run("fs", "rm", "-R", "/data/d").stderr
     assert container.keys() == ["d/b"]
+
+
+def test_no_name_is_lost_where_utf16_order_differs_at_a_page_boundary(cluster, container):
+    # Every response is also in byte order, because the two kinds of name never share one.
+    names = [f"d/{EMOJI}{number:03}" for number in range(1000)] + [f"d/{FULL_WIDTH}"]
+    container.put_many(dict.fromkeys(names, b""))
+    assert len(cluster.cli("fs", "ls", "/data/d").splitlines()) == len(names)
 
 
 def test_a_name_that_azure_would_alter_is_refused(container, s3, mount):

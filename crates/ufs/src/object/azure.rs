@@ -9,6 +9,7 @@ pub(super) mod copy;
 mod headers;
 pub(super) mod hierarchy;
 pub(super) mod list;
+pub(super) mod order;
 mod transport;
 
 pub(super) use transport::BlobTransport;

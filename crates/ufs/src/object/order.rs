@@ -46,6 +46,13 @@ impl Bucket {
             Order::Bytes
         }
     }
+
+    /// Makes all later listings select each page from the whole listing.
+    pub(super) fn distrust_order(&self) {
+        if !self.known_order.is_arbitrary.swap(true, Ordering::Relaxed) {
+            tracing::warn!(uri = %self.uri, "the under store does not sort listings; large ones will be slow");
+        }
+    }
 }
 
 impl Listing<'_> {
@@ -58,8 +65,8 @@ impl Listing<'_> {
             }
             if run.is_sorted_by(|a, b| compare(&a.key, &b.key).is_le()) {
                 self.bucket.learn(Quirk::UnorderedListings);
-            } else if !self.bucket.known_order.is_arbitrary.swap(true, Ordering::Relaxed) {
-                tracing::warn!(uri = %self.bucket.uri, "the under store does not sort listings; large ones will be slow");
+            } else {
+                self.bucket.distrust_order();
             }
         }
     }

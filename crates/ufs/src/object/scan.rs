@@ -58,6 +58,12 @@ impl Bucket {
                 (Order::Arbitrary, _) => Box::pin(listing.unsorted_page(after, limit)),
             };
             let page = page.await?;
+            if self.provider.protocol == Protocol::Blob
+                && self.order() != Order::Arbitrary
+                && Box::pin(azure::order::may_lack_keys(&listing, after, &page)).await?
+            {
+                self.distrust_order();
+            }
             // The responses may have revealed another order, which happens at most twice.
             if self.order() == order {
                 return Ok(page);
@@ -121,7 +127,11 @@ impl Listing<'_> {
 
     /// Returns the first few entries in the store's own order.
     pub async fn first_entries(&self) -> Result<Vec<ObjectVersion>, UfsError> {
-        let mut position = Position::Start;
+        self.entries_from(Position::Start).await
+    }
+
+    /// Returns a few entries from `position` on, in the store's own order.
+    pub async fn entries_from(&self, mut position: Position) -> Result<Vec<ObjectVersion>, UfsError> {
         loop {
             let Response { entries, next } = self.request(&position, 1).await?;
             match next {
