@@ -36,10 +36,12 @@ class IdentityServer(Proxy):
             case "AssumeRole":
                 signature = Signature(method, target, headers, "x-amz-")
                 assert signature.is_valid_for_aws("sts")
+                token = None if signature.key_id == "user" else f"token-{signature.key_id}"
+                assert headers["x-amz-security-token"] == token
                 assert headers["x-amz-content-sha256"] == hashlib.sha256(body).hexdigest()
-                return sts_response(f"{signature.key_id}.{role}{form.get('ExternalId', '')}")
+                return sts_response("AssumeRole", f"{signature.key_id}_assuming_{role}{form.get('ExternalId', '')}")
             case "AssumeRoleWithWebIdentity":
-                return sts_response(f"{form['WebIdentityToken']}.{role}")
+                return sts_response("AssumeRoleWithWebIdentity", f"{form['WebIdentityToken']}.{role}")
             case "AssumeRoleWithOIDC":
                 document = {"Credentials": temporary_key(f"{form['OIDCToken']}.{role}")}
             case "credentials":
@@ -76,9 +78,10 @@ def temporary_key(key_id):
     return {"Code": "Success", "AccessKeyId": key_id, "Expiration": expiry().isoformat()} | secrets | tokens
 
 
-def sts_response(key_id):
+def sts_response(action, key_id):
     fields = "".join(f"<{name}>{value}</{name}>" for name, value in temporary_key(key_id).items())
-    return 200, [], f'<Response xmlns="urn:sts"><Credentials>{fields}</Credentials></Response>'.encode()
+    result = f"<{action}Result><Credentials>{fields}</Credentials></{action}Result>"
+    return 200, [], f'<{action}Response xmlns="urn:sts">{result}</{action}Response>'.encode()
 
 
 def oauth_token(name):

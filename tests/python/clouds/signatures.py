@@ -55,7 +55,8 @@ class Signature:
         context = oss.SigningContext("oss", self.region, bucket, key, request, credentials, self.time)
         context.additional_headers = set(self.fields.get("AdditionalHeaders", "").split(";"))
         oss_signer.SignerV4().sign(context)
-        return request.headers["authorization"] == self.headers["authorization"]
+        # A space may follow each comma.
+        return request.headers["authorization"] == self.headers["authorization"].replace(", ", ",")
 
     def _text_headers(self):
         return {name.lower(): value.encode("latin-1").decode() for name, value in self.headers.items()}

@@ -5,12 +5,13 @@ import json
 
 import pytest
 
-from clouds.identity import expiry
+from clouds.identity import expiry, sts_response
 from clouds.vendors import S3, Gcs, Oss
 
 USER = "aws_access_key_id = user\naws_secret_access_key = secret-user\n"
 WORK = "[profile work]\n"
-ROLE = WORK + "role_arn = role/lake\n"
+ARN = "role_arn = arn:aws:iam::123456789012:role"
+ROLE = f"{WORK}{ARN}/lake\n"
 SSO = "sso_account_id = 1\nsso_role_name = lake\n[sso-session corp]\nsso_region = us-east-1\nsso_start_url = https://sso.test\n"
 
 
@@ -72,10 +73,10 @@ def refusal(cluster, vendor, *flags):
 
 PROFILES = {
     "user": WORK + USER,
-    "user.lake": f"{ROLE}source_profile = work\n{USER}",
-    "user.hop.lake7": f"{ROLE}source_profile = hop\nexternal_id = 7\n"
-    f"[profile hop]\nrole_arn = role/hop\nsource_profile = default\n[default]\n{USER}",
-    "pod.lake": f"{ROLE}credential_source = EcsContainer",
+    "user_assuming_lake": f"{ROLE}source_profile = work\n{USER}",
+    "user_assuming_hop_assuming_lake77": f"{ROLE}source_profile = hop\nexternal_id = 77\n"
+    f"[profile hop]\n{ARN}/hop\nsource_profile = default\n[default]\n{USER}",
+    "pod_assuming_lake": f"{ROLE}credential_source = EcsContainer",
     "jwt.lake": f"{ROLE}web_identity_token_file = HOME/jwt",
     "sso.lake": f"{WORK}sso_session = corp\n{SSO}",
     "pod": f"{WORK}region = us-east-1",
@@ -86,7 +87,7 @@ BROKEN_PROFILES = {
     "loop": f"{ROLE}source_profile = work",
     "gives no key": f"{ROLE}source_profile = default\n[default]",
     "needs either": ROLE,
-    "AccessDenied": f"{WORK}role_arn = role/denied\ncredential_source = EcsContainer",
+    "AccessDenied": f"{WORK}{ARN}/denied\ncredential_source = EcsContainer",
     "lacks aws_secret_access_key": f"{WORK}aws_access_key_id = user",
     "SSO session not found": f"{WORK}sso_session = other\n{SSO}",
     "credential_process": f"{WORK}credential_process = true",
@@ -103,6 +104,22 @@ def test_a_profile_gives_its_own_identity(cluster, home, caller):
 def test_a_broken_profile_does_not_act_with_the_containers_role(cluster, home, reason):
     (home / "config").write_text(BROKEN_PROFILES[reason])
     assert reason in refusal(cluster, S3)
+
+
+def test_a_role_is_requested_again_with_the_time_of_the_token_service(cluster, identity, home):
+    (home / "config").write_text(PROFILES["user_assuming_lake"])
+
+    def is_skewed(request):
+        return not request.headers["x-amz-date"].startswith("2000")
+
+    with identity.respond(where=is_skewed, status=403, headers={"Date": "Sat, 01 Jan 2000 00:00:00 GMT"}):
+        assert callers(cluster, S3) == {"user_assuming_lake"}
+
+
+def test_an_empty_key_from_the_token_service_is_an_error(cluster, identity, home):
+    (home / "config").write_text(PROFILES["jwt.lake"].replace("HOME", str(home)))
+    with identity.compute(None, lambda _: sts_response("AssumeRoleWithWebIdentity", "")):
+        assert "returned no key" in refusal(cluster, S3)
 
 
 def test_an_expired_key_is_named_and_its_replacement_is_used_at_once(cluster, home):

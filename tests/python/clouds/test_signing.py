@@ -1,6 +1,8 @@
 """Requests recover from a wrong clock or region, and follow the settings of AWS's SDKs."""
 
+import contextlib
 import datetime
+import email.utils
 import os
 import shutil
 import ssl
@@ -9,8 +11,13 @@ import subprocess
 import pytest
 from goosefs import WriteType
 
+from blob.data_lake import URI, DataLake
+from chdfs.accelerated import AcceleratedBucket
 from clouds.vendors import S3, Gcs, Oss
 from conftest import eventually
+from spark.connectors import namespace_flags
+from stores.azure import azure_flags
+from stores.proxy import Proxy
 from stores.s3 import Bucket, Server
 
 
@@ -27,7 +34,7 @@ def refused(store):
 
 @pytest.mark.parametrize(
     ("vendor", "minutes", "warning"),
-    [(S3, 20, "20 min behind"), (Gcs, -30, "30 min ahead"), (Oss, 40, "40 min behind")],
+    [(S3, 20, "20 min behind"), (Gcs, -30, "30 min ahead")],
 )
 def test_a_wrong_clock_is_corrected_and_reported(cluster, vendor, minutes, warning):
     with vendor() as store:
@@ -41,6 +48,41 @@ def test_a_wrong_clock_is_corrected_and_reported(cluster, vendor, minutes, warni
         store.skew = datetime.timedelta()
         read_and_write(cluster, store, "third")
         eventually(lambda: warning not in cluster.cli("fsadmin", "doctor", "servers"))
+
+
+@pytest.fixture(params=["oss", "cos", "azure"])
+def uncorrected(request, cluster, tmp_path):
+    """A store at /data whose signatures always have the host's time."""
+    with contextlib.ExitStack() as stack:
+        match request.param:
+            case "oss":
+                store = stack.enter_context(Oss())
+                arguments = [store.uri, *store.flags()]
+            case "cos":
+                bucket = stack.enter_context(AcceleratedBucket(tmp_path))
+                store = stack.enter_context(Proxy(bucket.server_port))
+                arguments = ["cosn://lake-1250000000", *namespace_flags("cosn", store.server_port)]
+            case "azure":
+                store = stack.enter_context(DataLake())
+                arguments = [URI, *azure_flags(store.endpoint)]
+        cluster.cli("ns", "create", "data", *arguments)
+        yield store
+
+
+def test_a_wrong_clock_that_cannot_be_corrected_is_named(cluster, uncorrected):
+    def refuse(_):
+        date = datetime.datetime.now(datetime.UTC) + datetime.timedelta(minutes=40)
+        headers = {"Date": email.utils.format_datetime(date, True), "x-ms-error-code": "AuthenticationFailed"}
+        return 403, list(headers.items()), b""
+
+    cluster.client().write_file("/data/file", b"content", write_type=WriteType.Through)
+    for operation, command in [(None, ["stat", "/data/other"]), ("GetObject", ["cat", "/data/file"])]:
+        with uncorrected.compute(operation, refuse):
+            assert "the clock of this host is 40 min behind the store" in cluster.run("fs", *command).stderr
+            eventually(lambda: "clock is 40 min behind" in cluster.cli("fsadmin", "doctor", "servers"))
+    cluster.cli("fs", "mkdir", "/data/other")
+    assert cluster.cli("fs", "cat", "/data/file") == "content"
+    eventually(lambda: "clock" not in cluster.cli("fsadmin", "doctor", "servers"))
 
 
 def test_a_denial_with_a_wrong_date_does_not_affect_other_requests(cluster):

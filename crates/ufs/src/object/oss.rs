@@ -3,10 +3,11 @@
 use super::options::BucketOptions;
 use super::provider::Provider;
 use super::s3::{Address, Credential, endpoint_url, host_of, is_local, service_url};
-use super::sign::{Region, Signer, SigningTransport, Variant};
+use super::sign::{Signer, SigningTransport};
 use super::{ObjectStore, credential, network};
 use crate::error::UfsError;
 use crate::property::{Properties, Setting};
+use reqsign_aliyun_oss::{RequestSigner, SigningVersion};
 
 impl ObjectStore {
     /// Opens an OSS bucket without sending a request. Fails on unusable settings.
@@ -20,10 +21,9 @@ impl ObjectStore {
         let network =
             network::client(&address.url, options.proxy.as_ref()).map_err(|reason| properties.refuse(reason))?;
         let key = Credential::from_properties(properties)?;
-        let keys = key.as_ref().map_or_else(|| credential::alibaba(credential::context(&network)), credential::fixed);
-        let path_prefix = if address.is_path_style { String::new() } else { format!("/{}", uri.bucket) };
-        let region = Region::new(&address.region, &address.url);
-        let signer = Signer::V4 { keys: Some(keys), variant: Variant::Oss { path_prefix }, region };
+        let keys = credential::alibaba(credential::context(&network), key.as_ref());
+        let signer = RequestSigner::new(&uri.bucket).with_region(address.region.as_str());
+        let signer = Signer::Oss { keys, signer: signer.with_signing_version(SigningVersion::V4) };
         address.open(uri, SigningTransport { network, signer, options }, key.as_ref())
     }
 }

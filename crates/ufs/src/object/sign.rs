@@ -1,7 +1,6 @@
 //! Signs every request to a bucket, so that OpenDAL's requests and ours share one credential and its refresh.
 
 mod azure;
-mod cos;
 mod recover;
 mod region;
 #[cfg(test)]
@@ -19,6 +18,7 @@ use http::{HeaderMap, HeaderValue, Request, Response, request};
 use opendal::raw::Operation;
 use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport, HttpTransporter, Result};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqsign_core::SignRequest;
 use reqsign_core::time::Timestamp;
 use std::sync::Arc;
 
@@ -34,6 +34,10 @@ pub(super) enum Signer {
         region: Region,
     },
     Tencent(Arc<KeyCache<reqsign_tencent_cos::Credential>>),
+    Oss {
+        keys: Arc<KeyCache<reqsign_aliyun_oss::Credential>>,
+        signer: reqsign_aliyun_oss::RequestSigner,
+    },
     Google(Arc<KeyCache<reqsign_google::Token>>),
     Azure {
         keys: Arc<KeyCache<reqsign_azure_storage::Credential>>,
@@ -67,11 +71,19 @@ impl Signer {
             }
             Signer::Tencent(keys) => {
                 let key = keys.get().await.map_err(no_key)?;
-                cos::sign(parts, &key, attempt.time)
+                // Buckets in strict signature mode require a signed Host.
+                insert_host(parts);
+                reqsign_tencent_cos::RequestSigner::new().sign_request(keys.context(), parts, Some(&key), None).await
+            }
+            Signer::Oss { keys, signer } => {
+                let key = keys.get().await.map_err(no_key)?;
+                // Otherwise the signature's list of additional headers could be empty.
+                insert_host(parts);
+                signer.sign_request(keys.context(), parts, Some(&key), None).await
             }
             Signer::Azure { keys, container } => {
                 let key = keys.get().await.map_err(no_key)?;
-                Box::pin(azure::sign(keys.context(), parts, &key, container, attempt.time)).await
+                Box::pin(azure::sign(keys.context(), parts, &key, container)).await
             }
             Signer::Google(keys) => {
                 let token = keys.get().await.map_err(no_key)?;
@@ -83,13 +95,19 @@ impl Signer {
         signed.map_err(|error| Error::new(ErrorKind::PermissionDenied, UNSIGNED).set_source(error))
     }
 
-    /// Returns the store's clock if signatures use the time of their [`Attempt`].
+    /// Returns whether signatures use the time of their [`Attempt`]. reqsign's other signers read the host's clock.
+    fn takes_time(&self) -> bool {
+        matches!(self, Signer::V4 { keys: Some(_), .. })
+    }
+
+    /// Returns the store's clock if signatures have a time.
     fn clock(&self) -> Option<&Arc<StoreClock>> {
         match self {
             Signer::Anonymous | Signer::V4 { keys: None, .. } | Signer::Google(_) => None,
             Signer::Azure { keys, .. } => Some(keys.clock()),
             Signer::V4 { keys: Some(keys), .. } => Some(keys.clock()),
             Signer::Tencent(keys) => Some(keys.clock()),
+            Signer::Oss { keys, .. } => Some(keys.clock()),
         }
     }
 
@@ -102,6 +120,7 @@ impl Signer {
             Signer::Anonymous | Signer::V4 { keys: None, .. } => 0,
             Signer::V4 { keys: Some(keys), .. } => keys.generation(),
             Signer::Tencent(keys) => keys.generation(),
+            Signer::Oss { keys, .. } => keys.generation(),
             Signer::Google(keys) => keys.generation(),
             Signer::Azure { keys, .. } => keys.generation(),
         }
@@ -113,6 +132,7 @@ impl Signer {
             Signer::Anonymous | Signer::V4 { keys: None, .. } => false,
             Signer::V4 { keys: Some(keys), .. } => keys.replace(generation).await,
             Signer::Tencent(keys) => keys.replace(generation).await,
+            Signer::Oss { keys, .. } => keys.replace(generation).await,
             Signer::Google(keys) => keys.replace(generation).await,
             Signer::Azure { keys, .. } => keys.replace(generation).await,
         }
@@ -140,6 +160,9 @@ impl HttpTransport for SigningTransport {
         if recover::is_refusal(response.status()) {
             return Box::pin(self.recover(&request, attempt, response)).await;
         }
+        if let Some(clock) = self.signer.clock() {
+            clock.forget_refusal();
+        }
         Ok(response)
     }
 }
@@ -154,15 +177,15 @@ impl SigningTransport {
         if parts.extensions.get() == Some(&Operation::Read) {
             parts.headers.extend(self.options.customer_key.clone());
             // By default, OSS responds to a range past the end with the whole object.
-            if matches!(self.signer, Signer::V4 { variant: Variant::Oss { .. }, .. }) {
+            if matches!(self.signer, Signer::Oss { .. }) {
                 parts.headers.insert("x-oss-range-behavior", HeaderValue::from_static("standard"));
             }
         }
         if let Some(uri) = self.signer.s3_region().and_then(|region| region.relocate(&parts.uri, &attempt.region)) {
             parts.uri = uri;
         }
-        // A copy can carry over any bytes, as in Content-Disposition. Only GCS and OSS need them signed.
-        let signs_bytes = matches!(self.signer, Signer::V4 { variant: Variant::Gcs | Variant::Oss { .. }, .. });
+        // A copy can carry over any bytes, as in Content-Disposition. reqsign accepts only ASCII.
+        let signs_bytes = matches!(self.signer, Signer::V4 { variant: Variant::Gcs, .. });
         let all = parts.headers.iter().map(|(name, value)| (name.clone(), value.clone()));
         let (signable, unsignable): (HeaderMap, HeaderMap) =
             all.partition(|(_, value)| signs_bytes || value.to_str().is_ok());
@@ -176,15 +199,15 @@ impl SigningTransport {
 }
 
 /// Percent-encodes all but the unreserved characters of RFC 3986.
-pub(super) fn encode(text: &str) -> String {
+fn encode(text: &str) -> String {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
-fn insert_host(parts: &mut request::Parts) -> reqsign_core::Result<()> {
-    let host = HeaderValue::from_str(parts.uri.authority().map_or("", |host| host.as_str()))?;
-    parts.headers.insert(HOST, host);
-    Ok(())
+fn insert_host(parts: &mut request::Parts) {
+    if let Some(host) = parts.uri.authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok()) {
+        parts.headers.insert(HOST, host);
+    }
 }
 
 fn sensitive(text: &str) -> reqsign_core::Result<HeaderValue> {

@@ -1,21 +1,21 @@
-//! Assumes AWS roles. reqsign's providers can reach no token service other than Amazon's.
+//! Assumes AWS roles with reqsign's providers, at the token service that the SDK settings select.
 
 use super::aws_config::{AwsConfig, Section, amazon_endpoint};
+use super::chain::SigningKey;
 use crate::object::clock::ServerTime;
-use crate::object::fail::Redactor;
+use crate::object::fail::with_causes;
 use crate::object::s3::normalized_url;
-use crate::object::sign::{Variant, encode};
+use crate::object::sign::Variant;
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HOST};
-use http::{Request, Response, StatusCode};
-use reqsign_aws_v4::Credential;
-use reqsign_core::hash::hex_sha256;
+use http::header::{AUTHORIZATION, HOST};
+use http::{Request, Response, Uri};
+use reqsign_aws_v4::{self as aws, Credential};
 use reqsign_core::time::Timestamp;
-use reqsign_core::{Context, Error, ProvideCredential, Result};
-use types::Secret;
+use reqsign_core::{Context, Error, HttpSend, ProvideCredential, ProvideCredentialDyn, Result, Signer};
 
 /// Trust policies may test this name, so it must not change between releases.
 const SESSION_NAME_DEFAULT: &str = "reqsign";
+const GLOBAL_REGION: &str = "us-east-1";
 pub const TOKEN_FILE_VARIABLE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 
 /// The role and the web identity that environment variables name.
@@ -38,100 +38,123 @@ impl ProvideCredential for WebIdentityRole {
     }
 }
 
-/// A client of the Security Token Service. A role is given in the form of a profile.
-pub struct Sts<'a> {
-    context: &'a Context,
+/// The Security Token Service. A role is given in the form of a profile.
+///
+/// reqsign addresses only Amazon, so this is also the transport of its providers, which redirects their requests.
+#[derive(Debug)]
+pub struct Sts {
+    context: Context,
     endpoint: String,
     region: String,
+    /// The key that signs requests. A web identity needs none.
+    source: Option<Credential>,
 }
 
-impl<'a> Sts<'a> {
-    pub fn new(context: &'a Context, config: &AwsConfig, bucket_region: &str) -> Result<Sts<'a>> {
+impl Sts {
+    pub fn new(context: &Context, config: &AwsConfig, bucket_region: &str) -> Result<Sts> {
         let mut region = config.region().unwrap_or_else(|| bucket_region.to_owned());
         let regional = amazon_endpoint("sts", &region);
         let has_global = regional.ends_with(".com") && !region.starts_with("us-gov-");
         let endpoint = match config.endpoint("sts") {
             Some(endpoint) => normalized_url(&endpoint).map_err(Error::config_invalid)?,
             None if has_global && config.setting("sts_regional_endpoints").as_deref() == Some("legacy") => {
-                region = "us-east-1".to_owned();
+                region = GLOBAL_REGION.to_owned();
                 "https://sts.amazonaws.com".to_owned()
             }
             None => regional,
         };
-        Ok(Sts { context, endpoint, region })
+        Ok(Sts { context: context.clone(), endpoint, region, source: None })
     }
 
-    pub async fn assume(&self, role: &Section, source: &Credential) -> Result<Credential> {
-        let external_id = role.get("external_id").map(|id| format!("&ExternalId={}", encode(id)));
-        let form = form("AssumeRole", role) + external_id.as_deref().unwrap_or_default();
-        let mut response = self.send_signed(&form, source, Timestamp::now()).await?;
-        if response.status().is_client_error()
-            && let Some(time) = ServerTime::if_skewed(response.headers(), Timestamp::now())
-        {
-            response = self.send_signed(&form, source, time.now()).await?;
+    pub async fn assume(mut self, role: &Section, source: &Credential) -> Result<Credential> {
+        let key = aws::StaticCredentialProvider::new(&source.access_key_id, &source.secret_access_key);
+        let signer = Signer::new(Context::new(), key, aws::RequestSigner::new("sts", &self.region));
+        let mut provider = aws::AssumeRoleCredentialProvider::new(arn(role), signer)
+            .with_role_session_name(session_name(role))
+            .with_region(self.region.clone())
+            .with_regional_sts_endpoint();
+        if let Some(id) = role.get("external_id") {
+            provider = provider.with_external_id(id.clone());
         }
-        self.parse(&response, source.session_token.as_deref().unwrap_or_default())
+        if let Some(seconds) = duration_seconds(role)? {
+            provider = provider.with_duration_seconds(seconds);
+        }
+        self.source = Some(source.clone());
+        self.call(provider).await
     }
 
-    pub async fn assume_with_web_identity(&self, role: &Section, token_file: &str) -> Result<Credential> {
-        let token = self.context.file_read_as_string(token_file).await;
-        let token =
-            token.map_err(|error| Error::config_invalid(format!("cannot read {token_file}")).with_source(error))?;
-        let form = format!("{}&WebIdentityToken={}", form("AssumeRoleWithWebIdentity", role), encode(token.trim()));
-        let response = self.context.http_send_as_string(self.request(&form)?).await?;
-        self.parse(&response, token.trim())
+    pub async fn assume_with_web_identity(self, role: &Section, token_file: &str) -> Result<Credential> {
+        // The region only selects the address that is replaced, and reqsign refuses some that other stores use.
+        let mut provider = aws::AssumeRoleWithWebIdentityCredentialProvider::with_config(arn(role), token_file.into())
+            .with_role_session_name(session_name(role))
+            .with_region(GLOBAL_REGION.to_owned());
+        if let Some(seconds) = duration_seconds(role)? {
+            provider = provider.with_duration_seconds(seconds);
+        }
+        self.call(provider).await
     }
 
-    fn request(&self, form: &str) -> Result<Request<Bytes>> {
-        let request = Request::post(format!("{}/", self.endpoint))
-            .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
-            .header("x-amz-content-sha256", hex_sha256(form.as_bytes()));
-        Ok(request.body(Bytes::from(form.to_owned()))?)
+    async fn call(self, provider: impl ProvideCredential<Credential = Credential>) -> Result<Credential> {
+        let context = self.context.clone().with_http_send(self);
+        let key = provider.provide_credential_dyn(&context).await?;
+        // The chain would skip an empty key, and go on to another identity.
+        key.filter(|key| !key.is_empty()).ok_or_else(|| Error::unexpected("the token service returned no key"))
     }
 
-    async fn send_signed(&self, form: &str, key: &Credential, time: Timestamp) -> Result<Response<String>> {
-        let (mut parts, body) = self.request(form)?.into_parts();
+    /// Replaces the signature, which covers Amazon's address and the host's time, and sends the request.
+    async fn send_signed(
+        &self,
+        request: Request<Bytes>,
+        key: &Credential,
+        time: Timestamp,
+    ) -> Result<Response<String>> {
+        let (mut parts, body) = request.into_parts();
+        parts.headers.remove(AUTHORIZATION);
+        parts.headers.remove(HOST);
+        parts.headers.remove("x-amz-date");
         Variant::Sts.sign(&mut parts, key, &self.region, time)?;
         parts.headers.remove(HOST);
-        self.context.http_send_as_string(Request::from_parts(parts, body)).await
-    }
-
-    /// Extracts the key. An error does not repeat `sent_token`.
-    fn parse(&self, response: &Response<String>, sent_token: &str) -> Result<Credential> {
-        let document = roxmltree::Document::parse(response.body()).ok();
-        let field = |name: &str| {
-            let element = document.as_ref()?.descendants().find(|node| node.tag_name().name() == name)?;
-            element.text().map(|text| text.trim().to_owned())
-        };
-        let status = response.status();
-        if !status.is_success() {
-            let code = field("Code").unwrap_or_default();
-            let reason = format!("{code} {}", field("Message").as_ref().unwrap_or(response.body()));
-            let reason = Redactor::new([Secret::new(sent_token)]).redact(&reason);
-            let is_transient = status.is_server_error()
-                || status == StatusCode::TOO_MANY_REQUESTS
-                || matches!(code.as_str(), "Throttling" | "RequestLimitExceeded" | "IDPCommunicationError");
-            let message = format!("{} returned {status}: {reason}", self.endpoint);
-            return Err(Error::permission_denied(message).set_retryable(is_transient));
-        }
-        let required =
-            |name: &str| field(name).ok_or_else(|| Error::unexpected(format!("{} returned no {name}", self.endpoint)));
-        Ok(Credential {
-            access_key_id: required("AccessKeyId")?,
-            secret_access_key: required("SecretAccessKey")?,
-            session_token: Some(required("SessionToken")?),
-            expires_in: Some(required("Expiration")?.parse()?),
+        let response = self.context.http_send_as_string(Request::from_parts(parts, body)).await;
+        // reqsign drops the cause from its own error.
+        response.inspect_err(|error| {
+            let cause = with_causes(&error.to_string(), std::error::Error::source(error));
+            tracing::warn!(endpoint = %self.endpoint, %cause, "cannot reach the token service");
         })
     }
 }
 
-fn form(action: &str, role: &Section) -> String {
-    let session = role.get("role_session_name").map_or(SESSION_NAME_DEFAULT, String::as_str);
-    let mut form = format!("Action={action}&Version=2011-06-15&RoleSessionName={}", encode(session));
-    for (parameter, name) in [("RoleArn", "role_arn"), ("DurationSeconds", "duration_seconds")] {
-        form.extend(role.get(name).map(|value| format!("&{parameter}={}", encode(value))));
+impl HttpSend for Sts {
+    async fn http_send(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>> {
+        let url = format!("{}{}", self.endpoint, request.uri().path_and_query().map_or("/", |target| target.as_str()));
+        *request.uri_mut() = url.parse::<Uri>().map_err(|_| Error::config_invalid("the STS endpoint is invalid"))?;
+        let Some(key) = &self.source else { return self.context.http_send(request).await };
+        let mut response = self.send_signed(request.clone(), key, Timestamp::now()).await?;
+        if response.status().is_client_error()
+            && let Some(time) = ServerTime::if_skewed(response.headers(), Timestamp::now())
+        {
+            response = self.send_signed(request, key, time.now()).await?;
+        }
+        // A refusal may quote the request's headers.
+        if !response.status().is_success()
+            && let Some(token) = key.session_token.as_deref().filter(|token| !token.is_empty())
+        {
+            response = response.map(|body| body.replace(token, "(hidden)"));
+        }
+        Ok(response.map(Bytes::from))
     }
-    form
+}
+
+fn arn(role: &Section) -> String {
+    role.get("role_arn").cloned().unwrap_or_default()
+}
+
+fn session_name(role: &Section) -> String {
+    role.get("role_session_name").map_or(SESSION_NAME_DEFAULT, String::as_str).to_owned()
+}
+
+fn duration_seconds(role: &Section) -> Result<Option<u32>> {
+    let seconds = role.get("duration_seconds").map(|text| text.parse::<u32>()).transpose();
+    seconds.map_err(|_| Error::config_invalid("duration_seconds must be a whole number"))
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Repeats a request that the store refused for its time, its region or its key.
 //!
 //! Each cause is corrected at most once per request. Later requests adopt a time or region only after the store has
-//! accepted it, so a proxy with a wrong clock cannot break a working mount.
+//! accepted it, so a proxy with a wrong clock cannot break a working mount. If the signer cannot take another time, the
+//! refusal names the difference between the clocks.
 
 use super::{Attempt, Region, SigningTransport};
 use crate::object::clock::ServerTime;
@@ -13,6 +14,7 @@ use futures::stream;
 use http::header::RANGE;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use opendal::{Buffer, Error, ErrorKind, HttpBody, Result};
+use quick_xml::escape::escape;
 use serde::Deserialize;
 
 const REGION_CODES: [&str; 3] = ["AuthorizationHeaderMalformed", "IllegalLocationConstraintException", "InvalidRegion"];
@@ -21,6 +23,7 @@ const REGION_CODES: [&str; 3] = ["AuthorizationHeaderMalformed", "IllegalLocatio
 #[serde(default, rename_all = "PascalCase")]
 struct ErrorDocument {
     code: String,
+    message: String,
     region: Option<String>,
 }
 
@@ -42,7 +45,7 @@ impl SigningTransport {
         let mut has_new_region = false;
         let mut has_new_key = false;
         while is_refusal(response.status()) {
-            let refusal = self.read_refusal(request, &attempt, response).await?;
+            let mut refusal = self.read_refusal(request, &attempt, response).await?;
             let document: ErrorDocument = xml::parse("Error", refusal.body()).unwrap_or_default();
             let region = self.named_region(&refusal, &document, &attempt).await;
             let skewed = self.signer.clock().and_then(|_| ServerTime::if_skewed(refusal.headers(), attempt.time));
@@ -52,12 +55,24 @@ impl SigningTransport {
             if let Some(region) = region.as_ref().filter(|region| !has_new_region && **region != attempt.region) {
                 attempt.region.clone_from(region);
                 has_new_region = true;
-            } else if let Some(time) = skewed.filter(|_| server_time.is_none()) {
+            } else if let Some(time) = skewed.filter(|_| self.signer.takes_time() && server_time.is_none()) {
                 attempt.time = time.now();
                 server_time = Some(time);
             } else if blames_key && !has_new_key && self.signer.replace_key(attempt.key_generation).await {
                 has_new_key = true;
             } else {
+                if let Some((clock, time)) = self.signer.clock().zip(skewed)
+                    && !self.signer.takes_time()
+                    && matches!(refusal.status().as_u16(), 401 | 403)
+                {
+                    clock.record_refusal(time, request.uri().host().unwrap_or_default());
+                    let message = format!(
+                        "the clock of this host is {} the store; synchronise it. {}",
+                        time.skew(),
+                        document.message
+                    );
+                    *refusal.body_mut() = error_document(&document.code, &message);
+                }
                 return Ok(final_response(refusal, region));
             }
             // A live body cannot be sent twice, so a request without effect tests the correction.
@@ -135,8 +150,11 @@ fn region_header(headers: &HeaderMap) -> Option<String> {
 fn final_response(mut refusal: Response<Bytes>, region: Option<String>) -> Response<HttpBody> {
     if let Some(region) = region.filter(|_| refusal.status().is_redirection()) {
         let message = format!("the bucket is in region {region}, which this endpoint does not serve");
-        *refusal.body_mut() =
-            format!("<Error><Code>PermanentRedirect</Code><Message>{message}</Message></Error>").into();
+        *refusal.body_mut() = error_document("PermanentRedirect", &message);
     }
     refusal.map(|body| HttpBody::new(stream::iter([Ok(Buffer::from(body))]), None))
+}
+
+fn error_document(code: &str, message: &str) -> Bytes {
+    format!("<Error><Code>{}</Code><Message>{}</Message></Error>", escape(code), escape(message)).into()
 }
