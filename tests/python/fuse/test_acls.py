@@ -33,7 +33,7 @@ def root(shared):
 
 
 @pytest.fixture
-def start_user(start_process):
+def start_as(start_process):
     def start(mount, uid, gid=None):
         process = start_process(mount)
         process.become(uid, uid if gid is None else gid)
@@ -81,14 +81,14 @@ def test_names_without_accounts_survive_setfacl_copies_and_a_new_daemon(shared, 
     assert "No space" in mount.sh("! setfacl -m $(seq -s, -f u:%g:r 50000 50040) f 2>&1")
 
 
-def test_another_hosts_change_applies_to_the_next_open_of_a_cached_file(start_scratch, start_user):
+def test_another_hosts_change_applies_to_the_next_open_of_a_cached_file(start_scratch, start_as):
     mount = start_scratch(f"allow_other,{LONG_TIMEOUTS}")
     other = start_scratch()
     other.sh(f"chmod 755 .; echo data >f; chmod 600 f; setfacl -m u:{ANN}:r f")
-    ann = start_user(mount, ANN)
+    ann = start_as(mount, ANN)
     assert ann.read_file("f") == b"data\n"
     with fails(errno.EACCES):
-        start_user(mount, BOB, gid=0).read_file("f")
+        start_as(mount, BOB, gid=0).read_file("f")
     other.sh(f"setfacl -x u:{ANN} -m u:{BOB}:r f")
     with fails(errno.EACCES):
         ann.read_file("f")
@@ -108,12 +108,12 @@ def test_an_acl_that_is_set_during_a_write_survives_the_daemon_and_the_commit(st
     assert start_scratch().sh("cat f; echo new >f; getfacl -n f") == "data" + expected
 
 
-def test_acls_cost_no_master_requests(shared, start_scratch, start_user):
+def test_acls_cost_no_master_requests(shared, start_scratch, start_as):
     mount = start_scratch(f"allow_other,{LONG_TIMEOUTS}")
     start_scratch().sh(f"chmod 755 .; mkdir plain acl; touch plain/f acl/f; setfacl -R -m u:{ANN}:rX,o::0 acl")
     counts = []
     for path in ["plain/f", "acl/f"]:
-        ann = start_user(mount, ANN)
+        ann = start_as(mount, ANN)
         with master_calls(shared) as calls:
             for _ in range(10):
                 ann.stat(path)
@@ -125,14 +125,14 @@ def test_acls_cost_no_master_requests(shared, start_scratch, start_user):
 
 
 @pytest.mark.parametrize("grant", ["chgrp -R {}", "setfacl -R -m group:{}:rwX"], ids=["owning", "named"])
-def test_a_cluster_group_admits_only_its_members(shared, root, start_mount, start_user, grant):
+def test_a_cluster_group_admits_only_its_members(shared, root, start_mount, start_as, grant):
     group = f"team-{root[1:]}"
     start_mount(shared, root).sh("umask 007; mkdir d; echo data >d/f")
     shared.cli("group", "add", group, ANN)
     shared.cli("fs", *grant.format(group).split(), f"{root}/d")
     mount = start_mount(shared, root, "allow_other")
-    ann = start_user(mount, ANN)
-    bob = start_user(mount, BOB)
+    ann = start_as(mount, ANN)
+    bob = start_as(mount, BOB)
     for _ in range(50):
         assert together((bob, "access", "d/f", os.F_OK), (ann, "read_file", "d/f")) == [False, b"data\n"]
     ann.write_file("d/new", b"mine")
@@ -143,7 +143,7 @@ def test_a_cluster_group_admits_only_its_members(shared, root, start_mount, star
 
 
 @pytest.mark.parametrize("spec", ["group:{}:---", "group::---"], ids=["named", "owning"])
-def test_a_cluster_group_can_be_excluded_from_cached_data(shared, root, start_mount, start_user, spec):
+def test_a_cluster_group_can_be_excluded_from_cached_data(shared, root, start_mount, start_as, spec):
     group = f"guests-{root[1:]}"
     start_mount(shared, root).sh("umask 022; mkdir d; echo data | tee f d/f")
     shared.cli("group", "add", group, ANN)
@@ -151,18 +151,18 @@ def test_a_cluster_group_can_be_excluded_from_cached_data(shared, root, start_mo
         shared.cli("fs", "chgrp", group if "::" in spec else "root", f"{root}/{name}")
         shared.cli("fs", "setfacl", "-m", spec.format(group), f"{root}/{name}")
     mount = start_mount(shared, root, f"allow_other,nocto,{LONG_TIMEOUTS}")
-    ann = start_user(mount, ANN)
-    bob = start_user(mount, BOB)
+    ann = start_as(mount, ANN)
+    bob = start_as(mount, BOB)
     for path in ["f", "d/f"]:
         assert bob.read_file(path) == b"data\n"
         with fails(errno.EACCES):
             ann.read_file(path)
 
 
-def test_a_directory_is_usable_below_one_that_cannot_be_listed(start_scratch, start_user):
+def test_a_directory_is_usable_below_one_that_cannot_be_listed(start_scratch, start_as):
     mount = start_scratch("allow_other")
     mount.sh(f"mkdir d; setfacl -m u:{ANN}:x . -m u:{ANN}:rwx d")
-    ann = start_user(mount, ANN)
+    ann = start_as(mount, ANN)
     ann.write_file("d/f", b"data")
     assert ann.listdir("d") == ["f"]
 
@@ -196,7 +196,7 @@ def test_modes_are_copied_and_acls_refused_with_masters_of_the_previous_release(
 
 
 def test_a_mount_of_the_previous_release_enforces_acls_after_a_restart(
-    start_local, start_mount, start_user, old_binary
+    start_local, start_mount, start_as, old_binary
 ):
     cluster = start_local()
     current = cluster.binary
@@ -204,9 +204,9 @@ def test_a_mount_of_the_previous_release_enforces_acls_after_a_restart(
     mount = start_mount(cluster, "/", f"allow_other,nocto,{LONG_TIMEOUTS}")
     mount.cli("restart", mount.path, binary=current)
     mount.sh(f"umask 022; echo data >f; setfacl -m u:{ANN}:0 f")
-    assert start_user(mount, BOB).read_file("f") == b"data\n"
+    assert start_as(mount, BOB).read_file("f") == b"data\n"
     with fails(errno.EACCES):
-        start_user(mount, ANN).read_file("f")
+        start_as(mount, ANN).read_file("f")
 
 
 def test_a_daemon_that_would_ignore_the_umask_does_not_take_over(scratch, old_binary):

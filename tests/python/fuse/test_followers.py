@@ -21,7 +21,7 @@ def test_tail_beside_another_hosts_appends_prints_each_line_once(start_scratch, 
     remote = b.create("log", APPEND)
     output = tmp_path / "output"
     with open(output, "wb") as stdout:
-        tail = subprocess.Popen(["tail", "-f", "-c", "+1", "-s", "0.01", a.mount / "log"], stdout=stdout)
+        tail = subprocess.Popen(["tail", "-f", "-c", "+1", "-s", "0.01", a.mount.path_to_open("log")], stdout=stdout)
     try:
         for n in range(4):
             b.write(remote, b"the other host's line %d\n" % n)

@@ -6,25 +6,17 @@ import pytest
 
 from fuse import binds
 from fuse.conftest import needs_root
+from fuse.test_acls import acl_programs, root, start_as  # noqa: F401
+from fuse.test_faults import stalled  # noqa: F401
 from fuse.test_logs import start_pair  # noqa: F401
+from fuse.test_reads import mount_tree  # noqa: F401
 from fuse.test_replaced_paths import reader, writer  # noqa: F401
 from fuse.test_users import start_user  # noqa: F401
 
 pytestmark = [pytest.mark.full, needs_root]
 
-MODULES = ["faults", "locks", "logs", "merges", "reads", "replaced_paths", "restarts", "users", "writes"]
-# A test is repeated if its name contains one of these.
-TOPICS = [
-    "open",
-    "page_cache",
-    "overwritten_object",
-    "stays_readable",
-    "another_programs_object",
-    "several_rewrites",
-    "rewrite_of_an_empty_file",
-    "access_of_its_groups",
-    "locked_counter",
-]
+# Every light test of these modules is repeated. The others test commands, uploads, prefetching and whole programs.
+MODULES = "acls faults followers locks logs merges reads replaced_paths restarts users writes"
 # These tests expect what only a lookup can give. test_binds.py has the results for a bound file.
 NEEDS_LOOKUP = {
     # A bound file stays with its inode when its path changes.
@@ -38,10 +30,10 @@ NEEDS_LOOKUP = {
     "test_the_kernels_retry_of_a_stale_open_survives_a_restart",
 }
 
-for module in MODULES:
+for module in MODULES.split():
     for name, function in vars(importlib.import_module(f"fuse.test_{module}")).items():
         is_heavy = any(mark.name == "full" for mark in getattr(function, "pytestmark", []))
-        if name.startswith("test_") and any(topic in name for topic in TOPICS) and not is_heavy:
+        if name.startswith("test_") and not is_heavy:
             globals()[name] = function
 
 
@@ -53,10 +45,11 @@ def pytest_generate_tests(metafunc):
 
 @pytest.fixture
 def start_mount(start_mount, bound, monkeypatch):
-    def start(cluster, root="/data", options=""):
+    def start(cluster, root="/data", options=""):  # noqa: F811
         if bound == "file":
             mount = start_mount(cluster, root, options)
             binds.open_through_binds(mount.path, mount.binds, monkeypatch.setattr)
+            mount.path_to_open = lambda name: binds.bound_file(mount.path, mount.binds, mount / name)
         else:
             mount = start_mount(cluster, "/", options)
             mount.path = mount.bind(root.lstrip("/"))
