@@ -23,6 +23,8 @@ pub(crate) struct Node {
     pub state: Mutex<State>,
     /// Held for reading by reads, and for writing by anything that changes the file or its name.
     pub content: RwLock<Content>,
+    /// Held by an `open` while it gives the kernel a new length. Lock order: before `content`.
+    pub announcing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -64,6 +66,7 @@ pub(crate) struct State {
     pub was_opened: bool,
     /// The generation whose attributes the kernel has.
     pub announced: Option<FileId>,
+    pub announced_length: u64,
     /// The kernel may have cached pages of other content, so the next `open` must drop them.
     pub has_stale_pages: bool,
     /// The thread whose lookup the kernel has not cached. Its `open` belongs to the same system call.
@@ -117,6 +120,7 @@ impl Dirty {
 impl Node {
     pub fn new(id: INodeNo, parent: INodeNo, entry: Arc<Entry>, fetched: Instant) -> Arc<Node> {
         let (inode, created, link) = (entry.inode, entry.status.created, Link::Current);
+        let announced_length = entry.status.length;
         let state = State {
             entry,
             fetched,
@@ -137,12 +141,20 @@ impl Node {
             change_count: 0,
             was_opened: false,
             announced: None,
+            announced_length,
             has_stale_pages: false,
             opener: None,
             backing_id: None,
             recorded: None,
         };
-        Arc::new(Node { id, inode, created, state: Mutex::new(state), content: RwLock::default() })
+        Arc::new(Node {
+            id,
+            inode,
+            created,
+            state: Mutex::new(state),
+            content: RwLock::default(),
+            announcing: tokio::sync::Mutex::default(),
+        })
     }
 
     pub fn entry(&self) -> Arc<Entry> {
@@ -241,6 +253,15 @@ fn extends(new: &Entry, old: &Entry) -> bool {
 impl State {
     pub fn length(&self) -> u64 {
         self.dirty.map_or(self.entry.status.length, |dirty| dirty.length)
+    }
+
+    pub fn is_announced(&self) -> bool {
+        self.announced == Some(self.entry.status.file)
+    }
+
+    pub fn mark_announced(&mut self) {
+        self.announced = Some(self.entry.status.file);
+        self.announced_length = self.length();
     }
 
     pub fn mark_dirty(&mut self, length: u64) {

@@ -45,6 +45,21 @@ def test_a_bound_file_shows_every_change_at_its_next_open(remote, start_scratch,
         mount.wait_until_closed()
 
 
+def test_a_bound_log_is_sent_whole_beside_its_writer(remote, start_scratch):
+    bound = start_scratch(LONG_TIMEOUTS).bind("f")
+    # The last byte is then alone in its page.
+    remote.sh("head -c 4093 /dev/urandom >>f")
+    writer = os.open(bound, os.O_WRONLY | os.O_APPEND | os.O_SYNC)
+    try:
+        for _ in range(2):
+            os.write(writer, b"x")
+            assert send(bound) == (remote / "f").read_bytes()
+            remote.sh("seq 9 >>f")
+            assert send(bound) == (remote / "f").read_bytes()
+    finally:
+        os.close(writer)
+
+
 @pytest.mark.parametrize("how", ["restart", "kill"])
 def test_bound_files_survive_the_daemon(remote, start_scratch, how):
     mount = start_scratch(LONG_TIMEOUTS)

@@ -110,8 +110,11 @@ impl Host for MountHost<'_> {
                 if entry.inode != self.node.inode {
                     state.link = Link::Superseded;
                 }
-                state.announced = Some(entry.status.file);
+                let was_announced = state.is_announced();
                 state.entry = entry;
+                if was_announced {
+                    state.mark_announced();
+                }
                 state.fetched = Instant::now();
                 state.has_lost_pages = false;
             }

@@ -104,9 +104,10 @@ impl Connection {
         spawn_blocking(move || drop(notifier.wait().inval_inode(id, 0, 0)))
     }
 
-    /// Raises the length that the kernel has for a file. Never blocks, because it stores no page.
-    pub fn extend(&self, id: INodeNo, length: u64) {
-        self.notifier.get().map(|notifier| notifier.store(id, length, &[]));
+    /// Puts data into the page cache, and raises the file's length to its end. It waits for requests on those pages.
+    pub fn store(&self, id: INodeNo, offset: u64, data: Vec<u8>) -> JoinHandle<()> {
+        let notifier = self.notifier.clone();
+        spawn_blocking(move || drop(notifier.wait().store(id, offset, &data)))
     }
 
     /// Makes the next use of each name a lookup, if the kernel can (Linux 6.2). It waits for the directories' locks.

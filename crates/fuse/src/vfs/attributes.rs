@@ -207,7 +207,8 @@ impl Vfs {
 
     pub(super) fn attributes(&self, node: &Node) -> Attributes {
         let (options, mut state) = (&self.config.options, node.state.lock());
-        (state.announced, state.opener) = (Some(state.entry.status.file), None);
+        state.mark_announced();
+        state.opener = None;
         if state.handles > 0 {
             self.records.save_node(node, &mut state, []);
         }

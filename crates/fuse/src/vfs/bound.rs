@@ -8,7 +8,8 @@ use super::cache::INVALIDATION_WAIT;
 use super::open::has_same_rights;
 use crate::edit::Editor;
 use crate::error::{Result, errno};
-use crate::node::{Content, Link, Node, is_regular};
+use crate::handle::Handle;
+use crate::node::{Content, Link, Node, State, is_regular};
 use crate::nodes::inode_of;
 use crate::process::Caller;
 use crate::recovery::Kind;
@@ -180,17 +181,38 @@ impl Vfs {
 
     /// Gives the kernel the length of a generation whose attributes it lacks. `sendfile`, `splice` and page faults do
     /// not ask for it, and would stop at the old length. The kernel learns of a shorter one from a short read.
-    pub(super) async fn announce_length(&self, node: &Node) {
+    ///
+    /// Only stored data raises the length, so this stores the file's last byte.
+    pub(super) async fn announce_length(&self, handle: &Handle) {
+        let node = &handle.node;
         let entry = node.entry();
-        if node.state.lock().announced == Some(entry.status.file) || node.dirty().is_some() {
+        let is_unchanged = |state: &State| state.dirty.is_none() && state.entry.status.file == entry.status.file;
+        let may_store = || {
+            let state = node.state.lock();
+            // Another writer may have mapped any byte that the kernel knows of.
+            let has_other_writers = state.writers > u32::from(handle.open.is_writable);
+            let known_length = if has_other_writers { state.announced_length } else { 0 };
+            is_unchanged(&state) && known_length < entry.status.length
+        };
+        let is_diverged = node.content.read().await.changes.as_ref().is_some_and(|changes| changes.is_diverged());
+        if is_diverged || node.dirty().is_some() {
             return;
         }
         // The last page has zeros beyond the old length.
         self.kernel.invalidate_pages(node.id).await.ok();
+        if may_store() {
+            let offset = entry.status.length - 1;
+            let Ok(reader) = handle.fs.open_pinned(entry.status.clone()) else { return };
+            let Ok(last_byte) = reader.read_at(offset, 1).await else { return };
+            if may_store() {
+                self.kernel.store(node.id, offset, last_byte.to_vec()).await.ok();
+                // A write may have overtaken the byte.
+                self.kernel.invalidate_pages(node.id).await.ok();
+            }
+        }
         let mut state = node.state.lock();
-        if state.dirty.is_none() && state.entry.status.file == entry.status.file {
-            self.kernel.extend(node.id, entry.status.length);
-            state.announced = Some(entry.status.file);
+        if is_unchanged(&state) {
+            state.mark_announced();
         }
     }
 

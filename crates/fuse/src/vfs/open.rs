@@ -55,7 +55,12 @@ impl Vfs {
             self.note_refusal(caller, id).await;
             return Err(Errno::ESTALE);
         };
-        self.announce_length(&self.handles.get(opened.handle)?.node).await;
+        let handle = self.handles.get(opened.handle)?;
+        let _announcing = handle.node.announcing.lock().await;
+        let is_announced = handle.node.state.lock().is_announced();
+        if !is_announced && flags.acc_mode() != OpenAccMode::O_WRONLY {
+            Box::pin(self.announce_length(&handle)).await;
+        }
         Ok(opened)
     }
 
@@ -360,7 +365,7 @@ impl Vfs {
     fn opened(&self, handle: &Handle, open_flags: OpenFlags) -> Opened {
         let (options, state) = (&self.config.options, handle.node.state.lock());
         // The file has grown, or the kernel has its attributes from the previous daemon.
-        if state.announced != Some(state.entry.status.file) {
+        if !state.is_announced() {
             self.kernel.invalidate_attributes(handle.node.id);
         }
         // Only the daemon knows where an append belongs, and the page cache would split it at page boundaries.
