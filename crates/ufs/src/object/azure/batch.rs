@@ -68,13 +68,18 @@ async fn send(bucket: &Bucket, objects: &[ObjectVersion]) -> Result<Vec<String>,
         call.extensions.insert(Subrequests(requests));
         match call.send().await {
             Ok(response) => deleted = accepted_ids(response.body()),
-            Err(error) if error.kind().is_transient() => return Err(error),
+            Err(error) if error.kind().is_transient() && !is_unexplained(error.failure()) => return Err(error),
             // Some SAS tokens allow deletes but no batches.
             Err(error) => tracing::debug!(%error, "deleting blobs one by one"),
         }
     }
     let remaining = objects.iter().enumerate().filter(|(id, _)| !deleted.contains(id));
     Ok(remaining.map(|(_, object)| object.key.clone()).collect())
+}
+
+/// Returns whether the response was status 500 without a code, which Azurite gives to every batch with an account SAS.
+fn is_unexplained(failure: &Failure) -> bool {
+    matches!(failure, Failure::Unreachable { words } if words.starts_with("HTTP status 500"))
 }
 
 fn subrequest(bucket: &Bucket, object: &ObjectVersion) -> Option<Request<()>> {
