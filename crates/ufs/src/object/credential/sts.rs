@@ -98,7 +98,7 @@ impl Sts {
         let context = self.context.clone().with_http_send(self);
         let key = provider.provide_credential_dyn(&context).await?;
         // The chain would skip an empty key, and go on to another identity.
-        key.filter(|key| !key.is_empty()).ok_or_else(|| Error::unexpected("the token service returned no key"))
+        key.filter(|key| !key.is_empty()).ok_or_else(|| Error::credential_invalid("the token service returned no key"))
     }
 
     /// Replaces the signature, which covers Amazon's address and the host's time, and sends the request.
