@@ -8,9 +8,9 @@ import pytest
 from goosefs import WriteType
 
 from conftest import eventually
-from freshness.support import known, start_sync
+from freshness.support import keys, known, start_sync
 from s3.gateway import MIB, Upload, read
-from stores.azure import ACCOUNT, ACCOUNT_KEY, KEY_FLAGS, azure_flags, sas_token
+from stores.azure import ACCOUNT, ACCOUNT_KEY, KEY_FLAGS, azure_flags, container_sas_token, sas_token
 
 pytestmark = pytest.mark.full
 
@@ -36,12 +36,15 @@ def append(path, data):
         file.write(data)
 
 
-with_each_credential = pytest.mark.parametrize(
-    "credential", [KEY_FLAGS, sas_flags(f"?{sas_token()}")], ids=["key", "sas"]
-)
+@pytest.fixture
+def credential(request, container):
+    tokens = {"account-sas": sas_token(), "container-sas": f"?{container_sas_token(container.name)}"}
+    kind = getattr(request, "param", "key")
+    return KEY_FLAGS if kind == "key" else sas_flags(tokens[kind])
 
 
-def test_every_write_type_reaches_the_container(cluster, container, fs):
+def test_every_write_type_reaches_the_container(cluster, container):
+    fs = cluster.client({f"goosefs.user.file.replication.{key}": "1" for key in ["durable", "durable.min"]})
     names = ["AsyncThrough", "CacheThrough", "MustCache", "Through"]
     for name in names:
         fs.write_file(f"/data/{name}", LARGE, write_type=getattr(WriteType, name))
@@ -69,7 +72,7 @@ def test_a_root_store_is_synced_and_hides_its_key(start_local, container, front)
     assert "fs.azure.account.key" in shown and ACCOUNT_KEY not in shown + cluster.output()
 
 
-@with_each_credential
+@pytest.mark.parametrize("credential", ["key", "container-sas"], indirect=True)
 def test_appends_and_renames_move_no_old_bytes(container, front, mount):
     container.put_many({"d/é +%": LARGE, "d/other": b"x"})
     append(mount / "d/é +%", b"line")
@@ -77,6 +80,14 @@ def test_appends_and_renames_move_no_old_bytes(container, front, mount):
     assert container.contents() == {"e/é +%": LARGE + b"line", "e/other": b"x"}
     assert sum(request.request_bytes for request in front.requests()) < MIB
     assert front.requests("DeleteObject", "*/other") == [], "a batch deletes the sources"
+
+
+@pytest.mark.parametrize("credential", ["account-sas"], indirect=True)
+def test_a_rename_completes_although_azurite_fails_every_batch(cluster, container, front):
+    container.put_many({"d/a": b"1", "d/b": b"2"})
+    cluster.cli("fs", "mv", "/data/d", "/data/e")
+    assert container.contents() == {"e/a": b"1", "e/b": b"2"}
+    assert [request.status for request in front.requests(where=component("batch"))] == [500]
 
 
 def test_an_append_sends_the_bytes_if_azure_cannot_read_its_source(container, front, mount):
@@ -199,6 +210,12 @@ def test_no_name_is_lost_where_utf16_order_differs_at_a_page_boundary(cluster, c
     names = [f"d/{EMOJI}{number:03}" for number in range(1000)] + [f"d/{FULL_WIDTH}"]
     container.put_many(dict.fromkeys(names, b""))
     assert len(cluster.cli("fs", "ls", "/data/d").splitlines()) == len(names)
+
+
+def test_a_listing_after_a_full_width_name_includes_emoji(container, s3):
+    names = [f"d/{FULL_WIDTH}", f"d/{EMOJI}"]
+    container.put_many(dict.fromkeys(names, b""))
+    assert keys(s3, StartAfter=names[0]) == names[1:]
 
 
 def test_a_name_that_azure_would_alter_is_refused(container, s3, mount):

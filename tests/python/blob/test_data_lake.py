@@ -32,10 +32,12 @@ def test_no_key_is_lost_where_azure_sorts_the_slash_lowest(lake, cluster, s3):
     for path in paths:
         lake.create(path, Entry(b"x"))
     lake.page_size = 2
-    for index, after in enumerate(paths):
+    # The gateway lists real directories as markers.
+    listed = sorted([*paths, "d/", "d/a/", "d/a/b/", "d/a-v2/"])
+    for index, after in enumerate(listed):
         page = s3.list_objects_v2(Bucket="data", StartAfter=after, MaxKeys=3)
-        assert [it["Key"] for it in page.get("Contents", [])] == paths[index + 1 : index + 4]
-    assert keys(s3) == paths
+        assert [it["Key"] for it in page.get("Contents", [])] == listed[index + 1 : index + 4]
+    assert keys(s3) == listed
     start_sync(cluster, "/data")
     assert sorted(path for path, length in known(cluster).items() if length) == paths
     cluster.cli("fs", "stopSync", "/data")

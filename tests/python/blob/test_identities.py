@@ -5,6 +5,7 @@ import time
 import urllib.parse
 
 import pytest
+from goosefs import WriteType
 
 from blob.data_lake import URI, DataLake
 from clouds.conftest import private_network  # noqa: F401
@@ -66,9 +67,9 @@ def test_each_server_obtains_one_token_despite_throttling(start, lake, tokens, v
     tokens.refuse(status=429, times=1)
     cluster.cli(*create(lake))
     fs = cluster.client()
-    fs.write_file("/data/first", b"1")
+    fs.write_file("/data/first", b"1", write_type=WriteType.CacheThrough)
     tokens.clear()
-    fs.write_file("/data/second", b"2")
+    fs.write_file("/data/second", b"2", write_type=WriteType.CacheThrough)
     assert lake.contents() == {"first": b"1", "second": b"2"}
     assert authorizations(lake) == {f"Bearer app.{proof}"}
     assert tokens.requests() == []

@@ -21,15 +21,24 @@ from stores.s3 import clean_environment
 ACCOUNT = "testaccount"
 ACCOUNT_KEY = base64.b64encode(b"test-account-key").decode()
 KEY_FLAGS = ("--secret", f"fs.azure.account.key={ACCOUNT_KEY}")
+SAS_VERSION = "2020-12-06"
+SAS_EXPIRY = "2100-01-01T00:00:00Z"
 
 
-def sas_token(permissions: str = "rwdlact", expiry: str = "2100-01-01T00:00:00Z") -> str:
+def sas_token(permissions: str = "rwdlact", expiry: str = SAS_EXPIRY) -> str:
     """Returns an account SAS for the blob service."""
-    version = "2020-12-06"
-    signed = "\n".join([ACCOUNT, permissions, "b", "sco", "", expiry, "", "", version, "", ""])
-    signature = base64.b64encode(hmac.digest(base64.b64decode(ACCOUNT_KEY), signed.encode(), "sha256"))
-    fields = {"sv": version, "ss": "b", "srt": "sco", "sp": permissions, "se": expiry, "sig": signature.decode()}
-    return urllib.parse.urlencode(fields)
+    lines = [ACCOUNT, permissions, "b", "sco", "", expiry, "", "", SAS_VERSION, "", ""]
+    return _sign_sas(lines, ss="b", srt="sco", sp=permissions, se=expiry)
+
+
+def container_sas_token(name: str, permissions: str = "rwdl") -> str:
+    lines = [permissions, "", SAS_EXPIRY, f"/blob/{ACCOUNT}/{name}", "", "", "", SAS_VERSION, "c", *[""] * 7]
+    return _sign_sas(lines, sr="c", sp=permissions, se=SAS_EXPIRY)
+
+
+def _sign_sas(lines: list[str], **fields: str) -> str:
+    signature = base64.b64encode(hmac.digest(base64.b64decode(ACCOUNT_KEY), "\n".join(lines).encode(), "sha256"))
+    return urllib.parse.urlencode({"sv": SAS_VERSION, **fields, "sig": signature.decode()})
 
 
 def azure_flags(endpoint: str, credential: tuple[str, ...] = KEY_FLAGS) -> list[str]:
