@@ -56,6 +56,7 @@ def test_many_flushes_cost_one_upload(cluster, bucket, proxy, connect):
     assert len(proxy.requests("PutObject")) == 1
 
 
+@pytest.mark.full
 def test_an_exiting_jvm_publishes_only_flushed_data(cluster, bucket, tmp_path):
     with contextlib.closing(Jvm(tmp_path, [])) as own:
         job = Job(own, f"gfs://{cluster.address}/data", {INTERVAL: "1h", "fs.automatic.close": "false"})
@@ -71,8 +72,8 @@ def test_closing_the_file_system_waits_for_a_running_commit(cluster, bucket, pro
     stream = create(job, "log", b"line")
 
     def is_close_waiting():
-        stacks = jvm.java.Thread.getAllStackTraces().values().toArray()
-        return any("OpenFile.publishFlushed" in jvm.java.java.util.Arrays.toString(stack) for stack in stacks)
+        stacks = jvm.java.Thread.getAllStackTraces().values()
+        return any(frame.getMethodName() == "publishFlushed" for stack in stacks for frame in stack)
 
     with ThreadPoolExecutor() as pool, proxy.hold("PutObject") as held:
         stream.hflush()
