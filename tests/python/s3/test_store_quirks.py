@@ -112,7 +112,7 @@ def test_a_persist_starts_a_new_upload_after_a_conflict(start_cluster, connect, 
 
 def test_a_conflict_makes_a_client_send_its_object_again(s3, bucket, proxy):
     data = os.urandom(9 * MIB)
-    with quirks.conflict_once(proxy) as conflicts, fails("SlowDown"):
+    with quirks.conflict_once(proxy) as conflicts, fails("ServiceUnavailable"):
         s3.put_object(**AT, Body=data, IfNoneMatch="*")
     assert len(conflicts.requests) == 1
     with quirks.conflict_once(proxy) as conflicts, fails("ConditionalRequestConflict"):

@@ -60,6 +60,7 @@ size = ctypes.c_size_t
 assert rados.rados_create(ctypes.byref(cluster), None) == 0
 assert rados.rados_conf_read_file(cluster, None) == 0
 assert rados.rados_connect(cluster) == 0
+assert rados.rados_wait_for_latest_osdmap(cluster) == 0
 assert rados.rados_mon_command(cluster, ctypes.byref(command), size(1), b"", size(0), None, None, None, None) == 0
 rados.rados_shutdown(cluster)
 """
@@ -102,7 +103,8 @@ class Ceph:
             daemons.callback(self._start("ceph-mon", "--id", "a").close)
             self._run(sys.executable, "-c", MONITOR_COMMAND, json.dumps({"prefix": "osd new", "uuid": osd}))
             self._run("ceph-osd", "--id", "0", "--mkfs", "--osd-uuid", osd)
-            daemons.callback(self._start("ceph-osd", "--id", "0").close)
+            # After fetching settings from the monitor, an OSD can send its first command without the cluster's id.
+            daemons.callback(self._start("ceph-osd", "--id", "0", "--no-mon-config").close)
             keys = [f"--access-key={ACCESS_KEY}", f"--secret-key={SECRET_KEY}"]
             self._run("radosgw-admin", "user", "create", "--uid=test", "--display-name=test", *keys)
             daemons.callback(self._start("radosgw").wait_for_http(self.port, "/").close)

@@ -103,6 +103,8 @@ pub(super) async fn special_characters_in_names(store: Subject<'_>) -> Outcome {
         "dir . /file . ",
         " d/ e",
     ];
+    // A server is recognised by its first response.
+    store.check().await?;
     if store.capabilities().quirks.contains(types::Quirk::NoBackslashes) {
         names.retain(|name| !name.contains('\\'));
         names.push("quote'\"tick`");
