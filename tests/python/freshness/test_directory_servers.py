@@ -39,6 +39,13 @@ def test_a_listing_includes_a_directory_that_the_store_sorts_before_many_files(p
     assert names(cluster, "/data") == ["part", *files]
 
 
+@any_server
+def test_a_listing_that_starts_at_a_directory_includes_it(proxy, s3):
+    proxy.only_listed = ["d/a-2/c", "d/a.csv", "d/a/b"]
+    # A walk that lists ahead starts at such a position too.
+    assert keys(s3, StartAfter="d/a-2.\U0010ffff") == proxy.only_listed
+
+
 @pytest.mark.own_cluster
 def test_active_sync_loads_keys_that_are_out_of_order(proxy, cluster):
     proxy.only_listed = DATASET

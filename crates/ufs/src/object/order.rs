@@ -47,6 +47,12 @@ impl Bucket {
         }
     }
 
+    fn needs_order_test(&self) -> bool {
+        !self.provider.lists_in_byte_order
+            && !self.known_order.is_trusted.load(Ordering::Relaxed)
+            && self.order() == Order::Bytes
+    }
+
     /// Makes all later listings select each page from the whole listing.
     pub(super) fn distrust_order(&self) {
         if !self.known_order.is_arbitrary.swap(true, Ordering::Relaxed) {
@@ -83,10 +89,23 @@ impl Listing<'_> {
         Err(self.bucket.error(self.verb, self.prefix, Failure::Contradiction { words }))
     }
 
+    /// Tests the order if a recursive listing was to start at a directory, but its first `entries` lack that directory.
+    pub(super) async fn check_start(&self, after: &str, entries: &[ObjectVersion]) -> Result<(), UfsError> {
+        let Some(name) = after.strip_suffix(char::MAX).and_then(|rest| rest.strip_suffix('.')) else { return Ok(()) };
+        let dir = Key::unchecked(&format!("{name}/"));
+        let has_dir = entries.iter().any(|entry| entry.key.starts_with(dir.as_str()));
+        if has_dir || self.depth == Depth::Level || !self.bucket.needs_order_test() {
+            return Ok(());
+        }
+        let contents = Listing { prefix: &dir, depth: Depth::Level, ..*self };
+        let first = contents.first_entries().await?;
+        self.test_order(&first).await
+    }
+
     /// Tests the order with one of the directories in a partial listing, unless it is known.
     pub(super) async fn test_order(&self, entries: &[ObjectVersion]) -> Result<(), UfsError> {
         let bucket = self.bucket;
-        if bucket.provider.lists_in_byte_order || bucket.known_order.is_trusted.load(Ordering::Relaxed) {
+        if !bucket.needs_order_test() {
             return Ok(());
         }
         let name = entries.iter().find_map(|entry| child(self.prefix.as_str(), &entry.key)?.strip_suffix('/'));

@@ -95,13 +95,14 @@ impl Listing<'_> {
             let Response { entries, next } = self.request(&position, limit - objects.len()).await?;
             if let Position::After(after) = &position {
                 self.check_resumed(after, &entries)?;
+                Box::pin(self.check_start(after, &entries)).await?;
             }
             merge(&mut objects, entries, after);
             match next {
                 Some(next) if objects.len() < limit => position = next,
                 next => {
                     let more = next.is_some() || objects.len() > limit;
-                    if more && self.bucket.order() == Order::Bytes {
+                    if more {
                         self.test_order(&objects).await?;
                     }
                     objects.truncate(limit);
