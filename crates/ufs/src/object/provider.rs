@@ -260,6 +260,11 @@ impl Bucket {
         }
     }
 
+    /// Returns whether the server derives a missing content type from the object's bytes.
+    pub(super) fn guesses_content_types(&self) -> bool {
+        SEAWEEDFS.into_iter().all(|quirk| self.has(quirk))
+    }
+
     /// Remembers a quirk that a response has proved. The master records it with the mount.
     pub(super) fn learn(&self, quirk: Quirk) {
         if !self.has(quirk) {

@@ -17,6 +17,7 @@ use crate::key::Key;
 use crate::store::{Condition, WriteOptions, Writer};
 use crate::upload::UploadBuffers;
 use crate::version::ObjectVersion;
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -58,8 +59,13 @@ impl ObjectStore {
         key: &Key,
         headers: &BTreeMap<String, String>,
     ) -> Result<HeaderMap, UfsError> {
-        let translated = headers::to_request(headers, self.bucket.provider);
-        translated.map_err(|words| self.bucket.error(Verb::Write, key, Failure::BadRequest { words }))
+        let invalid = |words| self.bucket.error(Verb::Write, key, Failure::BadRequest { words });
+        let mut translated = headers::to_request(headers, self.bucket.provider).map_err(invalid)?;
+        if self.bucket.guesses_content_types() {
+            // The gateway reports S3's default for such an object.
+            translated.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("binary/octet-stream"));
+        }
+        Ok(translated)
     }
 
     /// Returns the header that sets these URL-encoded tags, or no header if there are none.

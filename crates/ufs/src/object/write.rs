@@ -7,7 +7,7 @@ use super::provider::Protocol;
 use super::read_back::SentBytes;
 use super::request::Head;
 use super::transport::{crc32c_of, crc64_of, text};
-use super::{ObjectStore, bare_tag, checksum, copy, header_tag, headers, info, read};
+use super::{ObjectStore, bare_tag, checksum, copy, header_tag, info, read};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::layered::RequestCost;
@@ -55,8 +55,7 @@ pub(super) struct ObjectWriter {
 
 impl ObjectWriter {
     pub fn new(store: &ObjectStore, key: &Key, options: WriteOptions) -> Result<ObjectWriter, UfsError> {
-        let invalid = |message| store.bucket.error(Verb::Write, key, Failure::BadRequest { words: message });
-        let mut headers = headers::to_request(&options.headers, store.bucket.provider).map_err(invalid)?;
+        let mut headers = store.content_request_headers(key, &options.headers)?;
         headers.extend(store.bucket.options.new_object_headers());
         Ok(ObjectWriter::with_headers(store, key, options, headers))
     }
