@@ -3,6 +3,7 @@
 //! A condition is dropped only if the store says that it is not implemented, and then accepts the request without it. A
 //! failed precondition, a denial or a timeout never disables one.
 
+use super::provider::Protocol;
 use super::request::Call;
 use super::{Bucket, bare_tag, header_tag};
 use crate::error::{Failure, UfsError};
@@ -82,6 +83,13 @@ impl Call<'_> {
         let [usual, other] = if bucket.has(Quirk::UnquotedEtags) { [unquoted, quoted] } else { [quoted, unquoted] };
         let refusal = match self.clone().header(IF_MATCH, usual).send().await {
             Err(error) if error.is_changed() && !bucket.provider.enforces_conditions => error,
+            // Azure also fails the condition of a blob that is already deleted.
+            Err(error)
+                if error.is_changed() && mutation == Mutation::Delete && bucket.provider.protocol == Protocol::Blob =>
+            {
+                self.check(mutation, condition).await?;
+                return Err(error);
+            }
             outcome => return outcome,
         };
         // Ceph compares the quotes too. If the version is still the expected one, only its spelling was refused.

@@ -260,9 +260,10 @@ impl Bucket {
         }
     }
 
-    /// Returns whether the server derives a missing content type from the object's bytes.
-    pub(super) fn guesses_content_types(&self) -> bool {
-        SEAWEEDFS.into_iter().all(|quirk| self.has(quirk))
+    /// Returns whether an object without a content type would get another one than on S3. Azure has its own default, and
+    /// SeaweedFS derives one from the object's bytes.
+    pub(super) fn chooses_content_types(&self) -> bool {
+        self.provider.protocol == Protocol::Blob || SEAWEEDFS.into_iter().all(|quirk| self.has(quirk))
     }
 
     /// Remembers a quirk that a response has proved. The master records it with the mount.

@@ -61,7 +61,7 @@ impl ObjectStore {
     ) -> Result<HeaderMap, UfsError> {
         let invalid = |words| self.bucket.error(Verb::Write, key, Failure::BadRequest { words });
         let mut translated = headers::to_request(headers, self.bucket.provider).map_err(invalid)?;
-        if self.bucket.guesses_content_types() {
+        if self.bucket.chooses_content_types() {
             // The gateway reports S3's default for such an object.
             translated.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("binary/octet-stream"));
         }

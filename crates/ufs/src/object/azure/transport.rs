@@ -9,7 +9,7 @@ use crate::object::xml;
 use crc_fast::{CrcAlgorithm, Digest};
 use futures::{StreamExt, stream};
 use http::header::CONTENT_LENGTH;
-use http::{HeaderName, HeaderValue, Method, Request, Response, Uri, request};
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, request};
 use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport, Result};
 use quick_xml::escape::escape;
 use reqsign_core::hash::base64_encode;
@@ -36,6 +36,10 @@ impl HttpTransport for BlobTransport {
             Box::pin(adapt_write(&mut parts, &body)).await?;
         }
         let mut response = self.0.fetch(Request::from_parts(parts, body)).await?;
+        // Azurite accepts a range that starts at the end of the blob.
+        if response.status() == StatusCode::PARTIAL_CONTENT && text(response.headers(), &CONTENT_LENGTH) == Some("0") {
+            *response.status_mut() = StatusCode::RANGE_NOT_SATISFIABLE;
+        }
         if !response.status().is_success() {
             return with_error_document(response).await;
         }
