@@ -11,7 +11,11 @@ use types::{ContainerId, GfsPath, Principal};
 impl FileSystem {
     /// Loads a draft's target again if it was forgotten during the write, so that its rights decide the commit and
     /// survive it.
-    pub async fn reload_target(&self, principal: &Principal, container: ContainerId) -> Result<ExpiryGuard, Error> {
+    pub(crate) async fn reload_target(
+        &self,
+        principal: &Principal,
+        container: ContainerId,
+    ) -> Result<ExpiryGuard, Error> {
         match self.handle.read(|read| remembered_target(read, container)).await? {
             Some(path) => Box::pin(self.prepare(principal, None, &path)).await,
             None => Ok(ExpiryGuard::none()),

@@ -57,10 +57,8 @@ impl Jobs {
         };
         let job = handle.read(|read| meta::job(read, job)).await?.ok_or_else(withdrawn)?;
         let container = ContainerId(target.container);
-        let seal = NativeOp::Seal(container, completion(target, length, request.crc32c));
         let submitter = current_principal(&self.fs, &job.submitter).await;
-        let _guard = self.fs.reload_target(&submitter, container).await?;
-        handle.submit(&submitter, None, Op::Native(seal)).await.map(drop)
+        self.fs.seal_draft(&submitter, container, completion(target, length, request.crc32c), None).await
     }
 }
 
