@@ -23,6 +23,8 @@ pub(crate) struct Node {
     pub state: Mutex<State>,
     /// Held for reading by reads, and for writing by anything that changes the file or its name.
     pub content: RwLock<Content>,
+    /// Held by an `open` while it gives the kernel a new length. Lock order: before `content`.
+    pub announcing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -58,9 +60,13 @@ pub(crate) struct State {
     pub writers: u32,
     /// The number of handles that were opened with `O_TRUNC`, and must not write into another client's content.
     pub overwriters: u32,
+    /// Wrapping counts of reads and changes, either of which may leave pages in the kernel's cache.
+    pub read_count: u32,
+    pub change_count: u32,
     pub was_opened: bool,
     /// The generation whose attributes the kernel has.
     pub announced: Option<FileId>,
+    pub announced_length: u64,
     /// The kernel may have cached pages of other content, so the next `open` must drop them.
     pub has_stale_pages: bool,
     /// The thread whose lookup the kernel has not cached. Its `open` belongs to the same system call.
@@ -114,6 +120,7 @@ impl Dirty {
 impl Node {
     pub fn new(id: INodeNo, parent: INodeNo, entry: Arc<Entry>, fetched: Instant) -> Arc<Node> {
         let (inode, created, link) = (entry.inode, entry.status.created, Link::Current);
+        let announced_length = entry.status.length;
         let state = State {
             entry,
             fetched,
@@ -130,14 +137,24 @@ impl Node {
             handles: 0,
             writers: 0,
             overwriters: 0,
+            read_count: 0,
+            change_count: 0,
             was_opened: false,
             announced: None,
+            announced_length,
             has_stale_pages: false,
             opener: None,
             backing_id: None,
             recorded: None,
         };
-        Arc::new(Node { id, inode, created, state: Mutex::new(state), content: RwLock::default() })
+        Arc::new(Node {
+            id,
+            inode,
+            created,
+            state: Mutex::new(state),
+            content: RwLock::default(),
+            announcing: tokio::sync::Mutex::default(),
+        })
     }
 
     pub fn entry(&self) -> Arc<Entry> {
@@ -238,7 +255,17 @@ impl State {
         self.dirty.map_or(self.entry.status.length, |dirty| dirty.length)
     }
 
+    pub fn is_announced(&self) -> bool {
+        self.announced == Some(self.entry.status.file)
+    }
+
+    pub fn mark_announced(&mut self) {
+        self.announced = Some(self.entry.status.file);
+        self.announced_length = self.length();
+    }
+
     pub fn mark_dirty(&mut self, length: u64) {
+        self.change_count = self.change_count.wrapping_add(1);
         let dirty = Dirty::new(length);
         self.dirty = Some(Dirty { since: self.dirty.map_or(dirty.since, |old| old.since), ..dirty });
     }

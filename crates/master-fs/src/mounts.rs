@@ -8,7 +8,7 @@ use master_ufs::stores::SECRET_CONTEXT;
 use meta::{CreateMount, Mount, MountSpec, Op};
 use std::collections::{BTreeMap, HashMap};
 use types::{GfsPath, Name, OperationId, Principal, ReadPolicy, Secret, WriteType};
-use ufs::{Scheme, StoreUri};
+use ufs::StoreUri;
 
 /// The settings of a new namespace.
 pub struct MountRequest {
@@ -37,8 +37,7 @@ impl FileSystem {
         self.require_superuser(principal, "create a namespace")?;
         let name = name(&request.name)?;
         // An older master could not open the store after a failover.
-        let scheme = StoreUri::parse(&request.uri).ok().map(|uri| uri.scheme);
-        if matches!(scheme, Some(Scheme::Azure | Scheme::Gcs | Scheme::Oss)) {
+        if StoreUri::parse(&request.uri).is_ok_and(|uri| !uri.scheme.is_in_release_0_3()) {
             self.shared().check_feature(meta::Feature::MORE_STORES)?;
         }
         let (properties, secrets) = split_secrets(request.properties);
@@ -58,10 +57,8 @@ impl FileSystem {
         // On a secured cluster, a new namespace must not expose its store to every user.
         let create = if self.shared().config.security.is_required() { Op::CreatePrivateMount } else { Op::CreateMount };
         self.submit_after(probed, principal, operation, create(CreateMount { name, spec })).await?;
-        // The namespace exists even if this fails. The background check then corrects any difference.
-        if let Ok(mount) = self.mount_named(&request.name).await {
-            crate::capabilities::record(self, mount.id).await.ok();
-        }
+        // The namespace exists even if this fails. The background check or the next leader then adds the record.
+        crate::capabilities::record_missing(self).await.ok();
         Ok(())
     }
 

@@ -39,6 +39,13 @@ def test_a_listing_includes_a_directory_that_the_store_sorts_before_many_files(p
     assert names(cluster, "/data") == ["part", *files]
 
 
+@any_server
+def test_a_listing_that_starts_at_a_directory_includes_it(proxy, s3):
+    proxy.only_listed = ["d/a-2/c", "d/a.csv", "d/a/b"]
+    # A walk that lists ahead starts at such a position too.
+    assert keys(s3, StartAfter="d/a-2.\U0010ffff") == proxy.only_listed
+
+
 @pytest.mark.own_cluster
 def test_active_sync_loads_keys_that_are_out_of_order(proxy, cluster):
     proxy.only_listed = DATASET
@@ -84,6 +91,32 @@ def test_a_multipart_object_is_renamed_although_the_store_rejects_its_etag(bucke
     Upload(bucket.client, "old", bucket.name).put(1, b"x" * MIB).complete()
     cluster.cli("fs", "mv", "/data/old", "/data/new")
     assert bucket.contents() == {"new": b"x" * MIB}
+
+
+def test_nothing_is_written_below_an_outside_file(bucket, proxy, cluster, s3):
+    bucket.put_many({"q/a/old": b"x", "source": b"x"})
+    cluster.cli("fs", "ls", "-R", "/data")
+    upload = Upload(s3, "q/a/parts").put(1, b"x")
+    bucket.delete("q/a/old")
+    proxy.directories.clear()
+    bucket.put("q", b"outside")
+    with fails("InvalidRequest"):
+        s3.put_object(Bucket="data", Key="q/a/x", Body=b"x")
+    with fails("InvalidRequest"):
+        upload.complete()
+    assert cluster.run("fs", "mv", "/data/source", "/data/q/a/moved").returncode != 0
+    assert cluster.run("fs", "mkdir", "/data/q/a/dir").returncode != 0
+    assert not proxy.requests(("PutObject", "CopyObject", "CompleteMultipartUpload"))
+    assert bucket.contents() == {"q": b"outside", "source": b"x"}
+
+
+def test_deleting_a_directory_spares_a_file_that_has_taken_its_name(bucket, proxy, cluster):
+    cluster.cli("fs", "mkdir", "/data/q")
+    bucket.delete("q/")
+    proxy.directories.clear()
+    bucket.put("q", b"outside")
+    cluster.cli("fs", "rm", "-R", "/data/q")
+    assert not proxy.requests(("DeleteObject", "DeleteObjects"))
 
 
 def test_a_name_that_the_store_would_alter_is_refused(bucket, cluster):

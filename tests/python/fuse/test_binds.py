@@ -4,6 +4,7 @@ import concurrent.futures
 import errno
 import os
 
+import numpy
 import pytest
 
 from conftest import eventually
@@ -42,6 +43,21 @@ def test_a_bound_file_shows_every_change_at_its_next_open(remote, start_scratch,
         assert send(bound) == expected, change
         assert bound.read_bytes() == (mount / "f").read_bytes() == expected, change
         mount.wait_until_closed()
+
+
+def test_a_bound_log_is_sent_whole_beside_its_writer(remote, start_scratch):
+    bound = start_scratch(LONG_TIMEOUTS).bind("f")
+    # The last byte is then alone in its page.
+    remote.sh("head -c 4093 /dev/urandom >>f")
+    writer = os.open(bound, os.O_WRONLY | os.O_APPEND | os.O_SYNC)
+    try:
+        for _ in range(2):
+            os.write(writer, b"x")
+            assert send(bound) == (remote / "f").read_bytes()
+            remote.sh("seq 9 >>f")
+            assert send(bound) == (remote / "f").read_bytes()
+    finally:
+        os.close(writer)
 
 
 @pytest.mark.parametrize("how", ["restart", "kill"])
@@ -116,6 +132,34 @@ def test_an_open_does_not_mix_another_version_into_a_rewrite(remote, start_scrat
             bound.read_bytes()
         file.write(b" two")
     assert (remote / "f").read_bytes() == b"one two"
+
+
+def test_the_creator_of_a_bound_array_reads_the_other_hosts_part(remote, start_scratch):
+    bound = start_scratch().bind("f")
+    ours = numpy.memmap(bound, mode="w+", shape=2)
+    theirs = numpy.memmap(remote / "f", mode="r+")
+    for value in (1, 2, 3):
+        ours[0] = value
+        theirs[1] = value
+        theirs.flush()
+        ours.flush()
+        assert bound.read_bytes() == bytes(ours) == (remote / "f").read_bytes() == bytes([value, value])
+
+
+def test_opens_of_a_mapped_bound_file_undo_no_merge(remote, start_scratch, start_process):
+    (remote / "f").write_bytes(bytes(2))
+    mount = start_scratch()
+    bound = mount.bind("f")
+    ranks = [start_process(), start_process()]
+    for offset, path in enumerate([bound, remote / "f"]):
+        ranks[offset].map_file(path, is_writable=True)
+        ranks[offset].start("count_in_mapping", path, offset, 50)
+    while not all(rank.is_done() for rank in ranks):
+        os.close(os.open(bound, os.O_RDONLY))
+    for rank in ranks:
+        rank.result()
+    assert bound.read_bytes() == (remote / "f").read_bytes() == bytes([50, 50])
+    assert mount.metric("lost_writes_total") == remote.metric("lost_writes_total") == 0
 
 
 def test_threads_open_a_bound_file_after_each_rewrite(remote, start_scratch):

@@ -2,6 +2,9 @@
 
 import concurrent.futures
 import contextlib
+import stat
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 from py4j.protocol import Py4JJavaError
@@ -52,6 +55,55 @@ def test_many_flushes_cost_one_upload(cluster, bucket, proxy, connect):
     stream.hsync()
     stream.close()
     assert len(proxy.requests("PutObject")) == 1
+
+
+@pytest.mark.full
+def test_an_exiting_jvm_publishes_only_flushed_data(cluster, bucket, tmp_path):
+    with contextlib.closing(Jvm(tmp_path, [])) as own:
+        job = Job(own, f"gfs://{cluster.address}/data", {INTERVAL: "1h", "fs.automatic.close": "false"})
+        streams = [create(job, key, b"line") for key in ("flushed", "unflushed")]
+        streams[0].hflush()
+        own.process.terminate()
+        own.process.wait(SECONDS)
+    assert bucket.contents() == {"flushed": b"line"}
+
+
+def test_closing_the_file_system_waits_for_a_running_commit(cluster, bucket, proxy, connect, jvm):
+    job = connect(cluster, {INTERVAL: "0ms"})
+    stream = create(job, "log", b"line")
+
+    def is_close_waiting():
+        stacks = jvm.java.Thread.getAllStackTraces().values()
+        return any(frame.getMethodName() == "publishFlushed" for stack in stacks for frame in stack)
+
+    with ThreadPoolExecutor() as pool, proxy.hold("PutObject") as held:
+        stream.hflush()
+        held.wait()
+        closed = pool.submit(job.close)
+        eventually(lambda: closed.done() or is_close_waiting(), SECONDS)
+        assert not closed.done()
+    closed.result()
+    assert bucket.contents() == {"log": b"line"}
+
+
+def test_copies_are_private_and_end_with_their_streams(cluster, connect, jvm, tmp_path):
+    spool = tmp_path / "spool"
+    job = connect(cluster, {f"{SPOOL}.dir": spool})
+
+    def modes_of_copies():
+        modes = []
+        for descriptor in Path(f"/proc/{jvm.process.pid}/fd").iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                if descriptor.readlink().parent == spool:
+                    modes.append(stat.S_IMODE(descriptor.stat().st_mode))
+        return modes
+
+    streams = [create(job, key, DATA) for key in ("closed", "deleted")]
+    assert modes_of_copies() == [0o600, 0o600]
+    assert list(spool.iterdir()) == []
+    streams[0].close()
+    job.fs.delete(job.path("deleted"), False)
+    eventually(lambda: not modes_of_copies(), SECONDS)
 
 
 def test_an_append_to_a_large_object_uploads_only_the_new_bytes(cluster, bucket, proxy, connect):
@@ -131,6 +183,27 @@ def test_a_commit_that_a_crash_interrupts_is_applied_once(cluster, bucket, proxy
     eventually(lambda: bucket.get(key).endswith(b"c"), SECONDS)
     stream.close()
     assert bucket.contents() == {key: b"abc"}
+
+
+@pytest.mark.full
+def test_streams_resend_the_blocks_that_a_restarted_worker_has_lost(start_fleet, connect):  # noqa: F811
+    fleet = start_fleet(1)
+    settings = ONE_REPLICA | {"goosefs.user.block.size.bytes.default": "1MB", f"{SPOOL}.quota": "16MB"}
+    asynchronous = connect(fleet, settings | {WRITE_TYPE: "ASYNC_THROUGH"})
+    cached = connect(fleet, settings | {WRITE_TYPE: "MUST_CACHE"})
+    small = create(asynchronous, "small", DATA)
+    larger_than_the_spool = create(cached, "large", DATA)
+    eventually(lambda: len(fleet.blocks(0)) >= 4, SECONDS, "the first blocks")
+    fleet.stop_worker(0)
+    for block in fleet.blocks(0):
+        block.unlink()
+    fleet.start_workers(0)
+    small.close()
+    for _ in range(7):
+        larger_than_the_spool.write(DATA)
+    larger_than_the_spool.close()
+    assert asynchronous.read("small") == DATA
+    assert cached.read("large") == DATA * 8
 
 
 @pytest.mark.full

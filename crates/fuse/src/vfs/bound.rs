@@ -8,7 +8,8 @@ use super::cache::INVALIDATION_WAIT;
 use super::open::has_same_rights;
 use crate::edit::Editor;
 use crate::error::{Result, errno};
-use crate::node::{Link, Node, is_regular};
+use crate::handle::Handle;
+use crate::node::{Content, Link, Node, State, is_regular};
 use crate::nodes::inode_of;
 use crate::process::Caller;
 use crate::recovery::Kind;
@@ -19,6 +20,9 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::time::timeout;
 use types::{GfsPath, InodeId, Right};
+
+/// How often an `open` tries to empty the page cache of a file that is being read.
+const MOVE_ATTEMPTS_MAX: u32 = 8;
 
 impl Vfs {
     /// Runs a call on the attributes of a node, which may be bound. An open file stays at its version.
@@ -105,7 +109,7 @@ impl Vfs {
             return Ok(node);
         }
         if !node.update(&entry, requested) && !node.move_if_closed(&entry, requested) && right.is_some() {
-            self.move_open_file(&node, entry, requested).await?;
+            self.move_open_file(caller, &node, &entry, requested).await?;
         }
         self.records.save_alias(&node);
         Ok(node)
@@ -129,43 +133,86 @@ impl Vfs {
     }
 
     /// Moves a node with all of its descriptors, because they share one page cache. One with changes stays.
-    async fn move_open_file(&self, node: &Node, entry: Arc<Entry>, requested: Instant) -> Result<()> {
+    ///
+    /// A node with writers moves only while the kernel has none of its pages. A mapping could dirty an old page, and
+    /// the next commit would then undo the other hosts' changes in it.
+    async fn move_open_file(&self, caller: Caller, node: &Node, entry: &Arc<Entry>, requested: Instant) -> Result<()> {
+        let change_count = node.state.lock().change_count;
+        let mut last_read_count = None;
+        for _ in 0..MOVE_ATTEMPTS_MAX {
+            let mut content = node.content.write().await;
+            let has_writers = node.state.lock().writers > 0;
+            let is_changing = has_writers && node.state.lock().change_count != change_count;
+            if is_changing || node.dirty().is_some() || node.update(entry, requested) {
+                return Ok(());
+            }
+            let read_count = node.state.lock().read_count;
+            if !has_writers || last_read_count == Some(read_count) {
+                return self.move_to_current(caller, node, &mut content).await;
+            }
+            last_read_count = Some(read_count);
+            drop(content);
+            // Also makes the kernel send what was written through a mapping.
+            self.kernel.invalidate_pages(node.id).await.ok();
+        }
+        tracing::warn!(path = %node.path(), "a bound file cannot be opened while its replaced version is being read");
+        Err(Errno::ESTALE)
+    }
+
+    async fn move_to_current(&self, caller: Caller, node: &Node, content: &mut Content) -> Result<()> {
+        // This mount may have committed while the caller waited for the content.
+        let requested = Instant::now();
+        let entry = self.locate_entry(&self.client(caller), node).await?;
         if !entry.status.completed {
             return Err(Errno::EBUSY);
         }
-        if node.state.lock().writers > 0 {
-            // Makes the kernel send what was written through a mapping.
-            self.kernel.invalidate_pages(node.id).await.ok();
-        }
-        let mut content = node.content.write().await;
         let Some(handle) = self.open_nodes(|handle| handle.node.id == node.id).pop() else {
             node.move_if_closed(&entry, requested);
             return Ok(());
         };
-        if node.dirty().is_some() || node.update(&entry, requested) {
-            return Ok(());
-        }
-        let is_rewriting = node.state.lock().overwriters > 0;
+        let was_only_patched = entry.patch_origin == node.entry().patch_origin;
+        let is_rewriting = !was_only_patched && node.state.lock().overwriters > 0;
         if is_rewriting || content.passthrough.backing.is_some() || self.is_running(node.id) {
             tracing::warn!(path = %node.path(), "a bound file cannot be opened until its replaced version is closed");
             return Err(Errno::ESTALE);
         }
-        Editor::of(self, &handle, &mut content).move_to(entry).await
+        Editor::of(self, &handle, content).move_to(entry).await
     }
 
     /// Gives the kernel the length of a generation whose attributes it lacks. `sendfile`, `splice` and page faults do
     /// not ask for it, and would stop at the old length. The kernel learns of a shorter one from a short read.
-    pub(super) async fn announce_length(&self, node: &Node) {
+    ///
+    /// Only stored data raises the length, so this stores the file's last byte.
+    pub(super) async fn announce_length(&self, handle: &Handle) {
+        let node = &handle.node;
         let entry = node.entry();
-        if node.state.lock().announced == Some(entry.status.file) || node.dirty().is_some() {
+        let is_unchanged = |state: &State| state.dirty.is_none() && state.entry.status.file == entry.status.file;
+        let may_store = || {
+            let state = node.state.lock();
+            // Another writer may have mapped any byte that the kernel knows of.
+            let has_other_writers = state.writers > u32::from(handle.open.is_writable);
+            let known_length = if has_other_writers { state.announced_length } else { 0 };
+            is_unchanged(&state) && known_length < entry.status.length
+        };
+        let is_diverged = node.content.read().await.changes.as_ref().is_some_and(|changes| changes.is_diverged());
+        if is_diverged || node.dirty().is_some() {
             return;
         }
         // The last page has zeros beyond the old length.
         self.kernel.invalidate_pages(node.id).await.ok();
+        if may_store() {
+            let offset = entry.status.length - 1;
+            let Ok(reader) = handle.fs.open_pinned(entry.status.clone()) else { return };
+            let Ok(last_byte) = reader.read_at(offset, 1).await else { return };
+            if may_store() {
+                self.kernel.store(node.id, offset, last_byte.to_vec()).await.ok();
+                // A write may have overtaken the byte.
+                self.kernel.invalidate_pages(node.id).await.ok();
+            }
+        }
         let mut state = node.state.lock();
-        if state.dirty.is_none() && state.entry.status.file == entry.status.file {
-            self.kernel.extend(node.id, entry.status.length);
-            state.announced = Some(entry.status.file);
+        if is_unchanged(&state) {
+            state.mark_announced();
         }
     }
 

@@ -260,6 +260,12 @@ impl Bucket {
         }
     }
 
+    /// Returns whether an object without a content type would get another one than on S3. Azure has its own default, and
+    /// SeaweedFS derives one from the object's bytes.
+    pub(super) fn chooses_content_types(&self) -> bool {
+        self.provider.protocol == Protocol::Blob || SEAWEEDFS.into_iter().all(|quirk| self.has(quirk))
+    }
+
     /// Remembers a quirk that a response has proved. The master records it with the mount.
     pub(super) fn learn(&self, quirk: Quirk) {
         if !self.has(quirk) {

@@ -58,6 +58,12 @@ impl Bucket {
                 (Order::Arbitrary, _) => Box::pin(listing.unsorted_page(after, limit)),
             };
             let page = page.await?;
+            if self.provider.protocol == Protocol::Blob
+                && self.order() != Order::Arbitrary
+                && Box::pin(azure::order::may_lack_keys(&listing, after, &page)).await?
+            {
+                self.distrust_order();
+            }
             // The responses may have revealed another order, which happens at most twice.
             if self.order() == order {
                 return Ok(page);
@@ -89,13 +95,14 @@ impl Listing<'_> {
             let Response { entries, next } = self.request(&position, limit - objects.len()).await?;
             if let Position::After(after) = &position {
                 self.check_resumed(after, &entries)?;
+                Box::pin(self.check_start(after, &entries)).await?;
             }
             merge(&mut objects, entries, after);
             match next {
                 Some(next) if objects.len() < limit => position = next,
                 next => {
                     let more = next.is_some() || objects.len() > limit;
-                    if more && self.bucket.order() == Order::Bytes {
+                    if more {
                         self.test_order(&objects).await?;
                     }
                     objects.truncate(limit);
@@ -121,7 +128,11 @@ impl Listing<'_> {
 
     /// Returns the first few entries in the store's own order.
     pub async fn first_entries(&self) -> Result<Vec<ObjectVersion>, UfsError> {
-        let mut position = Position::Start;
+        self.entries_from(Position::Start).await
+    }
+
+    /// Returns a few entries from `position` on, in the store's own order.
+    pub async fn entries_from(&self, mut position: Position) -> Result<Vec<ObjectVersion>, UfsError> {
         loop {
             let Response { entries, next } = self.request(&position, 1).await?;
             match next {
