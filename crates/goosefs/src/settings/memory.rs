@@ -24,12 +24,14 @@ impl MemoryLimit {
     fn of_cgroups(root: &Path, membership: &str) -> MemoryLimit {
         let limit = |line: &str| {
             let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
-            let file = match controllers {
-                "" => "memory.max",
-                _ if controllers.split(',').any(|name| name == "memory") => "memory.limit_in_bytes",
+            let names: &[&str] = match controllers {
+                // Above `memory.high`, the kernel throttles the process almost to a halt.
+                "" => &["memory.max", "memory.high"],
+                _ if controllers.split(',').any(|name| name == "memory") => &["memory.limit_in_bytes"],
                 _ => return None,
             };
-            let files = Path::new(path).ancestors().map(|cgroup| root.join(controllers).join(cgroup).join(file));
+            let cgroups = Path::new(path).ancestors().map(|cgroup| root.join(controllers).join(cgroup));
+            let files = cgroups.flat_map(|cgroup| names.iter().map(move |name| cgroup.join(name)));
             files.filter_map(|file| fs::read_to_string(file).ok()?.trim().parse::<u64>().ok()).min()
         };
         MemoryLimit { bytes: membership.lines().filter_map(limit).min().unwrap_or(u64::MAX) }
@@ -61,6 +63,8 @@ mod tests {
         let root = tempfile::tempdir().expect("a temporary directory");
         for (cgroup, file, text) in [
             ("pod", "memory.max", "300\n"),
+            ("pod", "memory.high", "max\n"),
+            ("pod/throttled", "memory.high", "250\n"),
             ("pod/container", "memory.max", "max\n"),
             ("memory", "memory.limit_in_bytes", "200\n"),
             ("memory/unit", "memory.limit_in_bytes", "100\n"),
@@ -70,6 +74,7 @@ mod tests {
         }
         for (membership, bytes) in [
             ("0::/pod/container\n", 300),
+            ("0::/pod/throttled\n", 250),
             ("5:cpu:/pod\n4:memory:/unit\n0::/\n", 100),
             ("4:memory:/path/on/the:host\n", 200),
             ("0::/\n", u64::MAX),
