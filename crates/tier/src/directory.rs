@@ -112,6 +112,8 @@ pub struct Directory {
     pub spec: DirectorySpec,
     /// Whether the directory is in use, being drained or removed.
     pub standing: DirectoryState,
+    /// Number of blocks, including those being written.
+    pub blocks: u64,
     /// Bytes of cached pieces.
     pub used_bytes: u64,
     /// Bytes reserved for writers and not yet written.
@@ -141,6 +143,7 @@ impl Directory {
         Directory {
             spec,
             standing,
+            blocks: 0,
             used_bytes: 0,
             reserved_bytes: 0,
             evictable_bytes: 0,
@@ -186,6 +189,10 @@ impl Directory {
     pub(crate) fn is_draining(&self) -> bool {
         let is_failing = self.shut.as_ref().is_some_and(|reason| !reason.may_pass);
         (is_failing || self.standing == DirectoryState::Retiring) && !self.is_lost()
+    }
+    /// Returns whether the directory should be reduced to its low watermark.
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_short || self.allocated_bytes() > self.spec.watermarks.high.of(self.usable_bytes())
     }
     /// Returns the low watermark in bytes.
     pub(crate) fn low_watermark_bytes(&self) -> u64 {

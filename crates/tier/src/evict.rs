@@ -19,6 +19,6 @@ pub(crate) use ghosts::Ghosts;
 pub(crate) use groups::{Groups, NamespacePolicies, ShareStatus};
 pub(crate) use order::Order;
 pub(crate) use plan::fits_after_eviction;
-pub use plan::{BackgroundPlan, Move, plan, plan_background};
+pub use plan::{BackgroundPlan, BatchPlanner, Move, plan, plan_background};
 pub use policy::Eviction;
 pub(crate) use policy::{Policy, RemovalCause};

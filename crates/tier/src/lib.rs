@@ -22,7 +22,7 @@ pub use allocate::Allocator;
 pub use dense_map::DenseMap;
 pub use directory::{Directory, DirectorySpec, DirectoryState, Medium, Permille, ReadOnlyReason, Volatile, Watermarks};
 pub use error::AllocationError;
-pub use evict::{BackgroundPlan, Eviction, Move, plan, plan_background};
+pub use evict::{BackgroundPlan, BatchPlanner, Eviction, Move, plan, plan_background};
 pub use presence::{MAX_PIECES, PIECE_BYTES, Presence, piece_count, piece_of};
 pub use tiers::{
     AccessHistory, AllocationSize, BlockInfo, Class, DrainStatus, Migration, NamespaceIndex, Placement, RecentUsage,

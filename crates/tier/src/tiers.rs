@@ -6,7 +6,7 @@ use crate::dense_map::DenseMap;
 use crate::directory::{Directory, DirectorySpec, DirectoryState, Permille, ReadOnlyReason, Volatile, Watermarks};
 use crate::error::AllocationError;
 use crate::evict::{AccessClock, Eviction, Groups, Move, NamespacePolicies, RemovalCause, fits_after_eviction, plan};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU64;
 use std::ops::Bound;
 use types::{BlockId, ContainerId, DirIndex, Ordinal};
@@ -164,6 +164,8 @@ pub struct Tiers {
     orders: Vec<Groups>,
     shares: BTreeMap<NamespaceIndex, Share>,
     blocks: DenseMap<BlockId, Entry>,
+    /// The blocks outside the eviction order, by directory. The flag is set for the evictable class.
+    held: Vec<BTreeSet<(bool, BlockId)>>,
     extra: ExtraCopies,
     /// Indexed by [`NamespaceIndex`]. Namespaces beyond the end have never had a block.
     namespace_bytes: Vec<NamespaceBytes>,
@@ -185,6 +187,7 @@ impl Tiers {
         }
         let orders = specs.iter().map(|_| Groups::new(settings.eviction, &NamespacePolicies::new())).collect();
         let histograms = specs.iter().map(|_| AccessHistogram::default()).collect();
+        let held = vec![BTreeSet::new(); specs.len()];
         let directories = specs.into_iter().map(Directory::new).collect();
         Tiers {
             settings,
@@ -192,6 +195,7 @@ impl Tiers {
             orders,
             shares: BTreeMap::new(),
             blocks: DenseMap::default(),
+            held,
             extra: ExtraCopies::default(),
             namespace_bytes: Vec::new(),
             histograms,
@@ -221,8 +225,12 @@ impl Tiers {
     }
     /// Returns the block after `last` in id order, or the first block if `last` is `None`.
     pub fn next_block(&self, last: Option<BlockId>) -> Option<(BlockId, BlockInfo)> {
+        self.blocks_after(last).next()
+    }
+    /// Returns the blocks after `last` in id order.
+    pub fn blocks_after(&self, last: Option<BlockId>) -> impl Iterator<Item = (BlockId, BlockInfo)> {
         let from = last.map_or(Bound::Unbounded, Bound::Excluded);
-        self.blocks.range((from, Bound::Unbounded)).next().map(|(block, entry)| (*block, entry.info))
+        self.blocks.range((from, Bound::Unbounded)).map(|(block, entry)| (*block, entry.info))
     }
     /// Returns the blocks of one file generation. Costs O(log n), plus one step per block.
     pub fn blocks_of(&self, container: ContainerId) -> impl Iterator<Item = (BlockId, BlockInfo)> {
@@ -266,11 +274,11 @@ impl Tiers {
         let usable = dir.usable_bytes();
         dir.spec.watermarks.high.of(usable).min(usable.saturating_sub(self.settings.free_ahead_bytes))
     }
-    /// Returns how many bytes background eviction should free in `dir`.
-    pub(crate) fn surplus(&self, dir: &Directory) -> u64 {
+    /// Returns how many bytes background eviction should free in `dir`. `is_reducing` says that an earlier
+    /// batch has begun to reduce it to its low watermark.
+    pub(crate) fn surplus(&self, dir: &Directory, is_reducing: bool) -> u64 {
         let (allocated, usable) = (dir.allocated_bytes(), dir.usable_bytes());
-        let is_full = dir.is_short || allocated > dir.spec.watermarks.high.of(usable);
-        let allowed = if is_full { dir.low_watermark_bytes() } else { usable };
+        let allowed = if is_reducing || dir.is_full() { dir.low_watermark_bytes() } else { usable };
         allocated.saturating_sub(allowed.min(usable.saturating_sub(self.settings.free_ahead_bytes)))
     }
     /// Returns the combined capacity of all directories, with the watermarks of the largest.
@@ -555,6 +563,8 @@ impl Tiers {
             assert_eq!(directory.evictable_bytes, evictable, "evictable bytes of {index}");
             assert_eq!(self.orders[index].len(), in_order().count(), "blocks in the eviction order of {index}");
             assert_eq!(self.victims(directory.spec.index).count(), in_order().count(), "victims of {index}");
+            assert_eq!(directory.blocks, sum(|_| 1), "blocks of {index}");
+            assert_eq!(self.drain_order(directory.spec.index).count(), blocks().count(), "drain order of {index}");
             assert!(!directory.is_lost() || blocks().next().is_none(), "a lost directory has no blocks");
         }
         for (block, entry) in self.blocks.iter() {
@@ -583,7 +593,7 @@ impl Tiers {
         let mut entry = self.blocks.remove(&block)?;
         self.remove_from_order(block, &mut entry);
         self.orders[usize::from(entry.info.dir.0)].remove(entry.info.space, block, cause);
-        self.update_totals(&entry, false);
+        self.update_totals(block, &entry, false);
         self.update_short_flag(entry.info.dir);
         Some(entry.info)
     }
@@ -641,7 +651,7 @@ impl Tiers {
         let last = self.clock.count(None, self.blocks.len()).expect("the first access to a block always counts");
         let accesses = AccessHistory { last, previous: None };
         let mut entry = Entry { info, expected_size, is_in_order: false, access_bucket: 0, accesses };
-        self.update_totals(&entry, true);
+        self.update_totals(block, &entry, true);
         self.add_to_order(block, &mut entry);
         let replaced = self.blocks.insert(block, entry);
         assert!(replaced.is_none(), "{block} is inserted only once");
@@ -656,18 +666,28 @@ impl Tiers {
     fn update_entry<T>(&mut self, block: BlockId, edit: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         let mut entry = *self.blocks.get(&block)?;
         self.remove_from_order(block, &mut entry);
-        self.update_totals(&entry, false);
+        self.update_totals(block, &entry, false);
         let result = edit(&mut entry);
-        self.update_totals(&entry, true);
+        self.update_totals(block, &entry, true);
         self.add_to_order(block, &mut entry);
         self.blocks.insert(block, entry);
         Some(result)
     }
 
-    fn update_totals(&mut self, entry: &Entry, add: bool) {
+    fn update_totals(&mut self, block: BlockId, entry: &Entry, add: bool) {
         let info = &entry.info;
         let adjust = |total: &mut u64, bytes: u64| if add { *total += bytes } else { *total -= bytes };
         let directory = &mut self.directories[usize::from(info.dir.0)];
+        if !is_evictable_now(info) {
+            let held = &mut self.held[usize::from(info.dir.0)];
+            let key = (info.class == Class::Evictable, block);
+            if add {
+                held.insert(key);
+            } else {
+                held.remove(&key);
+            }
+        }
+        adjust(&mut directory.blocks, 1);
         adjust(&mut directory.used_bytes, info.resident_bytes);
         adjust(&mut directory.reserved_bytes, info.reserved_bytes);
         adjust(&mut directory.expected_bytes, entry.expected_bytes());

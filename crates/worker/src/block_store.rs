@@ -8,6 +8,7 @@
 
 mod access_log;
 mod assembling;
+mod batches;
 mod block;
 mod closed;
 mod corrupt;
@@ -98,6 +99,8 @@ pub(crate) struct Inner {
     wake: Arc<Notify>,
     /// Held while directories are added or removed.
     reconfigure_lock: Mutex<()>,
+    /// Held by the maintenance run that is evicting.
+    planner: tokio::sync::Mutex<tier::BatchPlanner>,
     /// Ensures that only one block migrates at a time.
     migration_lock: tokio::sync::Mutex<()>,
     migration_rate: Mutex<RateLimit>,

@@ -121,6 +121,10 @@ impl Policy for Epoch {
         Box::new(stale.chain(newest(false)).chain(newest(true)))
     }
 
+    fn hottest(&self) -> Box<dyn Iterator<Item = BlockId> + '_> {
+        Box::new(self.by_access.iter().rev().map(|(_, block)| block))
+    }
+
     fn len(&self) -> usize {
         self.by_arrival.len()
     }

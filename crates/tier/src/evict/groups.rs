@@ -11,7 +11,7 @@ use super::clock::AccessClock;
 use super::order::Order;
 use super::policy::{Eviction, Policy, RemovalCause};
 use crate::tiers::NamespaceIndex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use types::BlockId;
 
 /// The eviction policy of each namespace that has a share.
@@ -147,6 +147,21 @@ impl Groups {
     /// Returns the evictable blocks of one namespace with a share, in eviction order.
     pub fn victims_of(&self, namespace: NamespaceIndex) -> impl Iterator<Item = BlockId> {
         self.dedicated.get(&namespace).into_iter().flat_map(|group| group.policy.victims())
+    }
+
+    /// Returns all evictable blocks, starting with those most worth keeping. The groups take turns.
+    pub fn hottest(&self) -> impl Iterator<Item = BlockId> {
+        let groups = self.dedicated.values().chain([&self.common]);
+        let mut queues: VecDeque<_> = groups.map(|group| group.policy.hottest()).collect();
+        std::iter::from_fn(move || {
+            loop {
+                let mut queue = queues.pop_front()?;
+                if let Some(block) = queue.next() {
+                    queues.push_back(queue);
+                    return Some(block);
+                }
+            }
+        })
     }
 
     pub fn len(&self) -> usize {

@@ -65,6 +65,10 @@ impl Policy for Lrfu {
         Box::new(self.evictable.iter().map(|(_, block)| block))
     }
 
+    fn hottest(&self) -> Box<dyn Iterator<Item = BlockId> + '_> {
+        Box::new(self.evictable.iter().rev().map(|(_, block)| block))
+    }
+
     fn len(&self) -> usize {
         self.evictable.len()
     }

@@ -28,6 +28,8 @@ pub struct BackgroundPlan {
     pub over: Vec<Move>,
     /// Migrations, which must be performed in order.
     pub carries: Vec<Migration>,
+    /// Whether the batch size has cut the plan short.
+    pub is_partial: bool,
 }
 
 /// Returns the evictions that free `need_bytes` in `dir`. The list is empty if the space is already free, and the
@@ -53,30 +55,44 @@ pub fn plan(tiers: &Tiers, dir: DirIndex, need_bytes: u64) -> Option<Vec<Move>> 
 /// ([`Planner::enforce_share_limits`]), promotes hot blocks ([`Planner::promote`]), and drains failing or retiring
 /// directories ([`Planner::drain`]).
 ///
-/// Costs O(directories) per planned block, plus a scan of all blocks while a directory is draining.
+/// Costs O(directories) per planned block. A caller that holds a lock should use [`BatchPlanner`].
 pub fn plan_background(tiers: &Tiers) -> BackgroundPlan {
-    let mut planner = Planner::new(tiers);
-    let (draining, others): (Vec<_>, Vec<_>) = planner.directories.iter().copied().partition(|dir| dir.is_draining());
-    draining.into_iter().for_each(|directory| planner.drain(directory));
-    for directory in others {
-        let mut surplus = tiers.surplus(directory);
-        while surplus > 0
-            && let Some(victims) = planner.take_victims(directory, 1, |_| true)
-        {
-            for (block, bytes) in victims {
-                surplus = surplus.saturating_sub(bytes);
-                planner.demote_or_evict(directory, block, bytes);
+    BatchPlanner::default().plan(tiers, usize::MAX)
+}
+
+/// Plans the work of [`plan_background`] in batches, whose cost does not depend on the number of cached blocks.
+#[derive(Default)]
+pub struct BatchPlanner {
+    /// The directories that the last batch left on their way to the low watermark.
+    reducing: BTreeSet<DirIndex>,
+}
+
+impl BatchPlanner {
+    /// Plans at most `batch_blocks` blocks each for a directory, for the namespace limits and for promotion, plus the
+    /// blocks that the last of them displaces.
+    pub fn plan(&mut self, tiers: &Tiers, batch_blocks: usize) -> BackgroundPlan {
+        let mut planner = Planner::new(tiers, batch_blocks);
+        let (draining, others): (Vec<_>, Vec<_>) =
+            planner.directories.iter().copied().partition(|dir| dir.is_draining());
+        draining.into_iter().for_each(|directory| planner.drain(directory));
+        let reducing = std::mem::take(&mut self.reducing);
+        for directory in others {
+            let is_reducing = directory.is_full() || reducing.contains(&directory.spec.index);
+            let is_finished = planner.reduce(directory, tiers.surplus(directory, is_reducing));
+            if is_reducing && !is_finished {
+                self.reducing.insert(directory.spec.index);
             }
         }
+        planner.enforce_share_limits();
+        planner.promote(&reducing);
+        planner.plan
     }
-    planner.enforce_share_limits();
-    planner.promote();
-    planner.plan
 }
 
 /// A background plan under construction. Its migrations run in order, so each can use the space that earlier ones free.
 struct Planner<'a> {
     tiers: &'a Tiers,
+    batch_blocks: usize,
     /// The working directories, slowest first, so that evictions there free space for demoted blocks.
     directories: Vec<&'a Directory>,
     /// Used and reserved bytes of each directory after the steps planned so far.
@@ -96,14 +112,39 @@ struct VictimQueue<'a> {
 }
 
 impl<'a> Planner<'a> {
-    fn new(tiers: &'a Tiers) -> Planner<'a> {
+    fn new(tiers: &'a Tiers, batch_blocks: usize) -> Planner<'a> {
         let mut directories: Vec<&Directory> = tiers.directories().filter(|dir| !dir.is_lost()).collect();
         directories.sort_by_key(|dir| Reverse(dir.spec.tier));
         let queue_of =
             |dir: &Directory| VictimQueue { put_back: Vec::new(), rest: Box::new(tiers.victims(dir.spec.index)) };
         let allocated = tiers.directories().map(Directory::allocated_bytes).collect();
         let queues = tiers.directories().map(queue_of).collect();
-        Planner { tiers, directories, allocated, queues, planned: BTreeSet::new(), plan: BackgroundPlan::default() }
+        Planner {
+            tiers,
+            batch_blocks,
+            directories,
+            allocated,
+            queues,
+            planned: BTreeSet::new(),
+            plan: BackgroundPlan::default(),
+        }
+    }
+
+    /// Plans to free `surplus` bytes of a directory. Returns false if that needs another batch.
+    fn reduce(&mut self, directory: &Directory, mut surplus: u64) -> bool {
+        let planned_before = self.planned.len();
+        while surplus > 0 {
+            if self.planned.len() - planned_before >= self.batch_blocks {
+                self.plan.is_partial = true;
+                return false;
+            }
+            let Some(victims) = self.take_victims(directory, 1, |_| true) else { break };
+            for (block, bytes) in victims {
+                surplus = surplus.saturating_sub(bytes);
+                self.demote_or_evict(directory, block, bytes);
+            }
+        }
+        true
     }
 
     fn free_bytes(&self, directory: &Directory) -> u64 {
@@ -190,7 +231,7 @@ impl<'a> Planner<'a> {
             let mut covered: u64 = already_planned.map(|Move::Evict { bytes, .. }| bytes).sum();
             for dir in self.directories.iter().map(|dir| dir.spec.index) {
                 let candidates = self.tiers.victims_of(dir, namespace).filter(|(block, _)| self.is_unplanned(*block));
-                let evictions = candidates.take_while(|(_, bytes)| {
+                let evictions = candidates.take(self.batch_blocks - self.plan.over.len()).take_while(|(_, bytes)| {
                     let needs_more = covered < surplus;
                     covered += if needs_more { *bytes } else { 0 };
                     needs_more
@@ -198,6 +239,7 @@ impl<'a> Planner<'a> {
                 let evictions: Vec<Move> = evictions.map(|(block, bytes)| Move::Evict { block, dir, bytes }).collect();
                 self.planned.extend(evictions.iter().map(|Move::Evict { block, .. }| *block));
                 self.plan.over.extend(evictions);
+                self.plan.is_partial |= self.plan.over.len() == self.batch_blocks;
             }
         }
     }
@@ -210,20 +252,13 @@ impl<'a> Planner<'a> {
     /// stays readable in place if the disk is failing.
     fn drain(&mut self, directory: &Directory) {
         let (tiers, from) = (self.tiers, directory.spec.index);
-        let settled_blocks = |is_non_evictable: bool| {
-            // Blocks that are being filled are skipped until the fill ends.
-            let is_settled = |info: &BlockInfo| info.stage == Stage::Committed && info.reserved_bytes == 0;
-            let settled_blocks = tiers.blocks().filter(move |(_, info)| info.dir == from && is_settled(info));
-            settled_blocks.filter(move |(_, info)| (info.class != Class::Evictable) == is_non_evictable)
-        };
-        let in_use = settled_blocks(false).filter(|(_, info)| info.opens > 0);
-        let mut idle: Vec<BlockId> = tiers.victims(from).map(|(block, _)| block).collect();
-        idle.reverse();
-        let idle = idle.into_iter().filter_map(|block| Some((block, tiers.get(block)?)));
-        let (mut migrated, mut displaces) = (0, false);
-        for (block, info) in
-            settled_blocks(true).chain(in_use).chain(idle).filter(|(block, _)| !tiers.is_migrating(*block))
-        {
+        // Blocks that are being filled are skipped until the fill ends.
+        let is_settled = |info: &BlockInfo| info.stage == Stage::Committed && info.reserved_bytes == 0;
+        let mut settled =
+            tiers.drain_order(from).filter(|(block, info)| is_settled(info) && !tiers.is_migrating(*block));
+        let mut migrated = 0;
+        let mut displaces = false;
+        for (block, info) in settled.by_ref().take(self.batch_blocks) {
             let (is_non_evictable, bytes) = (info.class != Class::Evictable, info.resident_bytes);
             let targets = tiers.migration_targets(block, &info).unwrap_or_default();
             let tier_distance = |dir: &&Directory| dir.spec.tier.0.abs_diff(directory.spec.tier.0);
@@ -262,9 +297,10 @@ impl<'a> Planner<'a> {
                 None => {}
             }
             if migrated == MAX_DRAIN_BATCH {
-                break;
+                return;
             }
         }
+        self.plan.is_partial |= settled.next().is_some();
     }
 
     /// Promotes reused blocks to the fastest tier that has space below its high watermark, or whose next victims are
@@ -273,15 +309,20 @@ impl<'a> Planner<'a> {
     ///
     /// As a result, a cyclically read data set that does not fit stays in place. Nothing is promoted into a directory
     /// that needs eviction.
-    fn promote(&mut self) {
+    fn promote(&mut self, reducing: &BTreeSet<DirIndex>) {
+        let planned_before = self.planned.len();
         let tiers = self.tiers;
         for (block, previous_access) in tiers.promotion_candidates() {
+            if self.planned.len() - planned_before >= self.batch_blocks {
+                break;
+            }
             let Some(info) = tiers.get(block).filter(|_| self.is_unplanned(block)) else { continue };
             let Some(from) = tiers.directory(info.dir) else { continue };
             let bytes = info.resident_bytes;
             let faster =
                 self.directories.iter().copied().filter(|dir| dir.is_writable() && dir.spec.tier < from.spec.tier);
-            let mut faster: Vec<&Directory> = faster.filter(|dir| tiers.surplus(dir) == 0).collect();
+            let mut faster: Vec<&Directory> =
+                faster.filter(|dir| tiers.surplus(dir, reducing.contains(&dir.spec.index)) == 0).collect();
             faster.sort_by_key(|dir| (dir.spec.tier, Reverse(self.free_bytes(dir))));
             // Keep the block from being chosen as a victim for the blocks that it displaces.
             self.planned.insert(block);

@@ -21,6 +21,8 @@ pub trait Policy: Send {
     fn remove(&mut self, block: BlockId, cause: RemovalCause);
     /// Returns all evictable blocks in eviction order.
     fn victims(&self) -> Box<dyn Iterator<Item = BlockId> + '_>;
+    /// Returns all evictable blocks, starting with those most worth keeping.
+    fn hottest(&self) -> Box<dyn Iterator<Item = BlockId> + '_>;
     /// Returns the number of evictable blocks.
     fn len(&self) -> usize;
     /// Tells the policy that it now sees only half as many blocks, so that each access represents twice as many.

@@ -141,6 +141,10 @@ impl Policy for S3Fifo {
         }))
     }
 
+    fn hottest(&self) -> Box<dyn Iterator<Item = BlockId> + '_> {
+        Box::new(self.main.iter().rev().map(|(_, block)| block).chain(self.small.iter().rev().map(|(_, block)| block)))
+    }
+
     fn len(&self) -> usize {
         self.small.len() + self.main.len()
     }

@@ -90,12 +90,12 @@ impl Tiers {
         }
         self.remove_from_order(block, &mut entry);
         self.orders[from].remove(namespace, block, RemovalCause::Removed);
-        self.update_totals(&entry, false);
+        self.update_totals(block, &entry, false);
         self.update_short_flag(entry.info.dir);
         entry.info.dir = to;
         entry.info.opens = 0;
         entry.accesses.previous = None;
-        self.update_totals(&entry, true);
+        self.update_totals(block, &entry, true);
         self.add_to_order(block, &mut entry);
         self.blocks.insert(block, entry);
         true
@@ -111,7 +111,7 @@ impl Tiers {
         self.remove(from);
         let info = BlockInfo { class: Class::Evictable, reserved_bytes: 0, opens: 0, is_extra: false, ..info };
         let mut entry = Entry { info, expected_size: 0, is_in_order: false, access_bucket, accesses };
-        self.update_totals(&entry, true);
+        self.update_totals(to, &entry, true);
         self.add_to_order(to, &mut entry);
         self.blocks.insert(to, entry);
         true

@@ -1,11 +1,15 @@
 //! Adds, removes and resizes directories while the cache is in use.
 
 use super::heat::AccessHistogram;
-use super::{Class, Settings, Tiers};
+use super::{BlockInfo, Class, Settings, Tiers};
 use crate::directory::{Directory, DirectorySpec, DirectoryState};
 use crate::error::AllocationError;
 use crate::evict::{Groups, fits_after_eviction};
-use types::DirIndex;
+use std::collections::BTreeSet;
+use types::{BlockId, DirIndex};
+
+/// Number of blocks among which a status looks for one that has no destination.
+const STATUS_BLOCKS_MAX: usize = 1024;
 
 /// The blocks that remain in a retiring directory.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -31,6 +35,7 @@ impl Tiers {
         self.orders.push(Groups::new(self.settings.eviction, &self.namespace_policies()));
         self.histograms
             .push(self.histograms.first().map_or_else(AccessHistogram::default, AccessHistogram::empty_copy));
+        self.held.push(BTreeSet::new());
         self.directories.push(Directory::new(spec));
     }
 
@@ -54,12 +59,9 @@ impl Tiers {
     /// Returns the retiring directories that have no blocks and no incoming migrations.
     pub fn drained_directories(&self) -> Vec<DirIndex> {
         let retiring = self.directories.iter().filter(|dir| dir.standing == DirectoryState::Retiring);
-        let is_empty = |dir: &DirIndex| {
-            let (mut block_dirs, mut incoming) =
-                (self.blocks.values().map(|entry| entry.info.dir), self.migrating.values());
-            block_dirs.all(|block_dir| block_dir != *dir) && incoming.all(|(to, _)| to != dir)
-        };
-        retiring.map(|dir| dir.spec.index).filter(is_empty).collect()
+        let is_empty =
+            |dir: &&Directory| dir.blocks == 0 && self.migrating.values().all(|(to, _)| *to != dir.spec.index);
+        retiring.filter(is_empty).map(|dir| dir.spec.index).collect()
     }
 
     /// Completes the retirement of a directory returned by [`Tiers::drained_directories`].
@@ -68,12 +70,17 @@ impl Tiers {
         self.directories[usize::from(dir.0)].standing = DirectoryState::Retired;
     }
 
-    /// Returns the progress of draining `dir`. Scans all blocks.
+    /// Returns the blocks of `dir`: the non-evictable ones, then those in use, then the others from hot to cold.
+    pub(crate) fn drain_order(&self, dir: DirIndex) -> impl Iterator<Item = (BlockId, BlockInfo)> {
+        let held = self.held[usize::from(dir.0)].iter().map(|(_, block)| *block);
+        held.chain(self.orders[usize::from(dir.0)].hottest()).map(|block| (block, self.blocks[&block].info))
+    }
+
+    /// Returns the progress of draining `dir`.
     pub fn drain_status(&self, dir: DirIndex) -> DrainStatus {
-        let mut status = DrainStatus::default();
-        for (block, info) in self.blocks().filter(|(_, info)| info.dir == dir) {
-            status.blocks += 1;
-            status.bytes += info.resident_bytes;
+        let Some(directory) = self.directory(dir) else { return DrainStatus::default() };
+        let mut status = DrainStatus { blocks: directory.blocks, bytes: directory.used_bytes, stuck: None };
+        for (block, info) in self.drain_order(dir).take(STATUS_BLOCKS_MAX) {
             if info.class != Class::Evictable && status.stuck.is_none() {
                 status.stuck = match self.migration_targets(block, &info) {
                     Ok(targets) if targets.iter().any(|dir| fits_after_eviction(dir, info.resident_bytes)) => None,

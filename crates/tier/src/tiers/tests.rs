@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use std::time::Duration;
 use types::Monotonic;
 
+mod batches;
 mod migration;
 mod shares;
 

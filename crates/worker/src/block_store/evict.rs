@@ -2,6 +2,7 @@
 //!
 //! The accounting changes at once. Files are deleted later, outside the state lock.
 
+use super::batches::BLOCKS_PER_HOLD;
 use super::{BlockStore, EvictedFiles, Inner, State};
 use crate::error::WorkerError;
 use crate::metrics::namespaces::RemovalCause;
@@ -33,29 +34,31 @@ impl BlockStore {
 
     /// Removes all blocks of one file generation, and returns their number.
     pub fn free(&self, container: ContainerId) -> usize {
-        let mut state = self.inner.state.lock();
-        let blocks: Vec<BlockId> = state.tiers.blocks_of(container).map(|(block, _)| block).collect();
-        blocks.iter().for_each(|block| {
-            self.inner.remove_block(&mut state, *block, RemovalCause::Freed);
-        });
-        drop(state);
+        let blocks: Vec<BlockId> = self.inner.state.lock().tiers.blocks_of(container).map(|(block, _)| block).collect();
+        for batch in blocks.chunks(BLOCKS_PER_HOLD) {
+            self.inner.run_batch(|state| {
+                for block in batch {
+                    self.inner.remove_block(state, *block, RemovalCause::Freed);
+                }
+            });
+        }
         self.inner.wake.notify_one();
         blocks.len()
     }
 
     /// Removes every evictable block that is not open, and returns their number and total bytes.
     pub fn free_all(&self) -> (usize, u64) {
-        let mut state = self.inner.state.lock();
-        let is_idle =
-            |info: &BlockInfo| info.class == Class::Evictable && info.stage == Stage::Committed && info.opens == 0;
-        let idle = state.tiers.blocks().filter(|(_, info)| is_idle(info));
-        let idle: Vec<(BlockId, u64)> = idle.map(|(block, info)| (block, info.resident_bytes)).collect();
-        idle.iter().for_each(|(block, _)| {
-            self.inner.remove_block(&mut state, *block, RemovalCause::Freed);
+        let mut blocks = 0;
+        let mut bytes = 0;
+        self.inner.for_each_block(|state, block, info| {
+            if info.class == Class::Evictable && info.stage == Stage::Committed && info.opens == 0 {
+                self.inner.remove_block(state, block, RemovalCause::Freed);
+                blocks += 1;
+                bytes += info.resident_bytes;
+            }
         });
-        drop(state);
         self.inner.wake.notify_one();
-        (idle.len(), idle.iter().map(|(_, bytes)| bytes).sum())
+        (blocks, bytes)
     }
 
     /// Makes the blocks of a persisted file generation evictable or non-evictable, according to `class`. If one block

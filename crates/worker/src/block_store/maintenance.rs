@@ -1,14 +1,16 @@
 //! Background maintenance: evicts down to the watermarks, deletes files of removed blocks, writes changed sidecars and
 //! compacts packs.
 
+use super::batches::BLOCKS_PER_HOLD;
 use super::block::Block;
 use super::disk::FAILOVER_TIMEOUT;
 use super::layout::{self, Dir};
 use super::pack::Packs;
-use super::{BlockStore, Inner};
+use super::{BlockStore, Inner, State};
 use crate::metrics::namespaces::RemovalCause;
 use durable::Durability;
 use futures::future::join_all;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tier::{Class, Directory};
 use tracing::warn;
@@ -47,6 +49,7 @@ impl BlockStore {
                 }
             }
         };
+        inner.evict_in_batches().await;
         join_all(inner.plan_maintenance().into_iter().map(maintain)).await;
         let store = self.clone();
         let finish = move || {
@@ -99,14 +102,29 @@ impl Inner {
         }
     }
 
-    /// Applies the planned background evictions and queues the migrations. Returns the directories to maintain, each
-    /// with its maximum number of steps.
+    /// Applies the background evictions, and queues the next migrations.
+    async fn evict_in_batches(&self) {
+        let mut planner = self.planner.lock().await;
+        // Writers that keep refilling the cache must not hold up the deletion of files.
+        let batches_max = self.state.lock().stored.len() / BLOCKS_PER_HOLD + 1;
+        for _ in 0..batches_max {
+            let has_more = self.run_batch(|state| {
+                let plan = planner.plan(&state.tiers, BLOCKS_PER_HOLD);
+                plan.moves.iter().for_each(|step| self.evict(state, step, RemovalCause::Watermark));
+                plan.over.iter().for_each(|step| self.evict(state, step, RemovalCause::Share));
+                state.migrations = plan.carries.into();
+                plan.is_partial && plan.moves.len() + plan.over.len() > 0
+            });
+            if !has_more {
+                return;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Returns the directories to maintain, each with its maximum number of steps.
     fn plan_maintenance(&self) -> Vec<(DirIndex, usize)> {
-        let mut state = self.state.lock();
-        let plan = tier::plan_background(&state.tiers);
-        plan.moves.iter().for_each(|step| self.evict(&mut state, step, RemovalCause::Watermark));
-        plan.over.iter().for_each(|step| self.evict(&mut state, step, RemovalCause::Share));
-        state.migrations = plan.carries.into();
+        let state = self.state.lock();
         let trash = |dir: &Directory| state.trash.get(&dir.spec.index).map_or(0, Vec::len);
         let packs = |dir: &Directory| state.packs.get(&dir.spec.index).map_or(0, Packs::stale_indexes);
         let steps = |dir: &Directory| MOVE_STEPS + packs(dir).max(trash(dir).max(state.dirty.len()) / BATCH_SIZE);
@@ -122,12 +140,7 @@ impl Inner {
             let open = state.dirty.iter().filter_map(|block| state.open.get(block));
             let dirty: Vec<Arc<Block>> =
                 open.filter(|block| block.dir == dir.index).take(BATCH_SIZE).cloned().collect();
-            let mut trash = state.trash.remove(&dir.index).unwrap_or_default();
-            if trash.len() > 2 * BATCH_SIZE {
-                let rest = trash.split_off(2 * BATCH_SIZE);
-                state.trash.insert(dir.index, rest);
-            }
-            (trash, dirty)
+            (state.take_trash(dir.index), dirty)
         };
         let has_more = trash.len().max(dirty.len()) >= BATCH_SIZE;
         for path in trash {
@@ -141,5 +154,15 @@ impl Inner {
         let has_moved = self.compact(dir);
         let has_cleared = self.clear_stale_entries(dir);
         has_more || has_moved || has_cleared
+    }
+}
+
+impl State {
+    /// Takes one batch of the files that were last queued for deletion.
+    pub(super) fn take_trash(&mut self, dir: DirIndex) -> Vec<PathBuf> {
+        match self.trash.get_mut(&dir) {
+            Some(trash) if trash.len() > 2 * BATCH_SIZE => trash.split_off(trash.len() - 2 * BATCH_SIZE),
+            _ => self.trash.remove(&dir).unwrap_or_default(),
+        }
     }
 }

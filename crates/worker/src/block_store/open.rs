@@ -150,6 +150,7 @@ impl BlockStore {
             serial: AtomicU64::new(serial_max + 1),
             wake: Arc::new(Notify::new()),
             reconfigure_lock: Mutex::new(()),
+            planner: tokio::sync::Mutex::default(),
             migration_lock: tokio::sync::Mutex::new(()),
             migration_rate: Mutex::new(RateLimit { bytes_per_s: None }),
             budget,

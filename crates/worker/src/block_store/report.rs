@@ -1,10 +1,11 @@
 //! Reports blocks, directories and usage for heartbeats, metrics and the status page.
 
-use super::BlockStore;
+use super::batches::BLOCKS_PER_HOLD;
+use super::{BlockStore, State};
 use crate::error::WorkerError;
 use proto::admin::NamespaceUse;
 use std::path::PathBuf;
-use tier::{Class, DirectoryState, HitRatioEstimates, Medium, PIECE_BYTES, RecentUsage, Stage, Tiers};
+use tier::{BlockInfo, Class, DirectoryState, HitRatioEstimates, Medium, PIECE_BYTES, RecentUsage, Stage};
 use types::{BlockId, DirIndex};
 
 /// A block's state, as reported to the masters.
@@ -47,25 +48,30 @@ pub struct DirectoryReport {
 impl BlockStore {
     /// Makes [`BlockStore::take_changes`] report every block again.
     pub fn report_all(&self) {
-        let mut state = self.inner.state.lock();
-        let all: Vec<BlockId> = state.stored.keys().copied().collect();
-        state.changed.extend(all);
+        self.inner.for_each_block(|state, block, _| {
+            state.changed.insert(block);
+        });
     }
 
-    /// Returns all committed blocks, for a registration.
+    /// Returns all committed blocks, for a registration. Concurrent changes follow in [`BlockStore::take_changes`].
     pub fn reports(&self) -> Vec<Report> {
-        let state = self.inner.state.lock();
-        state.tiers.blocks().filter_map(|(block, _)| report(&state.tiers, block)).collect()
+        let mut reports = Vec::with_capacity(self.block_count());
+        self.inner.for_each_block(|_, block, info| reports.extend(report(block, info)));
+        reports
     }
 
     /// Takes up to `limit` changes since the last call. The rest remain for the next call.
     pub fn take_changes(&self, limit: usize) -> Vec<Change> {
-        let mut state = self.inner.state.lock();
         let mut changes = Vec::new();
-        while changes.len() < limit {
-            let Some(block) = state.changed.pop_first() else { break };
-            changes.push(report(&state.tiers, block).map_or(Change::Removed(block), Change::Present));
-        }
+        let mut take_batch = |state: &mut State| {
+            for _ in 0..BLOCKS_PER_HOLD.min(limit - changes.len()) {
+                let Some(block) = state.changed.pop_first() else { return false };
+                let present = state.tiers.get(block).and_then(|info| report(block, info));
+                changes.push(present.map_or(Change::Removed(block), Change::Present));
+            }
+            changes.len() < limit
+        };
+        while self.inner.run_batch(&mut take_batch) {}
         changes
     }
 
@@ -150,10 +156,9 @@ impl BlockStore {
     }
 }
 
-fn report(tiers: &Tiers, block: BlockId) -> Option<Report> {
-    let info = tiers.get(block).filter(|info| info.stage == Stage::Committed)?;
+fn report(block: BlockId, info: BlockInfo) -> Option<Report> {
     let unpersisted = info.class != Class::Evictable;
-    (info.resident_bytes > 0).then_some(Report {
+    (info.stage == Stage::Committed && info.resident_bytes > 0).then_some(Report {
         block,
         resident_bytes: info.resident_bytes,
         unpersisted,

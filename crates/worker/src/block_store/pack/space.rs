@@ -7,6 +7,8 @@ use types::BlockId;
 
 /// A fuller pack is never compacted, because that would copy more than nine bytes for each byte reclaimed.
 pub const RECLAIMABLE_LIVE_PERCENT: u64 = 90;
+/// A search that has visited this many blocks, most of which may be gone, starts on no further pack.
+const VISITED_BLOCKS_MAX: usize = 1024;
 
 /// The packs of one storage directory. A pack exists while it has a slot in use.
 #[derive(Default)]
@@ -134,9 +136,14 @@ impl Packs {
         is_idle: impl Fn(PackId, BlockId) -> Option<bool>,
     ) -> Vec<BlockId> {
         let mut chosen = Vec::new();
+        let mut visited = 0;
         for (_, id) in self.sparse.iter().take_while(|(percent, _)| *percent <= live_percent) {
+            if visited >= VISITED_BLOCKS_MAX && !chosen.is_empty() {
+                break;
+            }
             self.active.take_if(|active| active == id);
             let Some(pack) = self.packs.get_mut(id) else { continue };
+            visited += pack.blocks.len();
             for _ in 0..pack.blocks.len() {
                 let Some(block) = pack.blocks.pop_front() else { break };
                 let Some(is_idle) = is_idle(*id, block) else { continue };
