@@ -294,13 +294,27 @@ impl Tiers {
     /// considers the directories where eviction frees enough, and picks the one where namespaces lose the fewest
     /// guaranteed bytes, then the one whose first victim is the oldest. Costs O(directories + evictions).
     pub fn place(&self, block: BlockId, size: AllocationSize, class: Class) -> Result<Placement, AllocationError> {
+        self.place_expecting(block, size, class, |dir| dir.expected_size(size.whole_bytes))
+    }
+
+    /// Like [`Tiers::place`], for a block that is fetched. Its size is exact, so it skips a tier that is too small.
+    pub fn place_fetched(&self, block: BlockId, size: AllocationSize) -> Result<Placement, AllocationError> {
+        self.place_expecting(block, size, Class::Evictable, |_| size.whole_bytes)
+    }
+
+    fn place_expecting(
+        &self,
+        block: BlockId,
+        size: AllocationSize,
+        class: Class,
+        expected_size: impl Fn(&Directory) -> u64,
+    ) -> Result<Placement, AllocationError> {
         if let Some(info) = self.get(block) {
             return Err(AllocationError::Exists { block, class: info.class });
         }
         let usable = self.usable_directories(block, class)?;
         // Includes the bytes that the directory's open blocks are still expected to need.
-        let total_need =
-            |dir: &Directory| size.first_bytes.max(dir.expected_size(size.whole_bytes)) + dir.expected_bytes;
+        let total_need = |dir: &Directory| size.first_bytes.max(expected_size(dir)) + dir.expected_bytes;
         for tier in distinct_tiers(&usable) {
             let of_tier = usable.iter().copied().filter(|dir| dir.spec.tier == tier);
             let free = of_tier.filter(|dir| {
@@ -399,7 +413,10 @@ impl Tiers {
             opens: 1,
             is_extra: false,
         };
-        let expected_size = self.directories[usize::from(dir.0)].expected_size(size.whole_bytes);
+        let expected_size = match stage {
+            Stage::Writing => self.directories[usize::from(dir.0)].expected_size(size.whole_bytes),
+            Stage::Committed => size.whole_bytes,
+        };
         self.insert(block, info, expected_size);
     }
 

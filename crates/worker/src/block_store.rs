@@ -13,6 +13,7 @@ mod block;
 mod closed;
 mod corrupt;
 mod corruption_flag;
+mod demote;
 mod disk;
 mod evict;
 mod extra;
@@ -101,7 +102,9 @@ pub(crate) struct Inner {
     reconfigure_lock: Mutex<()>,
     /// Held by the maintenance run that is evicting.
     planner: tokio::sync::Mutex<tier::BatchPlanner>,
-    /// Ensures that only one block migrates at a time.
+    /// Held by the writer that is demoting a block for space.
+    demotion_lock: tokio::sync::Mutex<()>,
+    /// Ensures that only one other block migrates at a time.
     migration_lock: tokio::sync::Mutex<()>,
     migration_rate: Mutex<RateLimit>,
     budget: Arc<Budget>,

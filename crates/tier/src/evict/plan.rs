@@ -212,7 +212,8 @@ impl<'a> Planner<'a> {
         let mut slower: Vec<&Directory> = slower.collect();
         slower.sort_by_key(|dir| (dir.spec.tier, Reverse(self.free_bytes(dir))));
         let with_space = slower.iter().copied().find(|dir| self.free_bytes(dir) >= bytes);
-        with_space.or_else(|| {
+        let unclaimed = slower.iter().copied().find(|dir| self.free_bytes(dir) >= bytes + dir.expected_bytes);
+        unclaimed.or(with_space).or_else(|| {
             slower.into_iter().find(|dir| {
                 let shortfall = (self.allocated[index_of(dir)] + bytes).saturating_sub(dir.usable_bytes());
                 let victims = self.take_victims(dir, shortfall, |block| !tiers.is_guaranteed(block));

@@ -153,6 +153,30 @@ impl Tiers {
         }
     }
 
+    /// Returns whether `dir` lacks `bytes` of free space that a slower tier could take over.
+    pub fn should_demote(&self, dir: DirIndex, bytes: u64) -> bool {
+        let directory = &self.directories[usize::from(dir.0)];
+        directory.is_writable() && directory.free_bytes() < bytes && self.slower_with_space(dir, 1).is_some()
+    }
+
+    /// Plans the demotion of the next victim of `from`, if a slower tier has free space for it.
+    pub fn plan_demotion(&self, from: DirIndex) -> Option<Migration> {
+        let (block, bytes) = self.victims(from).find(|(block, _)| !self.is_migrating(*block))?;
+        Some(Migration { block, from, to: self.slower_with_space(from, bytes)?, bytes })
+    }
+
+    /// Returns whether a block is migrating into or out of `dir`.
+    pub fn has_migration(&self, dir: DirIndex) -> bool {
+        self.migrating.iter().any(|(block, (to, _))| *to == dir || self.blocks[block].info.dir == dir)
+    }
+
+    fn slower_with_space(&self, from: DirIndex, bytes: u64) -> Option<DirIndex> {
+        let tier = self.directories[usize::from(from.0)].spec.tier;
+        let slower = self.directories().filter(|dir| dir.is_writable() && dir.spec.tier > tier);
+        let with_space = slower.filter(|dir| dir.free_bytes() >= bytes + dir.expected_bytes);
+        with_space.min_by_key(|dir| dir.spec.tier).map(|dir| dir.spec.index)
+    }
+
     pub(crate) fn is_migrating(&self, block: BlockId) -> bool {
         self.migrating.contains_key(&block)
     }

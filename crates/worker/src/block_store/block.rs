@@ -428,8 +428,9 @@ impl Lease {
         let end = start + u64::try_from(data.len()).unwrap_or(u64::MAX);
         assert!(end == self.block.length || end.is_multiple_of(PIECE_BYTES), "fills end with whole pieces");
         let block = self.id();
+        let wanted_bytes = missing_bytes(&self.block.table.lock().presence, pieces_of(&(start..end)));
         let (new_bytes, evicted) = {
-            let mut state = self.inner.state.lock();
+            let mut state = self.inner.lock_after_demotions(self.block.dir, wanted_bytes).await;
             if !state.is_current(self.block.copy) {
                 return Err(tier::AllocationError::Gone { block }.into());
             }

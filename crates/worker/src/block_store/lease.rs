@@ -191,7 +191,7 @@ impl Inner {
         let serial = self.next_serial();
         let mut state = self.state.lock();
         let size = AllocationSize { first_bytes, whole_bytes: length };
-        let placement = match state.tiers.place(block, size, Class::Evictable) {
+        let placement = match state.tiers.place_fetched(block, size) {
             Ok(placement) => placement,
             Err(AllocationError::Exists { .. }) => return Ok(None),
             Err(error) => return Err(error.into()),

@@ -84,7 +84,11 @@ impl Drop for PendingCopy {
 
 impl Inner {
     /// Migrates one block. Returns false if the block changed or the destination no longer has space.
-    async fn migrate(self: &Arc<Inner>, migration: &Migration, rate: RateLimit) -> Result<bool, WorkerError> {
+    pub(super) async fn migrate(
+        self: &Arc<Inner>,
+        migration: &Migration,
+        rate: RateLimit,
+    ) -> Result<bool, WorkerError> {
         let Some(accesses) = self.state.lock().tiers.access_history(migration.block) else { return Ok(false) };
         let Some(lease) = self.lease(migration.block).await? else { return Ok(false) };
         let copy = BlockCopy { block: migration.block, serial: self.next_serial() };

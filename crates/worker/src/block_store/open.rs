@@ -151,6 +151,7 @@ impl BlockStore {
             wake: Arc::new(Notify::new()),
             reconfigure_lock: Mutex::new(()),
             planner: tokio::sync::Mutex::default(),
+            demotion_lock: tokio::sync::Mutex::default(),
             migration_lock: tokio::sync::Mutex::new(()),
             migration_rate: Mutex::new(RateLimit { bytes_per_s: None }),
             budget,

@@ -154,7 +154,7 @@ impl BlockStream {
                 self.copy.block, self.spec.limit_bytes
             )));
         }
-        if let Some(evicted) = self.reserve(end)? {
+        if let Some(evicted) = self.reserve(end).await? {
             self.inner.on_disk(self.dir, DISK_TIMEOUT, || evicted.remove()).await?;
         }
         self.with_writer(move |writer| writer.append(&data, &checksums)).await?;
@@ -230,12 +230,12 @@ impl BlockStream {
     }
 
     /// Reserves space up to offset `end`. Returns the evicted files that must be deleted first.
-    fn reserve(&mut self, end: u64) -> Result<Option<EvictedFiles>, WorkerError> {
+    async fn reserve(&mut self, end: u64) -> Result<Option<EvictedFiles>, WorkerError> {
         if end <= self.reserved_bytes {
             return Ok(None);
         }
         let wanted = end.div_ceil(RESERVE_STEP_BYTES).saturating_mul(RESERVE_STEP_BYTES).min(self.spec.limit_bytes);
-        let mut state = self.inner.state.lock();
+        let mut state = self.inner.lock_after_demotions(self.dir, wanted - self.reserved_bytes).await;
         if !state.is_current(self.copy) {
             return Err(self.removed_error());
         }

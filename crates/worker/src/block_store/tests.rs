@@ -1,4 +1,5 @@
 mod damage;
+mod demote;
 mod link;
 mod packs;
 mod reconfigure;
