@@ -39,6 +39,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod warm;
 
 pub(crate) use block::pieces_of;
 pub use block::{Lease, OpenGuard, ReadOutcome};
@@ -90,7 +91,7 @@ pub(crate) struct Inner {
     dirs: Vec<OnceLock<Dir>>,
     /// The worker's identity, as recorded in its directories.
     identity: Mutex<Identity>,
-    state: Mutex<State>,
+    state: warm::StateLock,
     access_log: AccessLog,
     prefetch_budget: Arc<PrefetchBudget>,
     assemblies: assembling::Assemblies,
@@ -170,6 +171,8 @@ struct State {
     open_packs: OpenPacks,
     /// Blocks that are open or were used recently.
     open: HashMap<BlockId, Arc<Block>>,
+    /// The part of `open` that readers can lease without the state lock.
+    warm: Arc<warm::WarmBlocks>,
     closed: TableCache,
     /// Unused blocks whose files are still open, least recently used first. An entry is ignored while its block is in
     /// use.

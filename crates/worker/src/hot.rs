@@ -6,6 +6,7 @@
 mod backlog;
 pub(crate) mod extra;
 
+use crate::sharded::{SHARDS, Sharded, block_key};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use proto::internal::HotBlock;
@@ -43,7 +44,7 @@ pub struct SentChunk {
 
 #[derive(Default)]
 pub struct HotBlocks {
-    demand: Mutex<HashMap<BlockId, Demand>>,
+    demand: Sharded<HashMap<BlockId, Demand>>,
     latest: Mutex<Vec<HotBlock>>,
 }
 
@@ -66,8 +67,8 @@ struct Window {
 
 impl HotBlocks {
     pub fn record(&self, chunk: &SentChunk) {
-        let mut table = self.demand.lock();
-        if table.len() < TRACKED_BLOCKS_MAX || table.contains_key(&chunk.block) {
+        let mut table = self.demand.lock(block_key(chunk.block));
+        if table.len() < TRACKED_BLOCKS_MAX / SHARDS || table.contains_key(&chunk.block) {
             let demand = table.entry(chunk.block).or_default();
             demand.block_bytes = chunk.block_bytes;
             demand.requested_bytes = demand.requested_bytes.saturating_add(chunk.requested_bytes);
@@ -95,16 +96,18 @@ impl HotBlocks {
 
     fn close_window(&self) -> Window {
         let mut window = Window { blocks: Vec::new(), sent_bytes: 0 };
-        self.demand.lock().retain(|block, demand| {
-            let is_busy = demand.sent_bytes >= WINDOW_BYTES_MIN;
-            if is_busy && demand.requested_bytes / REREADS_MIN >= demand.block_bytes {
-                window.blocks.push((*block, *demand));
-            }
-            window.sent_bytes += demand.sent_bytes;
-            let windows_left = if is_busy { QUIET_WINDOWS_MAX } else { demand.windows_left.saturating_sub(1) };
-            *demand = Demand { sent_bytes: 0, waited: Duration::ZERO, windows_left, ..*demand };
-            windows_left > 0
-        });
+        for shard in self.demand.shards() {
+            shard.lock().retain(|block, demand| {
+                let is_busy = demand.sent_bytes >= WINDOW_BYTES_MIN;
+                if is_busy && demand.requested_bytes / REREADS_MIN >= demand.block_bytes {
+                    window.blocks.push((*block, *demand));
+                }
+                window.sent_bytes += demand.sent_bytes;
+                let windows_left = if is_busy { QUIET_WINDOWS_MAX } else { demand.windows_left.saturating_sub(1) };
+                *demand = Demand { sent_bytes: 0, waited: Duration::ZERO, windows_left, ..*demand };
+                windows_left > 0
+            });
+        }
         window
     }
 }
@@ -160,6 +163,6 @@ mod tests {
         for _ in 0..QUIET_WINDOWS_MAX {
             assert_eq!(readers(&table, 0, 0, WINDOW, 9), None);
         }
-        assert!(table.demand.lock().is_empty());
+        assert!(table.demand.shards().all(|shard| shard.lock().is_empty()));
     }
 }

@@ -25,6 +25,7 @@ mod read;
 mod recent;
 mod repair;
 mod service;
+mod sharded;
 mod under_store;
 mod worker;
 mod write;

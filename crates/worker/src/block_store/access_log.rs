@@ -1,36 +1,50 @@
 //! Buffers block accesses for the cache advisor, to keep its work off the read path.
 
+use crate::sharded::Sharded;
 use parking_lot::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tier::{AccessEvent, Advisor, CacheCapacity, HitRatioEstimates};
 
-/// Maximum number of buffered events, which take 2 MB. Further events are dropped until the next maintenance run.
-const EVENTS_MAX: usize = 1 << 16;
+/// Maximum number of buffered events, which take 3 MB. Further events are dropped until the next maintenance run.
+const EVENTS_MAX: u64 = 1 << 16;
 
 pub(super) struct AccessLog {
-    events: Mutex<Vec<AccessEvent>>,
+    /// Events with their sequence numbers.
+    events: Sharded<Vec<(u64, AccessEvent)>>,
+    next_sequence: AtomicU64,
+    /// The value of `next_sequence` at the last flush.
+    flushed: AtomicU64,
     advisor: Mutex<Advisor>,
 }
 
 impl AccessLog {
     pub fn new(advisor: Advisor) -> AccessLog {
-        AccessLog { events: Mutex::default(), advisor: Mutex::new(advisor) }
+        AccessLog {
+            events: Sharded::default(),
+            next_sequence: AtomicU64::new(0),
+            flushed: AtomicU64::new(0),
+            advisor: Mutex::new(advisor),
+        }
     }
 
     /// Buffers an event without waiting for the advisor. Returns whether it is time to flush.
     pub fn record(&self, event: AccessEvent) -> bool {
-        let mut events = self.events.lock();
-        if events.len() < EVENTS_MAX {
-            events.push(event);
+        let sequence = self.next_sequence.fetch_add(1, Relaxed);
+        let buffered = sequence.saturating_sub(self.flushed.load(Relaxed));
+        if buffered < EVENTS_MAX {
+            self.events.lock(sequence).push((sequence, event));
         }
-        events.len() == EVENTS_MAX / 2
+        buffered + 1 == EVENTS_MAX / 2
     }
 
     /// Passes the buffered events to the advisor. Costs at most a few microseconds per event.
     pub fn flush(&self, capacity: CacheCapacity) {
-        let events = std::mem::take(&mut *self.events.lock());
         let mut advisor = self.advisor.lock();
+        self.flushed.store(self.next_sequence.load(Relaxed), Relaxed);
+        let mut events: Vec<_> = self.events.shards().flat_map(|shard| std::mem::take(&mut *shard.lock())).collect();
+        events.sort_by_key(|(sequence, _)| *sequence);
         advisor.resize(capacity);
-        events.into_iter().for_each(|event| advisor.record(event));
+        events.into_iter().for_each(|(_, event)| advisor.record(event));
     }
 
     pub fn try_estimates(&self) -> Option<HitRatioEstimates> {

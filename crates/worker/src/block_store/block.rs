@@ -134,6 +134,8 @@ pub struct Lease {
     pub(super) block: Arc<Block>,
     /// Whether a client accessed the block through this lease.
     is_client_access: AtomicBool,
+    /// Whether the lease began without the state lock.
+    is_warm: bool,
 }
 
 /// The result of [`Lease::read`].
@@ -147,13 +149,23 @@ pub enum ReadOutcome {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.inner.close(self.block.copy, *self.is_client_access.get_mut());
+        let is_client_access = *self.is_client_access.get_mut();
+        let is_closed = self.is_warm && self.inner.state.warm.close(self.block.copy, is_client_access);
+        if !is_closed {
+            self.inner.close(self.block.copy, is_client_access);
+        }
     }
 }
 
 impl Lease {
     pub(super) fn new(inner: Arc<Inner>, block: Arc<Block>) -> Lease {
-        Lease { inner, block, is_client_access: AtomicBool::new(false) }
+        Lease { inner, block, is_client_access: AtomicBool::new(false), is_warm: false }
+    }
+
+    /// Leases a block without the state lock, if that is possible.
+    pub(super) fn warm(inner: &Arc<Inner>, block: BlockId) -> Option<Lease> {
+        let block = inner.state.warm.open(block)?;
+        Some(Lease { inner: Arc::clone(inner), block, is_client_access: AtomicBool::new(false), is_warm: true })
     }
 
     pub fn id(&self) -> BlockId {
@@ -243,6 +255,7 @@ impl Lease {
             }
             .into());
         }
+        state.withdraw_warm(block);
         if state.tiers.get(block).is_some_and(|info| info.opens == 1) && !state.dirty.contains(&block) {
             state.open.remove(&block);
         }
@@ -413,6 +426,7 @@ impl Lease {
             warn!(%block, piece, "dropped a corrupt piece; it will be fetched again from the under store");
             let bytes = table.presence.bytes_of(piece);
             if is_current {
+                state.withdraw_warm(block);
                 state.tiers.shrink(block, bytes);
                 state.dirty.insert(block);
                 state.changed.insert(block);

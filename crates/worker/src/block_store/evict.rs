@@ -147,6 +147,7 @@ impl Inner {
 
     /// Clears the auxiliary state of a removed block, and queues the removal for reporting.
     pub(super) fn clear_block_state(&self, state: &mut State, block: BlockId) {
+        state.withdraw_warm(block);
         state.open.remove(&block);
         state.closed.remove(block);
         state.dirty.remove(&block);

@@ -27,6 +27,14 @@ impl BlockStore {
         self.inner.lease(block).await
     }
 
+    /// Like [`BlockStore::lease`], but takes no worker-wide lock for a whole block that is read repeatedly.
+    pub async fn lease_to_read(&self, block: BlockId) -> Result<Option<Lease>, WorkerError> {
+        if let Some(lease) = Lease::warm(&self.inner, block) {
+            return Ok(Some(lease));
+        }
+        self.inner.lease(block).await
+    }
+
     /// Like [`BlockStore::lease`] for several blocks. A block that cannot be opened yields `None`.
     pub async fn leases(&self, blocks: &[BlockId]) -> Vec<Option<Lease>> {
         self.inner.leases(blocks).await
@@ -101,6 +109,9 @@ impl Inner {
         let dir = info.dir;
         state.tiers.open(block);
         if let Some(open) = state.open.get(&block) {
+            if info.resident_bytes == open.length {
+                state.warm.offer(open);
+            }
             return Lookup::Open(Lease::new(Arc::clone(self), Arc::clone(open)));
         }
         let CurrentCopy { serial, slot } = state.stored[&block];
@@ -226,10 +237,7 @@ impl Inner {
             return;
         }
         state.idle.push_back(copy);
-        while state.idle.len() > IDLE_FILES_MAX {
-            let Some(oldest) = state.idle.pop_front() else { break };
-            state.close_if_unused(oldest);
-        }
+        state.close_idle_files();
         if state.dirty.contains(&copy.block) {
             drop(state);
             self.wake.notify_one();
@@ -238,11 +246,22 @@ impl Inner {
 }
 
 impl State {
+    /// Closes the least recently used files beyond [`IDLE_FILES_MAX`].
+    pub(super) fn close_idle_files(&mut self) {
+        while self.idle.len() > IDLE_FILES_MAX {
+            let Some(oldest) = self.idle.pop_front() else { break };
+            self.close_if_unused(oldest);
+        }
+    }
+
     /// Closes the file of a block, unless the block is in use, was used recently or has an outdated sidecar.
     pub(super) fn close_if_unused(&mut self, copy: BlockCopy) {
-        let is_unused = self.tiers.get(copy.block).is_some_and(|info| info.opens == 0);
-        if is_unused
-            && !self.idle.contains(&copy)
+        let is_unused = |state: &State| state.tiers.get(copy.block).is_some_and(|info| info.opens == 0);
+        if !is_unused(self) || self.idle.contains(&copy) {
+            return;
+        }
+        self.withdraw_warm(copy.block);
+        if is_unused(self)
             && !self.dirty.contains(&copy.block)
             && let Some(block) = self.open.remove(&copy.block)
             && self.slot_of(block.copy).is_none()

@@ -184,6 +184,7 @@ impl Inner {
         state.discard_copy(self.dir(lease.block.dir), block, stored);
         state.stored.insert(block, CurrentCopy { serial: copy.serial, slot: None });
         // The next reader opens the new copy.
+        state.withdraw_warm(block);
         state.open.remove(&block);
         state.dirty.remove(&block);
         let tier = |dir| state.tiers.directory(dir).map(|dir| dir.spec.tier);

@@ -10,6 +10,7 @@ use super::pack::OpenPacks;
 use super::prefetch_budget::PrefetchBudget;
 use super::scan::{self, ScannedBlock};
 use super::throttle::RateLimit;
+use super::warm::StateLock;
 use super::{BlockStore, CurrentCopy, DIRECTORIES_MAX, Inner, State, Trash, siblings};
 use crate::budget::Budget;
 use crate::config::DirectoryConfig;
@@ -140,7 +141,7 @@ impl BlockStore {
             io,
             dirs: dirs.into_iter().map(OnceLock::from).chain(empty_slots).collect(),
             identity: Mutex::new(identity),
-            state: Mutex::new(state),
+            state: StateLock::new(state),
             access_log: AccessLog::new(advisor),
             prefetch_budget: Arc::new(PrefetchBudget::new(
                 directories.iter().map(|dir| dir.quota_bytes).sum(),
@@ -295,6 +296,7 @@ impl State {
             packs: BTreeMap::new(),
             open_packs: OpenPacks::default(),
             open: HashMap::new(),
+            warm: Arc::default(),
             closed: TableCache::default(),
             idle: VecDeque::new(),
             changed: BTreeSet::new(),

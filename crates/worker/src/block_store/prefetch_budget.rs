@@ -3,13 +3,16 @@
 //! A prefetch spends its size from the budget, and reading it refunds 10/9 of that. Waste is therefore at most a tenth
 //! of the prefetched bytes plus the initial balance. This module does no IO and reads no clock.
 
+mod totals;
+
 use crate::metrics::Metrics;
 use hashbrown::HashMap;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tier::PIECE_BYTES;
+use totals::Totals;
 use types::{BlockId, Monotonic};
 
 /// The initial balance, which may be wasted before any prefetch has proved useful.
@@ -34,36 +37,36 @@ const BLOCKS_MAX: usize = 1 << 16;
 
 /// The prefetch accounts and their metrics.
 pub struct PrefetchBudget {
-    account: Mutex<Account>,
+    account: SharedAccount,
     /// A separate account for whole blocks that clients ask to load in advance.
-    load_account: Mutex<Account>,
+    load_account: SharedAccount,
     /// A separate account for files that clients read densely.
-    dense_account: Mutex<Account>,
+    dense_account: SharedAccount,
     metrics: Arc<Metrics>,
 }
 
 impl PrefetchBudget {
     /// Creates a budget for a cache whose directory quotas total `capacity_bytes`.
     pub fn new(capacity_bytes: u64, metrics: Arc<Metrics>) -> PrefetchBudget {
-        let account = || Mutex::new(Account::new(capacity_bytes));
-        let dense_account = Mutex::new(Account::full((capacity_bytes / 2).min(DENSE_BYTES_MAX)));
+        let account = || SharedAccount::new(Account::new(capacity_bytes));
+        let dense_account = SharedAccount::new(Account::full((capacity_bytes / 2).min(DENSE_BYTES_MAX)));
         PrefetchBudget { account: account(), load_account: account(), dense_account, metrics }
     }
 
     /// Returns how much of `want_bytes` may be prefetched now. Regardless of the balance, it allows `proven_bytes`,
     /// which are small compared with the prefetched data that this reader has already used.
     pub fn grant(&self, want_bytes: u64, proven_bytes: u64) -> u64 {
-        self.account.lock().grant(want_bytes, proven_bytes)
+        self.account.totals.grant(want_bytes, proven_bytes)
     }
 
     /// Returns whether more prefetched data is unread than the budget allows.
     pub fn is_overdrawn(&self) -> bool {
-        self.account.lock().balance_bytes < 0
+        self.account.totals.balance_bytes() < 0
     }
 
     /// Credits prefetched bytes that were read without having been charged.
     pub fn credit(&self, bytes: u64) {
-        self.account.lock().deposit(bytes / BONUS_DIVISOR);
+        self.account.totals.deposit(bytes / BONUS_DIVISOR);
         self.metrics.ahead_used_bytes.inc_by(bytes);
     }
 
@@ -75,7 +78,7 @@ impl PrefetchBudget {
     /// Returns whether a client may load another whole block in advance. It may not while too many earlier ones went
     /// unread.
     pub fn may_load(&self) -> bool {
-        self.load_account.lock().balance_bytes > 0
+        self.load_account.totals.balance_bytes() > 0
     }
 
     /// Charges a whole block that a client loads in advance.
@@ -89,7 +92,7 @@ impl PrefetchBudget {
 
     /// Returns whether another range of a densely read file may be prefetched.
     pub fn may_prefetch_dense(&self) -> bool {
-        self.dense_account.lock().grant(PIECE_BYTES, 0) > 0
+        self.dense_account.totals.grant(PIECE_BYTES, 0) > 0
     }
 
     /// Charges the prefetch of `pieces` of a block of `length` bytes in a densely read file.
@@ -104,7 +107,7 @@ impl PrefetchBudget {
 
     /// Records that a reader received `bytes` of a block.
     pub fn record_read(&self, block: BlockId, bytes: &Range<u64>) {
-        let used = self.accounts().map(|account| account.lock().record_read(block, bytes)).sum();
+        let used = self.accounts().map(|account| account.record_read(block, bytes)).sum();
         self.metrics.ahead_used_bytes.inc_by(used);
     }
 
@@ -120,17 +123,38 @@ impl PrefetchBudget {
         self.metrics.ahead_wasted_bytes.inc_by(wasted);
     }
 
-    fn accounts(&self) -> impl Iterator<Item = &Mutex<Account>> {
+    fn accounts(&self) -> impl Iterator<Item = &SharedAccount> {
         [&self.account, &self.load_account, &self.dense_account].into_iter()
+    }
+}
+
+struct SharedAccount {
+    account: Mutex<Account>,
+    totals: Arc<Totals>,
+}
+
+impl SharedAccount {
+    fn new(account: Account) -> SharedAccount {
+        SharedAccount { totals: Arc::clone(&account.totals), account: Mutex::new(account) }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Account> {
+        self.account.lock()
+    }
+
+    fn record_read(&self, block: BlockId, bytes: &Range<u64>) -> u64 {
+        if self.totals.may_contain(block) {
+            return self.lock().record_read(block, bytes);
+        }
+        self.totals.deposit(bytes.end.saturating_sub(bytes.start) / RETRY_DIVISOR);
+        0
     }
 }
 
 /// A balance and the unread pieces charged to it. Invariant: a block's ranges are disjoint and not empty.
 struct Account {
     blocks: HashMap<BlockId, UnreadPieces>,
-    /// Negative if readers took their proven amounts beyond the budget.
-    balance_bytes: i64,
-    max_bytes: i64,
+    totals: Arc<Totals>,
     now: Monotonic,
 }
 
@@ -167,23 +191,15 @@ impl UnreadPieces {
 impl Account {
     fn new(capacity_bytes: u64) -> Account {
         let max_bytes = (capacity_bytes / CAPACITY_DIVISOR).min(BALANCE_BYTES_MAX);
-        Account { balance_bytes: START_BYTES.min(max_bytes).cast_signed(), ..Account::full(max_bytes) }
+        Account::with_totals(Totals::new(START_BYTES, max_bytes))
     }
 
     fn full(max_bytes: u64) -> Account {
-        let max_bytes = max_bytes.cast_signed();
-        Account { blocks: HashMap::new(), balance_bytes: max_bytes, max_bytes, now: Monotonic::default() }
+        Account::with_totals(Totals::new(max_bytes, max_bytes))
     }
 
-    fn grant(&self, want_bytes: u64, proven_bytes: u64) -> u64 {
-        if self.blocks.len() >= BLOCKS_MAX {
-            return 0;
-        }
-        want_bytes.min(proven_bytes.max((self.balance_bytes.max(0) / GRANT_DIVISOR).cast_unsigned()))
-    }
-
-    fn deposit(&mut self, bytes: u64) {
-        self.balance_bytes = (self.balance_bytes + bytes.cast_signed()).min(self.max_bytes);
+    fn with_totals(totals: Totals) -> Account {
+        Account { blocks: HashMap::new(), totals: Arc::new(totals), now: Monotonic::default() }
     }
 
     fn remove(&mut self, block: BlockId, pieces: &Range<u32>) -> u64 {
@@ -191,6 +207,7 @@ impl Account {
         let removed_bytes = unread.remove(pieces);
         if unread.ranges.is_empty() {
             self.blocks.remove(&block);
+            self.totals.remove_block(block);
         }
         removed_bytes
     }
@@ -201,21 +218,24 @@ impl Account {
         }
         let already_charged = self.remove(block, pieces);
         let now = self.now;
-        let unread = self.blocks.entry(block).or_insert_with(|| UnreadPieces { length, ranges: Vec::new() });
+        let unread = self.blocks.entry(block).or_insert_with(|| {
+            self.totals.add_block(block);
+            UnreadPieces { length, ranges: Vec::new() }
+        });
         unread.ranges.push((pieces.clone(), now));
-        self.balance_bytes -= (unread.bytes_of(pieces) - already_charged).cast_signed();
+        self.totals.withdraw(unread.bytes_of(pieces) - already_charged);
     }
 
     fn refund(&mut self, block: BlockId, pieces: &Range<u32>) {
         let refunded = self.remove(block, pieces);
-        self.deposit(refunded);
+        self.totals.deposit(refunded);
     }
 
     fn record_read(&mut self, block: BlockId, bytes: &Range<u64>) -> u64 {
         let piece = |index: u64| u32::try_from(index).unwrap_or(u32::MAX);
         let pieces = piece(bytes.start / PIECE_BYTES)..piece(bytes.end.div_ceil(PIECE_BYTES));
         let used = self.remove(block, &pieces);
-        self.deposit(used + used / BONUS_DIVISOR + bytes.end.saturating_sub(bytes.start) / RETRY_DIVISOR);
+        self.totals.deposit(used + used / BONUS_DIVISOR + bytes.end.saturating_sub(bytes.start) / RETRY_DIVISOR);
         used
     }
 
@@ -229,11 +249,14 @@ impl Account {
             self.blocks.values_mut().flat_map(|unread| &mut unread.ranges).for_each(|(_, since)| *since = now);
         }
         let mut wasted = 0;
-        self.blocks.retain(|_, unread| {
+        self.blocks.retain(|block, unread| {
             let ranges = std::mem::take(&mut unread.ranges);
             let (old, young): (Vec<_>, Vec<_>) =
                 ranges.into_iter().partition(|(_, since)| now - *since >= UNREAD_TIMEOUT);
             wasted += old.iter().map(|(range, _)| unread.bytes_of(range)).sum::<u64>();
+            if young.is_empty() {
+                self.totals.remove_block(*block);
+            }
             unread.ranges = young;
             !unread.ranges.is_empty()
         });
@@ -258,22 +281,22 @@ mod tests {
     fn useful_prefetches_grow_the_budget_and_waste_drains_it() {
         let mut account = Account::new(CAPACITY_BYTES);
         let (mib, length) = (1 << 20, 64 << 20);
-        assert_eq!(account.grant(16 * mib, 0), 4 * mib);
+        assert_eq!(account.totals.grant(16 * mib, 0), 4 * mib);
         account.charge(block(0), length, &(0..64));
-        assert_eq!(account.grant(16 * mib, 0), 3 * mib);
+        assert_eq!(account.totals.grant(16 * mib, 0), 3 * mib);
         assert_eq!(account.record_read(block(0), &(0..4 * mib)), 4 * mib);
-        assert!(account.grant(16 * mib, 0) > 4 * mib);
+        assert!(account.totals.grant(16 * mib, 0) > 4 * mib);
         for index in 1..100 {
-            let granted = account.grant(mib, 0);
+            let granted = account.totals.grant(mib, 0);
             account.charge(block(index), length, &(0..u32::try_from(granted / PIECE_BYTES).expect("small")));
             account.record_removal(block(index));
         }
-        assert!(account.grant(16 * mib, 0) < PIECE_BYTES, "the budget is exhausted");
-        assert_eq!(account.grant(16 * mib, mib), mib, "proven bytes are still granted");
+        assert!(account.totals.grant(16 * mib, 0) < PIECE_BYTES, "the budget is exhausted");
+        assert_eq!(account.totals.grant(16 * mib, mib), mib, "proven bytes are still granted");
         for _ in 0..8 {
             account.record_read(block(0), &(0..length));
         }
-        assert!(account.grant(16 * mib, 0) >= PIECE_BYTES, "ordinary reads refill the budget");
+        assert!(account.totals.grant(16 * mib, 0) >= PIECE_BYTES, "ordinary reads refill the budget");
     }
 
     #[test]
@@ -378,7 +401,7 @@ mod tests {
                 }
                 let unread = model.len() as u64 * PIECE_BYTES;
                 let earned = used / BONUS_DIVISOR + read_bytes / RETRY_DIVISOR;
-                let all = account.balance_bytes + (unread + wasted).cast_signed();
+                let all = account.totals.balance_bytes() + (unread + wasted).cast_signed();
                 prop_assert!(all <= (START_BYTES + earned).cast_signed(), "{} of {}", all, START_BYTES + earned);
             }
         }

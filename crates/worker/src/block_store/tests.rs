@@ -1,6 +1,7 @@
 mod damage;
 mod demote;
 mod link;
+mod locking;
 mod packs;
 mod reconfigure;
 mod scrub;

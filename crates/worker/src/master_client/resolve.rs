@@ -9,6 +9,7 @@ use crate::block_store::Origin;
 use crate::error::WorkerError;
 use crate::metrics::Metrics;
 use crate::recent::Recent;
+use crate::sharded::{SHARDS, Sharded};
 use parking_lot::Mutex;
 use proto::internal::{
     Access, AssertedGroups, ResolveRequest, ResolveResponse, ResolveUploadRequest, ResolveUploadResponse,
@@ -173,9 +174,9 @@ pub struct Resolver {
     batcher: Arc<ResolveBatcher>,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
-    files: Mutex<Recent<ContainerId, Arc<ResolvedFile>>>,
+    files: Sharded<Recent<ContainerId, Arc<ResolvedFile>>>,
     /// The time at which each granted permission expires.
-    permissions: Mutex<Recent<ReadPermission, Monotonic>>,
+    permissions: Sharded<Recent<ReadPermission, Monotonic>>,
     /// The appends that have taken over blocks on this worker, by their base.
     successors: Mutex<Recent<ContainerId, Arc<ResolvedFile>>>,
     /// The other holders of blocks, and when that knowledge expires.
@@ -186,8 +187,8 @@ pub struct Resolver {
 
 impl Resolver {
     pub fn new(link: Arc<MasterLink>, clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Resolver {
-        let files = Mutex::new(Recent::new(CACHED_FILES));
-        let permissions = Mutex::new(Recent::new(CACHED_PERMISSIONS));
+        let files = Sharded::new(|| Recent::new(CACHED_FILES / SHARDS));
+        let permissions = Sharded::new(|| Recent::new(CACHED_PERMISSIONS / SHARDS));
         let (batcher, successors) =
             (ResolveBatcher::new(Arc::clone(&link)), Mutex::new(Recent::new(CACHED_SUCCESSORS)));
         let (holders, group_hasher) = (Mutex::new(Recent::new(CACHED_HOLDERS)), RandomState::new());
@@ -201,8 +202,8 @@ impl Resolver {
     /// once per [`GRACE_PERIOD`]. Without a cached permission, the read waits up to [`READ_TIMEOUT`] for a master.
     pub async fn for_read(&self, caller: &Principal, container: ContainerId) -> Result<Arc<ResolvedFile>, WorkerError> {
         let permission = self.permission(caller, container)?;
-        let expiry = self.permissions.lock().get(&permission);
-        let cached = self.files.lock().get(&container).filter(|_| expiry.is_some());
+        let expiry = self.permissions.lock(container.0).get(&permission);
+        let cached = self.files.lock(container.0).get(&container).filter(|_| expiry.is_some());
         if let (Some(expiry), Some(file)) = (expiry, &cached)
             && self.clock.monotonic() < expiry
         {
@@ -213,11 +214,11 @@ impl Resolver {
         match timeout(RENEWAL_TIMEOUT, request()).await {
             Ok(Ok(file)) => Ok(file),
             Ok(Err(error)) if !is_unreachable(&error) => {
-                self.permissions.lock().remove(&permission);
+                self.permissions.lock(container.0).remove(&permission);
                 Err(error)
             }
             Ok(Err(_)) | Err(_) => {
-                self.permissions.lock().insert(permission, self.clock.monotonic() + GRACE_PERIOD);
+                self.permissions.lock(container.0).insert(permission, self.clock.monotonic() + GRACE_PERIOD);
                 Ok(cached)
             }
         }
@@ -331,7 +332,7 @@ impl Resolver {
 
     /// Removes a container's metadata from the cache.
     pub fn forget(&self, container: ContainerId) {
-        self.files.lock().remove(&container);
+        self.files.lock(container.0).remove(&container);
     }
 
     /// Returns the worker's group mapping, whose user table the heartbeats keep current.
@@ -382,9 +383,9 @@ impl Resolver {
         // An incomplete file is not cached, because its metadata changes when it is closed. A permission's lifetime
         // counts from the request.
         if file.complete {
-            self.files.lock().insert(container, Arc::clone(&file));
+            self.files.lock(container.0).insert(container, Arc::clone(&file));
             if access == Access::Read {
-                self.permissions.lock().insert(permission, requested_at + lifetime);
+                self.permissions.lock(container.0).insert(permission, requested_at + lifetime);
             }
         }
         Ok(file)

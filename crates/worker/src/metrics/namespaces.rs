@@ -9,7 +9,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use proto::admin::{LeftBlocks, NamespaceUse};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tier::NamespaceIndex;
 use types::{CacheShare, Monotonic, MountId, Usage, UsageMeter};
@@ -188,6 +188,8 @@ struct NamespaceEntry {
 /// All namespaces that this worker has seen since it started.
 pub struct Namespaces {
     table: Mutex<Table>,
+    /// Each tracked mount's statistics in the order of `table`, for readers to find without its lock.
+    published: Vec<OnceLock<(MountId, Arc<NamespaceStats>)>>,
 }
 
 struct Table {
@@ -202,7 +204,9 @@ impl Default for Namespaces {
             description: Some(Description { path: OTHERS.to_owned(), uri: String::new(), share: None }),
             ..NamespaceEntry::default()
         };
-        Namespaces { table: Mutex::new(Table { indexes: BTreeMap::new(), entries: vec![others] }) }
+        let mut published = vec![OnceLock::from((others.mount, Arc::clone(&others.stats)))];
+        published.resize_with(NAMESPACES_MAX, OnceLock::new);
+        Namespaces { published, table: Mutex::new(Table { indexes: BTreeMap::new(), entries: vec![others] }) }
     }
 }
 
@@ -215,13 +219,16 @@ impl Namespaces {
             return NamespaceIndex::default();
         }
         *indexes.entry(mount).or_insert_with(|| {
-            entries.push(NamespaceEntry { mount, ..NamespaceEntry::default() });
+            let entry = NamespaceEntry { mount, ..NamespaceEntry::default() };
+            self.published[entries.len()].get_or_init(|| (mount, Arc::clone(&entry.stats)));
+            entries.push(entry);
             NamespaceIndex(u16::try_from(entries.len() - 1).expect("NAMESPACES_MAX fits in u16"))
         })
     }
 
     pub fn stats_of_mount(&self, mount: MountId) -> Arc<NamespaceStats> {
-        self.stats(self.index_of(mount))
+        let known = self.published.iter().map_while(OnceLock::get).find(|(other, _)| *other == mount);
+        known.map_or_else(|| self.stats(self.index_of(mount)), |(_, stats)| Arc::clone(stats))
     }
 
     pub fn stats(&self, index: NamespaceIndex) -> Arc<NamespaceStats> {

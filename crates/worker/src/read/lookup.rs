@@ -14,7 +14,7 @@ impl BlockRead {
     pub(super) async fn look_up(&mut self, piece: u32) -> Result<Option<Arc<Lease>>, WorkerError> {
         if self.lease.is_none() && !self.disk.is_bypassed() {
             let store = &self.reads.store;
-            let mut lease = store.lease(self.spec.block).await?;
+            let mut lease = store.lease_to_read(self.spec.block).await?;
             if !lease.as_ref().is_some_and(|lease| lease.is_whole())
                 && let Some(assembly) = store.assembly_of(self.spec.block).map(Box::pin)
             {

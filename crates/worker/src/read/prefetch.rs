@@ -133,7 +133,11 @@ impl BlockRead {
         let grant = |wanted_bytes, earned_bytes| reads.store.prefetch_budget().grant(wanted_bytes, earned_bytes);
         let prediction = reads.history.record_read(file.container, &range, layout, grant);
         self.prefetch.min_fetch_pieces = prediction.min_fetch_pieces;
-        if prediction.ranges.is_empty() || !reads.may_prefetch(file, spec.block) {
+        let is_cached = |range: &Range<u64>| {
+            let is_in_block = self.block_range.start <= range.start && range.end <= self.block_range.end;
+            is_in_block && self.lease.as_ref().is_some_and(|lease| lease.is_whole())
+        };
+        if prediction.ranges.iter().all(is_cached) || !reads.may_prefetch(file, spec.block) {
             return;
         }
         for range in prediction.ranges {

@@ -151,6 +151,7 @@ impl Inner {
     /// Puts the new slot into use, unless the block was opened, changed or removed while it was copied.
     fn switch_to_slot(&self, state: &mut State, dir: &Dir, Moved { from, to, block }: &Moved) {
         let id = block.copy.block;
+        state.withdraw_warm(id);
         if state.movable_copy(dir, id) != Some(*from) {
             return state.release_slot(dir, *to);
         }

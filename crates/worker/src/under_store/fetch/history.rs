@@ -2,6 +2,7 @@
 
 use super::pattern::{FileLayout, Pattern, Prediction};
 use crate::recent::Recent;
+use crate::sharded::{SHARDS, Sharded};
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ const TRACKED_FILES: usize = 4096;
 
 /// The recent reads of each file: patterns of positioned reads, and runs of blocks that were streamed.
 pub struct AccessHistory {
-    patterns: Mutex<Recent<ContainerId, Arc<Mutex<Pattern>>>>,
-    block_runs: Mutex<Recent<ContainerId, BlockRun>>,
+    patterns: Sharded<Recent<ContainerId, Arc<Mutex<Pattern>>>>,
+    block_runs: Sharded<Recent<ContainerId, BlockRun>>,
 }
 
 /// Consecutive blocks of a file that were read to their end on this worker.
@@ -26,8 +27,8 @@ struct BlockRun {
 impl Default for AccessHistory {
     fn default() -> AccessHistory {
         AccessHistory {
-            patterns: Mutex::new(Recent::new(TRACKED_FILES)),
-            block_runs: Mutex::new(Recent::new(TRACKED_FILES)),
+            patterns: Sharded::new(|| Recent::new(TRACKED_FILES / SHARDS)),
+            block_runs: Sharded::new(|| Recent::new(TRACKED_FILES / SHARDS)),
         }
     }
 }
@@ -36,12 +37,14 @@ impl AccessHistory {
     /// Records that a sequential reader has reached the end of a block.
     pub fn record_finished_block(&self, block: BlockId) {
         let count = self.run_before(block).saturating_add(1);
-        self.block_runs.lock().insert(block.container(), BlockRun { last_index: block.index(), count });
+        self.block_runs
+            .lock(block.container().0)
+            .insert(block.container(), BlockRun { last_index: block.index(), count });
     }
 
     /// Returns how many consecutive blocks directly before `block` were read to their end on this worker.
     pub fn run_before(&self, block: BlockId) -> u32 {
-        match self.block_runs.lock().get(&block.container()) {
+        match self.block_runs.lock(block.container().0).get(&block.container()) {
             Some(run) if run.last_index + 1 == block.index() => run.count,
             Some(_) | None => 0,
         }
@@ -49,7 +52,10 @@ impl AccessHistory {
 
     /// Returns whether the last block of the file that was read to its end here precedes `block`.
     pub fn follows(&self, block: BlockId) -> bool {
-        self.block_runs.lock().get(&block.container()).is_some_and(|run| run.last_index < block.index())
+        self.block_runs
+            .lock(block.container().0)
+            .get(&block.container())
+            .is_some_and(|run| run.last_index < block.index())
     }
 
     /// Records a positioned read of a file and predicts the next ones. See [`Pattern::record_read`].
@@ -61,7 +67,7 @@ impl AccessHistory {
         grant: impl Fn(u64, u64) -> u64,
     ) -> Prediction {
         let pattern = {
-            let mut patterns = self.patterns.lock();
+            let mut patterns = self.patterns.lock(container.0);
             patterns.get(&container).unwrap_or_else(|| {
                 let fresh = Arc::default();
                 patterns.insert(container, Arc::clone(&fresh));

@@ -14,7 +14,7 @@ use crate::block_store::{BlockStore, Lease, pieces_of};
 use crate::config::WorkerConfig;
 use crate::master_client::resolve::ResolvedFile;
 use crate::recent::Recent;
-use parking_lot::Mutex;
+use crate::sharded::{SHARDS, Sharded};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub struct Windows {
     memory_pieces_max: u64,
     /// Keeps dense prefetch, which waits for `requests`, from taking all of them.
     dense_slots: Semaphore,
-    parked: Mutex<Recent<(ContainerId, u64), Parked>>,
+    parked: Sharded<Recent<(ContainerId, u64), Parked>>,
     closed: CancellationToken,
 }
 
@@ -98,7 +98,7 @@ impl Windows {
             memory_pieces: Arc::new(Semaphore::new(usize::try_from(pieces).expect("a budget is below a TiB"))),
             requests_max: requests,
             memory_pieces_max: pieces,
-            parked: Mutex::new(Recent::new(PARKED_MAX)),
+            parked: Sharded::new(|| Recent::new(PARKED_MAX / SHARDS)),
             closed: CancellationToken::new(),
         }
     }
@@ -109,7 +109,7 @@ impl Windows {
 
     /// Takes the window of the read that ended at `offset` of the same object version.
     pub fn resume(&self, file: &ResolvedFile, offset: u64) -> Option<Box<Window>> {
-        let window = self.parked.lock().remove(&(file.container, offset))?.window;
+        let window = self.parked.lock(file.container.0 ^ offset).remove(&(file.container, offset))?.window;
         (window.file.origin() == file.origin()).then_some(window)
     }
 
@@ -119,12 +119,13 @@ impl Windows {
             return;
         }
         let key = (window.file.container, window.position);
+        let shard_key = window.file.container.0 ^ window.position;
         let windows = Arc::clone(self);
         let expire = async move {
             let _ = tokio::time::timeout(PARKED_TIMEOUT, windows.closed.cancelled()).await;
-            let _expired = windows.parked.lock().remove(&key);
+            let _expired = windows.parked.lock(shard_key).remove(&key);
         };
-        let mut parked = self.parked.lock();
+        let mut parked = self.parked.lock(shard_key);
         let expiry = window.is_active().then(|| AbortOnDropHandle::new(tokio::spawn(expire)));
         parked.insert(key, Parked { window, _expiry: expiry });
     }
