@@ -4,6 +4,7 @@
 //! again, because a leader of an earlier release responds at once. While clients are reading, the worker asks for
 //! fewer tasks and fetches each block with one request at a time.
 
+mod ranges;
 mod task;
 
 use crate::master_client::MasterLink;

@@ -1,6 +1,6 @@
 //! Executes one task through the worker's ordinary read and write paths.
 
-use super::TaskRunner;
+use super::{TaskRunner, ranges};
 use crate::error::WorkerError;
 use crate::hot::extra;
 use crate::master_client::resolve::ResolvedFile;
@@ -42,6 +42,8 @@ pub async fn execute(runner: &TaskRunner, task: JobTask) -> Result<TaskResult, W
         Some(Action::ReadFile(file)) => result.crc32c = Box::pin(task.read_file(&file)).await?,
         Some(Action::Cache(source)) => result.headers = task.cache_with_headers(&source).await?,
         Some(Action::CacheExtra(source)) => Box::pin(task.cache_extra(&source)).await?,
+        Some(Action::ListRanges(block)) => result.ranges = ranges::list(&task.reads.store, block_id(block)?).await?,
+        Some(Action::CopyRanges(copy)) => Box::pin(ranges::copy(task.reads, &task.caller, &copy)).await?,
         Some(Action::Evict(block)) => task.evict(block_id(block)?).await?,
         Some(Action::ReportBlocks(_)) => runner.service.report_waiters.wait_until_reported(REPORT_TIMEOUT).await,
         None => return Err(WorkerError::Refused("this worker does not know the task; upgrade it".to_owned())),
@@ -187,11 +189,11 @@ async fn throttle(started: Instant, bytes: u64, bytes_per_second: Option<u64>) {
     }
 }
 
-fn block_length(file: &ResolvedFile, block: BlockId) -> u64 {
+pub(super) fn block_length(file: &ResolvedFile, block: BlockId) -> u64 {
     let range = file.range_of(block);
     range.end - range.start
 }
 
-fn block_id(wire: u64) -> Result<BlockId, WorkerError> {
+pub(super) fn block_id(wire: u64) -> Result<BlockId, WorkerError> {
     BlockId::from_wire(wire.cast_signed()).ok_or_else(|| WorkerError::Invalid(format!("{wire} is not a block id")))
 }

@@ -10,8 +10,8 @@ use master_shared::workers::registry::{CheckStart, Departure, Worker};
 use master_shared::yielding::ENTRIES_PER_STEP;
 use meta::{Op, Orders, Status, WorkerOp};
 use proto::admin::DrainProgress;
-use proto::internal::{BlockSource, ReadFileTask, job_task::Action};
-use std::collections::BTreeSet;
+use proto::internal::{BlockSource, CopyRangesTask, ReadFileTask, job_task::Action};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use types::{Attempt, BlockId, ContainerId, Principal, WorkerId};
 
@@ -32,13 +32,17 @@ pub struct Evacuation {
     expedited: BTreeSet<ContainerId>,
     /// The unpersisted blocks of which an active worker has read its whole copy, and that worker.
     verified: BTreeSet<(BlockId, WorkerId)>,
+    /// The partly cached blocks that have been copied, with their bytes at that time.
+    handed_over: BTreeMap<BlockId, u64>,
     progress: DrainProgress,
 }
 
 /// A block to copy.
 struct Move {
     block: BlockId,
+    /// The cached bytes, which may be only a part of a persisted block.
     bytes: u64,
+    is_partial: bool,
     /// An active worker that has the block already, and need only verify it.
     holder: Option<WorkerId>,
 }
@@ -127,7 +131,7 @@ impl Evacuation {
         Ok(work)
     }
 
-    /// Adds the blocks of a file that this worker holds whole and no active worker does.
+    /// Adds the blocks of a file that this worker holds, unless active workers make them redundant.
     fn add_moves(&mut self, context: &Context<'_>, worker: WorkerId, status: &Status, work: &mut Work) {
         let (shared, container) = (context.fs.shared(), status.spot.inode.container);
         let (pool, mut copies) = (context.dispatcher.pool(), shared.locations.of(container));
@@ -138,6 +142,15 @@ impl Evacuation {
         for block in status.blocks() {
             let first = copies.partition_point(|(index, ..)| *index < block.id.index());
             let of_block = copies[first..].iter().take_while(|(index, ..)| *index == block.id.index());
+            let Some(bytes) = of_block.clone().find(|copy| copy.1 == worker).map(|copy| copy.2.min(block.length))
+            else {
+                continue;
+            };
+            let is_useless = bytes < block.length && !is_persisted(status);
+            if is_useless {
+                continue;
+            }
+            // Another partial copy may have different ranges, so only a whole one counts.
             let holders: Vec<WorkerId> = of_block.filter(|copy| copy.2 >= block.length).map(|copy| copy.1).collect();
             // The pool drops a silent worker long before it counts as lost.
             let is_safe = |id: &WorkerId| {
@@ -147,11 +160,16 @@ impl Evacuation {
             let safe: Vec<WorkerId> = holders.iter().copied().filter(is_safe).collect();
             // A replica may have been corrupted without anyone noticing.
             let is_trusted = |holder: &WorkerId| is_persisted(status) || self.verified.contains(&(block.id, *holder));
-            if holders.contains(&worker) && !safe.iter().any(is_trusted) {
+            if self.handed_over.get(&block.id) != Some(&bytes) && !safe.iter().any(is_trusted) {
                 work.has_only_copies |= !is_persisted(status);
-                work.moves.push(Move { block: block.id, bytes: block.length, holder: safe.first().copied() });
+                work.moves.push(Move {
+                    block: block.id,
+                    bytes,
+                    is_partial: bytes < block.length,
+                    holder: safe.first().copied(),
+                });
                 self.progress.blocks += 1;
-                self.progress.bytes += block.length;
+                self.progress.bytes += bytes;
             }
         }
     }
@@ -161,7 +179,7 @@ impl Evacuation {
         let secure = |it: Move| async move {
             let result = match it.holder {
                 Some(holder) => verify(context, holder, &it).await.map(|()| Some(holder)),
-                None => copy(context, worker, it.block).await,
+                None => copy(context, worker, &it).await,
             };
             (it, result)
         };
@@ -173,6 +191,7 @@ impl Evacuation {
                     self.progress.blocks -= 1;
                     self.progress.bytes -= it.bytes;
                     if holder.is_some() && it.holder.is_none() {
+                        self.handed_over.extend(it.is_partial.then_some((it.block, it.bytes)));
                         self.progress.copied_blocks += 1;
                         self.progress.copied_bytes += it.bytes;
                     }
@@ -199,10 +218,10 @@ async fn verify(context: &Context<'_>, holder: WorkerId, it: &Move) -> Result<()
 
 /// Copies a block to the next worker that accepts it, and returns that worker. Returns `None` if the block can be given
 /// up: its file has been deleted, or no worker accepts it and the store has it.
-async fn copy(context: &Context<'_>, from: WorkerId, block: BlockId) -> Result<Option<WorkerId>, Failure> {
-    let status = context.fs.shared().read_any(|read| meta::by_container(read, block.container()))?;
+async fn copy(context: &Context<'_>, from: WorkerId, it: &Move) -> Result<Option<WorkerId>, Failure> {
+    let status = context.fs.shared().read_any(|read| meta::by_container(read, it.block.container()))?;
     let Some(status) = status else { return Ok(None) };
-    let Some(block) = status.blocks().find(|other| other.id == block) else { return Ok(None) };
+    let Some(block) = status.blocks().find(|other| other.id == it.block) else { return Ok(None) };
     let pool = context.dispatcher.pool();
     let source =
         BlockSource { block: block.id.to_wire().cast_unsigned(), peers: pool.address(from).into_iter().collect() };
@@ -213,15 +232,20 @@ async fn copy(context: &Context<'_>, from: WorkerId, block: BlockId) -> Result<O
         let is_candidate =
             |id| !tried.contains(&id) && context.fs.shared().registry.lock().get(id).is_some_and(can_hold);
         // A worker without room is still tried last, because its refusal explains the obstacle.
-        let has_room = |id| is_candidate(id) && context.dispatcher.capacity_bytes(id) >= block.length;
+        let has_room = |id| is_candidate(id) && context.dispatcher.capacity_bytes(id) >= it.bytes;
         pool.ring.next_owner(block.id, &[], has_room).or_else(|| pool.ring.next_owner(block.id, &[], is_candidate))
     };
     while tried.len() < TARGETS_MAX
         && !source.peers.is_empty()
         && let Some(target) = next_target(&tried)
     {
-        match copy_block(context, &status, &block, source.clone(), target).await {
-            Ok(_) => return Ok(Some(target)),
+        let copied = if it.is_partial {
+            Box::pin(copy_ranges(context, from, &source, target, it.bytes)).await
+        } else {
+            copy_block(context, &status, &block, source.clone(), target).await.map(drop)
+        };
+        match copied {
+            Ok(()) => return Ok(Some(target)),
             Err(error) => failure = error,
         }
         tried.push(target);
@@ -231,4 +255,17 @@ async fn copy(context: &Context<'_>, from: WorkerId, block: BlockId) -> Result<O
         return Ok(None);
     }
     Err(Failure::new(failure.cause, format!("cannot copy {}: {}", status.spot.path, failure.reason)))
+}
+
+/// Copies the ranges of a block that `from` has cached. `source` names that worker.
+async fn copy_ranges(
+    context: &Context<'_>,
+    from: WorkerId,
+    source: &BlockSource,
+    target: WorkerId,
+    bytes: u64,
+) -> Result<(), Failure> {
+    let ranges = context.on_worker(from, Action::ListRanges(source.block), 0).await?.ranges;
+    let task = CopyRangesTask { block: source.block, peer: source.peers[0].clone(), ranges };
+    context.on_worker(target, Action::CopyRanges(task), bytes).await.map(drop)
 }
