@@ -7,8 +7,8 @@ use crate::error::Result;
 use crate::node::{Link, Node};
 use client::files::Entry;
 use fuser::{Errno, INodeNo};
-use parking_lot::Mutex;
-use std::collections::{HashMap, HashSet};
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Notify;
@@ -17,9 +17,13 @@ use types::{GfsPath, InodeId};
 const FIRST_ALIAS: u64 = 1 << 62;
 /// Each daemon of a mount has its own range of aliases.
 const ALIASES_PER_DAEMON: u64 = 1 << 40;
+/// Maximum number of nodes that one hold of the table's lock visits.
+const NODES_PER_HOLD: usize = 256;
 
 pub(crate) struct Nodes {
     table: Mutex<Table>,
+    /// Keeps the pass of one rename from overtaking that of an earlier one.
+    rename_lock: Mutex<()>,
     limit_bytes: usize,
     /// Signalled while the table is above seven eighths of its limit.
     pub nearly_full: Notify,
@@ -27,7 +31,7 @@ pub(crate) struct Nodes {
 
 #[derive(Default)]
 struct Table {
-    slots: HashMap<INodeNo, Slot>,
+    slots: BTreeMap<INodeNo, Slot>,
     /// The newest node of each inode whose id is an alias.
     aliases: HashMap<InodeId, INodeNo>,
     alias_count: u64,
@@ -63,7 +67,7 @@ impl Nodes {
             root.invalidate();
         }
         table.insert(root, 1);
-        Nodes { table: Mutex::new(table), limit_bytes, nearly_full: Notify::new() }
+        Nodes { table: Mutex::new(table), rename_lock: Mutex::new(()), limit_bytes, nearly_full: Notify::new() }
     }
 
     pub fn get(&self, id: INodeNo) -> Result<Arc<Node>> {
@@ -140,12 +144,25 @@ impl Nodes {
 
     /// Updates the paths below a renamed directory. Cost: one pass over the table.
     pub fn move_children(&self, from: &GfsPath, to: &GfsPath) {
-        for slot in self.table.lock().slots.values() {
+        let _guard = self.rename_lock.lock();
+        self.for_each_slot(|_, slot| {
             let mut state = slot.node.state.lock();
             let moved = state.entry.status.path.below(from).map(|rest| GfsPath::parse(&format!("{to}/{rest}")));
             if let Some(Ok(path)) = moved {
                 state.move_to(path);
             }
+        });
+    }
+
+    /// Visits all nodes, and lets other requests use the table between batches.
+    fn for_each_slot(&self, mut visit: impl FnMut(INodeNo, &Slot)) {
+        let mut next = Some(INodeNo(0));
+        while let Some(first) = next {
+            let table = self.table.lock();
+            let mut slots = table.slots.range(first..);
+            slots.by_ref().take(NODES_PER_HOLD).for_each(|(id, slot)| visit(*id, slot));
+            next = slots.next().map(|(id, _)| *id);
+            MutexGuard::unlock_fair(table);
         }
     }
 
@@ -160,17 +177,15 @@ impl Nodes {
     /// Chooses closed nodes without children whose eviction leaves the table three quarters full. Files go before
     /// directories, least recently used first.
     pub fn victims(&self) -> Vec<INodeNo> {
-        let table = self.table.lock();
-        let mut excess_bytes = table.bytes.saturating_sub(self.limit_bytes / 4 * 3);
+        let mut excess_bytes = self.bytes().saturating_sub(self.limit_bytes / 4 * 3);
         let (mut closed, mut parents) = (Vec::new(), HashSet::new());
-        for (id, slot) in &table.slots {
+        self.for_each_slot(|id, slot| {
             let state = slot.node.state.lock();
             parents.insert(state.parent);
             if state.handles == 0 {
-                closed.push(((state.entry.status.folder, slot.used), *id, slot.bytes));
+                closed.push(((state.entry.status.folder, slot.used), id, slot.bytes));
             }
-        }
-        drop(table);
+        });
         closed.sort_unstable_by_key(|(rank, ..)| *rank);
         let leaves = closed.into_iter().filter(|(_, id, _)| !parents.contains(id));
         leaves

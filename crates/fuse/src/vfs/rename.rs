@@ -63,7 +63,9 @@ impl Vfs {
             locks.push(content);
         }
 
-        self.moving.send_modify(|moving| moving.push(from.clone()));
+        // The nodes below a directory move in batches, so their new paths are also unsettled until the end.
+        let unsettled = if source.status.folder { vec![from.clone(), to.clone()] } else { vec![from.clone()] };
+        self.moving.send_modify(|moving| moving.extend_from_slice(&unsettled));
         let renamed = files.rename(&from, &to, existing).await.map_err(errno);
         // If the previous daemon has made the change, `source` is a newer file of that name.
         let was_done = caller.is_resent && files.entry(&to).await.is_ok_and(|entry| entry.inode != source.inode);
@@ -72,7 +74,7 @@ impl Vfs {
             self.guard.record_rename(&from, &to);
             self.record_move(caller, &source, new_parent.id, &to).await;
         }
-        self.moving.send_modify(|moving| moving.retain(|path| *path != from));
+        self.moving.send_modify(|moving| moving.retain(|path| !unsettled.contains(path)));
         if renamed.is_ok() && was_done {
             self.find_removed_files(&to).await;
         }
