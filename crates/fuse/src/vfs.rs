@@ -90,7 +90,7 @@ pub(crate) struct Vfs {
     created_inodes: Mutex<BTreeSet<u64>>,
     guard: Guard,
     lost_writes: Mutex<LostWritesRecord>,
-    /// The sources of renames in progress.
+    /// The sources of renames in progress, and the targets of directory renames.
     moving: watch::Sender<Vec<GfsPath>>,
 }
 
