@@ -3,13 +3,18 @@
 A load job fills the cache from a directory store, whose files are hard links to a thousand distinct ones. A restart
 lasts from the start of the process, after SIGKILL and with the cache evicted from the page cache, until the master has
 accepted all blocks. Memory is the growth of the worker's `RssAnon` over that with an empty cache.
+
+The `eviction` row fills the cache to 94%, and then loads a file that takes it over the high watermark. The official
+client meanwhile reads one open file serially. Its longest read includes scheduling delays, so the row also reports the
+longest read of an equally long period afterwards.
 """
 
 import os
 import random
 import statistics
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from bench import harness
@@ -89,5 +94,55 @@ def million(run: Run) -> Iterator[Figure]:
     assert cluster.workers[0].metric("goosefs_worker_fetch_bytes_total") == 0, "the files were not cached"
 
 
+def longest_call_ms(call: Callable[[], None], background: Callable[[], None]) -> float:
+    """Repeats `call` while `background` runs."""
+    longest = 0.0
+    with ThreadPoolExecutor(1) as pool:
+        running = pool.submit(background)
+        while not running.done():
+            longest = max(longest, timed(call)[0])
+        running.result()
+    return longest * 1000
+
+
+def eviction(run: Run) -> Iterator[Figure]:
+    directories = run.scaled(1000)
+    files = directories * FILES_PER_DIRECTORY
+    quota_bytes = files * FILE_BYTES * 100 // 94
+    cluster = SplitCluster(run.directory, {"goosefs.worker.tieredstore.level0.dirs.quota": quota_bytes})
+    run.cleanup.callback(cluster.close)
+    cluster.start()
+    worker = cluster.workers[0]
+    make_tree(cluster.store / "tree", directories)
+    (cluster.store / "extra").write_bytes(bytes(quota_bytes // 50))
+
+    def load(path: str) -> None:
+        job = cluster.spawn("fs", "distributedLoad", path)
+        _, errors = job.communicate()
+        assert job.returncode == 0, errors
+
+    def evict() -> None:
+        load("/extra")
+        eventually(lambda: worker.metric("goosefs_worker_evicted_blocks_total") >= files // 4, 300, "the eviction")
+        time.sleep(SETTLE_SECONDS)
+
+    load("/tree")
+    time.sleep(SETTLE_SECONDS)
+    assert worker.metric("goosefs_worker_blocks") == files
+    reader = cluster.client().open_file("/tree/0/0")
+    expected = content(0)
+
+    def read() -> None:
+        assert reader.read_at(0, FILE_BYTES) == expected
+
+    read()
+    seconds, longest = timed(lambda: longest_call_ms(read, evict))
+    yield Figure(
+        f"longest warm read, evicting among {files:,} blocks", f"{longest:.1f} ms", "at most 20 ms", longest <= 20
+    )
+    longest = longest_call_ms(read, lambda: time.sleep(seconds))
+    yield Figure("longest warm read afterwards", f"{longest:.1f} ms")
+
+
 if __name__ == "__main__":
-    harness.main({"million": million})
+    harness.main({"million": million, "eviction": eviction})
