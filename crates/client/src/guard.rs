@@ -1,5 +1,5 @@
-//! Keeps a client that was served an outdated version of a file from destroying the current one. Mounts and the Hadoop
-//! client share this module. It is not part of the stable API.
+//! Keeps a client that was served an outdated version of a file from destroying the current one. Mounts, the Hadoop
+//! client and the Python package share this module. It is not part of the stable API.
 //!
 //! `cp f x && rm f` and `FileUtil.copy` read and delete in separate calls. The guard therefore remembers the version
 //! that each name had when it was opened, and compares it with the current one before the name is changed. That costs

@@ -29,6 +29,8 @@ mod read;
 #[doc(hidden)]
 pub mod read_ahead;
 #[doc(hidden)]
+pub mod recheck;
+#[doc(hidden)]
 pub mod resumable;
 mod status;
 mod transport;

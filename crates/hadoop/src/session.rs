@@ -8,15 +8,11 @@ use client::resumable::WriterConfig;
 use client::{FileSystem, Security};
 use kerberos::BlockingProver;
 use rpc::security::Role;
-use settings::client::{client, options};
-use settings::{Inputs, SITE_FILE, Settings, tls, value, zookeeper};
-use std::fs::File;
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use settings::client::options;
+use settings::{Inputs, Settings, embedded, tls};
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
-
-const ADDRESSES: &str = "goosefs.master.rpc.addresses";
 
 pub struct Session {
     pub guard: Arc<Guard>,
@@ -39,14 +35,9 @@ impl Session {
         let temporary_directory = PathBuf::from(request.text());
         let mut inputs = Inputs::of_process(request.rest(|pair| (pair.text(), pair.text())));
         inputs.directories.extend(class_path_directory.map(PathBuf::from));
-        inputs.directories.retain(|directory| !is_private(&directory.join(SITE_FILE)));
+        embedded::skip_private_site_files(&mut inputs);
         if let Some(authority) = authority {
-            let settings = Settings::load(&inputs)?;
-            let masters =
-                other_masters(&authority, &client(&settings)?.masters, settings.port("goosefs.master.rpc.port"));
-            if let Some(masters) = masters {
-                inputs.flags.extend([(ADDRESSES.into(), masters), (zookeeper::ENABLED.into(), "false".into())]);
-            }
+            embedded::use_authority(&mut inputs, &authority)?;
         }
         let mut settings = Settings::load(&inputs)?;
         settings.set_default("goosefs.security.login.username", user.clone())?;
@@ -104,21 +95,6 @@ fn token_service(fs: &FileSystem) -> String {
     format!("gfs://{}", addresses.join(","))
 }
 
-/// Returns whether this user may not read a site file. Jobs often run beside a worker, whose file is private.
-fn is_private(file: &Path) -> bool {
-    File::open(file).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
-}
-
-/// Returns the masters that a `gfs://` authority names. Returns `None` for a configured master, which stands for all.
-fn other_masters(authority: &str, configured: &[(String, u16)], default_port: u16) -> Option<String> {
-    match value::address(authority) {
-        Some(master) if configured.contains(&master) => None,
-        None if configured.iter().any(|(host, _)| host == authority) => None,
-        None if !authority.contains(':') => Some(format!("{authority}:{default_port}")),
-        Some(_) | None => Some(authority.replace([';', '+'], ",")),
-    }
-}
-
 /// Corrects the source in a message about a setting: the Hadoop configuration takes the place of `-D` flags.
 pub fn name_source(message: impl ToString) -> String {
     message.to_string().replace("(-D)", "(Hadoop configuration)")
@@ -148,18 +124,4 @@ pub fn settings(session: &Session, response: &mut Response) -> Result<()> {
         .texts(&settings.list(&key("aliases")))
         .texts(&settings.list(&key("exclusive.namespaces")));
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_authority_overrides_the_masters_unless_it_is_one_of_them() {
-        let masters = |authority| other_masters(authority, &[("m1".into(), 9200), ("m2".into(), 9200)], 9200);
-        assert_eq!((masters("m2:9200"), masters("m2")), (None, None));
-        for (authority, expected) in [("m2:1", "m2:1"), ("a:1;b:2", "a:1,b:2"), ("m3", "m3:9200")] {
-            assert_eq!(masters(authority).as_deref(), Some(expected));
-        }
-    }
 }

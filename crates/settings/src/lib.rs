@@ -7,6 +7,7 @@
 pub mod client;
 pub mod compatibility;
 mod document;
+pub mod embedded;
 pub mod freshness;
 pub mod kerberos;
 mod nearest;
