@@ -61,7 +61,7 @@ pub fn checks(report: &mut Report, root: &Path) -> Result<()> {
 
 fn ruff(root: &Path, args: &[&str]) -> Result<bool> {
     let mut command = python::module("ruff")?;
-    command.args(args).args(["--no-cache", "tests/python"]).current_dir(root);
+    command.args(args).args(["--no-cache", "python", "tests/python"]).current_dir(root);
     Ok(suite::run(command, CHECK_LIMIT, suite::echo)?.success())
 }
 

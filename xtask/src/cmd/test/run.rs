@@ -35,7 +35,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// Builds the selected Rust tests, and the server and JNI library for the Python tests.
+    /// Builds the selected Rust tests, and the server and the two native libraries for the Python tests.
     pub fn build(&self, report: &mut Report, root: &Path) -> Result<()> {
         let mut commands = Vec::new();
         if !self.selection.filtersets.is_empty() {
@@ -45,8 +45,8 @@ impl Run {
         }
         if !self.selection.pytest.is_empty() {
             // These packages have no examples: the flag only enables the features of their dev-dependencies.
-            let mut cargo = self.cargo(root, &["build", "--bin=goosefs", "--package=hadoop", "--lib", "--examples"]);
-            cargo.args(FEATURE_PACKAGES);
+            let mut cargo = self.cargo(root, &["build", "--bin=goosefs", "--lib", "--examples"]);
+            cargo.args(["--package=hadoop", "--package=python"]).args(FEATURE_PACKAGES);
             commands.push(cargo);
         }
         if commands.is_empty() {
@@ -123,6 +123,7 @@ impl Run {
             .arg(format!("--junitxml={}", junit.display()))
             .args(&self.selection.pytest)
             .env("GOOSEFS_JNI_LIB", programs.join("libgoosefs_hadoop.so"))
+            .env("GOOSEFS_PYTHON_LIB", programs.join("libgoosefs_io.so"))
             .env("GOOSEFS_BIN", programs.join("goosefs"));
         self.configure(&mut pytest, root);
         report.run_junit(&self.title("Python tests"), pytest, &junit, self.limit)

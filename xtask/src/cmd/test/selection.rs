@@ -126,6 +126,8 @@ impl Binary<'_> {
         let (package, path) = file.strip_prefix("crates/").unwrap_or(file).split_once('/')?;
         let has = |other: &str| tree.has(&format!("{}{other}", &file[..file.len() - path.len()]));
         let (id, flag) = match path.strip_suffix(".rs")?.split_once('/')? {
+            // The extension module cannot be linked without an interpreter.
+            _ if package == "python" => return None,
             ("src", module) if module != "main" && has("src/lib.rs") => (package.to_owned(), "--lib".to_owned()),
             ("src", _) => (format!("{package}::bin/{package}"), format!("--bin={package}")),
             ("tests", _) if has("tests/main.rs") => (format!("{package}::main"), "--test=main".to_owned()),

@@ -12,7 +12,7 @@ pub(super) const LAYERS: [(&str, &[&str]); 7] = [
     ("plumbing", &["rpc", "journal", "store", "ufs", "sharedlog", "election", "kerberos"]),
     ("access", &["client", "settings"]),
     ("roles", &["master", "worker", "fuse", "s3", "relay", "csi"]),
-    ("binary", &["goosefs", "hadoop"]),
+    ("binary", &["goosefs", "hadoop", "python"]),
     ("beside", &["sim", "testkit", "demo", "bench", "xtask"]),
 ];
 

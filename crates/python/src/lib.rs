@@ -1,0 +1,20 @@
+//! `goosefs_io._native`, the blocking calls below the Python package (`docs/design/0060-python.md`).
+//!
+//! `python/goosefs_io/_native.pyi` declares them. A forked child loads its own copy of this library, and uses the
+//! inherited one only to release objects.
+
+mod batch;
+mod error;
+mod reader;
+mod runtime;
+mod session;
+mod writer;
+
+use pyo3::prelude::*;
+
+#[pymodule]
+fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    module.add_class::<session::Session>()?;
+    module.add_class::<reader::Reader>()?;
+    module.add_class::<writer::Writer>()
+}

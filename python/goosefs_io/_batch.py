@@ -1,0 +1,72 @@
+"""Groups reads into few native calls. Each result is data or an exception, in the order of the requests."""
+
+import errno
+import sys
+from collections.abc import Callable, Iterable, Sequence
+from typing import Literal, NamedTuple, TypeVar
+
+from ._cluster import Cluster
+from ._retry import Retry
+
+T = TypeVar("T")
+R = TypeVar("R")
+OnError = Literal["raise", "return", "omit"]
+# A call holds its data twice, and copies it with the GIL.
+FILES_PER_CALL = 256
+
+
+class Request(NamedTuple):
+    cluster: Cluster
+    path: str
+    start: int | None = None
+    end: int | None = None
+
+
+def read(requests: Sequence[Request], on_error: OnError) -> list[bytes | OSError]:
+    results: list[bytes | OSError] = [b""] * len(requests)
+    clusters: dict[Cluster, dict[str, list[int]]] = {}
+    for index, request in enumerate(requests):
+        clusters.setdefault(request.cluster, {}).setdefault(request.path, []).append(index)
+    for cluster, indexes_by_path in clusters.items():
+        files = list(indexes_by_path.values())
+        for first in range(0, len(files), FILES_PER_CALL):
+            for index, result in _read_files(cluster, requests, files[first : first + FILES_PER_CALL]):
+                if on_error == "raise" and isinstance(result, OSError):
+                    raise result
+                results[index] = result
+    return results
+
+
+def _read_files(
+    cluster: Cluster, requests: Sequence[Request], files: list[list[int]]
+) -> Iterable[tuple[int, bytes | OSError]]:
+    """Takes the indexes of each file's requests, and yields each index with its result."""
+    session = cluster.session()
+    retry = Retry(session.retry_seconds())
+    paths = [requests[indexes[0]].path for indexes in files]
+    slices = [[_bounds(requests[index]) for index in indexes] for indexes in files]
+    results: Sequence[bytes | list[bytes] | OSError]
+    if all(bounds == (0, sys.maxsize) for file in slices for bounds in file):
+        results = _with_retries(session.read_files, paths, retry)
+    else:
+        results = _with_retries(session.read_slices, list(zip(paths, slices, strict=True)), retry)
+    for indexes, result in zip(files, results, strict=True):
+        for position, index in enumerate(indexes):
+            yield index, result[position] if isinstance(result, list) else result
+
+
+def _bounds(request: Request) -> tuple[int, int]:
+    return request.start or 0, sys.maxsize if request.end is None else request.end
+
+
+def _with_retries(call: Callable[[list[T]], list[R]], files: list[T], retry: Retry) -> list[R]:
+    results = call(files)
+    while (failed := [index for index, result in enumerate(results) if _may_recover(result)]) and retry.wait():
+        for index, result in zip(failed, call([files[index] for index in failed]), strict=True):
+            results[index] = result
+    return results
+
+
+def _may_recover(result: object) -> bool:
+    # Another attempt opens the file again, and so finds its current version.
+    return isinstance(result, OSError) and result.errno in (errno.ECONNABORTED, errno.ESTALE)
