@@ -14,7 +14,8 @@ usage: ./x COMMAND [ARGUMENT...]
   nightly  run the full suite with many random rounds, the simulator and the fuzzers (takes hours)
   bench    run the benchmarks; `./x bench --help` lists them
   jar      build the Hadoop client, and print the path of its JAR
-  package  build a tarball and a .deb, and print their paths
+  wheel    build the Python package, and print the path of its wheel
+  package  build a tarball, a .deb and the wheel, and print their paths
   image    build the container image as an OCI archive, and print its path
   lint     run rustfmt, clippy, Checkstyle, ruff, mypy and tidy, and check the shards and that no test code is shipped
   cargo    run cargo with the same RocksDB and target directory as `./x test`
@@ -23,8 +24,9 @@ usage: ./x COMMAND [ARGUMENT...]
 
 Build output goes to ${XDG_CACHE_HOME:-~/.cache}/goosefs-build. Set CARGO_TARGET_DIR to move cargo's part of it.
 Set GOOSEFS_BIN to make demo, bench, package and image use an existing goosefs binary.
-Set BUILD_PROFILE to choose their cargo profile. The default is demo for demo, and dist for bench, package, image and jar.
+Set BUILD_PROFILE to choose their cargo profile. The default is demo for demo, and dist for the others, jar and wheel.
 Set GOOSEFS_JNI_LIB to make them and jar use an existing libgoosefs_hadoop.so.
+Set GOOSEFS_WHEEL to make package use an existing wheel, and GOOSEFS_PYTHON_LIB to give bench a libgoosefs_io.so.
 END
 }
 
@@ -46,7 +48,7 @@ has_libclang() {
   return 1
 }
 
-# Prints the missing Debian packages for the task $1: build, chromium, fio, fuse, image, java, package or test.
+# Prints the missing Debian packages for the task $1: build, chromium, fio, fuse, image, java, package, test or wheel.
 missing_packages() {
   command -v g++ >/dev/null || echo g++
   command -v make >/dev/null || echo make
@@ -66,8 +68,8 @@ missing_packages() {
     command -v javac >/dev/null || echo default-jdk-headless
     command -v mvn >/dev/null || echo maven
   fi
+  case $1 in test | wheel) python3 -c 'import ensurepip, venv' 2>/dev/null || echo python3-venv ;; esac
   if [ "$1" = test ]; then
-    python3 -c 'import ensurepip, venv' 2>/dev/null || echo python3-venv
     command -v curl >/dev/null || echo curl
     command -v openssl >/dev/null || echo openssl
     command -v pgrep >/dev/null || echo procps
@@ -378,6 +380,7 @@ prepare() {
   mkdir -p "$cache"
   case $1 in
     azurite) install_azurite ;;
+    wheel) BUILD_PROFILE=dev nice ./x wheel ;;
     chromium | fio)
       command -v "$1" >/dev/null || require_apt "$1"
       lock_apt
@@ -431,7 +434,7 @@ prepare() {
       ;;
     *)
       die "there is no prerequisite named '$1'; choose azurite, chromium, fio, helm, kubernetes, prometheus, promtool, rclone," \
-        "ceph, seaweedfs, static-rocksdb, static-binary, previous-release, second-release or first-release"
+        "ceph, seaweedfs, wheel, static-rocksdb, static-binary, previous-release, second-release or first-release"
       ;;
   esac
 }
@@ -491,13 +494,13 @@ prepare_dlio() {
 
 # --- Commands ---------------------------------------------------------------------------------------------------------
 
-# Builds the listed programs with the cargo profile $profile: goosefs, hadoop (the JNI library), demo, bench or xtask.
-# Exports GOOSEFS_BIN and GOOSEFS_JNI_LIB, and does not build a program that its variable already names.
+# Builds the listed programs with the cargo profile $profile: goosefs, hadoop or python (their libraries), demo, bench or xtask.
+# Exports GOOSEFS_BIN, GOOSEFS_JNI_LIB and GOOSEFS_PYTHON_LIB, and does not build a program that its variable already names.
 build_programs() {
   output=$CARGO_TARGET_DIR/$profile
   [ "$profile" != dev ] || output=$CARGO_TARGET_DIR/debug
   # Selecting the same packages enables the same features, so bench, package and jar share one build and one binary.
-  packages="-p goosefs -p hadoop -p bench" rocksdb=static targets=
+  packages="-p goosefs -p hadoop -p bench" rocksdb=static targets= libraries=
   [ "$command" != demo ] || rocksdb=any
   case $* in "goosefs demo" | demo) packages="-p goosefs" ;; esac
   for program; do
@@ -511,16 +514,38 @@ build_programs() {
         ;;
       hadoop)
         (install_packages java)
-        [ -n "${GOOSEFS_JNI_LIB:-}" ] || targets="$targets --lib"
+        [ -n "${GOOSEFS_JNI_LIB:-}" ] || libraries=--lib
         export GOOSEFS_JNI_LIB="${GOOSEFS_JNI_LIB:-$output/libgoosefs_hadoop.so}"
+        ;;
+      python)
+        [ -n "${GOOSEFS_PYTHON_LIB:-}" ] || packages="$packages -p python" libraries=--lib
+        export GOOSEFS_PYTHON_LIB="${GOOSEFS_PYTHON_LIB:-$output/libgoosefs_io.so}"
         ;;
       *) targets="$targets -p $program --bin $program" ;;
     esac
   done
-  [ -n "$targets" ] || return 0
+  [ -n "$targets$libraries" ] || return 0
   say "building with the $profile profile"
   # shellcheck disable=SC2086 # word splitting is intended
-  cargo build --profile "$profile" --locked $packages $targets </dev/null
+  cargo build --profile "$profile" --locked $packages $targets $libraries </dev/null
+}
+
+# Builds the wheel with the cargo profile $profile, and prints its path. maturin configures PyO3 in its own way, so it gets
+# a separate target directory, where it cannot replace the library of running tests.
+build_wheel() {
+  version=1.17.1
+  tools=$cache/maturin-$version out=$CARGO_TARGET_DIR/wheel/wheels-$profile
+  exec 9>"$cache/wheel.lock"
+  flock 9
+  if [ ! -f "$tools/complete" ]; then
+    say "installing maturin $version into $tools"
+    python3 -m venv --clear "$tools"
+    "$tools/bin/python" -m pip install --quiet --disable-pip-version-check --no-input "maturin==$version" </dev/null >&2
+    touch "$tools/complete"
+  fi
+  rm -rf "$out"
+  "$tools/bin/maturin" build --profile "$profile" --target-dir "$CARGO_TARGET_DIR/wheel" --out "$out" </dev/null >&2
+  realpath "$out"/*.whl
 }
 
 # Succeeds if the arguments of `./x bench`, from $2 on, select one of the benchmarks listed in $1.
@@ -601,6 +626,7 @@ case $command in
         fi
         if selects "peers dlio" "$@"; then prepare_peers; fi
         if selects dlio "$@"; then prepare_dlio; fi
+        if selects python "$@"; then build_programs python; fi
         if selects "peers spark hdfs soak checkpoints" "$@"; then build_programs goosefs hadoop bench; else build_programs goosefs bench; fi
         ;;
     esac
@@ -611,7 +637,11 @@ case $command in
     prepare_machine package
     case " $* " in
       *" --help "* | *" -h "*) build_programs xtask ;;
-      *) build_programs goosefs hadoop xtask ;;
+      *)
+        build_programs goosefs hadoop xtask
+        GOOSEFS_WHEEL=${GOOSEFS_WHEEL:-$(./x wheel)}
+        export GOOSEFS_WHEEL
+        ;;
     esac
     exec "$output/xtask" package "$@"
     ;;
@@ -635,6 +665,12 @@ case $command in
     jar=$(hadoop/build jar "$GOOSEFS_JNI_LIB")
     install -D -m 644 "$jar" "$CARGO_TARGET_DIR/goosefs-hadoop.jar"
     realpath "$CARGO_TARGET_DIR/goosefs-hadoop.jar"
+    ;;
+  wheel)
+    [ $# -eq 0 ] || die "wheel takes no arguments; see ./x help"
+    profile=${BUILD_PROFILE:-dist}
+    prepare_machine wheel
+    build_wheel
     ;;
   prepare)
     prepare "$*"

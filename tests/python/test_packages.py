@@ -5,20 +5,24 @@ import os
 import pathlib
 import shutil
 import subprocess
+import sys
 import tempfile
 import uuid
+import venv
 
 import pytest
 
 from conftest import START_SECONDS, eventually
 from prerequisites import prepare
 from private_root import PrivateRoot
+from stores.s3 import clean_environment
 
 pytestmark = pytest.mark.full
 
 CHECKOUT = pathlib.Path(__file__).parents[2]
 TARGET = CHECKOUT / os.environ.get("CARGO_TARGET_DIR", "target")
 SITE_FILE = "/etc/goosefs/goosefs-site.properties"
+NEEDS_PYTHON_3_11 = pytest.mark.skipif(sys.version_info < (3, 11), reason="goosefs-io needs Python 3.11")
 
 
 @pytest.fixture(scope="session")
@@ -32,7 +36,7 @@ def packages(tmp_path_factory):
         assert len({path.suffix for path in paths}) == len(paths) > 0, f"{directory} must hold one version's packages"
         return {path.suffix: path for path in paths}
     command = [TARGET / "debug/xtask", "package", "--out", tmp_path_factory.mktemp("packages")]
-    command += ["--binary", prepare("static-binary")]
+    command += ["--binary", prepare("static-binary"), "--wheel", prepare("wheel")]
     printed = subprocess.check_output(command, cwd=CHECKOUT, text=True, umask=0o077)
     return {path.suffix: path for path in map(pathlib.Path, printed.splitlines())}
 
@@ -104,6 +108,36 @@ def test_cargo_install_builds_a_binary_that_serves_a_file(host, repository):
     read_cold_then_warm(host, administrator="nobody")
 
 
+@NEEDS_PYTHON_3_11
+def test_the_wheel_installs_and_works_after_a_fork(packages, own_local, tmp_path):
+    assert "-cp311-abi3-" in packages[".whl"].name
+    check_python_package(packages[".whl"], own_local, tmp_path)
+
+
+@NEEDS_PYTHON_3_11
+def test_pip_builds_the_python_package_from_git_without_rocksdb(repository, own_local, tmp_path, monkeypatch):
+    prepare("wheel")
+    with tempfile.TemporaryDirectory(dir=TARGET) as build:
+        copy_libraries(TARGET / "wheel/debug", pathlib.Path(build, "debug"))
+        monkeypatch.setenv("CARGO_TARGET_DIR", build)
+        monkeypatch.setenv("MATURIN_PEP517_ARGS", "--profile dev")
+        check_python_package(f"git+{repository.as_uri()}", own_local, tmp_path)
+        assert not list(pathlib.Path(build).glob("debug/build/*rocksdb*"))
+
+
+def check_python_package(requirement, cluster, directory):
+    venv.create(directory / "venv", symlinks=True, with_pip=True)
+    python = directory / "venv/bin/python"
+    flags = ["--disable-pip-version-check", "--no-cache-dir", "-c", CHECKOUT / "tests/python/requirements/fsspec.txt"]
+    subprocess.run([python, "-m", "pip", "install", *flags, requirement], cwd=directory, check=True)
+    installed = {path.name for path in directory.glob("venv/lib/*/site-packages/goosefs_io/*")}
+    assert {"py.typed", "_native.pyi"} <= installed
+    shutil.copy(CHECKOUT / "tests/python/package/programs/forks.py", directory)
+    program = f"import forks; forks.print_owners('gfs://{cluster.address}/installed')"
+    subprocess.run([python, "-c", program], cwd=directory, env=clean_environment(), check=True, timeout=120)
+    assert cluster.cli("fs", "cat", "/installed/child") == "parent"
+
+
 def install_tarball(host, packages):
     host.copy_in(packages[".gz"], "/tmp/goosefs.tar.gz")
     host.run("tar -xf /tmp/goosefs.tar.gz -C /usr/local --strip-components=1 --no-overwrite-dir")
@@ -118,6 +152,7 @@ def check_contents(host, prefix):
     assert "libc.so" in libraries and "rocksdb" not in libraries
     assert not host.succeeds(f"test -r {SITE_FILE}", "nobody"), "the site file may hold credentials"
     assert host.succeeds(f"grep -q libgoosefs_hadoop.so {prefix}/share/goosefs/goosefs-hadoop.jar", "nobody")
+    assert host.succeeds(f"grep -q _native.abi3.so {prefix}/share/goosefs/goosefs_io-*.whl", "nobody")
     for name in ["alerts.yml", "dashboard.json"]:
         assert "Master_IsLeader" in host.run(f"cat {prefix}/share/goosefs/monitoring/{name}", "nobody")
     complete = f"""source {prefix}/share/bash-completion/completions/goosefs

@@ -84,6 +84,8 @@ pub enum Part {
     Models,
     /// Checkpoints on a mount, against a direct upload
     Checkpoints,
+    /// The Python package beside the official client, s3fs, the Rust client and a local disk
+    Python,
     /// Many readers of one file on bandwidth-limited workers; needs root
     Hot,
     /// Disk space, inodes, memory and restart time of a worker with many small files
@@ -115,6 +117,7 @@ macro_rules! script_parts {
             | Part::Kubernetes
             | Part::Models
             | Part::Peers
+            | Part::Python
             | Part::S3
             | Part::Savings
             | Part::Security

@@ -16,7 +16,7 @@ const DASHBOARD: &str = "monitoring/dashboard.json";
 const DATA: u32 = 0o644;
 const EXECUTABLE: u32 = 0o755;
 
-/// Build a tarball and a .deb, and print their paths
+/// Build a tarball and a .deb, and print their paths and that of the Python wheel
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  ./x package\n  GOOSEFS_BIN=/path/to/goosefs ./x package --out /tmp/packages")]
 pub struct Package {
@@ -26,6 +26,9 @@ pub struct Package {
     /// The native library for the Hadoop JAR; `./x package` builds it
     #[arg(long, env = "GOOSEFS_JNI_LIB", value_name = "FILE")]
     jni_library: PathBuf,
+    /// The wheel of the Python package; `./x package` builds it
+    #[arg(long, env = "GOOSEFS_WHEEL", value_name = "FILE")]
+    wheel: PathBuf,
     /// Output directory [default: packages/ in cargo's target directory]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -47,7 +50,9 @@ impl Package {
         output(Command::new("strip").arg("-o").arg(&binary).arg(&self.binary))?;
         let version = release_of(&binary)?;
         let jar = output(Command::new(root.join("hadoop/build")).arg("jar").arg(&self.jni_library))?.trim().into();
-        let builder = Builder { tree: Tree::of_git(&root)?, staging: staging.path(), binary, jar, version };
+        let wheel = self.wheel.file_name().context("--wheel must name a file")?.to_string_lossy().into_owned();
+        write(&staging.path().join(&wheel), read(&self.wheel)?, DATA)?;
+        let builder = Builder { tree: Tree::of_git(&root)?, staging: staging.path(), binary, jar, wheel, version };
         let mut names = vec![builder.tarball()?];
         if output(Command::new("dpkg-shlibdeps").arg("--version")).is_ok() {
             names.push(builder.deb()?);
@@ -56,6 +61,7 @@ impl Package {
                 "skipping the .deb: dpkg-shlibdeps is missing; build on Debian or Ubuntu with dpkg-dev installed"
             );
         }
+        names.push(builder.wheel);
         for name in names {
             let path = out.join(&name);
             fs::rename(staging.path().join(name), &path).with_context(|| format!("write {}", path.display()))?;
@@ -88,6 +94,8 @@ struct Builder<'a> {
     /// The stripped binary.
     binary: PathBuf,
     jar: PathBuf,
+    /// The wheel's file name in the staging directory.
+    wheel: String,
     version: String,
 }
 
@@ -136,6 +144,7 @@ impl Builder<'_> {
     fn stage(&self, dir: &Path, prefix: &str, zsh_dir: &str) -> Result<()> {
         write(&dir.join("bin/goosefs"), read(&self.binary)?, EXECUTABLE)?;
         write(&dir.join("share/goosefs/goosefs-hadoop.jar"), read(&self.jar)?, DATA)?;
+        write(&dir.join("share/goosefs").join(&self.wheel), read(&self.staging.join(&self.wheel))?, DATA)?;
         write(&dir.join("bin/goosefs-fuse"), self.source("goosefs-fuse")?, EXECUTABLE)?;
         for (name, mode) in [(SITE_FILE, DATA), ("setup-host", EXECUTABLE), (ALERTS, DATA), (DASHBOARD, DATA)] {
             write(&dir.join("share/goosefs").join(name), self.source(name)?, mode)?;

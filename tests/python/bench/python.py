@@ -1,0 +1,138 @@
+"""Warm reads with the Python package, beside other clients of the same worker on this host.
+
+Contenders alternate, after one round that warms them up, and each figure is a median. All bytes are verified. The Rust
+client compares its chunks while it is timed, whereas the package copies them into a buffer that is compared afterwards.
+"""
+
+import contextlib
+import getpass
+import random
+import statistics
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import pyarrow
+import pyarrow.parquet
+
+import extras
+from bench import batch_reader
+from bench.driver import MIB, Driver, content
+from bench.harness import Figure, Run, main, timed
+from package.staging import stage
+from s3.gateway import Endpoint, local_port
+from stores.cluster import Cluster
+
+SMALL_FILES = 2048
+SMALL_BYTES = 64 << 10
+BATCH_FILES = 128
+LARGE_BYTES = 384 * MIB
+PARQUET_FILES = 8
+PARQUET_ROWS = 1_000_000
+CACHE = {"goosefs.worker.tieredstore.level0.dirs.quota": "2GB"}
+
+
+def warm_cluster(run: Run, objects: Mapping[str, bytes]) -> Cluster:
+    run.bucket.put_many(objects)
+    cluster = run.cluster(CACHE)
+    cluster.cli("fs", "distributedLoad", "/data")
+    return cluster
+
+
+def connect(cluster: Cluster) -> Any:
+    stage()
+    from goosefs_io import GooseFileSystem
+
+    return GooseFileSystem(cluster.address)
+
+
+def median_seconds(run: Run, contenders: Mapping[str, Callable[[], float]]) -> dict[str, float]:
+    rounds = [{name: measure() for name, measure in contenders.items()} for _ in range(run.rounds + 1)]
+    return {name: statistics.median(times[name] for times in rounds[1:]) for name in contenders}
+
+
+def batches(run: Run) -> Iterator[Figure]:
+    count = run.scaled(SMALL_FILES)
+    cluster = warm_cluster(run, {str(number): content(number, SMALL_BYTES) for number in range(count)})
+    gateway = Endpoint.create_key(cluster.cli, local_port(cluster), getpass.getuser())
+    expected = run.directory / "expected"
+    expected.write_bytes(b"".join(content(number, SMALL_BYTES) for number in range(count)))
+
+    def contender(python: str | Path, client: str, address: str) -> Callable[[], float]:
+        # With -P, the modules beside the script do not hide installed ones.
+        command: list[str | Path] = [python, "-P", batch_reader.__file__, client, address, expected]
+        driver = Driver(command, gateway.variables() | {"PYTHONPATH": str(stage())})
+        run.cleanup.callback(driver.close)
+        return lambda: driver.run("read", "/data", count, SMALL_BYTES, in_flight=BATCH_FILES)
+
+    contenders = {
+        "goosefs-io": contender(sys.executable, "package", cluster.address),
+        "the official client": contender(sys.executable, "official", cluster.address),
+        "s3fs": contender(extras.environment("s3fs") / "python", "s3fs", gateway.url),
+    }
+    seconds = median_seconds(run, contenders)
+    for name, elapsed in seconds.items():
+        yield Figure(f"batches of 64 KiB files, {name}", f"{count / elapsed:,.0f} files/s")
+    for name, target in [("the official client", 3), ("s3fs", 10)]:
+        ratio = seconds[name] / seconds["goosefs-io"]
+        yield Figure(f"batches, against {name}", f"{ratio:.1f}×", f"at least {target}×", ratio >= target)
+
+
+def large(run: Run) -> Iterator[Figure]:
+    expected = content(0, run.scaled(LARGE_BYTES))
+    cluster = warm_cluster(run, {"0": expected})
+    fs = connect(cluster)
+    driver = run.cleanup.enter_context(contextlib.closing(Driver.start(f"gfs://{cluster.address}", run.directory)))
+
+    def read_into(buffer: bytearray) -> None:
+        with fs.open("/data/0") as file:
+            file.readinto(buffer)
+
+    def package() -> float:
+        # Filling the buffer keeps its page faults out of the measurement.
+        buffer = bytearray(b"\xff") * len(expected)
+        elapsed, _ = timed(lambda: read_into(buffer))
+        assert buffer == expected, "wrong bytes"
+        return elapsed
+
+    seconds = median_seconds(
+        run, {"goosefs-io": package, "Rust": lambda: driver.run("read", "/data", 1, len(expected))}
+    )
+    for name, elapsed in seconds.items():
+        yield Figure(f"one file of {len(expected) // MIB} MiB, {name}", f"{len(expected) / elapsed / 1e6:,.0f} MB/s")
+    share = seconds["Rust"] / seconds["goosefs-io"]
+    yield Figure("one file, against the Rust client", f"{share:.0%}", "at least 80%", share >= 0.8)
+
+
+def parquet(run: Run) -> Iterator[Figure]:
+    rng = random.Random(0)
+    rows = run.scaled(PARQUET_ROWS)
+    table = pyarrow.table(
+        {
+            "id": range(rows),
+            "price": [rng.random() for _ in range(rows)],
+            "quantity": rng.choices(range(50), k=rows),
+            "customer": [f"customer {rng.randrange(100_000)}" for _ in range(rows)],
+        }
+    )
+    directory = run.directory / "table"
+    directory.mkdir()
+    for number in range(PARQUET_FILES):
+        pyarrow.parquet.write_table(table, directory / f"{number}.parquet")
+    fs = connect(warm_cluster(run, {path.name: path.read_bytes() for path in directory.iterdir()}))
+
+    def scan(path: str | Path, filesystem: Any = None) -> float:
+        elapsed, result = timed(lambda: pyarrow.parquet.read_table(path, filesystem=filesystem))
+        assert result == pyarrow.concat_tables([table] * PARQUET_FILES), "wrong rows"
+        return elapsed
+
+    seconds = median_seconds(run, {"goosefs-io": lambda: scan("/data", fs), "local disk": lambda: scan(directory)})
+    for name, elapsed in seconds.items():
+        yield Figure(f"Parquet scan, {name}", f"{elapsed * 1000:,.0f} ms")
+    ratio = seconds["goosefs-io"] / seconds["local disk"]
+    yield Figure("Parquet scan, time against a local disk", f"{ratio:.2f}×", "at most 1.2×", ratio <= 1.2)
+
+
+if __name__ == "__main__":
+    main({"batches": batches, "large": large, "parquet": parquet})

@@ -1,0 +1,72 @@
+"""A bucket that is slow, or that another program changes."""
+
+import asyncio
+import errno
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from goosefs_io import GooseFileSystem
+from goosefs_io.aio import AsyncFileSystem
+
+from package import scenarios
+
+pytestmark = pytest.mark.shared_cluster
+
+
+@pytest.fixture
+def fs(cluster):
+    return GooseFileSystem(cluster.address)
+
+
+@pytest.mark.parametrize(("call", "operation"), [("read", "GetObject"), ("batch", "GetObject"), ("write", "PutObject")])
+def test_a_waiting_call_releases_the_gil_and_honours_ctrl_c(cluster, bucket, proxy, call, operation):
+    bucket.put("slow", b"data")
+    url = f"gfs://{cluster.address}/data"
+    with proxy.hold(operation, "slow") as held, scenarios.start("exits.interrupt", url, call) as process:
+        held.wait()
+        assert scenarios.finish(process) == "interrupted"
+
+
+def test_a_cancelled_task_frees_its_thread(cluster, bucket, proxy):
+    async def main(fs, held):
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+        task = asyncio.create_task(fs.cat_file("/data/slow"))
+        with ThreadPoolExecutor(1) as pool:
+            await asyncio.wrap_future(pool.submit(held.wait))
+        task.cancel()
+        return await asyncio.wait_for(fs.cat_file("/data/fast"), 30)
+
+    bucket.put_many({"slow": b"slow", "fast": b"fast"})
+    with proxy.hold("GetObject", "slow") as held:
+        assert asyncio.run(main(AsyncFileSystem(cluster.address), held)) == b"fast"
+
+
+def test_uncached_reads_follow_an_outside_overwrite(fs, bucket):
+    keys = ["whole", "batch", "range", "sized"]
+    bucket.put_many(dict.fromkeys(keys, b"old"))
+    assert len(fs.ls("/data")) == len(keys)
+    sized = fs.open("/data/sized")
+    assert sized.size == 3
+    bucket.put_many(dict.fromkeys(keys, b"longer"))
+    assert fs.cat("/data/whole") == b"longer"
+    assert fs.read_many(["/data/batch"]) == [b"longer"]
+    assert fs.cat_file("/data/range", -2) == b"er"
+    with pytest.raises(OSError) as caught:
+        sized.read()
+    assert caught.value.errno == errno.ESTALE
+
+
+def test_a_move_to_another_namespace_copies_the_current_version(fs, bucket):
+    bucket.put("tree/a/file", b"old")
+    assert fs.cat("/data/tree/a/file") == b"old"
+    bucket.put("tree/a/file", b"newer")
+    fs.mv("/data/tree", "/moved")
+    assert fs.cat("/moved/a/file") == b"newer"
+    assert bucket.contents() == {}
+
+
+def test_a_name_that_was_freed_outside_can_be_created(fs, bucket):
+    fs.pipe("/data/lock", b"first", mode="create")
+    bucket.delete("lock")
+    fs.pipe("/data/lock", b"second", mode="create")
+    assert bucket.get("lock") == b"second"
