@@ -5,7 +5,7 @@ import uuid
 from typing import Any, Self
 
 from kubernetes.release import TIMEOUT, Release, Values
-from kubernetes.rig import WAIT_SECONDS
+from kubernetes.rig import NODE, WAIT_SECONDS
 from launcher import eventually
 
 UID, FS_GROUP = 1234, 5678
@@ -35,7 +35,7 @@ def inline(release: Release, secret: str, path: str = "/data", read_only: bool =
 class Pod:
     """Runs `script` in the volume, inside a `with` block. `mount` has further fields of the volume's mount."""
 
-    def __init__(self, release: Release, volume: Values, script: str = IDLE, **mount: object) -> None:
+    def __init__(self, release: Release, volume: Values, script: str = IDLE, node: str = NODE, **mount: object) -> None:
         self.release, self.name = release, f"app-{uuid.uuid4().hex[:6]}"
         container = {
             "name": "main",
@@ -48,6 +48,7 @@ class Pod:
         }
         self._spec = {
             "restartPolicy": "Never",
+            "nodeSelector": {"kubernetes.io/hostname": node},
             "securityContext": {"runAsNonRoot": True, "runAsUser": UID, "runAsGroup": UID, "fsGroup": FS_GROUP},
             "containers": [container],
             "volumes": [{"name": "volume", **volume}],
@@ -86,9 +87,9 @@ class Pod:
 class Workload(Pod):
     """Writes and verifies files in /data as Alice, bypassing the page cache."""
 
-    def __init__(self, release: Release) -> None:
+    def __init__(self, release: Release, node: str = NODE) -> None:
         release.token_secret("workload", "alice")
-        super().__init__(release, inline(release, "workload", mountOptions="direct_io"), VERIFY)
+        super().__init__(release, inline(release, "workload", mountOptions="direct_io"), VERIFY, node)
 
     def __exit__(self, failure: object, *_: object) -> None:
         """Also checks that the store has every line of the log."""

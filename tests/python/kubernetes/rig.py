@@ -1,4 +1,4 @@
-"""The single-node Kubernetes cluster of rig.sh.
+"""The Kubernetes cluster of rig.sh.
 
 GOOSEFS_TEST_RIG names the directory in which `./x` has installed it. To reuse a cluster that you have started with
 `rig.sh up`, also set GOOSEFS_TEST_RIG_ATTACH=1.
@@ -29,15 +29,19 @@ class CommandFailed(AssertionError):
 
 
 class Rig:
-    def __init__(self, directory: Path) -> None:
+    """The cluster, as seen from one of its nodes. The first node runs the control plane."""
+
+    def __init__(self, directory: Path, number: int = 1) -> None:
         self.directory = directory
+        self.number = number
+        self.name = f"node{number}"
 
     def script(self, *arguments: object, stdin: str | None = None, check: bool = True) -> str:
         """Runs a verb of rig.sh, and returns its standard output."""
         done = subprocess.run(
             [Path(__file__).with_suffix(".sh"), *map(str, arguments)],
             input=stdin or "",
-            env=os.environ | {"RIG_DIR": str(self.directory)},
+            env=os.environ | {"RIG_DIR": str(self.directory), "NODE": str(self.number)},
             cwd=REPOSITORY,
             capture_output=True,
             text=True,
@@ -82,6 +86,27 @@ class Rig:
 
     def tag(self, reference: str, alias: str) -> None:
         self.run("ctr", "images", "tag", "--force", reference, alias)
+
+    @contextlib.contextmanager
+    def second_node(self) -> Iterator["Rig"]:
+        """Adds a node with the images that this one has now, and removes it afterwards."""
+        node = Rig(self.directory, 2)
+        try:
+            node.join()
+            yield node
+        finally:
+            node.halt()
+            self.kubectl("delete", "node", node.name, "--ignore-not-found")
+            self.kubectl("delete", "pods", "--all-namespaces", f"--field-selector=spec.nodeName={node.name}", "--force")
+            node.script("down")
+
+    def join(self) -> None:
+        """Boots a further node. After `halt`, it still has its disk."""
+        self.script("join")
+
+    def halt(self) -> None:
+        """Cuts the node's power: its processes, mounts, /run and network vanish at once."""
+        self.script("halt")
 
 
 @contextlib.contextmanager
