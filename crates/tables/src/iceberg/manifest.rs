@@ -1,0 +1,122 @@
+//! Decodes Iceberg's manifest lists and manifests, which are Avro files.
+
+use super::transform;
+use crate::snapshot::check_file_count;
+use crate::{Error, Result};
+use apache_avro::types::Value;
+use apache_avro::{Reader, Schema};
+use bytes::Bytes;
+
+const STATUS_DELETED: i32 = 2;
+const DECIMAL_SCALE_MAX: usize = 38;
+
+pub(super) struct Manifest {
+    pub location: String,
+    pub spec_id: i32,
+}
+
+pub(super) struct File {
+    pub location: String,
+    pub is_delete: bool,
+    /// In the order of the partition spec's fields.
+    pub partition: Vec<Option<String>>,
+}
+
+pub(super) fn list(bytes: Bytes) -> Result<Vec<Manifest>> {
+    let mut manifests = Vec::new();
+    for record in Reader::new(&bytes[..]).map_err(Error::failed)? {
+        let record = record.map_err(Error::failed)?;
+        let spec_id = integer(&record, "partition_spec_id")?;
+        manifests.push(Manifest { location: string(&record, "manifest_path")?, spec_id });
+        check_file_count(manifests.len())?;
+    }
+    Ok(manifests)
+}
+
+pub(super) fn live_files(bytes: Bytes) -> Result<Vec<File>> {
+    let reader = Reader::new(&bytes[..]).map_err(Error::failed)?;
+    let schema = field_schema(reader.writer_schema(), "data_file").and_then(|file| field_schema(file, "partition"));
+    let schema = schema.ok_or_else(|| missing("partition"))?.clone();
+    let mut files = Vec::new();
+    for (index, record) in reader.enumerate() {
+        check_file_count(index)?;
+        let record = record.map_err(Error::failed)?;
+        if integer(&record, "status")? == STATUS_DELETED {
+            continue;
+        }
+        let file = field(&record, "data_file")?;
+        let Value::Record(values) = field(file, "partition")? else { return Err(missing("partition")) };
+        files.push(File {
+            location: string(file, "file_path")?,
+            // Format version 1 has no such field.
+            is_delete: integer(file, "content").is_ok_and(|content| content != 0),
+            partition: values.iter().map(|(name, value)| text(value, field_schema(&schema, name))).collect(),
+        });
+    }
+    Ok(files)
+}
+
+fn field<'a>(record: &'a Value, name: &str) -> Result<&'a Value> {
+    let Value::Record(fields) = record else { return Err(missing(name)) };
+    match fields.iter().find(|(key, _)| key == name) {
+        Some((_, Value::Union(_, value))) => Ok(value.as_ref()),
+        Some((_, value)) => Ok(value),
+        None => Err(missing(name)),
+    }
+}
+
+fn field_schema<'a>(record: &'a Schema, name: &str) -> Option<&'a Schema> {
+    let Schema::Record(record) = record else { return None };
+    match &record.fields.iter().find(|field| field.name == name)?.schema {
+        Schema::Union(union) => union.variants().last(),
+        schema => Some(schema),
+    }
+}
+
+fn integer(record: &Value, name: &str) -> Result<i32> {
+    let Value::Int(number) = field(record, name)? else { return Err(missing(name)) };
+    Ok(*number)
+}
+
+fn string(record: &Value, name: &str) -> Result<String> {
+    let Value::String(text) = field(record, name)? else { return Err(missing(name)) };
+    Ok(text.clone())
+}
+
+fn missing(name: &str) -> Error {
+    Error::failed(format!("a record has no valid field {name}"))
+}
+
+/// Formats a partition value. Returns `None` for null.
+fn text(value: &Value, schema: Option<&Schema>) -> Option<String> {
+    match value {
+        Value::Union(_, value) => text(value, schema),
+        Value::String(text) => Some(text.clone()),
+        Value::Boolean(flag) => Some(flag.to_string()),
+        Value::Int(number) => Some(number.to_string()),
+        Value::Long(number) | Value::TimeMicros(number) => Some(number.to_string()),
+        Value::Float(number) => Some(number.to_string()),
+        Value::Double(number) => Some(number.to_string()),
+        Value::Uuid(id) => Some(id.to_string()),
+        Value::Bytes(bytes) | Value::Fixed(_, bytes) => Some(bytes.escape_ascii().to_string()),
+        Value::Date(days) => transform::date(i64::from(*days)),
+        Value::TimestampMicros(time) | Value::LocalTimestampMicros(time) => transform::timestamp(*time),
+        Value::TimestampNanos(time) | Value::LocalTimestampNanos(time) => transform::timestamp(time / 1_000),
+        Value::Decimal(number) => {
+            let scale = if let Some(Schema::Decimal(schema)) = schema { schema.scale } else { 0 };
+            Some(decimal(&Vec::<u8>::try_from(number).ok()?, scale.min(DECIMAL_SCALE_MAX)))
+        }
+        _ => None,
+    }
+}
+
+/// Formats a big-endian integer in two's complement, with `scale` digits after the point.
+fn decimal(bytes: &[u8], scale: usize) -> String {
+    let is_negative = bytes.first().is_some_and(|byte| *byte >= 0x80);
+    let unscaled = bytes.iter().fold(-i128::from(is_negative), |sum, byte| (sum << 8) | i128::from(*byte));
+    let mut digits = format!("{:0width$}", unscaled.unsigned_abs(), width = scale + 1);
+    if scale > 0 {
+        digits.insert(digits.len() - scale, '.');
+    }
+    if is_negative { format!("-{digits}") } else { digits }
+}

@@ -1,0 +1,50 @@
+//! Reads and decodes the metadata files of a table.
+
+use crate::{Error, Result};
+use bytes::Bytes;
+use futures::stream::{self, BoxStream, StreamExt};
+
+/// The maximum size of one metadata file or catalog response.
+pub const METADATA_BYTES_MAX: u64 = 256 << 20;
+const PARALLEL_READS: usize = 8;
+
+/// Access to files by the URIs that catalogs and table formats record.
+#[async_trait::async_trait]
+pub trait Storage: Send + Sync {
+    /// Returns the current files of a directory, or none if it does not exist.
+    async fn list(&self, location: &str) -> Result<Vec<Entry>>;
+
+    /// Returns a whole file of at most [`METADATA_BYTES_MAX`].
+    async fn read(&self, location: &str) -> Result<Bytes>;
+}
+
+#[derive(Clone, Debug)]
+pub struct Entry {
+    pub name: String,
+    pub modified_unix_ms: i64,
+}
+
+type Decoder<T> = fn(Bytes) -> Result<T>;
+
+pub(crate) async fn decode<T: Send + 'static>(
+    storage: &dyn Storage,
+    location: String,
+    decoder: Decoder<T>,
+) -> Result<T> {
+    let bytes = storage.read(&location).await?;
+    blocking(move || decoder(bytes)).await.map_err(|error| error.context(format!("cannot decode {location}")))
+}
+
+/// Decodes several files at a time, and yields them in order.
+pub(crate) fn decode_all<T: Send + 'static>(
+    storage: &dyn Storage,
+    locations: Vec<String>,
+    decoder: Decoder<T>,
+) -> BoxStream<'_, Result<T>> {
+    stream::iter(locations).map(move |location| decode(storage, location, decoder)).buffered(PARALLEL_READS).boxed()
+}
+
+/// Runs work outside the async threads. A library's panic on damaged input becomes an error.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(Error::failed)?
+}
