@@ -19,7 +19,7 @@ use types::{
 };
 
 /// The highest feature level that this release supports. A feature level is a version of the apply logic.
-pub const MAX_FEATURE_LEVEL: u32 = 21;
+pub const MAX_FEATURE_LEVEL: u32 = 23;
 /// The feature level of a new journal, regardless of the release that created it. [`RaiseRules`] raises it.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;
 /// From this level, requesting a persist that is waiting for a retry cancels the retry delay.
@@ -78,6 +78,8 @@ pub const LEVEL_STORES: u32 = 19;
 pub const LEVEL_OPEN_FILES: u32 = 20;
 /// From this level, the namespace's wall time follows a clock that is set back.
 pub const LEVEL_CORRECTED_CLOCK: u32 = 21;
+/// From this level, databases can be attached and tables followed.
+pub const LEVEL_TABLES: u32 = 23;
 
 /// The ids that the leader reserves for the inodes that an entry may create: `count` inode ids starting at `inode`, and
 /// `count` containers starting at `container`. A rejected entry consumes them too.
@@ -165,6 +167,7 @@ pub enum Op {
     SetLimits(crate::SetLimits),
     User(crate::UserOp),
     RecordCapabilities(crate::RecordCapabilities),
+    Table(Box<crate::TableOp>),
 }
 
 /// Reports the result of one step of a rename or delete. Returns `Done::Pending` while the operation continues. Ids: 1

@@ -50,6 +50,7 @@ mod store;
 mod store_time;
 mod suspended;
 mod system;
+mod tables;
 mod tree;
 mod ttl;
 mod txn;
@@ -97,6 +98,7 @@ pub use namespace::{Namespace, RepairOutcome};
 pub use native::*;
 pub use objects::{ObjectChange, TAGS_XATTR};
 pub use op::close_stream::{check_reaches_store, may_stream, reaches_store};
+pub use op::pin::PINS_MAX;
 pub use op::set_attribute::{MAX_RECURSIVE_INODES, StoreChange, attribute_keys, store_change};
 pub use op::sync::has_new_attributes;
 pub use permission::Caller;
@@ -120,6 +122,7 @@ pub use suspended::{
     suspended_tokens,
 };
 pub use system::{SystemDirectory, is_reserved_name};
+pub use tables::{Attachment, FollowId, FollowRule, FollowSpec, TableName, TableOp, TableQuery, Warehouse, warehouse};
 pub use tree::*;
 pub use ttl::*;
 pub use txn::{KEYS_END, after as key_after, for_each_between};

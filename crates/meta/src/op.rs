@@ -36,7 +36,7 @@ mod native;
 pub(crate) mod note_use;
 pub(crate) mod open_load;
 mod order_worker;
-mod pin;
+pub(crate) mod pin;
 pub(crate) mod raise_rules;
 pub(crate) mod register_worker;
 pub(crate) mod remove;
@@ -52,6 +52,7 @@ mod set_replication;
 pub(crate) mod set_xattr;
 mod share_cache;
 pub(crate) mod sync;
+mod table;
 mod tree;
 mod ttl;
 pub(crate) mod update_mount;
@@ -122,6 +123,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Op) -> Outcome {
         Op::User(op) => user::apply(step, op),
         Op::RestrictCache(op) => restrict_cache::apply(step, op),
         Op::RecordCapabilities(op) => crate::capabilities::apply(step, op),
+        Op::Table(op) => table::apply(step, op),
         Op::SetLimits(op) => set_limits::apply(step, op),
         Op::ShareCache(op) => share_cache::apply(step, op),
         // `Namespace` applies the items of a batch one by one, so that each sees the changes of the earlier ones.

@@ -31,5 +31,6 @@ mod samples;
 mod savings;
 mod sessions;
 mod store_times;
+mod tables;
 mod workers;
 mod world;

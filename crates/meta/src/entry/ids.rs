@@ -56,6 +56,7 @@ impl Op {
             | Op::ShareCache(_)
             | Op::SetLimits(_)
             | Op::RecordCapabilities(_)
+            | Op::Table(_)
             | Op::Pin(_)
             | Op::UpdateRootMount(_)
             | Op::RemoveListed(_)

@@ -6,7 +6,8 @@
 
 use super::{BatchOp, CreateMount, Format, MountSpec, Op, UpdateMount, UpdateRootMount};
 use crate::{
-    AccessKeyOp, ActiveSyncOp, CredentialOp, FreshnessOp, JobOp, NativeOp, SessionId, SessionOp, Token, TtlOp, WorkerOp,
+    AccessKeyOp, ActiveSyncOp, Attachment, CredentialOp, FreshnessOp, JobOp, NativeOp, SessionId, SessionOp, TableOp,
+    Token, TtlOp, WorkerOp,
 };
 use std::collections::BTreeMap;
 
@@ -29,6 +30,7 @@ impl Op {
             Op::Batch(batch) => batch.items.iter_mut().for_each(|item| batch_item(&mut item.op)),
             Op::Native(op) => native(op),
             Op::Job(op) => job(op),
+            Op::Table(op) => table(op),
             Op::CreateFile(_)
             | Op::CompleteFile(_)
             | Op::CreateDirectory(_)
@@ -96,6 +98,16 @@ fn mount_spec(spec: &mut MountSpec) {
 fn mount_update(op: &mut UpdateMount) {
     let UpdateMount { secrets, name: _, read_only: _, shared: _, properties: _, write_policy: _, read_policy: _ } = op;
     secrets.iter_mut().for_each(clear_values);
+}
+
+fn table(op: &mut TableOp) {
+    match op {
+        TableOp::Attach { attachment, name: _ } => {
+            let Attachment { secrets, kind: _, address: _, database: _, options: _ } = attachment;
+            clear_values(secrets);
+        }
+        TableOp::Detach(_) | TableOp::Follow(_) | TableOp::Unfollow(_) | TableOp::SetPins { .. } => {}
+    }
 }
 
 fn clear_values(secrets: &mut BTreeMap<String, Vec<u8>>) {

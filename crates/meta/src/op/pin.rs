@@ -11,28 +11,40 @@ use crate::reject::Reject;
 use crate::step::{Outcome, Step};
 use crate::store::Family;
 use crate::txn::fetch;
+use crate::walk::OpError;
 use std::collections::BTreeSet;
+use types::InodeId;
 
 /// The maximum number of pins. Every check of whether a file is pinned reads all of them.
-const PINS_MAX: usize = 10_000;
+pub const PINS_MAX: usize = 10_000;
 
 pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Pin) -> Outcome {
     let resolved = step.walk(&op.path)?;
     let target = resolved.found(&op.path)?;
     let inode = target.inode.id;
-    let mut pinners = pinners(step.txn)?;
-    if pinners.users.get(&inode).is_none_or(|pinner| pinner.user != step.caller.user) {
+    if pinners(step.txn)?.users.get(&inode).is_none_or(|pinner| pinner.user != step.caller.user) {
         step.check_writer(target)?;
     }
+    let (added, removed): (BTreeSet<_>, BTreeSet<_>) = [inode].into_iter().partition(|_| op.pinned);
+    change(step, &added, &removed)?;
+    super::table::disown_pin(step, inode)?;
+    Ok(Done::Inode(inode))
+}
 
-    let mut pins = pins(step.txn)?;
-    let is_changed = if op.pinned { pins.inodes.insert(inode) } else { pins.inodes.remove(&inode) };
-    if !is_changed {
-        return Ok(Done::Inode(inode));
+/// Adds pins in the caller's name, and removes others. Checks no permission.
+pub(super) fn change(
+    step: &mut Step<'_, '_>,
+    added: &BTreeSet<InodeId>,
+    removed: &BTreeSet<InodeId>,
+) -> Result<(), OpError> {
+    let before = pins(step.txn)?.inodes;
+    let after = &(&before | added) - removed;
+    if after == before {
+        return Ok(());
     }
     // Drops the pins of inodes that have been removed.
     let mut existing = BTreeSet::new();
-    for pinned in pins.inodes {
+    for pinned in after {
         if fetch::<Parent>(step.txn, Family::Inodes, inode_key(pinned))?.is_some() || pinned == crate::ROOT {
             existing.insert(pinned);
         }
@@ -43,11 +55,13 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Pin) -> Outcome {
         return Err(Reject::Refused(reason).into());
     }
     if step.counters.rules >= LEVEL_TEAMS {
-        pinners.users.insert(inode, Caller { groups: Vec::new(), ..step.caller.clone() });
+        let mut pinners = pinners(step.txn)?;
+        let pinner = Caller { groups: Vec::new(), ..step.caller.clone() };
+        pinners.users.extend(added.iter().map(|inode| (*inode, pinner.clone())));
         pinners.users.retain(|pinned, _| existing.contains(pinned));
         step.txn.put(Family::State, StateKey::Pinners, &pinners);
     }
     step.txn.put(Family::State, StateKey::Pins, &Pins { inodes: existing });
     step.effects.push(Effect::PinsChanged);
-    Ok(Done::Inode(inode))
+    Ok(())
 }

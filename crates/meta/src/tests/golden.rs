@@ -221,6 +221,7 @@ fn ops() -> Vec<(&'static str, Op)> {
         Op::SetLimits(SetLimits { scope: LimitScope::User("u".into()), changes: vec![(Limit::Jobs, Some(7))] }),
         Op::User(UserOp::Disable("u".into())),
         Op::RecordCapabilities(crate::RecordCapabilities { mount: MountId(1), capabilities: capabilities() }),
+        Op::Table(Box::new(crate::TableOp::Detach("d".into()))),
     ];
     ops.into_iter().map(|op| (op_name(&op), op)).collect()
 }
@@ -322,6 +323,7 @@ fn op_name(op: &Op) -> &'static str {
         Op::Worker(_) => "Worker",
         Op::User(_) => "User",
         Op::RecordCapabilities(_) => "RecordCapabilities",
+        Op::Table(_) => "Table",
         Op::Credential(_) => "Credential",
         Op::CreatePrivateMount(_) => "CreatePrivateMount",
         Op::Job(_) => "Job",
