@@ -38,6 +38,7 @@ const FILES: &[&str] = &[
     "goosefs/quarantine.proto",
     "goosefs/savings.proto",
     "goosefs/sessions.proto",
+    "goosefs/tables.proto",
     "goosefs/tasks.proto",
     "goosefs/transfers.proto",
     "goosefs/trees.proto",

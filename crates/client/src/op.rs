@@ -26,6 +26,7 @@ pub(crate) mod rights;
 mod savings;
 pub(crate) mod set_attributes;
 pub(crate) mod status;
+mod tables;
 mod tree;
 mod upgrades;
 pub(crate) mod users;

@@ -24,6 +24,7 @@ mod read_journal;
 mod relay;
 mod role;
 mod s3key;
+mod table;
 mod token;
 mod ufs_tests;
 mod user;
@@ -105,6 +106,9 @@ enum Command {
     /// Follow and control background jobs
     #[command(subcommand)]
     Job(job::Command),
+    /// Load Hive, Iceberg and Delta tables by name
+    #[command(subcommand)]
+    Table(table::Command),
     /// Limit users and namespaces, and show their usage
     #[command(subcommand)]
     Limit(limit::Command),
@@ -181,6 +185,7 @@ impl Cli {
             Command::Ns(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Limit(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Job(command) => with_client(settings, async |context| command.run(&context).await),
+            Command::Table(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Fsadmin(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Completions(_) | Command::Version(_) | Command::Docs(_) => {
                 unreachable!("these commands are handled before the settings are loaded")

@@ -43,11 +43,12 @@ pub fn percent(part: u64, whole: u64) -> u64 {
 /// trailing whitespace.
 pub fn columns(rows: &[Vec<String>]) -> String {
     let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|c| c.chars().count()).max();
+    let widths: Vec<usize> = (0..).map_while(width).collect();
     let mut out = String::new();
     for row in rows {
         let mut line = String::new();
         for (column, cell) in row.iter().enumerate() {
-            let pad = width(column).unwrap_or(0) + 2;
+            let pad = widths[column] + 2;
             line.push_str(&format!("{cell:<pad$}"));
         }
         out.push_str(line.trim_end());

@@ -22,6 +22,8 @@ mod slots;
 mod walk;
 
 pub use attributes::attribute_operations;
+pub(crate) use control::check_limits;
+pub(crate) use load::is_cacheable;
 
 use dispatcher::Dispatcher;
 use futures::future::{AbortHandle, abortable};

@@ -1,4 +1,4 @@
-//! The leader's background services: jobs, active sync, TTLs, remembered rights and the savings report.
+//! The leader's background services: jobs, tables, active sync, TTLs, remembered rights and the savings report.
 //!
 //! Each service owns its state, and starts again from the replicated state in a new term.
 
@@ -7,6 +7,7 @@ pub mod jobs;
 pub mod rights;
 pub mod savings;
 pub mod ttl;
+pub mod warehouse;
 
 #[cfg(test)]
 #[global_allocator]

@@ -9,6 +9,7 @@ use futures::future::{BoxFuture, join_all};
 use master_background::active_sync::ActiveSync;
 use master_background::jobs::Jobs;
 use master_background::savings::Savings;
+use master_background::warehouse::Tables;
 use master_driver::Handle;
 use master_fs::FileSystem;
 use master_ha::shared_journal;
@@ -38,6 +39,7 @@ const LEADER_SERVICES: &[LeaderService] = &[
     |services| Box::pin(master_fs::capabilities::run(&services.fs)),
     |services| Box::pin(master_fs::store_uploads::run(&services.fs)),
     |services| Box::pin(services.savings.run()),
+    |services| services.tables.run(),
 ];
 
 /// The file system and the background services of one master, each with its own state. Cheap to clone.
@@ -50,6 +52,7 @@ pub struct Services {
     pub jobs: Arc<Jobs>,
     pub active_sync: Arc<ActiveSync>,
     pub savings: Arc<Savings>,
+    pub tables: Arc<Tables>,
     pub audit_log: Arc<AuditLog>,
     pub disk_space: Arc<DiskSpace>,
     /// Empty outside ZooKeeper mode.
@@ -66,6 +69,7 @@ impl Services {
         Services {
             active_sync: Arc::new(ActiveSync::new(fs.clone(), jobs.clone())),
             savings: Arc::new(Savings::new(handle, ledger)),
+            tables: Arc::new(Tables::new(fs.clone(), jobs.clone())),
             audit_log: Arc::new(AuditLog::new(shared.config.audit_log.is_some(), shared.clock.clone())),
             disk_space: Arc::default(),
             shared_journal: Arc::default(),

@@ -112,7 +112,7 @@ impl JobService {
     }
 }
 
-fn spec(request: &SubmitJobRequest) -> Result<JobSpec, Error> {
+pub(crate) fn spec(request: &SubmitJobRequest) -> Result<JobSpec, Error> {
     let copy = || path(Some(&request.target)).map(|target| CopyWork { target, overwrite: request.force });
     let work = match request.kind() {
         JobKind::Load => JobWork::Load { replicas: request.replicas.unwrap_or(1) },

@@ -34,6 +34,7 @@ pub mod rates;
 mod responses;
 pub mod savings;
 pub mod sessions;
+pub mod tables;
 pub mod trees;
 pub mod ui_tokens;
 pub mod upgrades;

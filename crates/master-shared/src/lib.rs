@@ -8,6 +8,7 @@
 pub mod access_tracking;
 pub mod admission;
 mod authority;
+mod cached_bytes;
 mod compat;
 pub mod config;
 pub mod conventions;

@@ -11,11 +11,11 @@ use master_fs::walk::{Page, TreeWalk};
 use master_shared::Shared;
 use master_shared::error::Error;
 use maud::{Markup, html};
-use meta::{Directory, File, Node};
+use meta::{Directory, Node};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Duration;
-use types::{ContainerId, GfsPath, InodeId};
+use types::{GfsPath, InodeId};
 
 /// The work that one page may do. An entry costs 1, and so does each replica of a block.
 const BUDGET: usize = 50_000;
@@ -96,7 +96,7 @@ impl Tree<'_> {
                     self.enter(page.path.child(name), inode.id, directory);
                 }
                 Node::File(file) if file.complete => {
-                    let (cached_bytes, replicas) = cached_bytes(shared, inode.container, file);
+                    let (cached_bytes, replicas) = shared.cached_bytes(inode.container, file);
                     self.share.files += 1;
                     self.share.bytes = self.share.bytes.saturating_add(file.length);
                     self.share.cached_bytes = self.share.cached_bytes.saturating_add(cached_bytes);
@@ -107,19 +107,6 @@ impl Tree<'_> {
         }
         cost
     }
-}
-
-/// Returns the cached bytes of a file, and the number of replicas examined. As in a file's status, each block counts
-/// with its fullest replica, and a journaled replica is whole.
-fn cached_bytes(shared: &Shared, container: ContainerId, file: &File) -> (u64, usize) {
-    let mut replicas: Vec<_> =
-        shared.locations.of(container).iter().map(|(index, _, bytes)| (*index, *bytes)).collect();
-    let journaled = file.locations.iter().filter(|(_, workers)| !workers.is_empty());
-    replicas.extend(journaled.map(|(index, _)| (u64::from(*index), file.block_bytes)));
-    replicas.sort_unstable();
-    let length = |index: u64| file.length.saturating_sub(index.saturating_mul(file.block_bytes)).min(file.block_bytes);
-    let fullest = replicas.chunk_by(|a, b| a.0 == b.0).filter_map(<[_]>::last);
-    (fullest.map(|(index, bytes)| length(*index).min(*bytes)).sum(), replicas.len())
 }
 
 impl CachedShare {

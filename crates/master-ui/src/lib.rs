@@ -30,6 +30,7 @@ use master_service::audit_log::{Auditor, Interface};
 use master_service::background::Services;
 use master_service::files::Files;
 use master_service::jobs::JobService;
+use master_service::tables::TableService;
 use maud::Markup;
 use problem::Problem;
 use proto::Observed;
@@ -54,6 +55,7 @@ pub struct Ui {
     files: Audited<Files>,
     freshness: Audited<Services>,
     jobs: Audited<JobService>,
+    tables: Audited<TableService>,
     health: Arc<Health>,
 }
 
@@ -65,6 +67,7 @@ impl Ui {
             files: auditor.wrap(Arc::new(Files::new(&services))),
             freshness: auditor.wrap(Arc::new(services.clone())),
             jobs: auditor.wrap(Arc::new(JobService(services.clone()))),
+            tables: auditor.wrap(Arc::new(TableService(services.clone()))),
             admin: auditor.wrap(admin),
             health: Arc::new(Health::new(services.shared())),
             services,

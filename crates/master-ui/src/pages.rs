@@ -1,6 +1,7 @@
 //! One module for each page. Each renders the content of `main`.
 
 pub mod files;
+mod followed_tables;
 pub mod jobs;
 pub mod masters;
 pub mod namespaces;

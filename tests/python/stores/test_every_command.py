@@ -20,6 +20,7 @@ from s3.gateway import Endpoint, proxy_process
 from security.clusters import SecuredCluster
 from security.relay import Relay
 from stores.cluster import Cluster, store_flags
+from warehouse.support import TOKEN, DeltaLog, rules, secured_catalog
 from zookeeper.servers import SharedGroup
 
 # Each row is a transcript: commands, each followed by a pattern that its output must contain, or by its exit code.
@@ -295,6 +296,28 @@ def test_namespaces_for_all_buckets(start_local, bucket, proxy):
     cluster.cli("ns", "createAll", "--prefix", bucket.name, *store_flags(proxy.endpoint))
     assert [it.query.get("continuation-token") for it in proxy.requests() if not it.bucket] == [None, "a"]
     assert cluster.cli("fs", "cat", f"/{bucket.name}/f") == "hello"
+
+
+@covers("table attachdb", "table sync", "table ls", "table detachdb")
+def test_database_commands(shared):
+    with secured_catalog({"orders": "gfs:///orders"}) as address:
+        shared.cli("table", "attachdb", "-o", f"token={TOKEN}", "--db", "shop", "iceberg", address, "sales")
+        assert re.search("^orders +iceberg +/orders$", shared.cli("table", "sync", "shop"), re.MULTILINE)
+    assert "shop" in shared.cli("table", "ls")
+    shared.cli("table", "detachdb", "shop")
+    assert "shop" not in shared.cli("table", "ls")
+
+
+@covers("table load", "table stat", "table free", "table unfollow")
+def test_table_commands(cluster, bucket):
+    DeltaLog(bucket.put).commit("1/rows")
+    cluster.cli("table", "load", "/data")
+    eventually(lambda: re.search("day=1 +1 +4B +100%", cluster.cli("table", "stat", "/data")))
+    cluster.cli("table", "free", "/data")
+    eventually(lambda: re.search("day=1 +1 +4B +0%", cluster.cli("table", "stat", "/data")))
+    cluster.cli("table", "load", "/data", "--follow")
+    cluster.cli("table", "unfollow", "/data")
+    assert rules(cluster.cli) == []
 
 
 @covers("ns update")

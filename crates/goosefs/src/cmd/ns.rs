@@ -9,7 +9,7 @@ mod freshness;
 mod ls;
 mod policy;
 mod rates;
-mod secret_file;
+pub(super) mod secret_file;
 mod stat;
 mod ttl;
 mod update;

@@ -91,7 +91,7 @@ pub fn outermost(mut paths: Vec<GfsPath>) -> Vec<GfsPath> {
     paths
 }
 
-fn check_limits(spec: &JobSpec, paths: &[GfsPath]) -> Result<(), String> {
+pub fn check_limits(spec: &JobSpec, paths: &[GfsPath]) -> Result<(), String> {
     let bytes: usize = paths.iter().map(|path| path.as_str().len()).sum();
     if paths.len() > JOB_PATHS_MAX || bytes > JOB_PATH_BYTES_MAX {
         return Err(format!(

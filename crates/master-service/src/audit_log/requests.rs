@@ -211,6 +211,17 @@ requests! { |it, call|
     };
     native::ListLimitsRequest => call.paths(NO_PATHS);
     native::GetUpgradeRequest, native::FinalizeUpgradeRequest => call.paths(NO_PATHS);
+    native::ListDatabasesRequest => call.paths(NO_PATHS);
+    native::AttachDatabaseRequest => {
+        call.paths(NO_PATHS).text("database", it.database.as_ref().map_or("", |database| database.name.as_str()))
+    };
+    native::DetachDatabaseRequest => call.paths(NO_PATHS).text("database", &it.name);
+    native::ListTablesRequest => call.paths(NO_PATHS).text("database", &it.database);
+    native::DescribeTableRequest, native::UnfollowTableRequest => table(call, it.selector.as_ref());
+    native::FollowTableRequest => table(call, it.selector.as_ref()).flag("pin", it.pin);
+    native::SubmitTableJobsRequest => {
+        table(call, it.selector.as_ref()).text("kind", it.job.as_ref().map_or("", |job| job.kind().as_str_name()))
+    };
     native::BackupRequest => call.paths(NO_PATHS).text("target", &it.directory);
     native::ForgetWorkerRequest => call.paths(NO_PATHS).text("worker", &it.worker).flag("force", it.force);
     native::DrainWorkerRequest => call.paths(NO_PATHS).text("worker", &it.worker).flag("handOver", it.hand_over);
@@ -324,4 +335,9 @@ fn token_id(call: &mut Call, id: Option<TokenId>) -> &mut Call {
 fn completion(call: &mut Call, completion: Option<&native::Completion>) {
     call.paths(completion.map(|completion| completion.path.as_str()));
     call.number("fileId", completion.map_or(0, |completion| completion.file));
+}
+
+fn table<'a>(call: &'a mut Call, selector: Option<&native::TableSelector>) -> &'a mut Call {
+    let Some(selector) = selector else { return call.paths(NO_PATHS) };
+    call.paths(NO_PATHS).text("database", selector.database()).text("table", &selector.table)
 }

@@ -18,6 +18,7 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
         return Ok(details(&visit, job.get_ref()));
     }
     let jobs = visit.ui.jobs.list_jobs(visit.request(ListJobsRequest {})?).await?.into_inner().jobs;
+    let followed_tables = super::followed_tables::render(&visit).await?;
     let rows = html! {
         @for job in jobs.iter().rev() {
             tr {
@@ -33,6 +34,7 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
     };
     Ok(html! {
         h1 { "Jobs" }
+        (followed_tables)
         @if jobs.is_empty() {
             (widgets::empty("No jobs", "Choose Load on a directory in the file browser, or run:", Some("goosefs fs distributedLoad PATH")))
         } @else {

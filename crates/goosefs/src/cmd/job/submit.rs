@@ -34,7 +34,7 @@ pub struct Options {
     #[arg(long, value_name = "TIME", default_value = "24h", allow_negative_numbers = true, value_parser = parse_lifetime)]
     expire_time: LifetimeMs,
     #[command(flatten)]
-    follow_options: FollowOptions,
+    pub follow_options: FollowOptions,
 }
 
 #[derive(clap::Args, Debug)]
@@ -64,7 +64,11 @@ fn parse_lifetime(text: &str) -> Result<LifetimeMs, &'static str> {
 
 impl Options {
     pub async fn submit(&self, fs: &FileSystem, job: NewJob) -> CommandResult {
-        let job = NewJob {
+        self.follow_options.follow(fs, fs.submit_job(self.apply(job)).await?).await
+    }
+
+    pub fn apply(&self, job: NewJob) -> NewJob {
+        NewJob {
             priority: self.priority,
             bytes_per_second: self.bandwidth,
             tasks_max: Some(self.active_jobs),
@@ -72,8 +76,7 @@ impl Options {
             lifetime_ms: self.expire_time.0,
             dry_run: self.dryrun,
             ..job
-        };
-        self.follow_options.follow(fs, fs.submit_job(job).await?).await
+        }
     }
 }
 

@@ -40,6 +40,7 @@ pub fn rows(private: &Files, public: &Files, store: &NewNamespace, ports: &Ports
     superuser_only(&mut table, ports);
     namespaces(&mut table, store);
     jobs(&mut table);
+    tables(&mut table);
     for name in ["cached", "tree", "unloaded", "tree/file"] {
         let path = format!("/lake/private/{name}");
         lookups(&mut table, &path);
@@ -89,6 +90,20 @@ fn jobs(table: &mut Table) {
     table.denied(message!(admin::CancelJobRequest { id: 1_u64 }));
     table.denied(message!(admin::RetryJobRequest { id: 1_u64 }));
     table.denied(message!(admin::SetReplicationRequest { path: "/lake/public/cached", max: 0_i32 }));
+}
+
+fn tables(table: &mut Table) {
+    // `ListDatabases` lists only the caller's own rules.
+    table.empty(Code::Ok, "/goosefs.v1.Tables", "ListDatabases");
+    table.empty(FailedPrecondition, "/goosefs.v1.Tables", "ListTables");
+    table.denied(admin::AttachDatabaseRequest::default());
+    table.denied(admin::DetachDatabaseRequest::default());
+    let selector = message!(admin::TableSelector { table: "/lake/private/tree" });
+    let job = message!(admin::SubmitJobRequest { kind: admin::JobKind::Load });
+    table.denied(message!(admin::DescribeTableRequest { selector: selector }));
+    table.denied(message!(admin::SubmitTableJobsRequest { selector: selector, job: job }));
+    table.denied(message!(admin::FollowTableRequest { selector: selector, replicas: 1_u32, interval_ms: 1_000_u64 }));
+    table.unary(FailedPrecondition, message!(admin::UnfollowTableRequest { selector: selector }), |_| Ok(()));
 }
 
 /// Adds the RPCs that are open to all users. They reveal no file names or content, and change nothing but metrics.
