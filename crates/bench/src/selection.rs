@@ -44,6 +44,8 @@ pub enum Part {
     AuditLog,
     /// Spark queries and an ETL job on MinIO, against the bare connector; about 6 minutes
     Spark,
+    /// Partition lookup in a Hive metastore, and the first query after `table load`
+    Tables,
     /// Load jobs against rclone, their memory, and their effect on warm reads; about 4 minutes
     Jobs,
     /// Cold reads from HDFS against Hadoop's own client; about 2 minutes
@@ -126,6 +128,7 @@ macro_rules! script_parts {
             | Part::Soak
             | Part::Spark
             | Part::Sync
+            | Part::Tables
             | Part::Web
             | Part::Zookeeper
     };

@@ -1,0 +1,1 @@
+from stores.conftest import *  # noqa: F403
