@@ -8,6 +8,7 @@ use rpc::{SystemClock, SystemEntropy};
 use serde_json::json;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use types::{Entropy, Quirk};
 use ufs::conformance::{CHECKS, Check, Outcome};
@@ -19,6 +20,8 @@ const SCRATCH_PREFIX: &str = "goosefs-ufs-tests-";
 const CLEANUP_ROUNDS: usize = 3;
 /// The maximum number of objects listed in one cleanup round. The suite writes only a few hundred.
 const CLEANUP_OBJECTS_MAX: usize = 100_000;
+/// Some checks expect a read to end early, and wait this long for its retries.
+const READ_RETRY_PERIOD: Duration = Duration::from_secs(2);
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -39,7 +42,8 @@ pub async fn run(args: Args) -> CommandResult {
     let (properties, secrets) = args.options.into_maps(&args.path);
     let open = |uri: &str| -> Result<Layered, UfsError> {
         let store = ufs::open(uri, &properties, &secrets)?;
-        Ok(Layered::new(store, LayerOptions::default(), Arc::new(SystemClock), Arc::new(SystemEntropy)))
+        let options = LayerOptions { read_timeout: READ_RETRY_PERIOD, ..LayerOptions::default() };
+        Ok(Layered::new(store, options, Arc::new(SystemClock), Arc::new(SystemEntropy)))
     };
     let store = open(&args.path)?;
     store.check().await?;
