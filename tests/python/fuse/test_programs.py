@@ -132,4 +132,4 @@ def test_pjdfstest(shared, start_mount, short_store, tmp_path):
     for name, result in re.findall(r"^(\S+) +(ok|skipped|FAILED)$", output, re.MULTILINE):
         reasons = (reason for reason, pattern in UNSUPPORTED.items() if re.search(pattern, name))
         counts[next(reasons, name) if result == "FAILED" else result] += 1
-    assert counts == {"ok": 197, "skipped": 14, "special files": 175, "hard links": 7, "ctime": 4, "link counts": 1}
+    assert counts == {"ok": 198, "skipped": 14, "special files": 175, "hard links": 6, "ctime": 4, "link counts": 1}
