@@ -195,9 +195,7 @@ def test_modes_are_copied_and_acls_refused_with_masters_of_the_previous_release(
     assert "not supported" in mount.sh(f"! setfacl -m u:{ANN}:r d/f 2>&1")
 
 
-def test_a_mount_of_the_previous_release_enforces_acls_after_a_restart(
-    start_local, start_mount, start_as, old_binary
-):
+def test_a_mount_of_the_previous_release_enforces_acls_after_a_restart(start_local, start_mount, start_as, old_binary):
     cluster = start_local()
     current = cluster.binary
     cluster.binary = old_binary
