@@ -25,6 +25,7 @@ mod reopen;
 mod restore;
 mod session;
 mod verify;
+mod walks;
 mod write;
 mod xattr;
 
@@ -86,6 +87,7 @@ pub(crate) struct Vfs {
     open_predictor: cache::OpenPredictor,
     reopens: reopen::Reopens,
     refusals: refusals::Refusals,
+    walks: walks::Walks,
     /// The inodes whose creator is recorded.
     created_inodes: Mutex<BTreeSet<u64>>,
     guard: Guard,
@@ -120,6 +122,7 @@ impl Vfs {
             open_predictor: cache::OpenPredictor::default(),
             reopens: reopen::Reopens::default(),
             refusals: refusals::Refusals::default(),
+            walks: walks::Walks::default(),
             created_inodes: Mutex::default(),
             guard: Guard::default(),
             lost_writes: Mutex::default(),

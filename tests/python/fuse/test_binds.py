@@ -111,6 +111,34 @@ def test_a_bound_file_follows_a_rename_and_is_missing_once_removed(remote, start
         bound.read_bytes()
 
 
+@pytest.mark.parametrize("name", ["f", "sub/f"])
+@pytest.mark.parametrize("is_cached", [False, True])
+def test_opens_stay_in_a_bound_directory_whose_path_another_has_taken(remote, start_scratch, name, is_cached):
+    mount = start_scratch(LONG_TIMEOUTS)
+
+    def bind_and_replace(run):
+        remote.sh(f"mkdir -p {run}/sub; printf ours >{run}/{name}")
+        bound = mount.bind(run) / name
+        if is_cached:
+            assert bound.read_bytes() == b"ours"
+        remote.sh(f"mv {run} {run}.old; mkdir -p {run}/sub; printf theirs >{run}/{name}")
+        return bound
+
+    assert bind_and_replace("read").read_bytes() == b"ours"
+    bind_and_replace("written").write_bytes(b"changed")
+    for host in (remote, mount):
+        assert (host / "written" / name).read_bytes() == b"theirs"
+        assert (host / "written.old" / name).read_bytes() == b"changed"
+
+
+def test_a_known_file_opens_in_a_bound_directory_that_was_renamed(remote, start_scratch):
+    remote.sh("mkdir run; mv f run")
+    bound = start_scratch(LONG_TIMEOUTS).bind("run") / "f"
+    assert bound.read_bytes() == b"old"
+    remote.sh("mv run moved")
+    assert bound.read_bytes() == b"old"
+
+
 def test_the_descriptors_of_a_bound_file_share_one_version(remote, start_scratch):
     bound = start_scratch(LONG_TIMEOUTS).bind("f")
     with open(bound, "rb") as file:

@@ -28,10 +28,20 @@ pub(crate) struct NewMode {
 impl Vfs {
     pub async fn lookup(&self, caller: Caller, parent: INodeNo, name: &OsStr) -> Result<Attributes> {
         let directory = self.node(caller, parent).await?;
-        let path = self.cached_child_path(caller, &directory, name).await?;
+        let mut path = self.cached_child_path(caller, &directory, name).await?;
         let expects_open = !self.config.options.nocto && self.open_predictor.expects_open(caller, &path);
         let requested = Instant::now();
-        let entry = self.entry_at(caller, &path, Lookup::default(), expects_open).await.map_err(errno);
+        let mut entry = self.entry_at(caller, &path, Lookup::default(), expects_open).await.map_err(errno);
+        let is_elsewhere = |found: &Entry| found.parent.is_some_and(|inode| inode != directory.entry().inode);
+        let is_diverted = parent != INodeNo::ROOT && entry.as_ref().is_ok_and(is_elsewhere);
+        let starts_retry = self.walks.note_lookup(caller, &path, is_diverted);
+        if starts_retry && (is_diverted || matches!(entry, Err(Errno::ENOENT | Errno::ENOTDIR))) {
+            let located = Box::pin(self.located_child_path(caller, &directory, name)).await;
+            if let Some(moved) = located.ok().filter(|located| *located != path) {
+                path = moved;
+                entry = Box::pin(self.entry_at(caller, &path, Lookup::default(), expects_open)).await.map_err(errno);
+            }
+        }
         // Another client has replaced a cached directory, perhaps by a link. The kernel's retry walks the path again.
         let entry = entry.map_err(|error| if error == Errno::ENOTDIR { Errno::ESTALE } else { error });
         let entry = Arc::new(entry.inspect_err(|_| {
@@ -42,7 +52,7 @@ impl Vfs {
         let is_repeated = node.state.lock().opener == Some(caller.pid);
         let mut attributes = self.entry_attributes(&node);
         // Another directory has taken the path. A cached name would follow the old directory to its new path.
-        if entry.parent.is_some_and(|inode| inode != directory.entry().inode) {
+        if is_elsewhere(&entry) {
             attributes.entry_ttl = Duration::ZERO;
         }
         if !entry.status.folder && entry.status.symlink.is_none() {

@@ -89,7 +89,8 @@ impl Vfs {
         if truncates || (right == Right::WRITE && flags.0 & libc::O_APPEND == 0) {
             self.guard_content(caller, &node).await?;
         }
-        if attempt != Attempt::Checked && (is_writable || !self.is_fresh_for_reading(caller, &node)) {
+        let is_diverted = self.walks.is_diverted(caller, &node.entry().status.path);
+        if attempt != Attempt::Checked && (is_writable || is_diverted || !self.is_fresh_for_reading(caller, &node)) {
             self.check_current(caller, &node, self.right_to_open(caller, &node.entry(), flags), attempt).await?;
         }
         if !node.entry().status.completed {
@@ -290,6 +291,7 @@ impl Vfs {
     fn end_retries(&self, caller: Caller, id: INodeNo) {
         self.end_reopen(caller);
         self.refusals.remove(caller, id);
+        self.walks.end(caller);
     }
 
     async fn check_current(&self, caller: Caller, node: &Node, right: Right, attempt: Attempt) -> Result<()> {
@@ -303,9 +305,10 @@ impl Vfs {
             Err(Errno::ESTALE) => false,
             Err(errno) => return Err(errno),
         };
-        if is_current || attempt != Attempt::First {
+        if (is_current && !self.walks.is_diverted(caller, &known.status.path)) || attempt != Attempt::First {
             return Ok(());
         }
+        self.walks.restart(caller);
         self.expect_reopen(caller, Some(node.path()), requested);
         // The retry through a bind mount checks permissions by the cached attributes.
         self.kernel.invalidate_attributes(node.id);

@@ -75,6 +75,11 @@ impl Vfs {
         join(&self.directory_path(caller, parent).await?, name)
     }
 
+    /// Like [`Vfs::child_path`], but follows a parent that has moved.
+    pub(super) async fn located_child_path(&self, caller: Caller, parent: &Node, name: &OsStr) -> Result<GfsPath> {
+        join(&self.locate(&self.client(caller), parent).await?, name)
+    }
+
     /// Like [`Vfs::child_path`], but trusts the parent's path for the entry timeout.
     pub(super) async fn cached_child_path(&self, caller: Caller, parent: &Node, name: &OsStr) -> Result<GfsPath> {
         let timeout = self.config.options.entry_timeout(&parent.entry());
