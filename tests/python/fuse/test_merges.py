@@ -120,6 +120,21 @@ def test_an_open_file_keeps_its_own_version_after_a_merge_until_it_is_locked(hos
     assert a.mount.metric("spool_bytes") == 0
 
 
+def test_a_process_reads_its_merged_write_while_another_has_changes(hosts, start_process):
+    a, b = hosts
+    a.write_file("f", b"....")
+    neighbour = start_process(a.mount)
+    early = patch(a, 0, b"a")
+    b.close(patch(b, 1, b"b"))
+    a.fsync(early)
+    late = patch(neighbour, 2, b"c")
+    a.pwrite(early, b"d", 3)
+    a.close(early)
+    assert a.read_file("f")[3:] == b"d"
+    neighbour.close(late)
+    assert a.read_file("f") == b.read_file("f") == b"abcd"
+
+
 def test_mapped_ranges_that_are_locked_may_share_a_page(hosts):
     hosts[0].write_file("f", b"....")
     fds = []

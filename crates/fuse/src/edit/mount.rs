@@ -61,6 +61,20 @@ impl<'a> Editor<'a, MountHost<'a>> {
     }
 }
 
+impl MountHost<'_> {
+    /// Makes the next `open` see a merge. It would otherwise share a newer node that has changes, and lacks the merge.
+    fn supersede_newer_node(&self) {
+        let Some(newer) = self.vfs.nodes.newest(self.node.inode).filter(|newest| newest.id != self.node.id) else {
+            return;
+        };
+        let mut state = newer.state.lock();
+        if state.link == Link::Current {
+            state.link = Link::Superseded;
+            self.vfs.records.save_node(&newer, &mut state, []);
+        }
+    }
+}
+
 impl Drop for MountHost<'_> {
     fn drop(&mut self) {
         self.node.state.lock().is_editing = false;
@@ -104,6 +118,9 @@ impl Host for MountHost<'_> {
     }
 
     fn advance(&self, transition: Transition<Arc<Entry>>) {
+        if matches!(transition, Transition::Diverged) {
+            self.supersede_newer_node();
+        }
         let mut state = self.node.state.lock();
         match transition {
             Transition::Committed(entry) => {
