@@ -46,6 +46,30 @@ def test_only_the_creator_of_a_file_may_link_it(hosts, start_process):
     assert remote.read_file("g") == b"rewritten"
 
 
+def test_a_write_that_cannot_reach_the_target_of_a_link_fails(scratch, start_process):
+    process = start_process(scratch)
+    fd = process.create("staged", REWRITE, b"header")
+    process.link("staged", "final")
+    process.unlink("staged")
+    scratch.replace_daemon()
+    with fails(errno.ESTALE):
+        process.write(fd, b"record")
+    process.close(fd)
+    assert process.read_file("final") == b"header"
+
+
+@pytest.mark.parametrize("kind", ["flock", "posix"])
+def test_a_locked_file_cannot_be_linked(scratch, start_process, kind):
+    process = start_process(scratch)
+    fd = process.create("staged", REWRITE, b"pid")
+    process.lock(fd, kind)
+    with fails(errno.EPERM):
+        process.link("staged", "final")
+    process.unlock(fd, kind)
+    process.link("staged", "final")
+    assert process.read_file("final") == b"pid"
+
+
 def test_concurrent_links_have_one_winner(hosts):
     for number, process in enumerate(hosts):
         process.write_file(f"staged{number}", b"%d" % number)

@@ -69,6 +69,9 @@ pub(crate) struct CreationRecord {
     pub link_request: u64,
     #[prost(int64, tag = "3")]
     pub link_draft: i64,
+    /// A `link` has succeeded.
+    #[prost(bool, tag = "4")]
+    pub is_linked: bool,
 }
 
 /// A call that failed with `ESTALE`, and that the kernel is about to retry.

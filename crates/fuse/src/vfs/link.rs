@@ -6,7 +6,7 @@
 use super::{Actor, Attributes, Vfs, xattr};
 use crate::budget::CHUNK_BYTES;
 use crate::error::{Result, errno};
-use crate::node::Node;
+use crate::node::{Link, Node};
 use crate::process::Caller;
 use crate::recovery::record::CreationRecord;
 use crate::recovery::{self, Kind};
@@ -29,6 +29,10 @@ impl Vfs {
         let process = self.processes.status(caller).process;
         let creation = self.records.value::<CreationRecord>(Kind::Creation, node.inode.0);
         let mut creation = creation.filter(|creation| creation.process == process).ok_or(Errno::EPERM)?;
+        // The caller would take the target for locked, while anybody could lock it.
+        if !self.locks.holders(node.inode).is_empty() {
+            return Err(Errno::EPERM);
+        }
         let parent = self.node(caller, parent).await?;
         let path = self.child_path(caller, &parent, name).await?;
         if creation.link_request != caller.request {
@@ -52,6 +56,8 @@ impl Vfs {
             tokio::time::sleep(RETRY.delay(retries)).await;
             retries += 1;
         };
+        creation.is_linked = true;
+        self.records.write([recovery::Change::put(Kind::Creation, node.inode.0, &creation)]);
         // The file is published, so an error would make the program publish it a second time.
         let mut copy = match Box::pin(copy_rights(&self.client(caller).files(), &source, copy.clone())).await {
             Ok(changed) => changed,
@@ -65,6 +71,16 @@ impl Vfs {
         let linked = self.nodes.remember(parent.id, Arc::new(copy), Instant::now());
         self.note_creation(caller, &linked);
         Ok(self.entry_attributes(&linked))
+    }
+
+    /// Errors: `ESTALE` if the file was linked and then unlinked. Its writer expects a change to reach the target.
+    pub(super) fn check_not_moved_by_link(&self, node: &Node) -> Result<()> {
+        let creation = || self.records.value::<CreationRecord>(Kind::Creation, node.inode.0);
+        if node.link() == Link::Unlinked && creation().is_some_and(|creation| creation.is_linked) {
+            tracing::warn!(path = %node.path(), "a change to a removed file cannot reach the copy that link has made");
+            return Err(Errno::ESTALE);
+        }
+        Ok(())
     }
 
     /// Records the process that has created a file, unless the mount cannot see it.

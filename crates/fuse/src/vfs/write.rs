@@ -141,6 +141,7 @@ impl Vfs {
         content: &'a mut Content,
     ) -> Result<Editor<'a, MountHost<'a>>> {
         handle.check()?;
+        self.check_not_moved_by_link(&handle.node)?;
         let mut editor = Editor::of(self, handle, content);
         editor.add_process(handle.open.process);
         if caller.pid == 0 {
