@@ -41,6 +41,10 @@ def test_azure_gcs_and_oss_wait_for_the_last_master_to_be_upgraded(tmp_path, old
 
         group.stop_master(OLD_MASTER)
         group.start_master(OLD_MASTER)
+        # One leader raises the level at most once a minute.
+        group.caught_up(OLD_MASTER)
+        if group.leader() != OLD_MASTER:
+            group.elect(OLD_MASTER)
         eventually(lambda: run(commands[0]).returncode == 0, START_SECONDS, "the feature level")
         for words in commands[1:]:
             group.run(*words)
