@@ -63,12 +63,16 @@ def pytest_generate_tests(metafunc):
 
 
 @pytest.fixture
-def start_mount(start_mount, bound, monkeypatch):
+def start_mount(start_mount, bound, monkeypatch, request):
     def start(cluster, root="/data", options=""):  # noqa: F811
         if bound == "file":
             mount = start_mount(cluster, root, options)
             binds.open_through_binds(mount.path, mount.binds, monkeypatch.setattr)
             mount.path_to_open = lambda name: binds.bound_file(mount.path, mount.binds, mount / name)
+        elif "master_calls" in request.node.name:
+            # Any directory but the mount's root costs one more call per entry timeout, bound or not.
+            mount = start_mount(cluster, root, options)
+            mount.path = mount.bind(".")
         else:
             mount = start_mount(cluster, "/", options)
             mount.path = mount.bind(root.lstrip("/"))
