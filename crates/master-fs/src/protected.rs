@@ -55,11 +55,32 @@ impl FileSystem {
 
     /// Returns the directory of `mount` that shows the shared journal or a part of it.
     fn journal_path(&self, mount: &Mount) -> Option<GfsPath> {
-        let journal = StoreUri::parse(&self.shared().config.zookeeper.as_ref()?.journal.uri).ok()?;
-        let store = StoreUri::parse(&mount.uri).ok()?;
+        let journal = location(&self.shared().config.zookeeper.as_ref()?.journal.uri)?;
+        let store = location(&mount.uri)?;
         if key_in(&journal, &store).is_some() {
             return Some(mount.path.clone());
         }
         GfsPath::parse(&format!("{}/{}", mount.path, key_in(&store, &journal)?)).ok()
+    }
+}
+
+/// Parses a store's address without the host of an Azure account, which is optional and has several spellings.
+fn location(address: &str) -> Option<StoreUri> {
+    let mut uri = StoreUri::parse(address).ok()?;
+    uri.bucket = uri.bucket_name().to_owned();
+    Some(uri)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{key_in, location};
+
+    #[test]
+    fn a_journal_in_azure_is_found_under_each_address_of_its_container() {
+        let journal = location("abfss://box@lake.dfs.test/system/journal").expect("a valid address");
+        let key = |address: &str| key_in(&location(address).expect("a valid address"), &journal);
+        assert_eq!(key("az://box"), Some("system/journal"));
+        assert_eq!(key("abfs://box@lake.blob.test/system"), Some("journal"));
+        assert_eq!(key("az://other"), None);
     }
 }
