@@ -1,5 +1,6 @@
 """S3 servers that have real directories and do not list in byte order. The shard `servers` runs a real one."""
 
+import gzip
 import zlib
 
 import pytest
@@ -124,3 +125,12 @@ def test_a_name_that_the_store_would_alter_is_refused(bucket, cluster):
     done = cluster.run("fs", "mkdir", "/data/a\\b")
     assert done.returncode != 0 and "backslash" in done.stderr
     assert bucket.keys() == []
+
+
+def test_the_store_does_not_copy_a_gzip_file_with_a_textual_type(proxy, bucket, cluster):
+    contents = {"rows.csv": b"a,b", "rows.csv.gz": gzip.compress(b"a,b")}
+    for name, content in contents.items():
+        bucket.put(f"old/{name}", content, ContentType="text/csv")
+    cluster.cli("fs", "mv", "/data/old", "/data/new")
+    assert bucket.contents() == {f"new/{name}": content for name, content in contents.items()}
+    assert [request.key for request in proxy.requests("CopyObject")] == ["new/rows.csv"]

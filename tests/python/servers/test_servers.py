@@ -1,6 +1,7 @@
 """Every test runs against each real server, and checks the result with direct requests to it."""
 
 import contextlib
+import gzip
 import os
 import random
 import shutil
@@ -19,6 +20,10 @@ pytestmark = pytest.mark.full
 
 # These servers ignore the condition on the target of a copy.
 FAILING_CHECKS = {"minio": ["copying_a_version"], "ceph": ["copying_a_version"]}
+
+
+def tags(s3, key):
+    return {tag["Key"]: tag["Value"] for tag in s3.get_object_tagging(Bucket="data", Key=key)["TagSet"]}
 
 
 def test_the_server_passes_the_conformance_suite(server, store, bucket):
@@ -73,6 +78,41 @@ def test_a_large_upload_is_copied_and_renamed(cluster, bucket, s3):
     assert bucket.contents() == {"best": content, "copy": content}
     assert bucket.client.get_object(Bucket=bucket.name, Key="best")["Metadata"]["step"] == "7"
     assert read(s3, "best", Range="bytes=-9") == content[-9:]
+
+
+@pytest.mark.parametrize("size", [1000, 9 * MIB])
+def test_a_gzip_file_with_a_textual_type_survives_copies_renames_and_appends(bucket, s3, mount, size):
+    content = gzip.compress(b"a" * size, compresslevel=0)
+    bucket.put("rows.csv.gz", content, ContentType="text/csv")
+    s3.put_object_tagging(Bucket="data", Key="rows.csv.gz", Tagging={"TagSet": [{"Key": "team", "Value": "a"}]})
+    s3.copy_object(Bucket="data", Key="copy", CopySource="data/rows.csv.gz")
+    s3.copy_object(Bucket="data", Key="longer", CopySource="data/rows.csv.gz")
+    (mount / "rows.csv.gz").rename(mount / "moved")
+    with open(mount / "longer", "ab") as file:
+        file.write(b"x")
+    assert bucket.contents() == {"copy": content, "longer": content + b"x", "moved": content}
+    assert bucket.client.get_object(Bucket=bucket.name, Key="moved")["ContentType"] == "text/csv"
+    assert tags(s3, "moved") == {"team": "a"}
+
+
+def test_large_writes_appends_and_copies_have_their_tags(s3, mount):
+    s3.put_object(Bucket="data", Key="large", Body=bytes(9 * MIB), Tagging="team=a")
+    with open(mount / "large", "ab") as file:
+        file.write(b"x")
+    assert tags(s3, "large") == {"team": "a"}
+    s3.put_object(Bucket="data", Key="small", Body=b"x", Tagging="team=a")
+    for key, arguments, expected in [
+        ("new-headers", {"MetadataDirective": "REPLACE"}, {"team": "a"}),
+        ("conditional", {"IfNoneMatch": "*"}, {"team": "a"}),
+        ("new-tags", {"TaggingDirective": "REPLACE", "Tagging": "team=b"}, {"team": "b"}),
+    ]:
+        s3.copy_object(Bucket="data", Key=key, CopySource="data/small", **arguments)
+        assert tags(s3, key) == expected, key
+
+
+def test_only_ceph_drops_the_tags_of_a_multipart_upload(server, s3):
+    Upload(s3, "parts", Tagging="team=a").put(1, b"x").complete()
+    assert tags(s3, "parts") == ({} if server.kind == "ceph" else {"team": "a"})
 
 
 def test_over_a_thousand_keys_are_listed_renamed_and_deleted(cluster, bucket, s3, mount):

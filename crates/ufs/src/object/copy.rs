@@ -3,12 +3,13 @@
 //! Object ACLs are not copied, because reading one costs a further request. The copy gets the mount's canned ACL.
 
 mod new_object;
+mod streamed;
 
 pub use new_object::CopyDirectives;
 
 use super::condition::Mutation;
 use super::multipart::{Multipart, PART_BYTES_MAX, Receipt, Target, is_conflict, part_bytes};
-use super::provider::Protocol;
+use super::provider::{Protocol, may_drop_tags};
 use super::request::{Call, Head};
 use super::s3::host_of;
 use super::transport::text;
@@ -105,6 +106,10 @@ impl CopyJob<'_> {
         if bucket.provider.protocol == Protocol::Blob {
             return Box::pin(self.as_blob()).await;
         }
+        match streamed::check_copyable(self.store, &self.source).await {
+            Err(error) if error.is_unsupported() => return Box::pin(self.streamed()).await,
+            checked => checked?,
+        }
         let mut uploads = 0;
         while !bucket.copies_in_one_request(self.source.version.length) {
             uploads += 1;
@@ -158,10 +163,13 @@ impl CopyJob<'_> {
     async fn in_parts(&self, initial_bytes: u64) -> Result<ObjectVersion, UfsError> {
         let mut headers = self.storage_headers();
         headers.extend(self.content_headers().await?);
-        let mut upload = Multipart::begin(self.store, Verb::Copy, self.to, headers, None).await?;
+        let mut upload = Multipart::begin(self.store, Verb::Copy, self.to, headers.clone(), None).await?;
         match self.fill_and_complete(&mut upload, initial_bytes).await {
             Ok(tag) => {
                 upload.completed().await;
+                if self.reports_tags() && may_drop_tags(&self.source.headers) {
+                    self.store.repeat_tags(self.to, &headers).await;
+                }
                 self.with_time(self.copy_with_tag(tag)).await
             }
             Err(error) => {
@@ -300,6 +308,11 @@ pub(super) async fn copy_part(
     let ObjectStore { bucket, policy } = &target.store;
     if bucket.has(Quirk::NoPartCopy) {
         return Err(target.error(Failure::Unsupported { words: "it cannot copy a part".into() }));
+    }
+    if bucket.is_seaweedfs()
+        && let Some(found) = Box::pin(head(&target.store, &Key::unchecked(&source.key))).await?
+    {
+        streamed::check_copyable(&target.store, &found).await?;
     }
     let call = with_source(target.part_call(number), &source);
     let call = call.vendor_header("copy-source-range", format!("bytes={}-{}", range.start, range.end - 1));

@@ -128,6 +128,11 @@ impl Multipart {
         self.target.id.clone()
     }
 
+    /// Returns the headers that the upload was created with, or none if it is borrowed.
+    pub fn headers(&self) -> &HeaderMap {
+        &self.target.headers
+    }
+
     pub fn part_count(&self) -> u64 {
         self.part_count
     }

@@ -240,6 +240,12 @@ pub(super) fn is_amazon_s3(host: &str) -> bool {
     name.rsplit('.').find(|label| !is_qualifier(label)).is_some_and(is_s3)
 }
 
+/// Returns whether the server that sent an object's headers may ignore the tags of copies and multipart uploads, as
+/// Ceph 16 does.
+pub(super) fn may_drop_tags(object_headers: &HeaderMap) -> bool {
+    object_headers.contains_key("x-rgw-object-type")
+}
+
 impl Bucket {
     /// Returns the provider's quirks and the learned ones.
     pub(super) fn quirks(&self) -> Quirks {
@@ -263,7 +269,11 @@ impl Bucket {
     /// Returns whether an object without a content type would get another one than on S3. Azure has its own default, and
     /// SeaweedFS derives one from the object's bytes.
     pub(super) fn chooses_content_types(&self) -> bool {
-        self.provider.protocol == Protocol::Blob || SEAWEEDFS.into_iter().all(|quirk| self.has(quirk))
+        self.provider.protocol == Protocol::Blob || self.is_seaweedfs()
+    }
+
+    pub(super) fn is_seaweedfs(&self) -> bool {
+        SEAWEEDFS.into_iter().all(|quirk| self.has(quirk))
     }
 
     /// Remembers a quirk that a response has proved. The master records it with the mount.

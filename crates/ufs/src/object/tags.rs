@@ -3,18 +3,37 @@
 use super::provider::Protocol;
 use super::request::Call;
 use super::transport::text;
-use super::{Bucket, xml};
+use super::{Bucket, ObjectStore, xml};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
-use crate::tags::Tags;
+use crate::layered::RequestCost;
+use crate::tags::{Tags, decode_tags};
 use http::Method;
 use quick_xml::escape::escape;
 
 pub(super) const NO_TAGS: &str = "this store has no object tags";
 
+impl ObjectStore {
+    /// Gives a new object the tags among the headers of the request that created it. A failure is only logged: the
+    /// object is already visible, and a caller that repeated an append would add its bytes twice.
+    pub(super) async fn repeat_tags(&self, key: &Key, request_headers: &http::HeaderMap) {
+        let tags = decode_tags(text(request_headers, &self.bucket.provider.header("tagging")).unwrap_or_default());
+        let set = || self.bucket.set_tags(key, &tags);
+        if let Err(error) = Box::pin(self.policy.run(Verb::SetAttributes, key, RequestCost::Metadata, set)).await {
+            tracing::warn!(%error, "cannot set the tags of a new object");
+        }
+    }
+}
+
 impl Bucket {
     pub(super) async fn tags(&self, verb: Verb, key: &Key) -> Result<Tags, UfsError> {
-        let tagging: xml::Tagging = self.tagging_call(verb, Method::GET, key)?.document(self.tags_element()).await?;
+        let call = self.tagging_call(verb, Method::GET, key)?;
+        let response = call.send().await?;
+        // Ceph sends no root element for an object whose tags it has dropped.
+        if response.body().is_empty() || response.body().ends_with(b"?>") {
+            return Ok(Tags::new());
+        }
+        let tagging: xml::Tagging = call.parse(self.tags_element(), &response)?;
         Ok(tagging.tag_set.tags.into_iter().map(|tag| (tag.key, tag.value)).collect())
     }
 

@@ -3,7 +3,7 @@
 use super::condition::Mutation;
 use super::multipart::{Multipart, Receipt, Target, is_conflict, part_bytes};
 use super::part::{Part, PartBuffer};
-use super::provider::Protocol;
+use super::provider::{Protocol, may_drop_tags};
 use super::read_back::SentBytes;
 use super::request::Head;
 use super::transport::{crc32c_of, crc64_of, text};
@@ -12,6 +12,7 @@ use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::layered::RequestCost;
 use crate::store::{COPIED_PREFIX_BYTES_MIN, Condition, ObjectInfo, WriteOptions, Writer};
+use crate::tags::TAGS_HEADER;
 use crate::version::ObjectVersion;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -69,11 +70,11 @@ impl ObjectWriter {
         length: u64,
         may_be_complete: bool,
     ) -> ObjectWriter {
-        let empty = ObjectWriter::with_headers(store, key, options, HeaderMap::new());
+        let empty = ObjectWriter::with_headers(store, key, options, upload.headers().clone());
         ObjectWriter { upload: Some(upload), length, prefix_bytes: Some(length), may_be_complete, ..empty }
     }
 
-    fn with_headers(store: &ObjectStore, key: &Key, options: WriteOptions, headers: HeaderMap) -> ObjectWriter {
+    pub fn with_headers(store: &ObjectStore, key: &Key, options: WriteOptions, headers: HeaderMap) -> ObjectWriter {
         let (store, key, buffer) = (store.clone(), key.clone(), PartBuffer::new(options.buffers.clone()));
         ObjectWriter {
             initial_part_bytes: store.bucket.options.part_bytes(),
@@ -256,7 +257,11 @@ impl ObjectWriter {
                     || self.has_sent(&version).await
             }
         };
-        if is_ours && version.length == self.length { Ok(info(self.key.clone(), &version)) } else { Err(error) }
+        if !is_ours || version.length != self.length {
+            return Err(error);
+        }
+        self.restore_tags(&headers).await;
+        Ok(info(self.key.clone(), &version))
     }
 
     /// Returns whether `version` is new, and ends with the bytes that this writer sent. Reads them back.
@@ -325,7 +330,15 @@ impl ObjectWriter {
                 self.crc64
             ));
         }
+        self.restore_tags(&head.headers).await;
         Ok(found)
+    }
+
+    /// Sets the tags again if the headers of the stored object show that the store dropped them.
+    async fn restore_tags(&self, stored: &HeaderMap) {
+        if self.headers.contains_key(TAGS_HEADER) && may_drop_tags(stored) && !self.store.bucket.has_tags(stored) {
+            self.store.repeat_tags(&self.key, &self.headers).await;
+        }
     }
 
     /// Returns the CRC-64 that a response reports for the object, if this writer has seen all of its bytes.

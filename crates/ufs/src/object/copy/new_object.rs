@@ -1,13 +1,13 @@
 //! Copies as S3's CopyObject makes them. Unlike the target of a rename, the copy is a new object: it gets the mount's
 //! encryption and storage class, and may get other headers and tags.
 
-use super::{CopyJob, copy_part, head, head_of_version, with_source};
+use super::{CopyJob, copy_part, head, head_of_version, streamed, with_source};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::layered::RequestCost;
 use crate::object::condition::Mutation;
 use crate::object::multipart::{Multipart, part_bytes};
-use crate::object::provider::{Protocol, Provider};
+use crate::object::provider::{Protocol, Provider, may_drop_tags};
 use crate::object::write::ObjectWriter;
 use crate::object::{ObjectStore, azure, bare_tag, info, xml};
 use crate::store::{Condition, ObjectInfo, WriteOptions, Writer};
@@ -47,6 +47,7 @@ impl ObjectStore {
         headers.extend(self.tagging_header(to, directives.tagging.as_deref().unwrap_or_default())?);
 
         let found = head_of_version(self, source).await?;
+        streamed::check_copyable(self, &found).await?;
         // For a copy onto its source, the condition on the source is also the one on the target.
         let is_implied =
             from == *to && source.fingerprint.clone().map(Condition::Is).as_ref() == Some(&options.condition);
@@ -69,6 +70,7 @@ impl ObjectStore {
                 to: to.clone(),
                 headers,
                 condition,
+                repeats_tags: false,
             }));
         }
         // More stores enforce a condition on the completion of an upload than on a copy.
@@ -80,9 +82,14 @@ impl ObjectStore {
                 headers.extend(job.metadata_headers());
                 directives.replaces_headers = true;
             }
+            let changes_tags = directives.tagging.is_some() || (directives.replaces_headers && job.reports_tags());
+            let repeats_tags = changes_tags && may_drop_tags(&job.source.headers);
+            if repeats_tags && directives.tagging.is_none() {
+                headers.extend(job.tagging_header().await?);
+            }
             headers.extend(directive_headers(&directives, self.bucket.provider));
             let (store, source, to) = (self.clone(), source.clone(), to.clone());
-            return Ok(Box::new(SingleCopy { store, source, to, headers, condition: condition.clone() }));
+            return Ok(Box::new(SingleCopy { store, source, to, headers, condition: condition.clone(), repeats_tags }));
         }
 
         if !directives.replaces_headers {
@@ -126,6 +133,8 @@ struct SingleCopy {
     to: Key,
     headers: HeaderMap,
     condition: Condition,
+    /// The tags in `headers` need a request of their own.
+    repeats_tags: bool,
 }
 
 #[async_trait]
@@ -140,7 +149,7 @@ impl Writer for SingleCopy {
     }
 
     async fn finish(&mut self) -> Result<ObjectInfo, UfsError> {
-        let SingleCopy { store, source, to, headers, condition } = &*self;
+        let SingleCopy { store, source, to, headers, condition, repeats_tags } = &*self;
         let call = with_source(store.bucket.call(Verb::Copy, Method::PUT, to).headers(headers), source);
         if store.bucket.provider.protocol == Protocol::Blob {
             return Ok(info(to.clone(), &azure::copy::copy_blob(store, &call, condition, source.length).await?));
@@ -150,6 +159,9 @@ impl Writer for SingleCopy {
             call.parse::<xml::Stored>("CopyObjectResult", &call.send_if(Mutation::Copy, condition).await?)
         };
         let stored = store.policy.publish(Verb::Copy, to, RequestCost::Bytes(source.length), send).await?;
+        if *repeats_tags {
+            store.repeat_tags(to, headers).await;
+        }
         let fingerprint = Some(Fingerprint::Etag(bare_tag(&stored.e_tag)));
         let mut copy = ObjectVersion { key: to.to_string(), fingerprint, version_id: None, ..source.clone() };
         if copy.fingerprint != source.fingerprint {
