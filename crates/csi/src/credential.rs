@@ -1,10 +1,14 @@
-//! The identity of a volume. It comes only from the Secret that `nodePublishSecretRef` names.
+//! The identity of a volume. It comes from the Secret that `nodePublishSecretRef` names, or else from the pod's
+//! service account.
 
 use crate::Error;
+use crate::wire::NodePublishVolumeRequest;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 
 const USER_BYTES_MAX: usize = 255;
+/// The attribute in which the kubelet sends the tokens that the CSIDriver object requests, by audience.
+const POD_TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 
 /// The way in which a volume's daemon identifies itself.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -17,8 +21,27 @@ pub enum Login {
     User(String),
 }
 
-/// Returns the login that a Secret selects, and the content of the credential file.
-pub(crate) fn parse(secret: &HashMap<String, String>) -> Result<(Login, String), Error> {
+#[derive(Deserialize)]
+struct PodToken {
+    token: String,
+}
+
+/// Returns the login of a volume, and the content of its credential file.
+pub(crate) fn parse(request: &NodePublishVolumeRequest) -> Result<(Login, String), Error> {
+    match request.volume_context.get(POD_TOKENS) {
+        Some(tokens) if request.secrets.is_empty() => Ok((Login::Token, pod_token(tokens)?)),
+        Some(_) | None => parse_secret(&request.secrets),
+    }
+}
+
+/// The error omits the parser's message, which could quote a token.
+fn pod_token(json: &str) -> Result<String, Error> {
+    let tokens = serde_json::from_str::<HashMap<String, PodToken>>(json).ok().filter(|tokens| tokens.len() == 1);
+    let token = tokens.and_then(|tokens| tokens.into_values().next()).map(|pod| pod.token);
+    token.ok_or_else(|| Error::Invalid("the CSIDriver object must request exactly one token in tokenRequests".into()))
+}
+
+fn parse_secret(secret: &HashMap<String, String>) -> Result<(Login, String), Error> {
     let value = |key: &str| secret.get(key).map(|value| value.trim()).filter(|value| !value.is_empty());
     let problem = match (value("token"), value("tls.crt"), value("tls.key"), value("user")) {
         (Some(token), ..) => return Ok((Login::Token, token.to_owned())),
@@ -27,7 +50,8 @@ pub(crate) fn parse(secret: &HashMap<String, String>) -> Result<(Login, String),
         (None, None, None, Some(_)) => "the Secret's `user` may have only letters, digits and the characters . _ - @",
         _ => {
             "the volume's nodePublishSecretRef must name a Secret with `token`, or with `tls.crt` and `tls.key`; \
-             on an unsecured cluster, with `user`"
+             on an unsecured cluster, with `user`. To use the pod's service account instead, set the chart's value \
+             security.serviceAccounts.enabled"
         }
     };
     Err(Error::Invalid(problem.to_owned()))

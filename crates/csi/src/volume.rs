@@ -46,7 +46,7 @@ impl Volume {
         }
         let path = attributes.get(PATH).ok_or_else(|| invalid("set the volume attribute `path`, such as /data"))?;
         let path = GfsPath::parse(path).map_err(|error| invalid(format!("volume attribute `path`: {error}")))?;
-        let (login, credential) = credential::parse(&request.secrets)?;
+        let (login, credential) = credential::parse(request)?;
         let pod = ["pod.namespace", "pod.name"]
             .map(|name| attributes.get(&format!("{KUBELET_PREFIX}{name}")).map_or("-", String::as_str))
             .join("/");

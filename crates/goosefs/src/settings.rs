@@ -1,5 +1,6 @@
 //! Builds the servers' configurations from loaded settings.
 
+pub mod issuers;
 pub mod memory;
 pub mod proxy;
 pub mod roles;

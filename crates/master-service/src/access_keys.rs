@@ -33,7 +33,8 @@ pub struct AccessKeyService {
 impl AccessKeys for AccessKeyService {
     async fn create_access_key(&self, request: Request<CreateAccessKeyRequest>) -> RpcResult<CreateAccessKeyResponse> {
         let principal = require_principal(&request)?;
-        if self.handle.shared.config.security.is_required() && !has_own_credential(request.extensions()) {
+        let is_superuser = self.handle.shared.authority.superusers.is_listed(&principal.user, &principal.groups);
+        if self.handle.shared.config.security.is_required() && !has_own_credential(request.extensions(), is_superuser) {
             let why = "an access key does not expire, so creating one needs the user's own certificate, token or Kerberos login";
             return Err(Status::permission_denied(why));
         }
@@ -103,9 +104,14 @@ pub fn is_gateway(extensions: &Extensions) -> bool {
         .is_some_and(|identity| identity.credential.role == Role::Gateway && !identity.is_impersonating())
 }
 
-fn has_own_credential(extensions: &Extensions) -> bool {
+fn has_own_credential(extensions: &Extensions, is_superuser: bool) -> bool {
     authenticated(extensions).is_some_and(|identity| {
-        identity.credential.kind != CredentialKind::DelegationToken && !identity.is_impersonating()
+        let is_sufficient = match identity.credential.kind {
+            CredentialKind::Certificate | CredentialKind::Token | CredentialKind::Kerberos => true,
+            CredentialKind::Oidc => is_superuser,
+            CredentialKind::DelegationToken => false,
+        };
+        is_sufficient && !identity.is_impersonating()
     })
 }
 

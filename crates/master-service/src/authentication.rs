@@ -1,6 +1,7 @@
 //! Verifies the credentials of connections against the cluster's state, and audits refusals.
 
 pub mod kerberos;
+mod oidc_tokens;
 pub mod tickets;
 pub mod token_text;
 pub mod tokens;
@@ -83,6 +84,7 @@ impl Authenticator {
 impl Verifier for Authenticator {
     async fn verify(&self, proof: LoginProof, binding: ChannelBinding) -> Result<Verified, Status> {
         match proof {
+            LoginProof::Token(text) if oidc::is_jwt(&text) => oidc_tokens::verify(&self.handle.shared, &text).await,
             LoginProof::Token(text) => Ok(Verified::Credential(tokens::credential(&self.find_token(&text).await?))),
             LoginProof::Kerberos(proof) => kerberos::verify(&self.handle.shared.config, proof, binding).await,
             LoginProof::Ticket(_) => Err(Status::unauthenticated("a ticket is valid only at workers")),
@@ -95,6 +97,7 @@ impl Verifier for Authenticator {
             CredentialKind::Certificate => Ok(self.check_certificate(credential)?),
             CredentialKind::Token | CredentialKind::DelegationToken => Ok(self.check_token(credential).await?),
             CredentialKind::Kerberos => Ok(()),
+            CredentialKind::Oidc => oidc_tokens::check(&self.handle.shared, credential).await,
         }
     }
 

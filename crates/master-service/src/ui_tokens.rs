@@ -44,7 +44,8 @@ impl Purpose<'_> {
 pub fn issue(key: &ClusterKey, purpose: Purpose<'_>, holder: &Holder, now: UnixMs, lifetime: Duration) -> String {
     let contents = Ticket {
         user: holder.user.clone(),
-        credential: holder.credential.as_ref().map(Credential::to_wire),
+        // Groups could exceed the size of a cookie, and a superuser needs none.
+        credential: holder.credential.clone().map(|it| Credential { groups: Vec::new(), ..it }.to_wire()),
         expires_unix_ms: now.0.saturating_add(i64::try_from(lifetime.as_millis()).unwrap_or(i64::MAX)),
         ..Ticket::default()
     };

@@ -132,6 +132,8 @@ pub struct MasterConfig {
     pub security: Security,
     /// `None` unless `goosefs.security.authentication.type` is KERBEROS.
     pub kerberos: Option<Arc<kerberos::Acceptor>>,
+    /// `goosefs.security.oidc.*`
+    pub oidc: Arc<oidc::Issuers>,
     /// The maximum age of a delegation token.
     pub delegation_lifetime: Duration,
     /// The time for which a delegation token is valid after its creation or renewal.
@@ -288,6 +290,7 @@ impl MasterConfig {
             superuser: "root".into(),
             security: Security::default(),
             kerberos: None,
+            oidc: Arc::default(),
             delegation_lifetime: Duration::from_secs(7 * 86_400),
             delegation_renew_interval: Duration::from_secs(86_400),
             kerberos_token_lifetime: Duration::from_secs(7 * 86_400),

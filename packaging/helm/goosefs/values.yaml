@@ -21,6 +21,12 @@ security:
   clusterName: default
   # Users with all permissions, in addition to `admin`.
   superusers: []
+  serviceAccounts:
+    # Let every pod in Kubernetes log in as the user k8s_NAMESPACE_ACCOUNT, in the group k8s_NAMESPACE.
+    enabled: false
+    audience: goosefs
+    # The lifetime of a volume's token. About a fifth of it is left at each renewal, to outlast an API server's outage.
+    tokenSeconds: 86400
   certificates:
     # Issue the certificates at each installation and upgrade, and renew them from a CronJob. If false, you supply them.
     generate: true

@@ -22,6 +22,7 @@ SCHEDULING = {
 TIERS = [{"medium": "MEM", "quota": "1GB"}, {"medium": "HDD", "quota": "2TB", "paths": ["/mnt/a", "/mnt/b/"]}]
 EVERYTHING = {
     "image": {"pullSecrets": ["registry"]},
+    "security": {"serviceAccounts": {"enabled": True, "audience": "lake"}},
     "properties": {"goosefs.master.journal.checkpoint.period.entries": 5_000_000},
     "rootStore": {"uri": "s3://root/", "secretName": "keys", "attributes": {"goosefs.underfs.s3.region": "r"}},
     "namespaces": {"My_Lake": {"uri": "s3://lake/", "secretName": "keys", "secretKeys": {"s3a.secretKey": "KEY"}}},
@@ -137,6 +138,12 @@ def test_the_binary_understands_every_site_file(everything, tmp_path):
     assert "checkpoint.period.entries=5000000\n" in shown["goosefs-master"]
     assert "level1.dirs.path=/cache/hdd-mnt-a,/cache/hdd-mnt-b\n" in shown["goosefs-worker-large"]
     assert "tieredstore.levels=1\n" in shown["goosefs-worker-small"]
+
+
+def test_pods_log_in_only_on_request_and_with_the_masters_audience(everything):
+    assert not re.search("oidc|tokenRequests", json.dumps(list(render({}).values())))
+    assert [it["audience"] for it in everything["CSIDriver", "csi.goosefs.io"]["spec"]["tokenRequests"]] == ["lake"]
+    assert "oidc.k8s.audience=lake\n" in everything["ConfigMap", "goosefs-master"]["data"]["goosefs-site.properties"]
 
 
 def test_the_alerts_are_the_shipped_ones(everything):

@@ -66,6 +66,7 @@ pub fn run(args: Args, mut settings: Settings) -> CommandResult {
         }
         master.security = tls::start(&settings, Role::Master)?;
         master.kerberos = ::settings::kerberos::acceptor(&settings)?;
+        master.oidc = crate::settings::issuers::trusted(&settings)?;
         master.ui.doctor = Some(super::fsadmin::doctor::for_web_ui(&master));
         let mut worker = roles::worker(&settings)?;
         worker.security = tls::start(&settings, Role::Worker)?;

@@ -29,6 +29,7 @@ pub fn run(args: Args, settings: Settings) -> CommandResult {
         let mut config = roles::master(&settings)?;
         config.security = tls::start(&settings, Role::Master)?;
         config.kerberos = ::settings::kerberos::acceptor(&settings)?;
+        config.oidc = crate::settings::issuers::trusted(&settings)?;
         config.ui.doctor = Some(super::fsadmin::doctor::for_web_ui(&config));
         match &mut config.group {
             Some(group) => group.recover = args.recover_from_quorum_loss,

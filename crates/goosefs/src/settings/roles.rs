@@ -93,6 +93,7 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         // Offline commands share this configuration and need no certificate. A server calls `tls::start`.
         security: Default::default(),
         kerberos: None,
+        oidc: Default::default(),
         kerberos_token_lifetime: settings.duration("goosefs.security.kerberos.token.lifetime.max")?,
         delegation_lifetime: settings.duration("goosefs.security.delegation.token.lifetime.ms")?,
         delegation_renew_interval: settings.duration("goosefs.security.delegation.token.renew.interval.ms")?,

@@ -15,7 +15,14 @@ pub async fn verify(config: &MasterConfig, proof: KerberosProof, binding: Channe
     let acceptor = config.kerberos.clone().ok_or_else(|| Status::unauthenticated(DISABLED))?;
     let Accepted { principal: id, user: name, lifetime } = acceptor.accept(proof, binding).await?;
     let expires = UnixMs(SystemClock.unix().0.saturating_add(lifetime.as_millis().try_into().unwrap_or(i64::MAX)));
-    Ok(Verified::Credential(Credential { kind: CredentialKind::Kerberos, id, role: Role::User, name, expires }))
+    Ok(Verified::Credential(Credential {
+        kind: CredentialKind::Kerberos,
+        id,
+        role: Role::User,
+        name,
+        groups: Vec::new(),
+        expires,
+    }))
 }
 
 /// Returns the user name of a renewer that is given as a principal, so that either ResourceManager of a pair can renew.

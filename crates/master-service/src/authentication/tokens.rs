@@ -103,6 +103,7 @@ pub fn credential(token: &Token) -> Credential {
         id: token.id.to_string(),
         role: Role::User,
         name: token.user.clone(),
+        groups: Vec::new(),
         expires: token.max_expires(),
     }
 }

@@ -99,6 +99,11 @@ impl<'a> Requester<'a> {
                 (TokenId::parse(&credential.id).map(Revocable::Token), expires.min(credential.expires))
             }
             CredentialKind::Kerberos => (None, expires),
+            CredentialKind::Oidc if self.is_superuser() => (None, expires),
+            // Even a short-lived token could create an access key, which would outlast the account at the issuer.
+            CredentialKind::Oidc => {
+                return Err(Error::Refused("an OIDC login cannot create tokens; ask a superuser for one".to_owned()));
+            }
         };
         Ok(Token {
             id: text.id,

@@ -239,7 +239,7 @@ where
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let channel_id = request.headers().get(CHANNEL_ID).map(http::HeaderValue::as_bytes);
         let outcome = match authenticated(request.extensions()) {
-            Some(identity) => AuthOutcome::User(identity.subject.clone(), Proof::Claimed),
+            Some(identity) => AuthOutcome::User(identity.effective_subject(), Proof::Claimed),
             None => self.identify.authenticate(request.uri().path(), channel_id),
         };
         match outcome {

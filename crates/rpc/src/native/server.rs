@@ -369,7 +369,7 @@ async fn admit(frame: Frame, service: &NativeService, identity: Option<Arc<Authe
     let version = hello.newest.min(NEWEST_VERSION);
     let reads = hello.reads && service.reads.is_some();
     let (None, Some(auth), Some(plain)) = (&identity, &service.auth, hello.plain) else {
-        let subject = identity.as_ref().map(|identity| identity.subject.clone());
+        let subject = identity.as_ref().map(|identity| identity.effective_subject());
         return Ok(Caller { subject, proxy: None, identity, cached: None, reads, version });
     };
     let groups = auth.identify.groups();

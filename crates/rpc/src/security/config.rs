@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use types::Secret;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
-const TOKEN_BYTES_MAX: usize = 4096;
+/// Leaves space for an OIDC token with hundreds of groups.
+const TOKEN_BYTES_MAX: usize = 32 << 10;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// The steps by which a cluster turns TLS on.
@@ -140,7 +141,7 @@ impl Sources {
             Some(files) => (read("certificate", &files.certificate)?, read("private key", &files.key)?),
             None => Default::default(),
         };
-        let not_a_token = "it must hold only the word that `goosefs token create` printed";
+        let not_a_token = "it must hold only the word that `goosefs token create` printed, or an OIDC token";
         let token = config.token.as_ref().map(|source| match source {
             TokenSource::File(path) => trim_token(&read("token file", path)?)
                 .ok_or_else(|| ConfigError::in_file("token file", path, not_a_token)),

@@ -16,17 +16,20 @@ pub enum CredentialKind {
     Token,
     DelegationToken,
     Kerberos,
+    Oidc,
 }
 
 /// A verified credential, without its secret.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Credential {
     pub kind: CredentialKind,
-    /// A certificate's serial number, a token's id or a Kerberos principal.
+    /// A certificate's serial number, a token's id, a Kerberos principal or an OIDC subject.
     pub id: String,
     pub role: Role,
     /// The holder's user name.
     pub name: String,
+    /// The holder's groups according to an OIDC token. Empty for other kinds.
+    pub groups: Vec<String>,
     pub expires: UnixMs,
 }
 
@@ -44,9 +47,17 @@ impl Credential {
             CredentialKind::Token => wire::credential::Kind::Token,
             CredentialKind::DelegationToken => wire::credential::Kind::DelegationToken,
             CredentialKind::Kerberos => wire::credential::Kind::Kerberos,
+            CredentialKind::Oidc => wire::credential::Kind::Oidc,
         };
         let (id, role, name) = (self.id.clone(), self.role.to_string(), self.name.clone());
-        wire::Credential { kind: kind.into(), id, role, name, expires_unix_ms: self.expires.0 }
+        wire::Credential {
+            kind: kind.into(),
+            id,
+            role,
+            name,
+            groups: self.groups.clone(),
+            expires_unix_ms: self.expires.0,
+        }
     }
 
     pub fn from_wire(message: wire::Credential) -> Result<Credential, Status> {
@@ -56,10 +67,18 @@ impl Credential {
             wire::credential::Kind::Token => CredentialKind::Token,
             wire::credential::Kind::DelegationToken => CredentialKind::DelegationToken,
             wire::credential::Kind::Kerberos => CredentialKind::Kerberos,
+            wire::credential::Kind::Oidc => CredentialKind::Oidc,
             wire::credential::Kind::Unknown => return Err(unknown()),
         };
         let role = Role::from_name(&message.role).ok_or_else(unknown)?;
-        Ok(Credential { kind, id: message.id, role, name: message.name, expires: UnixMs(message.expires_unix_ms) })
+        Ok(Credential {
+            kind,
+            id: message.id,
+            role,
+            name: message.name,
+            groups: message.groups,
+            expires: UnixMs(message.expires_unix_ms),
+        })
     }
 }
 
@@ -70,6 +89,7 @@ impl fmt::Display for Credential {
             CredentialKind::Token => "token",
             CredentialKind::DelegationToken => "delegation token",
             CredentialKind::Kerberos => "Kerberos ticket of",
+            CredentialKind::Oidc => "OIDC token of",
         };
         write!(out, "{kind} {}", self.id)
     }
@@ -79,7 +99,8 @@ impl fmt::Display for Credential {
 #[derive(Debug)]
 pub struct Authenticated {
     pub credential: Credential,
-    pub(crate) subject: Subject,
+    /// The subject that the client has requested.
+    pub(super) subject: Subject,
     /// Empty unless the client logged in with its certificate.
     pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) has_ticket: bool,
@@ -100,6 +121,16 @@ impl Authenticated {
 
     pub fn asserts_groups(&self) -> bool {
         self.subject.groups.is_some()
+    }
+
+    /// Returns the subject for permission checks. The groups of an OIDC token apply like asserted ones, but do not
+    /// entitle its holder to assert others.
+    pub(crate) fn effective_subject(&self) -> Subject {
+        let mut subject = self.subject.clone();
+        if self.credential.kind == CredentialKind::Oidc && !self.is_impersonating() && !self.asserts_groups() {
+            subject.groups = Some(self.credential.groups.clone());
+        }
+        subject
     }
 
     /// Fails once the identity has ended. The error is transient, because the client may have a new credential.

@@ -70,8 +70,14 @@ impl Verifier for Registry {
     async fn verify(&self, proof: LoginProof, _: ChannelBinding) -> Result<Verified, Status> {
         let LoginProof::Ticket(user) = proof else { panic!("the client sent {proof:?}") };
         let (user, expires) = (String::from_utf8_lossy(&user).into_owned(), UnixMs(i64::MAX));
-        let credential =
-            Credential { kind: CredentialKind::Token, id: "1".into(), role: Role::User, name: user.clone(), expires };
+        let credential = Credential {
+            kind: CredentialKind::Token,
+            id: "1".into(),
+            role: Role::User,
+            name: user.clone(),
+            groups: Vec::new(),
+            expires,
+        };
         Ok(Verified::Ticket { credential, user, asserts_groups: false })
     }
 

@@ -21,7 +21,8 @@ use tonic::Status;
 use types::ErrorKind;
 
 const CACHED_MAX: usize = 8192;
-const TICKET_BYTES_MAX: usize = 4096;
+/// Leaves space for the groups of an OIDC token.
+const TICKET_BYTES_MAX: usize = 24 << 10;
 /// How long a credential counts as unrevoked before the worker asks again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a revocation check waits for a master.

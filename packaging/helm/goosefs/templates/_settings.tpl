@@ -33,6 +33,13 @@ goosefs.security.tls.client.key.file: /etc/goosefs/admin.key
 {{- end }}
 {{- end }}
 
+{{/* The audience of pods' tokens, or nothing if pods cannot log in as their service accounts. */}}
+{{- define "goosefs.audience" -}}
+{{- if and .Values.security.enabled (.Values.security.serviceAccounts).enabled }}
+{{- .Values.security.serviceAccounts.audience | default "goosefs" }}
+{{- end }}
+{{- end }}
+
 {{/* Takes (list $ ROLE). */}}
 {{- define "goosefs.serverSettings" -}}
 {{- $role := last . -}}

@@ -8,8 +8,13 @@ metadata:
 spec:
   attachRequired: false
   podInfoOnMount: true
-  # The repeated calls carry the current content of each volume's Secret.
+  # The repeated calls carry the current content of each volume's Secret, and its pod's token.
   requiresRepublish: true
+  {{- with include "goosefs.audience" . }}
+  tokenRequests:
+    - audience: {{ quote . }}
+      expirationSeconds: {{ $.Values.security.serviceAccounts.tokenSeconds | default 86400 | int }}
+  {{- end }}
   # The driver applies fsGroup as a mount option, so the kubelet must not change any owner.
   fsGroupPolicy: None
   volumeLifecycleModes:

@@ -1,6 +1,14 @@
 {{- define "goosefs.masterSettings" -}}
 {{ include "goosefs.serverSettings" (list . "master") }}
 {{ include "goosefs.adminSettings" . }}
+{{- with include "goosefs.audience" . }}
+goosefs.security.oidc.k8s.audience: {{ quote . }}
+goosefs.security.oidc.k8s.user: k8s_{kubernetes.io/namespace}_{kubernetes.io/serviceaccount/name}
+goosefs.security.oidc.k8s.groups: k8s_{kubernetes.io/namespace}
+goosefs.security.oidc.k8s.keys.url: https://kubernetes.default.svc/openid/v1/jwks
+goosefs.security.oidc.k8s.ca.file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt
+goosefs.security.oidc.k8s.token.file: /var/run/secrets/kubernetes.io/serviceaccount/token
+{{- end }}
 goosefs.master.embedded.journal.addresses: {{ include "goosefs.masterAddresses" (list . 9202) }}
 goosefs.master.mount.table.root.ufs: {{ .Values.rootStore.uri | default "/mnt/root" | quote }}
 {{- range $key, $value := .Values.rootStore.attributes }}

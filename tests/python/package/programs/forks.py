@@ -27,6 +27,29 @@ def print_owners(url):
     print(*(entry["owner"] for entry in fs.ls(root, detail=True)))
 
 
+def await_new_owner(url):
+    """A parent and its child each print their user, and print it again when it has changed."""
+    fs, root = fsspec.url_to_fs(url)
+
+    def owner():
+        path = f"{root}/{os.urandom(8).hex()}"
+        fs.mkdir(path)
+        return fs.info(path)["owner"]
+
+    def report():
+        first = owner()
+        os.write(1, f"{first}\n".encode())
+        while (latest := owner()) == first:
+            pass
+        os.write(1, f"{latest}\n".encode())
+
+    owner()
+    child = multiprocessing.get_context("fork").Process(target=report)
+    child.start()
+    report()
+    child.join()
+
+
 def while_threads_read(url):
     fs, root = fsspec.url_to_fs(url)
     content = random.randbytes(2 << 20)

@@ -9,7 +9,7 @@ use toml::{Table, Value};
 pub(super) const LAYERS: [(&str, &[&str]); 7] = [
     ("words", &["types", "proto", "durable"]),
     ("cores", &["meta", "tier", "placement", "pki"]),
-    ("plumbing", &["rpc", "journal", "store", "ufs", "sharedlog", "election", "kerberos", "tables"]),
+    ("plumbing", &["rpc", "journal", "store", "ufs", "sharedlog", "election", "kerberos", "tables", "oidc"]),
     ("access", &["client", "settings"]),
     ("roles", &["master", "worker", "fuse", "s3", "relay", "csi"]),
     ("binary", &["goosefs", "hadoop", "python"]),

@@ -106,6 +106,7 @@ impl Trust {
         }
         Ok(Credential {
             kind: CredentialKind::Certificate,
+            groups: Vec::new(),
             id: serial,
             role,
             name,
