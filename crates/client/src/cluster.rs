@@ -5,5 +5,6 @@ pub(crate) mod local_hosts;
 pub(crate) mod master;
 pub(crate) mod master_transport;
 mod members;
+pub(crate) mod node;
 pub(crate) mod tickets;
 pub(crate) mod workers;

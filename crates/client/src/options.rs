@@ -15,6 +15,8 @@ pub struct ClientOptions {
     pub short_circuit: bool,
     /// Whether a worker on this host keeps a copy of blocks that are read from other hosts. Off by default.
     pub passive_cache: bool,
+    /// The name of this machine. Workers with the same `goosefs.node.name` count as local, whatever their addresses.
+    pub node: Option<String>,
 }
 
 impl ClientOptions {
@@ -27,17 +29,18 @@ impl ClientOptions {
 
     /// Creates a client that connects at its first call.
     pub fn lazy(self, security: &Security) -> FileSystem {
-        let ClientOptions { client, zookeeper, short_circuit, passive_cache } = self;
+        let ClientOptions { client, zookeeper, short_circuit, passive_cache, node } = self;
         let fs = FileSystem::lazy_secured(client, zookeeper, security);
         fs.set_short_circuit(short_circuit);
         fs.set_passive_cache(passive_cache);
+        fs.set_node(node);
         fs
     }
 }
 
 impl From<ClientConfig> for ClientOptions {
     fn from(client: ClientConfig) -> ClientOptions {
-        ClientOptions { client, zookeeper: None, short_circuit: true, passive_cache: false }
+        ClientOptions { client, zookeeper: None, short_circuit: true, passive_cache: false, node: None }
     }
 }
 

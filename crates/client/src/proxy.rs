@@ -65,6 +65,7 @@ impl FileSystem {
         let client = FileSystem { shared: Shared::new(config, master) };
         client.set_short_circuit(self.shared.workers.native_pool.allows_short_circuit());
         client.set_passive_cache(self.caches_passively());
+        client.set_node(self.shared.workers.node.get().map(|node| node.name.clone()));
         users.push((client.clone(), Instant::now()));
         client
     }

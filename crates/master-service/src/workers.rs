@@ -94,10 +94,10 @@ impl WorkersService {
         self.0.shared().must_lead()
     }
 
-    /// Returns `value` of each worker with the host or address `name`. Fails if there is none.
+    /// Returns `value` of each worker that `name` selects. Fails if there is none.
     fn named<T>(&self, name: &str, value: impl Fn(&Worker) -> T) -> Result<Vec<T>, Error> {
         let registry = self.0.shared().registry.lock();
-        let named: Vec<T> = registry.list().filter(|it| it.host == name || it.address() == name).map(value).collect();
+        let named: Vec<T> = registry.list().filter(|it| is_named(it, name)).map(value).collect();
         if named.is_empty() {
             return Err(Error::NotFound(format!("no worker is named {name:?}; see goosefs fsadmin worker ls")));
         }
@@ -173,6 +173,14 @@ impl WorkersService {
         tracing::info!(workers = ?response.forgotten, lost_file_count, "forgot workers");
         Ok(response)
     }
+}
+
+/// Returns whether `name` is a worker's host, address, node or `id=ID`.
+fn is_named(worker: &Worker, name: &str) -> bool {
+    worker.host == name
+        || worker.address() == name
+        || worker.settings.get("goosefs.node.name").is_some_and(|node| node == name)
+        || name.strip_prefix("id=").is_some_and(|id| id.parse::<u64>() == Ok(worker.id.0))
 }
 
 /// A negative number of virtual nodes restores the weight by capacity.

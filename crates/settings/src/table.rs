@@ -161,6 +161,7 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.work.dir", Path, "${goosefs.home}", Servers, "Parent directory of the journal, metastore and cache."),
     row("goosefs.conf.dir", Path, "${goosefs.home}/conf", All, "Configuration directory, for use in references. To choose where the site file is found, set GOOSEFS_CONF_DIR."),
     row("goosefs.logs.dir", Path, "", Servers, "Directory for master.log and worker.log. If unset, servers log to standard error only."),
+    row("goosefs.node.name", Text, "", All, "Name of the machine on which a container runs, such as its Kubernetes node. A client treats workers with the same name as local."),
     // Earlier releases refuse to start with an unknown key below goosefs.master, and must start with this one.
     row("goosefs.feature.level.hold", Kind::Int { min: 15, max: 1000 }, "", Master, "Highest feature level that the cluster adopts automatically, so that the previous release can still open its data. `fsadmin upgrade finalize` raises the level beyond it."),
     row("goosefs.site.conf.dir", List, "", Nobody, "the search order is fixed; set GOOSEFS_CONF_DIR."),

@@ -112,6 +112,13 @@ worker:
   resources:
     requests: {cpu: 100m, memory: 1Gi}
 
+# A pod that drains the workers of leaving nodes, and forgets those of deleted ones. It has the settings of `jobs`, and a
+# ClusterRole to list nodes.
+nodes:
+  enabled: true
+  # The taints that announce a node's removal. The last one is that of `kubectl cordon` and `kubectl drain`.
+  drainTaints: [ToBeDeletedByClusterAutoscaler, karpenter.sh/disrupted, node.kubernetes.io/unschedulable]
+
 # The S3 gateway.
 gateway:
   enabled: false

@@ -281,6 +281,20 @@ def two_hosts(stack, tmp_path):
     return cluster.start()
 
 
+def test_the_first_read_of_a_container_makes_a_copy_on_its_nodes_worker(two_hosts):
+    cluster = two_hosts
+    cluster.put(PATH, content(0, LENGTH))
+    cluster.cache_near(PATH)
+    cluster.overrides |= {"goosefs.node.name": "second"}
+    cluster.add_workers(1)
+    # The reader shares neither an address nor a socket with any worker.
+    cluster.disable_short_circuit_reads()
+    assert cluster.cat_far(PATH, PASSIVE, "-Dgoosefs.node.name=without-workers") == content(0, LENGTH)
+    assert cluster.holders() == [0]
+    assert cluster.cat_far(PATH, PASSIVE, "-Dgoosefs.node.name=second") == content(0, LENGTH)
+    eventually(lambda: cluster.holders() == [0, 1], SECONDS)
+
+
 def test_passive_caching_keeps_a_copy_that_local_readers_prefer(two_hosts, stack):
     cluster = two_hosts
     cluster.put(PATH, content(0, LENGTH))

@@ -91,21 +91,21 @@ def test_rendering_is_repeatable_and_holds_no_secret(everything):
 
 def test_every_object_is_in_the_namespace_of_the_release(everything):
     outside = [kind for (kind, _), it in everything.items() if it["metadata"].get("namespace") != "storage"]
-    assert outside == ["CSIDriver"]
+    assert outside == ["ClusterRole", "ClusterRoleBinding", "CSIDriver"]
 
 
-def test_only_masters_and_hooks_get_privileged_credentials(everything):
+def test_only_masters_and_controllers_get_privileged_credentials(everything):
     def holders(secret):
         return {name for name, spec in pod_specs(everything) if secret in json.dumps(spec.get("volumes"))}
 
     assert holders("goosefs-cluster-key") == {"goosefs-master"}
-    assert holders("goosefs-admin-tls") == {"goosefs-master", "goosefs-namespaces", "goosefs-test"}
+    assert holders("goosefs-admin-tls") == {"goosefs-master", "goosefs-namespaces", "goosefs-nodes", "goosefs-test"}
     assert all(rule["resourceNames"] for (kind, _), it in everything.items() if kind == "Role" for rule in it["rules"])
 
 
 def test_every_pod_gets_the_pull_secrets_tolerations_and_resources(everything):
     specs = dict(pod_specs(everything))
-    assert len(specs) == 10
+    assert len(specs) == 11
     for name, spec in specs.items():
         assert spec["imagePullSecrets"] == [{"name": "registry"}] and spec["tolerations"], name
         for container in spec["containers"] + spec.get("initContainers", []):

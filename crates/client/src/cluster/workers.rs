@@ -3,6 +3,7 @@
 use crate::cluster::link::{self, Service, kind_of};
 use crate::cluster::local_hosts::LocalHosts;
 use crate::cluster::master::Master;
+use crate::cluster::node::Node;
 use crate::status::BlockStatus;
 use crate::transport::{ConnectionPool, PooledConnection};
 use crate::{ClientConfig, Error, Location, Result, WorkerStatus};
@@ -115,6 +116,8 @@ pub(crate) struct Workers {
     grpc_pool: Pool,
     pub(crate) native_pool: Arc<ConnectionPool>,
     pub(crate) local_hosts: LocalHosts,
+    /// See [`crate::ClientOptions::node`].
+    pub(crate) node: std::sync::OnceLock<Node>,
     /// See [`crate::FileSystem::set_passive_cache`].
     pub(crate) passive_cache: AtomicBool,
 }
@@ -227,6 +230,7 @@ impl Workers {
             grpc_pool,
             native_pool,
             local_hosts: LocalHosts::default(),
+            node: Default::default(),
             passive_cache: AtomicBool::new(false),
         }
     }

@@ -1,4 +1,5 @@
-//! Lists, drains, activates and removes workers. An `address` is a host, which selects all its workers, or `host:port`.
+//! Lists, drains, activates and removes workers. An `address` is a host, which selects all its workers, `host:port`,
+//! the `goosefs.node.name` of workers, or `id=ID`.
 
 use crate::{FileSystem, Result};
 use proto::admin::{

@@ -6,6 +6,7 @@
 use super::Generation;
 use super::plan::BlockRange;
 use crate::cluster::link;
+use crate::cluster::node::Node;
 use crate::{BlockStatus, FileSystem, Freshness, Location, WorkerStatus, transport};
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
@@ -63,14 +64,26 @@ impl FileSystem {
         self.shared.workers.passive_cache.load(Ordering::Relaxed)
     }
 
+    /// Sets the node of a new client.
+    pub(crate) fn set_node(&self, name: Option<String>) {
+        if let Some(name) = name.filter(|name| !name.is_empty()) {
+            self.shared.workers.node.get_or_init(|| Node::new(name));
+        }
+    }
+
     /// Returns whether each of `locations` is on this host.
     fn are_local<'a>(&'a self, locations: &'a [Location]) -> BoxFuture<'a, Vec<bool>> {
         Box::pin(join_all(locations.iter().map(|location| self.is_local(&location.host, location.port))))
     }
 
-    /// A worker in another container of this host has a foreign address, and is recognised by its socket.
+    /// A worker in another container of this host has a foreign address, and is recognised by its node or socket.
     async fn is_local(&self, host: &str, port: u16) -> bool {
         let workers = &self.shared.workers;
+        if let Some(node) = workers.node.get()
+            && node.has_worker(&self.shared.master, host, port).await
+        {
+            return true;
+        }
         workers.native_pool.has_reached_locally(&link::address(host, port))
             || workers.local_hosts.contains(host, port).await
     }

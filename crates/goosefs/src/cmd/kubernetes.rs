@@ -3,6 +3,7 @@
 mod api;
 mod certificates;
 mod key;
+mod nodes;
 mod record;
 mod volume;
 
@@ -40,6 +41,8 @@ enum Step {
     IssueCertificates(certificates::Args),
     /// Format an empty volume to found, rejoin or restore the cluster
     PrepareMaster(volume::Args),
+    /// Keep draining the workers of leaving nodes, and forgetting those of deleted nodes
+    WatchNodes(nodes::Args),
 }
 
 pub fn run(Args { cluster, step }: Args, settings: Settings) -> CommandResult {
@@ -49,6 +52,7 @@ pub fn run(Args { cluster, step }: Args, settings: Settings) -> CommandResult {
             Step::CreateKey => key::create(&cluster, &api).await?,
             Step::IssueCertificates(args) => certificates::issue(args, &cluster, &api, &context.settings).await?,
             Step::PrepareMaster(args) => volume::prepare(args, &cluster, &api, &context).await?,
+            Step::WatchNodes(args) => nodes::watch(args, &cluster, &context).await,
         }
         Ok(ExitCode::SUCCESS)
     })

@@ -29,6 +29,9 @@ spec:
         - name: mounts
           image: {{ include "goosefs.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
+          env:
+            - name: GOOSEFS_NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
           args:
             - csi
             - mounts

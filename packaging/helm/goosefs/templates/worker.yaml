@@ -78,6 +78,8 @@ spec:
             # The name of a DaemonSet's pod does not resolve.
             - name: GOOSEFS_WORKER_HOSTNAME
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: GOOSEFS_NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - name: GOOSEFS_WORKER_DATA_SERVER_DOMAIN_SOCKET_ADDRESS
               value: /run/goosefs/sockets/$(POD_NAME).sock
           {{- include "goosefs.script" (list $ "start-worker") | nindent 10 }}

@@ -1,4 +1,4 @@
-//! Reads and patches named objects in the pod's namespace, as the pod's service account.
+//! Reads and patches named objects in the pod's namespace, and lists nodes, as the pod's service account.
 
 use crate::settings::network;
 use anyhow::{Context as _, bail};
@@ -9,6 +9,7 @@ use std::time::Duration;
 
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const NODES_PER_PAGE: &str = "100";
 
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
@@ -48,6 +49,21 @@ impl Api {
     pub async fn get(&self, kind: Kind, name: &str) -> anyhow::Result<Option<Value>> {
         let request = self.client.get(self.url(kind, name));
         self.send(request).await.with_context(|| format!("cannot read the {kind:?} {name}"))
+    }
+
+    /// Visits the nodes of one consistent listing.
+    pub async fn for_each_node(&self, mut visit: impl FnMut(&Value)) -> anyhow::Result<()> {
+        let base = format!("https://{}/api/v1/nodes", self.server);
+        let mut next = String::new();
+        loop {
+            let url = reqwest::Url::parse_with_params(&base, [("limit", NODES_PER_PAGE), ("continue", next.as_str())])?;
+            let page = self.send(self.client.get(url)).await?.unwrap_or_default();
+            page["items"].as_array().context("the response is not a list")?.iter().for_each(&mut visit);
+            page["metadata"]["continue"].as_str().unwrap_or_default().clone_into(&mut next);
+            if next.is_empty() {
+                return Ok(());
+            }
+        }
     }
 
     /// Creates or updates a Secret or ConfigMap by server-side apply. Unlike a POST, RBAC can limit that to given names.
