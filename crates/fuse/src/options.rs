@@ -38,7 +38,7 @@ pub struct Options {
     entry_timeout: Option<Duration>,
     pub(crate) max_readahead: u32,
     max_read: Option<u32>,
-    noexec: bool,
+    pub(crate) noexec: bool,
     sync: bool,
     auto_unmount: bool,
 }

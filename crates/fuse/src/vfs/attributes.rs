@@ -118,7 +118,7 @@ impl Vfs {
         }
         let status = &fetched?.status;
         // The master grants the superuser everything, but execution needs an execute bit.
-        let is_executable = status.folder || status.mode.bits() & 0o111 != 0;
+        let is_executable = status.folder || (status.mode.bits() & 0o111 != 0 && !self.config.options.noexec);
         if mask & libc::X_OK == 0 || is_executable { Ok(()) } else { Err(Errno::EACCES) }
     }
 
@@ -224,6 +224,8 @@ impl Vfs {
             None if status.folder => (FileType::Directory, DIRECTORY_BYTES),
             None => (FileType::RegularFile, length),
         };
+        // The shown owner has not chosen these bits, and a container's bind mount may lack the `nosuid` flag.
+        let hidden_bits = if options.has_one_user() && !status.folder { SETUID_AND_SETGID } else { 0 };
         let attr = FileAttr {
             ino,
             size,
@@ -233,7 +235,7 @@ impl Vfs {
             ctime: system_time(dirty.map_or(entry.changed, |dirty| dirty.changed.max(entry.changed))),
             crtime: system_time(status.created),
             kind,
-            perm: status.mode.bits(),
+            perm: status.mode.bits() & !hidden_bits,
             // For a directory, 1 tells programs such as find that subdirectories are not counted.
             nlink: u32::from(matches!(link, Link::Current | Link::Superseded)),
             uid: options.uid.unwrap_or_else(|| self.users.uid(&status.owner)),

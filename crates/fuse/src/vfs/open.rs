@@ -40,6 +40,10 @@ pub(super) enum Attempt {
 
 impl Vfs {
     pub async fn open(&self, caller: Caller, id: INodeNo, flags: OpenFlags) -> Result<Opened> {
+        // A container's bind mount may lack the kernel's `noexec` flag.
+        if self.config.options.noexec && flags.0 & FMODE_EXEC != 0 {
+            return Err(Errno::EACCES);
+        }
         let was_accepted = self.close_duplicate(caller).await;
         let opened = if self.refusals.is_repeated(caller, id) || self.is_inherited_refusal(caller) {
             let opened = Box::pin(self.open_bound(caller, id, flags)).await;
