@@ -1,6 +1,7 @@
-//! Errors of the driver. The kubelet shows their messages in the pod's events.
+//! Errors of the driver. Kubernetes shows their messages in the events of the pod or the claim.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use tonic::{Code, Status};
 
@@ -8,12 +9,24 @@ use tonic::{Code, Status};
 pub enum Error {
     #[error("{0}")]
     Invalid(String),
-    #[error("{0} is mounted with another path, user, kind of credential or options; recreate the pod to change them")]
+    #[error("only volumeMode Filesystem is supported")]
+    BlockMode,
+    #[error("{0}")]
+    NotFound(String),
+    #[error("{0} is mounted with another path, user, kind of credential or readOnly; recreate the pod to change them")]
     Conflict(PathBuf),
     #[error("another call for {0} is in progress")]
     InProgress(PathBuf),
     #[error("this node already has {0} GooseFS volumes; raise csi.maxVolumesPerNode")]
     TooMany(u16),
+    #[error("this pod already has {0} inline GooseFS volumes; raise csi.maxVolumesPerNode")]
+    TooManyInline(u16),
+    #[error("the usage of {0} is not known yet; its daemon is still counting, or waits for the masters")]
+    NoUsage(PathBuf),
+    #[error("cannot serve health checks on {address}: {source}")]
+    Health { address: SocketAddr, source: io::Error },
+    #[error(transparent)]
+    Cluster(Box<client::Error>),
     #[error("no daemon has accepted the volume; check the masters and this node's csi-mounts pod")]
     NoDaemon,
     /// The kernel or the daemon has refused.
@@ -30,16 +43,24 @@ impl Error {
     }
 }
 
+impl From<client::Error> for Error {
+    fn from(error: client::Error) -> Error {
+        Error::Cluster(Box::new(error))
+    }
+}
+
 impl From<Error> for Status {
     fn from(error: Error) -> Status {
-        let code = match error {
+        let code = match &error {
+            Error::Cluster(source) => return rpc::status(source.kind(), source.to_string()),
+            Error::NotFound(_) => Code::NotFound,
             Error::Invalid(_) => Code::InvalidArgument,
             Error::Conflict(_) => Code::AlreadyExists,
             Error::InProgress(_) => Code::Aborted,
-            Error::TooMany(_) => Code::ResourceExhausted,
-            Error::NoDaemon => Code::Unavailable,
-            Error::Mount(_) => Code::FailedPrecondition,
-            Error::System { .. } => Code::Internal,
+            Error::TooMany(_) | Error::TooManyInline(_) => Code::ResourceExhausted,
+            Error::NoDaemon | Error::NoUsage(_) => Code::Unavailable,
+            Error::Mount(_) | Error::BlockMode => Code::FailedPrecondition,
+            Error::System { .. } | Error::Health { .. } => Code::Internal,
         };
         Status::new(code, error.to_string())
     }

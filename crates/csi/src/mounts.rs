@@ -2,7 +2,7 @@
 //!
 //! During an upgrade two of these processes run. The new one claims a volume as soon as the old one has released it.
 
-use crate::state::VolumeDir;
+use crate::state::{VolumeDir, announce_mounts_process};
 use crate::{Error, Volume};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
@@ -36,6 +36,7 @@ where
     F: Future<Output = Result<(), Error>> + Send + 'static,
 {
     VolumeDir::list(state_dir)?;
+    let announcement = announce_mounts_process(state_dir)?;
     let (mut supervisors, stopping, mut stop) = (JoinSet::new(), CancellationToken::new(), std::pin::pin!(stop));
     while tokio::time::timeout(SCAN_INTERVAL, &mut stop).await.is_err() {
         while supervisors.try_join_next().is_some() {}
@@ -52,6 +53,7 @@ where
         }
     }
     tracing::info!(volumes = supervisors.len(), "stopping as soon as the plugin holds all volumes");
+    drop(announcement);
     stopping.cancel();
     while supervisors.join_next().await.is_some() {}
     Ok(())

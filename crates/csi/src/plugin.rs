@@ -4,13 +4,9 @@ mod service;
 mod volumes;
 
 use crate::Error;
-use std::fs::{self, Permissions};
-use std::io;
-use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::UnixListener;
 use volumes::Volumes;
 
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -22,6 +18,14 @@ pub struct PluginConfig {
     pub endpoint: PathBuf,
     pub state_dir: PathBuf,
     pub volumes_max: u16,
+}
+
+/// The statistics of a volume.
+pub struct Usage {
+    pub used_bytes: u64,
+    pub free_bytes: u64,
+    pub used_inodes: u64,
+    pub free_inodes: u64,
 }
 
 /// The plugin's hold on a mount. Dropping it does not unmount.
@@ -37,6 +41,12 @@ pub trait Mount: Sized + Send + Sync + 'static {
     /// Waits until a first daemon has accepted or refused the mount. Cancel-safe.
     fn established(&self) -> impl Future<Output = Result<(), Error>> + Send;
 
+    /// Waits for a recent count of the mounted tree. Cancel-safe.
+    fn tree_usage(&self) -> impl Future<Output = Result<Usage, Error>> + Send;
+
+    /// Waits for the usage that `df` shows. Cancel-safe.
+    fn cache_usage(&self) -> impl Future<Output = Result<Usage, Error>> + Send;
+
     /// Returns whether the mount is gone, or can never work again.
     fn is_lost(&self) -> impl Future<Output = bool> + Send;
 
@@ -48,10 +58,7 @@ pub trait Mount: Sized + Send + Sync + 'static {
 ///
 /// It needs a single-threaded runtime that ends with it, so that no supervisor is allowed to leave after that check.
 pub async fn serve_plugin<M: Mount>(config: PluginConfig, stop: impl Future<Output = ()>) -> Result<(), Error> {
-    let endpoint = config.endpoint.clone();
     let volumes = Arc::new(Volumes::<M>::recover(&config)?);
-    let listener = listen(&endpoint).map_err(Error::system("listen on", &endpoint))?;
-    tracing::info!(driver = config.driver_name, endpoint = %endpoint.display(), "the CSI plugin is ready");
     let released = async {
         stop.await;
         tracing::info!("stopping as soon as the mounts process holds all volumes");
@@ -60,18 +67,7 @@ pub async fn serve_plugin<M: Mount>(config: PluginConfig, stop: impl Future<Outp
         }
     };
     tokio::select! {
-        ended = Box::pin(service::serve(listener, config, volumes.clone())) => {
-            ended.map_err(Error::system("serve", &endpoint))
-        }
+        ended = Box::pin(service::serve(config, volumes.clone())) => ended,
         () = released => Ok(()),
     }
-}
-
-fn listen(endpoint: &Path) -> io::Result<UnixListener> {
-    if fs::metadata(endpoint).is_ok_and(|metadata| metadata.file_type().is_socket()) {
-        fs::remove_file(endpoint)?;
-    }
-    let listener = UnixListener::bind(endpoint)?;
-    fs::set_permissions(endpoint, Permissions::from_mode(0o600))?;
-    Ok(listener)
 }

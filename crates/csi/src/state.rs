@@ -5,7 +5,7 @@
 //! mistake a new mount at the same target for its own.
 
 use crate::{Error, Volume};
-use std::fs::{self, DirBuilder, File, Permissions};
+use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -71,6 +71,18 @@ impl VolumeDir {
         file.persist(path)?;
         Ok(())
     }
+}
+
+/// Makes [`has_mounts_process`] true until the result is dropped. The lock is shared, because an upgrade runs two.
+pub(crate) fn announce_mounts_process(state_dir: &Path) -> Result<File, Error> {
+    let directory = File::open(state_dir).map_err(Error::system("open", state_dir))?;
+    directory.lock_shared().map_err(Error::system("lock", state_dir))?;
+    Ok(directory)
+}
+
+/// Returns whether a mounts process accepts new volumes.
+pub fn has_mounts_process(state_dir: &Path) -> bool {
+    File::open(state_dir).is_ok_and(|directory| matches!(directory.try_lock(), Err(TryLockError::WouldBlock)))
 }
 
 pub(crate) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {

@@ -3,17 +3,20 @@
 //! Pod authors write the attributes of inline volumes, so no attribute or option may select a setting, a master, a
 //! file of the host or an identity.
 
-use crate::wire::NodePublishVolumeRequest;
 use crate::wire::access_mode::Mode;
+use crate::wire::{MountVolume, NodePublishVolumeRequest, VolumeCapability};
 use crate::{Error, Login, credential};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use types::GfsPath;
 
-const PATH: &str = "path";
+pub(crate) const PATH: &str = "path";
 const MOUNT_OPTIONS: &str = "mountOptions";
 /// The prefix of the attributes that the kubelet adds.
 const KUBELET_PREFIX: &str = "csi.storage.k8s.io/";
+const EPHEMERAL: &str = "csi.storage.k8s.io/ephemeral";
+/// An attribute that the external-provisioner adds.
+const PROVISIONER: &str = "storage.kubernetes.io/csiProvisionerIdentity";
 const FLAGS: [&str; 10] =
     ["ro", "rw", "nocto", "direct_io", "local_lock", "noexec", "sync", "noatime", "nodev", "nosuid"];
 /// The options that take a number.
@@ -33,14 +36,29 @@ pub struct Volume {
     /// The options of `goosefs fuse mount`.
     pub options: String,
     pub login: Login,
+    /// Whether the pod declares the volume itself.
+    #[serde(default)]
+    pub is_inline: bool,
 }
 
 impl Volume {
     /// Returns the volume and the content of its credential file.
     pub(crate) fn parse(request: &NodePublishVolumeRequest) -> Result<(Volume, String), Error> {
-        let (target, options) = (target(&request.volume_id, &request.target_path)?, options(request)?);
+        Volume::parse_with_options(request, options(request)?)
+    }
+
+    /// Like [`Volume::parse`], but ignores the request's mount options and access mode.
+    pub(crate) fn parse_with_options(
+        request: &NodePublishVolumeRequest,
+        options: String,
+    ) -> Result<(Volume, String), Error> {
+        let target = target(&request.volume_id, &request.target_path)?;
+        if request.readonly && !options.ends_with(",ro") {
+            return Err(Error::Conflict(target));
+        }
         let attributes = &request.volume_context;
-        let is_known = |name: &str| [PATH, MOUNT_OPTIONS].contains(&name) || name.starts_with(KUBELET_PREFIX);
+        let is_known =
+            |name: &str| [PATH, MOUNT_OPTIONS, PROVISIONER].contains(&name) || name.starts_with(KUBELET_PREFIX);
         if let Some(name) = attributes.keys().find(|name| !is_known(name)) {
             return Err(invalid(format!("volume attribute {name:?} is not supported; use {PATH} and {MOUNT_OPTIONS}")));
         }
@@ -50,8 +68,17 @@ impl Volume {
         let pod = ["pod.namespace", "pod.name"]
             .map(|name| attributes.get(&format!("{KUBELET_PREFIX}{name}")).map_or("-", String::as_str))
             .join("/");
+        let is_inline = attributes.get(EPHEMERAL).is_some_and(|value| value == "true");
         Ok((
-            Volume { id: request.volume_id.clone(), pod, target, path: path.as_str().into(), options, login },
+            Volume {
+                id: request.volume_id.clone(),
+                pod,
+                target,
+                path: path.as_str().into(),
+                options,
+                login,
+                is_inline,
+            },
             credential,
         ))
     }
@@ -72,10 +99,9 @@ pub(crate) fn target(volume_id: &str, target_path: &str) -> Result<PathBuf, Erro
 /// Combines the options. A later one overrides an earlier one.
 fn options(request: &NodePublishVolumeRequest) -> Result<String, Error> {
     let capability = request.volume_capability.as_ref().ok_or_else(|| invalid("the volume capability is missing"))?;
-    let mount = capability.mount.as_ref().ok_or_else(|| invalid("only volumeMode Filesystem is supported"))?;
+    let mount = check_capability(capability)?;
     let group = Some(&mount.volume_mount_group).filter(|group| !group.is_empty()).map(|group| format!("gid={group}"));
-    let lists = mount.mount_flags.iter().chain(request.volume_context.get(MOUNT_OPTIONS));
-    let chosen = lists.flat_map(|list| list.split(',')).map(str::trim).filter(|option| !option.is_empty());
+    let chosen = split_options(mount.mount_flags.iter().chain(request.volume_context.get(MOUNT_OPTIONS)));
     let mut options = vec!["any_user", "uid=0", "gid=0"];
     for option in chosen.chain(group.as_deref()) {
         check_option(option)?;
@@ -87,6 +113,23 @@ fn options(request: &NodePublishVolumeRequest) -> Result<String, Error> {
     }
     let options = Some(options.join(",")).filter(|options| options.len() <= OPTIONS_BYTES_MAX);
     options.ok_or_else(|| invalid(format!("the mount options are longer than {OPTIONS_BYTES_MAX} bytes")))
+}
+
+/// Checks that a volume can be mounted in this way.
+pub(crate) fn check_capability(capability: &VolumeCapability) -> Result<&MountVolume, Error> {
+    if capability.block.is_some() {
+        return Err(Error::BlockMode);
+    }
+    if capability.access_mode.unwrap_or_default().mode() == Mode::Unknown {
+        return Err(invalid("the access mode is missing or unknown"));
+    }
+    let mount = capability.mount.as_ref().ok_or_else(|| invalid("the access type is missing"))?;
+    split_options(mount.mount_flags.iter()).try_for_each(check_option)?;
+    Ok(mount)
+}
+
+fn split_options<'a>(lists: impl Iterator<Item = &'a String>) -> impl Iterator<Item = &'a str> {
+    lists.flat_map(|list| list.split(',')).map(str::trim).filter(|option| !option.is_empty())
 }
 
 fn check_option(option: &str) -> Result<(), Error> {
@@ -101,22 +144,23 @@ fn check_option(option: &str) -> Result<(), Error> {
     }
 }
 
-fn invalid(message: impl Into<String>) -> Error {
+pub(crate) fn invalid(message: impl Into<String>) -> Error {
     Error::Invalid(message.into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::{MountVolume, VolumeCapability};
+    use crate::wire::AccessMode;
     use prost::Message;
 
     fn request() -> NodePublishVolumeRequest {
         let mount = MountVolume { mount_flags: vec!["rw, gid=5".into()], volume_mount_group: "7".into() };
+        let access_mode = Some(AccessMode { mode: Mode::MultiNodeMultiWriter.into() });
         NodePublishVolumeRequest {
             volume_id: "id".into(),
             target_path: "/target".into(),
-            volume_capability: Some(VolumeCapability { mount: Some(mount), access_mode: None }),
+            volume_capability: Some(VolumeCapability { block: None, mount: Some(mount), access_mode }),
             readonly: true,
             secrets: [("user".into(), "ann\n".into())].into(),
             volume_context: [(PATH.into(), "//data/".into()), (MOUNT_OPTIONS.into(), "nocto".into())].into(),

@@ -38,6 +38,8 @@ pub(crate) enum Message<Fd = OwnedFd> {
     Serving,
     /// The sender gives up, for this reason.
     Failed(String),
+    /// The directory to mount does not exist. `Failed` follows.
+    NotFound,
     /// The supervisor wants to exit. The keeper's echo promises that it waits for the next one.
     Leave,
 }
@@ -77,6 +79,7 @@ impl Channel {
             Message::Start(protocol) => (format!("start {} {}", protocol.minor_version, protocol.capabilities), None),
             Message::Serving => ("serving".to_owned(), None),
             Message::Failed(cause) => (format!("failed {cause}"), None),
+            Message::NotFound => ("not-found".to_owned(), None),
             Message::Leave => ("leave".to_owned(), None),
         };
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
@@ -185,6 +188,7 @@ fn parse<Fd>(text: &[u8], descriptor: Option<Fd>) -> Option<Message<Fd>> {
         }
         "serving" => Message::Serving,
         "failed" => Message::Failed(words.collect::<Vec<_>>().join(" ")),
+        "not-found" => Message::NotFound,
         "leave" => Message::Leave,
         _ => return None,
     })

@@ -23,7 +23,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::task::{JoinSet, block_in_place};
 use tokio::time::sleep;
-use types::GfsPath;
+use types::{ErrorKind, GfsPath};
 
 /// The resolved mount point. Its presence tells a daemon from a supervisor.
 pub(crate) const MOUNT_POINT_VARIABLE: &str = "_GOOSEFS_FUSE_MOUNT_POINT";
@@ -61,8 +61,15 @@ pub async fn serve(mut config: Config, security: Security) -> Result<(), Error> 
     let channel = Arc::new(Channel::inherited().map_err(system)?);
 
     let fs = client(&config, &security);
+    let report_missing_root = |error: &Error| {
+        if error.kind() == ErrorKind::NotFound {
+            channel.send(Message::NotFound).ok();
+        }
+    };
     let (checked, web) = match env::var_os(FIRST_START_VARIABLE) {
-        Some(_) => (Some(Box::pin(check(&config, &fs)).await?), bind_web(&config).await?),
+        Some(_) => {
+            (Some(Box::pin(check(&config, &fs)).await.inspect_err(report_missing_root)?), bind_web(&config).await?)
+        }
         None => (None, None),
     };
     env::set_current_dir("/").map_err(system)?;
@@ -136,7 +143,12 @@ fn receive_descriptors(channel: &Channel) -> io::Result<(Protocol, HashMap<Strin
         match channel.receive()? {
             Message::Keep(name, descriptor) => drop(kept.insert(name, descriptor)),
             Message::Start(protocol) => return Ok((protocol, kept)),
-            Message::Close(_) | Message::Ready | Message::Serving | Message::Failed(_) | Message::Leave => {}
+            Message::Close(_)
+            | Message::Ready
+            | Message::Serving
+            | Message::Failed(_)
+            | Message::NotFound
+            | Message::Leave => {}
         }
     }
 }

@@ -42,6 +42,9 @@ pub enum Error {
     /// The supervisor of a kept mount has given up, usually with the daemon's own message.
     #[error("{0}")]
     Abandoned(String),
+    /// The directory of a kept mount does not exist. Holds the daemon's message.
+    #[error("{0}")]
+    RootMissing(String),
     #[error("the daemon keeps ending ({0}); see the mount's log")]
     DaemonUnstable(String),
     #[error(
@@ -60,7 +63,7 @@ impl Error {
         match self {
             Error::Option { .. } | Error::MountPoint { .. } | Error::NotDirectory(_) => ErrorKind::Invalid,
             Error::Stale(_) | Error::AlreadyMounted(_) => ErrorKind::AlreadyExists,
-            Error::NotMounted(_) => ErrorKind::NotFound,
+            Error::NotMounted(_) | Error::RootMissing(_) => ErrorKind::NotFound,
             Error::Busy(_) | Error::RestartPending(_) => ErrorKind::Busy,
             Error::Device(_)
             | Error::Spool { .. }

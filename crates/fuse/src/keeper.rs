@@ -5,22 +5,26 @@
 
 use crate::channel::{AsyncChannel, DEVICE, Descriptors, Message, Protocol, RECORDS};
 use crate::supervisor::device::{is_connected, mount_directly};
-use crate::{Daemon, Error, Mounted, Options};
+use crate::{Daemon, Error, Mounted, Options, Usage};
 use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UnixListener;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
 use tokio_util::task::AbortOnDropHandle;
 
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+const COUNT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Holds one mount for [`crate::Mount::supervise_kept`]. Dropping it does not unmount.
 pub struct Keeper {
     mount_point: PathBuf,
     state: watch::Sender<State>,
+    /// Held by the thread that queries the mount, so that a stalled daemon blocks only one.
+    querying: Arc<Mutex<()>>,
     _server: AbortOnDropHandle<()>,
 }
 
@@ -32,6 +36,7 @@ struct State {
     is_supervised: bool,
     /// The reason why the supervisor has given up.
     failure: Option<String>,
+    is_root_missing: bool,
 }
 
 impl Keeper {
@@ -43,7 +48,12 @@ impl Keeper {
             source,
         })?;
         let state = watch::Sender::new(State::default());
-        Ok(Keeper { mount_point, _server: AbortOnDropHandle::new(tokio::spawn(serve(listener, state.clone()))), state })
+        Ok(Keeper {
+            mount_point,
+            _server: AbortOnDropHandle::new(tokio::spawn(serve(listener, state.clone()))),
+            state,
+            querying: Arc::default(),
+        })
     }
 
     /// Mounts for all users. Requests wait until a supervisor has started a daemon.
@@ -58,7 +68,41 @@ impl Keeper {
     pub async fn established(&self) -> Result<(), Error> {
         let mut changes = self.state.subscribe();
         let state = changes.wait_for(|state| state.is_established() || state.failure.is_some()).await;
-        state.expect("`self` is a sender").failure.clone().map_or(Ok(()), |cause| Err(Error::Abandoned(cause)))
+        let state = state.expect("`self` is a sender");
+        match state.failure.clone() {
+            Some(cause) if state.is_root_missing => Err(Error::RootMissing(cause)),
+            Some(cause) => Err(Error::Abandoned(cause)),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the usage that `df` shows. Cancel-safe; the caller must limit the wait.
+    pub async fn cache_usage(&self) -> Result<Usage, Error> {
+        self.query(Usage::of_cache).await
+    }
+
+    /// Returns the daemon's latest count of the mounted tree. Cancel-safe; the caller must limit the wait.
+    pub async fn tree_usage(&self) -> Result<Usage, Error> {
+        loop {
+            if let Some(usage) = self.query(Usage::of_tree).await? {
+                return Ok(usage);
+            }
+            tokio::time::sleep(COUNT_CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn query<T: Send + 'static>(&self, read: fn(&Path) -> io::Result<T>) -> Result<T, Error> {
+        let system = |source| Error::System { verb: "read the usage of", path: self.mount_point.clone(), source };
+        if !self.state.borrow().is_supervised {
+            return Err(system(io::Error::other("no daemon serves it")));
+        }
+        let guard = self.querying.clone().lock_owned().await;
+        let path = Mounted::at_resolved(self.mount_point.clone())?.mount_point;
+        let thread = spawn_blocking(move || {
+            let _guard = guard;
+            read(&path)
+        });
+        thread.await.map_err(io::Error::other).flatten().map_err(system)
     }
 
     /// Returns whether the mount is gone, or has lost its connection for good.
@@ -118,7 +162,10 @@ async fn follow(channel: &AsyncChannel, state: &watch::Sender<State>) -> io::Res
                 state.send_modify(|state| state.is_supervised = false);
                 channel.blocking().send(Message::Leave)?;
             }
-            Message::Failed(cause) => drop(state.send_replace(State { failure: Some(cause), ..State::default() })),
+            Message::NotFound => state.send_modify(|state| state.is_root_missing = true),
+            Message::Failed(cause) => state.send_modify(|state| {
+                *state = State { failure: Some(cause), is_root_missing: state.is_root_missing, ..State::default() };
+            }),
             Message::Ready | Message::Start(_) | Message::Serving => {}
         }
     }

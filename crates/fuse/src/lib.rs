@@ -27,6 +27,7 @@ mod process;
 mod recovery;
 mod spool;
 mod supervisor;
+mod usage;
 mod users;
 mod vfs;
 
@@ -41,3 +42,4 @@ pub use keeper::Keeper;
 pub use mount_table::{Daemon, LostWrites, Mounted, mounts};
 pub use options::Options;
 pub use supervisor::{Launch, Mount};
+pub use usage::Usage;

@@ -144,7 +144,7 @@ impl Mount {
                 self.answer_restart(Ok(()));
                 self.stop_daemon_if_leaving();
             }
-            Message::Start(_) | Message::Failed(_) | Message::Leave => {}
+            Message::Start(_) | Message::Failed(_) | Message::NotFound | Message::Leave => {}
         }
     }
 

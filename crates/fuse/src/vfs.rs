@@ -51,6 +51,7 @@ use crate::process::{Caller, Processes};
 use crate::recovery::Records;
 use crate::recovery::record::{Identity, LostWritesRecord};
 use crate::spool::Spool;
+use crate::usage::TreeCounter;
 use crate::users::Users;
 use client::FileSystem;
 use client::files::{Entry, Files};
@@ -91,6 +92,7 @@ pub(crate) struct Vfs {
     /// The inodes whose creator is recorded.
     created_inodes: Mutex<BTreeSet<u64>>,
     guard: Guard,
+    tree_counter: TreeCounter,
     lost_writes: Mutex<LostWritesRecord>,
     /// The sources of renames in progress, and the targets of directory renames.
     moving: watch::Sender<Vec<GfsPath>>,
@@ -125,6 +127,7 @@ impl Vfs {
             walks: walks::Walks::default(),
             created_inodes: Mutex::default(),
             guard: Guard::default(),
+            tree_counter: TreeCounter::default(),
             lost_writes: Mutex::default(),
             moving: watch::Sender::default(),
             config,

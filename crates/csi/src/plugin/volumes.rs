@@ -1,7 +1,8 @@
-//! The volumes that are published on this node. Both operations are idempotent, and neither is cancel-safe.
+//! The volumes that are published on this node. Publishing and unpublishing are idempotent, and neither is cancel-safe.
 
-use super::{Mount, PluginConfig};
+use super::{Mount, PluginConfig, Usage};
 use crate::state::{VolumeDir, if_exists};
+use crate::volume_id::VolumeId;
 use crate::{Error, Volume};
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 /// Longer than a daemon waits for a master, and shorter than the two minutes that the kubelet waits for a call.
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(90);
+const USAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Volumes<M> {
     state_dir: PathBuf,
@@ -78,10 +80,44 @@ impl<M: Mount> Volumes<M> {
         self.remove(target)
     }
 
-    async fn create(&self, volume: &Volume, credential: &str) -> Result<(), Error> {
-        if self.by_target.lock().len() >= usize::from(self.count_max) {
-            return Err(Error::TooMany(self.count_max));
+    /// Returns the options of the volume that is published at `target`.
+    pub fn options_at(&self, target: &Path) -> Option<String> {
+        self.by_target.lock().get(target).map(|published| published.volume.options.clone())
+    }
+
+    /// Returns the statistics of a volume, without delaying other calls for it. Cancel-safe.
+    pub async fn usage(&self, id: &str, target: &Path) -> Result<Usage, Error> {
+        let published = self.by_target.lock().get(target).cloned();
+        let Some(published) = published.filter(|published| published.volume.id == id) else {
+            return Err(Error::NotFound(format!("the volume {id} is not published at {}", target.display())));
+        };
+        let usage = match VolumeId::parse(id) {
+            Some(_) => tokio::time::timeout(USAGE_TIMEOUT, published.mount.tree_usage()).await,
+            // A static or inline volume may be a whole data lake, which a count would list.
+            None => tokio::time::timeout(USAGE_TIMEOUT, published.mount.cache_usage()).await,
+        };
+        usage.map_err(|_| Error::NoUsage(target.to_owned()))?
+    }
+
+    /// Counts like the scheduler, so that a pod which it has placed can start: a PersistentVolume counts once for all
+    /// its pods. The scheduler ignores inline volumes, so their limit applies to each pod.
+    fn check_limit(&self, volume: &Volume) -> Result<(), Error> {
+        let by_target = self.by_target.lock();
+        let others: HashSet<&str> = by_target
+            .values()
+            .map(|published| &published.volume)
+            .filter(|other| other.id != volume.id && other.is_inline == volume.is_inline)
+            .filter(|other| !volume.is_inline || other.pod == volume.pod)
+            .map(|other| other.id.as_str())
+            .collect();
+        if others.len() < usize::from(self.count_max) {
+            return Ok(());
         }
+        Err(if volume.is_inline { Error::TooManyInline(self.count_max) } else { Error::TooMany(self.count_max) })
+    }
+
+    async fn create(&self, volume: &Volume, credential: &str) -> Result<(), Error> {
+        self.check_limit(volume)?;
         fs::create_dir_all(&volume.target).map_err(Error::system("create", &volume.target))?;
         let directory = VolumeDir::create(&self.state_dir)?;
         let mount = M::listen(&directory.socket(), &volume.target).inspect_err(|_| drop(directory.remove()))?;
@@ -122,13 +158,10 @@ impl<M: Mount> Volumes<M> {
 
 impl<M: Mount> Published<M> {
     async fn update(&self, volume: &Volume, credential: &str) -> Result<(), Error> {
-        // New options on a PersistentVolume must not stop the rotation of its credential.
-        if volume.id == self.volume.id && volume.login == self.volume.login {
-            self.directory.write_credential(credential)?;
-        }
-        if *volume != self.volume {
+        if volume.id != self.volume.id || volume.path != self.volume.path || volume.login != self.volume.login {
             return Err(Error::Conflict(volume.target.clone()));
         }
+        self.directory.write_credential(credential)?;
         self.established().await
     }
 

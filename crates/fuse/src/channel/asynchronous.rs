@@ -74,7 +74,7 @@ impl AsyncChannel {
                 Message::Keep(name, descriptor) => drop(descriptors.insert(name, descriptor)),
                 Message::Start(protocol) => return Ok(Some((descriptors, protocol))),
                 Message::Ready => return Ok(None),
-                Message::Close(_) | Message::Serving | Message::Leave | Message::Failed(_) => {}
+                Message::Close(_) | Message::Serving | Message::Leave | Message::Failed(_) | Message::NotFound => {}
             }
         }
     }

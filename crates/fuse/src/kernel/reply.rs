@@ -2,6 +2,7 @@
 
 use crate::budget::{Reservation, length_of, to_u32};
 use crate::error::Result;
+use crate::usage::{FREE_BYTES, FREE_INODES};
 use crate::vfs::{Attributes, Batch, Opened, Vfs};
 use bytes::Bytes;
 use client::files::LockConflict;
@@ -15,9 +16,6 @@ use std::io::IoSlice;
 const GENERATION: Generation = Generation(0);
 const BLOCK_BYTES: u32 = 4096;
 const NAME_BYTES: u32 = types::MAX_NAME_BYTES as u32;
-/// Object stores have no capacity, and a full cache evicts, so `statfs` always reports this much as free.
-const FREE_BYTES: u64 = 1 << 50;
-const FREE_INODES: u64 = 1 << 30;
 
 pub(super) trait Reply<T>: Send + 'static {
     /// Sends the reply, and returns the error for the metrics.

@@ -83,6 +83,7 @@ pub(super) struct Child {
     pub is_serving: bool,
     /// The error that the daemon has reported.
     pub cause: Option<String>,
+    pub is_root_missing: bool,
     process: tokio::process::Child,
     channel: AsyncChannel,
     /// The last message is still queued, so that it is not lost if the supervisor is killed while handling it.
@@ -103,6 +104,7 @@ impl Child {
             is_ready: false,
             is_serving: false,
             cause: None,
+            is_root_missing: false,
             channel: AsyncChannel::new(ours)?,
             has_peeked: false,
             process: command.stdin(theirs).spawn()?,
@@ -123,6 +125,7 @@ impl Child {
             self.is_ready |= matches!(message, Message::Ready);
             match message {
                 Message::Failed(cause) => self.cause = Some(cause),
+                Message::NotFound => self.is_root_missing = true,
                 message => return Event::Message(message),
             }
         }

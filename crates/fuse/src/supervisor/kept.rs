@@ -73,6 +73,9 @@ impl Mount {
         };
         outcome.map_err(|error| {
             let cause = mount.daemon.cause.take().unwrap_or_else(|| error.to_string());
+            if mount.daemon.is_root_missing {
+                tell(&mut mount.keeper, Message::NotFound);
+            }
             tell(&mut mount.keeper, Message::Failed(cause.clone()));
             Error::Abandoned(cause)
         })

@@ -6,6 +6,7 @@ use crate::error::{Result, inode_errno};
 use crate::mount_table::{DAEMON_XATTR, LOST_WRITES_XATTR, SUPERVISOR_XATTR};
 use crate::node::Link;
 use crate::process::Caller;
+use crate::usage::USAGE_XATTR;
 use client::files::XattrMode;
 use fuser::{Errno, INodeNo};
 use std::ffi::OsStr;
@@ -24,6 +25,9 @@ impl Vfs {
         }
         if id == INodeNo::ROOT && name == LOST_WRITES_XATTR {
             return Ok(self.describe_lost_writes(caller).into_bytes());
+        }
+        if id == INodeNo::ROOT && name == USAGE_XATTR && self.is_own_user(caller.uid) {
+            return self.tree_counter.attribute(&self.fs, &self.config.root);
         }
         if let Some(scope) = acl::scope_of(name) {
             return self.get_acl(caller, id, scope).await;

@@ -1,5 +1,6 @@
 //! `goosefs csi mounts`
 
+use super::health::Health;
 use super::mount_error;
 use crate::cmd::fuse::{background, config};
 use crate::settings::{Settings, Source, tls};
@@ -16,6 +17,8 @@ pub struct Args {
     /// The state directory of `goosefs csi plugin`
     #[arg(long, value_name = "DIR")]
     state_dir: PathBuf,
+    #[command(flatten)]
+    health: Health,
 }
 
 pub async fn run(args: Args, settings: &Settings, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
@@ -28,7 +31,8 @@ pub async fn run(args: Args, settings: &Settings, stop: impl Future<Output = ()>
         let launch = Launch::new(program.clone(), daemon_arguments(&volume, settings), Some(log));
         async move { Box::pin(Mount::supervise_kept(&socket, &volume.target, launch, stop)).await.map_err(mount_error) }
     };
-    Ok(::csi::serve_mounts(&state_dir, supervise, stop).await?)
+    let mounts = Box::pin(::csi::serve_mounts(&state_dir, supervise, stop));
+    Ok(args.health.serve_during(mounts, || true).await?)
 }
 
 /// Returns the settings from `-D`. Daemons inherit the others through the environment.

@@ -1,7 +1,8 @@
 //! `goosefs csi plugin`
 
+use super::health::Health;
 use super::mount_error;
-use ::csi::{Error, PluginConfig};
+use ::csi::{Error, PluginConfig, Usage};
 use ::fuse::{Keeper, Mounted};
 use std::path::{Path, PathBuf};
 
@@ -22,15 +23,19 @@ pub struct Args {
     /// The name of the CSIDriver object
     #[arg(long, value_name = "NAME", default_value = "csi.goosefs.io")]
     driver_name: String,
-    /// Refuse further volumes once this many are mounted
+    /// Limit of claims per node, and inline volumes per pod
     #[arg(long, value_name = "COUNT", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
     max_volumes: u16,
+    #[command(flatten)]
+    health: Health,
 }
 
 pub async fn run(args: Args, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
-    let Args { endpoint, node_id, state_dir, driver_name, max_volumes } = args;
-    let config = PluginConfig { driver_name, node_id, endpoint, state_dir, volumes_max: max_volumes };
-    Ok(::csi::serve_plugin::<FuseMount>(config, stop).await?)
+    let Args { endpoint, node_id, state_dir, driver_name, max_volumes, health } = args;
+    let config =
+        PluginConfig { driver_name, node_id, endpoint, state_dir: state_dir.clone(), volumes_max: max_volumes };
+    let plugin = Box::pin(::csi::serve_plugin::<FuseMount>(config, stop));
+    Ok(health.serve_during(plugin, move || ::csi::has_mounts_process(&state_dir)).await?)
 }
 
 struct FuseMount(Keeper);
@@ -55,6 +60,14 @@ impl ::csi::Mount for FuseMount {
         self.0.established().await.map_err(mount_error)
     }
 
+    async fn tree_usage(&self) -> Result<Usage, Error> {
+        self.0.tree_usage().await.map(volume_usage).map_err(mount_error)
+    }
+
+    async fn cache_usage(&self) -> Result<Usage, Error> {
+        self.0.cache_usage().await.map(volume_usage).map_err(mount_error)
+    }
+
     async fn is_lost(&self) -> bool {
         self.0.is_lost().await
     }
@@ -62,4 +75,9 @@ impl ::csi::Mount for FuseMount {
     fn is_last_holder(&self) -> bool {
         self.0.is_last_holder()
     }
+}
+
+fn volume_usage(usage: ::fuse::Usage) -> Usage {
+    let ::fuse::Usage { used_bytes, free_bytes, used_inodes, free_inodes } = usage;
+    Usage { used_bytes, free_bytes, used_inodes, free_inodes }
 }
