@@ -77,7 +77,7 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 
-# master, worker, gateway and jobs all accept resources, env, nodeSelector, tolerations, affinity,
+# master, worker, gateway, jobs and csi.controller all accept resources, env, nodeSelector, tolerations, affinity,
 # topologySpreadConstraints, priorityClassName, podLabels and podAnnotations.
 
 master:
@@ -162,6 +162,7 @@ csi:
   kubeletDir: /var/lib/kubelet
   # Whether pods may declare volumes themselves.
   inlineVolumes: true
+  # Limits the different claims in use on a node, and the inline volumes of one pod.
   maxVolumesPerNode: 64
   priorityClassName: system-node-critical
   nodeSelector: {}
@@ -179,5 +180,16 @@ csi:
     memoryBudget: 256MB
     # Client settings of all volumes.
     properties: {}
+    # Without requests, an upgrade starts the new pod beside the old one, even on a full node. With any request it stops
+    # the old pod first, and volumes pause until the new one runs.
     resources:
-      requests: {cpu: 100m, memory: 256Mi}
+      requests: {cpu: "0", memory: "0"}
+  # Dynamic provisioning for StorageClasses that name the driver.
+  controller:
+    enabled: false
+    resources:
+      requests: {cpu: 10m, memory: 32Mi}
+  provisioner:
+    image: registry.k8s.io/sig-storage/csi-provisioner:v6.3.0
+    resources:
+      requests: {cpu: 10m, memory: 64Mi}

@@ -1,4 +1,12 @@
 {{- if .Values.csi.enabled }}
+{{- /* A limit without a request also counts as one. */}}
+{{- $resources := .Values.csi.mounts.resources | default dict }}
+{{- $requests := values ($resources.requests | default dict) }}
+{{- range $name, $limit := $resources.limits }}
+{{- if not (hasKey ($resources.requests | default dict) $name) }}
+{{- $requests = append $requests $limit }}
+{{- end }}
+{{- end }}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -7,10 +15,15 @@ spec:
   selector:
     matchLabels:
       {{- include "goosefs.selector" (list . "csi-mounts") | nindent 6 }}
-  # The old pod serves until the new one runs, so neither an image pull nor a failed upgrade pauses a volume.
   minReadySeconds: 5
   updateStrategy:
+    {{- if without (toStrings $requests) "0" }}
+    # On a full node, a second pod with requests would preempt a workload.
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 10%}
+    {{- else }}
+    # The old pod serves until the new one runs, so neither an image pull nor a failed upgrade pauses a volume.
     rollingUpdate: {maxSurge: 10%, maxUnavailable: 0}
+    {{- end }}
   template:
     metadata:
       labels:
@@ -36,6 +49,7 @@ spec:
             - csi
             - mounts
             - --state-dir=/state
+            - --health=0.0.0.0:9808
             - -Dgoosefs.fuse.spool.dir=/spool
             - -Dgoosefs.fuse.memory.budget={{ .Values.csi.mounts.memoryBudget }}
             # Locks must outlast the replacement of this pod.
@@ -43,6 +57,8 @@ spec:
             {{- range $key, $value := .Values.csi.mounts.properties }}
             - {{ printf "-D%s=%s" $key (include "goosefs.text" $value) | quote }}
             {{- end }}
+          ports: [{name: web, containerPort: 9808}]
+          {{- include "goosefs.probes" . | nindent 10 }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -35,6 +35,9 @@ spec:
             - --state-dir=/state
             - --driver-name={{ .Values.csi.driverName }}
             - --max-volumes={{ .Values.csi.maxVolumesPerNode }}
+            - --health=0.0.0.0:9808
+          ports: [{name: web, containerPort: 9808}]
+          {{- include "goosefs.probes" . | nindent 10 }}
           env:
             - name: NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
