@@ -416,6 +416,12 @@ prepare() {
       flock "$cache/conda.lock" tests/python/kubernetes/rig.sh install </dev/null >&2
       printf '%s\n' "$RIG_DIR"
       ;;
+    csi-provisioner | csi-sanity)
+      command -v micromamba >/dev/null || unavailable "building $1 needs micromamba on PATH"
+      prepare_machine test
+      prepare_python
+      PYTHONPATH=tests/python "$GOOSEFS_PYTHON" -m kubernetes.csi_tools "$1" </dev/null
+      ;;
     static-rocksdb)
       prepare_machine build
       prepare_rocksdb static
@@ -434,7 +440,8 @@ prepare() {
       ;;
     *)
       die "there is no prerequisite named '$1'; choose azurite, chromium, fio, helm, kubernetes, prometheus, promtool, rclone," \
-        "ceph, seaweedfs, wheel, static-rocksdb, static-binary, previous-release, second-release or first-release"
+        "ceph, seaweedfs, csi-provisioner, csi-sanity, wheel," \
+        "static-rocksdb, static-binary, previous-release, second-release or first-release"
       ;;
   esac
 }

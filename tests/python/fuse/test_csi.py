@@ -4,16 +4,18 @@ import contextlib
 import errno
 import json
 import os
+import shutil
+import subprocess
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from signal import SIGCONT, SIGKILL, SIGSTOP, SIGTERM
 
 import pytest
 
-from conftest import START_SECONDS, eventually
+from conftest import START_SECONDS, eventually, free_ports, get
 from fuse import csi_node
 from fuse.conftest import UPDATE, consistently, content, fails, needs_root
-from fuse.csi_node import CallError, Node
+from fuse.csi_node import Node, refused
 from security.clusters import SecuredCluster
 from security.credentials import Site
 
@@ -52,13 +54,6 @@ def pod(node, volume, start_process):
     process = start_process(node.publish("v", **volume))
     process.become(45678, 45678)
     return process
-
-
-@contextlib.contextmanager
-def refused(code, text):
-    with pytest.raises(CallError) as raised:
-        yield
-    assert raised.value.args[0] == code and text in raised.value.args[1], raised.value
 
 
 def daemon(pod):
@@ -102,16 +97,19 @@ def test_a_refused_volume_names_the_cause_and_leaves_nothing(secured, node, volu
         "gfs://": {"path": f"gfs://{secured.address}/"},
         "..": {"path": f"{volume['path']}/../private"},
         "nodePublishSecretRef": {"secret": {}},
+        "access mode": {"mode": 0},
         "only letters": {"secret": {"user": "${goosefs.home}"}},
     }
     denied = {
         "credential is missing": {"secret": {"user": "admin"}},
         "token": {"secret": {"token": "wrong"}},
         "certificate": {"secret": {"tls.crt": "a", "tls.key": "b"}},
-        "does not exist": {"path": "/missing"},
+        "volumeMode Filesystem": {"is_block": True},
         "may not execute": {"path": "/private/inner"},
     }
-    for code, cases in ((csi_node.INVALID_ARGUMENT, invalid), (csi_node.FAILED_PRECONDITION, denied)):
+    missing = {"does not exist": {"path": "/missing"}}
+    by_code = {csi_node.INVALID_ARGUMENT: invalid, csi_node.FAILED_PRECONDITION: denied, csi_node.NOT_FOUND: missing}
+    for code, cases in by_code.items():
         for text, change in cases.items():
             with refused(code, text):
                 node.publish("v", **volume | change)
@@ -127,6 +125,91 @@ def test_a_read_only_volume_stays_so_and_root_has_only_its_users_access(secured,
         root.mkdir("d")
     with fails(errno.EACCES):
         root.read_file("theirs")
+
+
+def in_container(mount, *command):
+    """Runs a command as user 45678 in a bind mount without any restrictive flag, as container runtimes make them."""
+    script = 'mount --bind "$0" "$0"; mount -o remount,bind,rw,suid,dev,exec "$0"; cd "$0"; exec "$@"'
+    user = ["setpriv", "--reuid=45678", "--regid=45678", "--clear-groups"]
+    words = ["unshare", "--mount", "sh", "-ec", script, mount.path, *user, *command]
+    return subprocess.run(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=120).stdout
+
+
+def test_a_setuid_program_does_not_make_a_pod_root(secured, node, volume, pod):
+    script = f"cp {shutil.which('id')} id; chmod 6755 id; ./id -u; ./id -g"
+    assert in_container(pod.mount, "sh", "-ec", script) == "45678\n45678\n"
+    secured.cli("fs", "chmod", "6755", f"{volume['path']}/id")
+    assert in_container(node.publish("other", **volume), "sh", "-ec", "ls; ./id -u") == "id\n45678\n"
+    pod.mkdir("d")
+    pod.chmod("d", 0o1770)
+    assert pod.stat("d").st_mode & 0o7777 == 0o1770
+
+
+def test_noexec_and_ro_hold_in_a_container(node, volume, pod):
+    pod.write_file("script", b"#!/bin/sh\necho ran\n")
+    pod.chmod("script", 0o755)
+    assert in_container(pod.mount, "./script") == "ran\n"
+    restricted = node.publish("restricted", mountOptions="noexec,ro,nocto", **volume)
+    assert "echo ran" in in_container(restricted, "cat", "script")
+    assert "Read-only" in in_container(restricted, "touch", "new")
+    assert "Permission denied" in in_container(restricted, "./script")
+
+
+def test_a_running_pod_keeps_its_options_when_the_volume_is_edited(node, volume, pod, start_process):
+    node.stop("plugin", SIGTERM)
+    node.start("plugin")
+    for change in ({"mountOptions": "uid=7"}, {"mountOptions": "misspelled"}, {"mode": csi_node.READ_ONLY_MANY}):
+        node.publish("v", **volume | change)
+        pod.write_file("f", b"data")
+        assert pod.stat("f").st_uid == 0
+    with refused(csi_node.ALREADY_EXISTS, "readOnly"):
+        node.publish("v", is_read_only=True, **volume)
+    assert start_process(node.publish("new", volume_id="v", mountOptions="uid=7", **volume)).stat("f").st_uid == 7
+
+
+def test_every_pod_that_the_scheduler_admits_gets_its_volume(secured, volume):
+    def inline(pod):
+        return volume | {"csi.storage.k8s.io/ephemeral": "true", "csi.storage.k8s.io/pod.name": pod}
+
+    with contextlib.closing(Node(secured.binary, secured.admin.site.path, volumes_max=1)) as node:
+        node.start("plugin", "mounts")
+        for pod in ("a", "b"):
+            node.publish(f"{pod}-inline", **inline(pod))
+            node.publish(f"{pod}-claim", volume_id="claim", **volume)
+        assert len(node.mount_points()) == 4
+        with refused(csi_node.RESOURCE_EXHAUSTED, "this node"):
+            node.publish("second-claim", **volume)
+        with refused(csi_node.RESOURCE_EXHAUSTED, "this pod"):
+            node.publish("second-inline", **inline("a"))
+
+
+def test_the_plugin_is_ready_only_with_a_mounts_process(secured):
+    ports = dict(zip(("plugin", "mounts", "controller"), free_ports(3), strict=True))
+    with contextlib.closing(Node(secured.binary, secured.admin.site.path)) as node:
+        for role, port in ports.items():
+            node.flags[role].append(f"--health=127.0.0.1:{port}")
+        node.start("plugin")
+        eventually(lambda: get(ports["plugin"], "/healthz") == "")
+        assert not node.is_ready() and get(ports["plugin"], "/readyz") is None
+        node.start("mounts", "controller")
+        eventually(lambda: all(get(port, "/readyz") == "" for port in ports.values()), START_SECONDS)
+        assert node.is_ready()
+        node.stop("mounts", SIGKILL)
+        assert not node.is_ready()
+
+
+def test_statistics_match_df_and_do_not_wait_for_an_absent_daemon(node, pod):
+    def matches_df():
+        status = pod.statvfs(".")
+        return 0 < node.usage("v")["bytes"] == (status.f_blocks - status.f_bfree) * status.f_frsize
+
+    pod.write_file("f", content(100_000))
+    eventually(matches_df)
+    with refused(csi_node.NOT_FOUND, "not published"):
+        node.usage("v", "another-volume")
+    node.stop("mounts", SIGTERM)
+    with refused(csi_node.FAILED_PRECONDITION, "no daemon"):
+        node.usage("v")
 
 
 def test_a_volume_of_an_unsecured_cluster_acts_as_the_secrets_user(shared, user, tmp_path, start_process):

@@ -5,14 +5,12 @@ import re
 
 import pytest
 
-from kubernetes import csi_tools
 from kubernetes.csi_workload import FS_GROUP, Pod, Workload, inline
 from kubernetes.release import TIMEOUT
 from kubernetes.rig import NODE, REPOSITORY, WAIT_SECONDS, CommandFailed
 from launcher import eventually
 
 pytestmark = pytest.mark.full
-SANITY_CASES = "Identity Service|NodeGetCapabilities|NodeGetInfo|Node(Publish|Unpublish)Volume should fail when no"
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -39,13 +37,6 @@ def example(release, number):
 def delete(release, *components):
     release.kubectl("delete", "pods", *(pod for name in components for pod in release.pods(name)), TIMEOUT)
     release.wait_ready()
-
-
-def test_csi_sanity(rig, release):
-    endpoint = f"--csi.endpoint=unix:///var/lib/kubelet/plugins/{release.driver}/csi.sock"
-    directories = [f"--csi.{name}={release.directory / name}" for name in ("mountdir", "stagingdir")]
-    flags = [f"--ginkgo.focus={SANITY_CASES}", "--ginkgo.no-color"]
-    assert "10 Passed | 0 Failed" in rig.run(csi_tools.program("csi-sanity"), endpoint, *directories, *flags)
 
 
 def test_the_manuals_inline_volume(release):

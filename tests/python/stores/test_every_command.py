@@ -393,13 +393,16 @@ def test_security_commands(tmp_path):
         assert " bob " in cluster.cli("cert", "ls")
 
 
-@covers("csi plugin", "csi mounts")
+@covers("csi plugin", "csi mounts", "csi controller")
 def test_csi_commands(shared, tmp_path):
     if reason := why_unavailable() or (os.geteuid() != 0 and "the CSI driver needs root"):
         pytest.skip(reason)
     (tmp_path / "site").write_text(f"goosefs.master.rpc.addresses={shared.address}\n")
     with contextlib.closing(Node(shared.binary, tmp_path / "site")) as node:
-        node.start("mounts", "plugin")
+        node.start("mounts", "plugin", "controller")
+        claim = node.create("pvc-1", "ml", path="/", onDelete="delete")
+        assert claim["path"] in shared.cli("fs", "ls", "/")
+        node.delete(claim["volume_id"])
         volume = node.publish("volume", {"user": "ann"}, path="/")
         assert node.mount_points() == [str(volume.path)]
         node.unpublish("volume")
