@@ -15,7 +15,7 @@ usage: ./x COMMAND [ARGUMENT...]
   bench    run the benchmarks; `./x bench --help` lists them
   jar      build the Hadoop client, and print the path of its JAR
   wheel    build the Python package, and print the path of its wheel
-  package  build a tarball, a .deb and the wheel, and print their paths
+  package  build a tarball, a .deb, the wheel and the Helm chart's archive, and print their paths
   image    build the container image as an OCI archive, and print its path
   lint     run rustfmt, clippy, Checkstyle, ruff, mypy and tidy, and check the shards and that no test code is shipped
   cargo    run cargo with the same RocksDB and target directory as `./x test`
@@ -26,7 +26,7 @@ Build output goes to ${XDG_CACHE_HOME:-~/.cache}/goosefs-build. Set CARGO_TARGET
 Set GOOSEFS_BIN to make demo, bench, package and image use an existing goosefs binary.
 Set BUILD_PROFILE to choose their cargo profile. The default is demo for demo, and dist for the others, jar and wheel.
 Set GOOSEFS_JNI_LIB to make them and jar use an existing libgoosefs_hadoop.so.
-Set GOOSEFS_WHEEL to make package use an existing wheel, and GOOSEFS_PYTHON_LIB to give bench a libgoosefs_io.so.
+Set GOOSEFS_WHEEL to make package and image use an existing wheel, and GOOSEFS_PYTHON_LIB to give bench a libgoosefs_io.so.
 END
 }
 

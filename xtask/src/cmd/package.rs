@@ -1,4 +1,4 @@
-//! `./x package`: builds a tarball and a Debian package from a binary and the files in `packaging/`.
+//! `./x package`: builds a tarball, a Debian package and the chart archive from a binary and the files in `packaging/`.
 
 use crate::suite::output;
 use crate::tree::{self, Tree};
@@ -16,7 +16,7 @@ const DASHBOARD: &str = "monitoring/dashboard.json";
 const DATA: u32 = 0o644;
 const EXECUTABLE: u32 = 0o755;
 
-/// Build a tarball and a .deb, and print their paths and that of the Python wheel
+/// Build a tarball, a .deb and the Helm chart's archive, and print their paths and that of the Python wheel
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  ./x package\n  GOOSEFS_BIN=/path/to/goosefs ./x package --out /tmp/packages")]
 pub struct Package {
@@ -61,6 +61,7 @@ impl Package {
                 "skipping the .deb: dpkg-shlibdeps is missing; build on Debian or Ubuntu with dpkg-dev installed"
             );
         }
+        names.push(builder.chart()?);
         names.push(builder.wheel);
         for name in names {
             let path = out.join(&name);
@@ -105,8 +106,24 @@ impl Builder<'_> {
         let top = format!("goosefs-{}-linux-{}", self.version, std::env::consts::ARCH);
         self.stage(&self.staging.join(&top), "/usr/local", "site-functions")?;
         let name = format!("{top}.tar.gz");
-        self.tool("tar", &["--create", "--gzip", "--sort=name", "--owner=0", "--group=0", "--file", &name, &top])?;
+        self.archive(&name, ".", &top)?;
         Ok(name)
+    }
+
+    /// Builds the chart archive in the staging directory and returns its file name, which is that of `helm package`.
+    fn chart(&self) -> Result<String> {
+        for file in self.tree.files().filter(|file| file.starts_with("packaging/helm/goosefs/")) {
+            write(&self.staging.join(file), read(&self.tree.root().join(file))?, DATA)?;
+        }
+        let name = format!("goosefs-{}.tgz", self.version);
+        self.archive(&name, "packaging/helm", "goosefs")?;
+        Ok(name)
+    }
+
+    /// Packs the directory `top` of `parent` as `name`. Both `parent` and `name` are in the staging directory.
+    fn archive(&self, name: &str, parent: &str, top: &str) -> Result<()> {
+        let args = ["--create", "--gzip", "--sort=name", "--owner=0", "--group=0", "--file", name, "-C", parent, top];
+        self.tool("tar", &args).map(drop)
     }
 
     /// Builds the .deb in the staging directory and returns its file name.
