@@ -46,7 +46,8 @@ rootStore:
   # If its keys have other names, the key of each property.
   secretKeys: {}
 
-# Namespaces to create or update at each installation and upgrade. Removing an entry deletes nothing.
+# Namespaces to create or update. Removing a permission or policy restores its earlier value. Removing an entry does so for
+# all of them, and deletes nothing.
 namespaces: {}
 #  lake:
 #    uri: s3://bucket/prefix
@@ -60,6 +61,7 @@ namespaces: {}
 #    writePolicy: CACHE_THROUGH
 #    readPolicy: CACHE
 #    freshness: 10min
+#    load: [train, models/base]  # paths in the namespace to cache after each installation and upgrade; / is all of it
 
 # Volumes that every master and worker mounts at /mnt/NAME, such as a shared file system or a store's CA.
 storeVolumes: {}
@@ -69,6 +71,10 @@ serviceAccount:
   # Annotations of the masters' and workers' accounts, for example to give them a cloud role.
   annotations: {}
 
+# Create the ResourceQuota without which GKE refuses pods of the system-critical priority classes.
+criticalPodsQuota: true
+
+# On OpenShift, set the three ids to null.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 10001
@@ -131,7 +137,7 @@ gateway:
     requests: {cpu: 100m, memory: 512Mi}
     limits: {memory: 2Gi}
 
-# The pods that create the credentials and the namespaces, and that of `helm test`.
+# The pods that create the credentials and manage the namespaces, and that of `helm test`.
 jobs:
   resources:
     requests: {cpu: 10m, memory: 32Mi}
@@ -140,8 +146,8 @@ jobs:
 # Each list holds NetworkPolicy peers. The release's own pods, and thus all CSI volumes, are always admitted.
 networkPolicy:
   enabled: true
-  # Direct clients of the masters and workers. Default: the pods in the release's namespace.
-  clients: [{podSelector: {}}]
+  # Direct clients of the masters and workers. Default: all pods, or without security those in the release's namespace.
+  # clients: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: training}}}]
   # Clients of the S3 gateway, and readers of its metrics. Default: all pods. Add an ipBlock for clients outside Kubernetes.
   gatewayClients: [{namespaceSelector: {}}]
   # Readers of the metrics and the web UI.
@@ -166,6 +172,9 @@ csi:
   maxVolumesPerNode: 64
   priorityClassName: system-node-critical
   nodeSelector: {}
+  affinity: {}
+  podLabels: {}
+  podAnnotations: {}
   tolerations: [{operator: Exists}]
   terminationGracePeriodSeconds: 600
   registrar:

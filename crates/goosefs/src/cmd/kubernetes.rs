@@ -2,9 +2,13 @@
 
 mod api;
 mod certificates;
+mod claims;
 mod key;
+mod namespaces;
 mod nodes;
 mod record;
+mod root_store;
+mod state;
 mod volume;
 
 use super::{CommandResult, with_client};
@@ -36,7 +40,11 @@ struct Cluster {
 #[derive(clap::Subcommand, Debug)]
 enum Step {
     /// Create the cluster key, unless it exists
-    CreateKey,
+    CreateKey(key::Args),
+    /// Keep applying the namespaces of the chart's values, and the Secrets of all stores
+    ManageNamespaces,
+    /// Have the namespaces applied now, and wait for the result
+    AwaitNamespaces(namespaces::AwaitArgs),
     /// Create the CA, and issue or renew the certificates
     IssueCertificates(certificates::Args),
     /// Format an empty volume to found, rejoin or restore the cluster
@@ -49,7 +57,9 @@ pub fn run(Args { cluster, step }: Args, settings: Settings) -> CommandResult {
     with_client(settings, async |context| {
         let api = api::Api::in_pod()?;
         match &step {
-            Step::CreateKey => key::create(&cluster, &api).await?,
+            Step::CreateKey(args) => key::create(args, &cluster, &api).await?,
+            Step::ManageNamespaces => namespaces::manage(&cluster, &api, &context).await?,
+            Step::AwaitNamespaces(args) => namespaces::request(args, &cluster, &api).await?,
             Step::IssueCertificates(args) => certificates::issue(args, &cluster, &api, &context.settings).await?,
             Step::PrepareMaster(args) => volume::prepare(args, &cluster, &api, &context).await?,
             Step::WatchNodes(args) => nodes::watch(args, &cluster, &context).await,

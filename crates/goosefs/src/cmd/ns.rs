@@ -2,7 +2,7 @@
 
 mod cache_restrict;
 mod cache_share;
-mod create;
+pub(super) mod create;
 mod create_all;
 mod delete;
 mod freshness;
@@ -107,7 +107,7 @@ impl StoreOptions {
 }
 
 /// Parses `--wPolicy`, given as a number or a name.
-fn parse_write(text: &str) -> Result<WriteType, String> {
+pub(super) fn parse_write(text: &str) -> Result<WriteType, String> {
     let parsed = match text.parse() {
         Ok(number) => WriteType::from_number(number),
         Err(_) => WriteType::from_name(&text.to_ascii_uppercase()),
@@ -119,7 +119,7 @@ fn parse_write(text: &str) -> Result<WriteType, String> {
 }
 
 /// Parses `--rPolicy`, given as a number or a name.
-fn parse_read(text: &str) -> Result<ReadPolicy, String> {
+pub(super) fn parse_read(text: &str) -> Result<ReadPolicy, String> {
     let parsed = match text.parse() {
         Ok(number) => ReadPolicy::from_number(number),
         Err(_) => ReadPolicy::ALL.into_iter().find(|policy| policy.name().eq_ignore_ascii_case(text)),
@@ -149,7 +149,7 @@ fn warn_about_unused(uri: &str, attributes: &[(String, String)], secrets: &[(Str
 }
 
 /// Returns the namespace called `name`. If there is none, the error lists the existing namespaces.
-async fn find(fs: &FileSystem, name: &str) -> anyhow::Result<Namespace> {
+pub(super) async fn find(fs: &FileSystem, name: &str) -> anyhow::Result<Namespace> {
     let namespaces = fs.namespaces().await?;
     let names: Vec<String> = namespaces.iter().filter(|ns| !ns.name.is_empty()).map(|ns| ns.name.clone()).collect();
     let wanted = name.trim_matches('/');

@@ -10,5 +10,5 @@ set -eu
 } >"$GOOSEFS_CONFIG_FILE"
 # The step may wait for a leader indefinitely, and a container's first process ignores SIGTERM unless it handles it.
 trap 'exit 143' TERM
-goosefs "$@" prepare-master --ordinal "${POD_NAME##*-}" &
+goosefs "$@" prepare-master --mark-claim --ordinal "${POD_NAME##*-}" &
 wait $!

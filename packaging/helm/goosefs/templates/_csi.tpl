@@ -4,6 +4,14 @@ user, whose processes the daemons can see.
 */}}
 {{- define "goosefs.csi.id" -}}10002{{- end }}
 
+{{/* A driver pod's labels and annotations. Takes (list $ COMPONENT EXTRA_ANNOTATIONS). */}}
+{{- define "goosefs.csi.podMetadata" -}}
+{{- $csi := (first .).Values.csi }}
+{{- $annotations := dict "cluster-autoscaler.kubernetes.io/enable-ds-eviction" "false" -}}
+labels: {{ merge (include "goosefs.selector" (slice . 0 2) | fromYaml) ($csi.podLabels | default dict) | toJson }}
+annotations: {{ merge (dict) ($csi.podAnnotations | default dict) $annotations (last .) | toJson }}
+{{- end }}
+
 {{/* The fields that the pods of both DaemonSets share. */}}
 {{- define "goosefs.csi.podSpec" -}}
 # A mount must tell its callers apart, and see which of them have been killed.
@@ -13,7 +21,10 @@ enableServiceLinks: false
 priorityClassName: {{ .Values.csi.priorityClassName | quote }}
 # A stopping pod waits until the other DaemonSet's pod holds all mounts.
 terminationGracePeriodSeconds: {{ .Values.csi.terminationGracePeriodSeconds }}
-nodeSelector: {{ toJson .Values.csi.nodeSelector }}
+{{ include "goosefs.nodeSelector" .Values.csi }}
+{{- with .Values.csi.affinity }}
+affinity: {{ toJson . }}
+{{- end }}
 tolerations: {{ toJson .Values.csi.tolerations }}
 {{ include "goosefs.pullSecrets" . }}
 {{- end }}

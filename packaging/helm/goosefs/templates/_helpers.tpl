@@ -63,14 +63,48 @@ spec:
 {{/* Takes (list $ COMPONENT_VALUES). */}}
 {{- define "goosefs.podSpec" -}}
 enableServiceLinks: false
-securityContext: {{ toJson (first .).Values.podSecurityContext }}
-{{- range $key, $value := pick (last .) "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" }}
+securityContext: {{ (last .).podSecurityContext | default (first .).Values.podSecurityContext | default dict | toJson }}
+{{ include "goosefs.nodeSelector" (last .) }}
+{{- range $key, $value := pick (last .) "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" }}
 {{- if $value }}
 {{ $key }}: {{ toJson $value }}
 {{- end }}
 {{- end }}
 {{- with include "goosefs.pullSecrets" (first .) }}
 {{ . }}
+{{- end }}
+{{- end }}
+
+{{/* Takes a component's values. */}}
+{{- define "goosefs.nodeSelector" -}}
+nodeSelector: {{ merge (dict "kubernetes.io/os" "linux") (.nodeSelector | default dict) | toJson }}
+{{- end }}
+
+{{/*
+A hook's Job. A Job's pod cannot change, so the name ends with its hash, for tools that apply hooks like other objects.
+Takes (list $ COMPONENT EVENTS RETRIES POD_TEMPLATE).
+*/}}
+{{- define "goosefs.hookJob" -}}
+{{- $component := index . 1 -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "goosefs.metadata" (list (first .) $component (printf "%s-%.8s" $component (sha256sum (last .)))) | nindent 2 }}
+  annotations:
+    helm.sh/hook: {{ index . 2 }}
+    helm.sh/hook-weight: "1"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: {{ index . 3 }}
+  activeDeadlineSeconds: 3600
+  template:
+    {{- last . | nindent 4 }}
+{{- end }}
+
+{{/* The names of the masters' claims, as a list. */}}
+{{- define "goosefs.claimNames" -}}
+{{- range until (int .Values.master.replicas) }}
+- metadata-{{ include "goosefs.fullname" $ }}-master-{{ . }}
 {{- end }}
 {{- end }}
 

@@ -3,6 +3,12 @@
 {{ ternary . (toJson .) (kindIs "string" .) }}
 {{- end }}
 
+{{/* The URI of the root store that the masters get. */}}
+{{- define "goosefs.rootUri" -}}
+{{- $properties := merge (dict) (.Values.master.properties | default dict) (.Values.properties | default dict) }}
+{{- coalesce (get $properties "goosefs.master.mount.table.root.ufs") .Values.rootStore.uri "/mnt/root" }}
+{{- end }}
+
 {{/* The domain of the masters' pods. */}}
 {{- define "goosefs.masterDomain" -}}
 {{ include "goosefs.fullname" . }}-master.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}

@@ -43,7 +43,7 @@ Takes (list $ CONFIG_MAP_SUFFIX CERTIFICATE_HOLDER...).
 - {name: sockets, mountPath: /run/goosefs/sockets}
 {{- end }}
 
-{{/* A Secret volume's source, with one file per credential. Takes rootStore or an entry of namespaces. */}}
+{{/* A Secret volume's source, with one file per credential. Takes rootStore. */}}
 {{- define "goosefs.storeSecret" -}}
 secretName: {{ quote .secretName }}
 defaultMode: 0440

@@ -18,6 +18,12 @@ rules:
     resources: [secrets]
     resourceNames: [{{ $name }}-cluster-key]
     verbs: [get, patch]
+  # It also marks its claim, so that a lost key is never replaced.
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    resourceNames:
+      {{- include "goosefs.claimNames" . | trim | nindent 6 }}
+    verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

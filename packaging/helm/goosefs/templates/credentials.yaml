@@ -1,6 +1,6 @@
 {{- /*
 Jobs create the keys, so that rendering is repeatable, no key enters Helm's history, and `helm uninstall` deletes none.
-The hook `credentials` runs before each installation and upgrade, and the CronJob `renewal` in between.
+The hook `credentials` runs before each installation, upgrade and rollback, and the CronJob `renewal` in between.
 */}}
 {{- define "goosefs.issueCertificates" -}}
 {{- $name := include "goosefs.fullname" . }}
@@ -23,9 +23,30 @@ The hook `credentials` runs before each installation and upgrade, and the CronJo
     {{- end }}
 {{- end }}
 
+{{- define "goosefs.credentialsPod" -}}
+{{ include "goosefs.pod" (list . "credentials" .Values.jobs (dict)) }}
+  serviceAccountName: {{ include "goosefs.fullname" . }}-credentials
+  restartPolicy: Never
+  containers:
+    - name: key
+      {{- include "goosefs.container" (list . .Values.jobs) | nindent 6 }}
+      args:
+        {{- include "goosefs.stepArguments" . | nindent 8 }}
+        - create-key
+        - {{ printf "--root-store=%s" (include "goosefs.rootUri" .) | replace "$" "$$" | quote }}
+      volumeMounts:
+        - {name: tmp, mountPath: /tmp}
+    {{- if and .Values.security.enabled .Values.security.certificates.generate }}
+    {{- include "goosefs.issueCertificates" . | nindent 4 }}
+    {{- end }}
+  volumes:
+    - {name: tmp, emptyDir: {medium: Memory}}
+{{- end }}
+
 {{- $name := include "goosefs.fullname" . }}
 {{- $issues := and .Values.security.enabled .Values.security.certificates.generate }}
-{{- $hook := dict "helm.sh/hook" "pre-install,pre-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- $events := "pre-install,pre-upgrade,pre-rollback" }}
+{{- $hook := dict "helm.sh/hook" $events "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
 {{- range $job := compact (list "credentials" (ternary "renewal" "" $issues)) }}
 {{- $annotations := ternary $hook (dict) (eq $job "credentials") | toJson }}
 ---
@@ -49,10 +70,16 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     resourceNames:
-      {{- range until (int $.Values.master.replicas) }}
-      - metadata-{{ $name }}-master-{{ . }}
-      {{- end }}
+      {{- include "goosefs.claimNames" $ | trim | nindent 6 }}
     verbs: [get]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [{{ $name }}-installed]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [{{ $name }}-state]
+    verbs: [get, create, patch]
   {{- end }}
   {{- if $issues }}
   - apiGroups: [""]
@@ -75,30 +102,7 @@ subjects:
   - {kind: ServiceAccount, name: {{ $name }}-{{ $job }}, namespace: {{ quote $.Release.Namespace }}}
 {{- end }}
 ---
-apiVersion: batch/v1
-kind: Job
-metadata:
-  {{- include "goosefs.metadata" (list . "credentials") | nindent 2 }}
-  annotations: {{ merge (dict "helm.sh/hook-weight" "1") $hook | toJson }}
-spec:
-  backoffLimit: 1
-  template:
-    {{- include "goosefs.pod" (list . "credentials" .Values.jobs (dict)) | nindent 4 }}
-      serviceAccountName: {{ $name }}-credentials
-      restartPolicy: Never
-      containers:
-        - name: key
-          {{- include "goosefs.container" (list . .Values.jobs) | nindent 10 }}
-          args:
-            {{- include "goosefs.stepArguments" . | nindent 12 }}
-            - create-key
-          volumeMounts:
-            - {name: tmp, mountPath: /tmp}
-        {{- if $issues }}
-        {{- include "goosefs.issueCertificates" . | nindent 8 }}
-        {{- end }}
-      volumes:
-        - {name: tmp, emptyDir: {medium: Memory}}
+{{ include "goosefs.hookJob" (list . "credentials" $events 1 (include "goosefs.credentialsPod" .)) }}
 {{- if $issues }}
 ---
 apiVersion: batch/v1

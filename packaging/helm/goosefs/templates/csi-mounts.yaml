@@ -26,11 +26,8 @@ spec:
     {{- end }}
   template:
     metadata:
-      labels:
-        {{- include "goosefs.selector" (list . "csi-mounts") | nindent 8 }}
-      annotations:
-        goosefs.io/settings: {{ include "goosefs.clientSettings" . | sha256sum | quote }}
-        cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false"
+      {{- $annotations := dict "goosefs.io/settings" (include "goosefs.clientSettings" . | sha256sum) }}
+      {{- include "goosefs.csi.podMetadata" (list . "csi-mounts" $annotations) | nindent 6 }}
     spec:
       {{- include "goosefs.csi.podSpec" . | nindent 6 }}
       securityContext:

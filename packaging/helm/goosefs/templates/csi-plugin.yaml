@@ -13,11 +13,8 @@ spec:
     rollingUpdate: {maxUnavailable: 10%}
   template:
     metadata:
-      labels:
-        {{- include "goosefs.selector" (list . "csi-plugin") | nindent 8 }}
-      annotations:
-        kubectl.kubernetes.io/default-container: plugin
-        cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false"
+      {{- $annotations := dict "kubectl.kubernetes.io/default-container" "plugin" }}
+      {{- include "goosefs.csi.podMetadata" (list . "csi-plugin" $annotations) | nindent 6 }}
     spec:
       {{- include "goosefs.csi.podSpec" . | nindent 6 }}
       securityContext:

@@ -10,7 +10,7 @@ goosefs.security.oidc.k8s.ca.file: /var/run/secrets/kubernetes.io/serviceaccount
 goosefs.security.oidc.k8s.token.file: /var/run/secrets/kubernetes.io/serviceaccount/token
 {{- end }}
 goosefs.master.embedded.journal.addresses: {{ include "goosefs.masterAddresses" (list . 9202) }}
-goosefs.master.mount.table.root.ufs: {{ .Values.rootStore.uri | default "/mnt/root" | quote }}
+goosefs.master.mount.table.root.ufs: {{ include "goosefs.rootUri" . | quote }}
 {{- range $key, $value := .Values.rootStore.attributes }}
 goosefs.master.mount.table.root.option.{{ $key }}: {{ toJson $value }}
 {{- end }}
@@ -35,6 +35,12 @@ volumeMounts:
 {{- $master := list . "master" }}
 {{- $settings := include "goosefs.masterSettings" . | fromYaml }}
 {{- $site := include "goosefs.siteFile" (list . $settings .Values.properties .Values.master.properties) -}}
+# Only its creation time matters: older claims may hold metadata without being marked. It must precede the StatefulSet.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "goosefs.metadata" (list . "master" "installed") | nindent 2 }}
+---
 apiVersion: v1
 kind: ConfigMap
 metadata:

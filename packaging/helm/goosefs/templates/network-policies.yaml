@@ -3,8 +3,10 @@
 {{- $own := dict "podSelector" (dict "matchLabels" (include "goosefs.selectorLabels" . | fromYaml)) }}
 {{- $masters := dict "podSelector" (dict "matchLabels" (include "goosefs.selector" (list . "master") | fromYaml)) }}
 {{- $workers := dict "podSelector" (dict "matchLabels" (include "goosefs.selector" (list . "worker") | fromYaml)) }}
+{{- /* Without security, any client can act as any user. */}}
+{{- $default := list (dict (ternary "namespaceSelector" "podSelector" .Values.security.enabled) (dict)) }}
 {{- /* Each list includes the release's pods. An empty one would admit everybody. */}}
-{{- $clients := prepend $policy.clients $own }}
+{{- $clients := prepend (ternary $policy.clients $default (hasKey $policy "clients")) $own }}
 {{- $monitors := prepend $policy.monitors $own }}
 {{- $peers := dict
   "master" (dict "9200" $clients "9201" $monitors "9202" (list $masters) "9212" (list $workers))

@@ -4,6 +4,9 @@
 {{- if hasKey $seen $pool.name }}{{ fail (printf "worker.pools has two pools named %s" $pool.name) }}{{ end }}
 {{- $_ := set $seen $pool.name true }}
 {{- $worker := mergeOverwrite (deepCopy $.Values.worker) $pool (dict "podLabels" (dict "goosefs.io/pool" $pool.name)) }}
+{{- /* The node's directories need a fixed owner, even where the platform assigns the ids of other pods. */}}
+{{- $security := mergeOverwrite (dict "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001) ($.Values.podSecurityContext | default dict) }}
+{{- $_ = set $worker "podSecurityContext" $security }}
 {{- $suffix := printf "worker-%s" $pool.name }}
 {{- $subdirectory := printf "%s/%s-%s" $.Release.Namespace $name $pool.name }}
 
@@ -58,7 +61,7 @@ spec:
         - name: chown
           image: {{ include "goosefs.image" $ }}
           imagePullPolicy: {{ $.Values.image.pullPolicy }}
-          command: [/bin/chown, "{{ int $.Values.podSecurityContext.runAsUser }}:{{ int $.Values.podSecurityContext.runAsGroup }}"]
+          command: [/bin/chown, "{{ int $security.runAsUser }}:{{ int $security.runAsGroup }}"]
           args: {{ append $mountPaths "/run/goosefs/sockets" | toJson }}
           securityContext:
             runAsNonRoot: false

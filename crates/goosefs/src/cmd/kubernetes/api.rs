@@ -22,26 +22,20 @@ pub struct Api {
     client: Client,
     server: String,
     namespace: String,
-    token: String,
 }
 
 impl Api {
     pub fn in_pod() -> anyhow::Result<Api> {
         let variable = |name| std::env::var(name).with_context(|| format!("{name} is not set; run this in a pod"));
-        let read = |name| {
-            let path = format!("{SERVICE_ACCOUNT}/{name}");
-            std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))
-        };
         let host = variable("KUBERNETES_SERVICE_HOST")?;
         let port = variable("KUBERNETES_SERVICE_PORT")?.parse().context("KUBERNETES_SERVICE_PORT is not a port")?;
         // This fails only if a provider is installed already.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let roots = Certificate::from_pem_bundle(read("ca.crt")?.as_bytes())?;
+        let roots = Certificate::from_pem_bundle(account_file("ca.crt")?.as_bytes())?;
         Ok(Api {
             client: Client::builder().no_proxy().tls_certs_only(roots).timeout(REQUEST_TIMEOUT).build()?,
             server: network::join(&host, port),
-            namespace: read("namespace")?,
-            token: read("token")?,
+            namespace: account_file("namespace")?,
         })
     }
 
@@ -78,9 +72,13 @@ impl Api {
 
     /// Adds annotations to an object, and keeps its other ones.
     pub async fn annotate(&self, kind: Kind, name: &str, annotations: Value) -> anyhow::Result<()> {
-        let patch = json!({ "metadata": { "annotations": annotations } });
+        self.merge(kind, name, json!({ "metadata": { "annotations": annotations } })).await
+    }
+
+    /// Changes an object by a JSON merge patch.
+    pub async fn merge(&self, kind: Kind, name: &str, patch: Value) -> anyhow::Result<()> {
         let patched = self.patch(self.url(kind, name), "application/merge-patch+json", &patch).await;
-        patched.map(drop).with_context(|| format!("cannot annotate the {kind:?} {name}"))
+        patched.map(drop).with_context(|| format!("cannot change the {kind:?} {name}"))
     }
 
     async fn patch(&self, url: String, content_type: &str, patch: &Value) -> anyhow::Result<Value> {
@@ -89,7 +87,8 @@ impl Api {
     }
 
     async fn send(&self, request: RequestBuilder) -> anyhow::Result<Option<Value>> {
-        let response = request.bearer_auth(&self.token).send().await?;
+        // The kubelet renews the token while the pod runs.
+        let response = request.bearer_auth(account_file("token")?).send().await?;
         let status = response.status();
         let body: Value = serde_json::from_slice(&response.bytes().await?)
             .with_context(|| format!("the API server responded with {status}, but not in JSON"))?;
@@ -108,4 +107,9 @@ impl Api {
         };
         format!("https://{}/api/v1/namespaces/{}/{resource}/{name}", self.server, self.namespace)
     }
+}
+
+fn account_file(name: &str) -> anyhow::Result<String> {
+    let path = format!("{SERVICE_ACCOUNT}/{name}");
+    std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))
 }

@@ -86,7 +86,7 @@ fn tls_secret(cluster: &Cluster, issued: &Issued) -> Value {
 }
 
 /// Returns a value of a Secret, or no bytes if it has none.
-fn field(secret: &Value, key: &str) -> Vec<u8> {
+pub fn field(secret: &Value, key: &str) -> Vec<u8> {
     secret["data"][key].as_str().and_then(|text| STANDARD.decode(text).ok()).unwrap_or_default()
 }
 

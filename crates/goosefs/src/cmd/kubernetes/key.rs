@@ -1,18 +1,26 @@
 //! `goosefs kubernetes create-key`: creates the cluster key's Secret once, and checks later releases against it.
 
-use super::Cluster;
 use super::api::{Api, Kind};
 use super::record::Record;
+use super::{Cluster, claims, root_store};
 use anyhow::ensure;
 use rpc::ClusterKey;
 use serde_json::json;
 
-pub async fn create(cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
+#[derive(clap::Args, Debug)]
+pub struct Args {
+    /// Fail if an existing cluster has another root store
+    #[arg(long, value_name = "URI")]
+    root_store: Option<String>,
+}
+
+pub async fn create(args: &Args, cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
     let name = cluster.key_secret();
-    let mut has_volumes = false;
-    for ordinal in 0..cluster.masters {
-        let claim = format!("metadata-{}-master-{ordinal}", cluster.name);
-        has_volumes |= api.get(Kind::PersistentVolumeClaim, &claim).await?.is_some();
+    let has_volumes = claims::are_used(cluster, api).await?;
+    match &args.root_store {
+        Some(uri) if has_volumes => root_store::check(cluster, api, uri).await?,
+        Some(_) => root_store::forget(cluster, api).await?,
+        None => {}
     }
     if let Some(secret) = api.get(Kind::Secret, &name).await? {
         let record = Record::new(cluster, &secret);

@@ -1,8 +1,8 @@
 //! `goosefs kubernetes prepare-master`: formats a master's volume if it is empty and the record allows it.
 
-use super::Cluster;
 use super::api::{Api, Kind};
 use super::record::Record;
+use super::{Cluster, claims};
 use crate::cmd::Context;
 use crate::cmd::format::{self, InitialState};
 use crate::settings::roles;
@@ -18,6 +18,9 @@ pub struct Args {
     /// The pod's index in the StatefulSet
     #[arg(long)]
     ordinal: u8,
+    /// Mark the volume's claim as used; the chart of 0.3.0 does not permit that
+    #[arg(long)]
+    mark_claim: bool,
 }
 
 pub async fn prepare(args: &Args, cluster: &Cluster, api: &Api, context: &Context) -> anyhow::Result<()> {
@@ -46,6 +49,9 @@ pub async fn prepare(args: &Args, cluster: &Cluster, api: &Api, context: &Contex
     }
     // A power failure must not bring the marker back once the master has run.
     std::fs::File::open(&work_dir).and_then(|dir| dir.sync_all()).context("cannot sync the volume")?;
+    if args.mark_claim {
+        claims::mark_used(cluster, api, args.ordinal).await?;
+    }
     api.annotate(Kind::Secret, &name, record.additions(args.ordinal)).await
 }
 
