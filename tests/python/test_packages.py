@@ -12,33 +12,22 @@ import venv
 
 import pytest
 
+from built_packages import CHECKOUT, TARGET, built_packages
 from conftest import START_SECONDS, eventually
+from kubernetes.test_chart import EVERYTHING, helm
 from prerequisites import prepare
 from private_root import PrivateRoot
 from stores.s3 import clean_environment
 
 pytestmark = pytest.mark.full
 
-CHECKOUT = pathlib.Path(__file__).parents[2]
-TARGET = CHECKOUT / os.environ.get("CARGO_TARGET_DIR", "target")
 SITE_FILE = "/etc/goosefs/goosefs-site.properties"
 NEEDS_PYTHON_3_11 = pytest.mark.skipif(sys.version_info < (3, 11), reason="goosefs-io needs Python 3.11")
 
 
 @pytest.fixture(scope="session")
 def packages(tmp_path_factory):
-    """Maps the suffix of each package to its path.
-
-    $GOOSEFS_TEST_PACKAGES names the output directory of `./x package`. Without it, the binary under test is packaged.
-    """
-    if directory := os.environ.get("GOOSEFS_TEST_PACKAGES"):
-        paths = list((CHECKOUT / directory).glob("goosefs[-_]*"))
-        assert len({path.suffix for path in paths}) == len(paths) > 0, f"{directory} must hold one version's packages"
-        return {path.suffix: path for path in paths}
-    command = [TARGET / "debug/xtask", "package", "--out", tmp_path_factory.mktemp("packages")]
-    command += ["--binary", prepare("static-binary"), "--wheel", prepare("wheel")]
-    printed = subprocess.check_output(command, cwd=CHECKOUT, text=True, umask=0o077)
-    return {path.suffix: path for path in map(pathlib.Path, printed.splitlines())}
+    return built_packages(tmp_path_factory.mktemp("packages"))
 
 
 @pytest.fixture
@@ -93,6 +82,12 @@ def test_every_example_in_the_site_file_is_a_valid_setting(host, packages):
     host.run(rf"sed -i 's/^#\([a-z]\)/\1/' {SITE_FILE}")
     assert host.run("goosefs getConf goosefs.worker.hostname", "goosefs") == "w1"
     assert host.run("goosefs getConf 2>&1 >/dev/null", "goosefs") == ""
+
+
+def test_the_chart_archive_renders_like_its_source(packages):
+    archived = helm(EVERYTHING, "template", chart=packages[".tgz"])
+    assert archived.returncode == 0, archived.stderr
+    assert archived.stdout == helm(EVERYTHING, "template").stdout
 
 
 def test_cargo_install_builds_a_binary_that_serves_a_file(host, repository):

@@ -10,10 +10,9 @@ from bench import harness
 from bench.harness import Figure, Run
 from kubernetes.csi_workload import Pod, inline
 from kubernetes.release import Release
-from kubernetes.rig import WAIT_SECONDS, started
-from launcher import eventually
+from kubernetes.rig import started
 
-INSTALL_SECONDS_MAX = 60
+INSTALL_SECONDS_MAX = 45
 HOST_SHARE_MIN = 0.9
 FILE_MIB = 1024
 PASSES = 8
@@ -29,9 +28,10 @@ def install(run: Run) -> Iterator[Figure]:
             (release.store / "file").write_text("data")
             release.token_secret("alice", "alice")
             with Pod(release, inline(release, "alice", mountOptions="direct_io")) as pod:
-                assert pod.sh("cat file file") == "datadata"
+                assert pod.sh("cat file") == "data"
+                release.wait_until_cached("/data/file")
+                assert pod.sh("cat file") == "data"
                 seconds.append(time.perf_counter() - start)
-                wait_until_cached(release)
     yield Figure(
         "`helm install` to the first cached read in a pod",
         f"{statistics.median(seconds):.0f} s ({min(seconds):.0f} to {max(seconds):.0f})",
@@ -62,7 +62,7 @@ def warm_read(run: Run) -> Iterator[Figure]:
     shells: list[Callable[[str], str]] = [pod.sh, on_node]
     for shell in shells:
         shell("cat file >/dev/null")
-    wait_until_cached(release)
+    release.wait_until_cached("/data/file")
     pairs = [[mib_per_second(shell) for shell in shells] for _ in range(run.rounds)]
     in_pod, on_host = (statistics.median(rates) for rates in zip(*pairs, strict=True))
     yield Figure(
@@ -75,10 +75,6 @@ def warm_read(run: Run) -> Iterator[Figure]:
 
 def not_run(run: Run) -> Iterator[Figure]:
     yield Figure("Kubernetes", "not run: it needs root, Debian and micromamba")
-
-
-def wait_until_cached(release: Release) -> None:
-    eventually(lambda: "100%" in release.goosefs("fs", "ls", "/data/file"), WAIT_SECONDS, "the file to be cached")
 
 
 def mount_on_node(run: Run, release: Release) -> Path:

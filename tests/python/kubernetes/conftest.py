@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+from kubernetes import packaged
 from kubernetes.release import Release
 from kubernetes.rig import started
 from prerequisites import prepare
@@ -14,6 +15,12 @@ def rig():
     os.environ["GOOSEFS_TEST_RIG"] = prepare("kubernetes")
     with started() as rig:
         yield rig
+
+
+@pytest.fixture(scope="package")
+def packaged_chart(rig, tmp_path_factory):
+    """Also loads `packaged.IMAGE`."""
+    return packaged.load(rig, tmp_path_factory.mktemp("packaged"))
 
 
 @pytest.fixture(scope="module")

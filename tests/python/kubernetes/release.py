@@ -28,6 +28,7 @@ class Site:
         self.rig = rig
         self.name = self.namespace = name or f"goosefs-{uuid.uuid4().hex[:6]}"
         self.directory = rig.directory / "state/releases" / self.name
+        self.master_nodes = [NODE] * 3
 
     def __enter__(self) -> "Site":
         self.rig.kubectl("create", "namespace", self.namespace)
@@ -107,6 +108,17 @@ class Site:
 
         eventually(is_logged, WAIT_SECONDS, f"{text!r} in the log of {pod}")
 
+    def hook_log(self, component: str) -> str:
+        selector = f"--selector=app.kubernetes.io/component={component}"
+        return self.kubectl("logs", selector, "--all-containers", "--tail=-1")
+
+    def permissions(self, path: str) -> list[str]:
+        """Returns a directory's mode, owner and group."""
+        return self.goosefs("fs", "ls", "-d", path).split()[:3]
+
+    def wait_until_cached(self, path: str) -> None:
+        eventually(lambda: "100%" in self.goosefs("fs", "ls", path), WAIT_SECONDS, f"{path} to be cached")
+
     def secret(self, name: str, data: Mapping[str, str]) -> None:
         self.apply({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data})
 
@@ -136,7 +148,7 @@ class Site:
 
     def _persistent_volume(self, ordinal: int) -> Values:
         self.empty_volume(ordinal)
-        node = {"key": "kubernetes.io/hostname", "operator": "In", "values": [NODE]}
+        node = {"key": "kubernetes.io/hostname", "operator": "In", "values": [self.master_nodes[ordinal]]}
         spec = {
             "capacity": {"storage": "20Gi"},
             "accessModes": ["ReadWriteOnce"],
@@ -151,8 +163,9 @@ class Site:
 class Release(Site):
     """A secured master and worker, unless `values` differ. Alice owns /data, whose store is the directory `store`."""
 
-    def __init__(self, rig: Rig, values: Values | None = None, csi: bool = False) -> None:
+    def __init__(self, rig: Rig, values: Values | None = None, csi: bool = False, chart: Path = CHART) -> None:
         super().__init__(rig)
+        self.chart = chart
         self.store = self.directory / "store"
         self.driver = f"{self.name}.csi.goosefs.io"
         repository, tag = rig.goosefs_image().split(":")
@@ -184,7 +197,13 @@ class Release(Site):
     def upgrade(self, values: Values | None = None, wait: bool = True) -> None:
         """Installs or upgrades the chart. If that succeeds, `values` also apply to later upgrades."""
         wanted = merged(self.values, values or {})
-        self.helm("upgrade", CHART, "--install", "--values=-", *["--wait"] * wait, stdin=json.dumps(wanted))
+        self.helm("upgrade", self.chart, "--install", "--values=-", *["--wait"] * wait, stdin=json.dumps(wanted))
         self.values = wanted
         if wait:
             self.wait_ready()
+
+    def rollback(self) -> None:
+        """Returns to the previous revision and its values."""
+        self.helm("rollback", "--wait")
+        self.values = json.loads(self.rig.helm("get", "values", self.name, "-n", self.namespace, "--output=json"))
+        self.wait_ready()

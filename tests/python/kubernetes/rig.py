@@ -20,8 +20,10 @@ WAIT_SECONDS = 600
 
 
 def build_image(*arguments: object) -> None:
-    """Builds the image of the binary under test."""
-    subprocess.run([REPOSITORY / "x", "image", *map(str, arguments)], check=True, stdout=subprocess.DEVNULL)
+    """Builds the image of the binary under test, without the JAR and the wheel."""
+    subprocess.run(
+        [REPOSITORY / "x", "image", "--no-clients", *map(str, arguments)], check=True, stdout=subprocess.DEVNULL
+    )
 
 
 class CommandFailed(AssertionError):

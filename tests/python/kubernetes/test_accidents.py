@@ -19,7 +19,7 @@ def assert_intact(release):
 def assert_refused(release, values, cause):
     with pytest.raises(CommandFailed):
         release.upgrade(values)
-    assert cause in release.kubectl("logs", "--all-containers", f"job/{release.name}-credentials")
+    assert cause in release.hook_log("credentials")
 
 
 def test_emptied_volumes_rejoin_and_never_form_a_new_cluster(rig):

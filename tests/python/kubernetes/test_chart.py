@@ -37,9 +37,9 @@ UNSECURED = EVERYTHING | {"security": {"enabled": False}, "csi": {"enabled": Fal
 each_configuration = pytest.mark.parametrize("values", [{}, EVERYTHING, UNSECURED], ids=["default", "all", "unsecured"])
 
 
-def helm(values, *arguments):
+def helm(values, *arguments, chart=CHART):
     program = prepare("helm")
-    command = [program, *arguments, CHART, "--values=-", "--kube-version=1.34.0", f"--kubeconfig={os.devnull}"]
+    command = [program, *arguments, chart, "--values=-", "--kube-version=1.34.0", f"--kubeconfig={os.devnull}"]
     return subprocess.run(command, input=json.dumps(values), capture_output=True, text=True)
 
 
@@ -105,7 +105,7 @@ def test_only_masters_and_controllers_get_privileged_credentials(everything):
 
 def test_every_pod_gets_the_pull_secrets_tolerations_and_resources(everything):
     specs = dict(pod_specs(everything))
-    assert len(specs) == 11
+    assert len(specs) == 12
     for name, spec in specs.items():
         assert spec["imagePullSecrets"] == [{"name": "registry"}] and spec["tolerations"], name
         for container in spec["containers"] + spec.get("initContainers", []):
@@ -129,7 +129,8 @@ def test_a_new_version_changes_no_immutable_field(everything):
 
 def test_the_binary_understands_every_site_file(everything, tmp_path):
     shown = {}
-    for name in [name for kind, name in everything if kind == "ConfigMap"]:
+    others = {"goosefs-installed", "goosefs-namespaces"}
+    for name in {name for kind, name in everything if kind == "ConfigMap"} - others:
         (tmp_path / name).write_text(everything["ConfigMap", name]["data"]["goosefs-site.properties"])
         environment = clean_environment() | {"GOOSEFS_CONFIG_FILE": str(tmp_path / name)}
         done = subprocess.run([os.environ["GOOSEFS_BIN"], "getConf"], env=environment, capture_output=True, text=True)
@@ -169,6 +170,7 @@ def test_empty_lists_of_peers_admit_only_the_release():
         ({"worker": {"pools": [{"name": "a"}, {"name": "a"}]}}, "two pools named a"),
         ({"namespaces": {"lake": {"uri": "s3://lake", "mode": 0o750}}}, "mode"),
         ({"namespaces": {"lake": {"uri": "/tmp/not-shared"}}}, "uri"),
+        ({"namespaces": {"lake": {"uri": "s3://lake", "load": ["../other"]}}}, "load"),
         ({"storeVolumes": {"root": {"emptyDir": {}}}}, "storeVolumes.root"),
         ({"master": {"properties": {"goosefs.master.journal.folder": "/tmp/journal"}}}, "journal.folder"),
         ({"properties": {"goosefs.a": "1\ngoosefs.security.tls.mode=off"}}, "goosefs.a"),

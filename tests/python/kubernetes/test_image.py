@@ -29,7 +29,9 @@ def test_the_image_is_self_contained_and_matches_the_containerfile(rig, tmp_path
     assert lines[-3:] == [f"ENV {path}", f"USER {user}", f"ENTRYPOINT {json.dumps(process['args'])}"]
 
 
-@pytest.mark.parametrize("arguments", [["--tag", 'a"b:1'], ["--tag", "untagged"], ["--out"], ["--out", "."], ["-x"]])
+@pytest.mark.parametrize(
+    "arguments", [["--tag", 'a"b:1'], ["--tag", "untagged"], ["--out"], ["--out", "."], ["-x"], ["--jar", "."]]
+)
 def test_a_bad_argument_is_named(arguments):
     done = subprocess.run([REPOSITORY / "x", "image", *arguments], capture_output=True, text=True)
     assert done.returncode == 1 and arguments[0] in done.stderr

@@ -1,22 +1,18 @@
 """The chart's default values, and the commands of docs/kubernetes.md over MinIO."""
 
 import hashlib
-import os
 import re
-import sys
 
 import pytest
 import yaml
 
-from kubernetes import csi_tools
+from kubernetes import csi_tools, minio
 from kubernetes.release import Site
-from kubernetes.rig import CHART, NODE_IP, REPOSITORY, WAIT_SECONDS
-from launcher import eventually
+from kubernetes.rig import CHART, REPOSITORY
 from stores.s3 import ACCESS_KEY, SECRET_KEY
 
 pytestmark = pytest.mark.full
 
-ENDPOINT = f"http://{NODE_IP}:9000"
 SAMPLE = "a training sample"
 
 
@@ -31,20 +27,8 @@ def default_images(rig):
 
 @pytest.fixture
 def bucket(rig, tmp_path):
-    minio = os.environ.get("GOOSEFS_TEST_MINIO") or pytest.skip("MinIO is not installed")
-    variables = [f"MINIO_ROOT_USER={ACCESS_KEY}", f"MINIO_ROOT_PASSWORD={SECRET_KEY}"]
-    variables += ["MINIO_UPDATE=off", "MINIO_BROWSER=off", "MINIO_CALLHOME_ENABLE=off"]
-    command = ["env", *variables, minio, "server", "--address", f"{NODE_IP}:9000", tmp_path / "minio"]
-    with rig.background(tmp_path / "minio.log", *command):
-        probe = ["curl", "--silent", "--write-out", "%{http_code}", f"{ENDPOINT}/minio/health/cluster"]
-        eventually(lambda: rig.run(*probe, check=False) == "200", WAIT_SECONDS, "MinIO to start")
-        fill = f"""
-from stores.s3 import s3_client
-client = s3_client({ENDPOINT!r})
-client.create_bucket(Bucket="lake")
-client.put_object(Bucket="lake", Key="datasets/train/sample", Body={SAMPLE!r})
-"""
-        rig.run("env", "PYTHONPATH=tests/python", "AWS_EC2_METADATA_DISABLED=true", sys.executable, "-c", fill)
+    with minio.serving(rig, tmp_path):
+        minio.create_bucket(rig, "lake", {"datasets/train/sample": SAMPLE})
         yield "lake"
 
 
@@ -65,7 +49,7 @@ def test_the_commands_of_the_manual(rig, bucket, tmp_path):
     (tmp_path / "packaging").symlink_to(REPOSITORY / "packaging")
 
     def run(block):
-        variables = ["IMAGE=localhost/goosefs", f"BUCKET={bucket}", f"ENDPOINT={ENDPOINT}"]
+        variables = ["IMAGE=localhost/goosefs", f"BUCKET={bucket}", f"ENDPOINT={minio.ENDPOINT}"]
         return rig.run("env", f"--chdir={tmp_path}", *variables, "bash", "-euo", "pipefail", "-c", block)
 
     with Site(rig, "goosefs") as site:

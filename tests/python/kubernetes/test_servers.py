@@ -129,7 +129,7 @@ def test_the_cron_job_renews_a_certificate_and_the_server_loads_it(release):
 def test_a_changed_uri_fails_the_upgrade_instead_of_being_ignored(release):
     with pytest.raises(CommandFailed):
         release.upgrade({"namespaces": {"data": {"uri": "/mnt/data/other"}}})
-    assert "cannot change" in release.kubectl("logs", f"job/{release.name}-namespaces")
+    assert "cannot change" in release.hook_log("await-namespaces")
 
 
 class SuppliedCertificates(Release):
