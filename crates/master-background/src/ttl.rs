@@ -12,12 +12,14 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use types::{GfsPath, InodeId, MountId, Principal};
+use types::{GfsPath, InodeId, MountId, Principal, UnixMs};
 
 /// Maximum number of files of one store that are expired concurrently.
 const CONCURRENCY: usize = 32;
 /// A new leader runs its first check within this time, so that frequent restarts do not postpone expiry forever.
 const FIRST_CHECK: Duration = Duration::from_secs(300);
+/// `doctor` warns when deletions are this much later than the clock suggests.
+const DELAY_REPORTED_MS: u64 = 3_600_000;
 
 type RootsByMount = BTreeMap<MountId, Vec<InodeId>>;
 
@@ -82,14 +84,19 @@ async fn check_all(fs: &FileSystem, progress: &Progress) -> Result<(), Error> {
 async fn find_roots(fs: &FileSystem) -> Result<RootsByMount, Error> {
     let mut roots = RootsByMount::new();
     let mut last = InodeId(0);
+    let mut longest_deletion_ms: Option<u64> = None;
     loop {
         let rules = fs.handle.read(|read| meta::ttl_rules(read, last, ENTRIES_PER_STEP)).await?;
         if rules.is_empty() {
+            check_clock(fs, longest_deletion_ms).await?;
             return Ok(roots);
         }
         let mut removed = Vec::new();
-        for (inode, _) in rules {
+        for (inode, rule) in rules {
             last = inode;
+            if rule.ttl.action == TtlAction::Delete {
+                longest_deletion_ms = longest_deletion_ms.max(Some(rule.ttl.lifetime_ms));
+            }
             match fs.handle.read(|read| meta::by_inode(read, inode)).await? {
                 Some(root) => roots.entry(root.spot.mount).or_default().push(inode),
                 None => removed.push(inode),
@@ -102,6 +109,17 @@ async fn find_roots(fs: &FileSystem) -> Result<RootsByMount, Error> {
     }
 }
 
+/// Journals the time if any rule deletes, and publishes whether clock jumps delay the longest such rule.
+async fn check_clock(fs: &FileSystem, longest_deletion_ms: Option<u64>) -> Result<(), Error> {
+    let mut delay_ms = 0;
+    if let Some(lifetime_ms) = longest_deletion_ms {
+        fs.journal_time().await?;
+        delay_ms = fs.deletion_time(lifetime_ms).await?.0.abs_diff(fs.shared().clock.unix().0);
+    }
+    fs.shared().fitness.lock().delays_ttls = delay_ms >= DELAY_REPORTED_MS;
+    Ok(())
+}
+
 async fn check_rules(fs: &FileSystem, roots: Vec<InodeId>) -> Result<(), Error> {
     let sync_points = fs.handle.read(meta::sync_points).await?;
     for inode in roots {
@@ -110,7 +128,13 @@ async fn check_rules(fs: &FileSystem, roots: Vec<InodeId>) -> Result<(), Error> 
             && let Some(root) = fs.handle.read(|read| meta::by_inode(read, inode)).await?
             && !fs.handle.read(|read| meta::is_ttl_suspended(read, inode)).await?
         {
-            Check { fs, rule, mount: root.spot.mount, sync_points: &sync_points }.run(root.spot).await?;
+            let now = match rule.ttl.action {
+                // Loaded files have the store's times, which this clock would misjudge.
+                TtlAction::Delete if ufs::clock_problem().is_some() => continue,
+                TtlAction::Delete => fs.deletion_time(rule.ttl.lifetime_ms).await?,
+                TtlAction::Free | TtlAction::DeleteOnlyGoosefs => fs.shared().clock.unix(),
+            };
+            Check { fs, rule, now, mount: root.spot.mount, sync_points: &sync_points }.run(root.spot).await?;
         }
         yield_now().await;
     }
@@ -121,6 +145,7 @@ async fn check_rules(fs: &FileSystem, roots: Vec<InodeId>) -> Result<(), Error> 
 struct Check<'a> {
     fs: &'a FileSystem,
     rule: TtlRule,
+    now: UnixMs,
     mount: MountId,
     sync_points: &'a [SyncPoint],
 }
@@ -158,7 +183,7 @@ impl Check<'_> {
     }
 
     fn is_due(&self, inode: &Inode) -> bool {
-        self.rule.ttl.is_due(inode, self.fs.shared().clock.unix())
+        self.rule.ttl.is_due(inode, self.now)
     }
 
     /// Applies the action if it is due.

@@ -6,7 +6,7 @@ use master_shared::staging::{is_expired, owns_upload};
 use meta::{Caller, Inode, NativeOp, Op, Remove, SystemDirectory};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use types::{Monotonic, Name};
+use types::{Monotonic, Name, UnixMs};
 
 /// Number of entries of each directory that one round examines.
 const PAGE_ENTRIES: usize = 2_000;
@@ -41,8 +41,9 @@ impl Core {
                 && !is_held
                 && !(ends_chain && shared.streams.lock().is_live(inode.origin(), now.mono))
         });
+        let Some(time) = self.staging_time(now) else { return };
         for (name, inode) in self.next_page(SystemDirectory::Staging) {
-            if is_expired(&inode, now.unix, self.shared.config.staging_lifetime) && !owns_upload(&inode) {
+            if is_expired(&inode, time, self.shared.config.staging_lifetime) && !owns_upload(&inode) {
                 let path = SystemDirectory::Staging.path().child(&name);
                 self.queue_internal(
                     now,
@@ -51,6 +52,15 @@ impl Core {
                 );
             }
         }
+    }
+
+    /// Returns the time by which staged files expire. It leaves out clock jumps, also those since the last entry.
+    fn staging_time(&self, now: Now) -> Option<UnixMs> {
+        let counters = self.namespace.counters();
+        let lifetime_ms = u64::try_from(self.shared.config.staging_lifetime.as_millis()).ok()?;
+        let journaled = meta::deletion_time(&self.shared.state.latest(), counters, lifetime_ms).ok()?;
+        let idle_ms = self.stamper.age(now).0.saturating_sub(counters.age.0);
+        Some(UnixMs(journaled.0.saturating_add_unsigned(idle_ms)).min(now.unix))
     }
 
     /// Renews the origin of each open generation that an append has extended. This keeps the last generation of its

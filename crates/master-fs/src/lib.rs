@@ -6,6 +6,7 @@
 mod attributes;
 pub mod broken_writes;
 pub mod capabilities;
+mod clock;
 mod cursor;
 mod forget;
 mod free;

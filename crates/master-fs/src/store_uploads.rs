@@ -196,8 +196,14 @@ async fn expire_all(fs: &FileSystem) -> Result<(), Error> {
         let page = fs.staged_page(after.as_ref()).await?;
         let Some((last, _)) = page.last() else { return Ok(()) };
         after = Some(last.clone());
+        let lifetime = shared.config.staging_lifetime;
+        if !page.iter().any(|(_, inode)| owns_upload(inode) && is_expired(inode, shared.clock.unix(), lifetime)) {
+            continue;
+        }
+        fs.journal_time().await?;
+        let now = fs.deletion_time(u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX)).await?;
         for (name, inode) in page {
-            if !owns_upload(&inode) || !is_expired(&inode, shared.clock.unix(), shared.config.staging_lifetime) {
+            if !owns_upload(&inode) || !is_expired(&inode, now, lifetime) {
                 continue;
             }
             if let Some(upload) = fs.unseal_upload(&inode) {

@@ -20,6 +20,8 @@ pub struct Fitness {
     pub metastore_behind_since: Option<Monotonic>,
     /// On a leader: the members, including itself, whose wall clocks disagree with the majority.
     pub wrong_clocks: Vec<MemberId>,
+    /// On a leader: whether a jump of the wall time delays the TTL rules that delete.
+    pub delays_ttls: bool,
     /// A store whose call has failed or was slow, and which has not been probed since.
     pub suspected_store: Option<MountId>,
     /// On a standby: the store that the leader cannot reach.

@@ -1,7 +1,7 @@
 //! The features that journal entries need, and the level at which each becomes available.
 
 use crate::entry::{
-    FIRST_FEATURE_LEVEL, LEVEL_BATCHES, LEVEL_CACHE_RULES, LEVEL_CREDENTIALS, LEVEL_EXPIRY, LEVEL_FRESHNESS,
+    FIRST_FEATURE_LEVEL, LEVEL_BATCHES, LEVEL_CACHE_RULES, LEVEL_CORRECTED_CLOCK, LEVEL_CREDENTIALS, LEVEL_EXPIRY, LEVEL_FRESHNESS,
     LEVEL_JOBS, LEVEL_LOADED_HEADERS, LEVEL_NATIVE, LEVEL_OBJECTS, LEVEL_OPEN_FILES, LEVEL_PINS, LEVEL_REASONS,
     LEVEL_REPAIRS, LEVEL_SESSIONS, LEVEL_STORES, LEVEL_TABLES, LEVEL_TEAMS, LEVEL_UFS_SAFETY, LEVEL_USAGE,
     LEVEL_WORKERS,
@@ -44,6 +44,7 @@ impl Feature {
     pub const MORE_STORES: Feature = Feature::new(LEVEL_STORES, "Azure, GCS and OSS stores");
     pub const PATCHES: Feature = Feature::new(LEVEL_OPEN_FILES, "merges of changes in place");
     pub const FENCES: Feature = Feature::new(LEVEL_OPEN_FILES, "locks that outlast their session");
+    pub const CLOCK_JUMPS: Feature = Feature::new(LEVEL_CORRECTED_CLOCK, "records of clock jumps");
     pub const TABLES: Feature = Feature::new(LEVEL_TABLES, "attached databases and followed tables");
 
     const fn new(level: u32, name: &'static str) -> Feature {

@@ -14,6 +14,7 @@ mod appends;
 mod audit;
 mod backup_name;
 mod capabilities;
+mod clock;
 mod commits;
 mod compat;
 mod credentials;
@@ -77,6 +78,7 @@ pub use audit::inject;
 pub use audit::{Audit, Fault, Place};
 pub use backup_name::{BACKUP_MODE, is_backup_name};
 pub use capabilities::{RecordCapabilities, StoreCapabilities};
+pub use clock::deletion_time;
 pub use commits::commit_operation;
 pub use credentials::{
     CredentialOp, Delegation, Revocable, RevokedCertificate, Token, TokenId, revoked_certificate, revoked_certificates,

@@ -2,10 +2,7 @@
 
 use crate::audit::{Fault, repair::repair};
 use crate::effect::{Applied, Done};
-use crate::entry::{
-    Batch, Entry, FIRST_FEATURE_LEVEL, Ids, LEVEL_BATCHES, LEVEL_CORRECTED_CLOCK, MAX_BATCH_ITEMS, MAX_FEATURE_LEVEL,
-    Op,
-};
+use crate::entry::{Batch, Entry, FIRST_FEATURE_LEVEL, Ids, LEVEL_BATCHES, MAX_BATCH_ITEMS, MAX_FEATURE_LEVEL, Op};
 use crate::index::Index;
 use crate::key::StateKey;
 use crate::op;
@@ -24,10 +21,6 @@ use types::{
     AgeMs, ClusterId, ContainerId, ErrorKind, Incarnation, InodeId, IntentId, LogIndex, MountId, OperationId, UnixMs,
     UserTable, WorkerId,
 };
-
-/// The wall time waits for a clock that is at most this far behind, so that the skew between two leaders does not
-/// reorder modification times.
-const MAX_CLOCK_STALL_MS: u64 = 2_000;
 
 /// The result of repairing one fault.
 pub type RepairOutcome = Result<(), Reject>;
@@ -69,7 +62,7 @@ impl Namespace {
 
     /// Applies entries in order, so that each sees the changes of the earlier ones. `read` is the state before the
     /// first entry, and the caller must commit the changes before it applies more. A rejected entry changes only the
-    /// counters.
+    /// counters and the record of clock jumps.
     ///
     /// Returns the changes to commit, in key order with at most one per key, and the outcome of each entry. After a
     /// database error this value is unusable, and the member must stop.
@@ -100,10 +93,7 @@ impl Namespace {
         );
         let counters = &mut self.counters;
         counters.applied = log_index;
-        let is_corrected =
-            counters.rules >= LEVEL_CORRECTED_CLOCK && counters.wall.0.abs_diff(entry.wall.0) > MAX_CLOCK_STALL_MS;
-        counters.wall = if is_corrected { entry.wall } else { counters.wall.max(entry.wall) };
-        counters.age = counters.age.max(entry.age);
+        crate::clock::advance(txn, counters, entry)?;
         let reserved = u64::from(entry.ids.count);
         if reserved > 0 {
             counters.next_inode = counters.next_inode.max(InodeId(entry.ids.inode.0 + reserved));

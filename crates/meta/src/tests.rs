@@ -3,8 +3,8 @@
 mod acls;
 mod audit;
 mod batches;
-pub(crate) mod clock;
-mod credentials;
+mod clock;
+pub(crate) mod credentials;
 mod expiry;
 mod fake_store;
 mod files;

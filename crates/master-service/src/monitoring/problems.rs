@@ -33,6 +33,10 @@ pub fn of_master(services: &Services) -> Vec<ServerProblem> {
         let text = "block locations disagreed with the metadata and were corrected; report this as a bug";
         problems.push(problem(ProblemKind::LocationDrift, text.to_owned()));
     }
+    if shared.leads() && shared.fitness.lock().delays_ttls {
+        let text = "TTL deletions are delayed, because the clock has jumped or the cluster was down; check the clock";
+        problems.push(problem(ProblemKind::Unknown, text.to_owned()));
+    }
     // The kinds are part of the client's API, which cannot gain variants.
     problems.extend(ufs::clock_problem().map(|text| problem(ProblemKind::Unknown, text)));
     problems

@@ -87,6 +87,7 @@ state_keys! {
     Limits b"limits" TEAMS;
     /// Followed by the intent id.
     Fence b"fence/" FENCES;
+    ClockJumps b"clock-jumps" CLOCK_JUMPS;
     Warehouse b"warehouse" TABLES;
 }
 

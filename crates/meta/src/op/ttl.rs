@@ -1,5 +1,6 @@
 //! Sets TTL rules and removes expired files.
 
+use crate::clock::deletion_time;
 use crate::entry::Remove;
 use crate::op::{NOTHING, remove};
 use crate::read::pins;
@@ -59,9 +60,13 @@ fn remove_expired(step: &mut Step<'_, '_>, container: ContainerId) -> Outcome {
         return Err(stale().into());
     }
     let target = resolved.last();
+    let now = match ttl.action {
+        TtlAction::Delete => deletion_time(step.read(), step.counters, ttl.lifetime_ms)?,
+        TtlAction::Free | TtlAction::DeleteOnlyGoosefs => step.wall,
+    };
     let is_due = ttl.removes(step.read(), &target.inode)?
         && owner.user == step.caller.user
-        && ttl.is_due(&target.inode, step.wall);
+        && ttl.is_due(&target.inode, now);
     // Dropping only the metadata would let the name return with a new inode id, and without its locks.
     let would_lose_locks = ttl.action != TtlAction::Delete && step.is_locked(target.inode.id)?;
     if !is_due || would_lose_locks || pins(step.read())?.covers(step.read(), target.inode.id)? {
@@ -69,5 +74,5 @@ fn remove_expired(step: &mut Step<'_, '_>, container: ContainerId) -> Outcome {
     }
     // Only a recursive delete has a scope. The path is a file, so nothing else is affected.
     let op = Remove { path: target.path.clone(), recursive: true, goosefs_only: ttl.action != TtlAction::Delete };
-    remove::apply(step, &op, DeleteScope::NotModifiedAfter(ttl.cutoff(step.wall)))
+    remove::apply(step, &op, DeleteScope::NotModifiedAfter(ttl.cutoff(now)))
 }

@@ -129,6 +129,7 @@ fn state_members(key: StateKey) -> BTreeSet<String> {
         StateKey::Fence => members::<fence::Fence>(),
         StateKey::Pinners => members::<Pinners>(),
         StateKey::Limits => members::<Limits>(),
+        StateKey::ClockJumps => members::<crate::clock::ClockJumps>(),
         StateKey::Warehouse => members::<Warehouse>(),
         StateKey::WorkerOrders => members::<WorkerOrders>(),
         StateKey::Users => members::<types::UserTable>(),
