@@ -149,7 +149,7 @@ impl Core {
 }
 
 fn creates_name(op: &Op) -> bool {
-    matches!(op, Op::CreateFile(_) | Op::CreateDirectory(_) | Op::Rename(_))
+    matches!(op, Op::CreateFile(_) | Op::CreateOfficialFile(_) | Op::CreateDirectory(_) | Op::Rename(_))
         || matches!(op, Op::Native(NativeOp::Begin(_) | NativeOp::Replace(_) | NativeOp::Symlink { .. }))
         || matches!(op, Op::Native(NativeOp::BeginWith(..) | NativeOp::CreateDirectoryWith(..)))
 }

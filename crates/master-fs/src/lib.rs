@@ -118,7 +118,7 @@ impl FileSystem {
             Op::CreateDirectory(op) | Op::Native(meta::NativeOp::CreateDirectoryWith(op, _)) => {
                 MutationKind::of_directory(op)
             }
-            Op::CreateFile(op) => MutationKind::of_file(op),
+            Op::CreateFile(op) | Op::CreateOfficialFile(op) => MutationKind::of_file(op),
             _ => MutationKind::CREATE,
         };
         self.submit_for(kind, principal, operation, path, op).await

@@ -169,8 +169,7 @@ impl FileSystemMasterClientService for Services {
     }
 
     async fn create_file(&self, request: Request<CreateFilePRequest>) -> RpcResult<CreateFilePResponse> {
-        // Only gRPC has this header. Our clients use the native protocol, and remove their failed files themselves.
-        let is_official = request.metadata().contains_key("content-type");
+        let is_grpc = request.metadata().contains_key("content-type");
         let principal = require_principal(&request)?;
         let request = request.into_inner();
         let options = request.options.unwrap_or_default();
@@ -179,20 +178,25 @@ impl FileSystemMasterClientService for Services {
         let block_bytes = u64::try_from(block_bytes).ok().filter(|bytes| *bytes > 0).ok_or_else(|| {
             Error::Invalid(format!("block size {block_bytes} is not positive; pass for example {DEFAULT_BLOCK_BYTES}"))
         })?;
-        let op = Op::CreateFile(CreateFile {
+        let create = CreateFile {
             path: path.clone(),
             block_bytes,
             recursive: options.recursive.unwrap_or(false),
             mode: wire_mode(options.mode.as_ref(), FILE_MODE)?,
             write_type: convert::write_type::from_wire(options.write_type).map_err(Error::from)?,
-        });
+        };
+        // Official clients always send the wait time. Ours send it only for ASYNC_THROUGH, and prefer their own protocol.
+        let is_async = create.write_type == Some(types::WriteType::AsyncThrough);
+        let is_official = options.persistence_wait_time.is_some() && (is_grpc || !is_async);
+        let is_marked = is_official && self.shared().feature_level() >= meta::Feature::OFFICIAL_FILES.level;
+        let op = if is_marked { Op::CreateOfficialFile(create) } else { Op::CreateFile(create) };
         let operation = operation(options.common_options.as_ref())?;
         let done = self.submit_new(&principal, operation, &path, op).await?;
         let Done::Inode(inode) = done else { return Err(unexpected("create", &done)) };
         let status = self.status_of(&principal, &path, inode).await?;
         let shared = self.shared();
-        if is_official && status.spot.inode.file().is_some_and(|file| !file.complete) {
-            shared.streams.lock().official.record_creation(status.spot.inode.container, shared.clock.monotonic());
+        if is_official {
+            master_fs::broken_writes::watch(shared, &status.spot.inode);
         }
         let info = file_info(shared, &status);
         Ok(Response::new(CreateFilePResponse { file_info: Some(info) }))

@@ -2,7 +2,7 @@
 
 mod official;
 
-pub use official::{OfficialWrites, StreamKind, WriteActivity};
+pub use official::{OfficialWrites, StreamKind};
 
 use hashbrown::HashMap;
 use std::time::Duration;

@@ -76,7 +76,8 @@ pub const LEVEL_TEAMS: u32 = 18;
 pub const LEVEL_STORES: u32 = 19;
 /// From this level, changes in place from several hosts are merged, and a lock waits for the drafts of its last holder.
 pub const LEVEL_OPEN_FILES: u32 = 20;
-/// From this level, the namespace's wall time follows a clock that is set back.
+/// From this level, the namespace's wall time follows a clock that is set back, and the incomplete files of official
+/// clients are marked.
 pub const LEVEL_CORRECTED_CLOCK: u32 = 21;
 /// From this level, databases can be attached and tables followed.
 pub const LEVEL_TABLES: u32 = 23;
@@ -168,6 +169,8 @@ pub enum Op {
     User(crate::UserOp),
     RecordCapabilities(crate::RecordCapabilities),
     Table(Box<crate::TableOp>),
+    /// A [`CreateFile`] of an official client, which leaves the file behind if the write fails.
+    CreateOfficialFile(CreateFile),
 }
 
 /// Reports the result of one step of a rename or delete. Returns `Done::Pending` while the operation continues. Ids: 1

@@ -45,6 +45,7 @@ impl Feature {
     pub const PATCHES: Feature = Feature::new(LEVEL_OPEN_FILES, "merges of changes in place");
     pub const FENCES: Feature = Feature::new(LEVEL_OPEN_FILES, "locks that outlast their session");
     pub const CLOCK_JUMPS: Feature = Feature::new(LEVEL_CORRECTED_CLOCK, "records of clock jumps");
+    pub const OFFICIAL_FILES: Feature = Feature::new(LEVEL_CORRECTED_CLOCK, "marks on official clients' files");
     pub const TABLES: Feature = Feature::new(LEVEL_TABLES, "attached databases and followed tables");
 
     const fn new(level: u32, name: &'static str) -> Feature {

@@ -123,6 +123,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Op) -> Outcome {
         Op::User(op) => user::apply(step, op),
         Op::RestrictCache(op) => restrict_cache::apply(step, op),
         Op::RecordCapabilities(op) => crate::capabilities::apply(step, op),
+        Op::CreateOfficialFile(op) => create_file::apply_official(step, op),
         Op::Table(op) => table::apply(step, op),
         Op::SetLimits(op) => set_limits::apply(step, op),
         Op::ShareCache(op) => share_cache::apply(step, op),

@@ -344,6 +344,11 @@ fn start_after(after: Option<u64>) -> Bytes {
     after.map_or_else(Bytes::new, |id| crate::txn::after(&id.to_be_bytes()))
 }
 
+/// Returns whether an incomplete file was created by [`crate::Op::CreateOfficialFile`].
+pub fn is_official_write(read: &dyn Read, opened: AgeMs, container: ContainerId) -> Result<bool, StoreError> {
+    Ok(read.get(Family::Incomplete, &incomplete_key(opened, container))?.is_some_and(|mark| !mark.is_empty()))
+}
+
 /// Returns up to `limit` incomplete files that were opened before `before`, oldest first, starting after `after`.
 pub fn incomplete_before(
     read: &dyn Read,

@@ -26,6 +26,7 @@ def test_writes_that_a_killed_worker_failed_can_be_repeated(start_fleet, write_t
     client = fleet.client()
     writer = client.create_file("/data/open", write_type=write_type)
     writer.write(content(0, 2 * MIB))
+    eventually(lambda: list((fleet.directory / "worker0").rglob("*.data*")), SECONDS, "the block's stream")
     fleet.worker(0).close()
     with pytest.raises(GoosefsError):
         writer.close()
@@ -33,6 +34,11 @@ def test_writes_that_a_killed_worker_failed_can_be_repeated(start_fleet, write_t
         client.write_file("/data/unopened", b"lost", write_type=write_type)
     fleet.start_workers(0)
     client = fleet.client()
+    if write_type == WriteType.MustCache:
+        # Without a stream, this file cannot be told from that of an idle writer.
+        with pytest.raises(AlreadyExists):
+            client.write_file("/data/unopened", b"again", write_type=write_type)
+        fleet.run("fs", "rm", "/data/unopened")
     for path in ["/data/open", "/data/unopened"]:
         client.write_file(path, b"again", write_type=write_type)
         assert client.read_file(path) == b"again"
@@ -50,3 +56,34 @@ def test_the_object_of_a_broken_write_stays_and_becomes_readable(start_fleet, bu
     fleet.start_workers(0)
     eventually(lambda: fleet.attempt("fs", "cat", "/data/file").stdout == "stored", SECONDS, "the object")
     assert bucket.get("file") == b"stored"
+
+
+@pytest.mark.full
+def test_a_new_leader_frees_the_name_of_a_broken_write_and_no_other(start_fleet):
+    fleet = start_fleet(1)
+    client = fleet.client()
+    idle = client.create_file("/data/idle", write_type=WriteType.MustCache)
+    broken = client.create_file("/data/broken", write_type=WriteType.Through)
+    fleet.worker(0).close()
+    with pytest.raises(GoosefsError):
+        broken.close()
+    fleet.start_workers(0)
+    running = fleet.client().create_file("/data/running", write_type=WriteType.Through)
+    fleet.fail_over()
+    client = fleet.client()
+    eventually(lambda: "/data/broken" not in fleet.run("fs", "ls", "/data"), SECONDS, "the removal")
+    for path, writer in {"/data/idle": idle, "/data/running": running}.items():
+        with pytest.raises(AlreadyExists):
+            client.write_file(path, b"second", write_type=WriteType.Through)
+        writer.cancel()
+
+
+@pytest.mark.full
+def test_a_writer_keeps_its_name_while_its_worker_is_silent(start_fleet):
+    fleet = start_fleet(1, {"goosefs.master.worker.timeout": "1h"})
+    client = fleet.client()
+    with client.create_file("/data/file", write_type=WriteType.Through) as writer:
+        with fleet.paused_worker(0), pytest.raises(AlreadyExists):
+            client.create_file("/data/file", write_type=WriteType.MustCache)
+        writer.write(b"first")
+    assert client.read_file("/data/file") == b"first"

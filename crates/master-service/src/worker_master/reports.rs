@@ -127,12 +127,15 @@ impl WorkerService {
                     shared.metrics.workers.add(name, *increment);
                 }
                 self.record_damaged(id, epoch, &heartbeat.damaged)?;
-                if leads {
+                // A worker of an earlier release sends no probes, and does not list its streams either.
+                if leads && heartbeat.store_probes.is_some() {
                     shared.streams.lock().official.record_heartbeat(
                         id,
                         &heartbeat.open_writes,
                         shared.clock.monotonic(),
                     );
+                }
+                if leads {
                     self.ledger.add(&shared, &heartbeat.usage);
                     self.jobs.hot_blocks.report(id, &heartbeat.hot_blocks);
                 }

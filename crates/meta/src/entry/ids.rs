@@ -12,7 +12,7 @@ impl Op {
     pub fn id_count(&self) -> usize {
         match self {
             Op::Format(_) | Op::Sync(_) | Op::CreateMount(_) | Op::Repair(_) | Op::CreatePrivateMount(_) => 1,
-            Op::CreateFile(op) => op.path.depth(),
+            Op::CreateFile(op) | Op::CreateOfficialFile(op) => op.path.depth(),
             Op::CreateDirectory(op) => op.path.depth(),
             Op::LoadPage(op) => op.items.len(),
             Op::LoadPath(op) => op.chain.len(),

@@ -90,6 +90,7 @@ impl Op {
             | Op::CreatePrivateMount(_) => Feature::CREDENTIALS,
             Op::SetLimits(_) => Feature::TEAMS,
             Op::RecordCapabilities(_) => Feature::CAPABILITIES,
+            Op::CreateOfficialFile(_) => Feature::OFFICIAL_FILES,
             Op::Table(_) => Feature::TABLES,
         }
     }

@@ -32,6 +32,7 @@ impl Op {
             Op::Job(op) => job(op),
             Op::Table(op) => table(op),
             Op::CreateFile(_)
+            | Op::CreateOfficialFile(_)
             | Op::CompleteFile(_)
             | Op::CreateDirectory(_)
             | Op::Rename(_)

@@ -3,9 +3,11 @@
 use crate::access::{Creation, Requested};
 use crate::effect::Done;
 use crate::entry::CreateFile;
+use crate::key::incomplete_key;
 use crate::record::{File, Node};
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
+use crate::store::Family;
 use types::{Mode, WriteType};
 
 /// The mode of implicitly created parent directories.
@@ -31,6 +33,14 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CreateFile) -> Outcome {
         step.edit(&created, |inode| drop(inode.xattrs.insert(PERSIST_ON_CLOSE.to_owned(), Vec::new())))?;
     }
     Ok(Done::Inode(created.inode.id))
+}
+
+/// Also marks the file in the index of incomplete files, so that later leaders watch its write.
+pub(crate) fn apply_official(step: &mut Step<'_, '_>, op: &CreateFile) -> Outcome {
+    let done = apply(step, op)?;
+    let container = step.walk(&op.path)?.last().inode.container;
+    step.txn.put_raw(Family::Incomplete, incomplete_key(step.age, container), &[1]);
+    Ok(done)
 }
 
 /// Returns the write type for a client that specifies none. Such a client writes only to the cache, regardless of the

@@ -222,6 +222,13 @@ fn ops() -> Vec<(&'static str, Op)> {
         Op::User(UserOp::Disable("u".into())),
         Op::RecordCapabilities(crate::RecordCapabilities { mount: MountId(1), capabilities: capabilities() }),
         Op::Table(Box::new(crate::TableOp::Detach("d".into()))),
+        Op::CreateOfficialFile(CreateFile {
+            path: path("/a/b"),
+            block_bytes: 67_108_864,
+            recursive: true,
+            mode: Mode::new(0o644),
+            write_type: Some(WriteType::Through),
+        }),
     ];
     ops.into_iter().map(|op| (op_name(&op), op)).collect()
 }
@@ -323,6 +330,7 @@ fn op_name(op: &Op) -> &'static str {
         Op::Worker(_) => "Worker",
         Op::User(_) => "User",
         Op::RecordCapabilities(_) => "RecordCapabilities",
+        Op::CreateOfficialFile(_) => "CreateOfficialFile",
         Op::Table(_) => "Table",
         Op::Credential(_) => "Credential",
         Op::CreatePrivateMount(_) => "CreatePrivateMount",
