@@ -73,6 +73,7 @@ fn workers(shared: &Shared) -> Vec<Sample> {
     }
     let free = total_capacity.saturating_sub(total_used);
     let cut_off = registry.list().filter(|worker| worker.is_cut_off()).count() as u64;
+    let slow = registry.list().filter(|worker| worker.has_slow_disk()).count() as u64;
     let blocked_drains = registry.list().filter_map(problems::drain_obstacle).count() as u64;
     samples.extend([
         Sample::gauge("Cluster.BlockedDrains", "Draining workers that an obstacle holds up", blocked_drains),
@@ -80,6 +81,7 @@ fn workers(shared: &Shared) -> Vec<Sample> {
         Sample::gauge("Cluster.CapacityUsed", "Used space on the live workers, in bytes", total_used),
         Sample::gauge("Cluster.CapacityFree", "Free space on the live workers, in bytes", free),
         Sample::gauge("Cluster.CutOffWorkers", "Workers that cannot reach a store that others reach", cut_off),
+        Sample::gauge("Cluster.SlowWorkers", "Workers with a cache disk that is far slower than others", slow),
         Sample::gauge("Cluster.Workers", "Live workers", registry.live_count() as u64),
         Sample::gauge("Cluster.LostWorkers", "Workers whose heartbeats have timed out", registry.lost_count() as u64),
     ]);

@@ -26,3 +26,9 @@ pub use generated::com::qcloud::cos::goosefs::proto as shared;
 pub use generated::goosefs::internal::v1 as internal;
 /// The native services: administration, and batched forms of requests that the official protocol sends one at a time.
 pub use generated::goosefs::v1 as admin;
+
+/// The [`admin::ServerProblem::kind`] of a running server that cannot do its job. It has no variant, because
+/// [`admin::ProblemKind`] is an exhaustive part of the client's API.
+pub const IMPAIRED_PROBLEM_KIND: i32 = 9;
+/// The number that stands for a worker's cache disks in an [`internal::StoreProbe`]. No mount has it.
+pub const CACHE_DISKS: u64 = 0;

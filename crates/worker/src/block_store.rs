@@ -27,6 +27,7 @@ mod migrate;
 mod open;
 mod pack;
 mod prefetch_budget;
+mod probe;
 mod problems;
 mod reconfigure;
 mod repair;

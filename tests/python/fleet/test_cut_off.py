@@ -39,6 +39,7 @@ def test_others_take_over_from_a_cut_off_worker_until_it_recovers(start_fleet, s
         with route.hold() if is_silent else route.refuse(**OUTAGE):
             eventually(lambda: not upload(), SECONDS, "the upload that meets the fault")
             eventually(lambda: f"{fleet.workers[2][0]}: it is cut off" in doctor(fleet), SECONDS, "the verdict")
+            assert fleet.attempt("fsadmin", "doctor", "servers").returncode != 0
             assert all(upload() for _ in range(12))
             client = fleet.client(**ONE_REPLICA)
             check_files(client, only_copies | write_files(client, "/data/through", WriteType.Through))

@@ -78,7 +78,7 @@ def lost_worker(fleet):
     fleet.start_worker(1)
 
 
-@fault("servers", ["WorkerCutOff"], is_problem=False, report="capacity")
+@fault("servers", ["WorkerCutOff"], report="capacity")
 def worker_without_a_route_to_the_store(fleet):
     with Proxy(fleet.bucket.server.port) as route, route.refuse(status=500, code="InternalError"):
         fleet.processes.pop("worker1").close()

@@ -10,11 +10,12 @@ import subprocess
 import threading
 import time
 from pathlib import Path
+from unittest import mock
 
 import botocore.exceptions
 import pytest
 
-from conftest import eventually, get
+from conftest import eventually, free_ports, get
 from fuse.mount import Mount, why_unavailable
 from monitoring.faults import FAULTS, corrupt
 from monitoring.fleet import SECONDS, running_fleet
@@ -27,6 +28,7 @@ NOT_STAGED = {"BlockLocationDrift"}
 STAGED = {"CertificateExpiring", "SecurityReloadFailed", "AuthenticationFailures"}
 # The long election timeout lets a commit take seconds, and the short queueing limit lets one client overload a master.
 SETTINGS = {"goosefs.master.embedded.journal.election.timeout": "4s", "goosefs.master.overload.wait": "20ms"}
+MUST_CACHE = {"goosefs.user.file.writetype.default": "MUST_CACHE"}
 STALLED_SYNC = Path(__file__).parents[3] / "crates/testkit/src/stalled_sync.c"
 
 
@@ -119,11 +121,38 @@ def test_a_standby_that_the_leader_cannot_reach(fleet, tmp_path):
             fleet.start_master(n)
 
 
-@stages("MasterImpaired")
-def test_a_standby_with_a_stalled_disk(fleet, tmp_path):
-    library = tmp_path / "stalled_sync.so"
+@pytest.fixture
+def library(tmp_path):
+    """A preloaded library that blocks every sync while the file `$STALL_FILE` exists."""
+    path = tmp_path / "stalled_sync.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", path, STALLED_SYNC], check=True)
+    return path
+
+
+@stages("WorkerDiskSlow")
+def test_a_worker_with_a_stalled_disk(tmp_path_factory, tmp_path, moto_server, library):
     stall = tmp_path / "stall"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, STALLED_SYNC], check=True)
+    with running_fleet(tmp_path_factory.mktemp("slow"), moto_server) as fleet:
+        # The third cache is no tmpfs, whose writes are not timed.
+        fleet.workers.append(free_ports(2))
+        with mock.patch.dict(fleet.environment, LD_PRELOAD=str(library), STALL_FILE=str(stall)):
+            fleet.start_worker(2)
+        with watching(fleet, tmp_path) as fires, callers(1, lambda n: fleet.write(f"/any-{n}", 100, "MUST_CACHE")):
+            stall.touch()
+            try:
+                fires("WorkerDiskSlow")
+                doctor = fleet.attempt("fsadmin", "doctor", "servers")
+                assert doctor.returncode != 0
+                assert f"{fleet.worker_address(2)}: a cache disk is stalled" in doctor.stdout
+                for n in range(12):
+                    fleet.run("fs", "cp", f"file://{library}", f"/elsewhere-{n}", settings=MUST_CACHE)
+            finally:
+                stall.unlink()
+
+
+@stages("MasterImpaired")
+def test_a_standby_with_a_stalled_disk(fleet, tmp_path, library):
+    stall = tmp_path / "stall"
     n = standbys(fleet)[0]
     fleet.kill(n)
     command = fleet.command(["master"], f"master{n}", fleet.master(n))

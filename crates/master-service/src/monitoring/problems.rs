@@ -58,7 +58,7 @@ pub fn impairments(services: &Services) -> Vec<ServerProblem> {
     }
     if fitness.cut_off_from.is_some() {
         let text = "it cannot reach an under store that another master reached; its log names the store";
-        problems.push(problem(ProblemKind::Unknown, text.to_owned()));
+        problems.push(impaired(text.to_owned()));
     }
     let members = shared.group().members;
     for member in fitness.wrong_clocks.iter().filter_map(|id| members.as_ref()?.member(*id)) {
@@ -74,8 +74,11 @@ pub fn of_worker(worker: &Worker, may_name_files: bool) -> Vec<ServerProblem> {
     let mut problems = if worker.state == State::Live { worker.problems.clone() } else { Vec::new() };
     problems.extend(worker.unreachable_namespaces().map(|path| {
         let text = format!("it is cut off from the under store of {path}, which other workers reach; see its log");
-        problem(ProblemKind::Unknown, text)
+        impaired(text)
     }));
+    if worker.has_slow_disk() {
+        problems.push(impaired("a cache disk is stalled, or far slower than other workers'; see its log".to_owned()));
+    }
     problems.extend(drain_obstacle(worker).map(|obstacle| {
         let obstacle = if may_name_files { obstacle } else { "only a superuser may see the cause" };
         problem(ProblemKind::BlockedDrain, format!("its drain is blocked: {obstacle}"))
@@ -90,4 +93,8 @@ pub fn drain_obstacle(worker: &Worker) -> Option<&str> {
 
 pub(super) fn problem(kind: ProblemKind, text: String) -> ServerProblem {
     ServerProblem { kind: kind.into(), text }
+}
+
+fn impaired(text: String) -> ServerProblem {
+    ServerProblem { kind: proto::IMPAIRED_PROBLEM_KIND, text }
 }

@@ -33,7 +33,7 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
 fn urgency(worker: &Worker) -> Tone {
     let has_failed_directory = worker.directories.iter().any(|directory| !directory.failure.is_empty());
     let problem = if worker.problems.is_empty() { Tone::Good } else { Tone::Warning };
-    if has_failed_directory || worker.is_cut_off() { Tone::Bad } else { phase(worker).0.max(problem) }
+    if has_failed_directory || worker.is_cut_off() || worker.has_slow_disk() { Tone::Bad } else { phase(worker).0.max(problem) }
 }
 
 fn phase(worker: &Worker) -> (Tone, &'static str) {
@@ -75,6 +75,7 @@ fn row(visit: &Visit, worker: &Worker) -> Markup {
                 (badge(tone, phase))
                 (departure(visit, worker))
                 @if worker.is_cut_off() { div.share { (badge(Tone::Bad, "Cut off from a store")) } }
+                @if worker.has_slow_disk() { div.share { (badge(Tone::Bad, "Slow cache disk")) } }
                 @if worker.state != State::Expected { div.note { "Heartbeat " (text::duration(silence)) " ago" } }
             }
             td.text.whole data-label="Storage" {

@@ -20,6 +20,8 @@ pub(super) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for callers without an alternative: reads of data that exists only on this disk, and writes whose data would
 /// have to be sent again. It is long because syncing a lot of data takes time.
 pub const DISK_TIMEOUT: Duration = Duration::from_secs(60);
+/// A call that takes this long has the disks probed. It does not fail.
+const SLOW_CALL: Duration = Duration::from_secs(1);
 
 /// Tracks the calls in progress on one disk.
 #[derive(Debug)]
@@ -27,6 +29,10 @@ pub struct Disk {
     permits: Arc<Semaphore>,
     /// Number of calls that timed out and are still running.
     timed_out: watch::Sender<usize>,
+    /// Whether a call has been slow since the last probe.
+    pub(super) had_slow_call: AtomicBool,
+    /// Held while a probe runs, so that probes block at most one thread.
+    pub(super) probe_lock: Arc<tokio::sync::Mutex<()>>,
     /// Held during maintenance of the directory.
     maintenance_lock: Arc<tokio::sync::Mutex<()>>,
     /// Held while a slot is allocated, so that only one caller creates the next pack.
@@ -55,6 +61,8 @@ impl Default for Disk {
         Disk {
             permits: Arc::new(Semaphore::new(CALLS_MAX)),
             timed_out,
+            had_slow_call: AtomicBool::new(false),
+            probe_lock: Arc::default(),
             maintenance_lock: Arc::default(),
             pack_lock: parking_lot::Mutex::default(),
         }
@@ -112,7 +120,12 @@ impl Inner {
             let _call = call;
             work()
         };
-        match timeout(time_limit, self.blocking(work)).await {
+        let mut running = std::pin::pin!(self.blocking(work));
+        if let Ok(result) = timeout(SLOW_CALL, &mut running).await {
+            return result;
+        }
+        disk.had_slow_call.store(true, Ordering::Relaxed);
+        match timeout(time_limit.saturating_sub(SLOW_CALL), running).await {
             Ok(result) => result,
             Err(_) => {
                 disk.mark_timed_out(&is_settled);

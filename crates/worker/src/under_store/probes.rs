@@ -2,8 +2,11 @@
 //!
 //! A worker cannot tell its own fault from an outage of the store. It only reports its results, and the leader compares
 //! them with those of other workers. No probe is sent while all stores respond.
+//!
+//! The cache disks are reported like one more store.
 
 use super::mounts::{Mounted, Mounts};
+use crate::block_store::BlockStore;
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use proto::internal::{ProbeResult, StoreOrders, StoreProbe, StoreProbes};
@@ -23,9 +26,11 @@ const QUICK: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How long a result must last to be steady. It covers an interval, a timeout and the delay of a heartbeat.
 const STEADY_AFTER: Duration = Duration::from_secs(8);
+const CACHE_DISKS: MountId = MountId(proto::CACHE_DISKS);
 
 pub struct StoreProber {
     mounts: Arc<Mounts>,
+    cache: BlockStore,
     orders: Mutex<StoreOrders>,
     ordered: Notify,
     streaks: Mutex<BTreeMap<MountId, Streak>>,
@@ -38,8 +43,8 @@ struct Streak {
 }
 
 impl StoreProber {
-    pub fn new(mounts: Arc<Mounts>) -> StoreProber {
-        StoreProber { mounts, orders: Mutex::default(), ordered: Notify::new(), streaks: Mutex::default() }
+    pub fn new(mounts: Arc<Mounts>, cache: BlockStore) -> StoreProber {
+        StoreProber { mounts, cache, orders: Mutex::default(), ordered: Notify::new(), streaks: Mutex::default() }
     }
 
     pub fn set_orders(&self, orders: StoreOrders) {
@@ -74,13 +79,32 @@ impl StoreProber {
     fn due(&self) -> BTreeSet<MountId> {
         let orders = self.orders.lock().clone();
         let silent = if orders.has_peers { self.mounts.silent_for(TIMEOUT) } else { Vec::new() };
-        orders.probe.into_iter().map(MountId).chain(silent).collect()
+        let disks = (orders.has_peers && self.cache.needs_probe()).then_some(CACHE_DISKS);
+        orders.probe.into_iter().map(MountId).chain(silent).chain(disks).collect()
     }
 
     /// Probes a store until it responds and the leader no longer asks about it. Returns `mount`.
     async fn watch(&self, mount: MountId) -> MountId {
         loop {
-            let is_failing = match Box::pin(self.mounts.get_unchecked(mount)).await {
+            let is_failing = if mount == CACHE_DISKS { self.probe_cache().await } else { self.probe_store(mount).await };
+            sleep(INTERVAL).await;
+            if !is_failing && !self.orders.lock().probe.contains(&mount.0) {
+                self.streaks.lock().remove(&mount);
+                return mount;
+            }
+        }
+    }
+
+    /// Returns whether the cache disks are failing their probes.
+    async fn probe_cache(&self) -> bool {
+        let result = self.cache.probe().await;
+        self.extend_streak(CACHE_DISKS, "", result);
+        result == ProbeResult::Failed
+    }
+
+    /// Returns whether the store is failing its probes.
+    async fn probe_store(&self, mount: MountId) -> bool {
+match Box::pin(self.mounts.get_unchecked(mount)).await {
                 Ok(mounted) => self.probe(mount, &mounted).await == ProbeResult::Failed,
                 Err(error) if error.kind() == ErrorKind::NotFound => {
                     self.mounts.forget(mount);
@@ -92,14 +116,8 @@ impl StoreProber {
                     // Only a later probe can end the refusal that an earlier one has started.
                     self.streaks.lock().contains_key(&mount)
                 }
-            };
-            sleep(INTERVAL).await;
-            if !is_failing && !self.orders.lock().probe.contains(&mount.0) {
-                self.streaks.lock().remove(&mount);
-                return mount;
             }
-        }
-    }
+}
 
     async fn probe(&self, mount: MountId, mounted: &Mounted) -> ProbeResult {
         let is_local = StoreUri::parse(mounted.direct.uri()).is_ok_and(|uri| uri.scheme == Scheme::Local);
@@ -131,13 +149,18 @@ impl StoreProber {
         if !has_failed {
             mounted.reachability.record_response();
         }
+        self.extend_streak(mount, &mounted.info.path, result)
+    }
+
+    /// Returns whether the result begins a new streak instead.
+    fn extend_streak(&self, mount: MountId, path: &str, result: ProbeResult) -> bool {
         let mut streaks = self.streaks.lock();
         if let Some(streak) = streaks.get_mut(&mount).filter(|streak| streak.report.result() == result) {
             streak.report.is_steady = streak.since.elapsed() >= STEADY_AFTER;
             return false;
         }
         let report =
-            StoreProbe { mount: mount.0, path: mounted.info.path.clone(), result: result.into(), is_steady: false };
+            StoreProbe { mount: mount.0, path: path.to_owned(), result: result.into(), is_steady: false };
         streaks.insert(mount, Streak { report, since: Instant::now() });
         true
     }

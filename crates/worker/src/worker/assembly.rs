@@ -175,7 +175,7 @@ impl Assembly {
             mounts: Arc::clone(&self.mounts),
             completing: Arc::clone(&self.service.writes.completing),
             open_streams: Arc::clone(&self.service.writes.open_streams),
-            prober: Arc::new(StoreProber::new(Arc::clone(&self.mounts))),
+            prober: Arc::new(StoreProber::new(Arc::clone(&self.mounts), self.store.clone())),
             persister: Arc::new(persister),
             repairer: Arc::new(repairer),
             hot_blocks: Arc::clone(&self.service.reads.hot_blocks),

@@ -88,6 +88,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A worker cannot reach an under store that others reach. Run goosefs fsadmin doctor servers."
+      - alert: GooseFSWorkerDiskSlow
+        expr: Cluster_SlowWorkers > 0 and Master_IsLeader == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A worker's cache disk is stalled or slow. Run goosefs fsadmin doctor servers."
       - alert: GooseFSDrainBlocked
         expr: Cluster_BlockedDrains > 0 and Master_IsLeader == 1
         for: 15m

@@ -100,7 +100,7 @@ enum Owners {
 impl Owners {
     fn include(self, worker: &Worker) -> bool {
         match self {
-            Owners::Active => worker.is_active() && !worker.reachability.is_excluded,
+            Owners::Active => worker.is_active() && !worker.reachability.is_excluded && !worker.reachability.is_avoided,
             Owners::NotStopping => worker.state == State::Live && worker.orders.shutdown.is_none(),
             Owners::All => worker.state == State::Live,
         }

@@ -1,8 +1,10 @@
 //! Decides which workers are cut off from an under store, by comparing their probes.
 //!
 //! A worker is cut off only while another one reaches the store, so a store that is down or slow for all shuts out none.
+//! Cache disks are compared in the same way, under the number [`CACHE_DISKS`].
 
 use super::{Registry, State, Worker};
+use proto::CACHE_DISKS;
 use proto::internal::{ProbeResult, StoreOrders, StoreProbe, StoreProbes};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,6 +27,8 @@ pub(super) struct Reachability {
     witnessed: Vec<u64>,
     /// Whether the worker list omits the worker.
     pub is_excluded: bool,
+    /// Whether the worker owns no part of the ring, because of a slow cache disk.
+    pub is_avoided: bool,
 }
 
 impl Worker {
@@ -33,12 +37,17 @@ impl Worker {
     }
 
     pub fn is_cut_off(&self) -> bool {
-        !self.reachability.cut_off.is_empty()
+        self.reachability.cut_off.iter().any(|mount| *mount != CACHE_DISKS)
+    }
+
+    pub fn has_slow_disk(&self) -> bool {
+        self.reachability.cut_off.contains(&CACHE_DISKS)
     }
 
     /// Returns the paths of the namespaces from whose stores the worker is cut off.
     pub fn unreachable_namespaces(&self) -> impl Iterator<Item = &str> {
-        self.probes().iter().filter(|probe| self.is_cut_off_from(MountId(probe.mount))).map(|probe| probe.path.as_str())
+        let stores = self.probes().iter().filter(|probe| probe.mount != CACHE_DISKS);
+stores.filter(|probe| self.is_cut_off_from(MountId(probe.mount))).map(|probe| probe.path.as_str())
     }
 
     fn probes(&self) -> &[StoreProbe] {
@@ -93,7 +102,11 @@ impl Registry {
             };
             let cut_off: BTreeSet<u64> = worker.probes().iter().filter(is_cut_off).map(|probe| probe.mount).collect();
             for mount in cut_off.difference(&worker.reachability.cut_off) {
+if *mount == CACHE_DISKS {
+tracing::warn!(worker = %worker.address(), "a worker has a slow cache disk");
+} else {
                 tracing::warn!(worker = %worker.address(), %mount, "a worker is cut off from an under store");
+}
             }
             worker.reachability.cut_off = cut_off;
             worker.reachability.witnessed.clear();
@@ -119,8 +132,11 @@ impl Registry {
     fn exclude_minority(&mut self) {
         let active = || self.list().filter(|worker| worker.is_active());
         let is_minority = 2 * active().filter(|worker| worker.is_cut_off()).count() < active().count();
+        let impaired_count = active().filter(|worker| worker.has_slow_disk() || worker.is_cut_off()).count();
+        let has_spare_workers = 2 * impaired_count <= active().count();
         for worker in self.workers.values_mut() {
             worker.reachability.is_excluded = is_minority && worker.is_cut_off();
+            worker.reachability.is_avoided = has_spare_workers && worker.has_slow_disk();
         }
     }
 }
@@ -179,6 +195,24 @@ mod tests {
             report(&mut registry, 2, Quick, false);
             assert!(!registry.list().any(Worker::is_cut_off));
         }
+    }
+
+    #[test]
+    fn a_worker_with_a_slow_disk_stays_listed_but_owns_no_blocks() {
+        let mut registry = fleet([Quick; 3]);
+        let mut weights = |results: [ProbeResult; 3]| -> Vec<u32> {
+            for (number, result) in (1..).zip(results) {
+                let probe = StoreProbe { mount: CACHE_DISKS, path: String::new(), result: result.into(), is_steady: true };
+                registry.set_store_probes(WorkerId(number), EPOCH, Some(StoreProbes { probes: vec![probe] }));
+            }
+            registry.compare_probes(NOW);
+            assert!(!registry.list().any(Worker::is_cut_off));
+            registry.listed(100).iter().map(|entry| entry.virtual_nodes).collect()
+        };
+        assert_eq!(weights([Failed; 3]), [100; 3]);
+        assert_eq!(weights([Failed, Slow, Slow]), [100; 3]);
+        assert_eq!(weights([Failed, Quick, Quick]), [0, 100, 100]);
+        assert_eq!(weights([Quick; 3]), [100; 3]);
     }
 
     #[test]

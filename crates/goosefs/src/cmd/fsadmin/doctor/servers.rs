@@ -28,7 +28,8 @@ pub fn finding(info: &MasterInfo, servers: &[Server]) -> Finding {
     }
     let problems = Problems::of(servers, |kind| !capacity::KINDS.contains(&kind) && kind != ProblemKind::Superusers);
     text.push_str(&problems.to_text("Servers that need attention:"));
-    let is_healthy = !has_no_worker && problems.are_only_warnings();
+    let has_impaired_server = servers.iter().flat_map(|server| &server.problems).any(|problem| problem.kind == proto::IMPAIRED_PROBLEM_KIND);
+    let is_healthy = !has_no_worker && !has_impaired_server && problems.are_only_warnings();
     let document = json!({ "unavailableMasters": masters, "lostWorkers": workers, "problems": problems.to_json() });
     Finding { healthy_summary: "no server is known to be down", is_healthy, text, document }
 }
@@ -36,7 +37,18 @@ pub fn finding(info: &MasterInfo, servers: &[Server]) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proto::admin::{LostWorker, Member};
+    use proto::admin::{LostWorker, Member, ServerProblem};
+
+    #[test]
+    fn an_impaired_server_is_more_than_a_warning() {
+        let check = |kind: i32| {
+            let problems = vec![ServerProblem { kind, text: "cut off".into() }];
+            finding(&MasterInfo::default(), &[Server { problems, ..Server::default() }])
+        };
+        let impaired = check(proto::IMPAIRED_PROBLEM_KIND);
+        assert!(!impaired.is_healthy && impaired.text.contains("cut off"));
+        assert!(check(ProblemKind::Unknown.into()).is_healthy);
+    }
 
     #[test]
     fn names_only_the_servers_that_are_down() {
