@@ -1,6 +1,7 @@
 //! A simulated worker disk, with realistic latency and power failures between any two operations.
 
 use crate::rng::Rng;
+use crate::time::Timeline;
 use parking_lot::Mutex;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -49,6 +50,13 @@ pub struct BlockDisk {
     io: Arc<Mutex<MemoryIo>>,
     power: Arc<Power>,
     step_latency_ms: Arc<AtomicU64>,
+    stall: Arc<Mutex<Stall>>,
+}
+
+#[derive(Default)]
+struct Stall {
+    timeline: Timeline,
+    until_us: u64,
 }
 
 impl BlockDisk {
@@ -62,6 +70,11 @@ impl BlockDisk {
     /// Adds `extra_ms` to the latency of each step.
     pub fn set_extra_latency(&self, extra_ms: u64) {
         self.step_latency_ms.store(STEP_LATENCY_MS + extra_ms, Ordering::Relaxed);
+    }
+
+    /// Holds up every step that starts within `duration_us` until that time has passed.
+    pub fn stall(&self, timeline: &Timeline, duration_us: u64) {
+        *self.stall.lock() = Stall { timeline: timeline.clone(), until_us: timeline.now_us() + duration_us };
     }
 
     /// Cuts the power before the `step`-th mutation from now. 0 cancels a scheduled failure.
@@ -170,7 +183,9 @@ impl BlockIo for BlockDisk {
         self.io().lock(path)
     }
     fn pace(&self) -> Option<Duration> {
-        Some(Duration::from_millis(self.step_latency_ms.load(Ordering::Relaxed)))
+        let stall = self.stall.lock();
+        let remaining = Duration::from_micros(stall.until_us.saturating_sub(stall.timeline.now_us()));
+        Some(remaining + Duration::from_millis(self.step_latency_ms.load(Ordering::Relaxed)))
     }
 }
 

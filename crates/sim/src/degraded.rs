@@ -9,8 +9,6 @@ use crate::{Fault, Plan, Planned, Schedule, WorkerFault};
 /// The faults start once the first master has had time to become the leader.
 const START_MS: u64 = 1_500;
 const YEAR_MS: i64 = 365 * 86_400_000;
-/// The simulated data clients do not avoid a worker that hangs, so its stall must end.
-const WORKER_STALL_MS: u64 = 8_000;
 
 /// Successive seeds cycle through the faults of masters, first at the leader and then at a standby.
 pub fn schedule(plan: &Plan) -> Schedule {
@@ -36,7 +34,7 @@ pub fn schedule(plan: &Plan) -> Schedule {
         planned.push(match plan.seed % 3 {
             0 => lasting(Fault::Worker(WorkerFault::StoreCut { worker })),
             1 => lasting(Fault::Worker(WorkerFault::SlowDisk { worker, ms: rng.between(50, 200) })),
-            _ => Planned { for_ms: WORKER_STALL_MS, ..lasting(Fault::Worker(WorkerFault::StalledDisk { worker })) },
+            _ => lasting(Fault::Worker(WorkerFault::StalledDisk { worker })),
         });
     }
     Schedule(planned)

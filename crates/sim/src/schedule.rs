@@ -76,7 +76,7 @@ pub enum WorkerFault {
     Isolate { worker: usize },
     /// Each disk step takes `ms` longer.
     SlowDisk { worker: usize, ms: u64 },
-    /// Each disk step that starts during the fault takes as long as the fault.
+    /// No new disk step completes until the fault ends.
     StalledDisk { worker: usize },
     /// All requests from the worker to the under store fail.
     StoreCut { worker: usize },

@@ -739,7 +739,7 @@ impl World {
             WorkerFault::Isolate { worker } => self.workers.machines[worker].isolated += 1,
             WorkerFault::SlowDisk { worker, ms } => self.workers.machines[worker].disk.set_extra_latency(ms),
             WorkerFault::StalledDisk { worker } => {
-                self.workers.machines[worker].disk.set_extra_latency(duration_us / 1000)
+                self.workers.machines[worker].disk.stall(&self.timeline, duration_us)
             }
             WorkerFault::StoreCut { worker } => self.under_store.cut_off(&self.workers.machines[worker].name),
             WorkerFault::LoseDisk { worker } => {
@@ -795,7 +795,8 @@ impl World {
                 machine.isolated = machine.isolated.saturating_sub(1);
             }
             WorkerFault::StoreCut { worker } => self.under_store.reconnect(&self.workers.machines[worker].name),
-            WorkerFault::SlowDisk { worker, .. } | WorkerFault::StalledDisk { worker } => {
+            WorkerFault::StalledDisk { worker } => self.workers.machines[worker].disk.stall(&self.timeline, 0),
+WorkerFault::SlowDisk { worker, .. } => {
                 self.workers.machines[worker].disk.set_extra_latency(0)
             }
             WorkerFault::Echo { .. } => self.workers.duplicate_per_mille = 0,
@@ -824,6 +825,7 @@ impl World {
             (machine.isolated, machine.drops_requests_to, machine.drops_responses_from, machine.slow_link_ms) =
                 (0, None, None, 0);
             machine.disk.set_extra_latency(0);
+            machine.disk.stall(&self.timeline, 0);
             machine.disk.lose_power_at(0);
             self.under_store.reconnect(&machine.name);
             let run_id = machine.run_id;

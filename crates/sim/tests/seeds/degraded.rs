@@ -1,7 +1,7 @@
 //! Simulations of servers that stay alive, but are slow or wrong.
 
 use super::assert_passes;
-use sim::{Fault, Keep, Kind, Plan, Planned, Schedule, run};
+use sim::{Fault, Keep, Kind, Plan, Planned, Schedule, WorkerFault, run};
 
 fn plan(seed: u64) -> Plan {
     Plan { degraded: true, faults_ms: 30_000, rooms: 2, ..Plan::new(seed) }
@@ -60,6 +60,13 @@ fn a_stalled_majority_is_detected_as_a_lack_of_progress() {
 
 mod full_suite {
     use super::*;
+
+    #[test]
+    fn calls_complete_while_one_cache_disk_is_stalled_or_slow() {
+        for fault in [WorkerFault::StalledDisk { worker: 0 }, WorkerFault::SlowDisk { worker: 0, ms: 1_200 }] {
+            assert_passes(Plan { workers: 2, ..plan(1) }, &lasting(&[Fault::Worker(fault)]));
+        }
+    }
 
     #[test]
     fn calls_complete_with_a_healthy_majority_and_one_healthy_worker() {
