@@ -12,12 +12,15 @@ use meta::{Caller, DeleteMount, Done, Inode, NativeOp, Op, Remove, SetXattr, Sys
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use types::{ContainerId, ErrorKind, GfsPath, MountId, Name, OperationId, Principal, WriteType};
+use types::{ContainerId, ErrorKind, GfsPath, InodeId, MountId, Name, OperationId, Principal, WriteType};
 use ufs::{Failure, Key, UfsError, UnderStore};
 
 /// The feature level from which workers are asked for transfers.
 pub const LEVEL_TRANSFERS: u32 = meta::LEVEL_SESSIONS;
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(20);
+/// How often a master checks whether the journal has recorded an upload, after that entry's outcome was unknown.
+const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const OWNER_CHECKS_MAX: u32 = 900;
 /// How long the deletion of a namespace waits for one abort.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -75,8 +78,29 @@ impl FileSystem {
                 if owns_upload(&owner) { Ok(true) } else { Err(reject.into()) }
             }
             // The entry may still be applied.
-            Err(error) => Err(error),
+            Err(error) => {
+                tokio::spawn(self.clone().abort_unless_recorded(owner.id, upload));
+                Err(error)
+            }
         }
+    }
+
+    /// Aborts `upload` once its directory is gone or owns another one. Both are final, so a standby can tell too.
+    async fn abort_unless_recorded(self, directory: InodeId, upload: StoreUpload) {
+        for _ in 0..OWNER_CHECKS_MAX {
+            self.shared().sleep(OWNER_CHECK_INTERVAL).await;
+            let Ok(found) = self.shared().read_any(|read| meta::by_inode(read, directory)) else { continue };
+            if let Some(status) = found {
+                let Some(recorded) = self.unseal_upload(&status.spot.inode) else { continue };
+                if recorded.id == upload.id {
+                    return;
+                }
+            }
+            if self.abort_in_store(&upload).await.is_ok() {
+                return;
+            }
+        }
+        tracing::warn!(path = %upload.path, id = upload.id, "an empty multipart upload may be left in the store");
     }
 
     /// Returns the upload of the caller's staging directory.

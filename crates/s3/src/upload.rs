@@ -69,17 +69,22 @@ impl Upload {
         let needs_data =
             !manifest.composite && manifest.algorithm.is_some_and(|it| full_checksum::crc_of(it).is_none());
         let tagging = manifest.attributes.tags.to_query();
+        let json = to_json(manifest);
+        // The manifest comes first, so that the store's upload can be listed and aborted if this gateway dies.
+        call.files.set_xattr(&holder, RELAYED_MANIFEST_XATTR, &json, XattrMode::Any).await.map_err(to_s3)?;
         let begun = if needs_data { Ok(false) } else { draft.begin_store_upload(&directory, &tagging).await };
-        let name = match begun {
-            Ok(true) => RELAYED_MANIFEST_XATTR,
-            Ok(false) => MANIFEST_XATTR,
+        match begun {
+            Ok(true) => {}
+            Ok(false) => {
+                call.files.remove_xattr(&holder, RELAYED_MANIFEST_XATTR).await.map_err(to_s3)?;
+                call.files.set_xattr(&holder, MANIFEST_XATTR, &json, XattrMode::Any).await.map_err(to_s3)?;
+            }
             Err(error) => {
                 // If this fails too, the directory expires.
                 abort(&call.files, &directory).await.ok();
                 return Err(to_s3(error));
             }
-        };
-        call.files.set_xattr(&holder, name, &to_json(manifest), XattrMode::Any).await.map_err(to_s3)?;
+        }
         Ok(id)
     }
 

@@ -1,5 +1,7 @@
 """Multipart uploads that lose their owner."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 from goosefs import WriteType
 
@@ -21,6 +23,17 @@ def test_deleting_a_namespace_aborts_its_uploads_and_no_others(cluster, s3, buck
     assert doomed.open_uploads() == []
     other.complete()
     assert bucket.get("k") == b"2"
+
+
+@pytest.mark.own_cluster
+def test_an_upload_can_be_aborted_before_its_gateway_has_responded(s3, bucket, proxy):
+    with ThreadPoolExecutor() as threads, proxy.hold("CreateMultipartUpload", "k", after=True) as held:
+        creation = threads.submit(s3.create_multipart_upload, Bucket="data", Key="k")
+        held.wait()
+        [listed] = s3.list_multipart_uploads(Bucket="data")["Uploads"]
+        s3.abort_multipart_upload(Bucket="data", Key="k", UploadId=listed["UploadId"])
+    assert creation.exception()
+    assert bucket.open_uploads() == []
 
 
 def test_an_upload_whose_id_never_arrived_holds_no_data(fs, bucket, proxy):
