@@ -52,7 +52,10 @@ impl FileSystem {
         let shared = self.shared();
         let mut after: Option<(AgeMs, ContainerId)> = None;
         loop {
-            let page = self.handle.read(|read| meta::incomplete_before(read, AgeMs(u64::MAX), after, ENTRIES_PER_STEP)).await?;
+            let page = self
+                .handle
+                .read(|read| meta::incomplete_before(read, AgeMs(u64::MAX), after, ENTRIES_PER_STEP))
+                .await?;
             let Some(last) = page.last() else { break };
             after = Some(*last);
             for (opened, container) in page {
@@ -107,7 +110,9 @@ pub async fn run(fs: &FileSystem) {
     loop {
         shared.sleep(ROUND_INTERVAL).await;
         for container in find_broken(shared) {
-            if is_broken_for(shared, container, GRACE_PERIOD) && let Err(error) = fs.drop_broken_write(container).await {
+            if is_broken_for(shared, container, GRACE_PERIOD)
+                && let Err(error) = fs.drop_broken_write(container).await
+            {
                 tracing::warn!(%container, %error, "cannot remove the name of a failed write; will retry");
                 break;
             }

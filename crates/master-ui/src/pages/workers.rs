@@ -33,7 +33,11 @@ pub async fn render(visit: Arc<Visit>) -> Result<Markup, Problem> {
 fn urgency(worker: &Worker) -> Tone {
     let has_failed_directory = worker.directories.iter().any(|directory| !directory.failure.is_empty());
     let problem = if worker.problems.is_empty() { Tone::Good } else { Tone::Warning };
-    if has_failed_directory || worker.is_cut_off() || worker.has_slow_disk() { Tone::Bad } else { phase(worker).0.max(problem) }
+    if has_failed_directory || worker.is_cut_off() || worker.has_slow_disk() {
+        Tone::Bad
+    } else {
+        phase(worker).0.max(problem)
+    }
 }
 
 fn phase(worker: &Worker) -> (Tone, &'static str) {

@@ -64,9 +64,8 @@ fn remove_expired(step: &mut Step<'_, '_>, container: ContainerId) -> Outcome {
         TtlAction::Delete => deletion_time(step.read(), step.counters, ttl.lifetime_ms)?,
         TtlAction::Free | TtlAction::DeleteOnlyGoosefs => step.wall,
     };
-    let is_due = ttl.removes(step.read(), &target.inode)?
-        && owner.user == step.caller.user
-        && ttl.is_due(&target.inode, now);
+    let is_due =
+        ttl.removes(step.read(), &target.inode)? && owner.user == step.caller.user && ttl.is_due(&target.inode, now);
     // Dropping only the metadata would let the name return with a new inode id, and without its locks.
     let would_lose_locks = ttl.action != TtlAction::Delete && step.is_locked(target.inode.id)?;
     if !is_due || would_lose_locks || pins(step.read())?.covers(step.read(), target.inode.id)? {

@@ -796,9 +796,7 @@ impl World {
             }
             WorkerFault::StoreCut { worker } => self.under_store.reconnect(&self.workers.machines[worker].name),
             WorkerFault::StalledDisk { worker } => self.workers.machines[worker].disk.stall(&self.timeline, 0),
-WorkerFault::SlowDisk { worker, .. } => {
-                self.workers.machines[worker].disk.set_extra_latency(0)
-            }
+            WorkerFault::SlowDisk { worker, .. } => self.workers.machines[worker].disk.set_extra_latency(0),
             WorkerFault::Echo { .. } => self.workers.duplicate_per_mille = 0,
             WorkerFault::ReadErrors { worker, .. }
             | WorkerFault::WriteErrors { worker, .. }

@@ -30,7 +30,9 @@ impl BlockStore {
         for dir in self.writable_directories() {
             probes.push(self.probe_directory(dir));
         }
-        if probes.is_empty() && self.inner.working_directories().into_iter().any(|dir| self.inner.dir(dir).disk.is_hung()) {
+        if probes.is_empty()
+            && self.inner.working_directories().into_iter().any(|dir| self.inner.dir(dir).disk.is_hung())
+        {
             return ProbeResult::Failed;
         }
         let results = join_all(probes).await;

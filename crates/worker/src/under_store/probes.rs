@@ -86,7 +86,8 @@ impl StoreProber {
     /// Probes a store until it responds and the leader no longer asks about it. Returns `mount`.
     async fn watch(&self, mount: MountId) -> MountId {
         loop {
-            let is_failing = if mount == CACHE_DISKS { self.probe_cache().await } else { self.probe_store(mount).await };
+            let is_failing =
+                if mount == CACHE_DISKS { self.probe_cache().await } else { self.probe_store(mount).await };
             sleep(INTERVAL).await;
             if !is_failing && !self.orders.lock().probe.contains(&mount.0) {
                 self.streaks.lock().remove(&mount);
@@ -104,20 +105,20 @@ impl StoreProber {
 
     /// Returns whether the store is failing its probes.
     async fn probe_store(&self, mount: MountId) -> bool {
-match Box::pin(self.mounts.get_unchecked(mount)).await {
-                Ok(mounted) => self.probe(mount, &mounted).await == ProbeResult::Failed,
-                Err(error) if error.kind() == ErrorKind::NotFound => {
-                    self.mounts.forget(mount);
-                    self.streaks.lock().remove(&mount);
-                    false
-                }
-                Err(error) => {
-                    tracing::debug!(%mount, error = %error.sentence(), "cannot open an under store to probe it");
-                    // Only a later probe can end the refusal that an earlier one has started.
-                    self.streaks.lock().contains_key(&mount)
-                }
+        match Box::pin(self.mounts.get_unchecked(mount)).await {
+            Ok(mounted) => self.probe(mount, &mounted).await == ProbeResult::Failed,
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                self.mounts.forget(mount);
+                self.streaks.lock().remove(&mount);
+                false
             }
-}
+            Err(error) => {
+                tracing::debug!(%mount, error = %error.sentence(), "cannot open an under store to probe it");
+                // Only a later probe can end the refusal that an earlier one has started.
+                self.streaks.lock().contains_key(&mount)
+            }
+        }
+    }
 
     async fn probe(&self, mount: MountId, mounted: &Mounted) -> ProbeResult {
         let is_local = StoreUri::parse(mounted.direct.uri()).is_ok_and(|uri| uri.scheme == Scheme::Local);
@@ -159,8 +160,7 @@ match Box::pin(self.mounts.get_unchecked(mount)).await {
             streak.report.is_steady = streak.since.elapsed() >= STEADY_AFTER;
             return false;
         }
-        let report =
-            StoreProbe { mount: mount.0, path: path.to_owned(), result: result.into(), is_steady: false };
+        let report = StoreProbe { mount: mount.0, path: path.to_owned(), result: result.into(), is_steady: false };
         streaks.insert(mount, Streak { report, since: Instant::now() });
         true
     }

@@ -47,7 +47,7 @@ impl Worker {
     /// Returns the paths of the namespaces from whose stores the worker is cut off.
     pub fn unreachable_namespaces(&self) -> impl Iterator<Item = &str> {
         let stores = self.probes().iter().filter(|probe| probe.mount != CACHE_DISKS);
-stores.filter(|probe| self.is_cut_off_from(MountId(probe.mount))).map(|probe| probe.path.as_str())
+        stores.filter(|probe| self.is_cut_off_from(MountId(probe.mount))).map(|probe| probe.path.as_str())
     }
 
     fn probes(&self) -> &[StoreProbe] {
@@ -102,11 +102,11 @@ impl Registry {
             };
             let cut_off: BTreeSet<u64> = worker.probes().iter().filter(is_cut_off).map(|probe| probe.mount).collect();
             for mount in cut_off.difference(&worker.reachability.cut_off) {
-if *mount == CACHE_DISKS {
-tracing::warn!(worker = %worker.address(), "a worker has a slow cache disk");
-} else {
-                tracing::warn!(worker = %worker.address(), %mount, "a worker is cut off from an under store");
-}
+                if *mount == CACHE_DISKS {
+                    tracing::warn!(worker = %worker.address(), "a worker has a slow cache disk");
+                } else {
+                    tracing::warn!(worker = %worker.address(), %mount, "a worker is cut off from an under store");
+                }
             }
             worker.reachability.cut_off = cut_off;
             worker.reachability.witnessed.clear();
@@ -202,7 +202,8 @@ mod tests {
         let mut registry = fleet([Quick; 3]);
         let mut weights = |results: [ProbeResult; 3]| -> Vec<u32> {
             for (number, result) in (1..).zip(results) {
-                let probe = StoreProbe { mount: CACHE_DISKS, path: String::new(), result: result.into(), is_steady: true };
+                let probe =
+                    StoreProbe { mount: CACHE_DISKS, path: String::new(), result: result.into(), is_steady: true };
                 registry.set_store_probes(WorkerId(number), EPOCH, Some(StoreProbes { probes: vec![probe] }));
             }
             registry.compare_probes(NOW);

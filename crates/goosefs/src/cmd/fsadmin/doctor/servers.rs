@@ -28,7 +28,8 @@ pub fn finding(info: &MasterInfo, servers: &[Server]) -> Finding {
     }
     let problems = Problems::of(servers, |kind| !capacity::KINDS.contains(&kind) && kind != ProblemKind::Superusers);
     text.push_str(&problems.to_text("Servers that need attention:"));
-    let has_impaired_server = servers.iter().flat_map(|server| &server.problems).any(|problem| problem.kind == proto::IMPAIRED_PROBLEM_KIND);
+    let has_impaired_server =
+        servers.iter().flat_map(|server| &server.problems).any(|problem| problem.kind == proto::IMPAIRED_PROBLEM_KIND);
     let is_healthy = !has_no_worker && !has_impaired_server && problems.are_only_warnings();
     let document = json!({ "unavailableMasters": masters, "lostWorkers": workers, "problems": problems.to_json() });
     Finding { healthy_summary: "no server is known to be down", is_healthy, text, document }
