@@ -23,7 +23,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
-use types::{Clock, Entropy, GfsPath, Mode, Name, UnixMs};
+use types::{Clock, Entropy, ErrorKind, GfsPath, Mode, Name, UnixMs};
 
 pub(crate) const PARTS_MAX: i32 = 10_000;
 const MANIFEST: &str = "manifest";
@@ -185,7 +185,11 @@ impl Upload {
 
 /// Aborts the store's upload, if the directory has one, and only then removes the record of it.
 async fn abort(files: &Files, directory: &GfsPath) -> S3Result<()> {
-    if_present(files.abort_store_upload(directory).await)?;
+    match files.abort_store_upload(directory).await {
+        // The creation may have stopped before the store had an upload.
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        aborted => if_present(aborted).map(drop)?,
+    }
     remove(files, directory).await
 }
 
