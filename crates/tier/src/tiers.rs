@@ -219,6 +219,9 @@ impl Tiers {
     pub fn get(&self, block: BlockId) -> Option<BlockInfo> {
         self.blocks.get(&block).map(|entry| entry.info)
     }
+    pub fn block_count(&self) -> usize {
+        self.blocks.len()
+    }
     /// Returns all blocks in id order.
     pub fn blocks(&self) -> impl Iterator<Item = (BlockId, BlockInfo)> {
         self.blocks.iter().map(|(block, entry)| (*block, entry.info))
@@ -553,8 +556,7 @@ impl Tiers {
 
     /// Marks a directory as lost, and removes and returns its blocks.
     pub fn mark_lost(&mut self, dir: DirIndex, reason: &str) -> Vec<(BlockId, BlockInfo)> {
-        let lost: Vec<BlockId> =
-            self.blocks.iter().filter(|(_, entry)| entry.info.dir == dir).map(|(block, _)| *block).collect();
+        let lost: BTreeSet<BlockId> = self.drain_order(dir).map(|(block, _)| block).collect();
         let removed = lost.into_iter().filter_map(|block| Some((block, self.remove(block)?))).collect();
         self.directories[usize::from(dir.0)].lost = Some(reason.to_owned());
         removed

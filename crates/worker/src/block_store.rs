@@ -1,7 +1,7 @@
 //! The block store: cached blocks in local directories with quotas.
 //!
 //! A block may be partly present, and each piece has a checksum. Accounting lives in [`tier::Tiers`], under one briefly
-//! held lock. The block store never contacts a master or an under store.
+//! held lock, for which reads do not wait. The block store never contacts a master or an under store.
 //!
 //! Disk IO runs on blocking threads. Callers that cannot wait, such as a dropped lease or an eviction, queue their work
 //! for [`BlockStore::run_maintenance`]. This file holds the shared state; the submodules implement the operations.
@@ -36,11 +36,12 @@ mod scan;
 mod scrub;
 mod siblings;
 mod sidecar;
+mod state_lock;
 mod stream;
+mod table;
 #[cfg(test)]
 mod tests;
 mod throttle;
-mod warm;
 
 pub(crate) use block::pieces_of;
 pub use block::{Lease, OpenGuard, ReadOutcome};
@@ -60,9 +61,7 @@ use crate::error::WorkerError;
 use crate::metrics::Metrics;
 use access_log::AccessLog;
 use block::{Block, PieceTable};
-use closed::TableCache;
 use corrupt::CorruptPieces;
-use hashbrown::HashMap;
 use io::{BlockFile, BlockIo, DirectoryLock};
 use layout::{BlockCopy, Dir};
 use pack::{OpenPacks, Packs, Slot};
@@ -73,7 +72,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use stream::StreamSpec;
-use tier::{AccessEvent, Class, DenseMap, Medium, Migration, Stage, Tiers};
+use table::{BlockTable, Summary};
+use tier::{AccessEvent, Class, Medium, Migration, Stage, Tiers};
 use tokio::sync::Notify;
 use types::{BlockId, DirIndex, Monotonic, MountId};
 
@@ -92,7 +92,11 @@ pub(crate) struct Inner {
     dirs: Vec<OnceLock<Dir>>,
     /// The worker's identity, as recorded in its directories.
     identity: Mutex<Identity>,
-    state: warm::StateLock,
+    state: state_lock::StateLock,
+    blocks: Arc<BlockTable>,
+    open_packs: Arc<OpenPacks>,
+    /// The capacity at the last measurement of a directory's free space.
+    measured_capacity_bytes: AtomicU64,
     access_log: AccessLog,
     prefetch_budget: Arc<PrefetchBudget>,
     assemblies: assembling::Assemblies,
@@ -167,17 +171,9 @@ type Trash = BTreeMap<DirIndex, Vec<PathBuf>>;
 
 struct State {
     tiers: Tiers,
-    stored: DenseMap<BlockId, CurrentCopy>,
+    blocks: Arc<BlockTable>,
     packs: BTreeMap<DirIndex, Packs>,
-    open_packs: OpenPacks,
-    /// Blocks that are open or were used recently.
-    open: HashMap<BlockId, Arc<Block>>,
-    /// The part of `open` that readers can lease without the state lock.
-    warm: Arc<warm::WarmBlocks>,
-    closed: TableCache,
-    /// Unused blocks whose files are still open, least recently used first. An entry is ignored while its block is in
-    /// use.
-    idle: VecDeque<BlockCopy>,
+    open_packs: Arc<OpenPacks>,
     /// Blocks with changes that have not been reported to the masters.
     changed: BTreeSet<BlockId>,
     /// Blocks whose sidecar on disk is older than their table.
@@ -214,7 +210,7 @@ impl BlockStore {
 
     /// Returns the cached bytes of a committed block, or `None` if there are none.
     pub fn resident_bytes(&self, block: BlockId) -> Option<u64> {
-        self.resident_bytes_and_medium(block).map(|(bytes, _)| bytes)
+        self.inner.blocks.summary(block).map(|summary| summary.resident_bytes).filter(|bytes| *bytes > 0)
     }
 
     /// Like [`BlockStore::resident_bytes`], but also returns the block's medium.
@@ -243,14 +239,16 @@ impl BlockStore {
         let state = self.inner.state.lock();
         state.tiers.check_invariants();
         for (block, info) in state.tiers.blocks() {
-            assert!(state.stored.contains_key(&block), "{block} is stored");
-            if let Some(open) = state.open.get(&block).filter(|_| info.stage == Stage::Committed) {
+            assert!(state.blocks.get(block).is_some(), "{block} is stored");
+            let summary = (info.stage == Stage::Committed).then(|| Summary::from(info));
+            assert_eq!(state.blocks.summary(block), summary, "summary of {block}");
+            if let Some(open) = state.blocks.loaded(block).filter(|_| info.stage == Stage::Committed) {
                 let table = open.table.lock();
                 table.presence.check_invariants();
                 assert_eq!(table.presence.resident_bytes(), info.resident_bytes, "resident bytes of {block}");
             }
         }
-        assert_eq!(state.stored.len(), state.tiers.blocks().count(), "nothing else is stored");
+        assert_eq!(state.blocks.count(), state.tiers.blocks().count(), "nothing else is stored");
         state.check_packs();
     }
 
@@ -264,12 +262,21 @@ impl BlockStore {
 impl State {
     /// Returns whether `copy` is the current copy of a cached block.
     fn is_current(&self, copy: BlockCopy) -> bool {
-        self.stored.get(&copy.block).is_some_and(|stored| stored.serial == copy.serial)
+        self.blocks.get(copy.block).is_some_and(|stored| stored.serial == copy.serial)
     }
 
-    /// Returns the slot of `copy`, if it is current and packed.
-    fn slot_of(&self, copy: BlockCopy) -> Option<Slot> {
-        self.stored.get(&copy.block).filter(|stored| stored.serial == copy.serial)?.slot
+    /// Makes `copy` the current copy of a block that `Tiers` has just added, committed or moved.
+    fn set_current(&mut self, copy: BlockCopy, slot: Option<Slot>, loaded: Option<Arc<Block>>) {
+        let info = self.tiers.get(copy.block).expect("the block is in the accounting");
+        self.blocks.insert(copy.block, CurrentCopy { serial: copy.serial, slot }, info, loaded);
+    }
+
+    /// Shows readers a change that `Tiers` has just recorded for a leased block, and queues its sidecar for writing.
+    fn mark_dirty(&mut self, block: BlockId) {
+        if let Some(info) = self.tiers.get(block) {
+            self.blocks.mark_dirty(block, info);
+            self.dirty.insert(block);
+        }
     }
 
     fn packs_of(&mut self, dir: DirIndex) -> &mut Packs {

@@ -2,11 +2,13 @@
 //!
 //! A semaphore counts bytes. Each pooled buffer holds its permits until the last reference to its data is dropped.
 
+mod permits;
+
 use bytes::Bytes;
 use parking_lot::Mutex;
+use permits::{Permit, Permits};
 use std::sync::Arc;
 use tier::PIECE_BYTES;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Size of a full buffer, which holds one disk read or one message.
 pub const BUFFER_BYTES: u64 = 1024 * 1024;
@@ -30,15 +32,18 @@ const _: () = assert!(BUFFER_BYTES.is_multiple_of(PIECE_BYTES) && PIECE_BYTES.is
 
 /// Limits the bytes of block data in flight.
 pub struct Budget {
-    free: Arc<Semaphore>,
+    free: Arc<Permits>,
     total_bytes: u64,
     /// Idle buffers by size class. They are not cleared, because clearing costs as much as reading into them.
-    idle: Mutex<[Vec<Vec<u8>>; SIZE_CLASSES]>,
+    idle: [[IdleSlot; IDLE_BUFFERS_MAX]; SIZE_CLASSES],
 }
+
+/// A place for one idle buffer. Callers skip a locked one instead of waiting.
+type IdleSlot = Mutex<Option<Vec<u8>>>;
 
 /// A part of the budget, released on drop.
 pub struct MemoryPermit {
-    _permit: Option<OwnedSemaphorePermit>,
+    _permit: Permit,
 }
 
 impl Budget {
@@ -46,7 +51,7 @@ impl Budget {
     pub fn new(total_bytes: u64) -> Arc<Budget> {
         let total_bytes = total_bytes.clamp(BUDGET_BYTES_MIN, 1 << 40);
         let permits = usize::try_from(total_bytes / UNIT_BYTES).expect("at most 2^30 units");
-        Arc::new(Budget { free: Arc::new(Semaphore::new(permits)), total_bytes, idle: Mutex::default() })
+        Arc::new(Budget { free: Arc::new(Permits::new(permits)), total_bytes, idle: Default::default() })
     }
 
     pub fn total_bytes(&self) -> u64 {
@@ -59,10 +64,7 @@ impl Budget {
     }
 
     fn free_bytes(&self) -> u64 {
-        u64::try_from(self.free.available_permits())
-            .unwrap_or(u64::MAX)
-            .saturating_mul(UNIT_BYTES)
-            .min(self.total_bytes)
+        u64::try_from(self.free.available()).unwrap_or(u64::MAX).saturating_mul(UNIT_BYTES).min(self.total_bytes)
     }
 
     /// Returns how much of `wanted_bytes` to transfer at once: all of it while memory is plentiful, and otherwise a
@@ -79,14 +81,13 @@ impl Budget {
     /// Waits for `bytes`, capped at the whole budget. Cancel-safe.
     pub async fn acquire(&self, bytes: u64) -> MemoryPermit {
         let units = u32::try_from(bytes.min(self.total_bytes).div_ceil(UNIT_BYTES)).expect("at most 2^30 units");
-        // The semaphore is never closed. If it were, the bytes would merely go uncounted.
-        MemoryPermit { _permit: Arc::clone(&self.free).acquire_many_owned(units).await.ok() }
+        MemoryPermit { _permit: self.free.acquire(units).await }
     }
 
     /// Acquires `bytes` if they are free now.
     pub fn try_acquire(&self, bytes: u64) -> Option<MemoryPermit> {
         let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).ok()?;
-        Some(MemoryPermit { _permit: Some(Arc::clone(&self.free).try_acquire_many_owned(units).ok()?) })
+        Some(MemoryPermit { _permit: self.free.try_acquire(units)? })
     }
 
     /// Waits for the budget and returns a buffer of `bytes`, at most [`BUFFER_BYTES`], with arbitrary contents.
@@ -97,17 +98,16 @@ impl Budget {
         // Small buffers are allocated exactly, because pooled ones would hold far more memory than data.
         let allocated_bytes = if bytes > PIECE_BYTES / 2 { bytes.next_power_of_two().max(PIECE_BYTES) } else { bytes };
         let permit = self.acquire(allocated_bytes).await;
-        let idle = size_class(size(allocated_bytes)).and_then(|class| self.idle.lock()[class].pop());
+        let idle = size_class(size(allocated_bytes))
+            .and_then(|class| self.idle[class].iter().find_map(|slot| slot.try_lock()?.take()));
         let data = idle.unwrap_or_else(|| vec![0; size(allocated_bytes)]);
         Buffer { data, length: size(bytes), budget: Arc::clone(self), _permit: permit }
     }
 
     fn recycle(&self, data: Vec<u8>) {
-        if let Some(class) = size_class(data.len()) {
-            let idle = &mut self.idle.lock()[class];
-            if idle.len() < IDLE_BUFFERS_MAX {
-                idle.push(data);
-            }
+        let Some(class) = size_class(data.len()) else { return };
+        if let Some(mut slot) = self.idle[class].iter().find_map(|slot| slot.try_lock().filter(|slot| slot.is_none())) {
+            *slot = Some(data);
         }
     }
 }

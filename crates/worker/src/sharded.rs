@@ -4,6 +4,8 @@ use parking_lot::{Mutex, MutexGuard};
 use types::BlockId;
 
 pub const SHARDS: usize = 64;
+/// Keeps the blocks of neighbouring files apart. Its hash is √2 − 1 of the range, so its multiples spread evenly.
+const INDEX_STRIDE: u64 = 15_893;
 
 pub struct Sharded<T> {
     shards: Vec<Shard<T>>,
@@ -37,7 +39,7 @@ impl<T: Default> Default for Sharded<T> {
 
 /// Returns a key that differs among the blocks of a file, and among the first blocks of files.
 pub fn block_key(block: BlockId) -> u64 {
-    block.container().0.wrapping_add(block.index())
+    block.container().0.wrapping_add(block.index() * INDEX_STRIDE)
 }
 
 /// Spreads keys over a power of two of buckets by Fibonacci hashing, which is the same in every run.

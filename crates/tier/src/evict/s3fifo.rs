@@ -18,6 +18,8 @@ const MAX_FREQUENCY: u8 = 3;
 /// Minimum number of ghost entries for blocks evicted from the small queue. The usual number is that of the cached
 /// blocks.
 const MIN_GHOSTS: usize = 128;
+/// Maximum number of blocks per frequency that one eviction requeues. Later evictions requeue the rest.
+pub(super) const REQUEUED_MAX: usize = 64;
 
 /// The small queue, the main queue and the ghost entries.
 ///
@@ -64,8 +66,8 @@ impl S3Fifo {
     /// Requeues the blocks that the eviction of a main-queue block with this `frequency` and `sequence` skipped. Each
     /// has its frequency decremented and moves to the back.
     fn requeue_skipped(&mut self, frequency: u8, sequence: u64) {
-        let skipped =
-            (frequency + 1..=MAX_FREQUENCY).flat_map(|higher| self.main.range((higher, 0), (higher, sequence)));
+        let skipped = (frequency + 1..=MAX_FREQUENCY)
+            .flat_map(|higher| self.main.range((higher, 0), (higher, sequence)).take(REQUEUED_MAX));
         let mut skipped: Vec<_> = skipped.collect();
         skipped.sort_unstable_by_key(|((_, sequence), _)| *sequence);
         for ((frequency, _), block) in skipped {

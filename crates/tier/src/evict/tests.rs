@@ -316,3 +316,20 @@ fn lrfu_keeps_hot_blocks_during_a_piecewise_scan() {
     (5..30).for_each(|scanned| (0..20).for_each(|_| read(scanned)));
     assert!(policy.victims().take(25).all(|first| first >= block(5)));
 }
+
+#[test]
+fn one_s3fifo_eviction_requeues_a_bounded_number_of_blocks() {
+    let mut policy = Eviction::S3Fifo.policy(AccessClock::without_merging());
+    // The second access moves a block to the main queue, and the third makes an eviction skip it.
+    for number in (0..=1000).chain(0..=1000).chain(0..1000) {
+        policy.mark_unevictable(block(number));
+        policy.mark_evictable(block(number), 1, 0);
+    }
+    policy.mark_unevictable(block(1000));
+    policy.remove(block(1000), RemovalCause::Evicted);
+    for _ in 0..2 {
+        policy.mark_unevictable(block(2000));
+        policy.mark_evictable(block(2000), 1, 0);
+    }
+    assert_eq!(policy.victims().position(|victim| victim == block(2000)), Some(super::s3fifo::REQUEUED_MAX));
+}

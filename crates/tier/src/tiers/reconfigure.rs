@@ -71,7 +71,7 @@ impl Tiers {
     }
 
     /// Returns the blocks of `dir`: the non-evictable ones, then those in use, then the others from hot to cold.
-    pub(crate) fn drain_order(&self, dir: DirIndex) -> impl Iterator<Item = (BlockId, BlockInfo)> {
+    pub fn drain_order(&self, dir: DirIndex) -> impl Iterator<Item = (BlockId, BlockInfo)> {
         let held = self.held[usize::from(dir.0)].iter().map(|(_, block)| *block);
         held.chain(self.orders[usize::from(dir.0)].hottest()).map(|block| (block, self.blocks[&block].info))
     }

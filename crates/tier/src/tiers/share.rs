@@ -21,14 +21,15 @@ pub struct Share {
 impl Tiers {
     /// Sets the namespaces' shares. All other namespaces share the rest.
     ///
-    /// A change resets the policies, which then know only the last access to each block. Costs O(n log n) if the shares
-    /// changed, and O(1) otherwise.
+    /// Adding or removing a share, or changing its policy, costs O(n log n) and resets the policies, which then know
+    /// only the last access to each block. A change of percentages visits no block.
     pub fn set_shares(&mut self, shares: BTreeMap<NamespaceIndex, Share>) {
-        if self.shares == shares {
-            return;
-        }
+        let previous = self.namespace_policies();
         self.shares = shares;
         let policies = self.namespace_policies();
+        if policies == previous {
+            return;
+        }
         self.orders.iter_mut().for_each(|order| *order = Groups::new(self.settings.eviction, &policies));
         let mut evictable: Vec<_> = self.blocks.iter().filter(|(_, entry)| entry.is_in_order).collect();
         evictable.sort_unstable_by_key(|(_, entry)| entry.accesses.last);

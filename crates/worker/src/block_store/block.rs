@@ -134,8 +134,6 @@ pub struct Lease {
     pub(super) block: Arc<Block>,
     /// Whether a client accessed the block through this lease.
     is_client_access: AtomicBool,
-    /// Whether the lease began without the state lock.
-    is_warm: bool,
 }
 
 /// The result of [`Lease::read`].
@@ -149,23 +147,13 @@ pub enum ReadOutcome {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let is_client_access = *self.is_client_access.get_mut();
-        let is_closed = self.is_warm && self.inner.state.warm.close(self.block.copy, is_client_access);
-        if !is_closed {
-            self.inner.close(self.block.copy, is_client_access);
-        }
+        self.inner.close(self.block.copy, *self.is_client_access.get_mut());
     }
 }
 
 impl Lease {
     pub(super) fn new(inner: Arc<Inner>, block: Arc<Block>) -> Lease {
-        Lease { inner, block, is_client_access: AtomicBool::new(false), is_warm: false }
-    }
-
-    /// Leases a block without the state lock, if that is possible.
-    pub(super) fn warm(inner: &Arc<Inner>, block: BlockId) -> Option<Lease> {
-        let block = inner.state.warm.open(block)?;
-        Some(Lease { inner: Arc::clone(inner), block, is_client_access: AtomicBool::new(false), is_warm: true })
+        Lease { inner, block, is_client_access: AtomicBool::new(false) }
     }
 
     pub fn id(&self) -> BlockId {
@@ -255,11 +243,8 @@ impl Lease {
             }
             .into());
         }
-        state.withdraw_warm(block);
-        if state.tiers.get(block).is_some_and(|info| info.opens == 1) && !state.dirty.contains(&block) {
-            state.open.remove(&block);
-        }
-        state.tiers.open(block);
+        state.blocks.detach_if_unshared(block);
+        state.blocks.open(block);
         Ok(OpenGuard::new(Arc::clone(&self.inner), self.block.copy))
     }
 
@@ -281,7 +266,7 @@ impl Lease {
         table.class = class;
         table.version += 1;
         drop(table);
-        state.dirty.insert(self.id());
+        state.mark_dirty(self.id());
         state.changed.insert(self.id());
         drop(state);
         // The advisor does not track non-evictable blocks.
@@ -426,9 +411,8 @@ impl Lease {
             warn!(%block, piece, "dropped a corrupt piece; it will be fetched again from the under store");
             let bytes = table.presence.bytes_of(piece);
             if is_current {
-                state.withdraw_warm(block);
                 state.tiers.shrink(block, bytes);
-                state.dirty.insert(block);
+                state.mark_dirty(block);
                 state.changed.insert(block);
             }
         }
@@ -452,7 +436,7 @@ impl Lease {
             let moves = state.tiers.place_more(block, new_bytes)?;
             let evicted = self.inner.apply_evictions(&mut state, self.block.dir, &moves);
             state.tiers.reserve(block, new_bytes);
-            state.tiers.open(block);
+            state.blocks.open(block);
             (new_bytes, evicted)
         };
         // The caller can be cancelled at any time, so the write itself keeps the block open and holds the reservation
@@ -497,7 +481,7 @@ impl Inner {
         drop(table);
         state.tiers.fill(block, new_bytes);
         state.tiers.release(block, reservation.take_bytes().saturating_sub(new_bytes));
-        state.dirty.insert(block);
+        state.mark_dirty(block);
         state.changed.insert(block);
         Ok(new_bytes)
     }

@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use types::BlockId;
 
-/// Maximum number of cached tables. Each takes a few hundred bytes.
-const TABLES_MAX: usize = 1 << 16;
+/// Maximum number of cached tables per shard of the block table. Each takes a few hundred bytes.
+const TABLES_MAX: usize = 1 << 10;
 /// Tables with more pieces are not cached. Such blocks are few, and reading their sidecar is cheap compared with
 /// reading their data.
 const PIECES_MAX: u32 = 16;

@@ -3,10 +3,9 @@
 //! They are reported to masters until the block is removed, persisted or found intact. After a restart only blocks in
 //! `damaged/` are remembered; readers and the scrubber detect the others again.
 
-use super::CurrentCopy;
+use super::table::BlockTable;
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
-use tier::DenseMap;
 use types::BlockId;
 
 /// Maximum number of tracked pieces. Further ones are counted and logged again each time they are detected.
@@ -24,8 +23,8 @@ impl CorruptPieces {
     }
 
     /// Adds blocks that the startup scan could not use, except those with another copy in `stored`.
-    pub fn add_quarantined(&mut self, quarantined: Vec<BlockId>, stored: &DenseMap<BlockId, CurrentCopy>) {
-        quarantined.into_iter().filter(|block| !stored.contains_key(block)).for_each(|block| {
+    pub fn add_quarantined(&mut self, quarantined: Vec<BlockId>, stored: &BlockTable) {
+        quarantined.into_iter().filter(|block| stored.get(*block).is_none()).for_each(|block| {
             self.add(block, 0);
         });
     }

@@ -34,7 +34,7 @@ pub struct Disk {
     /// Held while a probe runs, so that probes block at most one thread.
     pub(super) probe_lock: Arc<tokio::sync::Mutex<()>>,
     /// Held during maintenance of the directory.
-    maintenance_lock: Arc<tokio::sync::Mutex<()>>,
+    pub(super) maintenance_lock: Arc<tokio::sync::Mutex<()>>,
     /// Held while a slot is allocated, so that only one caller creates the next pack.
     pub(super) pack_lock: parking_lot::Mutex<()>,
 }

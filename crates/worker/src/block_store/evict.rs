@@ -138,7 +138,7 @@ impl Inner {
 
     /// Queues the files of a block that `Tiers` has removed for deletion, and clears its remaining state.
     fn discard_files(&self, state: &mut State, block: BlockId, info: &BlockInfo) {
-        if let Some(stored) = state.stored.remove(&block) {
+        if let Some(stored) = state.blocks.remove(block) {
             // An active write stream deletes its own temporary file.
             state.discard_copy(self.dir(info.dir), block, stored);
         }
@@ -147,9 +147,6 @@ impl Inner {
 
     /// Clears the auxiliary state of a removed block, and queues the removal for reporting.
     pub(super) fn clear_block_state(&self, state: &mut State, block: BlockId) {
-        state.withdraw_warm(block);
-        state.open.remove(&block);
-        state.closed.remove(block);
         state.dirty.remove(&block);
         state.corrupt.remove(block, 0..u32::MAX);
         state.changed.insert(block);

@@ -39,7 +39,7 @@ impl Lease {
         table.is_extra = is_extra;
         table.version += 1;
         state.tiers.set_extra(self.id(), is_extra);
-        state.dirty.insert(self.id());
+        state.mark_dirty(self.id());
         state.changed.insert(self.id());
         self.inner.wake.notify_one();
     }

@@ -1,11 +1,14 @@
 //! Storage directory health: counts IO errors, measures free space, and closes, reopens or abandons directories.
 
+use super::batches::BLOCKS_PER_HOLD;
 use super::layout::Dir;
 use super::problems::is_shrunken;
 use super::{BlockStore, Inner, State};
 use crate::error::{WorkerError, is_resource_exhaustion};
 use crate::metrics::namespaces::RemovalCause;
+use parking_lot::MutexGuard;
 use std::io::ErrorKind as IoKind;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tier::{Class, Directory, ReadOnlyReason};
 use tracing::{error, info, warn};
@@ -109,22 +112,34 @@ impl Inner {
     }
 
     /// Abandons a directory and drops all its blocks. Readers that have one open can continue.
-    pub(super) fn abandon(&self, state: &mut State, dir: DirIndex, why: &str) {
-        if state.tiers.directory(dir).is_none_or(Directory::is_lost) {
-            return;
-        }
-        let lost = state.tiers.mark_lost(dir, why);
-        state.forget_packs(dir);
-        let only_there = lost.iter().filter(|(_, info)| info.class != Class::Evictable).count();
-        error!(dir = %self.dir(dir).root.display(), blocks = lost.len(), only_there, why, "storage directory abandoned");
-        for (block, info) in lost {
-            self.count_removal(&info, RemovalCause::Lost);
-            state.stored.remove(&block);
-            self.clear_block_state(state, block);
-            if info.class != Class::Evictable {
-                state.corrupt.add(block, 0);
+    fn abandon(&self, state: &mut MutexGuard<'_, State>, dir: DirIndex, why: &str) {
+        let mut blocks = 0_usize;
+        let mut only_there = 0_usize;
+        loop {
+            if state.tiers.directory(dir).is_none_or(Directory::is_lost) {
+                return;
             }
+            let batch: Vec<_> = state.tiers.drain_order(dir).take(BLOCKS_PER_HOLD).collect();
+            for &(block, info) in &batch {
+                state.tiers.remove(block);
+                self.count_removal(&info, RemovalCause::Lost);
+                state.blocks.remove(block);
+                self.clear_block_state(state, block);
+                if info.class != Class::Evictable {
+                    state.corrupt.add(block, 0);
+                    only_there += 1;
+                }
+            }
+            blocks += batch.len();
+            if batch.len() < BLOCKS_PER_HOLD {
+                break;
+            }
+            state.tiers.set_read_only(dir, Some(ReadOnlyReason { why: why.to_owned(), may_pass: false }));
+            self.state.bump(state);
         }
+        state.tiers.mark_lost(dir, why);
+        state.forget_packs(dir);
+        error!(dir = %self.dir(dir).root.display(), blocks, only_there, why, "storage directory abandoned");
         self.metrics.failed_directories.inc();
         self.wake.notify_one();
     }
@@ -155,6 +170,7 @@ impl Inner {
         let spare_bytes = usable_bytes.saturating_sub(directory.kept_bytes);
         let spare_bytes_min = (directory.capacity_bytes() / FULL_DIVISOR).min(FULL_BYTES_MAX);
         state.tiers.set_disk_capacity(dir.index, usable_bytes);
+        self.measured_capacity_bytes.store(state.tiers.capacity_bytes(), Ordering::Relaxed);
         if spare_bytes < spare_bytes_min {
             let why = if is_short_of_inodes { "its file system is out of inodes" } else { FILE_SYSTEM_FULL };
             self.close_to_writes(&mut state, dir.index, ReadOnlyReason { why: why.to_owned(), may_pass: true });

@@ -4,7 +4,8 @@ use super::block::{self, Block, Lease, PieceTable};
 use super::disk::FAILOVER_TIMEOUT;
 use super::layout::BlockCopy;
 use super::sidecar::{self, Origin, Sidecar};
-use super::{BlockStore, CurrentCopy, Inner, Lookup, State};
+use super::table::Opened;
+use super::{BlockStore, Inner, Lookup};
 use crate::error::WorkerError;
 use crate::metrics::namespaces::RemovalCause;
 use futures::future::join_all;
@@ -15,8 +16,6 @@ use tier::{AllocationError, AllocationSize, Class, Presence, Stage};
 use tracing::warn;
 use types::{BlockId, DirIndex};
 
-/// Maximum number of unused blocks whose files stay open.
-pub(super) const IDLE_FILES_MAX: usize = 256;
 /// Number of blocks opened in one call to their disk.
 const OPEN_BATCH_SIZE: usize = 8;
 
@@ -27,15 +26,13 @@ impl BlockStore {
         self.inner.lease(block).await
     }
 
-    /// Like [`BlockStore::lease`], but takes no worker-wide lock for a whole block that is read repeatedly.
+    /// Like [`BlockStore::lease`], but does not wait for the state lock. An eviction that is already under way may
+    /// therefore still remove the block, as a free would.
     pub async fn lease_to_read(&self, block: BlockId) -> Result<Option<Lease>, WorkerError> {
-        if let Some(lease) = Lease::warm(&self.inner, block) {
-            return Ok(Some(lease));
-        }
-        self.inner.lease(block).await
+        self.inner.finish_lookup(self.inner.lookup_to_read(block)).await
     }
 
-    /// Like [`BlockStore::lease`] for several blocks. A block that cannot be opened yields `None`.
+    /// Like [`BlockStore::lease_to_read`] for several blocks. A block that cannot be opened yields `None`.
     pub async fn leases(&self, blocks: &[BlockId]) -> Vec<Option<Lease>> {
         self.inner.leases(blocks).await
     }
@@ -61,7 +58,11 @@ impl BlockStore {
 
 impl Inner {
     pub(super) async fn lease(self: &Arc<Inner>, block: BlockId) -> Result<Option<Lease>, WorkerError> {
-        match self.lookup(block) {
+        self.finish_lookup(self.lookup(block)).await
+    }
+
+    async fn finish_lookup(self: &Arc<Inner>, lookup: Lookup) -> Result<Option<Lease>, WorkerError> {
+        match lookup {
             Lookup::Missing => Ok(None),
             Lookup::Open(lease) => Ok(Some(lease)),
             Lookup::Closed { copy, dir, guard, table } => {
@@ -76,7 +77,7 @@ impl Inner {
     async fn leases(self: &Arc<Inner>, blocks: &[BlockId]) -> Vec<Option<Lease>> {
         let (mut leases, mut closed) = (Vec::with_capacity(blocks.len()), BTreeMap::<_, Vec<_>>::new());
         for (index, block) in blocks.iter().enumerate() {
-            leases.push(match self.lookup(*block) {
+            leases.push(match self.lookup_to_read(*block) {
                 Lookup::Missing => None,
                 Lookup::Open(lease) => Some(lease),
                 Lookup::Closed { copy, dir, guard, table } => {
@@ -102,22 +103,19 @@ impl Inner {
 
     /// Looks up a block without waiting for a disk. A cached block is counted as open, so it cannot be evicted.
     pub(super) fn lookup(self: &Arc<Inner>, block: BlockId) -> Lookup {
-        let mut state = self.state.lock();
-        let Some(info) = state.tiers.get(block).filter(|info| info.stage == Stage::Committed) else {
-            return Lookup::Missing;
-        };
-        let dir = info.dir;
-        state.tiers.open(block);
-        if let Some(open) = state.open.get(&block) {
-            if info.resident_bytes == open.length {
-                state.warm.offer(open);
-            }
-            return Lookup::Open(Lease::new(Arc::clone(self), Arc::clone(open)));
+        let opened = self.state.lock().blocks.open(block);
+        self.load_now(opened)
+    }
+
+    fn lookup_to_read(self: &Arc<Inner>, block: BlockId) -> Lookup {
+        self.load_now(self.blocks.open(block))
+    }
+
+    fn load_now(self: &Arc<Inner>, opened: Option<Opened>) -> Lookup {
+        let Some(Opened { copy, dir, slot, block: loaded, table }) = opened else { return Lookup::Missing };
+        if let Some(loaded) = loaded {
+            return Lookup::Open(Lease::new(Arc::clone(self), loaded));
         }
-        let CurrentCopy { serial, slot } = state.stored[&block];
-        let copy = BlockCopy { block, serial };
-        let table = state.closed.take(copy);
-        drop(state);
         let guard = block::OpenGuard::new(Arc::clone(self), copy);
         match slot.and_then(|slot| self.load_packed_now(copy, dir, slot)) {
             Some(loaded) => {
@@ -134,39 +132,44 @@ impl Inner {
         guard: block::OpenGuard,
         loaded: Result<Block, WorkerError>,
     ) -> Result<Option<Lease>, WorkerError> {
+        let open = match loaded {
+            Ok(loaded) => self.blocks.attach(loaded),
+            Err(error) => self.handle_failed_load(copy, error)?,
+        };
+        let Some(open) = open else { return Ok(None) };
+        guard.disarm();
+        Ok(Some(Lease::new(Arc::clone(self), open)))
+    }
+
+    fn handle_failed_load(&self, copy: BlockCopy, error: WorkerError) -> Result<Option<Arc<Block>>, WorkerError> {
         let block = copy.block;
         let mut state = self.state.lock();
         if !state.is_current(copy) {
             return Ok(None);
         }
         // Another reader may have opened the block meanwhile.
-        match state.open.get(&block).cloned().map_or_else(|| loaded.map(Arc::new), Ok) {
-            Ok(open) => {
-                state.open.insert(block, Arc::clone(&open));
-                guard.disarm();
-                Ok(Some(Lease::new(Arc::clone(self), open)))
-            }
-            Err(error) if error.is_transient_disk_error() => Err(error),
-            Err(error) => {
-                self.metrics.damaged_blocks.inc();
-                let is_evictable = state.tiers.get(block).is_some_and(|info| info.class == Class::Evictable);
-                if is_evictable || state.slot_of(copy).is_some() {
-                    warn!(%block, %error, "dropped a cached block that cannot be opened");
-                    self.remove_block(&mut state, block, RemovalCause::Damaged);
-                    return Ok(None);
-                }
-                if matches!(error, WorkerError::Damaged { .. } | WorkerError::Disk { .. }) {
-                    self.record_corrupt_piece(&mut state, block, 0);
-                }
-                Err(error)
-            }
+        if let Some(open) = self.blocks.loaded(block) {
+            return Ok(Some(open));
         }
+        if error.is_transient_disk_error() {
+            return Err(error);
+        }
+        self.metrics.damaged_blocks.inc();
+        let is_evictable = state.tiers.get(block).is_some_and(|info| info.class == Class::Evictable);
+        if is_evictable || self.blocks.slot_of(copy).is_some() {
+            warn!(%block, %error, "dropped a cached block that cannot be opened");
+            self.remove_block(&mut state, block, RemovalCause::Damaged);
+            return Ok(None);
+        }
+        if matches!(error, WorkerError::Damaged { .. } | WorkerError::Disk { .. }) {
+            self.record_corrupt_piece(&mut state, block, 0);
+        }
+        Err(error)
     }
 
     /// Opens the file of a committed block, and reads its table unless `table` is given. Blocking.
     pub(super) fn load(&self, copy: BlockCopy, dir: DirIndex, table: Option<PieceTable>) -> Result<Block, WorkerError> {
-        let slot = self.state.lock().slot_of(copy);
-        if let Some(slot) = slot {
+        if let Some(slot) = self.blocks.slot_of(copy) {
             return self.load_packed(copy, dir, slot);
         }
         let table = table.map_or_else(|| self.read_table(copy, dir), Ok)?;
@@ -211,62 +214,34 @@ impl Inner {
         let namespace = self.metrics.spaces.index_of(origin.mount);
         let size = AllocationSize { first_bytes: 0, ..size };
         state.tiers.begin(block, placement.dir, namespace, Class::Evictable, Stage::Committed, size);
-        state.stored.insert(block, CurrentCopy { serial, slot: None });
         let (mount, origin) = (origin.mount, Some(origin.clone()));
         let table =
             PieceTable { presence, checksums, mount, origin, class: Class::Evictable, is_extra: false, version: 0 };
         let open = Arc::new(Block::new(BlockCopy { block, serial }, placement.dir, None, table));
-        state.open.insert(block, Arc::clone(&open));
+        state.set_current(open.copy, None, Some(Arc::clone(&open)));
         drop(state);
         Ok(Some(Lease::new(Arc::clone(self), open)))
     }
 
     /// Ends a lease. `is_client_access` tells whether a client used it.
     pub(super) fn close(&self, copy: BlockCopy, is_client_access: bool) {
-        let mut state = self.state.lock();
-        if !state.is_current(copy) {
-            return;
+        let after = self.blocks.close(copy, is_client_access);
+        if after.should_remove {
+            return self.remove_if_empty(copy);
         }
-        if is_client_access {
-            state.tiers.record_client_access(copy.block);
-        }
-        state.tiers.close(copy.block);
-        let Some(info) = state.tiers.get(copy.block).filter(|info| info.opens == 0) else { return };
-        if info.resident_bytes == 0 {
-            self.remove_block(&mut state, copy.block, RemovalCause::Freed);
-            return;
-        }
-        state.idle.push_back(copy);
-        state.close_idle_files();
-        if state.dirty.contains(&copy.block) {
-            drop(state);
+        if after.should_save {
             self.wake.notify_one();
         }
-    }
-}
-
-impl State {
-    /// Closes the least recently used files beyond [`IDLE_FILES_MAX`].
-    pub(super) fn close_idle_files(&mut self) {
-        while self.idle.len() > IDLE_FILES_MAX {
-            let Some(oldest) = self.idle.pop_front() else { break };
-            self.close_if_unused(oldest);
+        if after.should_apply_uses {
+            self.state.try_apply_uses();
         }
     }
 
-    /// Closes the file of a block, unless the block is in use, was used recently or has an outdated sidecar.
-    pub(super) fn close_if_unused(&mut self, copy: BlockCopy) {
-        let is_unused = |state: &State| state.tiers.get(copy.block).is_some_and(|info| info.opens == 0);
-        if !is_unused(self) || self.idle.contains(&copy) {
-            return;
-        }
-        self.withdraw_warm(copy.block);
-        if is_unused(self)
-            && !self.dirty.contains(&copy.block)
-            && let Some(block) = self.open.remove(&copy.block)
-            && self.slot_of(block.copy).is_none()
-        {
-            self.closed.insert(block);
+    fn remove_if_empty(&self, copy: BlockCopy) {
+        let mut state = self.state.lock();
+        let is_empty = state.tiers.get(copy.block).is_some_and(|info| info.opens == 0 && info.resident_bytes == 0);
+        if is_empty && state.is_current(copy) {
+            self.remove_block(&mut state, copy.block, RemovalCause::Freed);
         }
     }
 }

@@ -8,7 +8,7 @@ use super::block::present_ranges;
 use super::disk::FAILOVER_TIMEOUT;
 use super::layout::{BlockCopy, write_atomically};
 use super::sidecar::Sidecar;
-use super::{BlockStore, CurrentCopy, Inner, Lease, Origin, ReadOutcome};
+use super::{BlockStore, Inner, Lease, Origin, ReadOutcome};
 use crate::error::WorkerError;
 use durable::Durability;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl BlockStore {
         if !is_settled || !lease.is_compatible_with(origin) || self.resident_bytes(target.block).is_some() {
             return Ok(());
         }
-        let is_packed = self.inner.state.lock().slot_of(lease.block.copy).is_some();
+        let is_packed = self.inner.blocks.slot_of(lease.block.copy).is_some();
         match lease.length().cmp(&target.length) {
             std::cmp::Ordering::Equal if !is_packed => self.inner.rename_block(&lease, &target, accesses).await,
             std::cmp::Ordering::Equal | std::cmp::Ordering::Less => self.copy_whole_pieces(&lease, &target).await,
@@ -108,10 +108,11 @@ impl Inner {
             state.queue_deletion(dir, [directory.meta(new), directory.data(new)]);
             return renamed;
         }
-        state.stored.remove(&old.block);
+        // A reader that misses the old block looks for the new one.
+        state.set_current(new, None, None);
+        state.blocks.remove(old.block);
         state.queue_deletion(dir, [directory.meta(old)]);
         self.clear_block_state(&mut state, old.block);
-        state.stored.insert(new.block, CurrentCopy { serial: new.serial, slot: None });
         state.changed.insert(new.block);
         drop(state);
         self.record_event(AccessEvent { block: old.block, bytes: 0, read_bytes: 0, what: AccessKind::Freed });

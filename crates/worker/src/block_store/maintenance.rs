@@ -68,8 +68,7 @@ impl Inner {
         let mut packed = Vec::new();
         // A block without a file has no pieces yet, and may still get a slot.
         for block in blocks.iter().filter(|block| block.file.lock().is_some()) {
-            let slot = self.state.lock().slot_of(block.copy);
-            match slot {
+            match self.blocks.slot_of(block.copy) {
                 Some(slot) => packed.push((slot, block.as_ref())),
                 None => self.write_sidecar_file(dir, block),
             }
@@ -78,10 +77,10 @@ impl Inner {
         drop(blocks);
         let mut state = self.state.lock();
         for (copy, version) in versions {
-            let is_written = |open: &Arc<Block>| open.copy == copy && open.table.lock().version == version;
-            if state.open.get(&copy.block).is_some_and(is_written) {
+            let is_written = |open: Arc<Block>| open.copy == copy && open.table.lock().version == version;
+            if self.blocks.loaded(copy.block).is_some_and(is_written) {
                 state.dirty.remove(&copy.block);
-                state.close_if_unused(copy);
+                self.blocks.mark_saved(copy.block);
             }
         }
     }
@@ -106,7 +105,7 @@ impl Inner {
     async fn evict_in_batches(&self) {
         let mut planner = self.planner.lock().await;
         // Writers that keep refilling the cache must not hold up the deletion of files.
-        let batches_max = self.state.lock().stored.len() / BLOCKS_PER_HOLD + 1;
+        let batches_max = self.state.lock().tiers.block_count() / BLOCKS_PER_HOLD + 1;
         for _ in 0..batches_max {
             let has_more = self.run_batch(|state| {
                 let plan = planner.plan(&state.tiers, BLOCKS_PER_HOLD);
@@ -137,9 +136,8 @@ impl Inner {
     fn maintain_directory(&self, dir: &Dir) -> bool {
         let (trash, dirty) = {
             let mut state = self.state.lock();
-            let open = state.dirty.iter().filter_map(|block| state.open.get(block));
-            let dirty: Vec<Arc<Block>> =
-                open.filter(|block| block.dir == dir.index).take(BATCH_SIZE).cloned().collect();
+            let open = state.dirty.iter().filter_map(|block| self.blocks.loaded(*block));
+            let dirty: Vec<Arc<Block>> = open.filter(|block| block.dir == dir.index).take(BATCH_SIZE).collect();
             (state.take_trash(dir.index), dirty)
         };
         let has_more = trash.len().max(dirty.len()) >= BATCH_SIZE;

@@ -6,7 +6,7 @@ use super::block::present_ranges;
 use super::disk::DISK_TIMEOUT;
 use super::io::BlockFile;
 use super::layout::{BlockCopy, temporary_path};
-use super::{BlockStore, CurrentCopy, Inner, Lease, RateLimit, ReadOutcome};
+use super::{BlockStore, Inner, Lease, RateLimit, ReadOutcome};
 use crate::budget::BUFFER_BYTES;
 use crate::error::WorkerError;
 use crate::metrics::namespaces::RemovalCause;
@@ -46,7 +46,7 @@ impl BlockStore {
     /// Marks an open block for promotion to the fastest tier by a later [`BlockStore::run_migrations`]. Does nothing if
     /// the block is not cached.
     pub fn promote(&self, block: BlockId) {
-        self.inner.state.lock().tiers.promote(block);
+        self.inner.blocks.promote(block);
     }
 
     /// Migrates a block to a directory of `medium` and waits for completion. Fails if the block is not cached, if no
@@ -170,7 +170,7 @@ impl Inner {
     fn switch_to_copy(&self, lease: &Lease, copy: BlockCopy, version: u64) -> bool {
         let (old, block) = (lease.block.copy, copy.block);
         let mut state = self.state.lock();
-        let Some(stored) = state.stored.get(&block).copied().filter(|stored| stored.serial == old.serial) else {
+        let Some(stored) = state.blocks.get(block).filter(|stored| stored.serial == old.serial) else {
             return false;
         };
         let (is_unchanged, is_whole) = {
@@ -181,11 +181,9 @@ impl Inner {
         if !is_unchanged || !(is_whole || is_only_user) || !state.tiers.finish_migration(block) {
             return false;
         }
-        state.discard_copy(self.dir(lease.block.dir), block, stored);
-        state.stored.insert(block, CurrentCopy { serial: copy.serial, slot: None });
         // The next reader opens the new copy.
-        state.withdraw_warm(block);
-        state.open.remove(&block);
+        state.set_current(copy, None, None);
+        state.discard_copy(self.dir(lease.block.dir), block, stored);
         state.dirty.remove(&block);
         let tier = |dir| state.tiers.directory(dir).map(|dir| dir.spec.tier);
         let direction = state.tiers.get(block).map(|info| tier(info.dir).cmp(&tier(lease.block.dir)));

@@ -1,32 +1,28 @@
 //! Start-up and shutdown: locks the storage directories, checks the worker's identity and adopts existing blocks.
 
 use super::access_log::AccessLog;
-use super::closed::TableCache;
+use super::assembling::Assemblies;
 use super::corrupt::CorruptPieces;
 use super::disk::FAILOVER_TIMEOUT;
 use super::io::{BlockIo, DirectoryLock};
 use super::layout::{Dir, Identity};
-use super::pack::OpenPacks;
 use super::prefetch_budget::PrefetchBudget;
 use super::scan::{self, ScannedBlock};
+use super::state_lock::StateLock;
 use super::throttle::RateLimit;
-use super::warm::StateLock;
 use super::{BlockStore, CurrentCopy, DIRECTORIES_MAX, Inner, State, Trash, siblings};
 use crate::budget::Budget;
 use crate::config::DirectoryConfig;
 use crate::error::WorkerError;
 use crate::metrics::Metrics;
 use futures::future::join_all;
-use hashbrown::HashMap;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::ErrorKind as IoKind;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
-use tier::{
-    AccessEvent, AccessKind, Advisor, Class, DenseMap, Directory, DirectorySpec, NamespaceIndex, Settings, Tiers,
-};
+use tier::{AccessEvent, AccessKind, Advisor, Class, Directory, DirectorySpec, NamespaceIndex, Settings, Tiers};
 use tokio::sync::Notify;
 use tracing::{error, warn};
 use types::{BlockId, DirIndex, Monotonic};
@@ -112,13 +108,13 @@ impl BlockStore {
             let (id, namespace) = (block.copy.block, metrics.spaces.index_of(block.mount));
             // A crash during a move can leave two copies of a block, and the newer one wins.
             if !state.adopt(dir, block, namespace)
-                && let Some((info, older)) = state.tiers.remove(id).zip(state.stored.remove(&id))
+                && let Some((info, older)) = state.tiers.remove(id).zip(state.blocks.remove(id))
             {
                 state.discard_duplicate(&dirs[usize::from(info.dir.0)], id, older);
                 state.adopt(dir, block, namespace);
             }
         }
-        let State { tiers, stored, corrupt, .. } = &mut state;
+        let State { tiers, blocks, corrupt, .. } = &mut state;
         for (dir, why) in dirs.iter().zip(&failed) {
             if let Some(why) = why {
                 error!(dir = %dir.root.display(), %why, "skipping an unusable storage directory");
@@ -131,7 +127,7 @@ impl BlockStore {
                 why: "no storage directory is configured; set goosefs.worker.tieredstore.level0.dirs.path".into(),
             }));
         }
-        corrupt.add_quarantined(quarantined, stored);
+        corrupt.add_quarantined(quarantined, blocks);
         let mut advisor = Advisor::new(tiers.settings(), tiers.capacity());
         for (block, info) in tiers.blocks().filter(|(_, info)| info.class == Class::Evictable) {
             advisor.record(AccessEvent { block, bytes: info.resident_bytes, read_bytes: 0, what: AccessKind::Written });
@@ -141,13 +137,16 @@ impl BlockStore {
             io,
             dirs: dirs.into_iter().map(OnceLock::from).chain(empty_slots).collect(),
             identity: Mutex::new(identity),
+            blocks: Arc::clone(&state.blocks),
+            open_packs: Arc::clone(&state.open_packs),
+            measured_capacity_bytes: AtomicU64::new(state.tiers.capacity_bytes()),
             state: StateLock::new(state),
             access_log: AccessLog::new(advisor),
             prefetch_budget: Arc::new(PrefetchBudget::new(
                 directories.iter().map(|dir| dir.quota_bytes).sum(),
                 Arc::clone(&metrics),
             )),
-            assemblies: Mutex::default(),
+            assemblies: Assemblies::default(),
             serial: AtomicU64::new(serial_max + 1),
             wake: Arc::new(Notify::new()),
             reconfigure_lock: Mutex::new(()),
@@ -292,13 +291,9 @@ impl State {
             read_failures: vec![0; tiers.directories().count()],
             failures_decayed_at: Monotonic::default(),
             tiers,
-            stored: DenseMap::default(),
+            blocks: Arc::default(),
             packs: BTreeMap::new(),
-            open_packs: OpenPacks::default(),
-            open: HashMap::new(),
-            warm: Arc::default(),
-            closed: TableCache::default(),
-            idle: VecDeque::new(),
+            open_packs: Arc::default(),
             changed: BTreeSet::new(),
             dirty: BTreeSet::new(),
             corrupt: CorruptPieces::default(),
@@ -313,10 +308,10 @@ impl State {
         if !self.tiers.adopt(copy.block, dir.index, namespace, class, resident_bytes) {
             return false;
         }
-        self.stored.insert(copy.block, CurrentCopy { serial: copy.serial, slot });
         if scanned.is_extra {
             self.tiers.set_extra(copy.block, true);
         }
+        self.set_current(copy, slot, None);
         if scanned.is_packable {
             self.packs_of(dir.index).unpacked.push_back(copy.block);
         }

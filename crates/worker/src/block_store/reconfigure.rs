@@ -3,6 +3,7 @@
 //! New directories are opened first, so a change applies completely or not at all. [`BlockStore::run_migrations`]
 //! drains removed directories, which are released only when empty.
 
+use super::batches::BLOCKS_PER_HOLD;
 use super::io::DirectoryLock;
 use super::layout::Dir;
 use super::open::{lock_directory, too_many_directories};
@@ -10,6 +11,7 @@ use super::scan::{Scan, scan};
 use super::{BlockStore, CurrentCopy, DIRECTORIES_MAX, Inner, RateLimit, State, siblings};
 use crate::config::DirectoryConfig;
 use crate::error::WorkerError;
+use parking_lot::MutexGuard;
 use std::sync::atomic::Ordering;
 use tier::{Directory, DirectorySpec, DirectoryState, DrainStatus, Settings, Tiers};
 use tracing::{info, warn};
@@ -77,7 +79,7 @@ impl BlockStore {
         Ok(changes)
     }
 
-    /// Returns the progress of draining `dir`. Scans all blocks.
+    /// Returns the progress of draining `dir`.
     pub fn drain_status(&self, dir: DirIndex) -> DrainStatus {
         self.inner.state.lock().tiers.drain_status(dir)
     }
@@ -186,14 +188,18 @@ impl Inner {
                 ),
             });
         }
-        Ok(OpenedDirectory { config, lock, scan: scan(io, &dir)? })
+        let mut scanned = scan(io, &dir)?;
+        scanned.blocks.sort_by_key(|block| block.copy.serial);
+        Ok(OpenedDirectory { config, lock, scan: scanned })
     }
 
     /// Puts an opened directory and its blocks into use. Returns a description of the change.
-    fn add_directory(&self, state: &mut State, opened: OpenedDirectory<'_>, index: DirIndex) -> String {
-        let OpenedDirectory { config, lock, scan: Scan { mut blocks, packs, serial_max, damaged, quarantined, .. } } =
+    fn add_directory(&self, state: &mut MutexGuard<'_, State>, opened: OpenedDirectory<'_>, index: DirIndex) -> String {
+        let OpenedDirectory { config, lock, scan: Scan { blocks, packs, serial_max, damaged, quarantined, .. } } =
             opened;
         let dir = self.dirs[usize::from(index.0)].get_or_init(|| Dir::new(index, config.path.clone()));
+        // Compaction would mistake the blocks of later batches for removed ones.
+        let _guard = dir.disk.maintenance_lock.try_lock();
         self.locks.lock().insert(index, lock);
         self.serial.fetch_max(serial_max + 1, Ordering::Relaxed);
         self.metrics.damaged_blocks.inc_by(damaged);
@@ -201,8 +207,14 @@ impl Inner {
         state.read_failures.push(0);
         state.packs.insert(index, packs);
         let contents = if blocks.is_empty() { String::new() } else { format!(", with {} blocks in it", blocks.len()) };
-        blocks.sort_by_key(|block| block.copy.serial);
-        for block in blocks {
+        for (position, block) in blocks.into_iter().enumerate() {
+            if (position + 1).is_multiple_of(BLOCKS_PER_HOLD) {
+                self.state.bump(state);
+            }
+            // The files of a directory that was abandoned meanwhile must not be deleted as duplicates.
+            if state.tiers.directory(index).is_none_or(Directory::is_lost) {
+                break;
+            }
             state.changed.insert(block.copy.block);
             state.corrupt.remove(block.copy.block, 0..u32::MAX);
             let namespace = self.metrics.spaces.index_of(block.mount);
@@ -214,7 +226,7 @@ impl Inner {
                 );
             }
         }
-        state.corrupt.add_quarantined(quarantined, &state.stored);
+        state.corrupt.add_quarantined(quarantined, &self.blocks);
         let (medium, quota) = (config.medium.name(), size(config.quota_bytes));
         format!("{} was added: {medium}, {quota}{contents}", config.path.display())
     }

@@ -5,6 +5,7 @@ use super::{BlockStore, State};
 use crate::error::WorkerError;
 use proto::admin::NamespaceUse;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use tier::{BlockInfo, Class, DirectoryState, HitRatioEstimates, Medium, PIECE_BYTES, RecentUsage, Stage};
 use types::{BlockId, DirIndex};
 
@@ -111,6 +112,11 @@ impl BlockStore {
         self.inner.state.lock().tiers.capacity_bytes()
     }
 
+    /// Returns [`BlockStore::capacity_bytes`] as of the last maintenance run, without the state lock.
+    pub fn measured_capacity_bytes(&self) -> u64 {
+        self.inner.measured_capacity_bytes.load(Ordering::Relaxed)
+    }
+
     /// Returns how many bytes evictable blocks can occupy before eviction starts.
     pub fn evictable_capacity_bytes(&self) -> u64 {
         self.inner.state.lock().tiers.evictable_capacity_bytes()
@@ -142,7 +148,7 @@ impl BlockStore {
     }
 
     pub fn block_count(&self) -> usize {
-        self.inner.state.lock().stored.len()
+        self.inner.state.lock().tiers.block_count()
     }
 
     /// Brings the advisor up to date and returns its estimates.

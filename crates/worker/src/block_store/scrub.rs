@@ -47,12 +47,18 @@ impl BlockStore {
 }
 
 impl Inner {
-    /// Picks a block by `random`. Costs one step per preceding block.
+    /// Picks a block by `random`. Costs one step per block.
     fn random_block(&self, random: u64) -> Option<BlockId> {
-        let state = self.state.lock();
-        let blocks = u64::try_from(state.stored.len()).expect("usize fits in u64");
-        let position = usize::try_from(random % blocks.max(1)).expect("usize has 64 bits");
-        state.tiers.blocks().nth(position).map(|(block, _)| block)
+        let blocks = u64::try_from(self.state.lock().tiers.block_count()).expect("usize fits in u64");
+        let mut position = 0;
+        let mut chosen = None;
+        self.for_each_block(|_, block, _| {
+            if position == random % blocks.max(1) {
+                chosen = Some(block);
+            }
+            position += 1;
+        });
+        chosen
     }
 
     /// Returns the block after `last`, and its location if it should be scrubbed. Memory tiers are skipped, because
@@ -62,7 +68,8 @@ impl Inner {
         let (block, info) = state.tiers.next_block(last)?;
         let is_volatile = state.tiers.directory(info.dir).is_none_or(|dir| dir.spec.medium.is_volatile());
         let is_on_disk = info.stage == Stage::Committed && info.resident_bytes > 0 && !is_volatile;
-        Some((block, is_on_disk.then(|| (BlockCopy { block, serial: state.stored[&block].serial }, info.dir))))
+        let copy = BlockCopy { block, serial: state.blocks.get(block)?.serial };
+        Some((block, is_on_disk.then_some((copy, info.dir))))
     }
 
     async fn scrub(self: &Arc<Inner>, copy: BlockCopy, dir: DirIndex, rate: RateLimit) -> Result<(), WorkerError> {
@@ -71,8 +78,11 @@ impl Inner {
         let Ok(block) = self.on_disk(dir, FAILOVER_TIMEOUT, move || inner.load(copy, dir, None)).await? else {
             // If the table is still in memory, have the sidecar rewritten. Otherwise the lease handles the damage as it
             // does for a reader.
-            if let Some(_open) = self.lease(copy.block).await? {
-                self.state.lock().dirty.insert(copy.block);
+            if let Some(lease) = self.lease(copy.block).await? {
+                let mut state = self.state.lock();
+                if state.is_current(lease.block.copy) {
+                    state.mark_dirty(copy.block);
+                }
             }
             return Ok(());
         };

@@ -5,7 +5,7 @@ use super::disk::{DISK_TIMEOUT, FAILOVER_TIMEOUT};
 use super::io::BlockFile;
 use super::layout::{BlockCopy, temporary_path};
 use super::sidecar::Sidecar;
-use super::{CurrentCopy, EvictedFiles, Inner, Lease, PACKED_BYTES_MAX};
+use super::{EvictedFiles, Inner, Lease, PACKED_BYTES_MAX};
 use crate::error::WorkerError;
 use crate::metrics::namespaces::RemovalCause;
 use bytes::Bytes;
@@ -110,7 +110,7 @@ impl BlockStream {
             let evicted = inner.apply_evictions(&mut state, placement.dir, &placement.moves);
             let namespace = inner.metrics.spaces.index_of(mount);
             state.tiers.begin(block, placement.dir, namespace, class, Stage::Writing, size);
-            state.stored.insert(block, CurrentCopy { serial: copy.serial, slot: None });
+            state.set_current(copy, None, None);
             (placement.dir, evicted, size.first_bytes)
         };
         // From here on, dropping the stream rolls back the accounting.
@@ -213,7 +213,7 @@ impl BlockStream {
             state.packs_of(dir).unpacked.push_back(copy.block);
         }
         let open = Arc::new(Block::new(copy, dir, Some(writer.file), table));
-        state.open.insert(copy.block, Arc::clone(&open));
+        state.set_current(copy, None, Some(Arc::clone(&open)));
         state.changed.insert(copy.block);
         state.corrupt.remove(copy.block, 0..u32::MAX);
         drop(state);

@@ -8,7 +8,7 @@ mod scrub;
 mod tiers;
 
 use super::io::memory::{Fault, FaultTarget, MemoryIo};
-use super::lease::IDLE_FILES_MAX;
+use super::table::IDLE_FILES_MAX;
 use super::*;
 use crate::block_store::io::real::RealIo;
 use crate::config::DirectoryConfig;

@@ -81,7 +81,7 @@ impl Reads {
 
     /// Returns whether the cache's rules allow a prefetch into `block`. A partly cached block has been admitted.
     fn may_prefetch(&self, file: &ResolvedFile, block: BlockId) -> bool {
-        self.would_cache(file, block) || (file.cacheable && self.store.resident_bytes(block).is_some())
+        (file.cacheable && self.store.resident_bytes(block).is_some()) || self.would_cache(file, block)
     }
 
     fn would_cache(&self, file: &ResolvedFile, block: BlockId) -> bool {

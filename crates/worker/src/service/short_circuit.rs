@@ -61,7 +61,7 @@ impl ShortCircuit {
         let resolved = join_all(blocks.into_iter().map(|raw| self.resolve(raw, caller))).await;
         let readable: Vec<BlockId> = resolved.iter().flatten().map(|(block, _)| *block).collect();
         let mut leases = self.reads.store.leases(&readable).await.into_iter();
-        let max_bytes = self.reads.store.capacity_bytes() / LEASED_DIVISOR;
+        let max_bytes = self.reads.store.measured_capacity_bytes() / LEASED_DIVISOR;
         let lease_one = |readable: &Option<(BlockId, Arc<ResolvedFile>)>| {
             let (_, resolved) = readable.as_ref()?;
             self.lease_block(leases.next().flatten()?, resolved, max_bytes)

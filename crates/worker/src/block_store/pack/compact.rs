@@ -45,7 +45,7 @@ impl Inner {
             }
         }
         if copied.is_err() || !is_published {
-            let has_own_files = |block: &BlockId| state.stored.get(block).is_some_and(|stored| stored.slot.is_none());
+            let has_own_files = |block: &BlockId| self.blocks.get(*block).is_some_and(|stored| stored.slot.is_none());
             let remaining: Vec<BlockId> = blocks.into_iter().filter(has_own_files).collect();
             state.packs_of(dir.index).unpacked.extend(remaining);
         }
@@ -55,7 +55,7 @@ impl Inner {
     /// Chooses the blocks to move. If there is no space or no time for copies, evicts the blocks of the sparsest packs
     /// instead, and returns true.
     fn plan_moves(&self, state: &mut State, dir: &Dir) -> (BTreeSet<BlockId>, bool) {
-        let State { tiers, stored, dirty, packs, .. } = &mut *state;
+        let State { tiers, dirty, packs, .. } = &mut *state;
         let in_use = tiers.directory(dir.index).filter(|it| it.standing == DirectoryState::InUse && !it.is_lost());
         let Some((directory, packs)) = in_use.zip(packs.get_mut(&dir.index)) else { return Default::default() };
         let (usable_bytes, is_writable) = (directory.usable_bytes(), directory.is_writable());
@@ -67,14 +67,15 @@ impl Inner {
         }
         let live_percent = if is_short { RECLAIMABLE_LIVE_PERCENT } else { SPARSE_LIVE_PERCENT };
         let sparse = packs.blocks_to_move(live_percent, BATCH_SIZE, |pack, block| {
-            let is_in_pack = stored.get(&block)?.slot?.pack == pack && tiers.get(block)?.dir == dir.index;
+            let is_in_pack = self.blocks.get(block)?.slot?.pack == pack && tiers.get(block)?.dir == dir.index;
             is_in_pack.then(|| is_idle(tiers, dirty, block))
         });
         let mut blocks = BTreeSet::from_iter(sparse);
         if is_writable && !is_behind {
             // A few files cost little, so these blocks wait for a full batch.
             if packs.unpacked.len() >= BATCH_SIZE {
-                let has_own_files = |block: &BlockId| stored.get(block).is_some_and(|stored| stored.slot.is_none());
+                let has_own_files =
+                    |block: &BlockId| self.blocks.get(*block).is_some_and(|stored| stored.slot.is_none());
                 blocks.extend(packs.unpacked.drain(..BATCH_SIZE).filter(has_own_files));
                 if packs.unpacked.len() < BATCH_SIZE {
                     packs.unpacked.shrink_to_fit();
@@ -151,14 +152,11 @@ impl Inner {
     /// Puts the new slot into use, unless the block was opened, changed or removed while it was copied.
     fn switch_to_slot(&self, state: &mut State, dir: &Dir, Moved { from, to, block }: &Moved) {
         let id = block.copy.block;
-        state.withdraw_warm(id);
-        if state.movable_copy(dir, id) != Some(*from) {
+        if state.movable_copy(dir, id) != Some(*from) || !self.blocks.move_if_unused(block.copy, *to) {
             return state.release_slot(dir, *to);
         }
         state.discard_copy(dir, id, *from);
-        state.assign_slot(dir, block.copy, *to);
-        state.open.remove(&id);
-        state.closed.remove(id);
+        state.packs_of(dir.index).assign(*to, id);
         if from.slot.is_some() {
             self.metrics.compacted_bytes.inc_by(to.bytes());
         } else {
@@ -171,7 +169,8 @@ impl State {
     /// Returns the place of a block in `dir` if it can move now. A busy block in its own files is queued again.
     fn movable_copy(&mut self, dir: &Dir, block: BlockId) -> Option<CurrentCopy> {
         self.tiers.get(block).filter(|info| info.dir == dir.index)?;
-        let (stored, is_idle) = (self.stored[&block], is_idle(&self.tiers, &self.dirty, block));
+        let stored = self.blocks.get(block)?;
+        let is_idle = is_idle(&self.tiers, &self.dirty, block);
         if !is_idle && stored.slot.is_none() {
             self.packs_of(dir.index).unpacked.push_back(block);
         }

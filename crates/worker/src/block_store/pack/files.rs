@@ -10,7 +10,8 @@ use crate::block_store::scan::ScannedBlock;
 use crate::block_store::sidecar::Sidecar;
 use crate::block_store::{Inner, State};
 use crate::error::WorkerError;
-use hashbrown::HashMap;
+use crate::sharded::{SHARDS, Sharded};
+use parking_lot::MutexGuard;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
@@ -27,20 +28,32 @@ const OPEN_PACKS_MAX: usize = 256;
 
 /// The most recently opened packs.
 #[derive(Default)]
-pub struct OpenPacks {
-    files: HashMap<(DirIndex, PackId), Arc<dyn BlockFile>>,
-    order: VecDeque<(DirIndex, PackId)>,
+pub struct OpenPacks(Sharded<VecDeque<OpenPack>>);
+
+struct OpenPack {
+    dir: DirIndex,
+    id: PackId,
+    file: Arc<dyn BlockFile>,
 }
 
 impl OpenPacks {
-    fn insert(&mut self, key: (DirIndex, PackId), file: Arc<dyn BlockFile>) {
-        self.files.insert(key, file);
-        self.order.push_back(key);
-        if self.order.len() > OPEN_PACKS_MAX
-            && let Some(oldest) = self.order.pop_front()
-        {
-            self.files.remove(&oldest);
-        }
+    fn get(&self, dir: DirIndex, id: PackId) -> Option<Arc<dyn BlockFile>> {
+        self.shard(dir, id).iter().find(|pack| pack.dir == dir && pack.id == id).map(|pack| Arc::clone(&pack.file))
+    }
+
+    fn insert(&self, dir: DirIndex, id: PackId, file: Arc<dyn BlockFile>) {
+        self.remove(dir, id);
+        let mut shard = self.shard(dir, id);
+        shard.push_front(OpenPack { dir, id, file });
+        shard.truncate(OPEN_PACKS_MAX / SHARDS);
+    }
+
+    fn remove(&self, dir: DirIndex, id: PackId) {
+        self.shard(dir, id).retain(|pack| pack.dir != dir || pack.id != id);
+    }
+
+    fn shard(&self, dir: DirIndex, id: PackId) -> MutexGuard<'_, VecDeque<OpenPack>> {
+        self.0.lock((u64::from(dir.0) << u32::BITS) | u64::from(id.0.get()))
     }
 }
 
@@ -80,11 +93,10 @@ impl BlockFile for SlotFile {
 impl State {
     /// Makes `slot` the place of `copy`. If the copy was removed, releases the slot instead and returns false.
     pub(in crate::block_store) fn assign_slot(&mut self, dir: &Dir, copy: BlockCopy, slot: Slot) -> bool {
-        let Some(stored) = self.stored.get_mut(&copy.block).filter(|stored| stored.serial == copy.serial) else {
+        if !self.blocks.set_slot(copy, slot) {
             self.release_slot(dir, slot);
             return false;
-        };
-        stored.slot = Some(slot);
+        }
         self.packs_of(dir.index).assign(slot, copy.block);
         true
     }
@@ -93,8 +105,10 @@ impl State {
     pub(in crate::block_store) fn release_slot(&mut self, dir: &Dir, slot: Slot) {
         let packs = self.packs_of(dir.index);
         // The packs of an abandoned directory are no longer tracked.
-        if packs.contains(slot.pack) && packs.release(slot) {
-            self.open_packs.files.remove(&(dir.index, slot.pack));
+        if !packs.contains(slot.pack) {
+            self.open_packs.remove(dir.index, slot.pack);
+        } else if packs.release(slot) {
+            self.open_packs.remove(dir.index, slot.pack);
             self.queue_deletion(dir.index, [dir.pack_index(slot.pack), dir.pack(slot.pack)]);
         }
     }
@@ -102,12 +116,13 @@ impl State {
     /// Closes the packs of an abandoned directory, so that its disk can be unmounted.
     pub(in crate::block_store) fn forget_packs(&mut self, dir: DirIndex) {
         self.packs.remove(&dir);
-        self.open_packs.files.retain(|(other, _), _| *other != dir);
+        self.open_packs.0.shards().for_each(|shard| shard.lock().retain(|pack| pack.dir != dir));
     }
 
     /// Panics unless the packs account for the slots of all blocks. Slots that are being filled may add to them.
     pub(in crate::block_store) fn check_packs(&self) {
-        let slot_bytes: u64 = self.stored.values().filter_map(|stored| stored.slot).map(Slot::bytes).sum();
+        let slot_bytes: u64 =
+            self.tiers.blocks().filter_map(|(block, _)| self.blocks.get(block)?.slot).map(Slot::bytes).sum();
         assert!(slot_bytes <= self.packs.values().map(super::Packs::live_bytes).sum(), "every slot is in use");
     }
 }
@@ -139,7 +154,7 @@ impl Inner {
         let created = self.create(dir, &dir.pack(id));
         let mut state = self.state.lock();
         let file = created.inspect_err(|_| state.queue_deletion(dir.index, [dir.pack_index(id)]))?;
-        state.open_packs.insert((dir.index, id), file);
+        self.open_packs.insert(dir.index, id, file);
         Ok(Some(state.packs_of(dir.index).allocate(id, data_bytes, sidecar_bytes)))
     }
 
@@ -158,16 +173,12 @@ impl Inner {
             self.read_failed(dir, &error);
             WorkerError::disk("open", &path, error)
         })?;
-        let mut state = self.state.lock();
-        // An open descriptor would keep the space of a pack that was deleted meanwhile.
-        if state.packs_of(dir).contains(slot.pack) {
-            state.open_packs.insert((dir, slot.pack), Arc::clone(&pack));
-        }
+        self.open_packs.insert(dir, slot.pack, Arc::clone(&pack));
         Ok(SlotFile::open(pack, slot))
     }
 
     fn slot_in_open_pack(&self, dir: DirIndex, slot: Slot) -> Option<Arc<dyn BlockFile>> {
-        let pack = self.state.lock().open_packs.files.get(&(dir, slot.pack)).cloned()?;
+        let pack = self.open_packs.get(dir, slot.pack)?;
         Some(SlotFile::open(pack, slot))
     }
 
@@ -179,6 +190,10 @@ impl Inner {
         slot: Slot,
     ) -> Result<Block, WorkerError> {
         let file = self.open_slot(dir, slot)?;
+        // The pack may have been deleted meanwhile, and an open descriptor would keep its space.
+        if self.blocks.slot_of(copy) != Some(slot) {
+            self.open_packs.remove(dir, slot.pack);
+        }
         let mut bytes = vec![0; usize::try_from(slot.bytes()).expect("a slot is small")];
         file.read_at(&mut bytes, 0).or_else(|_| file.read_at(&mut bytes, 0)).map_err(|error| {
             self.read_failed(dir, &error);
@@ -200,7 +215,7 @@ impl Inner {
     /// Parses the sidecar in a slot. Returns `None` if it is corrupt, or if a crash left it at odds with the index.
     fn table_of(&self, copy: BlockCopy, slot: Slot, sidecar: &[u8]) -> Option<PieceTable> {
         let sidecar = Sidecar::decode(sidecar).ok()?;
-        let info = self.state.lock().tiers.get(copy.block)?;
+        let info = self.blocks.summary(copy.block)?;
         let found = (sidecar.block, sidecar.presence.length(), sidecar.presence.resident_bytes());
         (found == (copy.block, slot.data_bytes.into(), info.resident_bytes))
             .then(|| Sidecar { class: info.class, is_extra: info.is_extra, ..sidecar }.into())

@@ -50,7 +50,7 @@ async fn small_blocks_share_a_pack_and_a_restart_reads_only_its_index() {
     fetch_all(&store, 0..1000).await;
     assert_eq!(["pack", "index", "data", "meta"].map(|kind| files(&io, kind).len()), [1, 1, 0, 0]);
     assert!(pack_bytes(&io) < 1000 * SMALL * 105 / 100);
-    assert!(store.inner.state.lock().open.len() <= IDLE_FILES_MAX, "blocks are closed once their sidecars are written");
+    assert!(store.inner.blocks.active_count() <= IDLE_FILES_MAX, "blocks are closed once their sidecars are written");
     store.remove(block(0));
     store.run_maintenance().await;
     let io = io.kill();
