@@ -2,9 +2,12 @@
 
 mod action;
 mod checkpoint;
+mod expansion;
 mod footer;
+mod packed_lengths;
 mod segment;
 
+use crate::budget::Budget;
 use crate::selection::{Cell, PartitionKey};
 use crate::snapshot::{FilesByPartition, check_file_count};
 use crate::storage::{blocking, decode_all};
@@ -25,6 +28,7 @@ struct Replay {
     files: BTreeMap<String, Add>,
     /// The files that hold the actions of a V2 checkpoint.
     sidecars: Vec<String>,
+    budget: Budget,
 }
 
 /// Cost: one listing of the log and, unless `known` is current, one read of each file from the checkpoint on.
@@ -72,9 +76,14 @@ impl Replay {
         }
         for action in actions {
             if let Some(added) = action.add {
-                self.files.insert(absolute(&self.root, &added.path), added);
+                let location = absolute(&self.root, &added.path);
+                self.budget.charge_text(&location)?;
+                added.charge_to(&mut self.budget)?;
+                self.files.insert(location, added);
             }
             if let Some(sidecar) = action.sidecar {
+                self.budget.charge(self.root.len())?;
+                self.budget.charge_text(&sidecar.path)?;
                 self.sidecars.push(absolute(&format!("{}/_delta_log/_sidecars", self.root), &sidecar.path));
             }
             self.table = action.meta_data.or(self.table);
@@ -87,7 +96,9 @@ impl Replay {
         let table = self.table.ok_or_else(|| Error::failed(format!("the log of {} has no schema", self.root)))?;
         let physical_names = table.physical_partition_columns()?;
         let mut partitions = FilesByPartition::new();
+        let mut names = Budget::default();
         for (location, mut file) in self.files {
+            table.partition_columns.iter().try_for_each(|name| names.charge_text(name))?;
             let columns = table.partition_columns.iter().zip(&physical_names);
             let cells = columns.map(|(name, stored)| Cell::new(name, file.partition_values.remove(stored).flatten()));
             let locations = partitions.entry(PartitionKey(cells.collect())).or_default();

@@ -3,6 +3,7 @@
 mod manifest;
 mod transform;
 
+use crate::budget::{Budget, too_large};
 use crate::selection::{Cell, PartitionKey};
 use crate::snapshot::{FilesByPartition, check_file_count};
 use crate::storage::{blocking, decode, decode_all};
@@ -10,7 +11,7 @@ use crate::{Entry, Error, METADATA_BYTES_MAX, Result, Selection, Snapshot, Stora
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use serde::Deserialize;
-use std::io::{BufReader, Read};
+use std::io::Read;
 
 const FORMAT_VERSION_MAX: u32 = 3;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
@@ -64,6 +65,7 @@ struct Files {
     /// Delete files that apply to every partition.
     global_deletes: Vec<String>,
     count: usize,
+    budget: Budget,
 }
 
 /// Returns the file with the highest version among `v7.metadata.json` or `00007-UUID.metadata.json`.
@@ -111,14 +113,17 @@ pub(crate) async fn resolve(
     Ok(Snapshot { version, metadata, ..selected })
 }
 
+fn gunzip(compressed: &[u8], limit_bytes: u64) -> Result<Bytes> {
+    let mut decoder = flate2::read::GzDecoder::new(compressed).take(limit_bytes + 1);
+    let mut bytes = Vec::new();
+    decoder.read_to_end(&mut bytes).map_err(Error::failed)?;
+    if decoder.limit() == 0 { Err(too_large(limit_bytes)) } else { Ok(bytes.into()) }
+}
+
 impl Metadata {
     fn parse(bytes: Bytes) -> Result<Metadata> {
-        let parsed = if bytes.starts_with(&GZIP_MAGIC) {
-            serde_json::from_reader(BufReader::new(flate2::read::GzDecoder::new(&bytes[..]).take(METADATA_BYTES_MAX)))
-        } else {
-            serde_json::from_slice(&bytes)
-        };
-        let metadata: Metadata = parsed.map_err(Error::failed)?;
+        let bytes = if bytes.starts_with(&GZIP_MAGIC) { gunzip(&bytes, METADATA_BYTES_MAX)? } else { bytes };
+        let metadata: Metadata = serde_json::from_slice(&bytes).map_err(Error::failed)?;
         if metadata.format_version > FORMAT_VERSION_MAX {
             return Err(Error::failed(format!(
                 "Iceberg's format version {} is not supported",
@@ -163,6 +168,8 @@ impl Files {
         self.count += live.len();
         check_file_count(self.count)?;
         for file in live {
+            file.charge_to(&mut self.budget)?;
+            self.budget.charge(spec.fields.iter().map(|field| field.name.len()).sum())?;
             let key = spec.key(file.partition);
             if file.is_delete && key.0.is_empty() {
                 self.global_deletes.push(file.location);
@@ -187,6 +194,23 @@ mod tests {
             let entries = [stem, "v9", UUID].map(entry);
             assert_eq!(latest_metadata_file(&entries), Some(entries[0].name.as_str()));
         }
+    }
+
+    #[test]
+    fn gzip_metadata_is_refused_one_byte_beyond_the_limit() {
+        let mut compressed = Vec::new();
+        let mut encoder = flate2::read::GzEncoder::new(&[b' '; 1000][..], flate2::Compression::fast());
+        encoder.read_to_end(&mut compressed).expect("memory");
+        assert_eq!(gunzip(&compressed, 1000).map(|bytes| bytes.len()), Ok(1000));
+        assert_eq!(gunzip(&compressed, 999), Err(too_large(999)));
+    }
+
+    #[test]
+    fn manifests_share_the_budget_of_their_table() {
+        let spec = Spec { spec_id: 0, fields: Vec::new() };
+        let live = || vec![manifest::File { location: "x".repeat(600), is_delete: false, partition: Vec::new() }];
+        let files = Files { budget: Budget::new(1000), ..Files::default() }.with(&spec, live()).expect("one fits");
+        assert_eq!(files.with(&spec, live()).err(), Some(too_large(1000)));
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! chooses. The crate keeps no state, and reads files only through the caller's [`Storage`].
 //! See `docs/design/0063-tables.md`.
 
+mod budget;
 mod catalog;
 mod delta;
 mod error;

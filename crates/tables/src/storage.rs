@@ -24,6 +24,11 @@ pub struct Entry {
     pub modified_unix_ms: i64,
 }
 
+struct File {
+    location: String,
+    bytes: Bytes,
+}
+
 type Decoder<T> = fn(Bytes) -> Result<T>;
 
 pub(crate) async fn decode<T: Send + 'static>(
@@ -31,17 +36,27 @@ pub(crate) async fn decode<T: Send + 'static>(
     location: String,
     decoder: Decoder<T>,
 ) -> Result<T> {
+    decode_file(read(storage, location).await, decoder).await
+}
+
+async fn read(storage: &dyn Storage, location: String) -> Result<File> {
     let bytes = storage.read(&location).await?;
+    Ok(File { location, bytes })
+}
+
+async fn decode_file<T: Send + 'static>(file: Result<File>, decoder: Decoder<T>) -> Result<T> {
+    let File { location, bytes } = file?;
     blocking(move || decoder(bytes)).await.map_err(|error| error.context(format!("cannot decode {location}")))
 }
 
-/// Decodes several files at a time, and yields them in order.
+/// Reads several files at a time, and yields them in order. Only one is held in decoded form.
 pub(crate) fn decode_all<T: Send + 'static>(
     storage: &dyn Storage,
     locations: Vec<String>,
     decoder: Decoder<T>,
 ) -> BoxStream<'_, Result<T>> {
-    stream::iter(locations).map(move |location| decode(storage, location, decoder)).buffered(PARALLEL_READS).boxed()
+    let files = stream::iter(locations).map(move |location| read(storage, location)).buffered(PARALLEL_READS);
+    files.then(move |file| decode_file(file, decoder)).boxed()
 }
 
 /// Runs work outside the async threads. A library's panic on damaged input becomes an error.

@@ -1,5 +1,6 @@
 //! The parts of Delta's log actions that locate files.
 
+use crate::budget::Budget;
 use crate::selection::unescape;
 use crate::snapshot::check_file_count;
 use crate::{Error, Result};
@@ -60,6 +61,18 @@ pub(super) fn parse_lines(bytes: &[u8]) -> Result<Vec<Action>> {
 pub(super) fn absolute(directory: &str, uri: &str) -> String {
     let has_scheme = uri.split_once(":/").is_some_and(|it| it.0.bytes().all(|byte| byte.is_ascii_alphanumeric()));
     if has_scheme || uri.starts_with('/') { unescape(uri) } else { format!("{directory}/{}", unescape(uri)) }
+}
+
+impl Add {
+    /// Charges everything but the path.
+    pub(super) fn charge_to(&self, budget: &mut Budget) -> Result<()> {
+        for (name, value) in &self.partition_values {
+            budget.charge_text(name)?;
+            budget.charge(value.as_ref().map_or(0, String::len))?;
+        }
+        let vector = self.deletion_vector.as_ref();
+        budget.charge(vector.map_or(0, |vector| vector.storage_type.len() + vector.path_or_inline_dv.len()))
+    }
 }
 
 impl TableMetadata {

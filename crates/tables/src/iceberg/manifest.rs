@@ -1,6 +1,7 @@
 //! Decodes Iceberg's manifest lists and manifests, which are Avro files.
 
 use super::transform;
+use crate::budget::Budget;
 use crate::snapshot::check_file_count;
 use crate::{Error, Result};
 use apache_avro::types::Value;
@@ -9,6 +10,8 @@ use bytes::Bytes;
 
 const STATUS_DELETED: i32 = 2;
 const DECIMAL_SCALE_MAX: usize = 38;
+/// The limit of a decompressed block, and of a decoded record.
+const BLOCK_BYTES_MAX: usize = 64 << 20;
 
 pub(super) struct Manifest {
     pub location: String,
@@ -23,20 +26,27 @@ pub(super) struct File {
 }
 
 pub(super) fn list(bytes: Bytes) -> Result<Vec<Manifest>> {
+    list_within(bytes, Budget::for_file())
+}
+
+fn list_within(bytes: Bytes, mut budget: Budget) -> Result<Vec<Manifest>> {
     let mut manifests = Vec::new();
-    for record in Reader::new(&bytes[..]).map_err(Error::failed)? {
+    for record in open(&bytes)? {
         let record = record.map_err(Error::failed)?;
         let spec_id = integer(&record, "partition_spec_id")?;
-        manifests.push(Manifest { location: string(&record, "manifest_path")?, spec_id });
+        let location = string(&record, "manifest_path")?;
+        budget.charge_text(&location)?;
+        manifests.push(Manifest { location, spec_id });
         check_file_count(manifests.len())?;
     }
     Ok(manifests)
 }
 
 pub(super) fn live_files(bytes: Bytes) -> Result<Vec<File>> {
-    let reader = Reader::new(&bytes[..]).map_err(Error::failed)?;
+    let reader = open(&bytes)?;
     let schema = field_schema(reader.writer_schema(), "data_file").and_then(|file| field_schema(file, "partition"));
     let schema = schema.ok_or_else(|| missing("partition"))?.clone();
+    let mut budget = Budget::for_file();
     let mut files = Vec::new();
     for (index, record) in reader.enumerate() {
         check_file_count(index)?;
@@ -46,14 +56,29 @@ pub(super) fn live_files(bytes: Bytes) -> Result<Vec<File>> {
         }
         let file = field(&record, "data_file")?;
         let Value::Record(values) = field(file, "partition")? else { return Err(missing("partition")) };
-        files.push(File {
+        let file = File {
             location: string(file, "file_path")?,
             // Format version 1 has no such field.
             is_delete: integer(file, "content").is_ok_and(|content| content != 0),
             partition: values.iter().map(|(name, value)| text(value, field_schema(&schema, name))).collect(),
-        });
+        };
+        file.charge_to(&mut budget)?;
+        files.push(file);
     }
     Ok(files)
+}
+
+impl File {
+    pub(super) fn charge_to(&self, budget: &mut Budget) -> Result<()> {
+        budget.charge_text(&self.location)?;
+        self.partition.iter().try_for_each(|value| budget.charge_text(value.as_deref().unwrap_or_default()))
+    }
+}
+
+fn open(bytes: &[u8]) -> Result<Reader<'static, &[u8]>> {
+    // The library keeps the first limit that it is given.
+    apache_avro::util::max_allocation_bytes(BLOCK_BYTES_MAX);
+    Reader::new(bytes).map_err(Error::failed)
 }
 
 fn field<'a>(record: &'a Value, name: &str) -> Result<&'a Value> {
@@ -119,4 +144,33 @@ fn decimal(bytes: &[u8], scale: usize) -> String {
         digits.insert(digits.len() - scale, '.');
     }
     if is_negative { format!("-{digits}") } else { digits }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use apache_avro::{Codec, Writer};
+
+    const SCHEMA: &str = r#"{"type": "record", "name": "manifest_file", "fields": [
+        {"name": "manifest_path", "type": "string"}, {"name": "partition_spec_id", "type": "int"}]}"#;
+
+    fn manifest_list(records: usize, path_bytes: usize) -> Bytes {
+        let schema = Schema::parse_str(SCHEMA).expect("valid");
+        let mut writer = Writer::with_codec(&schema, Vec::new(), Codec::Zstandard(Default::default())).expect("valid");
+        for _ in 0..records {
+            let path = ("manifest_path".to_owned(), Value::String("x".repeat(path_bytes)));
+            let spec = ("partition_spec_id".to_owned(), Value::Int(0));
+            writer.append_value(Value::Record(vec![path, spec])).expect("memory");
+        }
+        writer.into_inner().expect("memory").into()
+    }
+
+    #[test]
+    fn small_avro_files_that_expand_beyond_the_limits_are_refused() {
+        let many = manifest_list(100, 20_000);
+        assert_eq!(list(many.clone()).map(|manifests| manifests.len()), Ok(100));
+        assert_eq!(list_within(many, Budget::new(1 << 20)).err(), Some(crate::budget::too_large(1 << 20)));
+        let error = list(manifest_list(1, BLOCK_BYTES_MAX)).err().expect("the block is too large");
+        assert!(error.to_string().contains(&BLOCK_BYTES_MAX.to_string()), "{error}");
+    }
 }
