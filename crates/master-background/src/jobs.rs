@@ -6,6 +6,7 @@
 
 mod attributes;
 mod capacity;
+mod concurrency;
 mod control;
 mod copy;
 mod departure;

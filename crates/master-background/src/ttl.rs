@@ -193,7 +193,7 @@ impl Check<'_> {
         let would_reload = self.rule.ttl.action == TtlAction::DeleteOnlyGoosefs
             && self.sync_points.iter().any(|point| point.covers(self.mount, &path));
         let only_frees = would_reload || !self.fs.handle.read(|read| self.rule.ttl.removes(read, &inode)).await?;
-        if !self.is_due(&inode) || (only_frees && shared.locations.of(container).is_empty()) {
+        if !self.is_due(&inode) || (only_frees && !shared.locations.has(container)) {
             return Ok(());
         }
         let owner = crate::jobs::current_principal(self.fs, &self.rule.owner).await;

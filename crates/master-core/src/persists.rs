@@ -282,8 +282,8 @@ impl Core {
         for (index, workers) in &file.locations {
             locations.extend(workers.iter().map(|worker| (u64::from(*index), *worker, 0)));
         }
-        let registry = self.shared.registry.lock();
-        locations.retain(|(_, worker, _)| registry.is_live(*worker));
+        let endpoints = self.shared.addresses.load();
+        locations.retain(|(_, worker, _)| endpoints.get(*worker).is_some_and(|endpoint| endpoint.is_live));
         locations.sort_unstable();
         locations.dedup_by_key(|(index, worker, _)| (*index, *worker));
         let blocks = file.length.div_ceil(file.block_bytes);
@@ -299,6 +299,7 @@ impl Core {
         for (_, worker, _) in &locations {
             *held.entry(*worker).or_default() += 1;
         }
+        let registry = self.shared.registry.lock();
         let is_holder = |id: WorkerId| held.contains_key(&id);
         let live = registry.list().filter(|worker| worker.is_active() || is_holder(worker.id));
         let live = live.filter(|worker| !worker.is_cut_off_from(record.mount));
@@ -314,7 +315,10 @@ impl Core {
         let choice =
             usize::try_from(record.failures).unwrap_or(0).checked_rem(candidates.len()).ok_or("no worker is live")?;
         let chosen = candidates[choice].worker;
-        let address = |worker: &WorkerId| registry.get(*worker).map(|w| format!("{}:{}", w.host, w.rpc_port));
+        drop(registry);
+        let address = |worker: &WorkerId| {
+            endpoints.get(*worker).map(|it| format!("{}:{}", it.address.host(), it.address.rpc_port()))
+        };
         let blocks = (0..blocks)
             .filter_map(|index| {
                 let block = container.block(index)?;

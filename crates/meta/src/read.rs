@@ -102,17 +102,17 @@ impl Status {
 
     /// Returns the blocks of a complete file in order, and no blocks for any other inode. Does not allocate per block.
     pub fn blocks(&self) -> impl Iterator<Item = Block<'_>> {
-        let container = self.spot.inode.container;
-        let file = self.spot.inode.file().filter(|file| file.complete && file.block_bytes > 0);
-        let count = file.map_or(0, |file| file.length.div_ceil(file.block_bytes));
-        (0..count).filter_map(move |index| {
-            let file = file?;
-            let offset = index * file.block_bytes;
-            let position = file.locations.binary_search_by_key(&index, |(i, _)| u64::from(*i)).ok();
-            let workers = position.map_or(&[][..], |i| &file.locations[i].1);
-            let length = file.block_bytes.min(file.length - offset);
-            Some(Block { id: container.block(index)?, offset, length, workers })
-        })
+        (0..).map_while(move |index| self.block(index))
+    }
+
+    /// Returns one of [`Status::blocks`], without visiting the others.
+    pub fn block(&self, index: u64) -> Option<Block<'_>> {
+        let file = self.spot.inode.file().filter(|file| file.complete && file.block_bytes > 0)?;
+        let offset = index.checked_mul(file.block_bytes).filter(|offset| *offset < file.length)?;
+        let position = file.locations.binary_search_by_key(&index, |(i, _)| u64::from(*i)).ok();
+        let workers = position.map_or(&[][..], |i| &file.locations[i].1);
+        let length = file.block_bytes.min(file.length - offset);
+        Some(Block { id: self.spot.inode.container.block(index)?, offset, length, workers })
     }
 }
 

@@ -145,9 +145,9 @@ impl BlockRun<'_> {
     fn holders(&self, pool: &Pool) -> Option<Holders> {
         let (shared, container) = (self.jobs.fs.shared(), self.block.container());
         let status = shared.read_any(|read| meta::by_container(read, container)).ok()??;
-        let length = status.blocks().find(|block| block.id == self.block)?.length;
+        let length = status.block(self.block.index())?.length;
         let is_eligible = is_persisted(&status) && is_cacheable(&status);
-        is_eligible.then(|| pool.replicas(shared, container).of(self.block, length))
+        is_eligible.then(|| pool.holders(shared, self.block, length))
     }
 
     async fn copy(&self, pool: &Pool, source: WorkerId, target: WorkerId) {

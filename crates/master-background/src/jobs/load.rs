@@ -3,7 +3,7 @@
 use super::dispatcher::Dispatcher;
 use super::failure::{Cause, Failure};
 use super::pool::{Holders, Pool};
-use super::runner::{Context, Outcome, WINDOW_BLOCKS, is_persisted, length};
+use super::runner::{Context, Outcome, is_persisted, length};
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, TryStreamExt};
 use master_shared::Shared;
@@ -40,7 +40,7 @@ pub async fn file(context: &Context<'_>, status: &Status, replicas: u32) -> Resu
         }
         outcome = Outcome::Done;
         loads.push(add_replicas(context, &pool, status, block, holders, target_count));
-        if loads.len() >= WINDOW_BLOCKS as usize {
+        if loads.len() >= context.window_blocks() as usize {
             headers = loads.try_next().await?.flatten().or(headers);
         }
     }

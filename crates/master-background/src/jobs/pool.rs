@@ -2,6 +2,7 @@
 
 use master_shared::Shared;
 use master_shared::workers::registry::Worker;
+use master_shared::yielding::ENTRIES_PER_STEP;
 use placement::{Member, Ring};
 use std::collections::BTreeMap;
 use types::{BlockId, ContainerId, WorkerId};
@@ -84,8 +85,16 @@ impl Pool {
     }
 
     pub fn replicas(&self, shared: &Shared, container: ContainerId) -> Replicas {
-        let (rows, extra) = (shared.locations.of(container), shared.locations.extra_copies(container));
-        let registry = shared.registry.lock();
+        self.intact(shared, container, &shared.locations.of(container))
+    }
+
+    /// Like [`Replicas::of`], without visiting the file's other blocks.
+    pub fn holders(&self, shared: &Shared, block: BlockId, length: u64) -> Holders {
+        self.intact(shared, block.container(), &shared.locations.of_block(block)).of(block, length)
+    }
+
+    fn intact(&self, shared: &Shared, container: ContainerId, rows: &[(u64, WorkerId, u64)]) -> Replicas {
+        let extra = shared.locations.extra_copies(container);
         let availability = |worker: &Worker, index: u64| {
             let member = self.members.get(&worker.id);
             Availability {
@@ -95,11 +104,15 @@ impl Pool {
                 is_extra: extra.contains(&(index, worker.id)),
             }
         };
-        let intact = rows.into_iter().filter_map(|(index, id, bytes)| {
-            let (worker, block) = registry.get(id).zip(container.block(index))?;
-            (!worker.damaged().contains_key(&block)).then(|| (index, id, bytes, availability(worker, index)))
-        });
-        Replicas(intact.collect())
+        let mut intact = Vec::new();
+        for batch in rows.chunks(ENTRIES_PER_STEP) {
+            let registry = shared.registry.lock();
+            intact.extend(batch.iter().filter_map(|&(index, id, bytes)| {
+                let (worker, block) = registry.get(id).zip(container.block(index))?;
+                (!worker.damaged().contains_key(&block)).then(|| (index, id, bytes, availability(worker, index)))
+            }));
+        }
+        Replicas(intact)
     }
 
     /// Chooses `count` workers for a block, starting with `first`.

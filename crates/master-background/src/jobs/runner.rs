@@ -2,6 +2,7 @@
 //!
 //! Results are counted in walk order, so the cursor never passes an unfinished file and no file is counted twice.
 
+use super::concurrency;
 use super::dispatcher::{Dispatcher, TaskSubmitter};
 use super::failure::{Cause, Failure, retrying};
 use super::headers::HeaderBatch;
@@ -22,13 +23,6 @@ use tokio::sync::Semaphore;
 use types::{GfsPath, Principal, WorkerId};
 
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum blocks in progress, which bounds a job's memory. A file counts as at least one block.
-pub const WINDOW_BLOCKS: u32 = 4_096;
-/// Default numbers of files in progress: for work on the cache alone, and for work that writes log entries.
-const CACHE_FILES: u32 = 1_024;
-const JOURNALED_FILES: u32 = 64;
-/// A large cluster raises these defaults to this many files per live worker, unless the master does all the work.
-const FILES_PER_WORKER: usize = 4;
 const REASON_CHARS_MAX: usize = 500;
 
 /// The state of a job that is shared by the work on all of its files.
@@ -165,11 +159,12 @@ impl Runner<'_> {
     async fn run_phase(&mut self) -> Result<(), Error> {
         let (context, progress) = (self.context, &self.job.progress);
         let pass = Pass { phase: progress.phase, follows_failures: progress.failed.files > 0 };
-        let window = &Semaphore::new(WINDOW_BLOCKS as usize);
+        let window_blocks = context.window_blocks();
+        let window = &Semaphore::new(window_blocks as usize);
         let visits = context.walker(pass.phase).walk(&context.roots, progress.cursor.as_ref());
         let mut results = visits
             .map(|visit| async move {
-                let _permit = window.acquire_many(weight(&visit)).await;
+                let _permit = window.acquire_many(weight(&visit).min(window_blocks)).await;
                 let result = context.process(pass, &visit).await;
                 (visit, result)
             })
@@ -288,14 +283,15 @@ impl Context<'_> {
         Walker { fs: self.fs, principal: &self.principal, demand, crosses_mounts: !owner_overrides, owner_overrides }
     }
 
+    pub fn window_blocks(&self) -> u32 {
+        concurrency::window_blocks(self.fs.shared().addresses.live_count())
+    }
+
     fn files_max(&self, phase: JobPhase) -> usize {
-        let default = if matches!(self.spec.work, JobWork::Load { .. }) { CACHE_FILES } else { JOURNALED_FILES };
-        let uses_workers = !matches!(self.spec.work, JobWork::SetAttributes(_) | JobWork::SetAcl(_));
-        let workers = if uses_workers { self.fs.shared().addresses.live_count() } else { 0 };
-        let default = default.max(u32::try_from(workers * FILES_PER_WORKER).unwrap_or(u32::MAX));
+        let default = concurrency::default_files(&self.spec.work, self.fs.shared().addresses.live_count());
         // A directory can be removed only after its subdirectories.
         let is_serial = matches!(phase, JobPhase::Scan | JobPhase::Cleanup);
-        if is_serial { 1 } else { self.spec.files_max.unwrap_or(default).clamp(1, WINDOW_BLOCKS) as usize }
+        if is_serial { 1 } else { self.spec.files_max.unwrap_or(default).clamp(1, self.window_blocks()) as usize }
     }
 
     async fn process(&self, pass: Pass, visit: &Visit) -> Result<Outcome, Failure> {
@@ -354,7 +350,7 @@ impl Context<'_> {
 fn weight(visit: &Visit) -> u32 {
     let file = visit.status.as_ref().ok().and_then(|status| status.spot.inode.file());
     let blocks = file.map_or(0, |file| file.length.div_ceil(file.block_bytes.max(1)));
-    u32::try_from(blocks).unwrap_or(u32::MAX).clamp(1, WINDOW_BLOCKS)
+    u32::try_from(blocks).unwrap_or(u32::MAX).max(1)
 }
 
 /// Returns the bytes of data in an entry.

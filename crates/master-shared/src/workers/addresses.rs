@@ -26,7 +26,7 @@ pub struct Endpoint {
     pub address: WorkerNetAddress,
     pub source_ip: Option<IpAddr>,
     pub is_departing: bool,
-    is_live: bool,
+    pub is_live: bool,
     last_contact_ns: AtomicU64,
 }
 

@@ -295,19 +295,10 @@ impl Locations {
 
     /// Returns (block index, worker, resident bytes) for every replica of a container, sorted by index and worker.
     pub fn of(&self, container: ContainerId) -> Vec<(u64, WorkerId, u64)> {
-        self.replicas(container, |_| true)
-    }
-
-    /// Like [`Locations::of`], for one block.
-    pub fn of_block(&self, block: BlockId) -> Vec<(u64, WorkerId, u64)> {
-        self.replicas(block.container(), |row| row.index() == block.index())
-    }
-
-    fn replicas(&self, container: ContainerId, matches: impl Fn(&Row) -> bool) -> Vec<(u64, WorkerId, u64)> {
         let mut out: Vec<_> = {
             let sessions = self.sessions.read();
             let shard = self.shard(chunk(container)).read();
-            let rows = shard.rows(container_span(container)).filter(|row| matches(row));
+            let rows = shard.rows(container_span(container));
             rows.filter_map(|row| Some((row.index(), sessions.worker(row.slot())?, row.resident_bytes()))).collect()
         };
         // The stable sort merges the workers' sorted runs.
@@ -315,12 +306,27 @@ impl Locations {
         out
     }
 
+    /// Like [`Locations::of`], for one block. Costs two searches per worker that holds a part of the file.
+    pub fn of_block(&self, block: BlockId) -> Vec<(u64, WorkerId, u64)> {
+        let container = block.container();
+        let sessions = self.sessions.read();
+        let shard = self.shard(chunk(container)).read();
+        let replica = |slot: Slot| {
+            let first = key(container, slot, block.index());
+            let row = shard.rows(Span { first, last_row: first.row }).next()?;
+            Some((row.index(), sessions.worker(slot)?, row.resident_bytes()))
+        };
+        let mut out: Vec<_> = slots_of(&shard, container).filter_map(replica).collect();
+        out.sort_unstable();
+        out
+    }
+
     /// Returns the block index and the worker of each extra copy of a container.
     pub fn extra_copies(&self, container: ContainerId) -> BTreeSet<(u64, WorkerId)> {
         let sessions = self.sessions.read();
         let shard = self.shard(chunk(container)).read();
-        let is_extra = |row: &&Row| shard.extra.contains(&Key { chunk: chunk(container), row: row.key() });
-        let extra = shard.rows(container_span(container)).filter(is_extra);
+        let keys = key(container, 0, 0)..=key(container, Slot::MAX, INDEX_MASK);
+        let extra = shard.extra.range(keys).map(|key| Row(key.row << u16::BITS));
         extra.filter_map(|row| Some((row.index(), sessions.worker(row.slot())?))).collect()
     }
 
@@ -328,7 +334,7 @@ impl Locations {
     pub fn has(&self, container: ContainerId) -> bool {
         let sessions = self.sessions.read();
         let shard = self.shard(chunk(container)).read();
-        shard.rows(container_span(container)).any(|row| sessions.worker(row.slot()).is_some())
+        slots_of(&shard, container).any(|slot| sessions.worker(slot).is_some())
     }
 
     /// Returns the containers of which the worker of `session` holds blocks, in ascending order.
@@ -340,10 +346,8 @@ impl Locations {
     /// Returns the workers that hold any block of a container.
     pub fn holders(&self, container: ContainerId) -> Vec<WorkerId> {
         let sessions = self.sessions.read();
-        let mut slots: Vec<Slot> =
-            self.shard(chunk(container)).read().rows(container_span(container)).map(Row::slot).collect();
-        slots.dedup();
-        let mut out: Vec<_> = slots.into_iter().filter_map(|slot| sessions.worker(slot)).collect();
+        let shard = self.shard(chunk(container)).read();
+        let mut out: Vec<_> = slots_of(&shard, container).filter_map(|slot| sessions.worker(slot)).collect();
         out.sort_unstable();
         out.dedup();
         out
@@ -504,6 +508,14 @@ fn container_span(container: ContainerId) -> Span {
 /// Returns the span of one session's blocks of a container.
 fn session_span(container: ContainerId, slot: Slot) -> Span {
     Span { first: key(container, slot, 0), last_row: key(container, slot, INDEX_MASK).row }
+}
+
+/// Returns the slots that have rows of a container, with one search for each.
+fn slots_of(shard: &Shard, container: ContainerId) -> impl Iterator<Item = Slot> {
+    let first_from = move |slot: Slot| {
+        shard.rows(Span { first: key(container, slot, 0), ..container_span(container) }).next().map(Row::slot)
+    };
+    std::iter::successors(first_from(0), move |slot| first_from(slot.checked_add(1)?))
 }
 
 fn low_u16(bits: u64) -> u16 {

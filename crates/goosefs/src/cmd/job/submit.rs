@@ -25,8 +25,8 @@ pub struct Options {
     #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
     bandwidth: Option<u64>,
     /// Maximum number of tasks that run at once, over all workers
-    #[arg(long, value_name = "N", default_value_t = 3000, value_parser = clap::value_parser!(u32).range(1..))]
-    active_jobs: u32,
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    active_jobs: Option<u32>,
     /// Maximum number of files in progress, up to 4096 [default: 1024 for a load, otherwise 64; at least 4 per worker]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=BATCH_SIZE_MAX))]
     batch_size: Option<u32>,
@@ -71,7 +71,7 @@ impl Options {
         NewJob {
             priority: self.priority,
             bytes_per_second: self.bandwidth,
-            tasks_max: Some(self.active_jobs),
+            tasks_max: self.active_jobs,
             files_max: self.batch_size,
             lifetime_ms: self.expire_time.0,
             dry_run: self.dryrun,

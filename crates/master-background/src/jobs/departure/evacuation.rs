@@ -138,7 +138,6 @@ impl Evacuation {
         // An extra copy is neither worth moving nor a replacement for an ordinary one.
         let extra = shared.locations.extra_copies(container);
         copies.retain(|(index, holder, _)| !extra.contains(&(*index, *holder)));
-        let registry = shared.registry.lock();
         for block in status.blocks() {
             let first = copies.partition_point(|(index, ..)| *index < block.id.index());
             let of_block = copies[first..].iter().take_while(|(index, ..)| *index == block.id.index());
@@ -154,6 +153,7 @@ impl Evacuation {
             let holders: Vec<WorkerId> = of_block.filter(|copy| copy.2 >= block.length).map(|copy| copy.1).collect();
             // The pool drops a silent worker long before it counts as lost.
             let is_safe = |id: &WorkerId| {
+                let registry = shared.registry.lock();
                 let holder = registry.get(*id).filter(|_| pool.members.contains_key(id));
                 holder.is_some_and(|holder| holder.is_active() && !holder.damaged().contains_key(&block.id))
             };
@@ -221,7 +221,7 @@ async fn verify(context: &Context<'_>, holder: WorkerId, it: &Move) -> Result<()
 async fn copy(context: &Context<'_>, from: WorkerId, it: &Move) -> Result<Option<WorkerId>, Failure> {
     let status = context.fs.shared().read_any(|read| meta::by_container(read, it.block.container()))?;
     let Some(status) = status else { return Ok(None) };
-    let Some(block) = status.blocks().find(|other| other.id == it.block) else { return Ok(None) };
+    let Some(block) = status.block(it.block.index()) else { return Ok(None) };
     let pool = context.dispatcher.pool();
     let source =
         BlockSource { block: block.id.to_wire().cast_unsigned(), peers: pool.address(from).into_iter().collect() };

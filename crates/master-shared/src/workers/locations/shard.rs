@@ -71,6 +71,8 @@ impl Shard {
     pub fn rows(&self, span: Span) -> impl Iterator<Item = &Row> {
         let pages = self.pages.range(span.first..).take_while(move |(bound, _)| bound.chunk == span.first.chunk);
         let rows = pages.flat_map(move |(_, page)| &page[page.partition_point(|row| row.key() < span.first.row)..]);
+        #[cfg(test)]
+        let rows = rows.inspect(|_| super::tests::VISITED_ROWS.set(super::tests::VISITED_ROWS.get() + 1));
         rows.take_while(move |row| row.key() <= span.last_row)
     }
 

@@ -207,3 +207,26 @@ fn lost_worker_disappears_at_once_and_is_swept_in_steps() {
     assert_eq!(table.open(WorkerId(3)).slot, session.slot);
     table.check_invariants();
 }
+
+thread_local! {
+    pub(super) static VISITED_ROWS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
+#[test]
+fn finding_one_block_visits_no_more_rows_in_a_large_file() {
+    let visited_rows = |blocks: u64| {
+        let table = Locations::default();
+        for number in 0..3 {
+            let session = table.open(worker(number));
+            for index in (0..blocks).step_by(number + 1) {
+                table.add_copy(session, block(1, index), 7, number == 2 && index == 3);
+            }
+        }
+        VISITED_ROWS.set(0);
+        assert_eq!(table.of_block(block(1, 3)), [(3, worker(0), 7), (3, worker(2), 7)]);
+        assert_eq!(table.holders(ContainerId(1)), [0, 1, 2].map(worker));
+        assert_eq!(table.extra_copies(ContainerId(1)), BTreeSet::from([(3, worker(2))]));
+        VISITED_ROWS.get()
+    };
+    assert_eq!(visited_rows(16_000), visited_rows(16));
+}
