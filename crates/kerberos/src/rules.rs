@@ -3,6 +3,7 @@
 //! A rule is `DEFAULT` or `RULE:[COUNT:FORMAT](FILTER)s/PATTERN/REPLACEMENT/g/L`. Every part after the brackets is
 //! optional. Patterns match bytes, so that `\w` and `(?i)` cover only ASCII, as in Java.
 
+mod java_pattern;
 mod template;
 #[cfg(test)]
 mod tests;
@@ -88,7 +89,11 @@ impl Rule {
         }
         let component_count = until(rest, ':')?.parse().map_err(|_| SYNTAX)?;
         let format = Template::format(until(rest, ']')?, component_count)?;
-        let filter = if skip(rest, "(") { Some(compile(&format!("^(?:{})$", until(rest, ')')?))?) } else { None };
+        let filter = if skip(rest, "(") {
+            Some(compile(&format!("^(?:{})$", java_pattern::translate(until(rest, ')')?)?))?)
+        } else {
+            None
+        };
         let substitution = if skip(rest, "s/") { Some(Substitution::parse(rest)?) } else { None };
         Ok(Rule::Rewrite(Rewrite { component_count, format, filter, substitution, lowercases: lowercase_flag(rest) }))
     }
@@ -114,7 +119,7 @@ impl Rewrite {
 
 impl Substitution {
     fn parse(rest: &mut &str) -> Result<Substitution, String> {
-        let pattern = compile(until(rest, '/')?)?;
+        let pattern = compile(&java_pattern::translate(until(rest, '/')?)?)?;
         let replacement = Template::replacement(until(rest, '/')?, pattern.captures_len() - 1)?;
         Ok(Substitution { pattern, replacement, is_global: skip(rest, "g") })
     }
