@@ -65,6 +65,11 @@ impl Inode {
         }
     }
 
+    /// Returns whether [`Inode::modified_in_store`] is only the time at which GooseFS wrote the file's object.
+    pub fn is_store_time_estimated(&self) -> bool {
+        self.has_etag() && matches!(self.store_time(), StoreTime::Estimated(_))
+    }
+
     /// Returns whether this is a loaded directory for which the store has reported no time yet.
     pub fn is_undated(&self) -> bool {
         self.is_directory() && self.has_loaded_time() && matches!(self.store_time(), StoreTime::Estimated(_))

@@ -41,6 +41,8 @@ pub struct Entry {
     /// for an object that GooseFS wrote. `None` for an unpersisted file, for a directory that has lost entries or was
     /// modified through GooseFS, and from masters before 0.4.0.
     pub stored: Option<UnixMs>,
+    /// Whether `stored` is the time at which GooseFS wrote the object, instead of one that the store reported.
+    pub is_stored_estimated: bool,
     /// Whether this is a table's log directory or an entry of it, which each lookup checks in the under store. Do not
     /// cache such an entry. Only lookups and listings set it.
     pub is_in_table_log: bool,
@@ -114,6 +116,7 @@ impl Entry {
             implicit: entry.implicit,
             stable_for: Duration::from_millis(entry.stable_for_ms.into()),
             stored: entry.stored_unix_ms.map(UnixMs),
+            is_stored_estimated: entry.is_stored_estimated,
             is_in_table_log: entry.is_in_table_log,
             acl,
             storage: entry.storage.into_iter().collect(),

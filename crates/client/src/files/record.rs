@@ -29,6 +29,7 @@ impl Entry {
             patch_origin,
             stable_for,
             stored,
+            is_stored_estimated,
             is_in_table_log,
             acl,
             storage,
@@ -47,6 +48,7 @@ impl Entry {
             implicit: *implicit,
             stable_for_ms: u32::try_from(stable_for.as_millis()).unwrap_or(u32::MAX),
             stored_unix_ms: stored.map(|time| time.0),
+            is_stored_estimated: *is_stored_estimated,
             is_in_table_log: *is_in_table_log,
             storage: storage.clone().into_iter().collect(),
             uses_kms_key: false,
@@ -166,6 +168,7 @@ mod tests {
             status in status(),
             (inode, changed, accessed, implicit, stable_ms) in any::<(u64, i64, i64, bool, u16)>(),
             stored in option::of(any::<i64>()),
+            is_stored_estimated in any::<bool>(),
             is_in_table_log in any::<bool>(),
             acl in option::of("u:[a-z]{1,4}:[0-7],g::[0-7],m::7(,d:u::7,d:g::[0-7],d:o::0)?"),
             parent in any::<Option<u64>>(),
@@ -184,7 +187,7 @@ mod tests {
                 origin: status.file,
                 storage: headers.clone().unwrap_or_default(),
                 patch_origin: if implicit { status.file } else { ContainerId(1).file() },
-                status, etag, headers, implicit, is_in_table_log,
+                status, etag, headers, implicit, is_stored_estimated, is_in_table_log,
             }
         }
     }

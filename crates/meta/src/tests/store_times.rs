@@ -66,7 +66,9 @@ fn a_set_time_survives_clock_skew_but_not_a_rewrite() {
         let mut world = world_at(LEVEL_STORE_TIMES);
         extract(&mut world);
         assert!(!observe(&mut world, NOW_MS - 1));
+        assert!(world.status("/f").spot.inode.is_store_time_estimated());
         assert!(observe(&mut world, NOW_MS + skew_ms));
+        assert!(!world.status("/f").spot.inode.is_store_time_estimated());
         assert_eq!(modified_ms(&world), 5);
         assert_eq!(world.status("/f").spot.inode.modified_in_store(), Some(UnixMs(NOW_MS + skew_ms)));
         assert!(observe(&mut world, NOW_MS + skew_ms + 1_000));
