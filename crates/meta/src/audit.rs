@@ -612,7 +612,7 @@ fn check_state_record(read: &dyn Read, key: &[u8], value: &Bytes) -> Result<(), 
         // `check_fixed_state` checks these.
         StateKey::Counters | StateKey::SkippedContainers | StateKey::Pins => Ok(()),
         // The value is never read.
-        StateKey::Suspended => Ok(()),
+        StateKey::Suspended | StateKey::TokenChild => Ok(()),
         StateKey::TrackingPeriods => decode_record::<TrackingPeriods>(value).map(drop),
         StateKey::AccessBitmap => decode_record::<AccessBitmap>(value).map(drop),
         StateKey::ManifestPage => decode_record::<ManifestPage>(value).map(drop),
@@ -633,6 +633,7 @@ fn check_state_record(read: &dyn Read, key: &[u8], value: &Bytes) -> Result<(), 
         StateKey::Warehouse => decode_record::<crate::Warehouse>(value).map(drop),
         StateKey::WorkerOrders => decode_record::<crate::WorkerOrders>(value).map(drop),
         StateKey::Users => decode_record::<types::UserTable>(value).map(drop),
+        StateKey::TokenCount => decode_record::<crate::token_index::TokenCount>(value).map(drop),
         StateKey::Token => decode_record::<crate::Token>(value).map(drop),
         StateKey::RevokedCertificate => decode_record::<crate::RevokedCertificate>(value).map(drop),
         StateKey::Session => {

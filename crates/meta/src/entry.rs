@@ -81,6 +81,8 @@ pub const LEVEL_OPEN_FILES: u32 = 20;
 pub const LEVEL_CORRECTED_CLOCK: u32 = 21;
 /// From this level, databases can be attached and tables followed.
 pub const LEVEL_TABLES: u32 = 23;
+/// From this level, tokens are counted and indexed by their parent, which allows far more of them.
+pub const LEVEL_TOKEN_INDEX: u32 = 23;
 
 /// The ids that the leader reserves for the inodes that an entry may create: `count` inode ids starting at `inode`, and
 /// `count` containers starting at `container`. A rejected entry consumes them too.

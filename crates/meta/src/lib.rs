@@ -52,6 +52,7 @@ mod store_time;
 mod suspended;
 mod system;
 mod tables;
+mod token_index;
 mod tree;
 mod ttl;
 mod txn;

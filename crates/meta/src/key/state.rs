@@ -89,6 +89,10 @@ state_keys! {
     Fence b"fence/" FENCES;
     ClockJumps b"clock-jumps" CLOCK_JUMPS;
     Warehouse b"warehouse" TABLES;
+    /// Followed by the user name, or by nothing for the cluster's total.
+    TokenCount b"token-count/" TOKEN_INDEX;
+    /// Followed by the parent credential and the token id. The value is empty.
+    TokenChild b"token-child/" TOKEN_INDEX;
 }
 
 impl StateKey {

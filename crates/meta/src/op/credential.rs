@@ -1,10 +1,12 @@
 //! Creates, renews and revokes tokens, and revokes certificates.
 //!
 //! An entry that adds a record also deletes the outdated ones of its kind, so no background task is needed. The limits
-//! keep that scan short.
+//! keep that scan short. From feature level 23, [`indexed`] replaces the scans and the limits of tokens.
 //!
 //! Expiry is judged by the time in the operation. Below feature level 21 the namespace's wall time never decreases, so
 //! one wrong clock would make every later credential look expired.
+
+mod indexed;
 
 use crate::credentials::*;
 use crate::op::NOTHING;
@@ -12,6 +14,7 @@ use crate::reject::Reject;
 use crate::step::{Outcome, Step};
 use crate::store::{Family, StoreError};
 use crate::suspended::clear_marker;
+use crate::token_index;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use types::UnixMs;
@@ -54,6 +57,9 @@ fn create(step: &mut Step<'_, '_>, new: &Token) -> Outcome {
     if !has_valid_parent {
         return Err(Reject::Refused("the caller's own credential has expired or was revoked".to_owned()).into());
     }
+    if token_index::exists(step) {
+        return indexed::create(step, new);
+    }
     let (live, ended): (Vec<_>, Vec<_>) = all_tokens(step.read())?.into_iter().partition(|it| it.is_live(new.created));
     check_limits(&new.user, &live)?;
     for id in outdated(&ended, new.created) {
@@ -72,7 +78,11 @@ fn check_limits(user: &str, live: &[Token]) -> Result<(), Reject> {
     } else {
         return Ok(());
     };
-    Err(Reject::Refused(format!("{holder} already has {limit} tokens; see `goosefs token ls`, and revoke some")))
+    Err(too_many_tokens(holder, limit))
+}
+
+fn too_many_tokens(holder: &str, limit: impl std::fmt::Display) -> Reject {
+    Reject::Refused(format!("{holder} already has {limit} tokens; see `goosefs token ls`, and revoke some"))
 }
 
 /// Selects the ended tokens whose records are no longer kept.
@@ -113,6 +123,9 @@ fn revoke_certificate(step: &mut Step<'_, '_>, new: &RevokedCertificate) -> Outc
 }
 
 fn revoke_descendants(step: &mut Step<'_, '_>, ancestor: Revocable) -> Outcome {
+    if token_index::exists(step) {
+        return indexed::revoke_descendants(step, ancestor);
+    }
     let mut children = BTreeMap::<Revocable, Vec<Token>>::new();
     for token in all_tokens(step.read())? {
         if let Some(parent) = token.parent.clone() {

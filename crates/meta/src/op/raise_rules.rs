@@ -1,6 +1,6 @@
 //! Raises the feature level, from the next entry on, once every master supports it.
 
-use crate::entry::{MAX_FEATURE_LEVEL, RaiseRules};
+use crate::entry::{LEVEL_TOKEN_INDEX, MAX_FEATURE_LEVEL, RaiseRules};
 use crate::op::NOTHING;
 use crate::reject::Reject;
 use crate::step::{Outcome, Step};
@@ -19,6 +19,9 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &RaiseRules) -> Outcome {
         return Err(Reject::Stale(reason).into());
     }
 
+    if step.counters.rules < LEVEL_TOKEN_INDEX && op.version >= LEVEL_TOKEN_INDEX {
+        crate::token_index::build(step)?;
+    }
     step.counters.rules = op.version;
     NOTHING
 }

@@ -2,7 +2,7 @@
 
 use super::world::*;
 use crate::*;
-use types::{Mode, UnixMs};
+use types::{Entropy, Mode, SeededRng, UnixMs};
 
 const EXPIRES: UnixMs = UnixMs(1_000);
 const MONTH_LATER: UnixMs = UnixMs(30 * 86_400_000);
@@ -118,4 +118,65 @@ fn private_namespace_can_be_opened_even_if_it_is_read_only() {
         |recursive| Op::SetAttribute(SetAttribute { mode: Some(Mode::new(0o755)), recursive, ..attributes("/n") });
     assert_eq!(world.run(chmod(true)).outcome, Err(Reject::ReadOnly(path("/n"))));
     assert_eq!(world.run(chmod(false)).outcome, Ok(Done::Inode(world.inode("/n"))));
+}
+
+fn index_tokens(world: &mut World) {
+    world.run(Op::RaiseRules(RaiseRules { version: LEVEL_TOKEN_INDEX })).outcome.unwrap();
+}
+
+#[test]
+fn the_index_covers_earlier_tokens_and_is_collected_with_them() {
+    let mut world = new_world();
+    let child_of = |id| Some(Revocable::Token(TokenId(id)));
+    assert!(add(&mut world, new_token(5, Some(Revocable::Certificate("a".into())))));
+    assert!(add(&mut world, new_token(4, child_of(5))));
+    index_tokens(&mut world);
+    for (id, parent) in [(3, child_of(4)), (u64::MAX, child_of(3)), (1, Some(Revocable::Certificate("ab".into())))] {
+        assert!(add(&mut world, new_token(id, parent)));
+    }
+    assert_eq!(token_index::count(&world.store, "ann").unwrap(), 5);
+    assert!(run(&mut world, CredentialOp::RevokeToken(TokenId(3))));
+    assert_eq!(unrevoked(&world), [1, 4, 5]);
+    revoke_serial(&mut world, "a", None);
+    assert_eq!(unrevoked(&world), [1]);
+
+    world.wall = Some(MONTH_LATER);
+    assert!(add(&mut world, new_token(2, None)));
+    assert_eq!(token_index::count(&world.store, token_index::CLUSTER).unwrap(), 1);
+    let children = StateKey::TokenChild;
+    assert!(world.store.scan(Family::State, children.bytes(), &children.end(), 1).unwrap().is_empty());
+}
+
+/// Creates tokens for one user at an even rate, each valid for a day. Returns the number of records at the end.
+fn issue_daily(per_day: i64, days: i64) -> u64 {
+    const DAY_MS: i64 = 86_400_000;
+    let mut world = new_world();
+    index_tokens(&mut world);
+    let ids = SeededRng::new(1);
+    for number in 0..per_day * days {
+        let created = UnixMs(number * DAY_MS / per_day);
+        let token = Token { created, expires: UnixMs(created.0 + DAY_MS), ..new_token(ids.next_u64(), None) };
+        let op = Op::Credential(CredentialOp::CreateToken(Box::new(token)));
+        // `World::run` would check all records after each entry.
+        let batch = [world.entry(root_user(), None, op)];
+        let (changes, applied) = world.namespace.apply(&world.store, &batch).unwrap();
+        assert_eq!(applied[0].outcome, Ok(Done::Nothing));
+        world.store.apply(&changes);
+    }
+    let records = token_index::count(&world.store, "ann").unwrap();
+    assert_eq!(records, crate::credentials::all_tokens(&world.store).unwrap().len() as u64);
+    records
+}
+
+#[test]
+fn a_service_account_holds_more_than_2000_tokens() {
+    assert_eq!(issue_daily(2_001, 1), 2_001);
+}
+
+mod full_suite {
+    #[test]
+    fn a_service_account_obtains_100000_tokens_a_day_and_expired_ones_are_collected() {
+        let records = super::issue_daily(100_000, 3);
+        assert!((100_000..115_000).contains(&records), "{records}");
+    }
 }

@@ -104,9 +104,12 @@ fn family_members(family: Family) -> BTreeSet<String> {
 
 fn state_members(key: StateKey) -> BTreeSet<String> {
     match key {
-        StateKey::Applied | StateKey::LiveIndex | StateKey::LiveChunk | StateKey::Members | StateKey::Suspended => {
-            BTreeSet::new()
-        }
+        StateKey::Applied
+        | StateKey::LiveIndex
+        | StateKey::LiveChunk
+        | StateKey::Members
+        | StateKey::Suspended
+        | StateKey::TokenChild => BTreeSet::new(),
         StateKey::Counters => members::<Counters>(),
         StateKey::SkippedContainers => members::<SkippedContainers>(),
         StateKey::TrackingPeriods => members::<TrackingPeriods>(),
@@ -136,6 +139,7 @@ fn state_members(key: StateKey) -> BTreeSet<String> {
         StateKey::RememberedRights => members::<Remembered>(),
         StateKey::RightsTable => members::<RightsTable>(),
         StateKey::RightsUsage => members::<RightsUsage>(),
+        StateKey::TokenCount => members::<token_index::TokenCount>(),
         StateKey::Token => members::<Token>(),
         StateKey::RevokedCertificate => members::<RevokedCertificate>(),
     }
