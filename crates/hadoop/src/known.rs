@@ -36,7 +36,8 @@ struct Directory {
 }
 
 /// Writes the version and entry of a known file, and opens it if the request has a handle. Writes nothing for any other
-/// path. The master rechecks the file if the freshness requires it.
+/// path. The master rechecks the file if the freshness requires it. If the time may not be the store's, the file's
+/// generation follows.
 pub async fn file(master: Refresh<'_>, request: &mut Request, response: &mut Response) -> Result<()> {
     let (path, handle) = (request.path()?, request.optional::<u64>());
     // Without this step, the master would look an unknown name up in the store, and the connector would do so again.
@@ -45,10 +46,15 @@ pub async fn file(master: Refresh<'_>, request: &mut Request, response: &mut Res
     }
     let lookup = Lookup { access: handle.map(|_| Right::READ), ..Lookup::default() };
     let found = async { unless_missing(master.fs.files().entry_with(&path, lookup).await) };
-    let Some(status) = within(master.store_timeout, found).await?.map(stored_status) else { return Ok(()) };
+    let Some(entry) = within(master.store_timeout, found).await? else { return Ok(()) };
+    let is_estimated = has_estimated_time(&entry);
+    let status = stored_status(entry);
     let Some(tag) = stored_version(&status) else { return Ok(()) };
     files::write_status(response.bytes(tag), &status, &types::Acl::EMPTY, UnixMs(0));
     files::write_blocks(master.fs, response, &[]).await;
+    if is_estimated {
+        response.number(status.file.to_wire());
+    }
     if let Some(handle) = handle {
         handles::get(handle.cast_signed())?.fill(Reader::new(master.fs, master.fs.open_pinned(status)?));
     }
@@ -137,6 +143,11 @@ fn stored_status(entry: Entry) -> FileStatus {
     let mut status = entry.status;
     status.modified = entry.stored.unwrap_or(status.modified);
     status
+}
+
+/// Returns whether the time of [`stored_status`] may differ from the store's. Masters before 0.4.0 do not say so.
+fn has_estimated_time(entry: &Entry) -> bool {
+    entry.is_stored_estimated || (entry.stored.is_none() && entry.status.modified != entry.status.created)
 }
 
 /// Returns the version of a regular file whose content is that of an object in the store.

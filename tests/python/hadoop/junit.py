@@ -1,4 +1,4 @@
-"""Runs the JUnit tests in hadoop/src/test against the JAR, with no connector on the class path."""
+"""Runs the JUnit tests in hadoop/src/test against the JAR, by default with no connector on the class path."""
 
 import re
 import shutil
@@ -15,10 +15,10 @@ from stores.s3 import clean_environment
 PACKAGE = "com.qcloud.cos.goosefs.hadoop"
 
 
-def command(java="java", hadoop="hadoop"):
+def command(java="java", hadoop="hadoop", libraries=()):
     if not (shutil.which("javac") and shutil.which("mvn")):
         pytest.skip("needs a JDK and Maven")
-    path = f"{jar()}:{build('classes', 'test')}:{classpath(hadoop, 'test')}"
+    path = f"{jar()}:{build('classes', 'test')}:{classpath(hadoop, 'test', *libraries)}"
     return [java, "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m", "-Xcheck:jni", "-cp", path]
 
 

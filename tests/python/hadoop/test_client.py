@@ -50,7 +50,7 @@ def test_contract_suites_on_a_bucket(cluster):
 
 
 def test_gfs_ofs_and_jvm_safety(start_local):
-    run(start_local(), OWN_TESTS)
+    run(start_local(), [*OWN_TESTS, "DistCpChecksumsTest"])
 
 
 def test_appends_and_flushes(start_local):
@@ -69,6 +69,18 @@ def test_outside_writers_and_restarts(start_local):
 @pytest.mark.parametrize(("java", "hadoop"), [("8.0.412", "hadoop-oldest"), ("21.0.6", "hadoop")])
 def test_oldest_and_newest_runtime(java, hadoop, start_local):
     run(start_local(), [*OWN_TESTS, "AppendTest"], java=junit.java_of(java), hadoop=hadoop)
+
+
+@pytest.mark.full
+def test_contract_suites_of_hadoop_2(start_local):
+    newer = {"Unbuffer", "VectoredRead", "ContentSummary"}
+    contracts = [name for name in [*QUICK_CONTRACTS, *OTHER_CONTRACTS, "RootDirectory"] if name not in newer]
+    run(start_local(), suites(contracts), java=junit.java_of("8.0.412"), hadoop="hadoop-2.10")
+
+
+@pytest.mark.full
+def test_reflection_before_first_use():
+    junit.run(["ReflectionTest"], {}, hadoop="hadoop-3.3.1", libraries=["s3a-sdk1"])
 
 
 @pytest.mark.full

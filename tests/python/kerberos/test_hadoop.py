@@ -1,14 +1,16 @@
 """Runs KerberosTest.java: logins in a Subject, proxy users and delegation tokens."""
 
 import contextlib
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from conftest import eventually
 from hadoop import junit
-from kerberos.settings import master_settings
+from kerberos.settings import KERBEROS, master_settings
 from security.clusters import SecuredCluster
+from stores.hdfs import write_site_file
 
 pytestmark = pytest.mark.full
 
@@ -33,6 +35,27 @@ def test_the_jar(kerberized, kdc, java, hadoop, tmp_path):
     }
     properties = {"realm": kdc.directory, "rules": RULE_CASES, **junit.secured_properties(kerberized, tmp_path.name)}
     junit.run(["KerberosTest"], properties, actions, java=junit.java_of(java) if java else "java", hadoop=hadoop)
+
+
+@pytest.mark.parametrize("hadoop", ["hadoop-2.10", "hadoop-3.2"])
+def test_tokens_on_old_releases(kerberized, kdc, hadoop, tmp_path):
+    kdc.keytab("ann")
+    properties = {"realm": kdc.directory, **junit.secured_properties(kerberized, tmp_path.name)}
+    junit.run(["JobTokensTest"], properties, java=junit.java_of("8.0.412"), hadoop=hadoop)
+
+
+def test_dtutil_writes_a_token_that_logs_in(kerberized, kdc, tmp_path, monkeypatch):
+    properties = junit.secured_properties(kerberized, "dtutil")
+    settings = {"hadoop.security.authentication": "kerberos", "goosefs.security.tls.ca.file": str(properties["ca"])}
+    write_site_file(tmp_path / "core-site.xml", KERBEROS | settings)
+    java = junit.command()
+    java[-1] = f"{tmp_path}:{java[-1]}"
+    tokens = tmp_path / "tokens"
+    dtutil = ["org.apache.hadoop.security.token.DtUtilShell", "-keytab", kdc.keytab("ann"), "-principal", "ann"]
+    subprocess.run([*java, *dtutil, "get", properties["uri"], tokens], check=True)
+    monkeypatch.setenv("HADOOP_TOKEN_FILE_LOCATION", str(tokens))
+    subprocess.run([*java, "org.apache.hadoop.fs.FsShell", "-mkdir", f"{properties['uri']}dtutil/new"], check=True)
+    assert "ann" in kerberized.cli("fs", "ls", "/dtutil").split()
 
 
 def test_a_stream_outlives_its_delegation_token(kdc, tmp_path):

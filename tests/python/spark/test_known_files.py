@@ -2,6 +2,8 @@
 
 import contextlib
 import itertools
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -82,6 +84,21 @@ def test_a_rewrite_of_the_same_bytes_has_the_time_of_the_store(job, bucket):
     job.fs.listStatus(job.path("table"))
     expected_ms = bucket.head(KEY)["LastModified"].timestamp() * 1000
     assert job.fs.getFileStatus(job.path(KEY)).getModificationTime() == expected_ms
+
+
+def test_a_file_written_through_gfs_has_the_time_of_the_store(job, start_job, servers, bucket, direct, behind):
+    gfs = start_job(uri=f"gfs://{servers.address}/data")
+    with ThreadPoolExecutor() as pool:
+        with behind.hold("PutObject", "resource", after=True) as response:
+            written = pool.submit(gfs.write, "resource", NEW)
+            response.wait()
+            stored = bucket.head("resource")["LastModified"].timestamp()
+            eventually(lambda: time.time() > stored + 1, what="a later second for the commit")
+        written.result()
+    assert job.fs.getFileStatus(job.path("resource")).getModificationTime() == stored * 1000
+    direct.clear()
+    assert job.fs.getFileStatus(job.path("resource")).getModificationTime() == stored * 1000
+    assert direct.requests() == []
 
 
 def test_missing_names_and_directories_use_the_connector(job, servers, bucket, behind):

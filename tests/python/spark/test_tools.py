@@ -8,6 +8,7 @@ import pytest
 from spark.checks import content
 from spark.connectors import accelerated
 from spark.gateway import HERE, QUICK_START
+from stores.hdfs import MiniDfs
 from stores.jvm import classpath, jar
 
 pytestmark = pytest.mark.full
@@ -71,3 +72,12 @@ def test_distcp_on_gfs(hadoop, bucket):
     bucket.put_many(below("changed", changed))
     hadoop("tools.DistCp", "-update", "-delete", "/data/changed", "/data/copy")
     assert bucket.contents("copy") == below("copy", changed)
+
+
+def test_distcp_to_and_from_hdfs_at_its_defaults(hadoop, bucket, tmp_path):
+    with MiniDfs(tmp_path / "dfs") as dfs:
+        dfs.write("/source/file", content(1))
+        hadoop("tools.DistCp", f"{dfs.uri}/source", "/data/copy")
+        assert bucket.contents("copy") == {"copy/file": content(1)}
+        hadoop("tools.DistCp", "/data/copy", f"{dfs.uri}/back")
+        assert dfs.read("/back/file") == content(1)

@@ -22,7 +22,9 @@ import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.RemoteIterator;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.AccessControlException;
+import org.apache.hadoop.security.Credentials;
 import org.apache.hadoop.security.token.DelegationTokenIssuer;
+import org.apache.hadoop.security.token.Token;
 
 /**
  * Transparent acceleration for one connector instance. Each method takes the connector's own implementation as
@@ -53,6 +55,8 @@ final class Accelerator {
   private final KnownFiles.StatusFactory knownStatus;
   private final Supplier<Statistics> statistics;
   private final AtomicBoolean started = new AtomicBoolean();
+  /** Gives the status from which an open file takes its version. */
+  private StatusCall versionStatus;
   private List<Trait> traits;
   private Session session;
   private Monitor monitor;
@@ -67,6 +71,15 @@ final class Accelerator {
     this.storeStatus = path -> ConnectorCalls.reading(() -> storeStatus.of(path));
     this.knownStatus = knownStatus;
     this.statistics = statistics;
+    versionStatus = this.storeStatus;
+  }
+
+  /** Takes versions from {@code tagged} instead of the connector's status, except where it returns null. */
+  void takeVersionsFrom(StatusCall tagged) {
+    versionStatus = path -> {
+      FileStatus status = tagged.of(qualify(path));
+      return status == null ? storeStatus.of(path) : status;
+    };
   }
 
   /** Starts without waiting for the cluster. */
@@ -97,6 +110,12 @@ final class Accelerator {
     return isEnabled() ? DelegationTokens.withCache(store, session) : store;
   }
 
+  /** Takes the place of {@link #tokenIssuers} in releases of Hadoop that do not ask for them. */
+  Token<?>[] addToken(Token<?>[] store, String renewer, Credentials credentials) throws IOException {
+    boolean isNeeded = isEnabled() && !HadoopRelease.HAS_TOKEN_ISSUERS;
+    return isNeeded ? DelegationTokens.withCacheToken(store, session, renewer, credentials) : store;
+  }
+
   void close() {
     if (started.getAndSet(false)) {
       refresher.reportUploads();
@@ -125,7 +144,7 @@ final class Accelerator {
     if (cache == null) {
       return FallbackInputStream.wrap(store.call(), session);
     }
-    Source source = new FailoverSource(path, cache, session, () -> storeStatus.of(path), store, onOutdated);
+    Source source = new FailoverSource(path, cache, session, () -> versionStatus.of(path), store, onOutdated);
     boolean seeksPastEnd = traits.contains(Trait.SEEKS_PAST_END);
     FSDataInputStream stream = GooseInputStream.open(path, source, seeksPastEnd, statistics.get());
     if (given != null) {
@@ -356,7 +375,7 @@ final class Accelerator {
   }
 
   private FileStatus statusIfKnown(Path path) throws IOException {
-    return isEnabled() ? known.status(qualify(path), knownStatus) : null;
+    return isEnabled() ? known.status(qualify(path), knownStatus, () -> storeStatus.of(path)) : null;
   }
 
   private boolean comparesListing(Path path) throws IOException {
@@ -382,7 +401,7 @@ final class Accelerator {
       if (attempt(session.request("lookUp").add(lookup.id).add(mapped)::call) == null) {
         return null;
       }
-      FileStatus status = usesGiven ? given : storeStatus.of(path);
+      FileStatus status = usesGiven ? given : versionStatus.of(path);
       if (!status.isFile() || expected != null && expected.hasEtag() && !expected.matches(status)) {
         return null;
       }

@@ -18,7 +18,7 @@ import org.apache.hadoop.fs.StreamCapabilities;
 abstract class BaseInputStream extends FSInputStream
     implements ByteBufferReadable, ByteBufferPositionedReadable, CanUnbuffer, CanSetReadahead, StreamCapabilities {
   private static final int TRANSFER_BYTES_MAX = 1 << 20;
-  private static final List<String> CAPABILITIES = Arrays.asList(READBYTEBUFFER, PREADBYTEBUFFER, UNBUFFER, VECTOREDIO);
+  private static final List<String> CAPABILITIES = Arrays.asList(READBYTEBUFFER, UNBUFFER, VECTOREDIO);
 
   /** A read into an array. */
   interface ArrayRead {
@@ -59,6 +59,7 @@ abstract class BaseInputStream extends FSInputStream
 
   @Override
   public boolean hasCapability(String capability) {
-    return CAPABILITIES.contains(capability.toLowerCase(Locale.ROOT));
+    return CAPABILITIES.contains(capability.toLowerCase(Locale.ROOT))
+        || HadoopRelease.HAS_POSITIONED_BUFFER_READS && PREADBYTEBUFFER.equalsIgnoreCase(capability);
   }
 }

@@ -14,11 +14,17 @@ import org.apache.hadoop.fs.FileStatus;
 import org.apache.hadoop.fs.Options.Rename;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.permission.FsPermission;
+import org.apache.hadoop.security.Credentials;
 import org.apache.hadoop.security.token.DelegationTokenIssuer;
+import org.apache.hadoop.security.token.Token;
 import org.apache.hadoop.util.Progressable;
 
 /** Tencent's CHDFS connector with reads from the cache, for {@code fs.ofs.impl}. */
 public class CHDFSHadoopFileSystem extends CHDFSHadoopFileSystemAdapter {
+  static {
+    HadoopRelease.defineMissingTypes();
+  }
+
   private final Accelerator accelerator =
       new Accelerator(this, super::getFileStatus, (path, entry, version) -> entry.toStatus(path), () -> statistics);
 
@@ -123,6 +129,11 @@ public class CHDFSHadoopFileSystem extends CHDFSHadoopFileSystemAdapter {
   @Override
   public DelegationTokenIssuer[] getAdditionalTokenIssuers() throws IOException {
     return accelerator.tokenIssuers(super.getAdditionalTokenIssuers());
+  }
+
+  @Override
+  public Token<?>[] addDelegationTokens(String renewer, Credentials credentials) throws IOException {
+    return accelerator.addToken(super.addDelegationTokens(renewer, credentials), renewer, credentials);
   }
 
   @Override

@@ -19,8 +19,10 @@ import org.apache.hadoop.fs.Options.Rename;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.impl.OpenFileParameters;
 import org.apache.hadoop.fs.permission.FsPermission;
+import org.apache.hadoop.security.Credentials;
 import org.apache.hadoop.security.UserGroupInformation;
 import org.apache.hadoop.security.token.DelegationTokenIssuer;
+import org.apache.hadoop.security.token.Token;
 import org.apache.hadoop.util.LambdaUtils;
 import org.apache.hadoop.util.Progressable;
 
@@ -149,6 +151,11 @@ public class CosNFileSystem extends CosFileSystem {
   @Override
   public DelegationTokenIssuer[] getAdditionalTokenIssuers() throws IOException {
     return accelerator.tokenIssuers(super.getAdditionalTokenIssuers());
+  }
+
+  @Override
+  public Token<?>[] addDelegationTokens(String renewer, Credentials credentials) throws IOException {
+    return accelerator.addToken(super.addDelegationTokens(renewer, credentials), renewer, credentials);
   }
 
   @Override

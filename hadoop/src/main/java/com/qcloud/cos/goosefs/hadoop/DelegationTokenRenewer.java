@@ -8,6 +8,10 @@ import org.apache.hadoop.security.token.TokenRenewer;
 
 /** Renews and cancels delegation tokens as the current user. Hadoop finds it through the service loader. */
 public class DelegationTokenRenewer extends TokenRenewer {
+  static {
+    HadoopRelease.defineMissingTypes();
+  }
+
   @Override
   public boolean handleKind(Text kind) {
     return DelegationTokenIdentifier.KIND.equals(kind);

@@ -7,6 +7,7 @@ import java.io.InterruptedIOException;
 import java.util.Arrays;
 import java.util.Comparator;
 import org.apache.hadoop.io.Text;
+import org.apache.hadoop.security.Credentials;
 import org.apache.hadoop.security.UserGroupInformation;
 import org.apache.hadoop.security.token.DelegationTokenIssuer;
 import org.apache.hadoop.security.token.Token;
@@ -61,6 +62,25 @@ final class DelegationTokens {
       all = Arrays.copyOf(own, own.length + 1, DelegationTokenIssuer[].class);
     }
     all[all.length - 1] = new OptionalIssuer(session);
+    return all;
+  }
+
+  /** Adds the cache's token to those that a connector has just obtained, and to the credentials, which may be null. */
+  static Token<?>[] withCacheToken(Token<?>[] own, Session session, String renewer, Credentials credentials)
+      throws IOException {
+    String service = session.settings().tokenService;
+    if (service == null || credentials != null && credentials.getToken(new Text(service)) != null) {
+      return own;
+    }
+    Token<?> token = new OptionalIssuer(session).getDelegationToken(renewer);
+    if (token == null) {
+      return own;
+    }
+    if (credentials != null) {
+      credentials.addToken(token.getService(), token);
+    }
+    Token<?>[] all = Arrays.copyOf(own, own.length + 1);
+    all[own.length] = token;
     return all;
   }
 

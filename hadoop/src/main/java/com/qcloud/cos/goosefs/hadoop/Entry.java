@@ -59,6 +59,10 @@ final class Entry {
 
   FileStatus toStatus(Path path) {
     int replication = isDirectory ? 0 : 1;
+    if (!HadoopRelease.IS_HADOOP_3) {
+      return new FileStatus(length, isDirectory, replication, blockBytes, modifiedMs, accessedMs, permission, owner,
+          group, path);
+    }
     return new FileStatus(length, isDirectory, replication, blockBytes, modifiedMs, accessedMs, permission, owner,
         group, null, path, hasAcl, false, false);
   }

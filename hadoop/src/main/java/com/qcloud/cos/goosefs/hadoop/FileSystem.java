@@ -16,7 +16,6 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.BlockLocation;
 import org.apache.hadoop.fs.CommonPathCapabilities;
-import org.apache.hadoop.fs.CompositeCrcFileChecksum;
 import org.apache.hadoop.fs.ContentSummary;
 import org.apache.hadoop.fs.CreateFlag;
 import org.apache.hadoop.fs.FSDataInputStream;
@@ -37,18 +36,20 @@ import org.apache.hadoop.fs.permission.FsAction;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.UserGroupInformation;
 import org.apache.hadoop.security.token.Token;
-import org.apache.hadoop.util.DataChecksum;
 import org.apache.hadoop.util.Progressable;
 
 /** The {@code gfs://} file system, for {@code fs.gfs.impl}. */
 public class FileSystem extends org.apache.hadoop.fs.FileSystem {
   static final String SCHEME = "gfs";
 
-  private static final int BYTES_PER_CRC = 512;
   private static final String NO_SNAPSHOTS = "GooseFS does not support snapshots; copy the directory instead";
   private static final List<String> CAPABILITIES = Arrays.asList(
       CommonPathCapabilities.FS_ACLS, CommonPathCapabilities.FS_APPEND,
       CommonPathCapabilities.FS_PERMISSIONS, CommonPathCapabilities.FS_XATTRS, CommonPathCapabilities.FS_CHECKSUMS);
+
+  static {
+    HadoopRelease.defineMissingTypes();
+  }
 
   private final AtomicBoolean open = new AtomicBoolean();
   private URI uri;
@@ -140,7 +141,8 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
 
   @Override
   public boolean hasPathCapability(Path path, String capability) throws IOException {
-    return super.hasPathCapability(path, capability) || CAPABILITIES.contains(capability.toLowerCase(Locale.ROOT));
+    return HadoopRelease.HAS_PATH_CAPABILITIES && super.hasPathCapability(path, capability)
+        || CAPABILITIES.contains(capability.toLowerCase(Locale.ROOT));
   }
 
   @Override
@@ -305,12 +307,15 @@ public class FileSystem extends org.apache.hadoop.fs.FileSystem {
     return operations.status(forRead(path), true, FsAction.NONE).locations(start, length);
   }
 
-  /** Returns the writer's CRC32C. Returns null for part of a file, and for a file loaded from a store. */
+  /**
+   * Returns the writer's CRC32C. Returns null for part of a file, for a file loaded from a store, and to a DistCp job
+   * that could not compare it.
+   */
   @Override
   public FileChecksum getFileChecksum(Path path, long length) throws IOException {
     Entry entry = operations.status(forRead(path), false, FsAction.READ);
     boolean isKnown = entry.crc32c >= 0 && length >= entry.length;
-    return isKnown ? new CompositeCrcFileChecksum((int) entry.crc32c, DataChecksum.Type.CRC32C, BYTES_PER_CRC) : null;
+    return DistCpChecksums.filter(getConf(), makeQualified(path), isKnown ? CrcChecksum.of((int) entry.crc32c) : null);
   }
 
   @Override

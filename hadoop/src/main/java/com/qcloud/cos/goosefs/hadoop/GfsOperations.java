@@ -10,7 +10,6 @@ import org.apache.hadoop.fs.FileSystem.Statistics;
 import org.apache.hadoop.fs.ParentNotDirectoryException;
 import org.apache.hadoop.fs.PathIsNotEmptyDirectoryException;
 import org.apache.hadoop.fs.permission.FsAction;
-import org.apache.hadoop.fs.permission.FsCreateModes;
 import org.apache.hadoop.fs.permission.FsPermission;
 
 /**
@@ -20,7 +19,7 @@ import org.apache.hadoop.fs.permission.FsPermission;
  */
 final class GfsOperations extends Operations {
   private static final FsPermission PARENT_PERMISSION =
-      FsCreateModes.create(new FsPermission((short) 0755), FsPermission.getDirDefault());
+      CreateModes.applyUmask(FsPermission.getDirDefault(), new FsPermission((short) 022));
 
   private final Session session;
   /** Shows only the master's state. */

@@ -38,7 +38,7 @@ final class GooseInputStream extends BaseInputStream {
     this.statistics = statistics;
   }
 
-  /** A constructor call would make the JVM load this class with its caller, which fails before Hadoop 3.3. */
+  /** A constructor call would make the JVM load this class with its caller, before the stand-ins exist. */
   static FSDataInputStream open(Path path, Source source, boolean seeksPastEnd, Statistics statistics) {
     return new FSDataInputStream(new GooseInputStream(path, source, seeksPastEnd, statistics));
   }

@@ -1,29 +1,43 @@
 package com.qcloud.cos.goosefs.hadoop;
 
 import java.io.ByteArrayOutputStream;
-import java.io.DataOutputStream;
 import java.io.IOException;
+import java.io.InputStream;
 import java.lang.invoke.MethodHandles;
 import java.lang.invoke.MethodHandles.Lookup;
 import java.lang.reflect.Method;
-import java.lang.reflect.Modifier;
+import java.util.Arrays;
+import org.apache.hadoop.fs.FSDataInputStream;
+import org.apache.hadoop.io.IOUtils;
 import org.apache.hadoop.util.VersionInfo;
 
 /** Adapts to the release of Hadoop on the class path. */
 final class HadoopRelease {
   private static final ClassLoader LOADER = HadoopRelease.class.getClassLoader();
-  private static final int JAVA_8_FORMAT = 52;
 
-  /** Types in the signatures of methods that we override. They are new in Hadoop 3.3.0 and 3.3.2. */
+  /** Hadoop 3 has umask-aware permissions and attribute flags in a status. */
+  static final boolean IS_HADOOP_3 = has("org.apache.hadoop.fs.permission.FsCreateModes");
+  static final boolean IS_AT_LEAST_3_3 = has("org.apache.hadoop.fs.FutureDataInputStreamBuilder");
+  static final boolean HAS_PATH_CAPABILITIES = has("org.apache.hadoop.fs.PathCapabilities");
+  static final boolean HAS_POSITIONED_BUFFER_READS =
+      implementsInterface(FSDataInputStream.class, "ByteBufferPositionedReadable");
+  static final boolean HAS_TOKEN_ISSUERS =
+      implementsInterface(org.apache.hadoop.fs.FileSystem.class, "DelegationTokenIssuer");
+
+  /** Types that our classes extend or name in signatures. Each has a source file in src/main/stand-ins. */
   private static final String[] RECENT_TYPES = {
-      "org.apache.hadoop.fs.impl.OpenFileParameters", "org.apache.hadoop.fs.s3a.api.RequestFactory",
+      "org.apache.hadoop.fs.ByteBufferPositionedReadable",
+      "org.apache.hadoop.fs.ClusterStorageCapacityExceededException",
+      "org.apache.hadoop.fs.impl.OpenFileParameters",
+      "org.apache.hadoop.fs.s3a.api.RequestFactory",
+      "org.apache.hadoop.security.token.DelegationTokenIssuer",
   };
 
   private HadoopRelease() {}
 
   static void checkSupported() throws IOException {
-    if (!has("org.apache.hadoop.fs.FutureDataInputStreamBuilder")) {
-      throw new IOException("the GooseFS client needs Hadoop 3.3 or later, but this is Hadoop "
+    if (!has("org.apache.hadoop.fs.StreamCapabilities")) {
+      throw new IOException("the GooseFS client needs Hadoop 2.10 or later, but this is Hadoop "
           + VersionInfo.getVersion() + "; upgrade Hadoop, or use the GooseFS S3 gateway");
     }
   }
@@ -38,14 +52,14 @@ final class HadoopRelease {
   }
 
   /**
-   * Defines empty interfaces in place of the types that this release lacks. It never calls the methods that name them,
-   * but reflection on a class, as by Py4J or a serializer, fails unless all types in its signatures exist.
+   * Defines stand-ins for the types that this release lacks. A class does not load without its supertypes, and
+   * reflection on it, as by Py4J or a serializer, fails unless all types in its signatures exist.
    */
   static synchronized void defineMissingTypes() {
     for (String name : RECENT_TYPES) {
       try {
         if (!has(name) && (!name.contains(".s3a.") || has("org.apache.hadoop.fs.s3a.Constants"))) {
-          define(name, emptyInterface(name));
+          define(name, standIn(name));
         }
       } catch (IOException | ReflectiveOperationException | LinkageError | RuntimeException e) {
         Log.LOG.debug("Cannot define a stand-in for {}", name, e);
@@ -68,27 +82,16 @@ final class HadoopRelease {
     }
   }
 
-  /** Returns a class file, as in section 4.1 of the JVM specification. */
-  private static byte[] emptyInterface(String name) throws IOException {
-    ByteArrayOutputStream bytes = new ByteArrayOutputStream();
-    DataOutputStream out = new DataOutputStream(bytes);
-    out.writeInt(0xCAFEBABE);
-    out.writeInt(JAVA_8_FORMAT);
-    // The constant pool: a name (tag 1) and a class (tag 7) for the interface, and the same for its superclass.
-    out.writeShort(5);
-    int index = 1;
-    for (String type : new String[] {name, Object.class.getName()}) {
-      out.writeByte(1);
-      out.writeUTF(type.replace('.', '/'));
-      out.writeByte(7);
-      out.writeShort(index);
-      index += 2;
+  private static byte[] standIn(String name) throws IOException {
+    try (InputStream in = LOADER.getResourceAsStream("stand-ins/" + name.replace('.', '/') + ".class.bin")) {
+      ByteArrayOutputStream code = new ByteArrayOutputStream();
+      IOUtils.copyBytes(in, code, 4096);
+      return code.toByteArray();
     }
-    out.writeShort(Modifier.PUBLIC | Modifier.INTERFACE | Modifier.ABSTRACT);
-    out.writeShort(2);
-    out.writeShort(4);
-    // No interfaces, fields, methods or attributes.
-    out.writeLong(0);
-    return bytes.toByteArray();
+  }
+
+  /** Unlike {@link #has}, this is not misled by a stand-in. */
+  private static boolean implementsInterface(Class<?> type, String simpleName) {
+    return Arrays.stream(type.getInterfaces()).anyMatch(each -> each.getSimpleName().equals(simpleName));
   }
 }

@@ -5,6 +5,8 @@ import java.io.InterruptedIOException;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.UnaryOperator;
 import org.apache.hadoop.fs.FileStatus;
 import org.apache.hadoop.fs.FileSystem.Statistics;
@@ -23,6 +25,8 @@ final class KnownFiles {
   private static final PathSet CHANGED = new PathSet(PATHS_MAX);
   /** Files that a connector has shown in a version that the master may lack. */
   private static final PathSet UNCONFIRMED = new PathSet(PATHS_MAX);
+  /** The times that connectors gave for objects that GooseFS wrote, by path, generation and estimated time. */
+  private static final Map<String, Long> STORE_TIMES = new ConcurrentHashMap<>();
 
   /** Builds the status that the connector would return. */
   interface StatusFactory {
@@ -51,14 +55,34 @@ final class KnownFiles {
   }
 
   /** Returns null if the connector must be asked. */
-  FileStatus status(Path path, StatusFactory factory) throws IOException {
+  FileStatus status(Path path, StatusFactory factory, IoCall<FileStatus> store) throws IOException {
     Response response = lookUp(path, -1);
     if (response == null) {
       return null;
     }
     String tag = response.text();
     Entry entry = new Entry(response);
-    return factory.of(path, entry, Version.of(tag, entry));
+    Version version = Version.of(tag, entry);
+    if (!response.hasMore()) {
+      return factory.of(path, entry, version);
+    }
+    // The master has only estimated the time. YARN rejects a resource whose time differs between two processes.
+    String key = path + " " + response.number() + " " + entry.modifiedMs;
+    Long storedMs = STORE_TIMES.get(key);
+    if (storedMs != null) {
+      return factory.of(path, entry, version.withTime(storedMs));
+    }
+    FileStatus status = store.call();
+    if (status.isFile() && version.withTime(status.getModificationTime()).matches(status)) {
+      if (STORE_TIMES.size() >= PATHS_MAX) {
+        STORE_TIMES.clear();
+      }
+      STORE_TIMES.put(key, status.getModificationTime());
+    } else {
+      // The caller now knows a newer length, so an open must not get the master's version.
+      listed(null, Collections.singletonList(status));
+    }
+    return status;
   }
 
   /** Returns null if the connector must be asked. */

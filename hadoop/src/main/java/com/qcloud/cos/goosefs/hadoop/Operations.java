@@ -16,7 +16,6 @@ import org.apache.hadoop.fs.ParentNotDirectoryException;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.PathIsNotEmptyDirectoryException;
 import org.apache.hadoop.fs.permission.FsAction;
-import org.apache.hadoop.fs.permission.FsCreateModes;
 import org.apache.hadoop.fs.permission.FsPermission;
 
 /** File-system operations on GooseFS paths, with the results and exceptions of HDFS. */
@@ -186,8 +185,7 @@ class Operations {
   /** Applies the configured umask to the permission of a new file, which may be null. The result has both modes. */
   static FsPermission forFile(FsPermission permission, Configuration conf) {
     FsPermission requested = permission == null ? FsPermission.getFileDefault() : permission;
-    // Unlike FsPermission.applyUMask, this keeps the requested mode, which counts under a default ACL.
-    return FsCreateModes.applyUMask(requested, FsPermission.getUMask(conf));
+    return CreateModes.applyUmask(requested, FsPermission.getUMask(conf));
   }
 
   static FsPermission forDirectory(FsPermission permission, Configuration conf) {
@@ -195,7 +193,7 @@ class Operations {
   }
 
   private static int unmasked(FsPermission permission) {
-    FsPermission unmasked = permission.getUnmasked();
+    FsPermission unmasked = CreateModes.unmasked(permission);
     return permission.toShort() | (unmasked == null ? 0 : unmasked.toShort());
   }
 

@@ -23,19 +23,21 @@ import org.apache.hadoop.fs.RemoteIterator;
 import org.apache.hadoop.fs.impl.OpenFileParameters;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.fs.s3a.S3AFileStatus;
-import org.apache.hadoop.fs.s3a.api.RequestFactory;
+import org.apache.hadoop.security.Credentials;
 import org.apache.hadoop.security.token.DelegationTokenIssuer;
+import org.apache.hadoop.security.token.Token;
 import org.apache.hadoop.util.LambdaUtils;
 import org.apache.hadoop.util.Progressable;
 
 /** Hadoop's S3 connector with reads from the cache, for {@code fs.s3a.impl}. S3A's committers require a subclass. */
-public class S3AFileSystem extends org.apache.hadoop.fs.s3a.S3AFileSystem {
+public class S3AFileSystem extends WatchedS3AFileSystem {
   /** Options of openFile that tune a read without changing its result. */
   private static final Pattern TUNING = Pattern.compile(
       "fs\\.option\\.openfile\\.(read\\.policy|buffer\\.size|length|split\\.(start|end))"
           + "|fs\\.s3a\\.(experimental\\.input\\.fadvise|readahead\\.range)");
   /** From Hadoop 3.4 on, S3A keeps the quotes of an ETag. */
   private static final String ETAG_QUOTE = HadoopRelease.has("org.apache.hadoop.fs.s3a.impl.AWSHeaders") ? "\"" : "";
+  private static final boolean HAS_COMMITTERS = HadoopRelease.has("org.apache.hadoop.fs.s3a.commit.CommitConstants");
 
   static {
     HadoopRelease.defineMissingTypes();
@@ -46,6 +48,9 @@ public class S3AFileSystem extends org.apache.hadoop.fs.s3a.S3AFileSystem {
   @Override
   public void initialize(URI uri, Configuration conf) throws IOException {
     super.initialize(uri, conf);
+    if (!HadoopRelease.IS_AT_LEAST_3_3) {
+      accelerator.takeVersionsFrom(path -> LegacyS3A.statusWithEtag(this, path));
+    }
     String legacy = getConf().getTrimmed("fs.s3a.server-side-encryption-algorithm", "");
     if (getConf().getTrimmed("fs.s3a.encryption.algorithm", legacy).matches("(?i)CSE.*|SSE-C")) {
       Log.warnOnce("GooseFS does not accelerate " + getUri() + ", because the client holds its encryption key.");
@@ -54,10 +59,9 @@ public class S3AFileSystem extends org.apache.hadoop.fs.s3a.S3AFileSystem {
     }
   }
 
-  /** Called from Hadoop 3.3.2 on. */
   @Override
-  protected RequestFactory createRequestFactory() {
-    return S3ARequests.watch(super.createRequestFactory(), accelerator, this::keyToQualifiedPath);
+  Accelerator accelerator() {
+    return accelerator;
   }
 
   @Override
@@ -120,7 +124,7 @@ public class S3AFileSystem extends org.apache.hadoop.fs.s3a.S3AFileSystem {
   @Override
   public FSDataOutputStream create(Path path, FsPermission permission, boolean overwrite, int bufferSize,
       short replication, long blockSize, Progressable progress) throws IOException {
-    if (isMagicCommitPath(path)) {
+    if (HAS_COMMITTERS && isMagicCommitPath(path)) {
       accelerator.rejectIfExclusive(path, "the magic committer");
     }
     return accelerator.create(path, permission, overwrite,
@@ -134,11 +138,11 @@ public class S3AFileSystem extends org.apache.hadoop.fs.s3a.S3AFileSystem {
         () -> super.createNonRecursive(path, permission, flags, bufferSize, replication, blockSize, progress));
   }
 
-  /** Replaces or wraps S3A's builder, which does not call {@link #create}. */
+  /** Replaces or wraps S3A's builder, which does not call {@link #create} in recent releases. */
   @Override
   @SuppressWarnings("rawtypes")
   public FSDataOutputStreamBuilder createFile(Path path) {
-    if (!accelerator.isStarted()) {
+    if (!accelerator.isStarted() || !HadoopRelease.IS_AT_LEAST_3_3) {
       return super.createFile(path);
     }
     try {
@@ -208,6 +212,11 @@ public class S3AFileSystem extends org.apache.hadoop.fs.s3a.S3AFileSystem {
   }
 
   @Override
+  public Token<?>[] addDelegationTokens(String renewer, Credentials credentials) throws IOException {
+    return accelerator.addToken(super.addDelegationTokens(renewer, credentials), renewer, credentials);
+  }
+
+  @Override
   public void close() throws IOException {
     try {
       super.close();
@@ -216,9 +225,12 @@ public class S3AFileSystem extends org.apache.hadoop.fs.s3a.S3AFileSystem {
     }
   }
 
-  private FileStatus statusOf(Path path, Entry entry, Version version) {
+  private FileStatus statusOf(Path path, Entry entry, Version version) throws IOException {
     String etag = version.hasEtag() ? ETAG_QUOTE + version.etag() + ETAG_QUOTE : null;
     long blockBytes = getDefaultBlockSize(path);
+    if (!HadoopRelease.IS_AT_LEAST_3_3) {
+      return LegacyS3A.status(entry.length, version.modifiedMs, path, blockBytes, getUsername());
+    }
     return new S3AFileStatus(entry.length, version.modifiedMs, path, blockBytes, getUsername(), etag, null);
   }
 

@@ -6,7 +6,7 @@ import org.apache.hadoop.fs.FileStatus;
 final class Version {
   final String tag;
   final long length;
-  /** The modification time in whole seconds, as a lookup in an object store gives it, or -1 if it is not compared. */
+  /** The modification time, in whole seconds for an object store, or -1 if it is not compared. */
   final long modifiedMs;
 
   Version(String tag, long length) {
@@ -21,13 +21,17 @@ final class Version {
 
   /** Returns a version that the master has reported. */
   static Version of(String tag, Entry entry) {
-    return new Version(tag, entry.length, wholeSeconds(entry.modifiedMs));
+    return new Version(tag, entry.length, tag.startsWith("etag:") ? wholeSeconds(entry.modifiedMs) : entry.modifiedMs);
   }
 
   static Version of(FileStatus status) {
     String etag = etag(status);
     String tag = etag == null || etag.isEmpty() ? "mtime:" + status.getModificationTime() : "etag:" + etag;
     return new Version(tag.replace("\"", ""), status.getLen());
+  }
+
+  Version withTime(long timeMs) {
+    return new Version(tag, length, timeMs);
   }
 
   boolean hasEtag() {
@@ -42,7 +46,8 @@ final class Version {
   boolean matches(FileStatus status) {
     Version other = of(status);
     // The CHDFS plug-in gives no ETag for an object of a metadata-accelerated bucket.
-    boolean isSameTime = hasEtag() && !other.hasEtag() && modifiedMs == wholeSeconds(status.getModificationTime());
+    boolean isSameTime =
+        hasEtag() && !other.hasEtag() && modifiedMs >= 0 && modifiedMs / 1000 == status.getModificationTime() / 1000;
     return length == other.length && (tag.equals(other.tag) || isSameTime);
   }
 

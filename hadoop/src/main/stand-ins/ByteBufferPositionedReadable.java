@@ -1,0 +1,4 @@
+package org.apache.hadoop.fs;
+
+/** For Hadoop 3.2. */
+public interface ByteBufferPositionedReadable {}
