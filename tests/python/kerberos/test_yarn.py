@@ -17,6 +17,7 @@ from spark.connectors import accelerated
 from spark.gateway import HERE, QUICK_START
 from stores.hdfs import write_site_file
 from stores.jvm import classpath, jar
+from stores.s3 import clean_environment
 
 pytestmark = pytest.mark.full
 
@@ -46,6 +47,7 @@ def write_site_files(directory, cluster, keytab, path, java_options):
     core = {
         "fs.defaultFS": f"gfs://{cluster.address}",
         "goosefs.security.tls.ca.file": str(cluster.authority / "ca.pem"),
+        "hadoop.http.authentication.signature.secret.file": str(directory / "missing"),
         "hadoop.security.authentication": "kerberos",
         "hadoop.tmp.dir": str(directory / "hadoop"),
     }
@@ -83,7 +85,7 @@ def run_distcp(cluster, kdc, libraries, directory, *arguments):
     java = Path(shutil.which("java")).resolve()
     command = [java, *options, f"-Djava.io.tmpdir={directory}", "-cp", path]
     command += [Path(__file__).with_name("DistCpOnYarn.java"), "ann", kdc.keytab("ann"), *arguments]
-    environment = os.environ | {"JAVA_HOME": str(java.parents[1])}
+    environment = clean_environment() | {"JAVA_HOME": str(java.parents[1])}
     try:
         subprocess.run(command, cwd=directory, env=environment, check=True, timeout=600)
     finally:
