@@ -110,6 +110,14 @@ def test_large_writes_appends_and_copies_have_their_tags(s3, mount):
         assert tags(s3, key) == expected, key
 
 
+def test_a_copy_replaces_the_content_type(bucket, s3):
+    bucket.put("page", b"x", ContentType="text/plain")
+    for key in ["copy", "page"]:
+        s3.copy_object(Bucket="data", Key=key, CopySource="data/page", MetadataDirective="REPLACE", ContentType="a/b")
+        assert bucket.client.get_object(Bucket=bucket.name, Key=key)["ContentType"] == "a/b"
+        assert bucket.get(key) == b"x"
+
+
 def test_only_ceph_drops_the_tags_of_a_multipart_upload(server, s3):
     Upload(s3, "parts", Tagging="team=a").put(1, b"x").complete()
     assert tags(s3, "parts") == ({} if server.kind == "ceph" else {"team": "a"})

@@ -3,6 +3,7 @@
 
 use super::{CopyJob, copy_part, head, head_of_version, streamed, with_source};
 use crate::error::{Failure, UfsError, Verb};
+use crate::headers::CONTENT_HEADERS;
 use crate::key::Key;
 use crate::layered::RequestCost;
 use crate::object::condition::Mutation;
@@ -48,6 +49,13 @@ impl ObjectStore {
 
         let found = head_of_version(self, source).await?;
         streamed::check_copyable(self, &found).await?;
+        if directives.replaces_headers
+            && self.bucket.is_seaweedfs()
+            && CONTENT_HEADERS.iter().any(|name| headers.get(*name) != found.headers.get(*name))
+        {
+            let words = "its copy keeps the content headers of the source".to_owned();
+            return Err(self.bucket.error(Verb::Copy, to, Failure::Unsupported { words }));
+        }
         // For a copy onto its source, the condition on the source is also the one on the target.
         let is_implied =
             from == *to && source.fingerprint.clone().map(Condition::Is).as_ref() == Some(&options.condition);
