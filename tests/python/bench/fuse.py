@@ -29,7 +29,7 @@ from stores.cluster import Cluster
 
 LOADERS = 8
 CACHE = {"goosefs.worker.tieredstore.level0.dirs.quota": "8GB"}
-TUNED = "ro,nocto,attr_timeout=3600,entry_timeout=3600"
+TUNED = "ro,nocto,local_lock,attr_timeout=3600,entry_timeout=3600"
 BUDGET_MIB = 512
 # On some x86 CPUs, a copy is several times slower if its buffer starts just after a page boundary, as a `bytearray`
 # may. This offset avoids that, and still leaves the buffer unaligned, as in most programs.
