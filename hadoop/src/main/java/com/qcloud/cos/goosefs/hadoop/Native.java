@@ -10,6 +10,7 @@ import org.apache.hadoop.fs.FileUtil;
 
 /** Loads the native library and declares its methods. A timeout of 0 means none. */
 final class Native {
+  private static final ThreadLocal<Boolean> DEFERS_INTERRUPTS = ThreadLocal.withInitial(() -> false);
   private static final String DIRECTORY_PROPERTY = "goosefs.native.dir";
   private static final IOException LOAD_FAILURE = load();
 
@@ -36,9 +37,19 @@ final class Native {
 
   static native void write(long handle, byte[] data) throws IOException;
 
+  /** Runs a call to its end. An interrupt stays pending until then. */
+  static <T> T uninterruptibly(IoCall<T> call) throws IOException {
+    DEFERS_INTERRUPTS.set(true);
+    try {
+      return call.call();
+    } finally {
+      DEFERS_INTERRUPTS.remove();
+    }
+  }
+
   /** Polled by native code while it waits. */
   private static boolean isInterrupted() {
-    return Thread.currentThread().isInterrupted();
+    return Thread.currentThread().isInterrupted() && !DEFERS_INTERRUPTS.get();
   }
 
   private static IOException load() {

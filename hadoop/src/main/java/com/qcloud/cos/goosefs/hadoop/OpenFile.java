@@ -163,7 +163,8 @@ final class OpenFile {
       if (failure != null) {
         throw failure;
       }
-      return call.call();
+      // An interrupt discards the writer, which must not happen to data that a flush has accepted.
+      return commit == null ? call.call() : Native.uninterruptibly(call);
     } catch (IOException e) {
       discard(e);
       cancelCommit();

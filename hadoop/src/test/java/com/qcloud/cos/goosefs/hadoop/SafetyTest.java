@@ -22,6 +22,8 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import org.apache.hadoop.fs.FSDataInputStream;
 import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.Path;
@@ -65,6 +67,27 @@ public class SafetyTest extends Fixture {
     whileBlocked(Thread::interrupt, () -> assertThrows(InterruptedIOException.class, out::hflush));
     assertThrows(IOException.class, out::close);
     assertArrayEquals(data(10), read(path("file")));
+  }
+
+  @Test
+  public void anInterruptDoesNotDiscardFlushedData() throws Exception {
+    FSDataOutputStream out = fs.create(path("file"));
+    out.write(data(20));
+    out.hsync();
+    FutureTask<Boolean> close = new FutureTask<>(() -> {
+      Thread.currentThread().interrupt();
+      out.close();
+      return Thread.interrupted();
+    });
+    perform("pause");
+    try {
+      new Thread(close).start();
+      assertThrows(TimeoutException.class, () -> close.get(500, TimeUnit.MILLISECONDS));
+    } finally {
+      perform("resume");
+    }
+    assertTrue("the interrupt stays pending", close.get());
+    assertArrayEquals(data(20), read(path("file")));
   }
 
   @Test
