@@ -247,8 +247,14 @@ fn a_hung_disk_is_skipped_and_used_again_when_it_recovers() {
         let (pair, fs, bad, delay) = start_with_slow_disk(dir.path(), false).await;
         set_control_value(&delay, -1);
         // Start more readers than the number of threads that may block on one disk.
-        let reads = (0..FILES * 10).map(|n| assert_readable(&fs, n % FILES));
-        timeout(TIMEOUT, join_all(reads)).await.expect("reads do not wait for the hung disk");
+        let paths: Vec<GfsPath> = (0..FILES).map(file).collect();
+        let reads = paths.iter().map(|path| join_all((0..10).map(|_| read_all(&fs, path))));
+        let outcomes = timeout(TIMEOUT, join_all(reads)).await.expect("reads do not wait for the hung disk");
+        // Generating the content takes seconds. In the readers' task, that would make their probes time out.
+        for (n, copies) in (0..FILES).zip(outcomes) {
+            let expected = content(n);
+            assert!(copies.into_iter().all(|copy| copy.expect("no read fails") == expected), "file {n}");
+        }
         let metric = working_metric(&bad);
         assert_eq!(pair.worker_metric(&metric), Some(0));
         let before = block_files(&bad).len();
