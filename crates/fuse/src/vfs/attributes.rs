@@ -1,6 +1,7 @@
 //! `getattr`, `setattr`, `access` and `statfs`.
 
 use super::Vfs;
+use super::open::Attempt;
 use crate::budget::length_of;
 use crate::edit::Editor;
 use crate::error::{Result, errno, inode_errno};
@@ -63,7 +64,7 @@ impl Vfs {
             };
         }
         // The kernel does not retry the permission check of a retry.
-        if renewed == Err(Errno::ESTALE) && self.is_reopen(caller, node) { Ok(()) } else { renewed }
+        if renewed == Err(Errno::ESTALE) && self.attempt(caller, node) == Attempt::Retry { Ok(()) } else { renewed }
     }
 
     /// Looks for appends by other clients to an open file. Reads do this too, so it must not depend on a master.
@@ -191,7 +192,8 @@ impl Vfs {
         if self.config.options.default_permissions {
             // The master checks the search permission at each lookup.
             let parent = node.state.lock().parent;
-            if self.nodes.get(parent).is_ok_and(|parent| self.kernel_may_overgrant(&parent.entry())) {
+            let needs_check = self.nodes.get(parent).is_ok_and(|parent| self.kernel_may_overgrant(&parent.entry()));
+            if needs_check || self.refusals.has_anyone_found(node.id) {
                 attributes.entry_ttl = Duration::ZERO;
             }
         }

@@ -46,7 +46,7 @@ impl Vfs {
         let entry = entry.map_err(|error| if error == Errno::ENOTDIR { Errno::ESTALE } else { error });
         let entry = Arc::new(entry.inspect_err(|_| {
             self.end_reopen(caller);
-            self.refusals.note_lookup(caller, None);
+            self.refusals.note_lookup(caller, &path, None);
         })?);
         let node = self.remember_found(parent, entry.clone(), requested);
         let is_repeated = node.state.lock().opener == Some(caller.pid);
@@ -59,11 +59,13 @@ impl Vfs {
             self.prepare_reopen(caller, &path, &node);
             self.open_predictor.note_lookup(caller, is_repeated);
             // If the permission check of an `open` has used up the kernel's retry, the `open` must know that.
-            let may_be_open = self.refusals.note_lookup(caller, Some(node.id))
-                && self.config.options.default_permissions
-                && !self.is_reopen(caller, &node);
+            let may_be_open = self.config.options.default_permissions && !self.is_reopen(caller, &node);
+            self.refusals.note_lookup(caller, &path, may_be_open.then_some(node.id));
+            if may_be_open && self.refusals.has_found(caller, node.id) {
+                attributes.entry_ttl = Duration::ZERO;
+            }
             // A node with changes does not take the new entry, and a stable one needs no second call anyway.
-            if may_be_open || (expects_open && !is_repeated && entry.stable_for.is_zero() && node.dirty().is_none()) {
+            if expects_open && !is_repeated && entry.stable_for.is_zero() && node.dirty().is_none() {
                 (attributes.entry_ttl, node.state.lock().opener) = (Duration::ZERO, Some(caller.pid));
             }
         }

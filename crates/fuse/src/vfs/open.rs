@@ -1,7 +1,6 @@
 //! `open`, `create` and `release`, and the revalidation that gives close-to-open consistency.
 
 use super::passthrough::Backing;
-use super::refusals::Retry;
 use super::{Attributes, NewMode, Vfs};
 use crate::edit::Editor;
 use crate::error::{Result, errno};
@@ -75,10 +74,9 @@ impl Vfs {
         self.open_node(caller, node, flags, if needs_more { Attempt::Retry } else { Attempt::Checked }).await
     }
 
-    fn attempt(&self, caller: Caller, node: &Node) -> Attempt {
-        let is_same_call = || node.state.lock().opener == Some(caller.pid);
-        let follows_refusal = self.refusals.retry(caller, node.id) == Some(Retry::LookedUp(node.id)) && is_same_call();
-        if follows_refusal || self.is_reopen(caller, node) { Attempt::Retry } else { Attempt::First }
+    pub(super) fn attempt(&self, caller: Caller, node: &Node) -> Attempt {
+        let is_retry = self.refusals.has_found(caller, node.id) || self.is_reopen(caller, node);
+        if is_retry { Attempt::Retry } else { Attempt::First }
     }
 
     async fn open_node(&self, caller: Caller, node: Arc<Node>, flags: OpenFlags, attempt: Attempt) -> Result<Opened> {

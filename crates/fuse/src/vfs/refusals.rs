@@ -6,6 +6,7 @@ use fuser::INodeNo;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::time::Instant;
+use types::GfsPath;
 
 /// The last outdated node that each thread was refused.
 #[derive(Default)]
@@ -24,10 +25,15 @@ struct Refusal {
 }
 
 /// The node that a retry is about to use.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Retry {
+enum Retry {
     Same(INodeNo),
-    LookedUp(INodeNo),
+    LookedUp { id: INodeNo, path: GfsPath },
+}
+
+impl Refusal {
+    fn has_found(&self, node: INodeNo) -> bool {
+        matches!(self.retry, Retry::LookedUp { id, .. } if id == node)
+    }
 }
 
 impl Refusals {
@@ -35,22 +41,31 @@ impl Refusals {
         self.0.lock().insert(key(caller, id), Refusal { retry: Retry::Same(id), since: Instant::now() });
     }
 
-    pub fn retry(&self, caller: Caller, id: INodeNo) -> Option<Retry> {
-        self.0.lock().get(&key(caller, id)).map(|refusal| refusal.retry)
-    }
-
     pub fn is_repeated(&self, caller: Caller, id: INodeNo) -> bool {
-        self.retry(caller, id) == Some(Retry::Same(id))
+        matches!(self.0.lock().get(&key(caller, id)), Some(Refusal { retry: Retry::Same(same), .. }) if *same == id)
     }
 
-    /// Notes the file that a lookup has found, if any. Returns whether that is the first lookup since a refusal.
-    pub fn note_lookup(&self, caller: Caller, found: Option<INodeNo>) -> bool {
+    /// Returns whether the caller's last lookup has found this node, and may belong to a retry.
+    pub fn has_found(&self, caller: Caller, id: INodeNo) -> bool {
+        self.0.lock().get(&Key::Thread(caller.pid)).is_some_and(|refusal| refusal.has_found(id))
+    }
+
+    /// Returns whether [`Refusals::has_found`] holds for any caller. The kernel must then not cache the node's name,
+    /// so that a later call, which cannot be told from the retry, also starts with a lookup.
+    pub fn has_anyone_found(&self, id: INodeNo) -> bool {
+        self.0.lock().values().any(|refusal| refusal.has_found(id))
+    }
+
+    /// Notes the file that a lookup has found, or ends the refusal. One retry can look its path up several times.
+    pub fn note_lookup(&self, caller: Caller, path: &GfsPath, found: Option<INodeNo>) {
         let mut refusals = self.0.lock();
-        let Some(Refusal { retry: Retry::Same(_), since }) = refusals.remove(&Key::Thread(caller.pid)) else {
-            return false;
-        };
-        refusals.extend(found.map(|id| (Key::Thread(caller.pid), Refusal { retry: Retry::LookedUp(id), since })));
-        true
+        if let Some(Refusal { retry, since }) = refusals.remove(&Key::Thread(caller.pid))
+            && let Some(id) = found
+            && !matches!(retry, Retry::LookedUp { path: earlier, .. } if earlier != *path)
+        {
+            let retry = Retry::LookedUp { id, path: path.clone() };
+            refusals.insert(Key::Thread(caller.pid), Refusal { retry, since });
+        }
     }
 
     pub fn remove(&self, caller: Caller, id: INodeNo) {
