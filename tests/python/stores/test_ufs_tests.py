@@ -56,10 +56,12 @@ def test_a_missing_store_is_one_error(tmp_path):
 def test_refused_and_ignored_conditions_are_reported(bucket, proxy):
     # Every check fails at once, which leaves only the probe.
     proxy.refuse("PutObject", "*/*/")
+    outage = proxy.refuse("PutObject", "*/target", status=500, code="InternalError", times=1)
     proxy.respond("PutObject", where=lambda request: "if-match" in request.headers)
     proxy.refuse(("CopyObject", "DeleteObject"), where=is_conditional, status=501, code="NotImplemented")
     arguments = [f"s3://{bucket.name}", *store_flags(proxy.endpoint)]
     report = json.loads(conformance.run(*arguments, "--json")[1])
+    assert outage.requests
     assert report["quirks"] == ["no-put-if-match", "no-copy-if-absent", "no-copy-if-match", "no-delete-if-match"]
     assert report["capabilities"]["exclusiveCreate"] and not report["capabilities"]["conditionalWrite"]
     assert "Weaker guarantees:\n  changing a small file can overwrite" in conformance.run(*arguments)[1]
