@@ -67,7 +67,7 @@ def master_calls(cluster):
         page = eventually(lambda: get(cluster.ports["web"], "/metrics/prometheus"))
         found = collections.Counter()
         for method, count in re.findall(r'^goosefs_master_request_seconds_count{method="(\w+)".* (\d+)$', page, re.M):
-            if not re.search("Renew|KeepAlive|Heartbeat|GetWorkerInfoList", method):
+            if not re.search("Renew|KeepAlive|Heartbeat|GetWorkerInfoList|ListMasters", method):
                 found[method] += int(count)
         return found
 
