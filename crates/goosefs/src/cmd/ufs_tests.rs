@@ -22,9 +22,6 @@ const CLEANUP_ROUNDS: usize = 3;
 const CLEANUP_OBJECTS_MAX: usize = 100_000;
 /// Some checks expect a read to end early, and wait this long for its retries.
 const READ_RETRY_PERIOD: Duration = Duration::from_secs(2);
-/// A server may reset its connection after a refusal. The lost request may have changed the probe's objects, so the
-/// whole probe starts again.
-const PROBE_ATTEMPTS_MAX: u32 = 8;
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -111,13 +108,7 @@ async fn run_check(
 async fn probe(store: &Layered, scratch: &Key) -> Result<Capabilities, UfsError> {
     let known = store.capabilities();
     let Some(bucket) = store.as_object_store().filter(|_| !known.directories) else { return Ok(known) };
-    let mut attempts = 1;
-    let quirks = loop {
-        match Box::pin(bucket.probe_conditions(scratch)).await {
-            Err(error) if error.kind().is_transient() && attempts < PROBE_ATTEMPTS_MAX => attempts += 1,
-            outcome => break outcome?,
-        }
-    };
+    let quirks = Box::pin(bucket.probe_conditions(scratch)).await?;
     Ok(Capabilities {
         exclusive_create: known.exclusive_create && !quirks.contains(Quirk::NoPutIfAbsent),
         conditional_write: !quirks.contains(Quirk::NoPutIfMatch),

@@ -10,6 +10,7 @@ use super::part::{Part, PartBuffer};
 use super::write::{Digest, send_part};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
+use crate::layered::RequestCost;
 use crate::store::Condition;
 use crate::version::ObjectVersion;
 use bytes::Bytes;
@@ -42,7 +43,7 @@ impl ObjectStore {
     async fn put_probe(&self, key: &Key, content: &'static str) -> Result<ObjectVersion, UfsError> {
         let call =
             part_of(content).attach(self.bucket.call(Verb::Write, Method::PUT, key).headers(&self.probe_headers()));
-        self.policy.once(Verb::Write, key, call.send()).await?;
+        Box::pin(self.policy.run(Verb::Write, key, RequestCost::Metadata, || call.send())).await?;
         let head = self.policy.once(Verb::Stat, key, self.bucket.head(Verb::Stat, key)).await?;
         head.map(|head| head.version).ok_or_else(|| call.error(Failure::NotFound))
     }
@@ -70,7 +71,9 @@ impl ObjectStore {
                 return outcome.map(drop);
             }
         };
-        self.policy.once(Verb::Write, target, call.send_guarded(mutation, condition)).await.map(drop)
+        // MinIO resets its connection after it has refused a PUT, so the next request may need a retry.
+        let send = || call.send_guarded(mutation, condition);
+        Box::pin(self.policy.run(Verb::Write, target, RequestCost::Metadata, send)).await.map(drop)
     }
 
     /// The objects get no storage class, because an archived one could not be copied.
