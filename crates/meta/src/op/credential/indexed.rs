@@ -9,7 +9,7 @@ use crate::key::StateKey;
 use crate::op::NOTHING;
 use crate::record::Record;
 use crate::step::{Outcome, Step};
-use crate::store::{Family, StoreError};
+use crate::store::{Family, Read, StoreError};
 use crate::suspended::clear_marker;
 use crate::token_index::{self, CLUSTER};
 use std::collections::BTreeMap;
