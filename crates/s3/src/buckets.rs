@@ -9,6 +9,7 @@ use client::files::{Entry, ObjectKey};
 use client::{FileSystem, Namespace};
 use parking_lot::Mutex;
 use s3s::{S3Error, S3Result, s3_error};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use types::{GfsPath, Name, PathError, UnixMs};
@@ -25,9 +26,15 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
         && Name::new(name).is_ok()
 }
 
+/// Caches the mount table for each bucket name in use, so that a new name is never judged by an older table.
 pub(crate) struct Buckets {
     fs: FileSystem,
-    cached: Mutex<Option<(Instant, Arc<MountTable>)>>,
+    cached: Mutex<HashMap<String, CachedTable>>,
+}
+
+struct CachedTable {
+    table: Arc<MountTable>,
+    expires: Instant,
 }
 
 impl Buckets {
@@ -35,14 +42,22 @@ impl Buckets {
         Buckets { fs, cached: Mutex::default() }
     }
 
-    pub async fn table(&self) -> S3Result<Arc<MountTable>> {
+    /// Returns a table for a request about `key`. A key is refused only by a table that is newer than the request.
+    pub async fn table(&self, bucket: &str, key: &str) -> S3Result<Arc<MountTable>> {
         let now = Instant::now();
-        if let Some((_, table)) = self.cached.lock().as_ref().filter(|(expires, _)| now < *expires) {
-            return Ok(table.clone());
+        let cached = self.cached.lock().get(bucket).filter(|it| now < it.expires).map(|it| it.table.clone());
+        if let Some(table) = cached.filter(|table| table.knows(bucket, key)) {
+            return Ok(table);
         }
         let table = MountTable::fetch(&self.fs).await?;
-        *self.cached.lock() = Some((now + LIFETIME, table.clone()));
+        let mut cached = self.cached.lock();
+        cached.retain(|_, it| now < it.expires);
+        cached.insert(bucket.to_owned(), CachedTable { table: table.clone(), expires: now + LIFETIME });
         Ok(table)
+    }
+
+    fn forget(&self, bucket: &str) {
+        self.cached.lock().remove(bucket);
     }
 }
 
@@ -86,6 +101,12 @@ impl MountTable {
     /// Returns whether `bucket` means a mounted store's own bucket.
     pub fn is_store(&self, bucket: &str) -> bool {
         !self.is_namespace(bucket) && self.stores.iter().any(|store| store.bucket == bucket)
+    }
+
+    /// Returns false for a key of a store that is neither within nor above a mounted prefix.
+    fn knows(&self, bucket: &str, key: &str) -> bool {
+        let mut stores = self.stores.iter().filter(|store| store.bucket == bucket);
+        !self.is_store(bucket) || stores.any(|store| key.starts_with(&store.prefix) || store.prefix.starts_with(key))
     }
 
     fn is_namespace(&self, name: &str) -> bool {
@@ -189,16 +210,12 @@ impl Location {
 impl Call {
     /// Returns the stores that the user may know about. A secured cluster hides those that the user may not enter.
     pub async fn visible_table(&self) -> S3Result<Arc<MountTable>> {
-        if self.shared.config.security.dials_tls() {
-            MountTable::fetch(&self.fs).await
-        } else {
-            self.shared.buckets.table().await
-        }
+        MountTable::fetch(&self.fs).await
     }
 
     /// Returns the scopes of a listing, without mounted prefixes that the user has not named and may not know about.
     pub async fn listed_scopes(&self, bucket: &str, prefix: &str) -> S3Result<Vec<Scope>> {
-        let mut scopes = self.shared.buckets.table().await?.scopes(bucket, prefix)?;
+        let mut scopes = self.shared.buckets.table(bucket, prefix).await?.scopes(bucket, prefix)?;
         if scopes.iter().any(|scope| scope.prefix.len() > prefix.len()) {
             let visible = self.visible_table().await?;
             scopes.retain(|scope| visible.stores.iter().any(|store| store.root == scope.root));
@@ -207,12 +224,12 @@ impl Call {
     }
 
     pub async fn scope(&self, bucket: &str, prefix: &str) -> S3Result<Scope> {
-        self.shared.buckets.table().await?.scope(bucket, prefix)
+        self.shared.buckets.table(bucket, prefix).await?.scope(bucket, prefix)
     }
 
     /// Returns whether `key` is the marker of a directory above mounted prefixes.
     pub async fn is_ancestor(&self, bucket: &str, key: &str) -> S3Result<bool> {
-        Ok(self.shared.buckets.table().await?.ancestor_of(bucket, key).is_some())
+        Ok(self.shared.buckets.table(bucket, key).await?.ancestor_of(bucket, key).is_some())
     }
 
     /// Maps a key, without checking that it or its bucket exists.
@@ -229,7 +246,7 @@ impl Call {
 
     /// Fails with `NoSuchBucket` unless the bucket exists.
     pub async fn check_bucket(&self, bucket: &str) -> S3Result<()> {
-        if !self.shared.buckets.table().await?.is_store(bucket) {
+        if !self.shared.buckets.table(bucket, "").await?.is_store(bucket) {
             self.bucket_entry(bucket, &directory(bucket)?).await?;
         }
         Ok(())
@@ -237,6 +254,8 @@ impl Call {
 
     pub async fn bucket_entry(&self, bucket: &str, root: &GfsPath) -> S3Result<Entry> {
         if_present(self.files.entry(root).await)?.filter(|entry| entry.status.folder).ok_or_else(|| {
+            // The user may mount the store and try again at once.
+            self.shared.buckets.forget(bucket);
             s3_error!(NoSuchBucket, "{bucket} is not a namespace, a top-level directory or a mounted store's bucket")
         })
     }

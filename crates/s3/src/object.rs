@@ -58,7 +58,7 @@ impl Call {
 
     /// Like [`Call::object`]. `lookup` sets the freshness, and whether the headers are loaded.
     pub async fn object_with(&self, bucket: &str, key: &str, lookup: Lookup) -> S3Result<Entry> {
-        let table = self.shared.buckets.table().await?;
+        let table = self.shared.buckets.table(bucket, key).await?;
         if table.leads_to_mount(bucket, key) {
             return Err(no_such_key(bucket, key));
         }

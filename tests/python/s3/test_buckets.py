@@ -54,6 +54,17 @@ def test_store_name_serves_only_the_mounted_prefix(start_cluster, connect, bucke
     assert proxy.requests() == []
 
 
+def test_a_store_is_served_as_soon_as_it_is_mounted(start_local, connect, bucket, proxy):
+    bucket.put_many({"first/k": b"1", "second/k": b"2"})
+    cluster = start_local()
+    s3 = connect(cluster).client()
+    for name, refusal, content in [("first", "NoSuchBucket", b"1"), ("second", "AccessDenied", b"2")]:
+        with fails(refusal):
+            read(s3, f"{name}/k", bucket.name)
+        cluster.cli("ns", "create", name, f"s3://{bucket.name}/{name}", *store_flags(proxy.endpoint))
+        assert read(s3, f"{name}/k", bucket.name) == content
+
+
 def test_directories_above_mounted_prefixes_exist(start_cluster, connect, bucket, proxy):
     bucket.put_many({"w/sales/a": b"1", "w/sales/b": b"1", "w/x/y/c": b"1", "w/secret": b"1", "z": b"1"})
     cluster = start_cluster(prefix="w/sales")

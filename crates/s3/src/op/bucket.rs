@@ -106,7 +106,9 @@ async fn warn_about(call: &Call, directory: &GfsPath) {
 
 pub(super) async fn delete_bucket(call: &Call, input: dto::DeleteBucketInput) -> S3Result<dto::DeleteBucketOutput> {
     let (name, path) = (&input.bucket, directory(&input.bucket)?);
-    if call.shared.buckets.table().await?.is_store(name) || call.bucket_entry(name, &path).await?.status.mount_point {
+    if call.shared.buckets.table(name, "").await?.is_store(name)
+        || call.bucket_entry(name, &path).await?.status.mount_point
+    {
         return Err(s3_error!(AccessDenied, "{name} is a mounted store; unmount it with `goosefs ns delete`"));
     }
     match call.files.remove(&path, Remove::default()).await {
