@@ -431,14 +431,20 @@ impl Workers {
         Box::pin(async move {
             let last_probe = self.state.lock().last_probe.entry(worker.worker).or_default().clone();
             // One caller probes, and the others wait for its result.
-            let mut last_probe = last_probe.lock().await;
+            let mut last_probe = last_probe.lock_owned().await;
             if last_probe.is_some_and(|time| time.elapsed() < PROBE_INTERVAL) {
                 return true;
             }
-            let responds =
-                self.native_pool.probe(&link::address(&worker.host, worker.port), self.config.connect_timeout).await;
-            *last_probe = responds.then(Instant::now);
-            responds
+            let pool = self.native_pool.clone();
+            let address = link::address(&worker.host, worker.port);
+            let connect_timeout = self.config.connect_timeout;
+            // The probe outlives this caller. Otherwise each waiter would start again, with less of its time left.
+            let probing = tokio::spawn(async move {
+                let responds = pool.probe(&address, connect_timeout).await;
+                *last_probe = responds.then(Instant::now);
+                responds
+            });
+            probing.await.unwrap_or(false)
         })
     }
 
