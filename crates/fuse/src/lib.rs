@@ -22,6 +22,7 @@ mod metrics;
 mod mount_table;
 mod node;
 mod nodes;
+mod opener;
 mod options;
 mod process;
 mod recovery;

@@ -6,6 +6,7 @@
 
 use crate::edit::{Edit, OpenEdit};
 use crate::nodes::inode_number;
+use crate::opener::{Opener, Stage};
 use crate::vfs::{Passthrough, now};
 use client::files::Entry;
 use fuser::INodeNo;
@@ -69,8 +70,7 @@ pub(crate) struct State {
     pub announced_length: u64,
     /// The kernel may have cached pages of other content, so the next `open` must drop them.
     pub has_stale_pages: bool,
-    /// The thread whose lookup the kernel has not cached. Its `open` belongs to the same system call.
-    pub opener: Option<u32>,
+    pub opener: Option<Opener>,
     pub backing_id: Option<u32>,
     /// The fields by which the node's record is known to be up to date.
     pub recorded: Option<(FileId, Link, Option<u32>)>,
@@ -175,6 +175,13 @@ impl Node {
 
     pub fn invalidate(&self) {
         self.state.lock().invalidated = Some(Instant::now());
+    }
+
+    /// Notes a request that cannot be part of an `open`.
+    pub fn end_opener(&self) {
+        if let Some(opener) = &mut self.state.lock().opener {
+            opener.stage = Stage::Ended;
+        }
     }
 
     pub fn is_closed_file(&self) -> bool {

@@ -8,7 +8,7 @@ import numpy
 import pytest
 
 from conftest import eventually
-from fuse.conftest import LONG_TIMEOUTS, NO_TIMEOUTS, content, fails, needs_root
+from fuse.conftest import LONG_TIMEOUTS, NO_TIMEOUTS, REWRITE, content, fails, needs_root
 
 pytestmark = [needs_root, pytest.mark.shared_cluster]
 USER = 45678
@@ -43,6 +43,35 @@ def test_a_bound_file_shows_every_change_at_its_next_open(remote, start_scratch,
         assert send(bound) == expected, change
         assert bound.read_bytes() == (mount / "f").read_bytes() == expected, change
         mount.wait_until_closed()
+
+
+@pytest.mark.parametrize("options", ["", ",allow_other"])
+def test_a_bound_open_does_not_rely_on_the_lookup_of_another_call(remote, start_scratch, start_process, options):
+    mount = start_scratch(f"attr_timeout=600,entry_timeout=0{options}")
+    writer = start_process(remote)
+    os.setxattr(remote / "f", "user.a", b"1")
+    bound = mount.bind("f")
+    for call, *arguments in [("stat",), ("access", os.F_OK), ("listxattr",), ("getxattr", "user.a")]:
+        reader = start_process(mount)
+        # The mount now expects the thread's next lookup to start an `open`.
+        reader.read_file(bound)
+        fd = writer.create("f", REWRITE, call.encode())
+        getattr(reader, call)("f", *arguments)
+        writer.close(fd)
+        assert reader.read_file(bound) == call.encode()
+
+
+def test_a_bound_open_does_not_rely_on_the_retry_of_another_call(remote, start_scratch):
+    mount = start_scratch("allow_other,attr_timeout=600,entry_timeout=0")
+    (remote / "g").touch()
+    bound = mount.bind("f")
+    other = mount.bind("g")
+    (remote / "g").unlink()
+    with fails(errno.ENOENT):
+        other.chmod(0o600)
+    (mount / "f").stat()
+    (remote / "f").write_bytes(b"newer")
+    assert bound.read_bytes() == b"newer"
 
 
 def test_a_bound_log_is_sent_whole_beside_its_writer(remote, start_scratch):

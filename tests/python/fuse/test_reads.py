@@ -90,10 +90,14 @@ def test_a_removed_file_stays_cached_until_its_last_reader_closes(start_local, s
 
 
 @pytest.mark.parametrize(("flags", "expected"), [([], 1), (["--readonly"], 0)], ids=["writable", "read-only"])
-def test_master_calls_of_opening_and_reading_a_cached_file(start_cluster, bucket, start_mount, flags, expected):
+@pytest.mark.parametrize("options", ["", "default_permissions"])
+def test_master_calls_of_opening_and_reading_a_cached_file(
+    start_cluster, bucket, start_mount, flags, expected, options
+):
     bucket.put("f", b"data")
     cluster = start_cluster(flags=["--freshness", "1h", *flags])
-    mount = start_mount(cluster)
+    # A permission check would also renew the root's attributes.
+    mount = start_mount(cluster, options=options and f"{options},attr_timeout=600")
     for _ in range(2):
         assert (mount / "f").read_bytes() == b"data"
     # Any check of the kernel's cache would renew it, so this waits out the default timeouts.

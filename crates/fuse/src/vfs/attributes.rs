@@ -7,6 +7,7 @@ use crate::edit::Editor;
 use crate::error::{Result, errno, inode_errno};
 use crate::node::{Link, Node};
 use crate::nodes::inode_of;
+use crate::opener::Opener;
 use crate::process::Caller;
 use client::FileSystem;
 use client::files::{Change, Entry, Lookup, Time};
@@ -45,7 +46,7 @@ impl Vfs {
         let node = self.node(caller, id).await?;
         self.renew_attributes(caller, &node).await?;
         self.learn_groups(caller, id, &node.entry()).await;
-        Ok(self.announce(&node))
+        Ok(self.announce(&node, Some(caller)))
     }
 
     /// Fetches expired attributes. An open file keeps its last ones if no master responds.
@@ -105,11 +106,12 @@ impl Vfs {
                 Editor::of(self, &writer, &mut content).save();
             }
         }
-        Ok(self.announce(&node))
+        Ok(self.announce(&node, None))
     }
 
     pub async fn access(&self, caller: Caller, id: INodeNo, mask: i32) -> Result<()> {
         let node = self.node(caller, id).await?;
+        node.end_opener();
         let Some(right) = u8::try_from(mask).ok().filter(|bits| *bits != 0).and_then(Right::from_bits) else {
             return Ok(());
         };
@@ -182,7 +184,7 @@ impl Vfs {
     /// `fuser` sends one number as both the node id and `st_ino`. The attributes of an alias therefore expire at
     /// once, and `stat` gets the real inode number from `getattr`.
     pub(super) fn entry_attributes(&self, node: &Node) -> Attributes {
-        let mut attributes = self.announce(node);
+        let mut attributes = self.announce(node, None);
         if inode_of(node.id).is_none() {
             self.records.save_alias(node);
         }
@@ -201,22 +203,29 @@ impl Vfs {
     }
 
     /// Returns the attributes for a reply that the kernel caches.
-    fn announce(&self, node: &Node) -> Attributes {
-        let attributes = self.attributes(node);
+    fn announce(&self, node: &Node, getattr_caller: Option<Caller>) -> Attributes {
+        let attributes = self.attributes_for(node, getattr_caller);
         self.recent_names.add(node.id, attributes.attr_ttl.max(attributes.entry_ttl));
         attributes
     }
 
     pub(super) fn attributes(&self, node: &Node) -> Attributes {
+        self.attributes_for(node, None)
+    }
+
+    fn attributes_for(&self, node: &Node, getattr_caller: Option<Caller>) -> Attributes {
         let (options, mut state) = (&self.config.options, node.state.lock());
         state.mark_announced();
-        state.opener = None;
+        let thread = getattr_caller.map(|caller| caller.pid);
+        state.opener = state.opener.filter(|opener| Some(opener.thread) == thread).map(Opener::after_getattr);
         if state.handles > 0 {
             self.records.save_node(node, &mut state, []);
         }
         let (entry, dirty, link, length) = (state.entry.clone(), state.dirty, state.link, state.length());
-        // Uncommitted attributes are not cached, because the commit may fail.
-        let attr_ttl = if dirty.is_some() { Duration::ZERO } else { state.valid_for(options.attr_timeout(&entry)) };
+        // Uncommitted attributes are not cached, because the commit may fail. Nor are those of a supposed permission
+        // check, which may be a `stat`.
+        let is_uncached = dirty.is_some() || state.opener.is_some_and(Opener::awaits_open);
+        let attr_ttl = if is_uncached { Duration::ZERO } else { state.valid_for(options.attr_timeout(&entry)) };
         let entry_ttl = options.entry_timeout(&entry).saturating_sub(state.fetched.elapsed());
         let ino = state.number;
         drop(state);

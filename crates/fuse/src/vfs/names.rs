@@ -5,6 +5,7 @@ use crate::edit::Editor;
 use crate::error::{Result, errno};
 use crate::handle::Handle;
 use crate::node::{Content, Link, Node};
+use crate::opener::{Opener, Stage};
 use crate::process::Caller;
 use crate::recovery::{self, Kind};
 use client::files::{Begin, Change, Commit, Condition, Entry, Lookup};
@@ -48,8 +49,9 @@ impl Vfs {
             self.end_reopen(caller);
             self.refusals.note_lookup(caller, &path, None);
         })?);
+        let was_known = self.nodes.newest(entry.inode).is_some();
         let node = self.remember_found(parent, entry.clone(), requested);
-        let is_repeated = node.state.lock().opener == Some(caller.pid);
+        let is_repeated = node.state.lock().opener.is_some_and(|opener| opener.thread == caller.pid);
         let mut attributes = self.entry_attributes(&node);
         // Another directory has taken the path. A cached name would follow the old directory to its new path.
         if is_elsewhere(&entry) {
@@ -66,7 +68,16 @@ impl Vfs {
             }
             // A node with changes does not take the new entry, and a stable one needs no second call anyway.
             if expects_open && !is_repeated && entry.stable_for.is_zero() && node.dirty().is_none() {
-                (attributes.entry_ttl, node.state.lock().opener) = (Duration::ZERO, Some(caller.pid));
+                let mut state = node.state.lock();
+                // A node that only the previous daemon knew starts with stale pages.
+                let may_be_bound = was_known || state.has_stale_pages;
+                if may_be_bound {
+                    attributes.attr_ttl = Duration::ZERO;
+                }
+                attributes.entry_ttl = Duration::ZERO;
+                let awaits_check = may_be_bound && self.config.options.default_permissions;
+                let stage = if awaits_check { Stage::AwaitsCheck } else { Stage::AwaitsOpen };
+                state.opener = Some(Opener { thread: caller.pid, stage });
             }
         }
         Ok(attributes)

@@ -6,6 +6,7 @@ use crate::edit::Editor;
 use crate::error::{Result, errno};
 use crate::handle::Handle;
 use crate::node::{Content, Link, Node, is_regular};
+use crate::opener::Opener;
 use crate::process::Caller;
 use crate::recovery::record::HandleRecord;
 use client::files::{Change, Entry, Lookup, Time};
@@ -18,7 +19,7 @@ use types::Right;
 
 /// The open flag with which the kernel loads a program.
 const FMODE_EXEC: i32 = 0x20;
-/// How old a lookup may be for an `open` to count as the same system call. `/proc/self/fd` opens without a lookup.
+/// How old a lookup may be for an `open` to count as the same system call. Some calls send nothing but a lookup.
 const SAME_CALL_WITHIN: Duration = Duration::from_millis(500);
 
 pub(crate) struct Opened {
@@ -303,7 +304,12 @@ impl Vfs {
         let known = node.entry();
         let requested = Instant::now();
         let is_current = match self.fetch(caller, node, right, true).await {
-            Ok(entry) => node.update(&entry, requested) && has_same_rights(&entry, &known),
+            Ok(entry) => {
+                // The supposed retry may be a later call through a bind mount, for which the lookup is too old.
+                let may_move = entry.status.completed && self.refusals.has_found(caller, node.id);
+                let is_updated = node.update(&entry, requested);
+                has_same_rights(&entry, &known) && (is_updated || (may_move && node.move_if_closed(&entry, requested)))
+            }
             Err(Errno::ESTALE) => false,
             Err(errno) => return Err(errno),
         };
@@ -325,7 +331,7 @@ impl Vfs {
             return false;
         }
         let mut state = node.state.lock();
-        let is_same_call = state.opener.take_if(|opener| *opener == caller.pid).is_some();
+        let is_same_call = state.opener.take_if(|opener| opener.thread == caller.pid).is_some_and(Opener::awaits_open);
         let cached_for = options.attr_timeout(&state.entry);
         if options.nocto && !state.valid_for(cached_for).is_zero() {
             return true;

@@ -29,7 +29,12 @@ impl Vfs {
         if id == INodeNo::ROOT && name == USAGE_XATTR && self.is_own_user(caller.uid) {
             return self.tree_counter.attribute(&self.fs, &self.config.root);
         }
-        if let Some(scope) = acl::scope_of(name) {
+        let scope = acl::scope_of(name);
+        let may_be_permission_check = scope.is_some() && self.config.options.default_permissions;
+        if !may_be_permission_check && let Ok(node) = self.nodes.get(id) {
+            node.end_opener();
+        }
+        if let Some(scope) = scope {
             return self.get_acl(caller, id, scope).await;
         }
         let (name, node) = (supported(name)?, self.node(caller, id).await?);
@@ -41,6 +46,7 @@ impl Vfs {
     pub async fn listxattr(&self, caller: Caller, id: INodeNo) -> Result<Vec<u8>> {
         let node = self.node(caller, id).await?;
         self.refresh(&self.client(caller), &node).await?;
+        node.end_opener();
         let entry = node.entry();
         let names = entry.status.xattr.keys().filter(|name| name.starts_with(NAMESPACE) && !name.contains('\0'));
         let names = names.map(String::as_str).chain(acl::xattr_names(&entry));
