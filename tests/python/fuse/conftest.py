@@ -17,7 +17,7 @@ import uuid
 import pytest
 
 from conftest import eventually, get
-from fuse.mount import Mount, why_unavailable
+from fuse.mount import EXPIRED, Mount, why_unavailable
 from fuse.process import Process
 from stores.cluster import Cluster
 from stores.conftest import *  # noqa: F403
@@ -87,6 +87,7 @@ def start_mount():
     def check_log(mount):
         print(mount.log()[-4000:])
         assert "panicked" not in mount.log()
+        assert EXPIRED not in mount.log()
 
     def start(cluster, root="/data", options=""):
         mount = stack.enter_context(Mount(cluster, root, options))

@@ -14,9 +14,13 @@ from fuse import binds
 from stores.s3 import clean_environment
 
 LIFETIME_SECONDS = 300
+EXPIRED = "the watchdog has killed the mount"
 # Runs a command beside a watchdog. The watchdog kills their process group at the time limit or when the tests exit,
-# even if the supervisor has died by then.
-WITH_WATCHDOG = '{ read -t "$1"; kill -KILL 0; } <&0 &>/dev/null & exec "${@:2}" </dev/null'
+# even if the supervisor has died by then. Each line of input restarts the time limit.
+WITH_WATCHDOG = f"""
+    {{ while read -t "$1"; do :; done; echo {EXPIRED} >&2; kill -KILL 0; }} <&0 >/dev/null &
+    exec "${{@:2}}" </dev/null
+"""
 
 
 def why_unavailable():
@@ -82,6 +86,10 @@ class Mount:
     def pid(self):
         """The process id of the current daemon."""
         return int(os.getxattr(self._mount_point, "system.goosefs.daemon").split()[0])
+
+    def note_progress(self):
+        """Restarts the time limit, so that it bounds one step of a long test instead of their sum."""
+        os.write(self.process.stdin.fileno(), b"\n")
 
     def kill(self):
         """Kills the supervisor and the daemon, as the failure of their host would."""

@@ -4,6 +4,7 @@ import collections
 import grp
 import os
 import re
+import subprocess
 import tempfile
 
 import pytest
@@ -124,9 +125,14 @@ def test_pjdfstest(shared, start_mount, short_store, tmp_path):
         dummy_auth.entries = [["nobody", "{grp.getgrgid(65534).gr_name}"], ["daemon", "daemon"]]
     """)
     shared.cli("ns", "create", "pjdfstest", short_store)
-    output = start_mount(shared, "/pjdfstest", "allow_other").sh(
-        '"$@" -p "$PWD" || :', pjdfstest, "-c", config, "-s", tmp_path
-    )
+    mount = start_mount(shared, "/pjdfstest", "allow_other")
+    command = [pjdfstest, "-c", config, "-s", tmp_path, "-p", mount.path]
+    output = ""
+    # An inherited RUST_BACKTRACE would print a backtrace for each expected failure.
+    with subprocess.Popen(command, cwd=mount.path, env={}, stdout=subprocess.PIPE, text=True) as suite:
+        for line in suite.stdout:
+            output += line
+            mount.note_progress()
     print(output)
     counts = collections.Counter()
     for name, result in re.findall(r"^(\S+) +(ok|skipped|FAILED)$", output, re.MULTILINE):

@@ -36,10 +36,11 @@ class User:
 
 
 class Judge:
-    def __init__(self, cluster, bucket, mount, local, users):
+    def __init__(self, cluster, bucket, mount, own_mounts, local, users):
         self.cluster = cluster
         self.bucket = bucket
         self.mount = mount
+        self.own_mounts = own_mounts
         self.local = local
         self.users = users
         self.random = random.Random()
@@ -92,6 +93,8 @@ class Judge:
         self.outcomes.add(expected)
 
     def compare(self, top):
+        for mount in [self.mount, *self.own_mounts]:
+            mount.note_progress()
         paths = self.paths(top)
         if not paths:
             assert not (self.mount / top).exists()
@@ -229,13 +232,15 @@ def judge(local, cluster, bucket, start_mount, start_process):  # noqa: F811
 
     mount = start_mount(cluster, options=f"allow_other,{NO_TIMEOUTS}")
     users = {0: User(start(local), start(mount.path))}
+    own_mounts = []
     for uid, gids in GROUPS.items():
         all_gids = [*gids, CLUSTER_GID] if uid in CLUSTER_MEMBERS else gids
         for gid in all_gids:
             cluster.cli("group", "add", gid, uid)
         own = start_mount(cluster, options=f"goosefs.security.login.username={uid},{NO_TIMEOUTS}")
+        own_mounts.append(own)
         users[uid] = User(start(local, uid, all_gids), start(mount.path, uid, gids), start(own.path))
-    return Judge(cluster, bucket, mount, local, users)
+    return Judge(cluster, bucket, mount, own_mounts, local, users)
 
 
 def test_rights_match_a_local_file_system_whatever_the_cache_forgets(judge):
