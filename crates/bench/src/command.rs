@@ -93,7 +93,7 @@ async fn measure(part: Part, setup: &Setup, options: &remote::Options) -> Result
     match part {
         Part::Metadata => Box::pin(metadata::measure(setup)).await,
         Part::Group => Box::pin(group::measure(setup)).await,
-        Part::Failover => Box::pin(failover::measure_writes(setup)).await,
+        Part::Failover => Box::pin(failover::measure_writes(setup, options.rows("failover")?)).await,
         Part::Takeover => Box::pin(failover::fleet::measure(setup)).await,
         Part::Warm => Box::pin(warm::measure(setup)).await,
         Part::NativeReads => Box::pin(native_reads::measure(setup)).await,

@@ -12,7 +12,7 @@ pub enum Part {
     Metadata,
     /// Three masters: replication cost and failover time
     Group,
-    /// Pause of write-through files and renames when the leader is killed or goes silent; about 15 minutes
+    /// Pause of write-through files and renames when the leader is killed, silent or stalled; about 30 minutes
     Failover,
     /// Time until a new leader serves 1,000 simulated workers of 10,000 blocks each; about 3 minutes
     Takeover,
@@ -143,11 +143,11 @@ impl Part {
 
     /// Returns whether a missed target is tolerated, because it depends on spare cores for clients and the store.
     pub fn is_advisory(self) -> bool {
-        (self.has_rows() && self != Part::Soak) || self == Part::AuditLog
+        (self.has_rows() && !matches!(self, Part::Failover | Part::Soak)) || self == Part::AuditLog
     }
 
     fn has_rows(self) -> bool {
-        matches!(self, Part::Remote | script_parts!())
+        matches!(self, Part::Failover | Part::Remote | script_parts!())
     }
 }
 

@@ -10,6 +10,7 @@ use super::group::{MASTERS, client_config, settle, start_masters};
 use super::servers::TIMEOUT;
 use super::{Figure, Setup, median, ms, quantile};
 use anyhow::{Context, Result};
+use clap::ValueEnum;
 use client::{FileSystem, MakeDirectory, WriteOptions};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -173,14 +174,27 @@ pub async fn measure(mut masters: Cluster, failovers: usize) -> Result<Vec<Figur
     ])
 }
 
+/// What happens to the leader.
+#[derive(Clone, Copy, ValueEnum)]
+pub enum Fault {
+    Killed,
+    Silent,
+    Stalled,
+}
+
 /// Measures the pauses of write-through files and renames, for a leader that is killed, silent or stalled.
-pub async fn measure_writes(setup: &Setup) -> Result<Vec<Figure>> {
+pub async fn measure_writes(setup: &Setup, faults: Vec<Fault>) -> Result<Vec<Figure>> {
     if setup.failovers == 0 {
         return Ok(Vec::new());
     }
-    let mut figures = write_through::measure_kills(setup).await?;
-    figures.extend(write_through::measure_silences(setup).await?);
-    figures.extend(write_through::measure_stalls(setup).await?);
+    let mut figures = Vec::new();
+    for fault in faults {
+        figures.extend(match fault {
+            Fault::Killed => write_through::measure_kills(setup).await?,
+            Fault::Silent => write_through::measure_silences(setup).await?,
+            Fault::Stalled => write_through::measure_stalls(setup).await?,
+        });
+    }
     Ok(figures)
 }
 

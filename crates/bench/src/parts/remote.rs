@@ -64,12 +64,15 @@ impl Options {
         rows.chain(self.shrink.map(|n| format!("--shrink={n}"))).chain(self.rounds.map(|n| format!("--rounds={n}")))
     }
 
-    fn rows(&self) -> Result<Vec<Row>> {
+    /// Returns the chosen rows of `part`, or all of them.
+    pub fn rows<R: ValueEnum>(&self, part: &str) -> Result<Vec<R>> {
         if self.row.is_empty() {
-            return Ok(Row::value_variants().to_vec());
+            return Ok(R::value_variants().to_vec());
         }
-        let unknown = |name| anyhow!("`remote` has no row {name}; choose read, write, rename, small or random");
-        self.row.iter().map(|name| Row::from_str(name, false).map_err(|_| unknown(name))).collect()
+        let values = R::value_variants().iter().filter_map(R::to_possible_value);
+        let names: Vec<String> = values.map(|value| value.get_name().to_owned()).collect();
+        let unknown = |name| anyhow!("`{part}` has no row {name}; choose from {}", names.join(", "));
+        self.row.iter().map(|name| R::from_str(name, false).map_err(|_| unknown(name))).collect()
     }
 }
 
@@ -81,7 +84,7 @@ pub async fn measure(setup: &Setup, options: &Options) -> Result<Vec<Figure>> {
     let scaled = |size: usize| size.div_ceil(options.shrink.map_or(1, NonZero::get));
     let (rounds, large_mib) = (options.rounds.map_or(3, NonZero::get), scaled(512));
     let mut figures = Vec::new();
-    for row in options.rows()? {
+    for row in options.rows::<Row>("remote")? {
         let store = Minio::start(&minio, &rclone)?;
         let measured = match row {
             Row::Read => Box::pin(sequential::read(setup, &store, large_mib, rounds)).await,
