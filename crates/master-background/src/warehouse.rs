@@ -70,6 +70,10 @@ impl Resolved {
         self.snapshot.version.is_none()
     }
 
+    fn is_whole(&self) -> bool {
+        self.snapshot.partitions.len() == self.snapshot.partition_count
+    }
+
     fn data_locations(&self) -> Vec<String> {
         self.snapshot.partitions.iter().flat_map(|partition| &partition.locations).cloned().collect()
     }

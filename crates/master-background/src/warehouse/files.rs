@@ -1,5 +1,6 @@
 //! Looks up and reads a table's files as one user.
 
+use super::Resolved;
 use super::location::{self, MountedStore};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -16,6 +17,7 @@ pub struct Files<'a> {
     pub fs: &'a FileSystem,
     pub principal: &'a Principal,
     stores: Vec<MountedStore>,
+    may_list_neighbours: bool,
 }
 
 impl<'a> Files<'a> {
@@ -24,7 +26,12 @@ impl<'a> Files<'a> {
         for mount in fs.mounts().await? {
             stores.extend(StoreUri::parse(&mount.uri).ok().map(|uri| MountedStore { uri, path: mount.path }));
         }
-        Ok(Files { fs, principal, stores })
+        Ok(Files { fs, principal, stores, may_list_neighbours: true })
+    }
+
+    /// Keeps the lookups of some Hive partitions from listing the table's other partitions.
+    pub(super) fn for_selection(self, resolved: &Resolved) -> Files<'a> {
+        Files { may_list_neighbours: resolved.is_whole() || !resolved.has_directories(), ..self }
     }
 
     pub fn path(&self, location: &str) -> Result<GfsPath, Error> {
@@ -54,7 +61,9 @@ impl<'a> Files<'a> {
     pub fn find<'b>(&'b self, path: &'b GfsPath) -> BoxFuture<'b, Result<Option<Status>, Error>> {
         Box::pin(async move {
             for freshness in [Freshness::Once, Freshness::Always] {
-                match self.fs.status(self.principal, path, freshness).await {
+                let mut demand = self.fs.demand(freshness);
+                demand.may_list_neighbours = self.may_list_neighbours;
+                match self.fs.status_for(self.principal, path, demand).await {
                     Err(Error::Rejected(Reject::NotFound(_))) => {}
                     result => return result.map(Some),
                 }

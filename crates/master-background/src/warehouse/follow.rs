@@ -151,6 +151,7 @@ impl<'a> Follower<'a> {
         tables.fs.shared().groups.table().check_enabled(&principal.user).map_err(Error::Refused)?;
         let files = Files::new(&tables.fs, &principal).await?;
         let resolved = tables.resolve(&files, &self.rule.spec.query, self.snapshot.as_ref()).await?;
+        let files = files.for_selection(&resolved);
         let is_unchanged = !resolved.has_directories() && self.snapshot.as_ref() == Some(&resolved.snapshot);
         if is_unchanged && !self.rule.spec.pin {
             return Ok(());

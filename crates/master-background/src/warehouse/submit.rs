@@ -24,15 +24,16 @@ impl Tables {
             if !is_load && !matches!(spec.work, JobWork::Free { .. }) {
                 return Err(Error::Invalid("a table can only be loaded or freed".to_owned()));
             }
-            let files = &Files::new(&self.fs, principal).await?;
-            let resolved = self.resolve(files, &query, None).await?;
+            let files = Files::new(&self.fs, principal).await?;
+            let resolved = self.resolve(&files, &query, None).await?;
+            let files = &files.for_selection(&resolved);
             let snapshot = &resolved.snapshot;
             if snapshot.partitions.is_empty() && !query.filters.is_empty() {
                 return Err(Error::Refused(format!("no partition of {} matches; see `goosefs table ls`", query.name)));
             }
             let mut locations = resolved.data_locations();
             // The partitions that stay cached need the metadata.
-            if is_load || snapshot.partitions.len() == snapshot.partition_count {
+            if is_load || resolved.is_whole() {
                 locations.extend_from_slice(&snapshot.metadata);
             }
             let keep = match (is_load, resolved.has_directories()) {

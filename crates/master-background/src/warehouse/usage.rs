@@ -47,6 +47,7 @@ impl Tables {
         Box::pin(async move {
             let files = Files::new(&self.fs, principal).await?;
             let resolved = self.resolve(&files, &query, None).await?;
+            let files = files.for_selection(&resolved);
             let may_be_missing = resolved.has_directories();
             let snapshot = resolved.snapshot;
             let omitted = snapshot.partitions.len().saturating_sub(DESCRIBED_PARTITIONS_MAX);

@@ -32,6 +32,8 @@ pub struct Demand {
     pub began: Monotonic,
     /// The call is an S3 listing. Its client may delete anything that the listing omits.
     pub is_key_listing: bool,
+    /// Several lookups in one directory may be replaced by a listing of it.
+    pub may_list_neighbours: bool,
 }
 
 /// The oldest store response that a call accepts in one mount.
@@ -90,7 +92,7 @@ impl Demand {
 impl FileSystem {
     /// Returns the freshness requirement for a call that starts now.
     pub fn demand(&self, fresh: Freshness) -> Demand {
-        Demand { fresh, began: self.checks.now(self.shared()), is_key_listing: false }
+        Demand { fresh, began: self.checks.now(self.shared()), is_key_listing: false, may_list_neighbours: true }
     }
 
     /// Returns the bound that holds everywhere in a mount.
@@ -201,7 +203,7 @@ mod tests {
             (Freshness::Once, true, Never, None),
             (five, true, Never, Some(5)),
         ] {
-            let bound = Demand { fresh, began, is_key_listing }.bound(policy);
+            let bound = Demand { fresh, began, is_key_listing, may_list_neighbours: true }.bound(policy);
             assert_eq!(bound.since.map(|since| (began - since).as_secs()), age, "{fresh:?} {is_key_listing} {policy}");
         }
     }

@@ -117,7 +117,10 @@ impl FileSystem {
             let is_one_page = directory.spot.inode.directory().is_some_and(|it| it.children < PAGE_KEYS as u64);
             trusts_listing && self.relist(&directory, name.as_str(), bound, is_one_page).await?
         } else {
-            is_stored && resolved.missing.len() == 1 && self.list_neighbours(&directory, &path, bound).await?
+            demand.may_list_neighbours
+                && is_stored
+                && resolved.missing.len() == 1
+                && self.list_neighbours(&directory, &path, bound).await?
         };
         if !has_listed {
             return Ok(false);

@@ -67,7 +67,8 @@ impl<'a> Stability<'a> {
     /// Returns the time until a lookup of the entry would start a request to the store, even in the background.
     fn until_recheck(&mut self, status: &Status) -> Duration {
         let began = self.fs.checks.now(self.fs.shared());
-        let requested = Demand { fresh: self.fresh, began, is_key_listing: self.is_key_listing };
+        let requested =
+            Demand { fresh: self.fresh, began, is_key_listing: self.is_key_listing, may_list_neighbours: true };
         let age_max = self.fs.freshness_policy(&status.mount).max_age();
         let is_changing =
             |file: &meta::File| !file.complete || file.fingerprint.as_ref().is_some_and(Fingerprint::is_provisional);
