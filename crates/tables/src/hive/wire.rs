@@ -138,12 +138,14 @@ fn read_response(mut stream: impl BufRead) -> Result<Value> {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
             return Err(Error::failed(format!("the metastore did not respond within {IO_TIMEOUT:?}")));
         }
-        Ok(_) | Err(_) => {
-            return Err(Error::failed(
-                "the metastore closed the connection or uses another protocol; Kerberos, TLS, HTTP and framed \
-                 transports are not supported",
-            ));
+        // With SASL, Hive 4 closes the connection without a response.
+        Ok([]) | Err(_) => {
+            return Err(Error::failed(format!(
+                "the metastore closed the connection, as it does if it requires Kerberos or the framed transport; \
+                 {KERBEROS_REFUSAL}"
+            )));
         }
+        Ok(_) => return Err(Error::failed("the server uses another protocol; TLS and HTTP are not supported")),
     }
     let limits = TConfiguration::builder().max_string_size(Some(STRING_BYTES_MAX)).build().map_err(describe)?;
     let mut input = TBinaryInputProtocol::with_config(Read::take(stream, METADATA_BYTES_MAX), true, limits);
@@ -220,6 +222,7 @@ mod tests {
         let refusal = |bytes: &[u8]| read_response(bytes).unwrap_err();
         assert_eq!(refusal(&exception()).to_string(), "the metastore reports: no such table");
         assert_eq!(refusal(b"\x04\0\0\0\x13Invalid status -128").to_string(), KERBEROS_REFUSAL);
+        assert!(refusal(b"").to_string().ends_with(KERBEROS_REFUSAL));
         let unknown_method = b"\x80\x01\0\x03\0\0\0\x01m\0\0\0\0\x08\0\x02\0\0\0\x01\0";
         assert_eq!(refusal(unknown_method).kind(), ErrorKind::Unimplemented);
     }
