@@ -25,12 +25,12 @@ METASTORE_SETTINGS = {
 
 
 @contextlib.contextmanager
-def metastore(directory: Path, bucket: Bucket) -> Iterator[str]:
+def metastore(directory: Path, bucket: Bucket, core_site: Mapping[str, str] | None = None) -> Iterator[str]:
     """Yields the metastore's address."""
     (port,) = free_ports(1)
     settings = METASTORE_SETTINGS | {"metastore.warehouse.dir": f"s3a://{bucket.name}/hive"}
     _write_settings(directory / "metastore-site.xml", settings)
-    with _java(directory, bucket, "metastore", [f"{HIVE}.HiveMetaStore", "-p", str(port)]) as server:
+    with _java(directory, bucket, "metastore", [f"{HIVE}.HiveMetaStore", "-p", str(port)], core_site) as server:
         server.wait_until(lambda: _is_listening(port))
         yield f"thrift://127.0.0.1:{port}"
 
@@ -50,9 +50,11 @@ def hive_settings(address: str) -> dict[str, str]:
     return {"spark.sql.catalogImplementation": "hive", "spark.hadoop.hive.metastore.uris": address}
 
 
-def _java(directory: Path, bucket: Bucket, profile: str, arguments: list[str]) -> contextlib.closing[ServerProcess]:
+def _java(
+    directory: Path, bucket: Bucket, profile: str, arguments: list[str], core_site: Mapping[str, str] | None = None
+) -> contextlib.closing[ServerProcess]:
     hadoop = connector_settings("s3a", bucket.server.port) | {"hadoop.tmp.dir": str(directory)}
-    _write_settings(directory / "core-site.xml", hadoop)
+    _write_settings(directory / "core-site.xml", hadoop | dict(core_site or {}))
     # S3A comes first, because Iceberg's test JAR has a mock of one of its classes.
     path = f"{directory}:{classpath('s3a', profile, 'hadoop')}"
     command = ["java", *QUICK_START, f"-Djava.io.tmpdir={directory}", "-cp", path, *arguments]

@@ -1,1 +1,1 @@
-from stores.conftest import *  # noqa: F403
+from security.conftest import *  # noqa: F403

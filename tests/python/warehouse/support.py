@@ -8,6 +8,7 @@ import urllib.parse
 
 TOKEN = "issued-token"
 SECRET = "client-secret-7f3a"
+FOLLOW = ["--follow", "--latest", "1", "--pin", "--interval", "1s"]
 
 
 class DeltaLog:

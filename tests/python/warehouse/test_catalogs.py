@@ -16,7 +16,7 @@ from spark.connectors import ACCELERATION, connector_settings
 from stores.proxy import Proxy
 from stores.s3 import Bucket
 from warehouse import catalogs
-from warehouse.support import cached_partitions, is_pinned
+from warehouse.support import FOLLOW, cached_partitions, is_pinned, rules
 
 pytestmark = pytest.mark.full
 
@@ -86,9 +86,13 @@ def spark(tmp_path_factory, cluster, bucket, proxy, metastore, rest_catalog):
 def load(cluster, proxy):
     """Loads a table into an empty cache, and returns the keys that were fetched."""
 
-    def run(*arguments):
+    def free_all():
+        # A free misses the blocks of a recent query that the worker has not reported yet.
         cluster.cli("fs", "free", "/lake")
-        eventually(lambda: cluster.cli("fs", "getUsedBytes") == "Used Bytes: 0\n")
+        return cluster.cli("fs", "getUsedBytes") == "Used Bytes: 0\n"
+
+    def run(*arguments):
+        eventually(free_all)
         proxy.clear()
         cluster.cli("table", "load", *arguments)
         return {request.key for request in proxy.requests("GetObject")}
@@ -146,6 +150,37 @@ def test_hive_partitions_may_be_escaped_empty_or_elsewhere(spark, cluster, bucke
     spark.sql("ALTER TABLE sales.odd DROP PARTITION (k='a')")
 
 
+def test_the_latest_partitions_are_resolved_without_listing_the_others(spark, cluster, bucket, proxy):
+    bucket.put_many({f"many/day={day}/rows": b"1" for day in range(10, 60)})
+    create_text_table(spark, "many", f"s3a://{bucket.name}/many", range(10, 60))
+    cluster.cli("fs", "stat", "/lake/many")
+    proxy.clear()
+    cluster.cli("table", "stat", "hms", "many", "--latest", "30")
+    prefixes = {request.query.get("prefix", "").rstrip("/") for request in proxy.requests()}
+    assert {it for it in prefixes if it.startswith("many")} == {f"many/day={day}" for day in range(30, 60)}
+
+
+def test_a_rule_follows_a_partition_that_is_rewritten_or_moved(spark, cluster, bucket, proxy):
+    bucket.put("changing/day=1/rows", b"1")
+    create_text_table(spark, "changing", f"s3a://{bucket.name}/changing", [1])
+    cluster.cli("table", "load", "hms", "changing", *FOLLOW)
+    eventually(lambda: cached_partitions(cluster.cli, "hms", "changing") == ["day=1"])
+
+    proxy.clear()
+    bucket.put("changing/day=1/rows", b"2")
+    eventually(lambda: proxy.requests("GetObject", "changing/day=1/rows"))
+
+    bucket.put("compacted/rows", b"2")
+    spark.sql(f"ALTER TABLE sales.changing PARTITION (day=1) SET LOCATION 's3a://{bucket.name}/compacted'")
+    eventually(lambda: proxy.requests("GetObject", "compacted/rows"))
+    assert is_pinned(cluster.cli, "/lake/compacted") and not is_pinned(cluster.cli, "/lake/changing/day=1")
+
+    spark.sql("DROP TABLE sales.changing")
+    eventually(lambda: any("table not found" in rule["problem"] for rule in rules(cluster.cli)))
+    cluster.cli("table", "unfollow", "hms", "changing")
+    assert not is_pinned(cluster.cli, "/lake/compacted")
+
+
 @pytest.mark.parametrize(("catalog", "version"), [("ice", 2), ("ice", 3), ("hms", 1)])
 def test_only_the_current_iceberg_snapshot_is_loaded(spark, cluster, bucket, load, warm, catalog, version):
     name = f"v{version}"
@@ -195,6 +230,12 @@ def test_only_the_latest_delta_version_is_loaded(spark, load, warm, policy, mapp
     assert len([key for key in loaded if "deletion_vector" in key]) == 2
     assert [int(commit) for commit in re.findall(r"/(\d{20})\.json", " ".join(loaded))] == [3]
     assert warm(f"SELECT amount {selected}") == [(14,), (16,)]
+
+
+def create_text_table(spark, name, location, days):
+    layout = "(id INT) PARTITIONED BY (day INT) STORED AS TEXTFILE"
+    spark.sql(f"CREATE EXTERNAL TABLE sales.{name} {layout} LOCATION '{location}'")
+    spark.sql(f"ALTER TABLE sales.{name} ADD " + " ".join(f"PARTITION (day={day})" for day in days))
 
 
 def keys(rows):

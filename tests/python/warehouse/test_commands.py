@@ -6,12 +6,10 @@ import json
 import pytest
 
 from conftest import eventually
-from warehouse.support import SECRET, DeltaLog, cached_partitions, is_pinned, rules, secured_catalog
+from warehouse.support import FOLLOW, SECRET, DeltaLog, cached_partitions, is_pinned, rules, secured_catalog
 from web.support import Visitor
 
 pytestmark = pytest.mark.shared_cluster
-
-FOLLOW = ["--follow", "--latest", "1", "--pin", "--interval", "1s"]
 
 
 @pytest.fixture
