@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Literal, NamedTuple, TypeVar
 
 from ._cluster import Cluster
+from ._links import Resolver, may_be_link
 from ._retry import Retry
 
 T = TypeVar("T")
@@ -23,6 +24,28 @@ class Request(NamedTuple):
 
 
 def read(requests: Sequence[Request], on_error: OnError) -> list[bytes | OSError]:
+    results = _read_unresolved(requests, on_error)
+    resolvers: dict[Cluster, Resolver] = {}
+    redirected: dict[int, Request] = {}
+    for index, request in enumerate(requests):
+        if may_be_link(results[index]):
+            resolver = resolvers.setdefault(request.cluster, Resolver(request.cluster.session()))
+            try:
+                if (path := resolver.resolve(request.path)) != request.path:
+                    redirected[index] = request._replace(path=path)
+            except ConnectionError:
+                raise
+            except OSError as error:
+                results[index] = error
+    for index, result in zip(redirected, _read_unresolved(list(redirected.values()), on_error), strict=True):
+        results[index] = result
+    if on_error == "raise" and (errors := [result for result in results if isinstance(result, OSError)]):
+        raise errors[0]
+    return results
+
+
+def _read_unresolved(requests: Sequence[Request], on_error: OnError) -> list[bytes | OSError]:
+    """Reads without following symbolic links. An error that a link may have caused is returned, never raised."""
     results: list[bytes | OSError] = [b""] * len(requests)
     clusters: dict[Cluster, dict[str, list[int]]] = {}
     for index, request in enumerate(requests):
@@ -31,7 +54,7 @@ def read(requests: Sequence[Request], on_error: OnError) -> list[bytes | OSError
         files = list(indexes_by_path.values())
         for first in range(0, len(files), FILES_PER_CALL):
             for index, result in _read_files(cluster, requests, files[first : first + FILES_PER_CALL]):
-                if on_error == "raise" and isinstance(result, OSError):
+                if on_error == "raise" and isinstance(result, OSError) and not may_be_link(result):
                     raise result
                 results[index] = result
     return results

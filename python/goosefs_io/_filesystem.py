@@ -18,6 +18,7 @@ from fsspec.core import get_compression
 from . import _batch, _cancellation
 from ._batch import OnError, Request
 from ._cluster import Cluster, environment_hash
+from ._links import Resolver, follow
 from ._paths import SCHEME, Location, PathLike, parse
 from ._reader import ReadableFile
 from ._writer import CompressedFile, WritableFile
@@ -72,17 +73,31 @@ class GooseFileSystem(AbstractFileSystem):
 
     def info(self, path: PathLike, **_: Any) -> dict[str, Any]:
         cluster, name = self._locate(path)
-        return cluster.session().info(name) | {"name": str(parse(path))}
+        session = cluster.session()
+        try:
+            entry = session.info(name)
+        except NotADirectoryError:
+            parent, last = posixpath.split(name)
+            entry = session.info(posixpath.join(Resolver(session).resolve(parent), last))
+        if entry["type"] == "link":
+            entry = Resolver(session).describe(entry)
+        return entry | {"name": str(parse(path))}
 
     def ls(self, path: PathLike, detail: bool = False, **_: Any) -> list[Any]:
         cluster, name = self._locate(path)
+        session = cluster.session()
         try:
-            entries = cluster.session().entries(name)
+            entries = follow(session, name, session.entries)
         except NotADirectoryError:
-            entries = [cluster.session().info(name)]
-        prefix = parse(path).prefix
+            entry = self.info(path)
+            return [entry if detail else entry["name"]]
+        directory = str(parse(path)).rstrip("/")
+        resolver = Resolver(session)
         for entry in entries:
-            entry["name"] = prefix + entry["name"]
+            # A link to a directory keeps its type, so that walks do not enter it.
+            if detail and entry["type"] == "link" and (target := resolver.describe(entry))["type"] == "file":
+                entry.update(target)
+            entry["name"] = f"{directory}/{entry['name'].rpartition('/')[2]}"
         return entries if detail else [entry["name"] for entry in entries]
 
     def exists(self, path: PathLike, **_: Any) -> bool:
@@ -139,7 +154,8 @@ class GooseFileSystem(AbstractFileSystem):
                 raise
 
     def rmdir(self, path: PathLike) -> None:
-        if self.info(path)["type"] != "directory":
+        entry = self.info(path)
+        if entry["type"] != "directory" or "destination" in entry:
             raise OSError(errno.ENOTDIR, f"cannot remove {path}: it is not a directory")
         self.rm_file(path)
 
@@ -185,7 +201,10 @@ class GooseFileSystem(AbstractFileSystem):
         except OSError as error:
             if error.errno != errno.EXDEV:
                 raise
-            names = self.find(source, withdirs=True)
+            names = {source: self.info(source)} | self.find(source, withdirs=True, detail=True)
+            if links := [name for name, entry in names.items() if "destination" in entry]:
+                message = f"cannot move {source} to another namespace: {links[0]} is a symbolic link; use a mount"
+                raise OSError(errno.EXDEV, message) from None
             for name in names:
                 self.cp_file(name, target + name.removeprefix(source))
             # A recursive delete would also remove files that have appeared since the listing.
@@ -232,7 +251,7 @@ class GooseFileSystem(AbstractFileSystem):
         cluster, name = self._locate(path)
         session = cluster.session()
         if mode == "rb":
-            return ReadableFile(cluster, name, session.open(name, current=False))
+            return _open_reader(cluster, name, current=False)
         if mode == "ab":
             with contextlib.suppress(FileNotFoundError):
                 return WritableFile(name, mode, session.append(name), autocommit=autocommit)
@@ -247,7 +266,7 @@ class GooseFileSystem(AbstractFileSystem):
             self.makedirs(path2, exist_ok=True)
             return
         cluster, name = self._locate(path1)
-        with ReadableFile(cluster, name, cluster.session().open(name, current=True)) as source:
+        with _open_reader(cluster, name, current=True) as source:
             with self.open(path2, "wb") as target:
                 shutil.copyfileobj(source, target, self.blocksize)
 
@@ -295,6 +314,11 @@ class GooseFileSystem(AbstractFileSystem):
     def read_many(self, paths: Sequence[PathLike]) -> list[bytes]:
         """Returns the content of each file, in order. Unlike `cat`, it keeps duplicates and expands no patterns."""
         return cast(list[bytes], self.cat_ranges(paths, None, None, on_error="raise"))
+
+
+def _open_reader(cluster: Cluster, path: str, *, current: bool) -> ReadableFile:
+    session = cluster.session()
+    return follow(session, path, lambda name: ReadableFile(cluster, name, session.open(name, current)))
 
 
 def _setting_text(value: object) -> str:
