@@ -12,8 +12,12 @@ public final class DistCpOnYarn {
   /** Arguments: the submitter's principal and keytab, and then those of DistCp. */
   public static void main(String[] arguments) {
     try {
+      Configuration yarn = new YarnConfiguration();
+      // The servers of a MiniYARNCluster do not log in by themselves.
+      UserGroupInformation.loginUserFromKeytab(
+          yarn.get(YarnConfiguration.RM_PRINCIPAL), yarn.get(YarnConfiguration.RM_KEYTAB));
       MiniYARNCluster cluster = new MiniYARNCluster("yarn", 1, 1, 1);
-      cluster.init(new YarnConfiguration());
+      cluster.init(yarn);
       cluster.start();
       try {
         String[] options = Arrays.copyOfRange(arguments, 2, arguments.length);
