@@ -81,3 +81,15 @@ def test_distcp_to_and_from_hdfs_at_its_defaults(hadoop, bucket, tmp_path):
         assert bucket.contents("copy") == {"copy/file": content(1)}
         hadoop("tools.DistCp", "/data/copy", f"{dfs.uri}/back")
         assert dfs.read("/back/file") == content(1)
+
+        # A task on YARN opens its file system with the job's configuration, unlike a local one.
+        as_task = "-Dfs.gfs.impl.disable.cache=true"
+        hadoop("tools.DistCp", as_task, "-pbcpt", "-atomic", f"{dfs.uri}/source", "/data/atomic")
+        hadoop("tools.DistCp", as_task, "-pbcpt", "/data/atomic", f"{dfs.uri}/preserved")
+        assert dfs.read("/preserved/file") == content(1)
+
+        # The outdated copy is the newest file, so only its checksum reveals the difference.
+        dfs.write("/outdated/file", content(2))
+        composite = "-Ddfs.checksum.combine.mode=COMPOSITE_CRC"
+        hadoop("tools.DistCp", composite, "-update", "/data/copy", f"{dfs.uri}/outdated")
+        assert dfs.read("/outdated/file") == content(1)
