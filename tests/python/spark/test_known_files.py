@@ -101,6 +101,22 @@ def test_a_file_written_through_gfs_has_the_time_of_the_store(job, start_job, se
     assert direct.requests() == []
 
 
+def test_a_file_written_through_gfs_survives_a_refusal_but_not_a_deletion(job, start_job, servers, bucket, direct):
+    gfs = start_job(uri=f"gfs://{servers.address}/data")
+    for key in ("refused", "deleted", "replaced"):
+        gfs.write(key, NEW)
+    with direct.refuse():
+        assert job.fs.getFileStatus(job.path("refused")).getLen() == len(NEW)
+        assert job.read("refused") == NEW
+    bucket.delete("deleted")
+    assert not job.fs.exists(job.path("deleted"))
+    with raises("java.io.FileNotFoundException"):
+        job.read("deleted")
+    bucket.delete("replaced")
+    bucket.put("replaced/part")
+    assert not job.fs.isFile(job.path("replaced"))
+
+
 def test_missing_names_and_directories_use_the_connector(job, servers, bucket, behind):
     servers.cli("fs", "ls", "/data/table")
     behind.clear()

@@ -1,5 +1,6 @@
 package com.qcloud.cos.goosefs.hadoop;
 
+import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.io.InterruptedIOException;
 import java.util.ArrayList;
@@ -72,8 +73,25 @@ final class KnownFiles {
     if (storedMs != null) {
       return factory.of(path, entry, version.withTime(storedMs));
     }
-    FileStatus status = store.call();
-    if (status.isFile() && version.withTime(status.getModificationTime()).matches(status)) {
+    FileStatus status;
+    try {
+      status = store.call();
+    } catch (FileNotFoundException e) {
+      status = null;
+    } catch (IOException e) {
+      // The subclasses of this exception are timeouts, not interrupts.
+      if (e.getClass() == InterruptedIOException.class) {
+        throw e;
+      }
+      // A known file stays readable while the store is down or refuses this job.
+      Log.LOG.debug("Cannot get the time of {} from the store", path, e);
+      return factory.of(path, entry, version);
+    }
+    if (status == null || !status.isFile()) {
+      outdated(path);
+      return null;
+    }
+    if (version.withTime(status.getModificationTime()).matches(status)) {
       if (STORE_TIMES.size() >= PATHS_MAX) {
         STORE_TIMES.clear();
       }
