@@ -6,9 +6,13 @@ import io
 import itertools
 import pickle
 import random
+import re
 
 import pytest
+from goosefs_io import GooseFileSystem
 from goosefs_io.aio import AsyncFileSystem
+
+from conftest import get
 
 MIB = 1 << 20
 
@@ -36,6 +40,17 @@ def test_a_file_behaves_like_bytes_in_memory(fs, root):
             file.readinto(bytes(MIB))
     with pytest.raises(ValueError, match="closed"):
         file.read(1)
+
+
+@pytest.mark.parametrize("is_enabled", [False, True])
+def test_a_local_block_is_read_by_short_circuit_unless_that_is_disabled(own_local, is_enabled):
+    fs = GooseFileSystem(own_local.address, {"goosefs.user.short.circuit.enabled": is_enabled})
+    content = random.randbytes(9 * MIB)
+    fs.pipe("/file", content)
+    assert fs.cat("/file") == content
+    metrics = get(own_local.ports["worker_web"], "/metrics/prometheus")
+    [leases] = re.findall(r"^goosefs_worker_lent_blocks_total (\d+)$", metrics, re.M)
+    assert (int(leases) > 0) == is_enabled
 
 
 def test_batches_keep_their_order_and_report_each_error(fs, root, monkeypatch):
