@@ -24,6 +24,8 @@ from ._reader import ReadableFile
 from ._writer import CompressedFile, WritableFile
 
 MISSING = (FileNotFoundError, NotADirectoryError)
+# The master applies this umask to the parents that it creates for a file.
+USUAL_UMASK = 0o022
 Offsets = Iterable[int | None] | int | None
 
 
@@ -255,7 +257,13 @@ class GooseFileSystem(AbstractFileSystem):
         if mode == "ab":
             with contextlib.suppress(FileNotFoundError):
                 return WritableFile(name, mode, session.append(name), autocommit=autocommit)
-        return WritableFile(name, mode, session.create(name, _umask(), exclusive=mode != "wb"), autocommit=autocommit)
+        umask = _umask()
+        if umask != USUAL_UMASK:
+            try:
+                session.info(posixpath.dirname(name))
+            except FileNotFoundError:
+                self.makedirs(self._parent(path), exist_ok=True)
+        return WritableFile(name, mode, session.create(name, umask, exclusive=mode != "wb"), autocommit=autocommit)
 
     def pipe_file(self, path: PathLike, value: bytes, mode: str = "overwrite", **_: Any) -> None:
         with self.open(path, "xb" if mode == "create" else "wb") as file:
@@ -338,4 +346,4 @@ def _umask() -> int:
     try:
         return int(Path("/proc/self/status").read_bytes().partition(b"Umask:")[2].split()[0], 8)
     except (OSError, IndexError):
-        return 0o022
+        return USUAL_UMASK

@@ -76,9 +76,11 @@ def test_the_umask_keeps_another_user_out(fs, root, local):
     try:
         fs.pipe(f"{root}/secret", b"data")
         fs.mkdir(f"{root}/private")
+        fs.pipe(f"{root}/a/b/file", b"data")
     finally:
         os.umask(previous)
     assert fs.info(f"{root}/secret")["mode"] == 0o600
+    assert [fs.info(f"{root}/{parent}")["mode"] for parent in ["a", "a/b"]] == [0o700, 0o700]
     other = GooseFileSystem(local.address, {"goosefs.security.login.username": "nobody"})
     for call, argument in [(other.open, f"{root}/secret"), (other.read_many, [f"{root}/secret"]), (other.find, root)]:
         with pytest.raises(PermissionError):
