@@ -22,7 +22,7 @@ pub struct Fitness {
     pub wrong_clocks: Vec<MemberId>,
     /// On a leader: whether a jump of the wall time delays the TTL rules that delete.
     pub delays_ttls: bool,
-    /// A store whose call has failed or was slow, and which has not been probed since.
+    /// A store whose call has failed, and which has not been probed since.
     pub suspected_store: Option<MountId>,
     /// On a standby: the store that the leader cannot reach.
     pub requested_probe: Option<MountId>,

@@ -21,7 +21,6 @@ impl Stores {
     pub async fn stat(&self, mount: MountId, key: &Key) -> Result<Option<ObjectInfo>, TaskError> {
         let store = self.get(mount)?;
         let (inode, is_unlisted) = self.namespace_state(mount, key);
-        let _timed = self.time_call(mount);
         let found = if is_unlisted { store.stat_unlisted(key).await } else { store.stat(key).await };
         let found = found.map_err(store_error).inspect_err(|error| self.record_failure(mount, error.kind))?;
         if !store.capabilities().lagging_listings {

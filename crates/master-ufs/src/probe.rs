@@ -1,13 +1,12 @@
 //! Finds out whether an under store is unreachable only from the leader.
 //!
-//! The leader probes a store after a call to it has failed. While the probes fail, the standbys probe it too, and the
-//! core compares the results. A healthy cluster sends no probes.
+//! The leader probes a store that has failed a call or stays silent. While the probes fail, the standbys probe it too,
+//! and the core compares the results. A healthy cluster sends no probes.
 
 use crate::stores::Stores;
-use master_shared::Shared;
 use master_shared::fitness::StoreProbe;
 use std::time::Duration;
-use types::{ErrorKind, Monotonic, MountId};
+use types::{ErrorKind, MountId};
 use ufs::Key;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -20,28 +19,13 @@ const MAX_PROBES: u64 = 20;
 /// The key that a probe looks up. It need not exist.
 const KEY: &str = "goosefs-probe";
 
-/// Marks a store as suspected if it is dropped late, which also covers a call that its caller has abandoned.
-pub(crate) struct TimedCall<'a> {
-    shared: &'a Shared,
-    mount: MountId,
-    started: Monotonic,
-}
-
-impl Drop for TimedCall<'_> {
-    fn drop(&mut self) {
-        if self.shared.clock.monotonic() - self.started >= TIMEOUT {
-            self.shared.fitness.lock().suspected_store = Some(self.mount);
-        }
-    }
-}
-
 impl Stores {
     /// Probes stores as needed, on the leader and on standbys. Never returns.
     pub async fn probe_forever(&self) {
         loop {
             self.shared.sleep(INTERVAL).await;
             let suspected = self.shared.fitness.lock().suspected_store.take();
-            if let Some(mount) = suspected
+            if let Some(mount) = suspected.or_else(|| self.take_silent(TIMEOUT))
                 && !self.shared.group().followers.is_empty()
             {
                 self.probe_while_unreachable(mount).await;
@@ -53,10 +37,6 @@ impl Stores {
             };
             self.shared.fitness.lock().probe = probe;
         }
-    }
-
-    pub(crate) fn time_call(&self, mount: MountId) -> TimedCall<'_> {
-        TimedCall { shared: &self.shared, mount, started: self.shared.clock.monotonic() }
     }
 
     pub(crate) fn record_failure(&self, mount: MountId, kind: ErrorKind) {

@@ -10,8 +10,9 @@ use parking_lot::Mutex;
 use rpc::ClusterKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use types::{ErrorKind, MountId, Quirks, Reason, Secret};
-use ufs::{StoreUri, UfsError, UnderStore};
+use ufs::{Reachability, StoreUri, UfsError, UnderStore};
 
 /// Context under which a mount's secrets are sealed at rest.
 pub const SECRET_CONTEXT: &str = "mount-secret";
@@ -28,6 +29,7 @@ struct OpenStore {
     store: Arc<dyn UnderStore>,
     /// The same store without retries, queues and rate limits.
     direct: Arc<dyn UnderStore>,
+    reachability: Arc<Reachability>,
     /// The revision of the mount's settings with which the store was opened. `None` for a store that a test has set.
     revision: Option<u32>,
 }
@@ -45,7 +47,8 @@ impl Stores {
     /// Sets the store of a mount, for tests.
     #[cfg(any(test, feature = "test-support"))]
     pub fn put(&self, id: MountId, store: Arc<dyn UnderStore>) {
-        self.open.lock().insert(id, OpenStore { direct: store.clone(), store, revision: None });
+        let open = OpenStore { direct: store.clone(), store, reachability: Arc::default(), revision: None };
+        self.open.lock().insert(id, open);
     }
 
     /// Decrypts the secrets of a mount. Fails if they were encrypted with another key file.
@@ -69,6 +72,19 @@ impl Stores {
     /// Like [`Stores::get`], for a request that must not wait behind this master's other requests.
     pub(crate) fn get_direct(&self, id: MountId) -> Result<Arc<dyn UnderStore>, TaskError> {
         self.open_store(id).map(|open| open.direct)
+    }
+
+    /// Returns the mount whose store has been silent the longest, if that is at least `duration`. Its silence then
+    /// counts from the next request.
+    pub(crate) fn take_silent(&self, duration: Duration) -> Option<MountId> {
+        let stores = self.open.lock();
+        let (since, id) =
+            stores.iter().filter_map(|(id, open)| Some((open.reachability.silent_since()?, *id))).min()?;
+        if self.shared.clock.monotonic() - since < duration {
+            return None;
+        }
+        stores.get(&id)?.reachability.record_response();
+        Some(id)
     }
 
     /// Returns the mounts whose stores are open, in order.
@@ -131,7 +147,9 @@ impl Stores {
         }
         let meter = self.ledger.meter(&self.shared, id);
         let layered = opener.layered(store.clone()).metered(meter).rate_limited(self.shared.rates.limits.clone(), id);
-        let store = OpenStore { store: Arc::new(layered), direct: store, revision: Some(recorded.revision) };
+        let reachability = Arc::clone(layered.reachability());
+        let store =
+            OpenStore { store: Arc::new(layered), direct: store, reachability, revision: Some(recorded.revision) };
         open.insert(id, store.clone());
         Ok(store)
     }

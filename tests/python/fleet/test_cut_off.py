@@ -1,4 +1,4 @@
-"""A worker that cannot reach the store gets no work on it, unless no worker can."""
+"""A server that cannot reach the store gets no work on it, unless no server can."""
 
 import itertools
 from unittest import mock
@@ -61,3 +61,21 @@ def test_an_outage_of_the_store_shuts_out_no_worker(start_fleet, proxy):
             eventually(lambda log=log: "a probe of an under store failed" in log.read_text(), SECONDS, "a probe")
     write_files(fleet.client(), "/data/after", WriteType.Through)
     assert not any("a worker is cut off" in fleet.processes[f"master{n}"].log.read_text() for n in fleet.MASTERS)
+
+
+@pytest.mark.parametrize("path", ["/data/file", "/data"], ids=["lookup", "listing"])
+def test_a_call_that_waits_on_a_cut_off_leader_moves_to_its_successor(start_fleet, s3_server, bucket, path):
+    bucket.put("file")
+    fleet = start_fleet(1, endpoint=s3_server.endpoint)
+    n = (fleet.leader() + 1) % 3
+    with Proxy(s3_server.port) as route:
+        fleet.kill(n)
+        with mock.patch.dict(fleet.environment, HTTP_PROXY=route.endpoint):
+            fleet.start_master(n)
+        fleet.caught_up(n)
+        fleet.elect(n)
+        with route.hold():
+            assert "/data/file" in fleet.run("fs", "ls", path)
+            assert fleet.leader() != n
+            eventually(lambda: "cannot reach an under store" in doctor(fleet), SECONDS, "the verdict")
+        eventually(lambda: "cannot reach" not in doctor(fleet), SECONDS, "the recovery")

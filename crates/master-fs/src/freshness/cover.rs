@@ -12,7 +12,10 @@ use futures::future::BoxFuture;
 use master_shared::error::Error;
 use meta::{Reject, ReservedKeys, Status};
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 use types::{ErrorKind, GfsPath, LogIndex, MAX_NAME_BYTES, MountId, Reason};
+
+const LEADERSHIP_POLL: Duration = Duration::from_millis(500);
 
 /// Options for listing a range, if a listing is needed.
 #[derive(Clone, Copy)]
@@ -171,11 +174,23 @@ impl FileSystem {
         Ok(page)
     }
 
-    /// Runs `work` with the request timeout, and reports an expiry as an unavailable under store.
+    /// Runs `work` with the request timeout, and reports an expiry as an unavailable under store. Fails with
+    /// `NotLeader` once this master has handed over, because its successor may reach the store.
     pub(super) async fn with_request_timeout<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
         let message = "the under store did not respond in time; try again".to_owned();
         let timed_out = Error::UnderStore { kind: ErrorKind::Unavailable, reason: Reason::Other, message };
-        self.shared().timeout(self.shared().config.request_timeout, work).await.ok_or(timed_out)
+        let shared = self.shared();
+        let deposed = async {
+            while shared.leads() {
+                shared.sleep(LEADERSHIP_POLL).await;
+            }
+            Error::NotLeader
+        };
+        tokio::select! {
+            biased;
+            output = work => Ok(output),
+            error = shared.timeout(shared.config.request_timeout, deposed) => Err(error.unwrap_or(timed_out)),
+        }
     }
 
     pub(crate) async fn is_reserved(&self, Status { spot: resolved, .. }: &Status) -> Result<bool, Error> {
