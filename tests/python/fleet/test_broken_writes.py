@@ -1,13 +1,16 @@
 """The name of an official client's failed write becomes usable again, and that of a running write does not."""
 
+import errno
+import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from goosefs import WriteType
 from goosefs.exceptions import AlreadyExists, GoosefsError
 
-from conftest import eventually
+from conftest import eventually, get
 from fleet.conftest import MIB, SECONDS, content
+from fuse.mount import Mount, why_unavailable
 
 
 def test_a_running_or_idle_writer_keeps_its_name(fs):
@@ -82,8 +85,40 @@ def test_a_new_leader_frees_the_name_of_a_broken_write_and_no_other(start_fleet)
 def test_a_writer_keeps_its_name_while_its_worker_is_silent(start_fleet):
     fleet = start_fleet(1, {"goosefs.master.worker.timeout": "1h"})
     client = fleet.client()
+
+    def opened_uploads():
+        page = eventually(lambda: get(fleet.workers[0][1], "/metrics/prometheus"))
+        return int(re.search(r"^goosefs_worker_store_write_streams\S* (\d+)$", page, re.M)[1])
+
+    before = opened_uploads()
     with client.create_file("/data/file", write_type=WriteType.Through) as writer:
+        # A worker that is paused while it opens the upload would time out its call to the master.
+        eventually(lambda: opened_uploads() > before, SECONDS, "the upload")
         with fleet.paused_worker(0), pytest.raises(AlreadyExists):
             client.create_file("/data/file", write_type=WriteType.MustCache)
         writer.write(b"first")
     assert client.read_file("/data/file") == b"first"
+
+
+@pytest.mark.full
+def test_a_mount_can_take_the_name_of_a_broken_write(start_fleet, s3_server, bucket):
+    if reason := why_unavailable():
+        pytest.skip(reason)
+    fleet = start_fleet(1, endpoint=s3_server.endpoint, flags=["--wPolicy", "CACHE_THROUGH"])
+    writer = fleet.client().create_file("/data/file", write_type=WriteType.Through)
+
+    def write_unless_busy():
+        try:
+            return (mount / "file").write_bytes(b"again")
+        except OSError as error:
+            assert error.errno == errno.EBUSY
+            return 0
+
+    with Mount(fleet) as mount:
+        assert not write_unless_busy()
+        fleet.worker(0).close()
+        with pytest.raises(GoosefsError):
+            writer.close()
+        fleet.start_workers(0)
+        eventually(write_unless_busy, SECONDS, "the name to be free")
+    assert bucket.get("file") == b"again"

@@ -3,6 +3,7 @@
 import json
 import os
 import subprocess
+from unittest import mock
 
 import pytest
 
@@ -92,6 +93,29 @@ def test_one_master_holds_the_group_and_must_run_for_it_to_finalize(tmp_path, re
     group.kill(group.leader())
     group.leader()
     assert_final(group.run)
+
+
+def test_a_master_of_the_previous_release_prevents_finalizing(tmp_path, request, old_binary):
+    group = Group(tmp_path / "group")
+    request.addfinalizer(group.stop)
+    with mock.patch.object(group, "binary", old_binary):
+        for n in group.MASTERS:
+            group.format(n)
+    group.start_master(0)
+    group.start_master(1)
+    group.leader()
+    with mock.patch.object(group, "binary", old_binary):
+        group.start_master(2)
+    group.caught_up(2)
+
+    def is_refused_for_its_release():
+        if group.leader() == 2:
+            group.elect(0)
+        done = try_to_finalize(group)
+        assert done.returncode != 0
+        return f"{group.ports[2]['journal']} does not support feature level" in done.stderr
+
+    eventually(is_refused_for_its_release, what="the refusal")
 
 
 def try_to_finalize(group):

@@ -15,6 +15,7 @@ from goosefs import WriteType
 from conftest import START_SECONDS, eventually, get
 from freshness.support import WEBHOOK_ONLY, post_event
 from s3.gateway import Endpoint, proxy_process, read
+from upgrade.test_hold import FINALIZE, HOLD, LEVEL, assert_final, upgrade_status
 from zookeeper.servers import FOLDER
 
 pytestmark = pytest.mark.full
@@ -65,6 +66,18 @@ def test_a_standby_is_ready_only_after_it_has_caught_up(masters):
     while not get(masters.ports[standby]["web"], "/readyz"):
         assert time.monotonic() < deadline
     assert masters.metric(standby, applied) >= target
+
+
+def test_a_held_feature_level_outlasts_a_failover_until_it_is_finalized(new_group):
+    masters = new_group(settings=HOLD).start()
+    first = masters.leader()
+    masters.stop_master(first)
+    second = masters.successor(first)
+    assert upgrade_status(masters.run)["featureLevel"] == LEVEL
+    masters.run(*FINALIZE)
+    masters.stop_master(second)
+    masters.successor(second)
+    assert_final(masters.run)
 
 
 def test_the_web_ui_of_a_standby_links_to_the_leader(masters):
