@@ -77,9 +77,6 @@ def write_site_files(directory, cluster, keytab, path, java_options):
 
 
 def run_distcp(cluster, kdc, libraries, directory, *arguments):
-    # MiniYARNCluster names its directory of node attributes without a scheme, so it is on the default file system.
-    cluster.cli("fs", "mkdir", directory)
-    cluster.cli("fs", "chown", "yarn", directory)
     hosts = directory / "hosts"
     hosts.write_text(f"127.0.0.1 localhost {socket.gethostname()}\n")
     options = [*QUICK_START, "-Xmx768m", "--add-opens=java.base/java.lang=ALL-UNNAMED", f"-Djdk.net.hosts.file={hosts}"]
