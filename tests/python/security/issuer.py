@@ -11,9 +11,11 @@ from pathlib import Path
 from typing import Any
 
 from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa, utils
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa, utils
 
 from security.credentials import Authority
+
+ALGORITHMS = ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA"]
 
 
 def encode(data: bytes) -> str:
@@ -21,29 +23,43 @@ def encode(data: bytes) -> str:
 
 
 class Key:
-    """A signing key for ES256 or RS256."""
+    """A signing key for one of `ALGORITHMS`."""
 
     def __init__(self, algorithm: str = "ES256") -> None:
         self.header = {"alg": algorithm, "kid": uuid.uuid4().hex}
-        self._is_rsa = algorithm == "RS256"
-        self._key = rsa.generate_private_key(65537, 2048) if self._is_rsa else ec.generate_private_key(ec.SECP256R1())
+        self._family = algorithm[:2]
+        if self._family == "Ed":
+            self._key = ed25519.Ed25519PrivateKey.generate()
+            return
+        self._hash = getattr(hashes, f"SHA{algorithm[2:]}")()
+        if self._family == "ES":
+            self._key = ec.generate_private_key(getattr(ec, f"SECP{algorithm[2:]}R1")())
+        else:
+            self._key = rsa.generate_private_key(65537, 2048)
 
     def public(self) -> dict[str, str]:
-        numbers = self._key.public_key().public_numbers()
-        if self._is_rsa:
-            # Like some real issuers, this one includes a sign byte.
-            return self.header | {"kty": "RSA", "n": encode(numbers.n.to_bytes(257, "big")), "e": "AQAB"}
-        point = {name: encode(getattr(numbers, name).to_bytes(32, "big")) for name in "xy"}
-        return self.header | {"kty": "EC", "crv": "P-256"} | point
+        key = self._key.public_key()
+        if self._family == "Ed":
+            return self.header | {"kty": "OKP", "crv": "Ed25519", "x": encode(key.public_bytes_raw())}
+        numbers = key.public_numbers()
+        if self._family == "ES":
+            point = {name: encode(getattr(numbers, name).to_bytes(key.key_size // 8, "big")) for name in "xy"}
+            return self.header | {"kty": "EC", "crv": f"P-{key.key_size}"} | point
+        # Like some real issuers, this one includes a sign byte.
+        return self.header | {"kty": "RSA", "n": encode(numbers.n.to_bytes(257, "big")), "e": "AQAB"}
 
     def sign(self, claims: dict[str, object]) -> str:
         message = ".".join(encode(json.dumps(part).encode()) for part in (self.header, claims))
-        if self._is_rsa:
-            signature = self._key.sign(message.encode(), padding.PKCS1v15(), hashes.SHA256())
-        else:
-            halves = utils.decode_dss_signature(self._key.sign(message.encode(), ec.ECDSA(hashes.SHA256())))
-            signature = b"".join(half.to_bytes(32, "big") for half in halves)
-        return f"{message}.{encode(signature)}"
+        return f"{message}.{encode(self._signature(message.encode()))}"
+
+    def _signature(self, message: bytes) -> bytes:
+        if self._family == "Ed":
+            return bytes(self._key.sign(message))
+        if self._family == "ES":
+            halves = utils.decode_dss_signature(self._key.sign(message, ec.ECDSA(self._hash)))
+            return b"".join(half.to_bytes(self._key.key_size // 8, "big") for half in halves)
+        pss = padding.PSS(padding.MGF1(self._hash), self._hash.digest_size)
+        return bytes(self._key.sign(message, pss if self._family == "PS" else padding.PKCS1v15(), self._hash))
 
 
 class Issuer(http.server.ThreadingHTTPServer):
@@ -65,10 +81,10 @@ class Issuer(http.server.ThreadingHTTPServer):
         self.shutdown()
         self.server_close()
 
-    def settings(self, changes: dict[str, object]) -> dict[str, object]:
-        """Returns the settings of the issuer `idp`. The keys of `changes` lack the prefix."""
+    def settings(self, changes: dict[str, object], name: str = "idp") -> dict[str, object]:
+        """Returns the settings of the issuer `name`. The keys of `changes` lack the prefix."""
         own = {"issuer": self.url, "ca.file": self.ca_file} | changes
-        return {f"goosefs.security.oidc.idp.{key}": value for key, value in own.items()}
+        return {f"goosefs.security.oidc.{name}.{key}": value for key, value in own.items()}
 
     def token(self, subject: str, key: Key | None = None, **changes: object) -> str:
         """A value of None removes a claim."""

@@ -17,7 +17,7 @@ from package import scenarios
 from security.browsing import fetch
 from security.clusters import SecuredCluster
 from security.credentials import TOKEN_FILE, Authority, replace_file
-from security.issuer import Issuer, Key
+from security.issuer import ALGORITHMS, Issuer, Key
 from security.test_credentials import WHOAMI, assert_refused, holder
 
 SECONDS = 120
@@ -48,6 +48,11 @@ def token_file(issuer, tmp_path):
 
 def identity(cluster, token):
     return json.loads(holder(cluster, token).cli(*WHOAMI))
+
+
+def web_status(cluster, token):
+    headers = {"Authorization": f"Bearer {token}"}
+    return fetch(cluster.ports["web"], "/metrics/prometheus", cluster.authority.context(), headers).status
 
 
 def open_directory(cluster, path):
@@ -81,6 +86,7 @@ def test_each_bad_oidc_token_has_its_own_error_and_audit_record(secured, issuer)
 
     for changes, cause in [
         ({"aud": "vault"}, "with the audience"),
+        ({"aud": []}, "with the audience"),
         ({"aud": None}, 'no usable claim "aud"'),
         ({"exp": None}, 'no usable claim "exp"'),
         ({"exp": 1}, "OIDC token of ann expired at 1970"),
@@ -93,12 +99,50 @@ def test_each_bad_oidc_token_has_its_own_error_and_audit_record(secured, issuer)
     ]:
         token = issuer.token("ann", **changes)
         assert_refused(secured, holder(secured, token), cause)
+        assert web_status(secured, token) == 401
         assert token.split(".")[2] not in secured.output() + json.dumps(secured.audit())
 
 
 def test_only_a_listed_oidc_user_is_a_superuser(secured, issuer):
     assert not identity(secured, issuer.token("admin", groups=["supergroup"]))["superuser"]
     assert identity(secured, issuer.token("boss"))["superuser"]
+    secured.admin.cli("group", "add", "supergroup", "idp_deputy")
+    assert "not in goosefs.security.superusers" in holder(secured, issuer.token("deputy")).fails(*WHOAMI)
+
+
+@pytest.mark.full
+def test_each_algorithm_works_and_a_key_signs_only_for_its_own_issuer(start_secured, issuer, tmp_path):
+    with new_issuer(tmp_path) as other:
+        other.keys = [Key(algorithm) for algorithm in ALGORITHMS]
+        cluster = start_secured(issuer.settings({}) | other.settings({}, "other"))
+        for key in other.keys:
+            token = other.token("ann", key)
+            assert identity(cluster, token)["user"] == "other_ann"
+            header, _, signature = token.split(".")
+            claims = other.token("bob", key).split(".")[1]
+            assert "not signed by a current key" in holder(cluster, f"{header}.{claims}.{signature}").fails(*WHOAMI)
+        assert identity(cluster, issuer.token("ann"))["user"] == "idp_ann"
+        assert "not signed by a current key" in holder(cluster, issuer.token("ann", other.keys[0])).fails(*WHOAMI)
+
+
+@pytest.mark.full
+def test_keys_from_a_server_with_an_untrusted_certificate_are_not_used(start_secured, issuer, secured):
+    cluster = start_secured(issuer.settings({"ca.file": secured.authority / "ca.pem"}))
+    eventually(lambda: "invalid peer certificate" in cluster.output(), SECONDS)
+    assert web_status(cluster, issuer.token("ann")) == 503
+
+
+@pytest.mark.full
+def test_logins_survive_a_failover_while_the_issuer_is_down(start_group, tmp_path):
+    with new_issuer(tmp_path) as issuer:
+        group = start_group(issuer.settings({}))
+        path = f"{open_directory(group, '/open')}/file"
+        ann = holder(group, issuer.token("ann"))
+        ann.cli("fs", "copyFromLocal", __file__, path)
+        eventually(lambda: all("fetched the keys" in group.log(f"master{n}") for n in group.MASTERS), SECONDS)
+        issuer.is_down = True
+        group.kill(group.leader())
+        assert __doc__ in ann.cli("fs", "cat", path)
 
 
 @pytest.mark.full
@@ -126,8 +170,7 @@ def test_keys_follow_a_rotation_and_outlast_an_outage(start_secured, tmp_path):
         issuer.authorization = f"Bearer {bearer}"
 
     def status(token):
-        headers = {"Authorization": f"Bearer {token}"}
-        return fetch(cluster.ports["web"], "/metrics/prometheus", cluster.authority.context(), headers).status
+        return web_status(cluster, token)
 
     with new_issuer(tmp_path) as issuer:
         renew_bearer()
