@@ -21,6 +21,7 @@ from monitoring.faults import FAULTS, corrupt
 from monitoring.fleet import SECONDS, running_fleet
 from monitoring.prometheus import RULES, firing, prometheus, shortened
 from s3.gateway import Endpoint, proxy_process, read
+from web.support import Visitor
 
 # Only a bug in the master causes drift, so alerts_test.yml tests its rule with synthetic samples.
 NOT_STAGED = {"BlockLocationDrift"}
@@ -163,8 +164,8 @@ def test_a_standby_with_a_stalled_disk(fleet, tmp_path, library):
         try:
             mkdir(fleet)
             fires("MasterImpaired")
-            web_port = fleet.ports[fleet.leader()]["web"]
-            eventually(lambda: "journal disk is stalled" in (get(web_port, "/") or ""), SECONDS, "the UI")
+            visitor = Visitor.logged_in(fleet)
+            eventually(lambda: "journal disk is stalled" in visitor.get("/").text, SECONDS, "the UI")
         finally:
             stall.unlink()
 
