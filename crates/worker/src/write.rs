@@ -325,6 +325,9 @@ impl BlockWrite {
         let sink = if file.cacheable || !file.write_type.is_through() {
             writes.incomplete.make_space_for(file.container, writes.store.evictable_capacity_bytes()).await;
             match writes.store.create(block, file.mount, class, file.block_bytes).await {
+                Ok(stream) if file.write_type.is_through() && class == Class::Evictable => {
+                    Sink::Cache(stream.into_optional())
+                }
                 Ok(stream) => Sink::Cache(stream),
                 Err(error) => {
                     on_failure.tolerate(&file, error)?;

@@ -1,7 +1,12 @@
 """A write-through does not depend on the cache."""
 
+import os
 import random
+import subprocess
+from pathlib import Path
+from unittest import mock
 
+import pytest
 from goosefs import WriteType
 
 
@@ -13,3 +18,21 @@ def test_an_official_write_through_succeeds_without_space_in_the_cache(start_clu
         writer.write(data)
     assert bucket.get("file") == data
     assert fs.read_file("/data/file") == data
+
+
+@pytest.mark.full
+def test_a_write_through_does_not_wait_for_a_hung_cache_disk(start_cluster, bucket, tmp_path):
+    library = tmp_path / "hung_writes.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("hung_writes.c")], check=True)
+    cache = tmp_path / "hung-cache"
+    stall = tmp_path / "stall"
+    with mock.patch.dict(os.environ, LD_PRELOAD=str(library), STALL_FILE=str(stall), STALL_DIRECTORY=str(cache)):
+        cluster = start_cluster({"goosefs.worker.tieredstore.level0.dirs.path": cache})
+    stall.touch()
+    try:
+        # The official client gives up after 30 s.
+        cluster.client().write_file("/data/file", b"content", write_type=WriteType.CacheThrough)
+        assert bucket.get("file") == b"content"
+        assert "5 s" in next(line for line in cluster.output().splitlines() if "WARN" in line and str(cache) in line)
+    finally:
+        stall.unlink()

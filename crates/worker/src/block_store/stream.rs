@@ -12,6 +12,7 @@ use bytes::Bytes;
 use rpc::Checksums;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use tier::{AccessKind, AllocationSize, Class, PIECE_BYTES, Presence, Stage};
 use types::{BlockId, DirIndex, ErrorKind, MountId};
 
@@ -40,6 +41,7 @@ pub struct BlockStream {
     /// Always present between calls, unless a call was cancelled while it held the state.
     writer: Option<WriterState>,
     is_ended: bool,
+    disk_timeout: Duration,
 }
 
 /// The state that the writing thread needs.
@@ -122,6 +124,7 @@ impl BlockStream {
             reserved_bytes: first_bytes,
             writer: None,
             is_ended: false,
+            disk_timeout: DISK_TIMEOUT,
         };
         let path = temporary_path(&inner.dir(dir).data(copy));
         let shared = Arc::clone(inner);
@@ -133,6 +136,12 @@ impl BlockStream {
         let created = inner.on_disk(dir, FAILOVER_TIMEOUT, create).await?;
         stream.writer = Some(created.inspect_err(|error| inner.write_failed(dir, error))?);
         Ok(stream)
+    }
+
+    /// Makes the stream fail early on a hung disk, for a write that can succeed without this block.
+    pub(crate) fn into_optional(mut self) -> BlockStream {
+        self.disk_timeout = FAILOVER_TIMEOUT;
+        self
     }
 
     /// Returns the number of bytes received so far.
@@ -155,7 +164,7 @@ impl BlockStream {
             )));
         }
         if let Some(evicted) = self.reserve(end).await? {
-            self.inner.on_disk(self.dir, DISK_TIMEOUT, || evicted.remove()).await?;
+            self.inner.on_disk(self.dir, self.disk_timeout, || evicted.remove()).await?;
         }
         self.with_writer(move |writer| writer.append(&data, &checksums)).await?;
         self.inner.state.lock().tiers.fill(self.copy.block, more);
@@ -264,7 +273,7 @@ impl BlockStream {
         let is_in_memory = writer.file.is_in_memory();
         let work = move || (work(&mut writer), writer);
         let (result, writer) =
-            if is_in_memory { work() } else { self.inner.on_disk(self.dir, DISK_TIMEOUT, work).await? };
+            if is_in_memory { work() } else { self.inner.on_disk(self.dir, self.disk_timeout, work).await? };
         self.writer = Some(writer);
         result.inspect_err(|error| {
             self.is_ended = true;
