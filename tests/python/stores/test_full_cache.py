@@ -1,10 +1,8 @@
 """A write-through does not depend on the cache."""
 
-import os
 import random
 import subprocess
 from pathlib import Path
-from unittest import mock
 
 import pytest
 from goosefs import WriteType
@@ -26,13 +24,13 @@ def test_a_write_through_does_not_wait_for_a_hung_cache_disk(start_cluster, buck
     subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("hung_writes.c")], check=True)
     cache = tmp_path / "hung-cache"
     stall = tmp_path / "stall"
-    with mock.patch.dict(os.environ, LD_PRELOAD=str(library), STALL_FILE=str(stall), STALL_DIRECTORY=str(cache)):
-        cluster = start_cluster({"goosefs.worker.tieredstore.level0.dirs.path": cache})
+    environment = {"LD_PRELOAD": str(library), "STALL_FILE": str(stall), "STALL_DIRECTORY": str(cache)}
+    cluster = start_cluster({"goosefs.worker.tieredstore.level0.dirs.path": cache}, environment=environment)
     stall.touch()
     try:
         # The official client gives up after 30 s.
         cluster.client().write_file("/data/file", b"content", write_type=WriteType.CacheThrough)
         assert bucket.get("file") == b"content"
-        assert "5 s" in next(line for line in cluster.output().splitlines() if "WARN" in line and str(cache) in line)
+        assert "has completed no IO for 5 s" in cluster.output()
     finally:
         stall.unlink()
