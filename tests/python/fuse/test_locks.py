@@ -339,8 +339,8 @@ def test_an_uncontended_lock_and_unlock_cost_two_master_calls(shared, scratch, s
 
 @pytest.mark.parametrize("options", ["", pytest.param("allow_other", marks=needs_root)])
 def test_lock_files_that_come_and_go_can_always_be_created(start_scratch, start_process, options):
-    processes = [start_process(mount) for mount in [start_scratch(options), start_scratch(options)] * 2]
-    flags = [UPDATE, REWRITE, REWRITE, UPDATE]
+    processes = [start_process(mount) for mount in [start_scratch(options), start_scratch(options)] * 3]
+    flags = [UPDATE, REWRITE, REWRITE, UPDATE, UPDATE, REWRITE]
     calls = [(process, "cycle_lock_file", "lock", mode, 50) for process, mode in zip(processes, flags, strict=True)]
     assert sum(together(*calls)) > 0
 

@@ -195,9 +195,12 @@ impl Vfs {
             // The master checks the search permission at each lookup.
             let parent = node.state.lock().parent;
             let needs_check = self.nodes.get(parent).is_ok_and(|parent| self.kernel_may_overgrant(&parent.entry()));
-            if needs_check || self.refusals.has_anyone_found(node.id) {
+            if needs_check {
                 attributes.entry_ttl = Duration::ZERO;
             }
+        }
+        if self.refusals.has_anyone_found(node.id) {
+            attributes.entry_ttl = Duration::ZERO;
         }
         attributes
     }

@@ -54,7 +54,8 @@ impl Vfs {
         {
             self.expire_name(&node).await;
         }
-        self.refusals.add(caller, id);
+        let may_be_open = self.config.options.default_permissions || self.expects_reopen(caller);
+        self.refusals.add(caller, id, may_be_open);
     }
 
     /// Moves a closed file to the content that has superseded it. Errors: `ESTALE` if it has lost its path.

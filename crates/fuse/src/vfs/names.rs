@@ -60,10 +60,10 @@ impl Vfs {
         if !entry.status.folder && entry.status.symlink.is_none() {
             self.prepare_reopen(caller, &path, &node);
             self.open_predictor.note_lookup(caller, is_repeated);
-            // If the permission check of an `open` has used up the kernel's retry, the `open` must know that.
-            let may_be_open = self.config.options.default_permissions && !self.is_reopen(caller, &node);
-            self.refusals.note_lookup(caller, &path, may_be_open.then_some(node.id));
-            if may_be_open && self.refusals.has_found(caller, node.id) {
+            // An `open` must know that the kernel's retry is used up, also where `is_reopen` cannot tell.
+            let is_recognized = self.is_reopen(caller, &node);
+            self.refusals.note_lookup(caller, &path, (!is_recognized).then_some(node.id));
+            if self.refusals.has_found(caller, node.id) {
                 attributes.entry_ttl = Duration::ZERO;
             }
             // A node with changes does not take the new entry, and a stable one needs no second call anyway.

@@ -189,6 +189,7 @@ impl Vfs {
                 opened => return opened,
             }
         };
+        self.end_retries(caller, node.id);
         let mut content = node.content.write().await;
         let handle = self.add_handle(caller, node.clone(), flags, true);
         let mut editor = Editor::of(self, &handle, &mut content);
@@ -229,6 +230,7 @@ impl Vfs {
         };
         let node = self.remember_found(parent, entry, requested);
         let opened = self.open_checked(caller, node.clone(), flags).await.inspect_err(|_| self.forget(node.id, 1))?;
+        self.end_retries(caller, node.id);
         Ok((self.entry_attributes(&node), opened))
     }
 

@@ -21,24 +21,26 @@ enum Key {
 
 struct Refusal {
     retry: Retry,
+    /// The refused request was an `open`, or may have been the permission check of one.
+    may_be_open: bool,
     since: Instant,
 }
 
 /// The node that a retry is about to use.
 enum Retry {
     Same(INodeNo),
-    LookedUp { id: INodeNo, path: GfsPath },
+    LookedUp { path: GfsPath, found: Option<INodeNo> },
 }
 
 impl Refusal {
     fn has_found(&self, node: INodeNo) -> bool {
-        matches!(self.retry, Retry::LookedUp { id, .. } if id == node)
+        matches!(self.retry, Retry::LookedUp { found, .. } if found == Some(node))
     }
 }
 
 impl Refusals {
-    pub fn add(&self, caller: Caller, id: INodeNo) {
-        self.0.lock().insert(key(caller, id), Refusal { retry: Retry::Same(id), since: Instant::now() });
+    pub fn add(&self, caller: Caller, id: INodeNo, may_be_open: bool) {
+        self.0.lock().insert(key(caller, id), Refusal { retry: Retry::Same(id), may_be_open, since: Instant::now() });
     }
 
     pub fn is_repeated(&self, caller: Caller, id: INodeNo) -> bool {
@@ -56,15 +58,17 @@ impl Refusals {
         self.0.lock().values().any(|refusal| refusal.has_found(id))
     }
 
-    /// Notes the file that a lookup has found, or ends the refusal. One retry can look its path up several times.
+    /// Notes the file that a lookup has found, or ends the refusal.
+    ///
+    /// One retry can look its path up several times, and another host can remove or create the file in between.
     pub fn note_lookup(&self, caller: Caller, path: &GfsPath, found: Option<INodeNo>) {
         let mut refusals = self.0.lock();
-        if let Some(Refusal { retry, since }) = refusals.remove(&Key::Thread(caller.pid))
-            && let Some(id) = found
-            && !matches!(retry, Retry::LookedUp { path: earlier, .. } if earlier != *path)
+        if let Some(mut refusal) = refusals.remove(&Key::Thread(caller.pid))
+            && refusal.may_be_open
+            && !matches!(&refusal.retry, Retry::LookedUp { path: earlier, .. } if earlier != path)
         {
-            let retry = Retry::LookedUp { id, path: path.clone() };
-            refusals.insert(Key::Thread(caller.pid), Refusal { retry, since });
+            refusal.retry = Retry::LookedUp { path: path.clone(), found };
+            refusals.insert(Key::Thread(caller.pid), refusal);
         }
     }
 

@@ -45,6 +45,10 @@ impl Vfs {
         self.records.write([Change::put(Kind::Reopen, caller.pid.into(), &record)]);
     }
 
+    pub(super) fn expects_reopen(&self, caller: Caller) -> bool {
+        self.reopens.0.lock().contains_key(&caller.pid)
+    }
+
     /// Records the file that a lookup has found, if the caller's retry is about to open it.
     pub(super) fn prepare_reopen(&self, caller: Caller, path: &GfsPath, node: &Node) {
         let mut expected = self.reopens.0.lock();
