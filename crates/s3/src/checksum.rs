@@ -2,12 +2,12 @@
 
 use crate::call::{Call, header};
 use crate::object::Receipt;
-use crate::unsupported;
+use crate::{full_checksum, unsupported};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use s3s::checksum::ChecksumHasher;
-use s3s::crypto::{Checksum as _, Md5};
+use s3s::crypto::{Checksum as _, Md5, Sha1, Sha256};
 use s3s::{S3Error, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
+use types::crc;
 
 pub(crate) const HEADER_PREFIX: &str = "x-amz-checksum-";
 
@@ -100,30 +100,41 @@ pub(crate) use with_checksum;
 /// Computes at most one checksum.
 pub(crate) struct Hasher {
     algorithm: Option<Algorithm>,
-    state: Box<ChecksumHasher>,
+    state: Option<State>,
+}
+
+enum State {
+    Crc { digest: Box<crc::Digest>, bytes: usize },
+    Sha1(Box<Sha1>),
+    Sha256(Box<Sha256>),
 }
 
 impl Hasher {
     pub fn new(algorithm: Option<Algorithm>) -> Hasher {
-        let is = |candidate| algorithm == Some(candidate);
-        let state = ChecksumHasher {
-            crc32: is(Algorithm::Crc32).then(Default::default),
-            crc32c: is(Algorithm::Crc32c).then(Default::default),
-            crc64nvme: is(Algorithm::Crc64Nvme).then(Default::default),
-            sha1: is(Algorithm::Sha1).then(Default::default),
-            sha256: is(Algorithm::Sha256).then(Default::default),
-        };
-        Hasher { algorithm, state: Box::new(state) }
+        let state = algorithm.map(|algorithm| match full_checksum::crc_of(algorithm) {
+            Some((kind, bytes)) => State::Crc { digest: Box::new(crc::digest(kind)), bytes },
+            None if algorithm == Algorithm::Sha1 => State::Sha1(Box::default()),
+            None => State::Sha256(Box::default()),
+        });
+        Hasher { algorithm, state }
     }
 
     pub fn update(&mut self, data: &[u8]) {
-        self.state.update(data);
+        match &mut self.state {
+            Some(State::Crc { digest, .. }) => digest.update(data),
+            Some(State::Sha1(digest)) => digest.update(data),
+            Some(State::Sha256(digest)) => digest.update(data),
+            None => {}
+        }
     }
 
     pub fn finish(self) -> Option<Checksum> {
-        let all = self.state.finalize();
-        let crc = all.checksum_crc32.or(all.checksum_crc32c).or(all.checksum_crc64nvme);
-        Some(Checksum { algorithm: self.algorithm?, value: crc.or(all.checksum_sha1).or(all.checksum_sha256)? })
+        let value = match self.state? {
+            State::Crc { digest, bytes } => BASE64_STANDARD.encode(&digest.finalize().to_be_bytes()[8 - bytes..]),
+            State::Sha1(digest) => BASE64_STANDARD.encode(digest.finalize()),
+            State::Sha256(digest) => BASE64_STANDARD.encode(digest.finalize()),
+        };
+        Some(Checksum { algorithm: self.algorithm?, value })
     }
 }
 

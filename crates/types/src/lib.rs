@@ -7,6 +7,7 @@
 mod acl;
 mod backoff;
 mod clock;
+pub mod crc;
 mod error;
 mod fingerprint;
 mod freshness;

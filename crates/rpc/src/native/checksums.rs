@@ -2,9 +2,9 @@
 //!
 //! A piece is 64 KiB of a block, and a part is 16 KiB of a piece.
 
-use super::crc;
 use super::wire::PIECE_BYTES;
 use std::ops::Range;
+use types::crc;
 
 /// The checksum granularity: verifying one byte reads at most this much.
 const PART_BYTES: u64 = 16 << 10;

@@ -10,8 +10,8 @@
 //! | 12..16 | CRC32C of bytes 0..12 and the body; with [`BY_PIECE`], only the body's leading checksums are covered |
 
 use super::checksums::Checksums;
-use super::crc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use types::crc;
 
 #[doc(hidden)]
 pub use crate::compat::wire_names::*;

@@ -176,7 +176,7 @@ where
     S: Stream<Item = Result<Buffer>> + Unpin,
 {
     let hasher = match checksum {
-        Checksum::Crc64(_) => Hasher::Crc64(Box::new(crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Xz))),
+        Checksum::Crc64(_) => Hasher::Crc64(Box::new(types::crc::digest(crc_fast::CrcAlgorithm::Crc64Xz))),
         Checksum::Md5(_) => Hasher::Md5(Md5::new()),
     };
     let state = VerifyingStream { bytes, hasher, checksum, etags, withheld: None };

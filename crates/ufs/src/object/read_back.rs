@@ -8,7 +8,7 @@ use crate::error::{UfsError, Verb};
 use crate::key::Key;
 use crate::layered::RequestCost;
 use crate::version::ObjectVersion;
-use crc_fast::{CrcAlgorithm, Digest, checksum_combine};
+use crc_fast::{CrcAlgorithm, checksum_combine};
 use futures::TryStreamExt;
 
 /// The size of one request, and thus of one retry.
@@ -31,7 +31,7 @@ impl SentBytes {
             let hash = move || async move {
                 let mut stream =
                     read::open(&store.bucket, key, start..start + length, version.fingerprint.as_ref()).await?;
-                let mut digest = Digest::new(self.algorithm);
+                let mut digest = types::crc::digest(self.algorithm);
                 while let Some(bytes) = stream.body.try_next().await? {
                     digest.update(&bytes);
                 }

@@ -6,13 +6,13 @@ use crate::object::part::Part;
 use crate::object::sign::SigningTransport;
 use crate::object::transport::text;
 use crate::object::xml;
-use crc_fast::{CrcAlgorithm, Digest};
 use futures::{StreamExt, stream};
 use http::header::CONTENT_LENGTH;
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, request};
 use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport, Result};
 use quick_xml::escape::escape;
 use reqsign_core::hash::base64_encode;
+use types::crc::{self, CrcAlgorithm};
 
 /// The first version whose listings can start at a name.
 const API_VERSION: &str = "2026-02-06";
@@ -79,7 +79,7 @@ async fn crc64(body: Buffer, spilled: Option<Part>) -> Result<HeaderValue> {
         Some(part) => part.into_stream(),
         None => stream::iter(body).map(Ok).boxed(),
     };
-    let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
+    let mut digest = crc::digest(CrcAlgorithm::Crc64Nvme);
     while let Some(chunk) = chunks.next().await {
         digest.update(&chunk.map_err(|error| Error::new(ErrorKind::Unexpected, "read a part").set_source(error))?);
     }

@@ -1,7 +1,15 @@
-//! CRC32C of block data. `crc-fast` adds carry-less multiplication to the CRC instruction, which doubles the speed on
-//! whole pieces.
+//! CRCs of file data.
+//!
+//! `crc-fast` compiles its loops into the crate that constructs a digest, and calls them through a pointer. The `dev`
+//! and `demo` profiles optimise this crate but not its callers, so these functions must stay non-generic and not inline.
 
-use crc_fast::{CrcAlgorithm, Digest};
+pub use crc_fast::{CrcAlgorithm, Digest};
+
+/// Returns the digest of no bytes. Use it instead of [`Digest::new`].
+#[inline(never)]
+pub fn digest(algorithm: CrcAlgorithm) -> Digest {
+    Digest::new(algorithm)
+}
 
 /// Returns the CRC32C of `data`.
 pub fn crc32c(data: &[u8]) -> u32 {
@@ -9,6 +17,7 @@ pub fn crc32c(data: &[u8]) -> u32 {
 }
 
 /// Returns the CRC32C of the bytes that `crc` covers, followed by `data`.
+#[inline(never)]
 pub fn crc32c_append(crc: u32, data: &[u8]) -> u32 {
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(!crc));
     digest.update(data);
