@@ -9,7 +9,6 @@ use std::fs::File;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpStream, UnixStream};
@@ -21,8 +20,8 @@ pub(super) const MAX_PART_BYTES: usize = (1 << 20) + (1 << 10);
 /// Maximum buffer capacity that an idle connection keeps.
 const MAX_IDLE_BUFFER_BYTES: usize = 64 << 10;
 
-/// File data is encrypted in steps of this size, which fit the CPU cache.
-const COPY_BYTES: usize = 128 << 10;
+/// File data is encrypted in steps of this size. A step fits the TLS send buffer, so it takes one write to the socket.
+const COPY_BYTES: usize = 256 << 10;
 const PAGE_BYTES: usize = 4 << 10;
 /// Page offsets at which a buffer may start. File data begins up to [`MAX_PREFIX_BYTES`] later, and is then neither at
 /// a page boundary nor just after one.
@@ -276,13 +275,30 @@ async fn copy_from_file(
     let mut buffer = BytesMut::new();
     reserve_for_read(&mut buffer, bytes.min(COPY_BYTES));
     for (start, offset) in (0..bytes).step_by(COPY_BYTES).zip((offset..).step_by(COPY_BYTES)) {
-        buffer.resize((bytes - start).min(COPY_BYTES), 0);
-        if file.read_exact_at(&mut buffer, offset).is_err() {
-            buffer.fill(0);
-        }
+        read_padded(file, offset, (bytes - start).min(COPY_BYTES), &mut buffer);
         write(stream, std::mem::take(&mut header), &buffer).await?;
     }
     Ok(())
+}
+
+/// Replaces the content of `buffer`, which must have the capacity, with `bytes` bytes of `file` from `offset`. Only
+/// the bytes that cannot be read are zeroed.
+fn read_padded(file: &File, offset: u64, bytes: usize, buffer: &mut BytesMut) {
+    buffer.clear();
+    while buffer.len() < bytes {
+        let filled = buffer.len();
+        let position = offset + u64::try_from(filled).expect("a usize fits in u64");
+        let free = &mut buffer.spare_capacity_mut()[..bytes - filled];
+        let read = rustix::io::pread(file, free, position).map(|(read, _)| read.len());
+        match read {
+            Ok(count @ 1..) => {
+                // SAFETY: the kernel has initialised this many bytes.
+                unsafe { buffer.advance_mut(count) };
+            }
+            Err(rustix::io::Errno::INTR) => {}
+            Ok(0) | Err(_) => buffer.resize(bytes, 0),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -324,6 +340,17 @@ mod tests {
         }
         drop(client);
         assert_eq!(echoed.await.expect("the echo task ends"), 500 * 501 / 2);
+    }
+
+    #[test]
+    fn bytes_that_a_file_lacks_are_zeros_and_never_earlier_content() {
+        let mut file = tempfile::tempfile().expect("create a file");
+        io::Write::write_all(&mut file, b"abcdef").expect("write the file");
+        let mut buffer = BytesMut::from(&b"earlier"[..]);
+        for (offset, expected) in [(1, b"bcde"), (4, b"ef\0\0"), (9, b"\0\0\0\0")] {
+            read_padded(&file, offset, expected.len(), &mut buffer);
+            assert_eq!(buffer, &expected[..]);
+        }
     }
 
     #[test]
