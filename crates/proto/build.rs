@@ -60,8 +60,9 @@ const GRPC_ONLY: &[&str] = &[
     "WorkerMaster",
 ];
 
-/// The service whose streams carry one small message in each direction and then stay open for the client's lifetime.
-const IDLE_STREAM_SERVICE: &str = "SaslAuthenticationService";
+/// Services whose streams gain nothing from a buffer. A handshake stream is idle after one small message, and a worker's
+/// transfers carry large ones.
+const UNBUFFERED: &[&str] = &["SaslAuthenticationService", "WorkerAdmin"];
 
 /// Generates tonic's clients and servers, and our additions to them.
 struct Generator;
@@ -74,7 +75,7 @@ impl ServiceGenerator for Generator {
                 write_observed_impl(&service, out).expect("writing to a string cannot fail");
             }
         }
-        let codec = if service.proto_name == IDLE_STREAM_SERVICE {
+        let codec = if UNBUFFERED.contains(&service.proto_name.as_str()) {
             "crate::codec::UnbufferedCodec"
         } else {
             "tonic_prost::ProstCodec"

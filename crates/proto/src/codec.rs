@@ -1,9 +1,10 @@
-//! An unbuffered codec that saves memory on long-lived, mostly idle streams.
+//! An unbuffered codec that saves memory on long-lived, mostly idle streams, and a copy of large messages.
 
 use prost::Message;
 use std::marker::PhantomData;
-use tonic::codec::{BufferSettings, Codec};
-use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
+use tonic::Status;
+use tonic::codec::{BufferSettings, Codec, EncodeBuf, Encoder};
+use tonic_prost::{ProstCodec, ProstDecoder};
 
 /// A codec that allocates only as much as the current message needs. The default codec keeps 8 KiB in each direction
 /// while its stream is open, and a handshake stream stays open for the client's lifetime.
@@ -22,14 +23,32 @@ where
 {
     type Encode = T;
     type Decode = U;
-    type Encoder = ProstEncoder<T>;
+    type Encoder = ExactEncoder<T>;
     type Decoder = ProstDecoder<U>;
 
-    fn encoder(&mut self) -> ProstEncoder<T> {
-        ProstCodec::<T, U>::raw_encoder(BufferSettings::new(0, 0))
+    fn encoder(&mut self) -> ExactEncoder<T> {
+        ExactEncoder(PhantomData)
     }
 
     fn decoder(&mut self) -> ProstDecoder<U> {
         ProstCodec::<T, U>::raw_decoder(BufferSettings::new(0, 0))
+    }
+}
+
+/// Reserves the whole message at once. A buffer that grows field by field moves a large field when the next one follows.
+pub(crate) struct ExactEncoder<T>(PhantomData<T>);
+
+impl<T: Message> Encoder for ExactEncoder<T> {
+    type Item = T;
+    type Error = Status;
+
+    fn encode(&mut self, message: T, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        out.reserve(message.encoded_len());
+        message.encode(out).expect("the buffer has space for the message");
+        Ok(())
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(0, 0)
     }
 }

@@ -103,7 +103,7 @@ def test_parts_reach_the_store_as_they_arrive_and_need_no_cache_space(start_clus
     assert (bucket.head("k")["ContentType"], open_uploads(bucket)) == ("text/x", 0)
 
 
-@pytest.mark.parametrize("block_size", ["64MB", "3000001"])
+@pytest.mark.parametrize("block_size", ["64MB", "3000001", "1088KB"])
 def test_the_completed_object_is_cached_from_the_chosen_parts(start_cluster, connect, proxy, block_size):
     cluster = start_cluster({"goosefs.user.block.size.bytes.default": block_size})
     s3, parts = connect(cluster).client(), {1: PART + b"odd", 3: PART[::-1] + PART[:70_001], 4: b"end"}

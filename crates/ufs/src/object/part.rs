@@ -6,7 +6,6 @@ use super::checksum::md5_of_stream;
 use super::request::Call;
 use crate::upload::{Reservation, UploadBuffers};
 use bytes::{Buf, Bytes};
-use crc_fast::{CrcAlgorithm, Digest};
 use futures::stream::{self, BoxStream, StreamExt};
 use http::header::{CONTENT_LENGTH, HeaderName};
 use reqsign_core::hash::base64_encode;
@@ -15,6 +14,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use tokio::task::spawn_blocking;
+use types::crc::{self, CrcAlgorithm, Digest};
 
 /// Bounds on the size of one reservation.
 const CHUNK_BYTES_MIN: usize = 64 << 10;
@@ -28,6 +28,10 @@ pub(super) struct PartBuffer {
     chunks: Vec<Chunk>,
     spill: Option<Spill>,
     length: u64,
+    crcs: Option<Crcs>,
+}
+
+struct Crcs {
     crc32c: Digest,
     crc64: Digest,
 }
@@ -62,8 +66,13 @@ pub(super) struct Part {
 
 impl PartBuffer {
     pub fn new(buffers: Option<Arc<dyn UploadBuffers>>) -> PartBuffer {
-        let (crc32c, crc64) = (Digest::new(CrcAlgorithm::Crc32Iscsi), Digest::new(CrcAlgorithm::Crc64Xz));
-        PartBuffer { buffers, chunks: Vec::new(), spill: None, length: 0, crc32c, crc64 }
+        let crcs = Crcs { crc32c: crc::digest(CrcAlgorithm::Crc32Iscsi), crc64: crc::digest(CrcAlgorithm::Crc64Xz) };
+        PartBuffer { crcs: Some(crcs), ..PartBuffer::without_crcs(buffers) }
+    }
+
+    /// Returns a buffer for one part whose CRCs stay blank. Send it with [`Part::attach_with_known_md5`].
+    pub fn without_crcs(buffers: Option<Arc<dyn UploadBuffers>>) -> PartBuffer {
+        PartBuffer { buffers, chunks: Vec::new(), spill: None, length: 0, crcs: None }
     }
 
     pub fn length(&self) -> u64 {
@@ -108,19 +117,22 @@ impl PartBuffer {
     /// Returns the content and leaves the buffer empty.
     pub fn take(&mut self) -> Part {
         let full = std::mem::replace(self, PartBuffer::new(self.buffers.clone()));
+        let crcs = full.crcs.as_ref();
         Part {
             chunks: full.chunks.into_iter().map(Bytes::from_owner).collect(),
             spill: full.spill,
             length: full.length,
-            crc32c: base64_encode(&full.crc32c.finalize().to_be_bytes()[4..]),
-            crc64: full.crc64.finalize(),
+            crc32c: crcs.map(|crcs| base64_encode(&crcs.crc32c.finalize().to_be_bytes()[4..])).unwrap_or_default(),
+            crc64: crcs.map_or(0, |crcs| crcs.crc64.finalize()),
         }
     }
 
     fn record_bytes(&mut self, bytes: &[u8]) {
         self.length += to_u64(bytes.len());
-        self.crc32c.update(bytes);
-        self.crc64.update(bytes);
+        if let Some(crcs) = &mut self.crcs {
+            crcs.crc32c.update(bytes);
+            crcs.crc64.update(bytes);
+        }
     }
 }
 

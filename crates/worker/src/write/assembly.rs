@@ -9,7 +9,7 @@ use crate::block_store::{BlockStore, Lease, Origin, ReadOutcome, pieces_of};
 use crate::budget::BUFFER_BYTES;
 use crate::error::WorkerError;
 use crate::master_client::resolve::ResolvedFile;
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
 use proto::admin::UploadedPart;
 use std::sync::Arc;
@@ -33,8 +33,7 @@ pub(super) async fn start(
     let file = ResolvedFile { fingerprint, length, ..ResolvedFile::clone(&file) };
     let (origin, progress) = (file.origin()?, writes.store.announce_assembly(draft, file.block_bytes));
     Some(Box::pin(async move {
-        let mut target =
-            Target { store: &writes.store, file, origin, position: 0, pending: BytesMut::new(), lease: None };
+        let mut target = Target { store: &writes.store, file, origin, position: 0, pending: Bytes::new(), lease: None };
         let mut offset = 0;
         for part in parts {
             if let Err(error) =
@@ -75,7 +74,7 @@ async fn copy_part(
         while copied < length {
             let end = length.min(copied + BUFFER_BYTES);
             let ReadOutcome::Bytes(bytes) = source.read(copied..end).await? else { break };
-            target.write(offset + start + copied, &bytes).await?;
+            target.write(offset + start + copied, bytes).await?;
             report(target.position);
             copied = end;
         }
@@ -92,13 +91,13 @@ struct Target<'a> {
     /// The start of the next piece, as an offset in the object.
     position: u64,
     /// The bytes from `position` on.
-    pending: BytesMut,
+    pending: Bytes,
     lease: Option<Lease>,
 }
 
 impl Target<'_> {
     /// Adds the bytes at `offset`. After a gap, it continues with the next piece.
-    async fn write(&mut self, offset: u64, mut data: &[u8]) -> Result<(), WorkerError> {
+    async fn write(&mut self, offset: u64, mut data: Bytes) -> Result<(), WorkerError> {
         let block_bytes = self.file.block_bytes;
         if offset > self.end() {
             let within = offset % block_bytes;
@@ -106,7 +105,7 @@ impl Target<'_> {
             self.pending.clear();
         }
         data.advance(to_usize(self.end() - offset).min(data.len()));
-        self.pending.extend_from_slice(data);
+        self.pending = if self.pending.is_empty() { data } else { [&self.pending[..], &data[..]].concat().into() };
         while let Some(block) = self.file.container.block(self.position / block_bytes) {
             let range = self.file.range_of(block);
             let (start, length) = (self.position.saturating_sub(range.start), range.end - range.start);
@@ -119,10 +118,12 @@ impl Target<'_> {
                 Some(lease) => lease,
                 None => self.store.lease_to_fill(block, length, &self.origin).await?,
             };
-            lease.fill(pieces_of(&(start..end)).start, self.pending.split_to(to_usize(end - start)).freeze()).await?;
+            lease.fill(pieces_of(&(start..end)).start, self.pending.split_to(to_usize(end - start))).await?;
             self.position += end - start;
             self.lease = Some(lease);
         }
+        // The remainder must not keep the read buffer, for which the next read may wait.
+        self.pending = Bytes::copy_from_slice(&self.pending);
         Ok(())
     }
 

@@ -47,13 +47,13 @@ impl PartWrite {
         PartWrite { writes: Arc::clone(writes), mount: upload.mount, key: upload.key, writer, cache }
     }
 
-    pub async fn append(&mut self, data: Bytes) -> Result<(), WorkerError> {
+    pub async fn append(&mut self, data: Bytes, checksums: Checksums) -> Result<(), WorkerError> {
         let bytes = u64::try_from(data.len()).expect("a message is smaller than 2^64");
         self.writes.mounts.rates.acquire(self.mount, RateKind::Bandwidth, bytes).await;
         self.writer.write(data.clone()).await.map_err(|error| store_error(&self.key, error))?;
         self.writes.metrics.store_write_bytes.inc_by(bytes);
         if let Some(cache) = &mut self.cache
-            && let Err(error) = cache.append(&self.writes, data).await
+            && let Err(error) = cache.append(&self.writes, data, checksums).await
         {
             log_uncached(&self.key, &error);
             self.cache = None;
@@ -74,14 +74,23 @@ impl PartWrite {
 }
 
 impl CachedPart {
-    async fn append(&mut self, writes: &Arc<Writes>, mut data: Bytes) -> Result<(), WorkerError> {
+    async fn append(
+        &mut self,
+        writes: &Arc<Writes>,
+        mut data: Bytes,
+        mut checksums: Checksums,
+    ) -> Result<(), WorkerError> {
         while !data.is_empty() {
             let mut block = match self.block.take() {
                 Some(block) => block,
                 None => self.begin_block(writes).await?,
             };
             let free_bytes = usize::try_from(self.file.block_bytes - block.written_bytes()).unwrap_or(usize::MAX);
-            block.append(data.split_to(free_bytes.min(data.len())), Checksums::default()).await?;
+            if data.len() > free_bytes {
+                // Each block computes the checksums of its share.
+                checksums = Checksums::default();
+            }
+            block.append(data.split_to(free_bytes.min(data.len())), std::mem::take(&mut checksums)).await?;
             if block.written_bytes() < self.file.block_bytes {
                 self.block = Some(block);
             } else {

@@ -8,9 +8,10 @@ use crate::error::WorkerError;
 use crate::master_client::resolve::{DraftUpload, ResolvedFile};
 use crate::under_store::mounts::{Mounted, parse_key};
 use bytes::Bytes;
-use futures::future::{BoxFuture, try_join};
+use futures::future::{BoxFuture, join, try_join};
 use proto::admin::open_transfer::Kind;
 use proto::admin::{CompleteUpload, CopyObject, CopyPart, OpenTransfer, UploadedPart};
+use rpc::Checksums;
 use std::sync::Arc;
 use types::{ContainerId, ErrorKind, FileId, MountId, Principal};
 use ufs::{
@@ -55,28 +56,34 @@ impl Transfer {
     /// `Unimplemented` if the store cannot do the work, so that the caller sends the data instead. Cancel-safe.
     pub async fn open(writes: &Arc<Writes>, caller: &Principal, open: OpenTransfer) -> Result<Transfer, WorkerError> {
         let Some(kind) = open.kind else { return Ok(Transfer(State::Probe)) };
-        let draft = writes.resolver.for_write(caller, container_of(open.file)?).await?;
-        let upload = Upload::resolve(writes, caller, &open.upload);
+        let draft = Box::pin(writes.resolver.for_write(caller, container_of(open.file)?));
+        let upload = Box::pin(Upload::resolve(writes, caller, &open.upload));
         Ok(Transfer(match kind {
             Kind::WritePart(part) => {
                 check_part(part.number, part.length)?;
-                let upload = upload.await?;
+                let (draft, upload) = join(draft, upload).await;
+                let draft = draft?;
+                let upload = upload?;
                 writes.mounts.rates.acquire(upload.mount, types::RateKind::Requests, 1).await;
                 State::Part(Box::new(PartWrite::open(writes, caller, &draft, upload, part)))
             }
-            Kind::CopyPart(part) => State::CopiedPart { etag: copy_part(writes, caller, upload, part).await? },
+            Kind::CopyPart(part) => {
+                draft.await?;
+                State::CopiedPart { etag: copy_part(writes, caller, upload, part).await? }
+            }
             Kind::Complete(completion) => {
-                let write = open_completion(writes, caller, draft, upload.await?, &completion)?;
+                let (draft, upload) = join(draft, upload).await;
+                let write = open_completion(writes, caller, draft?, upload?, &completion)?;
                 State::Completion(Box::new(write), completion.parts)
             }
-            Kind::Copy(copy) => State::Copy(Box::new(open_copy(writes, caller, draft, copy).await?)),
+            Kind::Copy(copy) => State::Copy(Box::new(open_copy(writes, caller, draft.await?, copy).await?)),
         }))
     }
 
-    /// Appends to a part.
-    pub async fn append(&mut self, data: Bytes) -> Result<(), WorkerError> {
+    /// Appends `data`, which has these `checksums`, to a part.
+    pub async fn append(&mut self, data: Bytes, checksums: Checksums) -> Result<(), WorkerError> {
         match &mut self.0 {
-            State::Part(part) => part.append(data).await,
+            State::Part(part) => part.append(data, checksums).await,
             State::Probe | State::CopiedPart { .. } | State::Completion(..) | State::Copy(_) => {
                 Err(WorkerError::Invalid("only the write of a part takes data".into()))
             }

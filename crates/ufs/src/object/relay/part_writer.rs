@@ -80,7 +80,7 @@ impl PartWriter {
         let is_live = length > 0 && etags != PartEtags::DoNotConfirm;
         let is_buffered = length <= BUFFERED_BYTES_MAX || etags != PartEtags::Confirm;
         let live = is_live.then(|| LiveRequest::start(Arc::clone(&target), number, length));
-        let buffer = is_buffered.then(|| PartBuffer::new(buffers));
+        let buffer = is_buffered.then(|| PartBuffer::without_crcs(buffers));
         PartWriter { target, number, length, written_bytes: 0, live, buffer }
     }
 

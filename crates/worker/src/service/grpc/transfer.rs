@@ -6,8 +6,8 @@ use crate::error::WorkerError;
 use crate::write::transfer::Transfer;
 use bytes::Bytes;
 use proto::admin::transfer_request::Step;
-use proto::admin::{TransferRequest, TransferResponse};
-use rpc::wire::PIECE_BYTES;
+use proto::admin::{TransferData, TransferRequest, TransferResponse};
+use rpc::Checksums;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -54,21 +54,23 @@ async fn receive(
         responses.send(Ok(TransferResponse::default())).await.ok();
         match next_step(&mut requests).await? {
             Step::Open(_) => return Err(out_of_order()),
-            Step::Data(chunk) if chunk.data.chunks(PIECE_BYTES).map(rpc::crc32c).eq(chunk.crcs.iter().copied()) => {
-                transfer.append(chunk.data).await?;
-            }
-            Step::Data(_) => {
-                let words = "the data was corrupted in transit; send it again".to_owned();
-                return Err(WorkerError::Master {
-                    verb: "receive a part",
-                    kind: ErrorKind::Corrupt,
-                    reason: Reason::Other,
-                    words,
-                });
+            Step::Data(chunk) => {
+                let checksums = verify(&chunk)?;
+                transfer.append(chunk.data, checksums).await?;
             }
             Step::Finish(finish) => return Ok((transfer, finish.md5)),
         }
     }
+}
+
+/// Compares a chunk with the sender's CRCs, and returns the finer checksums that the cache stores.
+fn verify(chunk: &TransferData) -> Result<Checksums, WorkerError> {
+    let checksums = Checksums::of(&chunk.data);
+    if checksums.covering(&(0..checksums.bytes())).crcs == chunk.crcs {
+        return Ok(checksums);
+    }
+    let words = "the data was corrupted in transit; send it again".to_owned();
+    Err(WorkerError::Master { verb: "receive a part", kind: ErrorKind::Corrupt, reason: Reason::Other, words })
 }
 
 async fn next_step(requests: &mut Streaming<TransferRequest>) -> Result<Step, WorkerError> {
@@ -91,4 +93,32 @@ async fn finish(transfer: Transfer, md5: Bytes, responses: Responses) {
 async fn fail(responses: &Responses, error: &WorkerError) {
     tracing::debug!(error = %error.sentence(), "transfer rejected or interrupted");
     responses.send(Err(status_of(error))).await.ok();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rpc::wire::PIECE_BYTES;
+
+    fn chunk(length: usize) -> TransferData {
+        let data: Bytes = (0..251_u8).cycle().take(length).collect();
+        TransferData { crcs: data.chunks(PIECE_BYTES).map(crc32c::crc32c).collect(), data }
+    }
+
+    #[test]
+    fn intact_chunk_yields_the_checksums_of_its_data() {
+        for length in [0, 1, PIECE_BYTES, 2 * PIECE_BYTES + 7] {
+            let chunk = chunk(length);
+            assert_eq!(verify(&chunk).expect("the chunk is intact"), Checksums::of(&chunk.data));
+        }
+    }
+
+    #[test]
+    fn chunk_with_a_wrong_missing_or_extra_crc_is_corrupt() {
+        let TransferData { data, crcs } = chunk(PIECE_BYTES + 7);
+        for crcs in [vec![crcs[0], !crcs[1]], vec![crcs[0]], vec![crcs[0], crcs[1], 0], Vec::new()] {
+            let error = verify(&TransferData { data: data.clone(), crcs }).expect_err("the CRCs differ");
+            assert_eq!(error.kind(), ErrorKind::Corrupt);
+        }
+    }
 }
