@@ -45,7 +45,7 @@ impl Controller for Service {
     async fn create_volume(&self, request: Request<CreateVolumeRequest>) -> RpcResult<CreateVolumeResponse> {
         let claim = Claim::parse(request.get_ref())?;
         self.create(&claim).await?;
-        let volume_context = [(PATH.to_owned(), claim.id.path.as_str().to_owned())].into();
+        let volume_context = [(PATH.to_owned(), claim.data.as_str().to_owned())].into();
         let volume = Some(CreatedVolume { volume_id: claim.id.to_string(), volume_context });
         Ok(Response::new(CreateVolumeResponse { volume }))
     }
@@ -92,8 +92,10 @@ impl Service {
         let path = &claim.id.path;
         let options = MakeDirectory { recursive: true, allow_exists: true, ..MakeDirectory::default() };
         Box::pin(self.fs.make_directory(&claim.parent, options)).await?;
-        // A grant alone would leave the directory readable by everyone in a local or HDFS store.
-        Box::pin(self.fs.make_directory(path, MakeDirectory { mode: VOLUME_MODE, ..options })).await?;
+        // A grant alone would leave the directories readable by everyone in a local or HDFS store.
+        for directory in [path, &claim.data] {
+            Box::pin(self.fs.make_directory(directory, MakeDirectory { mode: VOLUME_MODE, ..options })).await?;
+        }
         let closed = Box::pin(self.fs.grant(path, claim.team.clone())).await?;
         if !closed.is_empty() {
             tracing::warn!(%path, ?closed, "pods need execute permission on these directories to mount the volume");

@@ -55,8 +55,8 @@ def in_store(secured, path):
 
 def test_a_claim_is_shared_within_its_namespace_and_closed_to_others(secured, node, parent, start_pod):
     volume = node.create("pvc-1", "ml", path=parent)
-    assert volume["path"] == f"{parent}/ml_claim_pvc-1"
-    assert in_store(secured, volume["path"]).stat().st_mode & 0o007 == 0
+    assert volume["path"] == f"{parent}/ml_claim_pvc-1/data"
+    assert in_store(secured, volume["path"]).parent.stat().st_mode & 0o007 == 0
     writer = start_pod("ml", "writer", volume)
     writer.mkdir("d")
     writer.write_file("d/f", b"data")
@@ -67,14 +67,31 @@ def test_a_claim_is_shared_within_its_namespace_and_closed_to_others(secured, no
         colleague.write_file(f"d/{uuid.uuid4()}", b"new")
         stranger = start_pod("web", "default", {"path": parent})
         with fails(errno.EACCES):
-            stranger.read_file("ml_claim_pvc-1/d/f")
+            stranger.read_file("ml_claim_pvc-1/data/d/f")
         with fails(errno.EACCES):
-            stranger.mkdir("ml_claim_pvc-1/theirs")
+            stranger.mkdir("ml_claim_pvc-1/data/theirs")
 
     check_access()
     secured.cli("fs", "rm", "-R", "--goosefsOnly", parent)
     check_access()
     assert secured.cli("fs", "cat", f"{volume['path']}/d/f") == "data++"
+
+
+def test_a_chmod_in_the_volume_does_not_open_the_claim(secured, node, parent, start_pod):
+    volume = node.create("pvc-1", "ml", path=parent)
+    owner = start_pod("ml", "default", volume)
+    owner.write_file("f", b"data")
+    for path in (".", "f"):
+        owner.chmod(path, 0o777)
+
+    def check_closed():
+        with fails(errno.EACCES):
+            start_pod("web", "default", {"path": parent}).read_file(f"{PurePath(volume['path']).relative_to(parent)}/f")
+
+    check_closed()
+    secured.cli("fs", "rm", "-R", "--goosefsOnly", parent)
+    check_closed()
+    assert start_pod("ml", "colleague", volume).read_file("f") == b"data"
 
 
 def test_only_a_class_that_says_so_deletes_data(secured, node, parent):
@@ -89,8 +106,8 @@ def test_only_a_class_that_says_so_deletes_data(secured, node, parent):
     assert node.create("pvc-10", "ml", path=parent) == kept
     for volume_id in [kept["volume_id"], deleted["volume_id"], kept["path"], "static"] * 2:
         node.delete(volume_id)
-    assert {it.name for it in in_store(secured, parent).rglob("*")} == {"ml_claim_pvc-10", "ours", "outside"}
-    assert not in_store(secured, deleted["path"]).exists()
+    assert {it.name for it in in_store(secured, parent).rglob("*")} == {"ml_claim_pvc-10", "data", "ours", "outside"}
+    assert not in_store(secured, deleted["path"]).parent.exists()
 
 
 def test_a_class_can_choose_the_owner_and_group(secured, node, parent):

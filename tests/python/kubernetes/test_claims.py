@@ -55,16 +55,16 @@ def test_pods_share_a_claim_that_other_namespaces_cannot_use(rig, release):
 
     claim = Claim(release, "shared")
     with Pod(release, claim.source) as first:
-        first.sh("echo data >f")
+        first.sh("echo data >f; chmod -R 777 .")
         with Pod(release, claim.source) as second:
             assert second.sh("cat f") == "data\n"
             eventually(lambda: 5 in used_bytes(), WAIT_SECONDS, "the volume's statistics")
     with Site(rig) as other:
         other.kubectl("wait", "--for=create", "serviceaccount/default", TIMEOUT)
         with Pod(other, {"csi": {"driver": release.driver, "volumeAttributes": {"path": "/data/volumes"}}}) as pod:
-            assert claim.directory.name in pod.sh("ls")
+            assert claim.directory.parent.name in pod.sh("ls")
             with pytest.raises(CommandFailed, match="Permission denied"):
-                pod.sh(f"cat {claim.directory.name}/f")
+                pod.sh(f"cat {claim.directory.parent.name}/data/f")
 
 
 @pytest.mark.parametrize(("name", "parameters"), [("kept", {}), ("scratch", {"onDelete": "delete"})])
@@ -74,4 +74,4 @@ def test_deleting_a_claim_keeps_its_data_by_default(release, name, parameters):
         pod.sh("echo data >f")
     release.kubectl("delete", f"pvc/{name}", TIMEOUT)
     release.kubectl("wait", "--for=delete", claim.volume, TIMEOUT)
-    assert claim.directory.exists() == (claim.directory / "f").exists() == (name == "kept")
+    assert claim.directory.parent.exists() == (claim.directory / "f").exists() == (name == "kept")

@@ -21,11 +21,14 @@ const DEFAULT_OWNER: &str = "k8s_${pvc.namespace}_default";
 const DEFAULT_GROUP: &str = "k8s_${pvc.namespace}";
 /// The part of a directory's name that helps people to find it. A claim's name alone can have 253 characters.
 const LABEL_CHARS_MAX: usize = 48;
+const DATA_DIRECTORY: &str = "data";
 
 pub(super) struct Claim {
     /// The directory that the StorageClass names.
     pub parent: GfsPath,
     pub id: VolumeId,
+    /// The subdirectory that pods mount. No `chmod` in the volume reaches its parent, which keeps other users out.
+    pub data: GfsPath,
     pub team: Team,
 }
 
@@ -40,14 +43,19 @@ impl Claim {
         let parent = GfsPath::parse(&expand(parent, namespace)?)
             .map_err(|error| invalid(format!("parameter `path`: {error}")))?;
         let label: String = format!("{namespace}_{claim}").chars().take(LABEL_CHARS_MAX).collect();
-        let path = Name::new(&format!("{label}_{}", request.name)).and_then(|name| parent.join(&name));
-        let path = path.map_err(|error| invalid(format!("cannot name the volume's directory: {error}")))?;
+        let path = subdirectory(&parent, &format!("{label}_{}", request.name))?;
+        let data = subdirectory(&path, DATA_DIRECTORY)?;
         let on_delete = parameter(ON_DELETE).map_or(Some(OnDelete::Retain), OnDelete::parse);
         let on_delete = on_delete.ok_or_else(|| invalid("the parameter `onDelete` must be retain or delete"))?;
         let owner = expand(parameter(OWNER).unwrap_or(DEFAULT_OWNER), namespace)?;
         let group = expand(parameter(GROUP).unwrap_or(DEFAULT_GROUP), namespace)?;
-        Ok(Claim { parent, id: VolumeId { on_delete, path }, team: Team::new(&owner, &group) })
+        Ok(Claim { parent, id: VolumeId { on_delete, path }, data, team: Team::new(&owner, &group) })
     }
+}
+
+fn subdirectory(parent: &GfsPath, name: &str) -> Result<GfsPath, Error> {
+    let path = Name::new(name).and_then(|name| parent.join(&name));
+    path.map_err(|error| invalid(format!("cannot name the volume's directory: {error}")))
 }
 
 fn check(request: &CreateVolumeRequest) -> Result<(), Error> {
