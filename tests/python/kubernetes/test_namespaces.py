@@ -1,12 +1,14 @@
 """The values `namespaces` and `rootStore` across upgrades, rollbacks and changed Secrets."""
 
 import contextlib
+import json
+import sys
 
 import pytest
 
 from kubernetes import minio
-from kubernetes.release import TIMEOUT, Release
-from kubernetes.rig import WAIT_SECONDS, CommandFailed
+from kubernetes.release import TIMEOUT, Release, merged
+from kubernetes.rig import NODE_IP, WAIT_SECONDS, CommandFailed
 from launcher import eventually
 from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY
 
@@ -14,12 +16,26 @@ pytestmark = pytest.mark.full
 
 OPEN = {"owner": "bob", "group": "all", "mode": "1777"}
 POLICIES = {"writePolicy": "MUST_CACHE", "readPolicy": "NO_CACHE", "freshness": "never"}
+SILENT_PORT = 9001
+SILENT_STORE = f"""
+import socket
+listener = socket.create_server(({NODE_IP!r}, {SILENT_PORT}))
+connections = []
+while True:
+    connections.append(listener.accept())
+    print("connected", flush=True)
+"""
 
 
 @pytest.fixture(scope="module")
 def release(rig):
     with Release(rig) as release:
         yield release
+
+
+def s3_attributes(endpoint):
+    options = {"endpoint": endpoint, "region": REGION, "disable.dns.buckets": True}
+    return {f"goosefs.underfs.s3.{name}": value for name, value in options.items()}
 
 
 def test_a_rollback_takes_back_permissions_and_policies(release):
@@ -38,6 +54,26 @@ def test_a_rollback_takes_back_permissions_and_policies(release):
     assert release.permissions("/data") == before
     assert release.goosefs("ns", "stat", "data") == status
     assert release.permissions("/added")[:2] == ["drwxr-x---", "admin"]
+
+
+def test_a_rollback_takes_back_access_while_stores_hang(release, tmp_path):
+    release.secret("silent", {"s3a.accessKeyId": ACCESS_KEY, "s3a.secretKey": SECRET_KEY})
+    store = {"secretName": "silent", "attributes": s3_attributes(f"http://{NODE_IP}:{SILENT_PORT}")}
+    # The sum of their timeouts outlasts the test.
+    silent = {f"silent{number}": store | {"uri": f"s3://silent{number}"} for number in range(100)}
+    before = release.permissions("/data")
+    values = merged(release.values, {"namespaces": silent})
+    log = tmp_path / "store.log"
+    with release.rig.background(log, sys.executable, "-c", SILENT_STORE):
+        for changes in ({}, {"namespaces": {"data": OPEN}}):
+            release.helm("upgrade", release.chart, "--no-hooks", "-f-", stdin=json.dumps(merged(values, changes)))
+            eventually(lambda: "connected" in log.read_text(), WAIT_SECONDS, "a request to the store")
+        eventually(lambda: release.permissions("/data")[0] == "drwxrwxrwt", WAIT_SECONDS, "the namespace to open")
+        release.helm("rollback", "--no-hooks")
+        eventually(lambda: release.permissions("/data") == before, WAIT_SECONDS, "the namespace to close")
+        assert "namespace silent" not in release.kubectl("logs", *release.pods("namespaces")), "the stores still hang"
+        release.helm("upgrade", release.chart, "--no-hooks", "-f-", stdin=json.dumps(release.values))
+        release.kubectl("delete", "pod", *release.pods("namespaces"), TIMEOUT)
 
 
 def test_listed_paths_are_loaded_and_a_missing_one_fails_no_upgrade(release):
@@ -79,9 +115,8 @@ class WithKeys(Release):
 
 
 def test_a_changed_secret_reaches_the_stores_without_an_upgrade(rig, tmp_path):
-    options = {"endpoint": minio.ENDPOINT, "region": REGION, "disable.dns.buckets": True}
     store = {
-        "attributes": {f"goosefs.underfs.s3.{name}": value for name, value in options.items()},
+        "attributes": s3_attributes(minio.ENDPOINT),
         "secretName": "keys",
         "secretKeys": {"s3a.accessKeyId": "ID", "s3a.secretKey": "KEY"},
     }

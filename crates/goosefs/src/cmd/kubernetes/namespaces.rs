@@ -4,18 +4,18 @@
 
 mod loads;
 mod overrides;
+mod permissions;
 mod spec;
 mod store;
 
 use super::Cluster;
 use super::api::Api;
-use super::state::{ERRORS, HANDLED, REQUESTED, ROOT_STORE, State};
+use super::state::{ERRORS, HANDLED, REQUESTED, State};
 use crate::cmd::Context;
 use crate::cmd::role::StopSignals;
 use anyhow::ensure;
-use client::FileSystem;
 use loads::Loads;
-use overrides::Overrides;
+use permissions::Permissions;
 use serde_json::json;
 use spec::Spec;
 use std::time::Duration;
@@ -50,15 +50,17 @@ pub async fn request(args: &AwaitArgs, cluster: &Cluster, api: &Api) -> anyhow::
 
 /// Runs the manager until a stop signal arrives.
 pub async fn manage(cluster: &Cluster, api: &Api, context: &Context) -> anyhow::Result<()> {
+    let permissions = Permissions::new(cluster, api, context);
     let mut manager = Manager {
         cluster,
         api,
         context,
         stores: Stores::default(),
-        overrides: Overrides::default(),
+        permissions: &permissions,
         loads: Loads::default(),
     };
-    StopSignals::listen()?.run_until_signal(Box::pin(manager.run())).await;
+    let loops = futures::future::join(Box::pin(manager.run()), Box::pin(permissions.follow()));
+    StopSignals::listen()?.run_until_signal(loops).await;
     Ok(())
 }
 
@@ -67,7 +69,7 @@ struct Manager<'a> {
     api: &'a Api,
     context: &'a Context,
     stores: Stores,
-    overrides: Overrides,
+    permissions: &'a Permissions<'a>,
     loads: Loads,
 }
 
@@ -96,9 +98,9 @@ impl Manager<'_> {
         let spec = Spec::read(self.cluster, self.api).await?;
         if state.pending_request().is_some() {
             self.stores.forget_namespaces();
-            self.overrides = Overrides::default();
+            self.permissions.forget_applied().await;
         }
-        let errors = Box::pin(self.apply(&fs, &spec, &state)).await?;
+        let errors = Box::pin(self.apply(&spec)).await?;
         for error in &errors {
             eprintln!("goosefs: {error}");
         }
@@ -112,29 +114,14 @@ impl Manager<'_> {
     }
 
     /// Returns the errors of single namespaces. A failing store keeps no namespace from getting its permissions.
-    async fn apply(&mut self, fs: &FileSystem, spec: &Spec, state: &State<'_>) -> anyhow::Result<Vec<String>> {
+    async fn apply(&mut self, spec: &Spec) -> anyhow::Result<Vec<String>> {
         let mut errors = Vec::new();
         for (name, entry) in &spec.namespaces {
             if let Err(error) = Box::pin(self.stores.mount(self.context, self.api, name, entry)).await {
                 errors.push(format!("namespace {name}: {error:#}"));
             }
         }
-        for namespace in fs.namespaces().await? {
-            if namespace.name.is_empty() {
-                if state.get(ROOT_STORE) != Some(namespace.ufs_uri.as_str()) {
-                    state.write(json!({ ROOT_STORE: namespace.ufs_uri })).await?;
-                }
-                continue;
-            }
-            let wanted = match spec.namespaces.get(&namespace.name) {
-                // Its permissions were meant for another store.
-                Some(entry) if !entry.describes(&namespace) => continue,
-                entry => entry.map(spec::Entry::fields).unwrap_or_default(),
-            };
-            if let Err(error) = Box::pin(self.overrides.apply(fs, state, &namespace, wanted)).await {
-                errors.push(format!("namespace {}: {error:#}", namespace.name));
-            }
-        }
+        errors.extend(Box::pin(self.permissions.apply()).await?);
         Ok(errors)
     }
 }

@@ -5,8 +5,8 @@
 use crate::cmd::kubernetes::state::State;
 use crate::cmd::ns;
 use anyhow::{Context as _, Error};
-use client::files::Change;
-use client::{FileSystem, Namespace};
+use client::files::{Change, Lookup};
+use client::{FileSystem, Freshness, Namespace};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -73,7 +73,8 @@ async fn save(state: &State<'_>, key: &str, originals: &Fields) -> anyhow::Resul
 }
 
 async fn read(fs: &FileSystem, namespace: &Namespace) -> anyhow::Result<Fields> {
-    let status = fs.files().entry(&GfsPath::parse(&namespace.path)?).await?.status;
+    let lookup = Lookup { freshness: Some(Freshness::KNOWN), ..Lookup::default() };
+    let status = fs.files().entry_with(&GfsPath::parse(&namespace.path)?, lookup).await?.status;
     // A consistent read policy hides the namespace's own freshness.
     let is_hidden = ReadPolicy::from_number(namespace.read_policy).is_some_and(ReadPolicy::is_consistent);
     let freshness = fs.freshness_policies().await?.remove(&namespace.path).filter(|_| !is_hidden);
