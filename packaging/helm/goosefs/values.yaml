@@ -122,7 +122,7 @@ worker:
 # ClusterRole to list nodes.
 nodes:
   enabled: true
-  # The taints that announce a node's removal. The last one is that of `kubectl cordon` and `kubectl drain`.
+  # The keys of the taints that announce a node's removal. The last one is that of `kubectl cordon` and `kubectl drain`.
   drainTaints: [ToBeDeletedByClusterAutoscaler, karpenter.sh/disrupted, node.kubernetes.io/unschedulable]
 
 # The S3 gateway.

@@ -147,6 +147,19 @@ def test_pods_log_in_only_on_request_and_with_the_masters_audience(everything):
     assert "oidc.k8s.audience=lake\n" in everything["ConfigMap", "goosefs-master"]["data"]["goosefs-site.properties"]
 
 
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        ({}, "admin,ann"),
+        ({"properties": {"goosefs.security.superusers": "bob"}}, "admin,ann,bob"),
+        ({"master": {"properties": {"goosefs.security.superusers": "bob,admin"}}}, "admin,ann,bob"),
+    ],
+)
+def test_a_property_adds_to_the_charts_superusers(values, expected):
+    site = render(values | {"security": {"superusers": ["ann"]}})["ConfigMap", "goosefs-master"]["data"]
+    assert f"goosefs.security.superusers={expected}" in site["goosefs-site.properties"].splitlines()
+
+
 def test_the_alerts_are_the_shipped_ones(everything):
     shipped = yaml.safe_load((REPOSITORY / "packaging/monitoring/alerts.yml").read_text())
     assert everything["PrometheusRule", "goosefs-alerts"]["spec"] == shipped
@@ -171,6 +184,8 @@ def test_empty_lists_of_peers_admit_only_the_release():
         ({"namespaces": {"lake": {"uri": "s3://lake", "mode": 0o750}}}, "mode"),
         ({"namespaces": {"lake": {"uri": "/tmp/not-shared"}}}, "uri"),
         ({"namespaces": {"lake": {"uri": "s3://lake", "load": ["../other"]}}}, "load"),
+        ({"nodes": {"drainTaints": ["spot=true:NoSchedule"]}}, "drainTaints"),
+        ({"nodes": {"drainTaints": [""]}}, "drainTaints"),
         ({"storeVolumes": {"root": {"emptyDir": {}}}}, "storeVolumes.root"),
         ({"master": {"properties": {"goosefs.master.journal.folder": "/tmp/journal"}}}, "journal.folder"),
         ({"properties": {"goosefs.a": "1\ngoosefs.security.tls.mode=off"}}, "goosefs.a"),

@@ -26,6 +26,11 @@ def test_only_a_mounts_pod_without_requests_starts_beside_the_old_one(resources,
     assert (bool(update["maxSurge"]), bool(update["maxUnavailable"])) == (surges, not surges)
 
 
+def test_a_slow_mounts_pod_is_not_killed():
+    (container,) = dict(pod_specs(render({})))["goosefs-csi-mounts"]["containers"]
+    assert container["livenessProbe"]["timeoutSeconds"] == 60
+
+
 def test_the_manuals_values_give_probed_pods_and_only_the_controller_is_a_superuser():
     page = (REPOSITORY / "docs/kubernetes-claims.md").read_text()
     objects = render(yaml.safe_load(re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1]))

@@ -162,6 +162,7 @@ command:
 {{- end }}
 
 {{/* A server may take an hour to replay its journal or scan its cache. Liveness never depends on other servers. */}}
+{{- /* Takes $, or (dict "livenessTimeoutSeconds" SECONDS). */}}
 {{- define "goosefs.probes" -}}
 startupProbe:
   httpGet: {path: /healthz, port: web}
@@ -171,7 +172,7 @@ startupProbe:
 livenessProbe:
   httpGet: {path: /healthz, port: web}
   periodSeconds: 10
-  timeoutSeconds: 5
+  timeoutSeconds: {{ .livenessTimeoutSeconds | default 5 }}
   failureThreshold: 12
 readinessProbe:
   httpGet: {path: /readyz, port: web}

@@ -53,7 +53,7 @@ goosefs.work.dir: /var/lib/goosefs
 goosefs.security.secret.key.file: /etc/goosefs/secret.key
 {{- with (first .).Values.security }}
 {{- if .enabled }}
-goosefs.security.superusers: {{ prepend .superusers "admin" | join "," | quote }}
+goosefs.security.superusers: admin
 goosefs.security.tls.{{ $role }}.certificate.file: /etc/goosefs/{{ $role }}.crt
 goosefs.security.tls.{{ $role }}.key.file: /etc/goosefs/{{ $role }}.key
 {{- end }}
@@ -67,6 +67,13 @@ goosefs.security.tls.{{ $role }}.key.file: /etc/goosefs/{{ $role }}.key
 {{- range $key, $value := . }}
 {{- $_ := set $settings $key $value }}
 {{- end }}
+{{- end }}
+{{- /* The chart's own pods act as `admin`, so a property only adds superusers. */}}
+{{- $security := (first .).Values.security }}
+{{- $superusers := "goosefs.security.superusers" }}
+{{- if and $security.enabled (hasKey $settings $superusers) }}
+{{- $listed := get $settings $superusers | include "goosefs.text" | splitList "," }}
+{{- $_ := set $settings $superusers (concat (list "admin") $security.superusers $listed | compact | uniq | join ",") }}
 {{- end -}}
 goosefs-site.properties: |
   {{- range $key, $value := $settings }}

@@ -55,7 +55,8 @@ spec:
             - {{ printf "-D%s=%s" $key (include "goosefs.text" $value) | quote }}
             {{- end }}
           ports: [{name: web, containerPort: 9808}]
-          {{- include "goosefs.probes" . | nindent 10 }}
+          # This pod answers slowly on a busy node, and killing it can fail the writes of its volumes.
+          {{- include "goosefs.probes" (dict "livenessTimeoutSeconds" 60) | nindent 10 }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
