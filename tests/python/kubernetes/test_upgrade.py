@@ -1,0 +1,46 @@
+"""An upgrade from the chart of release 0.3.0. Both charts run the image under test."""
+
+import subprocess
+
+import pytest
+
+from kubernetes.csi_workload import Workload
+from kubernetes.release import TIMEOUT, Release
+from kubernetes.rig import CHART, REPOSITORY
+
+pytestmark = pytest.mark.full
+
+RELEASE_0_3 = "256f532342de"
+
+
+@pytest.fixture
+def old_chart(tmp_path):
+    # That chart links to a file outside its directory.
+    archived = subprocess.run(["git", "archive", RELEASE_0_3, "packaging"], cwd=REPOSITORY, capture_output=True)
+    if archived.returncode:
+        pytest.skip("this clone lacks release 0.3.0")
+    subprocess.run(["tar", "-x", "-C", tmp_path], input=archived.stdout, check=True)
+    return tmp_path / CHART.relative_to(REPOSITORY)
+
+
+def test_a_running_pod_and_the_metadata_survive_an_upgrade_from_the_released_chart(rig, old_chart):
+    values = {"namespaces": {"data": {"mode": "0755"}}}
+    with Release(rig, values, csi=True, chart=old_chart) as release, Workload(release) as workload:
+        workload.check()
+        key = release.get("secret", f"{release.name}-cluster-key")["data"]
+        mounts = release.pods("csi-mounts")
+        before = release.permissions("/data")
+        assert before[:2] == ["drwxr-xr-x", "alice"]
+
+        release.chart = CHART
+        release.upgrade()
+        release.kubectl("wait", "--for=delete", "pod", *mounts, TIMEOUT)
+        workload.check()
+        assert release.get("secret", f"{release.name}-cluster-key")["data"] == key
+        assert release.permissions("/data") == before
+
+        del release.values["namespaces"]["data"]["mode"]
+        release.upgrade()
+        assert release.permissions("/data") == before, "the old chart recorded no earlier mode"
+        release.upgrade({"namespaces": {"data": {"mode": "0700"}}})
+        assert release.permissions("/data")[0] == "drwx------"
