@@ -13,6 +13,8 @@ pub enum Proof {
     Claimed,
     /// The caller is part of the cluster: a worker with the cluster's token, or the master acting on its own behalf.
     System,
+    /// Like `Claimed`, but the groups come from a proxy user, an OIDC token or a job instead of the server's mapping.
+    Asserted,
 }
 
 /// The identity of a caller: the user, the user's groups according to the master's operating system, and the

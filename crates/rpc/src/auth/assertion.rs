@@ -3,7 +3,7 @@
 //! The groups travel in the password field of the PLAIN message, which SIMPLE does not use. One encoding thus serves
 //! every transport, and a server of an earlier release ignores them and applies its own group mapping.
 
-use types::{MAX_NAME_BYTES, Principal};
+use types::{MAX_NAME_BYTES, Principal, Proof};
 
 /// Maximum number of asserted groups.
 pub const MAX_ASSERTED_GROUPS: usize = 4096;
@@ -13,8 +13,6 @@ pub(crate) const MAX_ASSERTED_BYTES: usize = 63 << 10;
 const PASSWORD_PREFIX: &str = "goosefs-groups\n";
 /// The password of a client that has left out its groups, because it takes the server for one of an earlier release.
 pub(crate) const OMITTED_PASSWORD: &str = "goosefs-groups-omitted";
-/// The last group of a principal whose groups must be forwarded. No real group has this name.
-const FORWARD_MARK: &str = "\0asserted";
 
 /// The reason why a list of groups cannot be asserted.
 #[derive(thiserror::Error, PartialEq, Eq, Debug)]
@@ -32,14 +30,13 @@ pub(crate) enum AssertionError {
 pub enum GroupCheck {
     /// This server does.
     Local,
-    /// The master does, so [`forwarded_groups`] must be able to tell asserted groups from mapped ones.
+    /// The master does, so this server sends it the [`forwarded_groups`].
     Forwarded,
 }
 
 /// Returns the groups that a worker must send to the master, or `None` if the master's own mapping applies.
 pub fn forwarded_groups(principal: &Principal) -> Option<&[String]> {
-    let (last, groups) = principal.groups.split_last()?;
-    (last == FORWARD_MARK).then_some(groups)
+    (principal.proof == Proof::Asserted).then_some(principal.groups.as_slice())
 }
 
 /// Returns the groups of a user for whom `asserted` were asserted, and whom the server itself maps to `mapped`. Only
@@ -59,15 +56,6 @@ pub fn effective_groups(asserted: &[String], mapped: &[String], supergroup: &str
 pub(crate) struct AssertionRules {
     pub(crate) supergroup: String,
     pub(crate) check: GroupCheck,
-}
-
-impl AssertionRules {
-    /// Returns the groups of a principal. The arguments are those of [`effective_groups`].
-    pub(crate) fn groups(&self, asserted: &[String], mapped: &[String]) -> Vec<String> {
-        let mut groups = effective_groups(asserted, mapped, &self.supergroup);
-        groups.extend((self.check == GroupCheck::Forwarded).then(|| FORWARD_MARK.to_owned()));
-        groups
-    }
 }
 
 /// The user that a connection runs as, after its handshake was authorised.
@@ -137,7 +125,6 @@ fn split(names: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use types::Proof;
 
     fn names(text: &str) -> Vec<String> {
         text.split_whitespace().map(str::to_owned).collect()
@@ -158,11 +145,10 @@ mod tests {
 
     #[test]
     fn only_asserted_groups_are_forwarded() {
-        let principal = |groups| Principal { user: "ann".into(), groups, proof: Proof::Claimed };
-        let rules = AssertionRules { supergroup: "super".into(), check: GroupCheck::Forwarded };
-        for asserted in [names(""), names("a 34567")] {
-            assert_eq!(forwarded_groups(&principal(rules.groups(&asserted, &names("c")))), Some(&asserted[..]));
-            assert_eq!(forwarded_groups(&principal(asserted)), None);
+        for groups in [names(""), names("a 34567")] {
+            let principal = |proof| Principal { user: "ann".into(), groups: groups.clone(), proof };
+            assert_eq!(forwarded_groups(&principal(Proof::Asserted)), Some(&groups[..]));
+            assert_eq!(forwarded_groups(&principal(Proof::Claimed)), None);
         }
     }
 

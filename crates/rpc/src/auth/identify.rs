@@ -1,6 +1,6 @@
 //! Attaches a [`Principal`] to each request, or rejects the request as unauthenticated.
 
-use crate::auth::assertion::{AssertionRules, GroupCheck, Subject};
+use crate::auth::assertion::{AssertionRules, GroupCheck, Subject, effective_groups};
 use crate::auth::channels::Channels;
 use crate::auth::groups::Groups;
 use crate::grpc::connect::CHANNEL_ID;
@@ -164,14 +164,14 @@ impl Identify {
 
     /// Builds the principal of a user whose groups are `mapped` according to this server.
     pub(crate) fn principal(&self, subject: Subject, mapped: &[String], proof: Proof) -> Arc<Principal> {
-        let groups = match (&self.assertions, &subject.groups) {
-            (Some(rules), Some(asserted)) if rules.check == GroupCheck::Local => {
-                self.groups.table().unite(&subject.user, rules.groups(asserted, mapped))
-            }
-            (Some(rules), Some(asserted)) => rules.groups(asserted, mapped),
-            (None, _) | (_, None) => mapped.to_vec(),
+        let (Some(rules), Some(asserted)) = (&self.assertions, &subject.groups) else {
+            return Arc::new(Principal { user: subject.user, groups: mapped.to_vec(), proof });
         };
-        Arc::new(Principal { user: subject.user, groups, proof })
+        let mut groups = effective_groups(asserted, mapped, &rules.supergroup);
+        if rules.check == GroupCheck::Local {
+            groups = self.groups.table().unite(&subject.user, groups);
+        }
+        Arc::new(Principal { user: subject.user, groups, proof: Proof::Asserted })
     }
 
     /// Returns the user assumed for an unidentified caller of a method with this `access`, or `None` if the caller must
