@@ -78,10 +78,10 @@ pub(crate) async fn current_principal(fs: &FileSystem, caller: &Caller) -> Princ
     let mut current = principal(caller);
     let groups = &fs.shared().groups;
     let table = groups.table();
-    if current.groups.iter().any(|group| table.has_managed(group)) {
+    if current.groups.iter().any(|group| table.may_have_left(&caller.user, group)) {
         // The operating system may have a group of the same name.
         let mapped = groups.lookup(&current.user).await;
-        current.groups.retain(|group| !table.has_managed(group) || mapped.contains(group));
+        current.groups.retain(|group| !table.may_have_left(&caller.user, group) || mapped.contains(group));
     }
     current.groups = table.unite(&current.user, current.groups);
     current

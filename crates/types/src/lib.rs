@@ -62,4 +62,4 @@ pub use text::Text;
 pub use time::{AgeMs, Monotonic, UnixMs};
 pub use timings::{Histogram, Timings};
 pub use usage::{Usage, UsageMeter};
-pub use user_table::UserTable;
+pub use user_table::{FormerMembers, UserTable};

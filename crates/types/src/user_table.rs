@@ -10,11 +10,20 @@ pub struct UserTable {
     /// Identifies the contents. It is 0 until the first change.
     pub version: u64,
     pub groups: BTreeSet<String>,
-    /// Jobs and TTL rules may have recorded these names among the groups of their user.
-    pub removed_groups: BTreeSet<String>,
+    /// The users who have left each group, including removed groups. Their jobs and TTL rules may still record it.
+    pub former_members: BTreeMap<String, FormerMembers>,
     /// The groups of each user, in the order of joining.
     pub memberships: BTreeMap<String, Vec<String>>,
     pub disabled: BTreeSet<String>,
+}
+
+/// The users who have left a journaled group.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum FormerMembers {
+    Named(BTreeSet<String>),
+    /// The names were dropped from a full table, so every user counts as a former member.
+    Unknown,
 }
 
 impl UserTable {
@@ -32,9 +41,12 @@ impl UserTable {
         groups
     }
 
-    /// Returns whether a group is or was journaled.
-    pub fn has_managed(&self, group: &str) -> bool {
-        self.groups.contains(group) || self.removed_groups.contains(group)
+    /// Returns whether `user` may have been removed from the journaled group of this name.
+    pub fn may_have_left(&self, user: &str, group: &str) -> bool {
+        self.former_members.get(group).is_some_and(|former| match former {
+            FormerMembers::Named(users) => users.contains(user),
+            FormerMembers::Unknown => true,
+        })
     }
 
     pub fn is_disabled(&self, user: &str) -> bool {

@@ -78,6 +78,25 @@ def test_masters_and_workers_apply_the_groups_of_each_token(secured, issuer, tmp
     assert "may not" in holder(secured, issuer.token("ann")).fails("fs", "cat", "/team/f")
 
 
+@pytest.mark.parametrize("group", ["claimed", "journaled"])
+def test_a_job_runs_with_the_groups_of_its_token(secured, issuer, tmp_path, group):
+    if group == "journaled":
+        secured.admin.cli("group", "add", group, "member", "leaver")
+        secured.admin.cli("group", "remove", group, "leaver")
+    (tmp_path / "f").write_text("shared")
+    secured.admin.cli("ns", "create", group, tmp_path)
+    secured.admin.cli("fs", "mkdir", f"/{group}/in")
+    secured.admin.cli("fs", "mv", f"/{group}/f", f"/{group}/in/f")
+    secured.admin.cli("fs", "setfacl", "-R", "-m", f"group:{group}:rwx,other::---", f"/{group}")
+
+    member = holder(secured, issuer.token("ann", groups=[group]))
+    member.cli("fs", "distributedLoad", f"/{group}/in")
+    assert " 100% " in member.cli("fs", "ls", f"/{group}/in/f")
+    member.cli("fs", "distributedCp", f"/{group}/in", f"/{group}/out")
+    assert (tmp_path / "out/f").read_text() == "shared"
+    assert "may not" in holder(secured, issuer.token("ann")).fails("fs", "distributedLoad", f"/{group}/in")
+
+
 def test_each_bad_oidc_token_has_its_own_error_and_audit_record(secured, issuer):
     def key_with(**header):
         key = Key()

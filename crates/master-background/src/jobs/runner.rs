@@ -17,7 +17,7 @@ use master_shared::yielding::ENTRIES_PER_STEP;
 use meta::{JOB_FAILURES_MAX, Job, JobEnd, JobFailure, JobId, JobOp, JobPhase, JobSpec, JobState, JobWork, Op, Status};
 use parking_lot::Mutex;
 use placement::Budget;
-use proto::internal::{JobTask, TaskResult, job_task::Action};
+use proto::internal::{AssertedGroups, JobTask, TaskResult, job_task::Action};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use types::{GfsPath, Principal, WorkerId};
@@ -251,14 +251,26 @@ impl<'a> Context<'a> {
 impl Context<'_> {
     /// Runs a task on a worker, with the permissions of the user who submitted the job.
     pub async fn on_worker(&self, worker: WorkerId, action: Action, bytes: u64) -> Result<TaskResult, Failure> {
+        let groups = self.asserted_groups().await;
         let task = JobTask {
             // Random, so that a result meant for an earlier leader matches no task.
             id: self.fs.shared().entropy.next_u64(),
             user: self.principal.user.clone(),
+            groups,
             bytes_per_second: self.spec.bytes_per_second.filter(|_| bytes > 0),
             action: Some(action),
         };
         self.tasks.run(worker, task, bytes).await
+    }
+
+    /// Returns the submitter's groups if they differ from this master's mapping, as those of an OIDC token do.
+    async fn asserted_groups(&self) -> Option<AssertedGroups> {
+        let Principal { user, groups, .. } = &self.principal;
+        if user.is_empty() {
+            return None;
+        }
+        let mapped = self.fs.shared().groups.lookup(user).await;
+        (mapped[..] != groups[..]).then(|| AssertedGroups { names: groups.clone() })
     }
 
     /// Proposes a log entry on behalf of the user who submitted the job.

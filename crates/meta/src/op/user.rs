@@ -7,7 +7,8 @@ use crate::reject::Reject;
 use crate::step::{Outcome, Step};
 use crate::store::Family;
 use crate::users::UserOp;
-use types::UserTable;
+use std::collections::BTreeSet;
+use types::{FormerMembers, UserTable};
 
 /// Every log entry of a user carries the user's groups.
 const GROUPS_PER_USER_MAX: usize = 256;
@@ -38,7 +39,6 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &UserOp) -> Outcome {
             table.disabled.remove(user);
         }
     }
-    table.memberships.retain(|_, groups| !groups.is_empty());
     if table != *step.index.users {
         // The wall time keeps a restored cluster from reusing a version that workers know from the lost history.
         table.version = table.version.saturating_add(1).max(step.wall.0.unsigned_abs());
@@ -54,7 +54,6 @@ pub(super) fn check_enabled(step: &Step<'_, '_>, user: &str) -> Result<(), Rejec
 
 fn add_members(table: &mut UserTable, group: &str, users: &[String]) -> Result<(), Reject> {
     table.groups.insert(group.to_owned());
-    table.removed_groups.remove(group);
     for user in users {
         let groups = table.memberships.entry(user.clone()).or_default();
         if !groups.iter().any(|name| name == group) {
@@ -64,6 +63,7 @@ fn add_members(table: &mut UserTable, group: &str, users: &[String]) -> Result<(
             return Err(Reject::Refused(format!("{user} is already in {GROUPS_PER_USER_MAX} groups; leave one first")));
         }
     }
+    forget_former_members_if_full(table);
     check_size(table, GROUP_BYTES_MAX)
 }
 
@@ -74,16 +74,29 @@ fn remove_members(table: &mut UserTable, group: &str, users: &[String]) -> Resul
     }
     for user in users {
         table.memberships.entry(user.clone()).or_default().retain(|name| name != group);
+        let former = table.former_members.entry(group.to_owned());
+        if let FormerMembers::Named(names) = former.or_insert(FormerMembers::Named(BTreeSet::new())) {
+            names.insert(user.clone());
+        }
     }
+    table.memberships.retain(|_, groups| !groups.is_empty());
+    forget_former_members_if_full(table);
     Ok(())
 }
 
 fn remove_group(table: &mut UserTable, group: &str) -> Result<(), Reject> {
-    check_exists(table, group)?;
+    let memberships = table.memberships.iter().filter(|(_, groups)| groups.iter().any(|name| name == group));
+    let members: Vec<String> = memberships.map(|(user, _)| user.clone()).collect();
+    remove_members(table, group, &members)?;
     table.groups.remove(group);
-    table.removed_groups.insert(group.to_owned());
-    table.memberships.values_mut().for_each(|groups| groups.retain(|name| name != group));
     Ok(())
+}
+
+/// Keeps the names of former members from taking the space of current ones.
+fn forget_former_members_if_full(table: &mut UserTable) {
+    if table.encode().len() > GROUP_BYTES_MAX {
+        table.former_members.values_mut().for_each(|former| *former = FormerMembers::Unknown);
+    }
 }
 
 fn check_exists(table: &UserTable, group: &str) -> Result<(), Reject> {
@@ -114,5 +127,22 @@ mod tests {
         let users: Vec<String> = (0..4_000).map(|number| format!("{number:0>200}")).collect();
         assert!(add_members(&mut table, "all", &users[..3_000]).is_ok());
         assert!(add_members(&mut table, "all", &users).is_err());
+    }
+
+    #[test]
+    fn former_members_are_named_until_the_table_is_full() {
+        let mut table = UserTable::default();
+        let users: Vec<String> = (0..3_000).map(|number| format!("{number:0>200}")).collect();
+        add_members(&mut table, "old", &users).expect("they fit");
+        remove_members(&mut table, "old", &users[..1]).expect("a member");
+        assert!(table.may_have_left(&users[0], "old"));
+        assert!(!table.may_have_left(&users[1], "old"));
+        remove_group(&mut table, "old").expect("a group");
+        assert!(table.may_have_left(&users[1], "old"));
+        assert!(!table.may_have_left("ann", "old"));
+
+        add_members(&mut table, "new", &users).expect("former members give up their space");
+        assert!(table.may_have_left(&users[1], "old"));
+        assert!(!table.may_have_left(&users[1], "new"));
     }
 }

@@ -33,9 +33,12 @@ struct Task<'a> {
 
 /// Runs a task, and returns the result to report if it succeeds.
 pub async fn execute(runner: &TaskRunner, task: JobTask) -> Result<TaskResult, WorkerError> {
-    let JobTask { id, user, bytes_per_second, action } = task;
-    let proof = if user.is_empty() { Proof::System } else { Proof::Claimed };
-    let caller = Principal { user, groups: Vec::new(), proof };
+    let JobTask { id, user, groups, bytes_per_second, action } = task;
+    let caller = match groups {
+        _ if user.is_empty() => Principal::system(),
+        Some(groups) => Principal { user, groups: groups.names, proof: Proof::Asserted },
+        None => Principal { user, groups: Vec::new(), proof: Proof::Claimed },
+    };
     let task = Task { runner, reads: &runner.service.reads, id, caller, bytes_per_second };
     let mut result = TaskResult { id, ..TaskResult::default() };
     match action {
