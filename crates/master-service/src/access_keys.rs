@@ -34,7 +34,10 @@ impl AccessKeys for AccessKeyService {
     async fn create_access_key(&self, request: Request<CreateAccessKeyRequest>) -> RpcResult<CreateAccessKeyResponse> {
         let principal = require_principal(&request)?;
         let is_superuser = self.handle.shared.authority.superusers.is_listed(&principal.user, &principal.groups);
-        if self.handle.shared.config.security.is_required() && !has_own_credential(request.extensions(), is_superuser) {
+        // A key outlasts the TLS mode, so the rule for OIDC logins holds in every mode.
+        let is_oidc = authenticated(request.extensions()).is_some_and(|it| it.credential.kind == CredentialKind::Oidc);
+        let needs_own_credential = is_oidc || self.handle.shared.config.security.is_required();
+        if needs_own_credential && !has_own_credential(request.extensions(), is_superuser) {
             let why = "an access key does not expire, so creating one needs the user's own certificate, token or Kerberos login";
             return Err(Status::permission_denied(why));
         }

@@ -179,6 +179,11 @@ def test_an_oidc_login_gives_no_lasting_credential_and_can_be_disabled(secured, 
     assert_refused(secured, user, "disabled")
 
 
+def test_an_oidc_login_gives_no_s3_key_before_tls_is_required(start_group, issuer):
+    group = start_group(issuer.settings({}), masters=1, workers=0, mode="connect")
+    assert "does not expire" in holder(group, issuer.token("ann")).fails("s3key", "create")
+
+
 @pytest.mark.full
 def test_keys_follow_a_rotation_and_outlast_an_outage(start_secured, tmp_path):
     """The settings are those of the chart, which names no issuer."""
