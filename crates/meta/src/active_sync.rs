@@ -127,6 +127,17 @@ impl ReservedKeys {
             .chain([0, key.len()])
             .any(|end| self.0.contains(&key[..end]))
     }
+
+    /// Returns whether a change in progress may account for a difference at `key`. A write records its parents as
+    /// persisted before its object makes them appear in the store.
+    fn explains(&self, key: &str, difference: Difference) -> bool {
+        self.covers(key) || (difference == Difference::Deleted && self.has_key_below(key))
+    }
+
+    fn has_key_below(&self, directory: &str) -> bool {
+        let prefix = format!("{directory}/");
+        self.0.range(prefix.clone()..).next().is_some_and(|key| key.starts_with(&prefix))
+    }
 }
 
 /// Returns the observations that require a change. Skips keys that GooseFS is itself changing in the store.
@@ -150,7 +161,7 @@ pub fn differences_outside(
     let mut differences = Vec::new();
     for observation in observations {
         if let Some(difference) = difference(read, id, level, observation)?
-            && !observation.path.below(&mount.path).is_some_and(|key| reserved.covers(key))
+            && !observation.path.below(&mount.path).is_some_and(|key| reserved.explains(key, difference))
         {
             differences.push((observation.clone(), difference));
         }

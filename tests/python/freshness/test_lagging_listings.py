@@ -1,5 +1,7 @@
 """A store whose listings do not show recent changes yet, as COS documents it."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 from freshness.support import INTERVAL, await_round, keys, names, start_sync, sync_point
@@ -48,6 +50,17 @@ def test_a_deleted_directory_does_not_return(cluster, bucket, proxy, s3):
         assert cluster.run("fs", "stat", "/data/listed").returncode == 1
         bucket.put("listed/a", b"again")
         assert keys(s3) == ["listed/a"]
+
+
+def test_sync_keeps_the_new_parents_of_a_write_in_progress(cluster, proxy, s3):
+    start_sync(cluster, "/data")
+    with ThreadPoolExecutor() as pool, proxy.hold("PutObject") as held:
+        written = pool.submit(write, s3, "d/e/file")
+        held.wait()
+        await_round(lambda: sync_point(cluster)["polls"])
+    written.result()
+    assert sync_point(cluster)["changes"] == 0
+    assert names(cluster, "/data", "-R") == ["d", "d/e", "d/e/file"]
 
 
 def test_sync_and_rechecks_keep_a_new_file_with_its_mode(cluster, bucket, proxy, s3):

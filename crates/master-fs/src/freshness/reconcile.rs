@@ -110,19 +110,7 @@ impl Reconciler {
         let superseded: BTreeSet<GfsPath> =
             self.differences(observations).await?.into_iter().map(|(it, _)| it.path).collect();
         applied.retain(|observation| !superseded.contains(&observation.path));
-        let applied = Box::pin(self.without_kept_directories(applied)).await?;
         Ok(ReconcileOutcome { applied, superseded: superseded.into_iter().collect() })
-    }
-
-    /// Omits the removals of directories that gained an entry first. They no longer differ, but nothing has changed.
-    async fn without_kept_directories(&self, observations: Vec<Observation>) -> Result<Vec<Observation>, Error> {
-        let mut applied = Vec::new();
-        for observation in observations {
-            if observation.found.is_some() || self.directory(&observation.path).await?.is_none() {
-                applied.push(observation);
-            }
-        }
-        Ok(applied)
     }
 
     /// Brings paths up to date with one lookup each, and repeats the lookups that concurrent changes invalidate.
