@@ -8,11 +8,13 @@ use proto::admin::{MasterAddress, MasterList};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 use types::{LogIndex, Monotonic, Term};
 
 /// The number of term changes that are remembered. Few suffice, because a checkpoint's term is looked up moments after
 /// the checkpoint is made.
 const TERMS_MAX: usize = 64;
+const LEADERSHIP_POLL: Duration = Duration::from_millis(100);
 
 /// Whether this master leads, and until when it may serve reads without contacting the group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -83,6 +85,16 @@ impl Shared {
     /// Fails with `NotLeader` unless this master leads.
     pub fn must_lead(&self) -> Result<(), Error> {
         if self.leads() { Ok(()) } else { Err(Error::NotLeader) }
+    }
+
+    /// Waits until this master no longer leads the term that is current at the call. Cancel-safe.
+    pub fn deposed(&self) -> impl Future<Output = ()> {
+        let term = self.term();
+        async move {
+            while self.leads() && self.term() == term {
+                self.sleep(LEADERSHIP_POLL).await;
+            }
+        }
     }
 
     /// Returns whether the lease is valid now. A reader must call this after it has read the state.

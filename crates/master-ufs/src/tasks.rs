@@ -8,26 +8,17 @@ mod tree;
 use super::stores::{Stores, store_error};
 use lookup::{list, to_found};
 use master_shared::ufs_task::{TaskError, TaskOutput, UfsTask};
-use std::time::Duration;
 use types::{ErrorKind, Reason};
 use ufs::{Key, Removal};
-
-const LEADERSHIP_POLL: Duration = Duration::from_millis(100);
 
 impl Stores {
     /// Runs a task, and cancels it if this master stops leading. Otherwise its retries and multipart copies could reach
     /// the store long after the next leader has taken over.
     pub async fn execute_while_leading(&self, task: UfsTask) -> Result<TaskOutput, TaskError> {
-        let term = self.shared.term();
-        let deposed = async {
-            while self.shared.leads() && self.shared.term() == term {
-                tokio::time::sleep(LEADERSHIP_POLL).await;
-            }
-        };
         tokio::select! {
             biased;
             result = self.execute(task) => result,
-            () = deposed => Err(not_leader()),
+            () = self.shared.deposed() => Err(not_leader()),
         }
     }
 

@@ -12,10 +12,7 @@ use futures::future::BoxFuture;
 use master_shared::error::Error;
 use meta::{Reject, ReservedKeys, Status};
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 use types::{ErrorKind, GfsPath, LogIndex, MAX_NAME_BYTES, MountId, Reason};
-
-const LEADERSHIP_POLL: Duration = Duration::from_millis(500);
 
 /// Options for listing a range, if a listing is needed.
 #[derive(Clone, Copy)]
@@ -180,16 +177,11 @@ impl FileSystem {
         let message = "the under store did not respond in time; try again".to_owned();
         let timed_out = Error::UnderStore { kind: ErrorKind::Unavailable, reason: Reason::Other, message };
         let shared = self.shared();
-        let deposed = async {
-            while shared.leads() {
-                shared.sleep(LEADERSHIP_POLL).await;
-            }
-            Error::NotLeader
-        };
         tokio::select! {
             biased;
             output = work => Ok(output),
-            error = shared.timeout(shared.config.request_timeout, deposed) => Err(error.unwrap_or(timed_out)),
+            () = shared.deposed() => Err(Error::NotLeader),
+            () = shared.sleep(shared.config.request_timeout) => Err(timed_out),
         }
     }
 
