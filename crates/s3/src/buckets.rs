@@ -26,15 +26,25 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
         && Name::new(name).is_ok()
 }
 
-/// Caches the mount table for each bucket name in use, so that a new name is never judged by an older table.
+/// Caches the mount table. A bucket name that it lacks is looked up again, because it may have been mounted since.
 pub(crate) struct Buckets {
     fs: FileSystem,
-    cached: Mutex<HashMap<String, CachedTable>>,
+    cached: Mutex<Option<CachedTable>>,
 }
 
 struct CachedTable {
     table: Arc<MountTable>,
-    expires: Instant,
+    requested: Instant,
+    /// The bucket names that have caused a fetch, with its time. Top-level directories thus cause one per lifetime.
+    checked: HashMap<String, Instant>,
+}
+
+impl CachedTable {
+    fn serves(&self, bucket: &str, key: &str, now: Instant) -> bool {
+        let is_mounted = self.table.is_namespace(bucket) || self.table.is_store(bucket);
+        let checked = if is_mounted { Some(&self.requested) } else { self.checked.get(bucket) };
+        checked.is_some_and(|time| now < *time + LIFETIME) && self.table.knows(bucket, key)
+    }
 }
 
 impl Buckets {
@@ -45,19 +55,27 @@ impl Buckets {
     /// Returns a table for a request about `key`. A key is refused only by a table that is newer than the request.
     pub async fn table(&self, bucket: &str, key: &str) -> S3Result<Arc<MountTable>> {
         let now = Instant::now();
-        let cached = self.cached.lock().get(bucket).filter(|it| now < it.expires).map(|it| it.table.clone());
-        if let Some(table) = cached.filter(|table| table.knows(bucket, key)) {
-            return Ok(table);
+        if let Some(cached) = self.cached.lock().as_ref().filter(|it| it.serves(bucket, key, now)) {
+            return Ok(cached.table.clone());
         }
         let table = MountTable::fetch(&self.fs).await?;
         let mut cached = self.cached.lock();
-        cached.retain(|_, it| now < it.expires);
-        cached.insert(bucket.to_owned(), CachedTable { table: table.clone(), expires: now + LIFETIME });
+        let cached =
+            cached.get_or_insert_with(|| CachedTable { table: table.clone(), requested: now, checked: HashMap::new() });
+        // Concurrent fetches can finish in any order.
+        if cached.requested < now {
+            cached.table = table.clone();
+            cached.requested = now;
+        }
+        cached.checked.retain(|_, time| now < *time + LIFETIME);
+        cached.checked.insert(bucket.to_owned(), now);
         Ok(table)
     }
 
     fn forget(&self, bucket: &str) {
-        self.cached.lock().remove(bucket);
+        if let Some(cached) = self.cached.lock().as_mut() {
+            cached.checked.remove(bucket);
+        }
     }
 }
 
