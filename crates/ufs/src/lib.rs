@@ -45,8 +45,9 @@ pub use layered::{
 pub use local::LocalStore;
 pub use memory::MemoryStore;
 pub use object::{
-    BucketOptions, CopyDirectives, CosOptions, Credential, ObjectStore, PART_BYTES_MIN, PartWriter, RelayedUpload,
-    S3Options, STANDARD_CLASS, STORAGE_CLASS_HEADER, clock_problem, encryption_algorithm, new_object_class,
+    BucketOptions, CopyDefects, CopyDirectives, CosOptions, Credential, ObjectStore, PART_BYTES_MIN, PartWriter,
+    RelayedUpload, S3Options, STANDARD_CLASS, STORAGE_CLASS_HEADER, clock_problem, encryption_algorithm,
+    new_object_class,
 };
 pub use open::open;
 pub use property::{Property, PropertyUse, classify_property, is_secret, known_properties, property_prefixes};

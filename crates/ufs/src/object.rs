@@ -66,6 +66,7 @@ pub use multipart::PART_BYTES_MIN;
 use opendal::raw::Servicer;
 use opendal::{HttpTransporter, Metadata, OperationContext, Operator};
 pub use options::{BucketOptions, encryption_algorithm, new_object_class};
+pub use probe::CopyDefects;
 use provider::{Protocol, Provider};
 pub use relay::{PartWriter, RelayedUpload};
 pub use s3::{Credential, S3Options};

@@ -66,3 +66,20 @@ def test_refused_and_ignored_conditions_are_reported(bucket, proxy):
     assert report["capabilities"]["exclusiveCreate"] and not report["capabilities"]["conditionalWrite"]
     assert "Weaker guarantees:\n  changing a small file can overwrite" in conformance.run(*arguments)[1]
     assert bucket.keys() == [] and not bucket.open_uploads()
+
+
+@pytest.mark.parametrize(
+    "headers, damages_gzip, drops_tags",
+    [
+        ({"Server": "MinIO"}, False, False),
+        ({"Server": "SeaweedFS 30GB 4.00"}, True, False),
+        ({"Server": "Ceph Object Gateway", "x-rgw-object-type": "Normal"}, False, True),
+    ],
+)
+def test_the_copy_defects_of_a_known_server_are_reported(bucket, proxy, headers, damages_gzip, drops_tags):
+    # Every check fails at once, which leaves only the probes.
+    proxy.refuse("PutObject", "*/*/")
+    proxy.respond("HeadObject", "*/headers", headers=headers | {"Content-Length": "7", "ETag": '"1"'})
+    report = json.loads(conformance.run(f"s3://{bucket.name}", *store_flags(proxy.endpoint), "--json")[1])
+    assert report["capabilities"]["copyDamagesGzip"] is damages_gzip
+    assert report["capabilities"]["copyDropsTags"] is drops_tags

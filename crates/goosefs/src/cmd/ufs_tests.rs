@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use types::{Entropy, Quirk};
 use ufs::conformance::{CHECKS, Check, Outcome};
-use ufs::{Capabilities, Key, LayerOptions, Layered, Precision, UfsError, UnderStore, VERSION_BATCH_MAX};
+use ufs::{Capabilities, CopyDefects, Key, LayerOptions, Layered, Precision, UfsError, UnderStore, VERSION_BATCH_MAX};
 
 const SCRATCH_PREFIX: &str = "goosefs-ufs-tests-";
 /// The maximum number of rounds of listing and deleting. After an interrupt, a cancelled write can still add a file
@@ -48,6 +48,7 @@ pub async fn run(args: Args) -> CommandResult {
     let store = open(&args.path)?;
     store.check().await?;
     let mut capabilities = store.detect_capabilities().await?;
+    let mut defects = CopyDefects::default();
     let scratch = Key::parse(&format!("{SCRATCH_PREFIX}{:016x}/", SystemEntropy.next_u64()))?;
     let scratch_uri = uri_of(&store, &scratch);
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
@@ -61,6 +62,12 @@ pub async fn run(args: Args) -> CommandResult {
             let failure = run_check(&store, &dir, *check, &open).await.err().map(|error| error.to_string());
             eprint!("{}", if failure.is_some() { 'F' } else { '.' });
             results.push((*name, failure));
+        }
+        if let Some(bucket) = store.as_object_store().filter(|_| !capabilities.directories) {
+            match Box::pin(bucket.probe_copy_defects(&scratch)).await {
+                Ok(probed) => defects = probed,
+                Err(error) => results.push(("probing_copy_defects", Some(error.to_string()))),
+            }
         }
         match probe(&store, &scratch).await {
             Ok(probed) => capabilities = probed,
@@ -76,9 +83,9 @@ pub async fn run(args: Args) -> CommandResult {
     let cleaned = remove_tree(&store, &scratch).await;
 
     if args.json {
-        println!("{}", json_report(store.uri(), capabilities, &results));
+        println!("{}", json_report(store.uri(), capabilities, defects, &results));
     } else {
-        print!("{}", text_report(store.uri(), capabilities, &results));
+        print!("{}", text_report(store.uri(), capabilities, defects, &results));
     }
     cleaned.with_context(|| format!("cannot remove {scratch_uri}; delete it directly in the store"))?;
     if !is_complete {
@@ -160,8 +167,8 @@ async fn remove_tree(store: &Layered, dir: &Key) -> anyhow::Result<()> {
     Err(delete_error.map_or_else(|| anyhow::anyhow!("the store still lists deleted objects"), anyhow::Error::from))
 }
 
-/// Returns each optional capability with its JSON key, its description, and whether the store has it.
-fn flags(detected: Capabilities) -> [(&'static str, &'static str, bool); 8] {
+/// Returns each optional capability or defect with its JSON key, its description, and whether the store has it.
+fn flags(detected: Capabilities, defects: CopyDefects) -> [(&'static str, &'static str, bool); 10] {
     [
         ("directories", "Real directories", detected.directories),
         ("rename", "Atomic rename", detected.rename),
@@ -171,6 +178,8 @@ fn flags(detected: Capabilities) -> [(&'static str, &'static str, bool); 8] {
         ("exclusiveCreate", "Atomic create if absent", detected.exclusive_create),
         ("conditionalWrite", "Atomic replace of a given version", detected.conditional_write),
         ("conditionalDelete", "Atomic delete of a given version", detected.conditional_delete),
+        ("copyDamagesGzip", "Its own copy may damage gzip files", defects.damages_gzip),
+        ("copyDropsTags", "Its own copy may drop tags", defects.drops_tags),
     ]
 }
 
@@ -182,9 +191,10 @@ fn precision(detected: Capabilities) -> &'static str {
     }
 }
 
-fn text_report(uri: &str, detected: Capabilities, results: &[(&str, Option<String>)]) -> String {
+fn text_report(uri: &str, detected: Capabilities, defects: CopyDefects, results: &[(&str, Option<String>)]) -> String {
     let row = |name: &str, value: &str| vec![format!("  {name}"), value.to_owned()];
-    let mut rows: Vec<_> = flags(detected).map(|(_, name, has)| row(name, if has { "yes" } else { "no" })).into();
+    let mut rows: Vec<_> =
+        flags(detected, defects).map(|(_, name, has)| row(name, if has { "yes" } else { "no" })).into();
     rows.push(row("Modification time precision", precision(detected)));
     rows.extend(quirk_names(detected).into_iter().map(|name| row("Quirk", name)));
     let mut report = format!("Capabilities of {uri}:\n{}\n", output::columns(&rows));
@@ -200,8 +210,14 @@ fn text_report(uri: &str, detected: Capabilities, results: &[(&str, Option<Strin
     report + &format!("\n{} passed, {failed} failed\n", results.len() - failed)
 }
 
-fn json_report(uri: &str, detected: Capabilities, results: &[(&str, Option<String>)]) -> serde_json::Value {
-    let mut capabilities: serde_json::Value = flags(detected).into_iter().map(|(key, _, has)| (key, has)).collect();
+fn json_report(
+    uri: &str,
+    detected: Capabilities,
+    defects: CopyDefects,
+    results: &[(&str, Option<String>)],
+) -> serde_json::Value {
+    let mut capabilities: serde_json::Value =
+        flags(detected, defects).into_iter().map(|(key, _, has)| (key, has)).collect();
     capabilities["mtimePrecision"] = precision(detected).into();
     let checks = results.iter().map(|(name, error)| json!({ "name": name, "passed": error.is_none(), "error": error }));
     json!({

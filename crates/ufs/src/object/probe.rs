@@ -1,12 +1,14 @@
 //! Finds out which conditions a store enforces, by sending each one when it does not hold.
 //!
-//! Ordinary requests cannot tell, because a store may accept a condition and ignore it.
+//! Ordinary requests cannot tell, because a store may accept a condition and ignore it. Also reports known copy defects.
 
 use super::ObjectStore;
 use super::condition::Mutation;
 use super::copy::with_source;
 use super::multipart::Multipart;
 use super::part::{Part, PartBuffer};
+use super::provider::may_drop_tags;
+use super::request::Head;
 use super::write::{Digest, send_part};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
@@ -17,13 +19,27 @@ use bytes::Bytes;
 use http::{HeaderMap, Method};
 use types::{Fingerprint, Quirks};
 
+/// The known defects of a server's own copies, which GooseFS works around.
+#[derive(Clone, Copy, Default, Debug)]
+#[non_exhaustive]
+pub struct CopyDefects {
+    pub damages_gzip: bool,
+    pub drops_tags: bool,
+}
+
 impl ObjectStore {
+    /// Recognises the server by the headers of a small object, which it leaves in the scratch directory `dir`.
+    pub async fn probe_copy_defects(&self, dir: &Key) -> Result<CopyDefects, UfsError> {
+        let head = self.put_probe(&Key::unchecked(&format!("{dir}headers")), "headers").await?;
+        Ok(CopyDefects { damages_gzip: self.bucket.is_seaweedfs(), drops_tags: may_drop_tags(&head.headers) })
+    }
+
     /// Returns the known quirks, and one for each condition that the store does not prove to enforce. Leaves two small
     /// objects in the scratch directory `dir`.
     pub async fn probe_conditions(&self, dir: &Key) -> Result<Quirks, UfsError> {
-        let source = self.put_probe(&Key::unchecked(&format!("{dir}source")), "source").await?;
+        let source = self.put_probe(&Key::unchecked(&format!("{dir}source")), "source").await?.version;
         let target = Key::unchecked(&format!("{dir}target"));
-        let replaced = self.put_probe(&target, "replaced").await?;
+        let replaced = self.put_probe(&target, "replaced").await?.version;
         self.put_probe(&target, "current").await?;
         let outdated = Condition::Is(replaced.fingerprint.unwrap_or_else(|| Fingerprint::Etag("outdated".into())));
         let mut quirks = Quirks::NONE;
@@ -40,12 +56,12 @@ impl ObjectStore {
         Ok(quirks.union(self.bucket.quirks()))
     }
 
-    async fn put_probe(&self, key: &Key, content: &'static str) -> Result<ObjectVersion, UfsError> {
+    async fn put_probe(&self, key: &Key, content: &'static str) -> Result<Head, UfsError> {
         let call =
             part_of(content).attach(self.bucket.call(Verb::Write, Method::PUT, key).headers(&self.probe_headers()));
         Box::pin(self.policy.run(Verb::Write, key, RequestCost::Metadata, || call.send())).await?;
         let head = self.policy.once(Verb::Stat, key, self.bucket.head(Verb::Stat, key)).await?;
-        head.map(|head| head.version).ok_or_else(|| call.error(Failure::NotFound))
+        head.ok_or_else(|| call.error(Failure::NotFound))
     }
 
     async fn try_mutation(
