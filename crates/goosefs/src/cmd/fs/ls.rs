@@ -19,7 +19,7 @@ use types::{Acl, GfsPath, UnixMs};
 #[derive(clap::Args, Debug)]
 #[command(
     disable_help_flag = true,
-    after_help = "Examples:\n  goosefs fs ls /data\n  goosefs fs ls -R -h --sort size -r /data\n  goosefs fs ls '/data/part-*'\n\nPrints permissions (+ marks an ACL), owner, group, size (entries of a directory), persistence, modification time,\npercent cached (DIR for a directory) and path:\n  -rw-r--r--  alice          staff                   1048576       PERSISTED 11-22-2026 19:17:39:123 100% /data/f"
+    after_help = "Examples:\n  goosefs fs ls /data\n  goosefs fs ls -R -h --sort size -r /data\n  goosefs fs ls '/data/part-*'\n\nPrints permissions (+ marks an ACL), owner, group, size (entries of a directory), persistence, modification time, percent cached (DIR for a directory) and path:\n  -rw-r--r--  alice  staff  1048576  PERSISTED 11-22-2026 19:17:39:123 100% /f"
 )]
 pub struct Args {
     #[arg(value_name = "PATH")]
@@ -155,7 +155,7 @@ fn format_text(status: &FileStatus, acl: &Acl, timestamp: UnixMs, human: bool, z
     let cached = if status.folder { "DIR".into() } else { format!("{}%", status.cached_percent) };
     let (owner, group, persistence) = (&status.owner, &status.group, status.persistence.name());
     let time = output::time(timestamp, zone);
-    format!("{permissions:<12}{owner:<15}{group:<15}{size:>15}{persistence:>16}{time:>24}{cached:>5} {}", status.path)
+    format!("{permissions:<12}{owner:<14} {group:<14} {size:>15}{persistence:>16}{time:>24}{cached:>5} {}", status.path)
 }
 
 /// Returns the JSON form of an entry, which all commands share.
@@ -235,6 +235,16 @@ pub mod tests {
             text,
             "drwxrwxrwt  alice          staff                        3   NOT_PERSISTED 11-22-2025 19:00:00:007  DIR /data"
         );
+    }
+
+    #[test]
+    fn long_owners_and_groups_stay_apart() {
+        let owner = "system:serviceaccount:ns:name";
+        let group = "system:serviceaccounts";
+        let status = FileStatus { owner: owner.into(), group: group.into(), ..file("/f", 100_000_000_000_000) };
+        let text = format_text(&status, &Acl::EMPTY, status.modified, false, &TimeZone::UTC);
+        let columns: Vec<&str> = text.split_whitespace().collect();
+        assert_eq!(columns[1..5], [owner, group, "100000000000000", "PERSISTED"]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use types::{AclAction, AclChange, AclEntry, AclError, AclScope};
 #[derive(clap::Args, Debug)]
 #[command(
     group(clap::ArgGroup::new("action").required(true)),
-    after_help = "Examples:\n  goosefs fs setfacl -m user:bob:rw- /data/f\n  goosefs fs setfacl -R -m g:guests:rX,d:g:guests:rX /data\n  goosefs fs setfacl -x user:bob /data/f\n\nSPEC is a comma-separated list of [default:]user|group|mask|other:[NAME]:PERMISSIONS. Each keyword can be\nshortened to its first letter. X grants execute permission only on directories and executable files."
+    after_help = "Examples:\n  goosefs fs setfacl -m user:bob:rw- /data/f\n  goosefs fs setfacl -R -m g:guests:rX,d:g:guests:rX /data\n  goosefs fs setfacl -x user:bob /data/f\n\nSPEC is a comma-separated list of [default:]user|group|mask|other:[NAME]:PERMISSIONS. Each keyword can be shortened to its first letter. X grants execute permission only on directories and executable files."
 )]
 pub struct Args {
     #[arg(required = true, value_name = "PATH")]

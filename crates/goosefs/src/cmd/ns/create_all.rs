@@ -12,7 +12,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "This host lists the buckets, so it needs access to the endpoint. Buckets that are already mounted, wholly or in part, are skipped. Exits with 1 if a bucket cannot be mounted; the others stay mounted.\n\nExample:\n  goosefs ns createAll --attribute goosefs.underfs.s3.endpoint=http://10.0.0.5:9000 --secret-file lake.keys"
+    after_help = "This host lists the buckets, so it needs access to the endpoint. Buckets that are already mounted, wholly or in part, are skipped. Exits with 1 if a bucket cannot be mounted; the others stay mounted.\n\nExample:\n  goosefs ns createAll --secret-file lake.keys \\\n    --attribute goosefs.underfs.s3.endpoint=http://10.0.0.5:9000"
 )]
 pub struct Args {
     /// Mount only the buckets whose names start with this text

@@ -13,7 +13,7 @@ use types::{FreshnessPolicy, UnixMs};
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Example:\n  goosefs ns ls\n\nPrints:\n  namespace  mountPoint  ufsPath        creationTime             wPolicy        rPolicy  TTL  ttlAction  freshness\n  lake       /lake       s3://bucket/   11-22-2026 19:17:39:123  CACHE_THROUGH  CACHE    -1   FREE       default"
+    after_help = "Example:\n  goosefs ns ls\n\nPrints each namespace's name, mount point, under-store path, creation time, write and read policies, TTL, TTL action and freshness."
 )]
 pub struct Args {
     /// Reverse the order
