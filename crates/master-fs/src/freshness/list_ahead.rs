@@ -3,9 +3,11 @@
 //! Once several directories of one tree have needed the store in quick succession, the next one is listed with a
 //! recursive page that continues into the directories after it. A page that covers too few of them makes the next
 //! attempt wait twice as long, so trees of large directories are listed one directory at a time.
+//!
+//! The client may take any time over the directories of a page. Its walk continues when it lists one beyond the page.
 
 use super::bound::Bound;
-use super::compare::PAGE_KEYS;
+use super::compare::{Comparison, PAGE_KEYS};
 use super::cover::{recursive_scope, store_position};
 use super::reconcile::Reconciler;
 use super::request_locks::RequestKey;
@@ -34,17 +36,22 @@ struct Walk {
     last_directory: Option<InodeId>,
     listings: u32,
     threshold: u32,
+    /// The store key at which the last useful page ended, until the walk passes it.
+    page_end: Option<String>,
 }
 
 impl Walks {
     /// Records that a directory below `root` must be listed in the store, and returns whether to list ahead.
-    fn record_listing(&mut self, root: &GfsPath, directory: InodeId, now: Monotonic) -> bool {
+    fn record_listing(&mut self, root: &GfsPath, directory: InodeId, key: &str, now: Monotonic) -> bool {
         if self.0.len() >= MAX_WALKS {
             self.0.clear();
         }
-        let new = || Walk { last_listing: now, last_directory: None, listings: 0, threshold: THRESHOLD_MIN };
+        let new =
+            || Walk { last_listing: now, last_directory: None, listings: 0, threshold: THRESHOLD_MIN, page_end: None };
         let walk = self.0.entry(root.clone()).or_insert_with(new);
-        if now - std::mem::replace(&mut walk.last_listing, now) >= BURST_WINDOW {
+        let pause = now - std::mem::replace(&mut walk.last_listing, now);
+        let passes_page = walk.page_end.take_if(|end| end.as_str() < key).is_some();
+        if pause >= BURST_WINDOW && !passes_page {
             *walk = new();
         }
         // Repeated listings of one directory, for example by many clients, are not a walk.
@@ -56,6 +63,12 @@ impl Walks {
 
     fn is_listing_ahead(&self, root: &GfsPath) -> bool {
         self.0.get(root).is_some_and(|walk| walk.listings > walk.threshold)
+    }
+
+    fn record_page(&mut self, root: &GfsPath, end: Option<String>) {
+        if let Some(walk) = self.0.get_mut(root) {
+            walk.page_end = end;
+        }
     }
 
     fn back_off(&mut self, root: &GfsPath) {
@@ -74,7 +87,8 @@ impl FileSystem {
         bound: Bound,
     ) -> Result<(), Error> {
         let Some(root) = self.walk_root(directory, bound).await? else { return Ok(()) };
-        if !self.checks.walks.lock().record_listing(&root, directory.spot.inode.id, self.shared().clock.monotonic()) {
+        let now = self.shared().clock.monotonic();
+        if !self.checks.walks.lock().record_listing(&root, directory.spot.inode.id, &directory.spot.key, now) {
             return Ok(());
         }
         let _permit =
@@ -83,16 +97,11 @@ impl FileSystem {
             return Ok(());
         }
         let after = store_position(directory, "", true);
-        let is_useful = match self.load_page(reconciler, &recursive_scope(reconciler, &root), &after, PAGE_KEYS).await {
-            Ok(page) => {
-                page.next.is_none() || page.ranges.iter().filter(|it| it.is_whole()).count() >= USEFUL_DIRECTORIES
-            }
+        match self.load_page(reconciler, &recursive_scope(reconciler, &root), &after, PAGE_KEYS).await {
+            Ok(page) if is_useful(&page) => self.checks.walks.lock().record_page(&root, page.next),
             Err(error) if !error.is_final() => return Err(error),
-            // The credential may allow only the directory's own prefix.
-            Err(_) => false,
-        };
-        if !is_useful {
-            self.checks.walks.lock().back_off(&root);
+            // A final error may mean that the credential allows only the directory's own prefix.
+            Ok(_) | Err(_) => self.checks.walks.lock().back_off(&root),
         }
         Ok(())
     }
@@ -113,5 +122,28 @@ impl FileSystem {
         let Some(parent) = ancestors.next() else { return Ok(None) };
         let root = ancestors.take_while(|ancestor| is_listed(&parent) && is_listed(ancestor)).last().unwrap_or(parent);
         Ok(Some(root.path.clone()))
+    }
+}
+
+fn is_useful(page: &Comparison) -> bool {
+    page.next.is_none() || page.ranges.iter().filter(|it| it.is_whole()).count() >= USEFUL_DIRECTORIES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_walk_continues_beyond_its_last_page() {
+        let root = GfsPath::parse("/t").expect("a path");
+        for (page_end, continues) in [(Some("t/4/f"), true), (Some("t/6/f"), false), (None, false)] {
+            let mut walks = Walks::default();
+            for number in 1..=3 {
+                let key = format!("t/{number}/");
+                assert_eq!(walks.record_listing(&root, InodeId(number), &key, Monotonic(Duration::ZERO)), number == 3);
+            }
+            walks.record_page(&root, page_end.map(str::to_owned));
+            assert_eq!(walks.record_listing(&root, InodeId(5), "t/5/", Monotonic(BURST_WINDOW * 100)), continues);
+        }
     }
 }
