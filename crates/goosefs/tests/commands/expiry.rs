@@ -18,9 +18,10 @@ fn unused_store_metadata_expires_and_cache_only_files_stay() {
     let settings = ["goosefs.master.metadata.walk.interval=50ms", "goosefs.master.metadata.expiry.unused.time=1s"];
     let local = Local::start_with(&dir.path().join("goosefs"), &settings);
     block_on(async { local.client().await.create_namespace(bucket.namespace("lake")).await }).expect("created");
+    // The mode changes first, because a listed file could expire before that and be counted.
+    run_ok(&local, home, &["fs", "chmod", "600", "/lake/changed"]);
     run_ok(&local, home, &["fs", "ls", "-R", "/lake"]);
     run_ok(&local, home, &["fs", "touch", "/cached"]);
-    run_ok(&local, home, &["fs", "chmod", "600", "/lake/changed"]);
 
     let report = || run_ok(&local, home, &["fsadmin", "report", "metadata", "--json"]);
     // Four inodes remain: `/`, `/lake`, `/cached`, and the changed file, whose mode cannot be reloaded from the store.

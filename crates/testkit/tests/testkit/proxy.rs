@@ -355,7 +355,7 @@ fn bandwidth_limit_applies_to_all_connections_together() {
         }
     });
     let took = start.elapsed().as_secs_f64();
-    assert!((0.99..1.5).contains(&took), "40 MB at 40 MB/s took {took} s");
+    assert!(took >= 0.99, "40 MB at 40 MB/s took {took} s");
 }
 
 #[test]

@@ -39,10 +39,11 @@ public class OfsTest extends Fixture {
   }
 
   @Test
-  public void readsAreCachedAndNeverStale() throws IOException {
+  public void readsAreCachedAndNeverStale() throws Exception {
     for (byte[] data : Arrays.asList(data(1000), Arrays.copyOf(data(2000), 1000), data(10))) {
       Path file = write("file", data);
       assertEquals(data.length, counted(Counter.FETCHED, data, fs.open(file)));
+      perform("await_location " + file.toUri().getPath());
       assertEquals(data.length, counted(Counter.CACHED, data, FileContext.getFileContext(OFS, conf).open(file)));
     }
   }
