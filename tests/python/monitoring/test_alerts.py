@@ -6,7 +6,6 @@ import getpass
 import itertools
 import os
 import re
-import subprocess
 import threading
 import time
 from pathlib import Path
@@ -20,6 +19,7 @@ from fuse.mount import Mount, why_unavailable
 from monitoring.faults import FAULTS, corrupt
 from monitoring.fleet import SECONDS, running_fleet
 from monitoring.prometheus import RULES, firing, prometheus, shortened
+from preload import compile_library
 from s3.gateway import Endpoint, proxy_process, read
 from web.support import Visitor
 
@@ -125,9 +125,7 @@ def test_a_standby_that_the_leader_cannot_reach(fleet, tmp_path):
 @pytest.fixture
 def library(tmp_path):
     """A preloaded library that blocks every sync while the file `$STALL_FILE` exists."""
-    path = tmp_path / "stalled_sync.so"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", path, STALLED_SYNC], check=True)
-    return path
+    return compile_library(STALLED_SYNC, tmp_path)
 
 
 @stages("WorkerDiskSlow")

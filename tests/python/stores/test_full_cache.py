@@ -1,11 +1,12 @@
 """A write-through does not depend on the cache."""
 
 import random
-import subprocess
 from pathlib import Path
 
 import pytest
 from goosefs import WriteType
+
+from preload import compile_library
 
 
 def test_an_official_write_through_succeeds_without_space_in_the_cache(start_cluster, bucket):
@@ -20,8 +21,7 @@ def test_an_official_write_through_succeeds_without_space_in_the_cache(start_clu
 
 @pytest.mark.full
 def test_a_write_through_does_not_wait_for_a_hung_cache_disk(start_cluster, bucket, tmp_path):
-    library = tmp_path / "hung_writes.so"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("hung_writes.c")], check=True)
+    library = compile_library(Path(__file__).with_name("hung_writes.c"), tmp_path)
     cache = tmp_path / "hung-cache"
     stall = tmp_path / "stall"
     environment = {"LD_PRELOAD": str(library), "STALL_FILE": str(stall), "STALL_DIRECTORY": str(cache)}
