@@ -252,13 +252,33 @@ mod tests {
     use store::{HeapStore, MemoryDisk};
     use types::{ClusterId, GfsPath, Monotonic};
 
-    #[tokio::test]
-    async fn leader_serves_reads_locally_while_its_lease_holds() {
+    fn empty_master() -> Arc<Shared> {
         let disk = Arc::new(MemoryDisk::new("/db"));
         HeapStore::format(&*disk, ClusterId(1)).expect("an empty disk");
         let state = Arc::new(HeapStore::open(disk, ClusterId(1)).expect("formatted"));
         let opened = open_namespace(&MasterConfig::for_tests(), state, Arc::new(SystemClock), Arc::new(SystemEntropy));
-        let (shared, _) = opened.expect("an empty metastore opens");
+        opened.expect("an empty metastore opens").0
+    }
+
+    #[tokio::test]
+    async fn a_brief_loss_of_leadership_ends_the_wait_for_it() {
+        let shared = empty_master();
+        let set_leads = |leads| shared.set_leadership(Leadership { leads, lease_until: Monotonic::default() });
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(pin!(shared.deposed()).poll(&mut context).is_ready());
+        let mut deposed = pin!(shared.deposed());
+        for _ in 0..2 {
+            set_leads(true);
+            assert!(deposed.as_mut().poll(&mut context).is_pending());
+        }
+        set_leads(false);
+        set_leads(true);
+        assert!(deposed.poll(&mut context).is_ready());
+    }
+
+    #[tokio::test]
+    async fn leader_serves_reads_locally_while_its_lease_holds() {
+        let shared = empty_master();
         let (handle, inbox) = channel(shared.clone());
         let status = |view: &dyn Read| Ok(meta::status(view, &Caller::system(), &GfsPath::root()).is_ok());
         let is_read_immediate = || pin!(handle.read(status)).poll(&mut Context::from_waker(Waker::noop())).is_ready();

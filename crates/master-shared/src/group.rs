@@ -8,13 +8,12 @@ use proto::admin::{MasterAddress, MasterList};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use tokio::sync::Notify;
 use types::{LogIndex, Monotonic, Term};
 
 /// The number of term changes that are remembered. Few suffice, because a checkpoint's term is looked up moments after
 /// the checkpoint is made.
 const TERMS_MAX: usize = 64;
-const LEADERSHIP_POLL: Duration = Duration::from_millis(100);
 
 /// Whether this master leads, and until when it may serve reads without contacting the group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,6 +61,7 @@ pub struct GroupView {
 #[derive(Default)]
 pub(super) struct GroupStatus {
     leads: AtomicBool,
+    deposed: Notify,
     lease_until_ns: AtomicU64,
     view: Mutex<GroupView>,
     /// The first applied index of each recent term, oldest first.
@@ -75,7 +75,10 @@ pub(super) struct GroupStatus {
 impl Shared {
     pub fn set_leadership(&self, leadership: Leadership) {
         self.group.lease_until_ns.store(nanos(leadership.lease_until), Ordering::Release);
-        self.group.leads.store(leadership.leads, Ordering::Release);
+        let has_led = self.group.leads.swap(leadership.leads, Ordering::AcqRel);
+        if has_led && !leadership.leads {
+            self.group.deposed.notify_waiters();
+        }
     }
 
     pub fn leads(&self) -> bool {
@@ -87,13 +90,11 @@ impl Shared {
         if self.leads() { Ok(()) } else { Err(Error::NotLeader) }
     }
 
-    /// Waits until this master no longer leads the term that is current at the call. Cancel-safe.
-    pub fn deposed(&self) -> impl Future<Output = ()> {
-        let term = self.term();
-        async move {
-            while self.leads() && self.term() == term {
-                self.sleep(LEADERSHIP_POLL).await;
-            }
+    /// Waits until this master stops leading, even if it is elected again at once. Cancel-safe.
+    pub async fn deposed(&self) {
+        let deposed = self.group.deposed.notified();
+        if self.leads() {
+            deposed.await;
         }
     }
 
