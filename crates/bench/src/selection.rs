@@ -36,6 +36,8 @@ pub enum Part {
     Sync,
     /// Listings of cold trees, the cost of rechecks, and memory on ten million keys; about 15 minutes
     Freshness,
+    /// Store requests and time of small writes, renames and deletes; about 2 minutes
+    Changes,
     /// A namespace with a bandwidth limit, and another one beside it; about a minute and a half
     Shares,
     /// File-browser pages by directory size; about 2 minutes
@@ -107,7 +109,8 @@ pub enum Part {
 /// A pattern for the parts that are modules of `tests/python/bench`.
 macro_rules! script_parts {
     () => {
-        Part::Checkpoints
+        Part::Changes
+            | Part::Checkpoints
             | Part::Disk
             | Part::Dlio
             | Part::Freshness
