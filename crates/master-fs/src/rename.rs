@@ -5,11 +5,19 @@ use super::{FileSystem, Freshness, MAX_LOOKUP_ATTEMPTS, MutationKind, POLL_INTER
 use master_shared::conventions::{is_commit_marker, is_staged};
 use master_shared::error::Error;
 use master_shared::expiry_guards::ExpiryGuard;
-use meta::{Done, NativeOp, Op, Reject, Rename, ResolvedInode, SchedulePersist};
+use master_ufs::rename_lookups::RenameLookups;
+use meta::{Caller, Done, NativeOp, Op, Reject, Rename, ResolvedInode, SchedulePersist};
+use std::sync::Arc;
 use types::{ContainerId, ErrorKind, GfsPath, OperationId, PersistenceState, Principal, Reason, WriteType};
 
 /// The rename of a job's output also waits for uploads that start this soon, which covers the master's default delay.
 const JOB_OUTPUT_DUE_MS: u64 = 2_000;
+
+/// The state that a rename holds until its outcome is known.
+struct PreparedRename {
+    _guards: [ExpiryGuard; 2],
+    _lookups: Option<Arc<RenameLookups>>,
+}
 
 impl FileSystem {
     /// Renames a path. With `persist`, also uploads the renamed files that exist only in the cache.
@@ -64,13 +72,14 @@ impl FileSystem {
         operation: Option<OperationId>,
         op: &Rename,
         target: MutationKind,
-    ) -> Result<[ExpiryGuard; 2], Error> {
+    ) -> Result<PreparedRename, Error> {
         let source = self.prepare_for(MutationKind::REMOVE, principal, operation, &op.path).await?;
         let caller = self.caller(principal);
         let resolved = self.handle.read(|read| meta::resolve(read, &caller, &op.path)).await?;
         if let Err(denied @ Reject::Denied { .. }) = resolved {
             return Err(denied.into());
         }
+        let mut lookups = None;
         if let Ok(resolved) = resolved
             && resolved.missing.is_empty()
             && op.path != resolved.mount.path
@@ -81,11 +90,36 @@ impl FileSystem {
             }
             if resolved.last().inode.file().is_none_or(|file| file.persistence == PersistenceState::ToBePersisted) {
                 Box::pin(self.wait_for_persists(operation, resolved.last().inode.id)).await?;
+            } else if resolved.last().inode.is_in_store() {
+                lookups = Box::pin(self.watch_lookups(&caller, operation, resolved.last(), &op.to)).await?;
             }
         }
-        let target = self.prepare_for(target, principal, operation, &op.to).await?;
+        let look_up_source = async {
+            if let Some(lookups) = &lookups {
+                self.stores.look_up_source(lookups).await;
+            }
+            Ok::<(), Error>(())
+        };
+        let look_up_target = Box::pin(self.prepare_for(target, principal, operation, &op.to));
+        let (target, ()) = futures::future::try_join(look_up_target, look_up_source).await?;
         self.yield_to_listings(op).await?;
-        Ok([source, target])
+        Ok(PreparedRename { _guards: [source, target], _lookups: lookups })
+    }
+
+    /// Starts to record the lookups for the rename of a stored file, if its target is about to be looked up.
+    async fn watch_lookups(
+        &self,
+        caller: &Caller,
+        operation: Option<OperationId>,
+        source: &ResolvedInode,
+        to: &GfsPath,
+    ) -> Result<Option<Arc<RenameLookups>>, Error> {
+        let Ok(target) = self.handle.read(|read| meta::resolve(read, caller, to)).await? else { return Ok(None) };
+        let is_new_name = target.missing.len() == 1 && target.mount.id == source.mount;
+        if !is_new_name || check_changeable(caller, target.last()).is_err() || self.has_run(operation).await? {
+            return Ok(None);
+        }
+        Ok(to.below(&target.mount.path).and_then(|key| self.stores.watch_rename(source, key)))
     }
 
     /// Waits for the pending persists at and below `root`, if the write policy requires it.

@@ -4,5 +4,6 @@ pub mod lag;
 pub mod ledger;
 pub mod opener;
 mod probe;
+pub mod rename_lookups;
 pub mod stores;
 pub mod tasks;

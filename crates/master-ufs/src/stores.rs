@@ -2,6 +2,7 @@
 
 use super::opener::Opener;
 use crate::ledger::Ledger;
+use crate::rename_lookups::PendingRenames;
 use hashbrown::HashMap;
 use master_shared::Shared;
 use master_shared::ufs_task::TaskError;
@@ -22,6 +23,7 @@ pub struct Stores {
     key: Arc<ClusterKey>,
     ledger: Arc<Ledger>,
     open: Mutex<HashMap<MountId, OpenStore>>,
+    pub(crate) renames: PendingRenames,
 }
 
 #[derive(Clone)]
@@ -36,7 +38,7 @@ struct OpenStore {
 
 impl Stores {
     pub fn new(shared: Arc<Shared>, key: Arc<ClusterKey>, ledger: Arc<Ledger>) -> Stores {
-        Stores { shared, key, ledger, open: Mutex::default() }
+        Stores { shared, key, ledger, open: Mutex::default(), renames: PendingRenames::default() }
     }
 
     /// Clears the cache after the mounts have changed, so that the next task opens its store again.

@@ -260,6 +260,9 @@ impl UnderStore for Faulty {
     async fn copy_version(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
         Ok(self.apply(Verb::Copy, &Key::unchecked(&source.key), self.inner.copy_version(source, to)).await?.0)
     }
+    async fn copy_if_absent(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
+        Ok(self.apply(Verb::Copy, &Key::unchecked(&source.key), self.inner.copy_if_absent(source, to)).await?.0)
+    }
     async fn replace_version(
         &self,
         source: &ObjectVersion,

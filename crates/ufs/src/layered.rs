@@ -450,6 +450,12 @@ impl UnderStore for Layered {
         let is_conflict = |error: &UfsError| *error.failure() == Failure::AlreadyExists;
         self.conditional_copy(&Key::unchecked(&source.key), || self.inner.copy_version(source, to), is_conflict).await
     }
+    async fn copy_if_absent(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
+        match &self.transfers {
+            Some(store) => store.copy_if_absent(source, to).await,
+            None => self.copy_version(source, to).await,
+        }
+    }
     async fn replace_version(
         &self,
         source: &ObjectVersion,

@@ -491,17 +491,20 @@ impl UnderStore for ObjectStore {
         copy::copy(self, &from, |found| source.check(found), &to, &Condition::Absent).await
     }
 
+    async fn copy_if_absent(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
+        if self.bucket.provider.enforces_conditions {
+            return self.copy_version(source, to).await;
+        }
+        copy::copy_over(self, source, &Key::unchecked(to), None).await
+    }
+
     async fn replace_version(
         &self,
         source: &ObjectVersion,
         to: &str,
         replaced: &ObjectVersion,
     ) -> Result<ObjectVersion, UfsError> {
-        let (from, to) = (Key::unchecked(&source.key), Key::unchecked(to));
-        let found = copy::head(self, &to).await?.map(|head| head.version);
-        let condition = replaced.overwrite_condition(found.as_ref());
-        let condition = condition.map_err(|failure| self.bucket.error(Verb::Copy, &to, failure))?;
-        copy::copy(self, &from, |found| source.check(found), &to, &condition).await
+        copy::copy_over(self, source, &Key::unchecked(to), Some(replaced)).await
     }
 
     async fn headers(&self, key: &Key, expected: Option<&Fingerprint>) -> Result<BTreeMap<String, String>, UfsError> {

@@ -368,6 +368,12 @@ pub trait UnderStore: Send + Sync + 'static {
     /// Costs two requests for a small object. A large one is copied in concurrent parts, which are aborted on drop.
     async fn copy_version(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError>;
 
+    /// Like [`UnderStore::copy_version`], for a caller that has not just looked up `to`. A store that may ignore the
+    /// condition looks it up together with the source.
+    async fn copy_if_absent(&self, source: &ObjectVersion, to: &str) -> Result<ObjectVersion, UfsError> {
+        self.copy_version(source, to).await
+    }
+
     /// Like [`UnderStore::copy_version`], but overwrites the file `replaced` at `to`. Fails with `Changed` if another
     /// version or nothing is there. That check is atomic only if the store enforces conditions on copies.
     async fn replace_version(

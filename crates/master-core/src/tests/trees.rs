@@ -218,3 +218,38 @@ fn cancelling_an_uploaded_file_keeps_the_object_that_replaced_it() {
     fixture.submit_with_retries(ID, &delete(), StoreFixture::one_step).unwrap();
     assert!(fixture.status("/d").is_none() && fixture.objects()["d"] == "theirs");
 }
+
+#[test]
+fn delete_of_a_file_repeats_its_lookup_only_after_a_crash() {
+    for (crashes, lookups) in [(false, 1), (true, 2)] {
+        let mut fixture = StoreFixture::new(3, StoreKind::Objects);
+        fixture.write("/d", "data", StoreFixture::one_step);
+        let before = fixture.store.calls(Verb::Stat);
+        fixture.submit(ID, &delete());
+        fixture.run_to(&TreePhase::Deleting { page: 0 });
+        if crashes {
+            fixture.crash();
+        }
+        fixture.settle();
+        assert_eq!(fixture.store.calls(Verb::Stat) - before, lookups);
+        assert_eq!(fixture.count("d"), 0);
+    }
+}
+
+#[test]
+fn rename_of_a_file_keeps_a_target_that_was_written_after_its_listing() {
+    let replace = Op::Native(meta::NativeOp::Replace(Rename { path: path("/d"), to: path("/e") }));
+    for has_target in [false, true] {
+        let mut fixture = StoreFixture::new(3, StoreKind::Objects);
+        fixture.write("/d", "ours", StoreFixture::one_step);
+        if has_target {
+            fixture.write("/e", "old", StoreFixture::one_step);
+        }
+        let ticket = fixture.submit(ID, &replace);
+        fixture.run_to(&TreePhase::Copying { page: 0 });
+        fixture.put("e", "theirs");
+        fixture.settle();
+        assert_eq!(fixture.world.replies[&ticket].as_ref().unwrap_err().kind(), ErrorKind::AlreadyExists);
+        assert_eq!(fixture.objects().into_values().collect::<Vec<_>>(), ["ours", "theirs"]);
+    }
+}

@@ -1,7 +1,8 @@
 //! Executes one step of a rename or delete at the store.
 //!
-//! Every step that changes the store first lists the keys of its page again. That makes it safe to repeat, and keeps it
-//! away from objects that another program has written since the manifest was recorded.
+//! A step that changes the store first lists the keys of its page again. That makes it safe to repeat, and keeps it
+//! away from objects that another program has written since the manifest was recorded. The first attempt on a single
+//! file needs fewer requests; see `docs/design/0065-small-changes.md`.
 
 mod copy;
 mod delete;
@@ -28,6 +29,8 @@ struct Step<'a> {
     tree: &'a TreeOperation,
     page: &'a ManifestPage,
     term: Term,
+    /// Whether this is the first attempt at a step on a single file, and its caller is waiting.
+    is_first_on_file: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -46,6 +49,7 @@ pub(super) async fn run(stores: &Stores, task: &TreeTask) -> Result<TaskOutput, 
         tree: &task.tree,
         page: &task.page,
         term: stores.shared.term(),
+        is_first_on_file: !task.is_retry && task.has_caller && !task.tree.source.key.ends_with('/'),
     };
     let output = match &task.tree.phase {
         TreePhase::Listing { after } => step.list(after.as_deref()).await,

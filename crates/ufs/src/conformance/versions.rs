@@ -96,6 +96,7 @@ pub(super) async fn copying_a_version(store: Subject<'_>) -> Outcome {
     fails("copying a missing file", store.copy_version(&missing, "b").await, as_not_found)?;
     store.expect_absent("b").await?;
     store.put("b", "taken").await?;
+    fails("a checked copy onto an existing file", store.copy_if_absent(&new, "b").await, as_existing)?;
     fails("copying onto an existing file", store.copy_version(&new, "b").await, as_existing)?;
     store.expect_content("b", "taken").await
 }

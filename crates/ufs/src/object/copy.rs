@@ -55,23 +55,43 @@ pub(super) async fn copy(
     condition: &Condition,
 ) -> Result<ObjectVersion, UfsError> {
     let bucket = &store.bucket;
+    check_keys(bucket, from, to)?;
+    let source = head(store, from).await?.ok_or_else(|| bucket.error(Verb::Copy, from, Failure::NotFound))?;
+    check(&source.version).map_err(|failure| bucket.error(Verb::Copy, from, failure))?;
+    CopyJob { store, from, source, to, condition }.run().await
+}
+
+/// Copies `version` if `to` holds `replaced`, where `None` means no object. Looks up both keys at once.
+pub(super) async fn copy_over(
+    store: &ObjectStore,
+    version: &ObjectVersion,
+    to: &Key,
+    replaced: Option<&ObjectVersion>,
+) -> Result<ObjectVersion, UfsError> {
+    let bucket = &store.bucket;
+    let from = &Key::unchecked(&version.key);
+    check_keys(bucket, from, to)?;
+    let (source, target) = tokio::join!(Box::pin(head(store, from)), Box::pin(head(store, to)));
+    let target = target?.map(|head| head.version);
+    let condition = match replaced {
+        Some(replaced) => replaced.overwrite_condition(target.as_ref()),
+        None if target.is_some() => Err(Failure::AlreadyExists),
+        None => Ok(Condition::Absent),
+    };
+    let condition = condition.map_err(|failure| bucket.error(Verb::Copy, to, failure))?;
+    let source = source?.ok_or_else(|| bucket.error(Verb::Copy, from, Failure::NotFound))?;
+    version.check(&source.version).map_err(|failure| bucket.error(Verb::Copy, from, failure))?;
+    CopyJob { store, from, source, to, condition: &condition }.run().await
+}
+
+fn check_keys(bucket: &Bucket, from: &Key, to: &Key) -> Result<(), UfsError> {
     for key in [from, to] {
         bucket.check_key_length(Verb::Copy, key)?;
         if key.is_root() {
             return Err(bucket.error(Verb::Copy, key, Failure::IsDirectory));
         }
     }
-    let source = head(store, from).await?.ok_or_else(|| bucket.error(Verb::Copy, from, Failure::NotFound))?;
-    check(&source.version).map_err(|failure| bucket.error(Verb::Copy, from, failure))?;
-    let job = CopyJob { store, from, source, to, condition };
-    match job.run().await {
-        Ok(copy) => Ok(copy),
-        // Status 412 does not say whether the condition on the source or on the target failed.
-        Err(error) if error.is_changed() && *condition == Condition::Absent && head(store, to).await?.is_some() => {
-            Err(bucket.error(Verb::Copy, to, Failure::AlreadyExists))
-        }
-        Err(error) => Err(bucket.error(Verb::Copy, from, error.failure().clone())),
-    }
+    Ok(())
 }
 
 pub(super) async fn head(store: &ObjectStore, key: &Key) -> Result<Option<Head>, UfsError> {
@@ -102,6 +122,19 @@ struct CopyJob<'a> {
 
 impl CopyJob<'_> {
     async fn run(&self) -> Result<ObjectVersion, UfsError> {
+        let bucket = &self.store.bucket;
+        let is_exclusive = *self.condition == Condition::Absent;
+        match self.send().await {
+            Ok(copy) => Ok(copy),
+            // Status 412 does not say whether the condition on the source or on the target failed.
+            Err(error) if error.is_changed() && is_exclusive && head(self.store, self.to).await?.is_some() => {
+                Err(bucket.error(Verb::Copy, self.to, Failure::AlreadyExists))
+            }
+            Err(error) => Err(bucket.error(Verb::Copy, self.from, error.failure().clone())),
+        }
+    }
+
+    async fn send(&self) -> Result<ObjectVersion, UfsError> {
         let bucket = &self.store.bucket;
         if bucket.provider.protocol == Protocol::Blob {
             return Box::pin(self.as_blob()).await;

@@ -16,7 +16,8 @@ const STEP_TIME: Duration = Duration::from_secs(3);
 
 impl Step<'_> {
     pub(super) async fn copy(&self) -> Result<TaskOutput, TaskError> {
-        let targets = self.observe(Side::Target).await?;
+        let targets =
+            if self.is_first_on_file { vec![self.recorded_target()] } else { self.observe(Side::Target).await? };
         let shared = &self.stores.shared;
         let until = shared.clock.monotonic() + STEP_TIME;
         let mut pending = self.page.objects.iter().zip(targets).zip(0..);
@@ -45,6 +46,12 @@ impl Step<'_> {
         }
     }
 
+    /// Returns the version that the listing found at the target of a file. The copy itself checks it.
+    fn recorded_target(&self) -> Option<ObjectVersion> {
+        let TreeKind::Replace { target, replaced: Some(replaced) } = &self.tree.kind else { return None };
+        Some(at_key(&target.key, replaced))
+    }
+
     /// Copies one object. An existing target is accepted if it has the source's content, because the response to an
     /// earlier copy may have been lost.
     async fn copy_object(
@@ -67,7 +74,11 @@ impl Step<'_> {
         }
         if existing.is_none() {
             self.check_lease()?;
-            match self.store.copy_version(source, &target).await {
+            let copy = match self.is_first_on_file {
+                true => self.store.copy_if_absent(source, &target),
+                false => self.store.copy_version(source, &target),
+            };
+            match copy.await {
                 Ok(copy) => return Ok(RecordedCopy { version: recorded(copy), adopted: false }),
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                     existing = self.store.stat_version(&target).await.map_err(store_error)?;

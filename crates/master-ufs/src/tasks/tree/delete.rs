@@ -1,10 +1,10 @@
 //! Deletes the unchanged objects of a manifest page, or their copies, in parallel bulk requests.
 
-use super::{Side, Step, is_unchanged};
+use super::{Side, Step, at_key, is_unchanged};
 use crate::tasks::{parse, store_error};
 use futures::future::{join_all, try_join};
 use master_shared::ufs_task::{TaskError, TaskOutput};
-use meta::{ObjectRole, TreePhase, TreeStep};
+use meta::{DeleteScope, ObjectRole, TreeKind, TreePhase, TreeStep};
 use ufs::{Failure, ObjectVersion};
 
 /// Objects in one bulk request.
@@ -12,12 +12,30 @@ const BULK_OBJECTS: usize = 250;
 
 impl Step<'_> {
     pub(super) async fn delete_sources(&self) -> Result<TaskOutput, TaskError> {
-        let sources = self.observe(Side::Source).await?;
+        let sources = match self.is_first_on_file && self.deletes_any_version() {
+            true => self.page.objects.iter().map(|object| Some(at_key(&object.key, &object.version))).collect(),
+            false => self.observe(Side::Source).await?,
+        };
         let may_delete = |number: usize, current: &ObjectVersion| {
             let object = &self.page.objects[number];
             object.role == ObjectRole::Temporary || is_unchanged(Some(current), &object.version)
         };
         self.delete(sources, may_delete).await
+    }
+
+    /// Returns whether the call deletes a file in a bucket, whichever version it has. A second lookup could only find an
+    /// object that was written during the call, which the first lookup might just as well have recorded.
+    fn deletes_any_version(&self) -> bool {
+        let is_unconditional =
+            matches!(self.tree.kind, TreeKind::Delete(DeleteScope::Empty | DeleteScope::Listed | DeleteScope::All));
+        if !is_unconditional || self.store.capabilities().directories {
+            return false;
+        }
+        // The clean-up of a failed write must keep another program's object.
+        let status = self.stores.shared.read_any(|read| meta::by_inode(read, self.tree.inode)).ok().flatten();
+        status.is_some_and(|status| {
+            status.spot.inode.is_in_store() && status.spot.inode.file().is_some_and(|file| file.complete)
+        })
     }
 
     /// Deletes a copy only if this operation created it and its source still holds the same data.

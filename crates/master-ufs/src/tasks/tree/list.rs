@@ -16,6 +16,10 @@ const SAMPLE_OBJECTS: usize = 32;
 impl Step<'_> {
     pub(super) async fn list(&self, after: Option<&str>) -> Result<TaskOutput, TaskError> {
         let is_native = self.tree.target().is_some() && self.store.capabilities().rename;
+        if !is_native && let Some(source) = self.prepared_source() {
+            let listed = TreeStep::Listed { objects: vec![record(source)], next: AfterListing::Complete };
+            return Ok(TaskOutput::Tree(listed, None));
+        }
         let listing = self.list_source(after, if is_native { SAMPLE_OBJECTS } else { PAGE_OBJECTS });
         let (page, folder, replaced) = match after {
             None => try_join3(listing, self.folder_marker(), self.check_target()).await?,
@@ -38,6 +42,12 @@ impl Step<'_> {
             AfterListing::Complete
         };
         Ok(TaskOutput::Tree(TreeStep::Listed { objects, next }, None))
+    }
+
+    /// Returns the version of a renamed file, if the call has already looked it up and found the target free.
+    fn prepared_source(&self) -> Option<ObjectVersion> {
+        let lookups = self.stores.lookups_of(self.mount, self.tree)?;
+        lookups.source_version().filter(|_| lookups.is_target_absent() && !self.tree.replaces()).cloned()
     }
 
     async fn list_source(&self, after: Option<&str>, limit: usize) -> Result<VersionPage, TaskError> {
