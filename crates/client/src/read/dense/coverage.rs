@@ -88,6 +88,11 @@ impl Coverage {
         [position..end, start..position]
     }
 
+    /// Returns the number of distinct bytes that have been read.
+    pub fn read_bytes(&self) -> u64 {
+        self.read_bytes
+    }
+
     /// Returns the total number of bytes that may be prefetched for the reads so far.
     pub fn earned_bytes(&self) -> u64 {
         self.read_bytes.saturating_mul(GROWTH)

@@ -1,7 +1,8 @@
 //! The task that asks workers to cache a densely read file, with one call per range.
 //!
 //! A call lasts as long as its fetch, so the task controls the order and the parallelism, and cancelling it stops the
-//! fetches. Nothing is retried: the reader fetches a missing range on demand, and gets the error if there is one.
+//! fetches. A worker that declines or fails a call gets no more until the reader has made progress. Meanwhile the
+//! reader fetches missing ranges on demand, and gets the error if there is one.
 
 use super::FileState;
 use super::coverage::Coverage;
@@ -24,6 +25,8 @@ use types::WorkerId;
 const RANGE_BYTES: u64 = 4 << 20;
 /// Concurrent calls for one file. A cluster of several workers gets twice as many.
 const CALLS_MAX: usize = 16;
+/// The bytes that must be read before declined ranges are requested again. Each interruption doubles them.
+const RESUME_BYTES: u64 = 4 << 20;
 /// Parquet (plain and encrypted), ORC, Arrow and Lance files have one of these in their last [`TRAILER_BYTES`].
 const COLUMNAR_MAGICS: [&[u8]; 5] = [b"PAR1", b"PARE", b"\x03ORC", b"ARROW1", b"LANC"];
 const TRAILER_BYTES: u64 = 8;
@@ -33,9 +36,14 @@ struct Pending {
     /// Keyed by the file offset of their last byte, so that a search from an offset includes the range around it.
     ranges: BTreeMap<u64, BlockRange>,
     requested_bytes: u64,
+    /// The ranges that a worker has declined or failed, with the same keys.
+    deferred: BTreeMap<u64, BlockRange>,
+    /// The value of [`Coverage::read_bytes`] at which the oldest of them was deferred.
+    deferred_at: u64,
+    resume_bytes: u64,
 }
 
-/// Runs until every range has been requested. Cancel-safe.
+/// Runs until every range has been cached. Cancel-safe.
 pub(super) fn run(state: Arc<FileState>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let file = &state.generation;
@@ -45,15 +53,25 @@ pub(super) fn run(state: Arc<FileState>) -> BoxFuture<'static, ()> {
         tracing::debug!(path = %file.status.path, "prefetching a densely read file");
         state.is_prefetching.store(true, Ordering::Relaxed);
         let calls_max = if file.fs.shared.workers.has_several() { 2 * CALLS_MAX } else { CALLS_MAX };
-        let (mut pending, declined) = (Pending::new(&file.status.blocks), Mutex::default());
+        let mut pending = Pending::new(&file.status.blocks);
+        let declined: Mutex<BTreeSet<WorkerId>> = Mutex::default();
         let mut calls = FuturesUnordered::new();
-        while !pending.ranges.is_empty() || !calls.is_empty() {
+        while !pending.ranges.is_empty() || !pending.deferred.is_empty() || !calls.is_empty() {
+            let read_bytes = state.coverage.lock().read_bytes();
+            if pending.resume(read_bytes) {
+                declined.lock().clear();
+                state.is_prefetching.store(true, Ordering::Relaxed);
+            }
             for _ in calls.len()..calls_max {
                 let Some(part) = pending.take_next(&state.coverage.lock()) else { break };
                 calls.push(request(&state, part, &declined));
             }
             tokio::select! {
-                Some(()) = calls.next() => {}
+                Some(outcome) = calls.next() => {
+                    if let Err(part) = outcome {
+                        pending.defer(&file.status.blocks, part, read_bytes);
+                    }
+                }
                 () = state.coverage_changed.notified() => {}
             }
         }
@@ -70,10 +88,11 @@ async fn may_be_columnar(file: &Generation) -> bool {
 }
 
 /// Asks the worker that would serve `part` to cache it, unless that worker has `declined` or failed an earlier call.
-async fn request(state: &FileState, part: BlockRange, declined: &Mutex<BTreeSet<WorkerId>>) {
+/// Returns `part` as the error if it was not cached.
+async fn request(state: &FileState, part: BlockRange, declined: &Mutex<BTreeSet<WorkerId>>) -> Result<(), BlockRange> {
     let file = &state.generation;
     let candidates = Selector::positioned(file).all_candidates(part).await.unwrap_or_default();
-    let Some(worker) = candidates.front().filter(|first| !declined.lock().contains(&first.worker)) else { return };
+    let worker = candidates.front().filter(|first| !declined.lock().contains(&first.worker)).ok_or(part)?;
     let message = PrefetchRequest { block: part.block.to_wire(), offset: part.offset, length: part.length };
     let send = |service| async move { WorkerAdminClient::new(service).prefetch(message).await };
     // A call that reached the full timeout would make readers avoid a worker that only has a queue.
@@ -82,7 +101,9 @@ async fn request(state: &FileState, part: BlockRange, declined: &Mutex<BTreeSet<
         tracing::debug!(path = %file.status.path, worker = %worker.worker, ?outcome, "worker did not prefetch");
         declined.lock().insert(worker.worker);
         state.is_prefetching.store(false, Ordering::Relaxed);
+        return Err(part);
     }
+    Ok(())
 }
 
 impl Pending {
@@ -97,7 +118,25 @@ impl Pending {
                 );
             }
         }
-        Pending { ranges, requested_bytes: 0 }
+        Pending { ranges, requested_bytes: 0, deferred: BTreeMap::new(), deferred_at: 0, resume_bytes: RESUME_BYTES }
+    }
+
+    fn defer(&mut self, blocks: &[BlockStatus], part: BlockRange, read_bytes: u64) {
+        if self.deferred.is_empty() {
+            self.deferred_at = read_bytes;
+        }
+        self.deferred.insert(blocks[part.index].offset + part.offset + part.length - 1, part);
+    }
+
+    /// Makes the deferred ranges pending again if the reader has made enough progress. Returns whether it did.
+    fn resume(&mut self, read_bytes: u64) -> bool {
+        if self.deferred.is_empty() || read_bytes < self.deferred_at + self.resume_bytes {
+            return false;
+        }
+        self.requested_bytes -= self.deferred.values().map(|part| part.length).sum::<u64>();
+        self.ranges.append(&mut self.deferred);
+        self.resume_bytes *= 2;
+        true
     }
 
     /// Removes the most urgent range, if the reads so far justify another one.
