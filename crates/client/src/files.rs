@@ -51,12 +51,14 @@ pub struct Files {
     /// The id from which the ids of changes are derived. With `None`, they are random.
     operation: Option<types::OperationId>,
     creation: creation::Creation,
+    /// See [`Files::for_reading`].
+    will_read: bool,
 }
 
 impl FileSystem {
     /// Returns the native file-system API. It shares this client's connections and user.
     pub fn files(&self) -> Files {
-        Files { fs: self.clone(), operation: None, creation: creation::Creation::default() }
+        Files { fs: self.clone(), operation: None, creation: creation::Creation::default(), will_read: false }
     }
 }
 

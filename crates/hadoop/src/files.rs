@@ -54,7 +54,9 @@ pub async fn capacity(fs: &FileSystem, response: &mut Response) -> Result<()> {
 pub async fn open(fs: &FileSystem, guard: &Arc<Guard>, request: &mut Request, response: &mut Response) -> Result<()> {
     let (handle, path, is_pinned) = (handles::get(request.signed())?, request.path()?, request.flag());
     let lookup = Lookup { access: Some(Right::READ), ..Lookup::default() };
-    let entry = fs.files().entry_with(&path, lookup).await?;
+    // A pinned stream can fall back to the store, so its open must not wait for data.
+    let files = if is_pinned { fs.files() } else { fs.files().for_reading() };
+    let entry = files.entry_with(&path, lookup).await?;
     if !is_pinned && !entry.status.folder {
         guard.record_open(None, &entry);
     }

@@ -5,9 +5,10 @@ use super::objects::{self, object_key};
 use super::responses::{RpcResult, done_response, entry, entry_response, entry_with, failure};
 use super::{path, require_principal};
 use crate::background::Services;
+use futures::FutureExt;
 use master_background::jobs::Jobs;
 use master_driver::LONG_CALL;
-use master_fs::freshness::Stability;
+use master_fs::freshness::{PreviewRequest, Previewed, Stability};
 use master_fs::{EntryPage, FileSystem, Freshness, Order, PageQuery, SummaryStep};
 use master_shared::error::Error;
 use meta::{
@@ -256,10 +257,14 @@ impl Files {
         let view = if self.fs.shared().has_objects() { request.view() } else { View::Entry };
         // The second iteration handles an object that changed before its headers were read.
         for fresh in [freshness(request.freshness)?, Freshness::Always] {
-            let status = match view {
-                View::Object => Box::pin(self.fs.object_status(principal, &path, fresh)).await?,
-                View::Entry | View::Marker => self.fs.status(principal, &path, fresh).await?,
+            let lookup = match view {
+                View::Object => self.fs.object_status(principal, &path, fresh).boxed(),
+                View::Entry | View::Marker => self.fs.status(principal, &path, fresh).boxed(),
             };
+            let wants_headers = request.headers && view != View::Marker;
+            let wants_content = request.will_read && view != View::Marker;
+            let preview = PreviewRequest { principal, path: &path, fresh, wants_headers, wants_content };
+            let Previewed { status, mut headers } = self.fs.with_preview(preview, lookup).await?;
             self.fs.check_entry(&self.fs.caller(principal), access, &status)?;
             self.fs.shared().access_tracker.record(status.spot.inode.container);
             let mut stability = Stability::new(&self.fs, fresh);
@@ -275,7 +280,10 @@ impl Files {
             if !request.headers {
                 return Ok(entry);
             }
-            if let Some(headers) = Box::pin(self.fs.headers(&self.fs.stores, &status, fresh)).await? {
+            if headers.is_none() {
+                headers = Box::pin(self.fs.headers(&self.fs.stores, &status, fresh)).await?;
+            }
+            if let Some(headers) = headers {
                 if view == View::Object {
                     entry.storage.extend(self.fs.storage_headers(&status).unwrap_or_default());
                 }

@@ -36,6 +36,8 @@ pub const SESSION: &str = "goosefs-session-bin";
 const SESSIONS_MAX: usize = 10_000;
 /// Maximum lookups in one `ResolveMany` request.
 const RESOLVE_BATCH_MAX: usize = 1_000;
+/// Maximum bytes of previews in one `ResolveMany` response. The worker fetches the other files itself.
+const BATCH_PREVIEW_BYTES_MAX: usize = 2 << 20;
 /// A worker's error text is truncated to this many characters.
 const ERROR_CHARS_MAX: usize = 1_000;
 
@@ -273,8 +275,16 @@ impl WorkerMaster for WorkerService {
             return Err(Error::Invalid(message).into());
         }
         let mut results = Vec::with_capacity(lookups.len());
+        let mut preview_bytes = 0;
         for lookup in &lookups {
-            results.push(Resolved { answer: self.resolve_file(lookup).await.ok() });
+            let mut answer = self.resolve_file(lookup).await.ok();
+            if let Some(file) = &mut answer {
+                preview_bytes += file.preview.len();
+                if preview_bytes > BATCH_PREVIEW_BYTES_MAX {
+                    file.preview.clear();
+                }
+            }
+            results.push(Resolved { answer });
         }
         Ok(Response::new(ResolveManyResponse { answers: results }))
     }

@@ -116,7 +116,7 @@ impl Session {
         wait(py, async {
             let freshness = current.then_some(Freshness::CURRENT);
             let lookup = Lookup { freshness, access: Some(Right::READ), ..Lookup::default() };
-            let entry = fs.files().entry_with(&GfsPath::parse(path)?, lookup).await?;
+            let entry = fs.files().for_reading().entry_with(&GfsPath::parse(path)?, lookup).await?;
             let reader = Reader::new(fs, &entry)?;
             guard.record_open(None, &entry);
             Ok(reader)

@@ -5,7 +5,7 @@ use crate::call::Call;
 use crate::checksum::{Checksum, md5_hex};
 use crate::error::{if_present, with_fields};
 use crate::layout::Layout;
-use client::files::{Entry, Lookup};
+use client::files::{Entry, Files, Lookup};
 use s3s::dto::{ETag, Owner, Timestamp};
 use s3s::{S3Error, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
@@ -44,11 +44,7 @@ impl Receipt {
 impl Call {
     /// Looks up an object. Incomplete files, symbolic links and directories without a marker are not objects.
     pub async fn find(&self, location: &Location, lookup: Lookup) -> S3Result<Option<Entry>> {
-        let entry = if_present(self.files.object(&location.object_key(), lookup).await)?;
-        Ok(entry.filter(|Entry { status, implicit, .. }| match location.is_marker() {
-            true => status.folder && !implicit,
-            false => !status.folder && status.completed && status.symlink.is_none(),
-        }))
+        find(&self.files, location, lookup).await
     }
 
     /// Returns an object that the user may read, with its headers. Errors: `NoSuchKey`, `NoSuchBucket`.
@@ -58,6 +54,15 @@ impl Call {
 
     /// Like [`Call::object`]. `lookup` sets the freshness, and whether the headers are loaded.
     pub async fn object_with(&self, bucket: &str, key: &str, lookup: Lookup) -> S3Result<Entry> {
+        self.object_through(&self.files, bucket, key, lookup).await
+    }
+
+    /// Like [`Call::object`], for a caller that reads the object next.
+    pub async fn object_to_read(&self, bucket: &str, key: &str) -> S3Result<Entry> {
+        self.object_through(&self.files.for_reading(), bucket, key, Lookup { headers: true, ..Lookup::default() }).await
+    }
+
+    async fn object_through(&self, files: &Files, bucket: &str, key: &str, lookup: Lookup) -> S3Result<Entry> {
         let table = self.shared.buckets.table(bucket, key).await?;
         if table.leads_to_mount(bucket, key) {
             return Err(no_such_key(bucket, key));
@@ -69,12 +74,20 @@ impl Call {
         }
         let location = self.locate(bucket, key).await?;
         let lookup = Lookup { access: Some(Right::READ), ..lookup };
-        if let Some(entry) = self.find(&location, lookup).await? {
+        if let Some(entry) = find(files, &location, lookup).await? {
             return Ok(entry);
         }
         self.bucket_entry(bucket, &location.root).await?;
         Err(no_such_key(bucket, key))
     }
+}
+
+async fn find(files: &Files, location: &Location, lookup: Lookup) -> S3Result<Option<Entry>> {
+    let entry = if_present(files.object(&location.object_key(), lookup).await)?;
+    Ok(entry.filter(|Entry { status, implicit, .. }| match location.is_marker() {
+        true => status.folder && !implicit,
+        false => !status.folder && status.completed && status.symlink.is_none(),
+    }))
 }
 
 pub(crate) fn no_such_key(bucket: &str, key: &str) -> S3Error {

@@ -46,7 +46,7 @@ pub use local::LocalStore;
 pub use memory::MemoryStore;
 pub use object::{
     BucketOptions, CopyDefects, CopyDirectives, CosOptions, Credential, ObjectStore, PART_BYTES_MIN, PartWriter,
-    RelayedUpload, S3Options, STANDARD_CLASS, STORAGE_CLASS_HEADER, clock_problem, encryption_algorithm,
+    Preview, RelayedUpload, S3Options, STANDARD_CLASS, STORAGE_CLASS_HEADER, clock_problem, encryption_algorithm,
     new_object_class,
 };
 pub use open::open;

@@ -76,6 +76,12 @@ impl Files {
         self.request_entry("look up", path.as_str(), self.lookup_request(path, options)).await
     }
 
+    /// Returns a handle whose lookups announce that the caller reads the file next. A small, uncached object is then
+    /// fetched together with its metadata, which saves a round trip to the under store.
+    pub fn for_reading(&self) -> Files {
+        Files { will_read: true, ..self.clone() }
+    }
+
     pub(super) fn lookup_request(&self, path: &GfsPath, options: Lookup) -> LookupRequest {
         LookupRequest {
             path: path.to_string(),
@@ -84,6 +90,7 @@ impl Files {
             access: options.access.map_or(0, |right| right.bits().into()),
             view: wire::lookup_request::View::Entry.into(),
             kms_key_id: String::new(),
+            will_read: self.will_read,
         }
     }
 

@@ -10,6 +10,7 @@ use types::GfsPath;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RequestKey {
     Lookup(GfsPath),
+    Preview(GfsPath),
     /// The page of a directory that starts at a position.
     Page(GfsPath, String),
     /// Any page that is listed ahead of a walk below this directory.
@@ -37,6 +38,15 @@ impl RequestLocks {
     /// Returns whether some caller is sending the request for `key`.
     pub fn is_held(&self, key: &RequestKey) -> bool {
         self.0.lock().contains_key(key)
+    }
+
+    /// Returns the permit for `key`, unless another caller holds it or waits for it.
+    pub fn try_acquire(&self, key: RequestKey) -> Option<RequestPermit<'_>> {
+        let mut queues = self.0.lock();
+        let queue = queues.entry(key.clone()).or_default();
+        let guard = queue.lock.clone().try_lock_owned().ok()?;
+        queue.callers += 1;
+        Some(RequestPermit { locks: self, key, guard: Some(guard) })
     }
 
     /// Waits until the earlier callers for `key` have finished. Cancel-safe.

@@ -6,6 +6,7 @@ use super::due::{Due, DueTimes};
 use super::list_ahead::Walks;
 use super::markers::Marker;
 use super::omitted::Omitted;
+use super::preview::Previews;
 use super::price::Bets;
 use super::ranges::{Listed, Ranges};
 use super::renew::Renewals;
@@ -49,6 +50,7 @@ pub struct SyncTimes {
     pub(super) walks: Mutex<Walks>,
     pub(super) request_locks: RequestLocks,
     pub(super) renewals: Renewals,
+    pub previews: Previews,
 }
 
 impl SyncTimes {

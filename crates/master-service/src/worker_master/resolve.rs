@@ -215,6 +215,10 @@ impl WorkerService {
             }
         }
         let mut response = self.describe(&status, file, request.access());
+        if request.access() == Access::Read && request.container != 0 {
+            let content = self.fs.checks.previews.take(resolved.inode.container, shared.clock.monotonic());
+            response.preview = content.unwrap_or_default().into();
+        }
         if request.block_writer != 0 && !file.write_type.is_through() {
             response.has_quota = Box::pin(self.admit_block(&status)).await?;
         }
@@ -333,6 +337,7 @@ impl WorkerService {
             sole_worker: shared.addresses.live_count() == 1,
             successor: None,
             has_quota: false,
+            preview: Default::default(),
         }
     }
 }

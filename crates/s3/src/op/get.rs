@@ -17,8 +17,13 @@ use std::ops::Range;
 use std::slice;
 
 pub(super) async fn get_object(call: &Call, input: dto::GetObjectInput) -> S3Result<dto::GetObjectOutput> {
+    let is_revalidation = call.header("if-none-match").is_some() || call.header("if-modified-since").is_some();
+    let reads_start = !is_revalidation && call.header("range").is_none_or(|range| range.starts_with("bytes=0-"));
     for _ in 0..OPEN_ATTEMPTS {
-        let entry = call.object(&input.bucket, &input.key).await?;
+        let entry = match reads_start {
+            true => call.object_to_read(&input.bucket, &input.key).await?,
+            false => call.object(&input.bucket, &input.key).await?,
+        };
         let selection = Selection::new(call, &entry, input.range, input.part_number)?;
         if let Some(content) = call.read(&entry, selection.range.clone()).await? {
             selection.set_headers(call, &entry);

@@ -58,13 +58,18 @@ impl Bucket {
         };
         let length = text(&headers, &CONTENT_LENGTH).and_then(|length| length.parse().ok());
         let length = length.ok_or_else(|| call.malformed("it has no Content-Length"))?;
-        let time = text(&headers, &LAST_MODIFIED).and_then(|time| jiff::fmt::rfc2822::parse(time).ok());
-        let mtime_ns = time.map(|time| time.timestamp().as_nanosecond());
-        let fingerprint = fingerprint_of(text(&headers, &ETAG), mtime_ns, length);
-        let version_id = self.version_id(&headers);
-        let version = ObjectVersion { key: key.to_string(), length, mtime_ns, fingerprint, version_id };
+        let version = self.version_in_response(key, length, &headers);
         self.record_class(&version, &headers);
         Ok(Some(Head { version, headers }))
+    }
+
+    /// Returns the version that the response to a HEAD or GET request describes.
+    pub(super) fn version_in_response(&self, key: &Key, length: u64, headers: &HeaderMap) -> ObjectVersion {
+        let time = text(headers, &LAST_MODIFIED).and_then(|time| jiff::fmt::rfc2822::parse(time).ok());
+        let mtime_ns = time.map(|time| time.timestamp().as_nanosecond());
+        let fingerprint = fingerprint_of(text(headers, &ETAG), mtime_ns, length);
+        let version_id = self.version_id(headers);
+        ObjectVersion { key: key.to_string(), length, mtime_ns, fingerprint, version_id }
     }
 
     pub(super) fn version_id(&self, headers: &HeaderMap) -> Option<String> {

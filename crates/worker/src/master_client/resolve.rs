@@ -10,6 +10,7 @@ use crate::error::WorkerError;
 use crate::metrics::Metrics;
 use crate::recent::Recent;
 use crate::sharded::{SHARDS, Sharded};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::internal::{
     Access, AssertedGroups, ResolveRequest, ResolveResponse, ResolveUploadRequest, ResolveUploadResponse,
@@ -32,6 +33,8 @@ const CACHED_FILES: usize = 50_000;
 const CACHED_PERMISSIONS: usize = 100_000;
 /// Number of appends to remember. The master knows the older ones.
 const CACHED_SUCCESSORS: usize = 4_000;
+/// Number of previews that wait for their fetch. The table holds at most twice as many.
+const HELD_PREVIEWS: usize = 64;
 /// Number of blocks whose holders are remembered, and for how long.
 const CACHED_HOLDERS: usize = 4_000;
 const HOLDERS_LIFETIME: Duration = Duration::from_secs(2);
@@ -181,6 +184,8 @@ pub struct Resolver {
     successors: Mutex<Recent<ContainerId, Arc<ResolvedFile>>>,
     /// The other holders of blocks, and when that knowledge expires.
     holders: Mutex<Recent<BlockId, (Monotonic, Vec<String>)>>,
+    /// The content of small files that the master has fetched.
+    previews: Mutex<Recent<ContainerId, Bytes>>,
     group_hasher: RandomState,
     groups: Arc<rpc::Groups>,
 }
@@ -193,7 +198,20 @@ impl Resolver {
             (ResolveBatcher::new(Arc::clone(&link)), Mutex::new(Recent::new(CACHED_SUCCESSORS)));
         let (holders, group_hasher) = (Mutex::new(Recent::new(CACHED_HOLDERS)), RandomState::new());
         let groups = rpc::Groups::system(Arc::clone(&clock));
-        Resolver { batcher, link, clock, metrics, files, permissions, successors, holders, group_hasher, groups }
+        let previews = Mutex::new(Recent::new(HELD_PREVIEWS));
+        Resolver {
+            batcher,
+            link,
+            clock,
+            metrics,
+            files,
+            permissions,
+            successors,
+            holders,
+            previews,
+            group_hasher,
+            groups,
+        }
     }
 
     /// Resolves a file and checks that `caller` may read it. Uses the cache while the permission is valid.
@@ -330,6 +348,13 @@ impl Resolver {
         holders
     }
 
+    /// Removes the content that the master sent with a file's metadata, and returns a byte range of it.
+    pub fn take_preview(&self, container: ContainerId, range: &Range<u64>) -> Option<Bytes> {
+        let content = self.previews.lock().remove(&container)?;
+        let range = usize::try_from(range.start).ok()?..usize::try_from(range.end).ok()?;
+        content.get(range).map(|part| content.slice_ref(part))
+    }
+
     /// Removes a container's metadata from the cache.
     pub fn forget(&self, container: ContainerId) {
         self.files.lock(container.0).remove(&container);
@@ -375,6 +400,11 @@ impl Resolver {
             Access::Read => Box::pin(self.batcher.resolve(request)).await?,
             Access::Write => Box::pin(self.link.resolve(request)).await?,
         };
+        if !response.preview.is_empty() {
+            // A slice would keep the response of a whole batch in memory.
+            let content = Bytes::copy_from_slice(&response.preview);
+            self.previews.lock().insert(ContainerId(response.container), content);
+        }
         let lifetime = Duration::from_millis(u64::from(response.right_valid_ms));
         let file = Arc::new(ResolvedFile::from_wire(response)?);
         if file.container != container {

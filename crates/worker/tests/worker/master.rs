@@ -157,6 +157,7 @@ impl Master {
             promotes: false,
             has_cached_blocks: false,
             has_quota: false,
+            preview: Default::default(),
             sole_worker: state.sole_worker,
         })
     }

@@ -6,7 +6,7 @@ use crate::error::WorkerError;
 use crate::under_store::fetch::Inner;
 use bytes::{Buf, Bytes};
 use futures::StreamExt;
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use tier::PIECE_BYTES;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};
 use types::{BlockId, RateKind};
-use ufs::{Failure, Key, UfsError, Verb};
+use ufs::{Failure, Key, UfsError, UnderStore, Verb};
 
 /// Maximum concurrent cache writes of one fetch.
 const CACHE_WRITES_MAX: usize = 4;
@@ -116,17 +116,7 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
     inner.metrics.fetches.inc();
     namespace_stats.record_store_request();
     let range = plan.object_offset(pieces.start)..plan.object_offset(pieces.end);
-    let started = Instant::now();
-    let response = mounted.store.read(&plan.key, range, plan.origin.fingerprint.as_ref()).await;
-    inner.metrics.fetch_seconds.record(started.elapsed());
-    let response = match response {
-        Ok(response) => response,
-        Err(error) => return Err(handle_store_error(inner, plan, error).await),
-    };
-    if let Some(headers) = response.headers.filter(|_| plan.is_load && plan.block.index() == 0) {
-        inner.loaded_headers.lock().insert(plan.block, headers);
-    }
-    let mut body = ResponseBody { stream: response.body, leftover: Bytes::new() };
+    let mut body = open_body(inner, &*mounted.store, plan, range).await?;
     let mut cache_writer = CacheWriter::new(fetch, plan);
     let mut chunk_pieces = 1;
     let mut allowed_bytes = 0;
@@ -184,6 +174,29 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
     };
     fetch.wait_for(&fetch.wake_download, is_drained).await;
     Ok(())
+}
+
+/// Requests a byte range of the object, unless the master has already fetched it.
+async fn open_body(
+    inner: &Inner,
+    store: &dyn UnderStore,
+    plan: &FetchPlan,
+    range: Range<u64>,
+) -> Result<ResponseBody, WorkerError> {
+    if let Some(content) = inner.resolver.take_preview(plan.block.container(), &range) {
+        return Ok(ResponseBody { stream: stream::empty().boxed(), leftover: content });
+    }
+    let started = Instant::now();
+    let response = store.read(&plan.key, range, plan.origin.fingerprint.as_ref()).await;
+    inner.metrics.fetch_seconds.record(started.elapsed());
+    let response = match response {
+        Ok(response) => response,
+        Err(error) => return Err(handle_store_error(inner, plan, error).await),
+    };
+    if let Some(headers) = response.headers.filter(|_| plan.is_load && plan.block.index() == 0) {
+        inner.loaded_headers.lock().insert(plan.block, headers);
+    }
+    Ok(ResponseBody { stream: response.body, leftover: Bytes::new() })
 }
 
 /// Merges the fetch with its neighbours if the plan allows that, and returns the pieces to request.

@@ -1,0 +1,64 @@
+//! Describes an object of unknown length and version, and fetches it if it is small, with one request.
+
+use super::headers::from_response;
+use super::transport::{capture_headers, text};
+use super::{Bucket, ObjectStore, info};
+use crate::error::{Failure, UfsError, Verb};
+use crate::key::Key;
+use crate::store::ObjectInfo;
+use crate::version::ObjectVersion;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::header::{CONTENT_RANGE, RANGE};
+use http::{HeaderMap, Method};
+use std::collections::BTreeMap;
+
+/// One response about one version of an object.
+pub struct Preview {
+    pub info: ObjectInfo,
+    /// The result of [`crate::UnderStore::headers`], unless the object has tags.
+    pub headers: Option<BTreeMap<String, String>>,
+    /// The whole object, verified like any other read.
+    pub content: Option<Bytes>,
+}
+
+impl ObjectStore {
+    /// Sends a GET for the first `bytes_max` bytes of an object, or a HEAD if that is 0. The GET may fail for an empty
+    /// object. No retry, timeout or rate limit applies.
+    pub fn preview<'a>(&'a self, key: &'a Key, bytes_max: u64) -> BoxFuture<'a, Result<Preview, UfsError>> {
+        Box::pin(async move {
+            let bucket = &self.bucket;
+            bucket.check_file_key(Verb::Read, key)?;
+            if bytes_max > 0 {
+                return bucket.get_start(key, bytes_max).await;
+            }
+            let head = bucket.head(Verb::Stat, key).await?;
+            let head = head.ok_or_else(|| bucket.error(Verb::Stat, key, Failure::NotFound))?;
+            Ok(bucket.preview_of(key, &head.version, &head.headers))
+        })
+    }
+}
+
+impl Bucket {
+    async fn get_start(&self, key: &Key, bytes_max: u64) -> Result<Preview, UfsError> {
+        let range = format!("bytes=0-{}", bytes_max - 1);
+        let call = self.call(Verb::Read, Method::GET, key).headers(&self.options.customer_key).header(RANGE, range);
+        let (response, headers) = capture_headers(call.send()).await;
+        let body = response?.into_body();
+        let headers = headers.unwrap_or_default();
+        let length = text(&headers, &CONTENT_RANGE).and_then(|range| range.rsplit_once('/')?.1.parse::<u64>().ok());
+        let length = length.ok_or_else(|| call.malformed("it has no Content-Range with a length"))?;
+        let version = self.version_in_response(key, length, &headers);
+        // Azure omits the class from a GET, which must not erase the one that a listing reported.
+        if headers.contains_key(self.provider.header("storage-class")) {
+            self.record_class(&version, &headers);
+        }
+        let content = (body.len() as u64 == length).then_some(body);
+        Ok(Preview { content, ..self.preview_of(key, &version, &headers) })
+    }
+
+    fn preview_of(&self, key: &Key, version: &ObjectVersion, headers: &HeaderMap) -> Preview {
+        let headers = (!self.has_tags(headers)).then(|| from_response(headers, self.provider));
+        Preview { info: info(key.clone(), version), headers, content: None }
+    }
+}
