@@ -14,8 +14,13 @@ import os
 import random
 import re
 import statistics
+import uuid
 from collections.abc import Callable, Iterator
 from pathlib import Path
+
+import pyarrow
+import pyarrow.fs
+import pyarrow.parquet
 
 from bench import harness
 from bench.driver import cpu_seconds, peak_bytes
@@ -189,5 +194,68 @@ def multipart(run: Run) -> Iterator[Figure]:
     yield Figure(what, measured, "at most 1.15×", ours <= 1.15 * direct)
 
 
+def cold_and_direct(run: Run, measure: Callable[[Endpoint, str], float]) -> list[float]:
+    """Measures the gateway and then the remote store. `measure` gets the endpoint and its name for the bucket."""
+    cluster = run.cluster({"goosefs.worker.tieredstore.level0.dirs.quota": "1536MB"})
+    _, port = run.cleanup.enter_context(proxy_process(cluster, cluster.address))
+    gateway = Endpoint.create_key(cluster.cli, port, getpass.getuser())
+    store = Endpoint(run.remote.port, ACCESS_KEY, SECRET_KEY)
+    return medians(run, lambda: measure(gateway, "data"), lambda: measure(store, run.bucket.name))
+
+
+def cold(run: Run) -> Iterator[Figure]:
+    data = BLOCK[:4096]
+
+    def measure(endpoint: Endpoint, bucket: str) -> float:
+        client = endpoint.client()
+        directory = uuid.uuid4().hex
+        keys = [f"{directory}/{number}" for number in range(run.scaled(100))]
+        run.bucket.put_many(dict.fromkeys(keys, data))
+
+        def read_all() -> None:
+            for key in keys:
+                assert client.get_object(Bucket=bucket, Key=key)["Body"].read() == data
+
+        return 1000 * harness.timed(read_all)[0] / len(keys)
+
+    ours, direct = cold_and_direct(run, measure)
+    measured = f"{ours:.1f} ms, {ours / direct:.2f}× a direct GET's {direct:.1f} ms"
+    yield Figure("cold GET of 4 KiB", measured, "at most 1.2×", ours <= 1.2 * direct)
+
+
+def parquet(run: Run) -> Iterator[Figure]:
+    rows = run.scaled(1_000_000)
+    columns = ["c2", "c6"]
+    table = pyarrow.table({f"c{number}": range(number, number + rows) for number in range(10)})
+    stored = io.BytesIO()
+    pyarrow.parquet.write_table(table, stored, rows // 8, use_dictionary=False, compression="none")
+
+    def measure(endpoint: Endpoint, bucket: str) -> float:
+        key = f"{uuid.uuid4().hex}/part.parquet"
+        run.bucket.put(key, stored.getvalue())
+        filesystem = pyarrow.fs.S3FileSystem(
+            endpoint_override=endpoint.url, access_key=endpoint.key_id, secret_key=endpoint.secret, region="us-east-1"
+        )
+        path = f"{bucket}/{key}"
+        seconds, found = harness.timed(lambda: pyarrow.parquet.read_table(path, columns=columns, filesystem=filesystem))
+        assert found == table.select(columns), "wrong rows"
+        run.bucket.delete(key)
+        return 1000 * seconds
+
+    ours, direct = cold_and_direct(run, measure)
+    measured = f"{ours:.0f} ms, {ours / direct:.2f}× a direct scan's {direct:.0f} ms"
+    yield Figure("first Parquet scan of two columns in ten", measured, "at most 1.1×", ours <= 1.1 * direct)
+
+
 if __name__ == "__main__":
-    harness.main({"small": small, "large": large, "listing": listing, "uploads": uploads, "multipart": multipart})
+    harness.main(
+        {
+            "small": small,
+            "large": large,
+            "listing": listing,
+            "uploads": uploads,
+            "multipart": multipart,
+            "cold": cold,
+            "parquet": parquet,
+        }
+    )

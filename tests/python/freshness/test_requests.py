@@ -86,8 +86,8 @@ EXPECTED = {
     (Official, "1h"): "     -  | -  | -     | 1G    | - | 1H 1L 1P | 5H 1L 1C 1D | 1H 1D",
     (Native, "default"): "  -  | -  | 1H 1L | 1G    | - | 1H 1L 1P | 6H 2L 1C 1D | 1H 1D",
     (Native, "1h"): "       -  | -  | -     | 1G    | - | 1H 1L 1P | 5H 1L 1C 1D | 1H 1D",
-    (Gateway, "default"): " 1L | 1H | 1H 1L | 1H 1G | - | 1H 1L 1P | 4H 1L 1C 1D | 1D",
-    (Gateway, "1h"): "      1L | 1H | -     | 1H 1G | - | 1P       | 3H 1C 1D    | 1D",
+    (Gateway, "default"): " 1L | 1H | 1H 1L | 1G    | - | 1H 1L 1P | 4H 1L 1C 1D | 1D",
+    (Gateway, "1h"): "      1L | 1H | -     | 1G    | - | 1P       | 3H 1C 1D    | 1D",
     (Mounted, "default"): " -  | -  | 1H 1L | 1G    | - | 1H 1L 1P | 6H 2L 1C 1D | 1H 1D",
     (Mounted, "1h"): "      -  | -  | -     | 1G    | - | 1P       | 5H 1L 1C 1D | 1H 1D",
 }

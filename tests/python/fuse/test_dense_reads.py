@@ -192,6 +192,17 @@ def test_an_overwrite_during_the_prefetch_never_mixes_versions(weights, bucket, 
         read_tensors(file, newer, [*FIRST, *range(TENSORS)])
 
 
+def test_the_prefetch_resumes_after_failed_fetches(model, start_cluster, start_mount, proxy):
+    cluster = start_cluster(CACHE)
+    with open(start_mount(cluster) / "model", "rb") as file:
+        with proxy.refuse("GetObject", where=is_in_gap) as refused:
+            read_tensors(file, model, FIRST)
+            refused.wait()
+            eventually(lambda: worker_metric(cluster, "active_fetches") == 0)
+        read_tensors(file, model, [23, 0, 20, 2, 22])
+        eventually(lambda: requested_bytes(proxy, lambda it: is_in_gap(it) and it.status == 206) >= len(GAP), 60)
+
+
 def test_a_restart_during_the_prefetch_does_not_fail_the_reader(model, start_cluster, start_mount, proxy):
     cluster = start_cluster(CACHE)
     with open(start_mount(cluster) / "model", "rb") as file:

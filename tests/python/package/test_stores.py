@@ -41,6 +41,11 @@ def test_a_cancelled_task_frees_its_thread(cluster, bucket, proxy):
         assert asyncio.run(main(AsyncFileSystem(cluster.address), held)) == b"fast"
 
 
+def test_a_small_unknown_object_is_read_in_one_round_trip(fs, bucket, proxy):
+    bucket.put("a/file", b"data")
+    assert proxy.in_one_round_trip(["GetObject", "HeadObject"], lambda: fs.cat_file("/data/a/file")) == b"data"
+
+
 def test_uncached_reads_follow_an_outside_overwrite(fs, bucket):
     keys = ["whole", "batch", "range", "sized"]
     bucket.put_many(dict.fromkeys(keys, b"old"))

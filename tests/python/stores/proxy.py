@@ -19,6 +19,7 @@ import math
 import socket
 import threading
 import urllib.parse
+from concurrent.futures import ThreadPoolExecutor
 from xml.etree import ElementTree
 
 from conftest import eventually
@@ -160,6 +161,15 @@ class Proxy(http.server.ThreadingHTTPServer):
     def hold(self, operation=None, key=None, where=None, **options):
         """Holds requests until the rule is released. With `after=True` it holds the server's responses instead."""
         return self._add(Rule((operation, key, where), None, **options))
+
+    def in_one_round_trip(self, operations, work):
+        """Returns the result of `work`, which must send exactly these requests, all before the first response."""
+        self.clear()
+        with ThreadPoolExecutor(1) as pool, self.hold(after=True) as held:
+            running = pool.submit(work)
+            held.wait(len(operations))
+        assert sorted(request.operation for request in self.requests()) == sorted(operations), self.requests()
+        return running.result()
 
     def exchange(self, method, target, headers, body):
         """Returns the status, headers and body of the response to one request."""
