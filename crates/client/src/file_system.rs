@@ -8,7 +8,7 @@ use crate::read::Hedges;
 use crate::read::dense::DenseFiles;
 use crate::read::fallback::Fallbacks;
 use crate::read::fallback_usage::FallbackUsage;
-use crate::read::next_files::NextFilePrefetcher;
+use crate::read::hints::Hints;
 use crate::{ClientConfig, MasterTransport, Result, Security};
 use election::ZooKeeper;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(crate) struct Shared {
     pub workers: Workers,
     pub fallbacks: Fallbacks,
     pub hedges: Hedges,
-    pub next_files: NextFilePrefetcher,
+    pub hints: Hints,
     pub dense_files: DenseFiles,
     pub proxied: ProxiedUsers,
 }
@@ -45,7 +45,7 @@ impl Shared {
                 master,
                 fallbacks,
                 hedges: Hedges::default(),
-                next_files: NextFilePrefetcher::default(),
+                hints: Hints::default(),
                 dense_files: DenseFiles::default(),
                 proxied: ProxiedUsers::default(),
             }

@@ -32,3 +32,6 @@ pub use generated::goosefs::v1 as admin;
 pub const IMPAIRED_PROBLEM_KIND: i32 = 9;
 /// The number that stands for a worker's cache disks in an [`internal::StoreProbe`]. No mount has it.
 pub const CACHE_DISKS: u64 = 0;
+
+/// The largest file whose reads start automatic warming, and the largest that warming loads.
+pub const WARMED_FILE_BYTES_MAX: u64 = 4 << 20;

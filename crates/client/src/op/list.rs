@@ -71,7 +71,7 @@ impl FileSystem {
                 .map_err(move |status| Error::refused(VERB, &subject, &status))
                 .map_ok(|message| stream::iter(message.file_infos).map(from_wire_with_acl))
                 .try_flatten()
-                .inspect_ok(move |(entry, _)| shared.next_files.record_entry(&directory, entry));
+                .inspect_ok(move |(entry, _)| shared.hints.files.record_entry(&directory, entry));
             Ok(entries.boxed())
         })
     }

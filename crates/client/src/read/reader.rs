@@ -29,7 +29,7 @@ impl FileSystem {
     /// Opens a file for reading. Errors: NotFound, Denied, and Precondition for directories and incomplete files.
     pub async fn open(&self, path: &GfsPath) -> Result<Reader> {
         let status = self.status(path).await?;
-        self.prefetch_next_files(path);
+        self.record_open(&status);
         Ok(Reader { is_length_known: AtomicBool::new(false), ..self.open_status(status)? })
     }
 

@@ -1,7 +1,7 @@
 //! Sequential reads, which stream one block at a time and keep their source open between calls.
 
 use super::Generation;
-use super::hint::Hints;
+use super::hints::BlockRun;
 use super::plan::{self, BlockRange};
 use super::selector::{Delivery, Progress, Selector, StoreSource, WorkerChunk, WorkerSource, is_store_corruption};
 use super::throughput::Throughput;
@@ -22,7 +22,7 @@ pub(super) struct Cursor {
     pub position: u64,
     /// The end offset of the last chunk that a worker delivered.
     pub delivered_end: u64,
-    pub hints: Hints,
+    pub hints: BlockRun,
     /// The stream for the rest of the current block.
     worker: Option<WorkerSource>,
     /// The fallback read for the rest of the file.
@@ -45,7 +45,7 @@ impl Generation {
                 position,
                 delivered_end,
                 throughput,
-                hints: Hints::starting_at(position),
+                hints: BlockRun::starting_at(position),
                 ..Cursor::default()
             };
         }

@@ -171,6 +171,7 @@ impl Vfs {
             options.locations = true;
             page = files.list(&path, &options).await.map_err(errno)?;
         }
+        handle.fs.record_page(&path, &page.entries, options.after.is_none());
         Ok(Page {
             entries: page.entries.into_iter().map(Arc::new).collect(),
             next: page.next,

@@ -32,7 +32,7 @@ pub(crate) struct Preread {
 
 impl Vfs {
     /// Checks a persisted file that is not fully cached, at its first `open`. Returns the content if the check read all
-    /// of it. Errors: `ESTALE`.
+    /// of it. The prefetch of the next files starts first, so that it overlaps the check. Errors: `ESTALE`.
     pub(super) async fn verify_for_reading(
         &self,
         caller: Caller,
@@ -41,13 +41,15 @@ impl Vfs {
     ) -> Result<Option<Preread>> {
         let status = node.entry().status.clone();
         let needs_store = status.cached_percent < 100 && status.length > 0 && node.dirty().is_none();
+        let fs = self.client(caller);
+        fs.record_open(&status);
         if std::mem::replace(&mut node.state.lock().was_opened, true) || !needs_store || !is_stored(node) {
             return Ok(None);
         }
         let (file, length) = (status.file, status.length);
         if length <= SMALL_FILE_BYTES
             && let Some(memory) = self.budget.prefetch.try_reserve(length)
-            && let Ok(reader) = self.client(caller).open_pinned(status)
+            && let Ok(reader) = fs.open_pinned(status)
         {
             match timeout(STORE_WAIT, reader.read_at(0, length)).await {
                 Ok(Ok(data)) => return Ok(Some(Preread { file, data, _memory: memory })),

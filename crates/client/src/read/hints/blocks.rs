@@ -1,9 +1,9 @@
-//! Prefetch across workers.
+//! Predicts the next blocks of a file.
 //!
 //! A worker prefetches only blocks that it expects to serve. In a cluster of several workers, a
 //! sequential reader therefore asks the owners of the next blocks to load them.
 
-use super::{Generation, plan};
+use crate::read::{Generation, plan};
 use types::PersistenceState;
 
 /// Bytes read sequentially before the first hint.
@@ -13,14 +13,14 @@ const AHEAD_BYTES_MAX: u64 = 64 << 20;
 
 /// The file offsets at which the current sequential run started and up to which blocks have been hinted.
 #[derive(Default)]
-pub(super) struct Hints {
+pub(in crate::read) struct BlockRun {
     run_start: u64,
     hinted_to: u64,
 }
 
-impl Hints {
-    pub(super) fn starting_at(position: u64) -> Hints {
-        Hints { run_start: position, hinted_to: position }
+impl BlockRun {
+    pub(in crate::read) fn starting_at(position: u64) -> BlockRun {
+        BlockRun { run_start: position, hinted_to: position }
     }
 
     /// Returns the file range that has newly entered the hint window. The window is as long as the run, up to a limit.
@@ -38,7 +38,7 @@ impl Hints {
 
 impl Generation {
     /// Asks workers to load the uncached blocks that the reader approaches. Returns at once.
-    pub(super) fn hint_next_blocks(&mut self) {
+    pub(in crate::read) fn hint_next_blocks(&mut self) {
         let (fs, file) = (&self.fs, &self.status);
         let Some((start, end)) = self.cursor.hints.advance(self.cursor.position) else { return };
         let next = plan::block_ranges(&file.blocks, start.min(file.length), end.min(file.length));
@@ -47,7 +47,7 @@ impl Generation {
             next.filter(|next| next.locations.is_empty()).map(|next| (next.block, next.length)).collect();
         let can_load = self.populates_cache() && file.persistence == PersistenceState::Persisted;
         if !cold.is_empty() && can_load && fs.shared.workers.has_several() {
-            fs.load_in_background(&file.path, cold);
+            fs.send_hints(&file.path, cold);
         }
     }
 }
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn the_window_grows_with_the_run_and_covers_each_offset_once() {
-        let mut hints = Hints::starting_at(100 << 20);
+        let mut hints = BlockRun::starting_at(100 << 20);
         let reached = [104, 108, 110, 300].map(|mib| hints.advance(mib << 20).map(|(from, to)| (from >> 20, to >> 20)));
         assert_eq!(reached, [None, Some((108, 116)), Some((116, 120)), Some((300, 364))]);
     }
