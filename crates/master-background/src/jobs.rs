@@ -21,6 +21,7 @@ mod replication;
 mod runner;
 mod slots;
 mod walk;
+mod warming;
 
 pub use attributes::attribute_operations;
 pub(crate) use control::check_limits;
@@ -35,6 +36,7 @@ use meta::{Caller, JobId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use types::{Principal, Proof};
+use warming::Warming;
 
 /// Users may choose priorities from the negative of this value up to it.
 const PRIORITY_MAX: i32 = 100;
@@ -46,16 +48,22 @@ pub struct Jobs {
     fs: FileSystem,
     pub dispatcher: Dispatcher,
     pub hot_blocks: HotBlocks,
+    pub warming: Warming,
 }
 
 impl Jobs {
     pub fn new(fs: FileSystem) -> Jobs {
-        Jobs { fs, dispatcher: Dispatcher::default(), hot_blocks: HotBlocks::default() }
+        Jobs { fs, dispatcher: Dispatcher::default(), hot_blocks: HotBlocks::default(), warming: Warming::default() }
     }
 
-    /// Runs jobs, the replication checker and the drains of workers for as long as it is polled.
+    /// Runs jobs, automatic warming, the replication checker and the drains of workers for as long as it is polled.
     pub async fn run(&self) {
-        futures::join!(schedule(self), replication::check_forever(self), departure::run(self));
+        futures::join!(
+            Box::pin(warming::run(self)),
+            schedule(self),
+            replication::check_forever(self),
+            departure::run(self)
+        );
     }
 
     /// Copies hot blocks for as long as it is polled.

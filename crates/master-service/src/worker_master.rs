@@ -250,7 +250,13 @@ impl WorkerMaster for WorkerService {
     async fn report_tasks(&self, request: Request<ReportTasksRequest>) -> RpcResult<ReportTasksResponse> {
         self.require_session(&request)?;
         self.handle.shared.must_lead()?;
-        self.jobs.dispatcher.report(request.into_inner());
+        let mut request = request.into_inner();
+        for reads in std::mem::take(&mut request.first_reads) {
+            if let Ok(reader) = self.principal_of(&reads.user, reads.groups.as_ref()).await {
+                self.jobs.warming.report(reader, reads);
+            }
+        }
+        self.jobs.dispatcher.report(request);
         Ok(Response::new(ReportTasksResponse {}))
     }
 

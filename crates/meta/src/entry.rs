@@ -81,6 +81,8 @@ pub const LEVEL_OPEN_FILES: u32 = 20;
 pub const LEVEL_CORRECTED_CLOCK: u32 = 21;
 /// From this level, databases can be attached and tables followed.
 pub const LEVEL_TABLES: u32 = 23;
+/// From this level, the leader submits warming jobs. An earlier release would run one as a load without a bound.
+pub const LEVEL_WARMING: u32 = 23;
 /// From this level, tokens are counted and indexed by their parent, which allows far more of them.
 pub const LEVEL_TOKEN_INDEX: u32 = 23;
 

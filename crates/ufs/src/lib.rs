@@ -50,7 +50,9 @@ pub use object::{
     new_object_class,
 };
 pub use open::open;
-pub use property::{Property, PropertyUse, classify_property, is_secret, known_properties, property_prefixes};
+pub use property::{
+    Property, PropertyUse, allows_warming, classify_property, is_secret, known_properties, property_prefixes,
+};
 pub use rates::{RateCoordinator, RateKey, RateLimiter, RateLimits, RateUsage};
 pub use read_only::ReadOnly;
 pub use store::{

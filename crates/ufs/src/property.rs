@@ -17,6 +17,13 @@ use types::Secret;
 const PER_BUCKET_PREFIXES: [&str; 2] = ["fs.s3a.", "fs.cosn."];
 /// Longest part of an unknown name that is compared and shown.
 const NAME_CHARS_MAX: usize = 100;
+/// Applies to every kind of store. The master reads it, not the connector.
+const WARMING: &str = "goosefs.underfs.warming.enabled";
+
+/// Returns whether the properties of a mount leave automatic warming on.
+pub fn allows_warming(properties: &BTreeMap<String, String>) -> bool {
+    !properties.get(WARMING).is_some_and(|value| value.trim().eq_ignore_ascii_case("false"))
+}
 
 /// Returns every property that takes effect, for the manual.
 pub fn known_properties() -> &'static [Property] {

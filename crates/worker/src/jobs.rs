@@ -6,6 +6,7 @@
 
 mod ranges;
 mod task;
+mod warming;
 
 use crate::master_client::MasterLink;
 use crate::peers::Peers;
@@ -14,6 +15,7 @@ use parking_lot::Mutex;
 use proto::internal::{JobTask, PollTasksRequest, ReportTasksRequest, TaskResult};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep};
@@ -35,6 +37,8 @@ pub struct TaskRunner {
     pub wake: Notify,
     /// The bytes served to clients at the last check, and when that number last grew.
     foreground: Mutex<(u64, Option<Instant>)>,
+    /// The bytes that warm tasks are fetching.
+    warming_bytes: AtomicU64,
 }
 
 /// Tasks that run, or whose results the leader has not acknowledged.
@@ -42,11 +46,22 @@ type ActiveTasks = Mutex<BTreeMap<u64, AbortOnDropHandle<()>>>;
 
 impl TaskRunner {
     pub fn new(service: Arc<Service>, peers: Arc<dyn Peers>, slots: usize) -> TaskRunner {
-        TaskRunner { service, peers, slots, wake: Notify::new(), foreground: Mutex::default() }
+        TaskRunner {
+            service,
+            peers,
+            slots,
+            wake: Notify::new(),
+            foreground: Mutex::default(),
+            warming_bytes: AtomicU64::new(0),
+        }
     }
 
     /// Runs for as long as it is polled. Dropping it aborts the tasks.
     pub async fn run(self: Arc<Self>) {
+        futures::future::join(self.run_tasks(), warming::report_reads(&self)).await;
+    }
+
+    async fn run_tasks(self: &Arc<Self>) {
         loop {
             self.wake.notified().await;
             self.forget_reads();
@@ -68,6 +83,7 @@ impl TaskRunner {
                 worker: self.worker(),
                 held: active.lock().keys().copied().collect(),
                 slots: u32::try_from(slots).unwrap_or(u32::MAX),
+                warming_slots: u32::try_from(self.slots).unwrap_or(u32::MAX),
             };
             let response = match self.link().poll_tasks(request).await {
                 Ok(response) if response.idle => return,
@@ -105,7 +121,11 @@ impl TaskRunner {
     async fn report(&self, active: &ActiveTasks, mut finished: mpsc::Receiver<TaskResult>) {
         let mut results = Vec::new();
         while finished.recv_many(&mut results, RESULTS_MAX).await > 0 {
-            let request = ReportTasksRequest { worker: self.worker(), results: std::mem::take(&mut results) };
+            let request = ReportTasksRequest {
+                worker: self.worker(),
+                results: std::mem::take(&mut results),
+                first_reads: Vec::new(),
+            };
             while self.link().report_tasks(&request).await.is_err() {
                 sleep(RETRY_DELAY).await;
             }

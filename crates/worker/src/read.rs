@@ -9,9 +9,11 @@
 //! - `bypass` avoids a disk that hangs.
 //! - `refresh` resolves the file again when its metadata turns out to be stale.
 //! - `stats` counts hits and misses.
+//! - `first_reads` collects the reads that drive automatic warming.
 //! - `throttle` applies the rate limits.
 
 mod bypass;
+pub mod first_reads;
 mod lookup;
 mod prefetch;
 mod refresh;
@@ -28,6 +30,7 @@ use crate::peers::Peers;
 use crate::under_store::fetch::{AccessHistory, Fetcher, Received, Subscription, UNREAD_PIECES_MAX};
 use bypass::DiskState;
 use bytes::Bytes;
+use first_reads::FirstReadLog;
 use parking_lot::Mutex;
 use prefetch::PrefetchState;
 use refresh::Refreshes;
@@ -55,6 +58,7 @@ pub struct Reads {
     pub fetcher: Fetcher,
     pub peers: Arc<dyn Peers>,
     pub history: AccessHistory,
+    pub first_reads: FirstReadLog,
     pub hot_blocks: Arc<HotBlocks>,
     pub incoming_copies: IncomingCopies,
     pub admission: Mutex<Admission>,
@@ -91,6 +95,8 @@ pub struct ReadSpec {
     pub unchecked: bool,
     /// The load follows a client's hint that it will read the block later. It is charged to the prefetch budget.
     pub is_hinted: bool,
+    /// The load belongs to a warming job, so its bytes count as prefetched.
+    pub is_warming: bool,
     /// Another worker reads the block, so the limits on clients do not apply.
     pub is_for_peer: bool,
 }
@@ -107,6 +113,7 @@ impl ReadSpec {
             is_load: false,
             unchecked: false,
             is_hinted: false,
+            is_warming: false,
             is_for_peer: false,
         }
     }
@@ -424,6 +431,7 @@ impl Drop for BlockRead {
         self.report_access_pattern();
         self.record_block_access();
         self.count_read();
+        self.record_first_read();
         self.settle_prefetch_budget();
         self.reads.metrics.active_reads.dec();
     }

@@ -10,6 +10,7 @@ use master_shared::error::Error;
 use meta::{JobId, JobSpec};
 use parking_lot::Mutex;
 use proto::admin::JobWorker;
+use proto::internal::job_task::Action;
 use proto::internal::{JobTask, PollTasksRequest, PollTasksResponse, ReportTasksRequest, TaskResult};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -279,7 +280,10 @@ impl State {
             let may_start = |budget: &Budget| budget.allows(now) && (has_throttled_slot || !budget.is_throttled);
             let is_allowed = |task: &Task| self.jobs.get(&task.job).is_some_and(may_start);
             let rank = queue.waiting.iter().find(|(_, task)| is_allowed(task)).map(|(rank, _)| *rank);
-            let has_slot = |(Reverse(priority), _): &Rank| {
+            let has_slot = |rank: &Rank| {
+                let (Reverse(priority), _) = rank;
+                let is_warming = matches!(queue.waiting[rank].message.action, Some(Action::Warm(_)));
+                let slots = if is_warming { slots.max(request.warming_slots as usize) } else { slots };
                 queue.running.values().filter(|task| task.priority >= *priority).count() < slots
             };
             let Some(rank) = rank.filter(has_slot) else { break };

@@ -7,6 +7,7 @@ use super::dispatcher::{Dispatcher, TaskSubmitter};
 use super::failure::{Cause, Failure, retrying};
 use super::headers::HeaderBatch;
 use super::walk::{Visit, Walker};
+use super::warming::{self, Tree};
 use super::{Jobs, attributes, capacity, copy, current_principal, load, persist, replication};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -18,6 +19,7 @@ use meta::{JOB_FAILURES_MAX, Job, JobEnd, JobFailure, JobId, JobOp, JobPhase, Jo
 use parking_lot::Mutex;
 use placement::Budget;
 use proto::internal::{AssertedGroups, JobTask, TaskResult, job_task::Action};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use types::{GfsPath, Principal, WorkerId};
@@ -36,6 +38,8 @@ pub struct Context<'a> {
     /// The cache space that a load has used on each worker. Other jobs have no limits.
     pub budget: Mutex<Budget>,
     pub headers: HeaderBatch<'a>,
+    /// The readers' demand, if this is a warming job that still has readers.
+    tree: Option<Arc<Tree>>,
 }
 
 /// How an entry is counted.
@@ -91,6 +95,9 @@ pub async fn run(jobs: &Jobs, id: JobId) -> Result<(), Error> {
             () = shared.groups.changed(&context.principal.user, &users) => {
                 return Err(Error::Refused("the submitter's groups have changed".to_owned()));
             }
+            () = warming::stopped(shared, context.tree.as_deref()), if warming::is_warming(&context.spec) => {
+                Some(Ok(JobEnd::Finished))
+            }
             end = shared.timeout(time_left, runner.run_phases()) => end,
         }
     };
@@ -122,7 +129,10 @@ impl Runner<'_> {
             self.checkpoint(None).await?;
         }
         load::wait_for_workers(context).await;
-        if matches!(context.spec.work, JobWork::Load { .. }) {
+        if context.tree.is_some() {
+            // A scan would list the whole tree, however little of it is read.
+            self.job.progress.phase = JobPhase::Main;
+        } else if matches!(context.spec.work, JobWork::Load { .. }) {
             self.plan = capacity::budget(context)?;
             *context.budget.lock() = self.plan.clone();
             if self.job.progress.phase > JobPhase::Scan {
@@ -200,6 +210,8 @@ impl Runner<'_> {
         if let Some(file) = file.filter(|_| progress.phase == JobPhase::Scan) {
             progress.total.add_file(bytes);
             capacity::estimate(self.context, file, progress, &mut self.plan);
+        } else if file.is_some() && self.context.tree.is_some() {
+            progress.total.add_file(bytes);
         }
         match result {
             Ok(Outcome::Done) => progress.done.add_file(bytes),
@@ -236,6 +248,7 @@ impl<'a> Context<'a> {
         let target = if let JobWork::Copy(copy) | JobWork::Move(copy) = &spec.work { Some(&copy.target) } else { None };
         dispatcher.set_paths(id, roots.iter().chain(target));
         Context {
+            tree: jobs.warming.tree_of(&spec, &principal, &roots),
             fs,
             dispatcher,
             spec,
@@ -292,7 +305,8 @@ impl Context<'_> {
         };
         let owner_overrides = matches!(work, JobWork::SetAttributes(_) | JobWork::SetAcl(_));
         let demand = self.fs.demand(freshness);
-        Walker { fs: self.fs, principal: &self.principal, demand, crosses_mounts: !owner_overrides, owner_overrides }
+        let crosses_mounts = !owner_overrides && self.tree.is_none();
+        Walker { fs: self.fs, principal: &self.principal, demand, crosses_mounts, owner_overrides }
     }
 
     pub fn window_blocks(&self) -> u32 {
@@ -307,6 +321,10 @@ impl Context<'_> {
     }
 
     async fn process(&self, pass: Pass, visit: &Visit) -> Result<Outcome, Failure> {
+        if let Some(tree) = &self.tree {
+            let Ok(status) = &visit.status else { return Ok(Outcome::Uncounted) };
+            return Ok(tree.load(self, status).boxed().await);
+        }
         match &visit.status {
             Ok(_) if pass.phase == JobPhase::Scan => visit.stale.clone().map_or(Ok(Outcome::Uncounted), Err),
             Ok(status) => {

@@ -55,6 +55,18 @@ impl Tiers {
         victims.map(move |block| (block, bytes(block)))
     }
 
+    /// Returns the bytes that a namespace can add within its share and below the low watermarks.
+    pub fn spare_bytes(&self, namespace: NamespaceIndex) -> u64 {
+        let writable = self.active_directories().filter(|dir| dir.is_writable());
+        let spare_bytes: u64 = writable
+            .map(|dir| {
+                dir.low_watermark_bytes().min(self.eviction_threshold(dir)).saturating_sub(dir.allocated_bytes())
+            })
+            .sum();
+        let share_bytes = self.shares.get(&namespace).map_or(u64::MAX, |share| share.most.of(self.shareable_bytes()));
+        spare_bytes.min(share_bytes.saturating_sub(self.evictable_bytes(namespace)))
+    }
+
     /// Returns the namespaces that exceed their maximum, each with the excess in bytes.
     pub(crate) fn namespaces_over_limit(&self) -> impl Iterator<Item = (NamespaceIndex, u64)> {
         let excess = |(namespace, share): (&NamespaceIndex, &Share)| {

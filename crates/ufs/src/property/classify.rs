@@ -3,7 +3,7 @@
 //! Tuning options of the Java connectors are accepted without effect, so existing configurations keep working. An
 //! option that affects security is honoured or refused, never ignored.
 
-use super::{Setting, find, nearest};
+use super::{Setting, WARMING, find, nearest};
 use crate::uri::Scheme;
 
 /// How a store treats a property.
@@ -12,7 +12,7 @@ pub enum PropertyUse {
     Honoured,
     /// Accepted without effect. The caller should warn.
     NoEffect,
-    /// A security option that is not supported, with the message for the user.
+    /// An unsupported security option or an invalid value, with the message for the user.
     Refused(String),
     /// The name is misspelt, or is not an option of this kind of store.
     Unknown,
@@ -80,6 +80,12 @@ pub fn property_prefixes(scheme: Scheme) -> &'static [&'static str] {
 
 /// Classifies one property. [`crate::open`] accepts `Honoured` and `NoEffect`, and validates the values.
 pub fn classify_property(scheme: Scheme, name: &str, value: &str) -> PropertyUse {
+    if name == WARMING {
+        return match value.trim().to_ascii_lowercase().as_str() {
+            "" | "true" | "false" => PropertyUse::Honoured,
+            _ => PropertyUse::Refused(format!("property {name} is {value:?}; it must be true or false")),
+        };
+    }
     if let Some(property) = find(name) {
         return match credential_sources(value) {
             _ if property.scheme != scheme => PropertyUse::Unknown,

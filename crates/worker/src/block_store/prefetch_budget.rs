@@ -42,6 +42,8 @@ pub struct PrefetchBudget {
     load_account: SharedAccount,
     /// A separate account for files that clients read densely.
     dense_account: SharedAccount,
+    /// The unread blocks of warming jobs. Its balance limits nothing, because the leader bounds those jobs.
+    warming_account: SharedAccount,
     metrics: Arc<Metrics>,
 }
 
@@ -50,7 +52,13 @@ impl PrefetchBudget {
     pub fn new(capacity_bytes: u64, metrics: Arc<Metrics>) -> PrefetchBudget {
         let account = || SharedAccount::new(Account::new(capacity_bytes));
         let dense_account = SharedAccount::new(Account::full((capacity_bytes / 2).min(DENSE_BYTES_MAX)));
-        PrefetchBudget { account: account(), load_account: account(), dense_account, metrics }
+        PrefetchBudget {
+            account: account(),
+            load_account: account(),
+            dense_account,
+            warming_account: account(),
+            metrics,
+        }
     }
 
     /// Returns how much of `want_bytes` may be prefetched now. Regardless of the balance, it allows `proven_bytes`,
@@ -83,11 +91,17 @@ impl PrefetchBudget {
 
     /// Charges a whole block that a client loads in advance.
     pub fn charge_load(&self, block: BlockId, length: u64) {
-        let pieces = tier::piece_count(length).unwrap_or(tier::MAX_PIECES);
-        let mut load_account = self.load_account.lock();
-        if load_account.blocks.len() < BLOCKS_MAX {
-            load_account.charge(block, length, &(0..pieces));
-        }
+        self.load_account.charge_block(block, length);
+    }
+
+    /// Charges a whole block that a warming job loads.
+    pub fn charge_warming(&self, block: BlockId, length: u64) {
+        self.warming_account.charge_block(block, length);
+    }
+
+    /// Returns whether a warming job has loaded `block`, and some of it is still unread.
+    pub fn is_warmed(&self, block: BlockId) -> bool {
+        self.warming_account.totals.may_contain(block) && self.warming_account.lock().blocks.contains_key(&block)
     }
 
     /// Returns whether another range of a densely read file may be prefetched.
@@ -124,7 +138,7 @@ impl PrefetchBudget {
     }
 
     fn accounts(&self) -> impl Iterator<Item = &SharedAccount> {
-        [&self.account, &self.load_account, &self.dense_account].into_iter()
+        [&self.account, &self.load_account, &self.dense_account, &self.warming_account].into_iter()
     }
 }
 
@@ -140,6 +154,14 @@ impl SharedAccount {
 
     fn lock(&self) -> MutexGuard<'_, Account> {
         self.account.lock()
+    }
+
+    fn charge_block(&self, block: BlockId, length: u64) {
+        let pieces = tier::piece_count(length).unwrap_or(tier::MAX_PIECES);
+        let mut account = self.lock();
+        if account.blocks.len() < BLOCKS_MAX {
+            account.charge(block, length, &(0..pieces));
+        }
     }
 
     fn record_read(&self, block: BlockId, bytes: &Range<u64>) -> u64 {

@@ -1,6 +1,6 @@
 //! Executes one task through the worker's ordinary read and write paths.
 
-use super::{TaskRunner, ranges};
+use super::{TaskRunner, ranges, warming};
 use crate::error::WorkerError;
 use crate::hot::extra;
 use crate::master_client::resolve::ResolvedFile;
@@ -47,6 +47,9 @@ pub async fn execute(runner: &TaskRunner, task: JobTask) -> Result<TaskResult, W
         Some(Action::CacheExtra(source)) => Box::pin(task.cache_extra(&source)).await?,
         Some(Action::ListRanges(block)) => result.ranges = ranges::list(&task.reads.store, block_id(block)?).await?,
         Some(Action::CopyRanges(copy)) => Box::pin(ranges::copy(task.reads, &task.caller, &copy)).await?,
+        Some(Action::Warm(block)) => {
+            result = TaskResult { id, ..Box::pin(warming::load(runner, &task.caller, block_id(block)?)).await? };
+        }
         Some(Action::Evict(block)) => task.evict(block_id(block)?).await?,
         Some(Action::ReportBlocks(_)) => runner.service.report_waiters.wait_until_reported(REPORT_TIMEOUT).await,
         None => return Err(WorkerError::Refused("this worker does not know the task; upgrade it".to_owned())),

@@ -80,7 +80,7 @@ impl Reads {
     }
 
     /// Returns whether the cache's rules allow a prefetch into `block`. A partly cached block has been admitted.
-    fn may_prefetch(&self, file: &ResolvedFile, block: BlockId) -> bool {
+    pub fn may_prefetch(&self, file: &ResolvedFile, block: BlockId) -> bool {
         (file.cacheable && self.store.resident_bytes(block).is_some()) || self.would_cache(file, block)
     }
 
@@ -101,7 +101,7 @@ impl BlockRead {
         Ok(())
     }
 
-    /// Charges a hinted load to the prefetch budget, or resumes the window of the read that this one continues.
+    /// Charges a speculative load to the prefetch budget, or resumes the window of the read that this one continues.
     pub(super) fn init_prefetch(&mut self) {
         let (reads, spec) = (&self.reads, self.spec);
         if spec.is_hinted && spec.block.index() > 0 && !reads.would_cache(&self.file, spec.block) {
@@ -109,6 +109,8 @@ impl BlockRead {
             self.end_offset = self.next_offset;
         } else if spec.is_hinted {
             reads.store.prefetch_budget().charge_load(spec.block, self.end_offset);
+        } else if spec.is_warming {
+            reads.store.prefetch_budget().charge_warming(spec.block, self.end_offset);
         }
         if !spec.is_load {
             self.prefetch.window = reads.fetcher.windows().resume(&self.file, self.file_offset(self.next_offset));
@@ -230,7 +232,7 @@ impl BlockRead {
     pub(super) fn settle_prefetch_budget(&mut self) {
         let (block, budget) = (self.spec.block, self.reads.store.prefetch_budget());
         let consumed_end = self.consumed_end();
-        if !self.spec.is_hinted && self.has_returned_bytes() {
+        if !self.spec.is_hinted && !self.spec.is_warming && self.has_returned_bytes() {
             budget.record_read(block, &(self.spec.offset..consumed_end));
         }
         if self.spec.is_load || self.is_finished() {

@@ -107,6 +107,14 @@ impl BlockRead {
         }
     }
 
+    /// Passes a client's read of a block that the cache has admitted to automatic warming.
+    pub(super) fn record_first_read(&self) {
+        if self.has_returned_bytes() && self.lease.is_some() && !self.spec.is_load && !self.spec.is_for_peer {
+            let is_miss = self.stats.outcome == CacheOutcome::Miss;
+            self.reads.record_first_read(&self.caller, &self.file, self.spec.offset..self.next_offset, is_miss);
+        }
+    }
+
     /// Records the client's access for the cache advisor and the recent usage, and promotes the block if its namespace
     /// is configured for that.
     ///

@@ -64,7 +64,7 @@ impl ShortCircuit {
         let max_bytes = self.reads.store.measured_capacity_bytes() / LEASED_DIVISOR;
         let lease_one = |readable: &Option<(BlockId, Arc<ResolvedFile>)>| {
             let (_, resolved) = readable.as_ref()?;
-            self.lease_block(leases.next().flatten()?, resolved, max_bytes)
+            self.lease_block(leases.next().flatten()?, caller, resolved, max_bytes)
         };
         let granted: Vec<Option<FdLease>> = resolved.iter().map(lease_one).collect();
         for (readable, is_leased) in resolved.iter().zip(granted.iter().map(Option::is_some).collect::<Vec<_>>()) {
@@ -84,7 +84,13 @@ impl ShortCircuit {
         (!is_limited && file.complete && !file.range_of(block).is_empty()).then_some((block, file))
     }
 
-    fn lease_block(&self, lease: Lease, resolved: &ResolvedFile, max_bytes: u64) -> Option<FdLease> {
+    fn lease_block(
+        &self,
+        lease: Lease,
+        caller: &Principal,
+        resolved: &ResolvedFile,
+        max_bytes: u64,
+    ) -> Option<FdLease> {
         let range = resolved.range_of(lease.id());
         let length = range.end - range.start;
         if lease.length() != length || self.leased_bytes.load(Ordering::Relaxed) + length > max_bytes {
@@ -99,6 +105,7 @@ impl ShortCircuit {
         let stats = self.reads.metrics.spaces.stats_of_mount(lease.mount());
         stats.record_sent_bytes(length, true, backing);
         stats.record_read(true, backing);
+        self.reads.record_first_read(caller, resolved, 0..length, false);
         self.reads.store.prefetch_budget().record_read(lease.id(), &(0..length));
         self.leased_bytes.fetch_add(length, Ordering::Relaxed);
         self.reads.metrics.lent_blocks.inc();

@@ -15,6 +15,7 @@ use crate::master_client::resolve::Resolver;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::read::Reads;
+use crate::read::first_reads::FirstReadLog;
 use crate::repair::Repairer;
 use crate::service::grpc::{ASYNC_CACHES_MAX, Operators, Service};
 use crate::under_store::fetch::{AccessHistory, Fetcher, Windows};
@@ -123,6 +124,7 @@ impl Assembly {
             fetcher: fetcher.clone(),
             peers: Arc::clone(&transports.peers),
             history: AccessHistory::default(),
+            first_reads: FirstReadLog::default(),
             hot_blocks: Arc::default(),
             incoming_copies: IncomingCopies::default(),
             admission: Mutex::new(Admission::new(config.admission)),

@@ -24,9 +24,22 @@ fn queue<'a>(job: &'a TaskSubmitter<'_>, id: u64) -> BoxFuture<'a, Result<TaskRe
 
 /// Returns the tasks to start and to cancel on a worker with two slots.
 fn poll(dispatcher: &Dispatcher, held: &[u64], at_ms: u64) -> (Vec<u64>, Vec<u64>) {
-    let request = PollTasksRequest { worker: WORKER.0, held: held.to_vec(), slots: 2 };
+    let request = PollTasksRequest { worker: WORKER.0, held: held.to_vec(), slots: 2, warming_slots: 3 };
     let response = dispatcher.state.lock().assign(&request, Monotonic(Duration::from_millis(at_ms)));
     (response.start.iter().map(|task| task.id).collect(), response.cancel)
+}
+
+#[test]
+fn warm_tasks_have_their_own_slot_count_and_delay_no_other_job() {
+    let dispatcher = dispatcher();
+    let warming = dispatcher.open(JobId(1), &JobSpec { priority: -100, ..spec() });
+    let task = |id| JobTask { id, action: Some(Action::Warm(id)), ..JobTask::default() };
+    let mut tasks = [1, 2, 3, 4].map(|id| warming.run(WORKER, task(id), 1_000).boxed());
+    assert!(tasks.iter_mut().all(|task| task.now_or_never().is_none()));
+    assert_eq!(poll(&dispatcher, &[], 0).0, [1, 2, 3]);
+    let other = dispatcher.open(JobId(2), &spec());
+    let _task = queue(&other, 5);
+    assert_eq!(poll(&dispatcher, &[1, 2, 3], 0).0, [5]);
 }
 
 #[test]

@@ -173,7 +173,8 @@ impl BlockWorker for Service {
         let caller = Principal::clone(rpc::caller(request.extensions())?);
         let block = block_of(request.get_ref().block_id).map_err(|error| status_of(&error))?;
         let file = self.reads.resolver.for_read(&caller, block.container()).await;
-        let mount = file.map_err(|error| super::read_status(&error))?.mount;
+        let file = file.map_err(|error| super::read_status(&error))?;
+        let mount = file.mount;
         let busy = WorkerError::Busy { what: "background block loads", limit: ASYNC_CACHES_MAX };
         if self.reads.rates.has_own(mount, &RateKind::STORE) && self.loads.available_permits() <= ASYNC_CACHES_MAX / 2 {
             return Err(status_of(&busy));
@@ -182,6 +183,8 @@ impl BlockWorker for Service {
         let reads = Arc::clone(&self.reads);
         let AsyncCacheRequest { source_host, source_port, length, open_ufs_block_options, .. } = request.into_inner();
         let is_load = length.is_some() || open_ufs_block_options.is_some();
+        // The explicit load of an official client overrides the admission rules. A hint does not.
+        let is_admitted = open_ufs_block_options.is_some() || reads.may_prefetch(&file, block);
         let source = source_host.filter(|host| !host.is_empty() && !is_load).zip(source_port);
         self.tasks.spawn(async move {
             let _permit = permit;
@@ -194,7 +197,7 @@ impl BlockWorker for Service {
             }
             let is_cached =
                 reads.store.lease(block).await.is_ok_and(|lease| lease.is_some_and(|lease| lease.is_whole()));
-            if is_cached || !reads.store.prefetch_budget().may_load() {
+            if is_cached || !is_admitted || !reads.store.prefetch_budget().may_load() {
                 return;
             }
             if let Err(error) = load(reads, caller, block, true).await {
