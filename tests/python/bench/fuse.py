@@ -16,6 +16,8 @@ import random
 import resource
 import signal
 import statistics
+import subprocess
+import tarfile
 import tempfile
 import zlib
 from collections.abc import Callable, Iterator, Mapping
@@ -77,9 +79,9 @@ def drop_pages(path: Path) -> None:
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
-def samples(count: int, size: int) -> dict[str, bytes]:
+def samples(count: int, size: int, per_directory: int = 1000) -> dict[str, bytes]:
     rng = random.Random(0)
-    return {f"{number // 1000}/{number}": rng.randbytes(size) for number in range(count)}
+    return {f"{number // per_directory}/{number}": rng.randbytes(size) for number in range(count)}
 
 
 def sequential(run: Run) -> Iterator[Figure]:
@@ -154,11 +156,48 @@ def transfer(port: int, bucket: str, share: list[tuple[str, int]] | list[tuple[s
             assert response.status == 200 and (body or zlib.crc32(data) == value)
 
 
-def epoch(run: Run) -> Iterator[Figure]:
-    files, bucket, rng = samples(run.scaled(20_000), 16 << 10), run.bucket, random.Random(0)
+def make_public(run: Run) -> None:
+    """Lets `transfer` use the bucket without signatures."""
+    bucket = run.bucket
     public = {"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": f"arn:aws:s3:::{bucket.name}/*"}
     policy = json.dumps({"Version": "2012-10-17", "Statement": [public]})
     bucket.client.put_bucket_policy(Bucket=bucket.name, Policy=policy)
+
+
+def first_epoch(run: Run) -> Iterator[Figure]:
+    loaders = 4
+    files = samples(run.scaled(3000), 16 << 10, per_directory=100)
+    make_public(run)
+    pool = run.cleanup.enter_context(multiprocessing.get_context("spawn").Pool(loaders))
+    uploads = [list(files.items())[n::loaders] for n in range(loaders)]
+    pool.map(functools.partial(transfer, run.bucket.server.port, run.bucket.name), uploads)
+    order = [(name, zlib.crc32(data)) for name, data in files.items()]
+    random.Random(0).shuffle(order)
+    shares = [order[n::loaders] for n in range(loaders)]
+    download = functools.partial(transfer, run.remote.port, run.bucket.name)
+    direct = harness.timed(lambda: pool.map(download, shares))[0]
+    load = functools.partial(load_files, mount(run, run.cluster(CACHE)).path)
+    took = harness.timed(lambda: pool.map(load, shares))[0]
+    what = f"first shuffled epoch of {len(files):,} files with {loaders} loaders"
+    yield Figure(f"{what}, remote store", f"{direct:.1f} s")
+    yield Figure(what, f"{took:.1f} s, {took / direct:.2f}× direct", "≤ 0.4×", took <= 0.4 * direct)
+
+
+def tar(run: Run) -> Iterator[Figure]:
+    files = samples(run.scaled(500), 16 << 10, per_directory=100)
+    run.bucket.put_many(files)
+    path = mount(run, run.cluster(CACHE)).path
+    archive = run.directory / "files.tar"
+    took = harness.timed(lambda: subprocess.run(["tar", "-cf", archive, "-C", path, "."], check=True))[0]
+    with tarfile.open(archive) as packed:
+        assert {entry.name[2:]: file.read() for entry in packed if (file := packed.extractfile(entry))} == files
+    each = took / len(files) * 1000
+    yield Figure(f"tar -c of {len(files)} cold files", f"{each:.1f} ms per file", "≤ 4 ms", each <= 4)
+
+
+def epoch(run: Run) -> Iterator[Figure]:
+    files, bucket, rng = samples(run.scaled(20_000), 16 << 10), run.bucket, random.Random(0)
+    make_public(run)
     order = [(name, zlib.crc32(data)) for name, data in files.items()]
     pool = run.cleanup.enter_context(multiprocessing.get_context("spawn").Pool(LOADERS))
     uploads = [list(files.items())[n::LOADERS] for n in range(LOADERS)]
@@ -231,5 +270,5 @@ def skipped(_: Run) -> Iterator[Figure]:
 
 
 if __name__ == "__main__":
-    rows = (sequential, small, epoch, memory, restart)
+    rows = (sequential, small, first_epoch, tar, epoch, memory, restart)
     harness.main({row.__name__: skipped if why_unavailable() else row for row in rows})
