@@ -154,7 +154,7 @@ def test_a_cold_tree_costs_about_one_listing_per_thousand_keys(cluster, proxy, g
         return pyarrow.fs.S3FileSystem(endpoint_override=gateway.url, **options)
 
     # By default, a walk that takes a minute would also recheck what it has loaded.
-    cluster.cli("ns", "update", "data", "--freshness", "1h")
+    cluster.cli("ns", "setPolicy", "data", "--freshness", "1h")
     proxy.clear()
     serve(proxy, PARTITIONS)
     assert WALKS[walk](cluster=cluster, s3=s3, arrow=arrow, mount=lambda: start_mount(cluster, "")) == len(PARTITIONS)
