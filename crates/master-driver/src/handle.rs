@@ -240,9 +240,9 @@ impl Handle {
 #[cfg(test)]
 mod tests {
     use crate::channel;
-    use master_shared::Leadership;
     use master_shared::config::MasterConfig;
     use master_shared::storage::open_namespace;
+    use master_shared::{Leadership, Shared};
     use meta::{Caller, Read};
     use rpc::{SystemClock, SystemEntropy};
     use std::pin::pin;

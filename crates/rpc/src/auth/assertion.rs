@@ -168,7 +168,7 @@ mod tests {
             (vec!["g".repeat(63); 1024], AssertionError::TooLong(65_536)),
             (vec!["g".repeat(256)], AssertionError::Name),
             (vec![String::new()], AssertionError::Name),
-            (vec![FORWARD_MARK.to_owned()], AssertionError::Name),
+            (vec!["a\0b".to_owned()], AssertionError::Name),
         ] {
             let password = format!("{PASSWORD_PREFIX}{}", join(&groups));
             assert_eq!(decode_password(password.as_bytes()).as_ref(), Err(&error));
