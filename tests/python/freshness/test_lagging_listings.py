@@ -52,14 +52,15 @@ def test_a_deleted_directory_does_not_return(cluster, bucket, proxy, s3):
         assert keys(s3) == ["listed/a"]
 
 
-def test_sync_keeps_the_new_parents_of_a_write_in_progress(cluster, proxy, s3):
+@pytest.mark.parametrize("is_stored", [False, True])
+def test_sync_does_not_take_a_write_in_progress_for_a_change(cluster, proxy, s3, is_stored):
     start_sync(cluster, "/data")
-    with ThreadPoolExecutor() as pool, proxy.hold("PutObject") as held:
+    with ThreadPoolExecutor() as pool, proxy.hold("PutObject", after=is_stored) as held:
         written = pool.submit(write, s3, "d/e/file")
         held.wait()
         await_round(lambda: sync_point(cluster)["polls"])
+        assert sync_point(cluster)["changes"] == 0
     written.result()
-    assert sync_point(cluster)["changes"] == 0
     assert names(cluster, "/data", "-R") == ["d", "d/e", "d/e/file"]
 
 

@@ -39,7 +39,10 @@ impl Comparison {
         }
         let additions = self.additions().await?;
         if let Some(report) = report {
-            report(additions.iter().flat_map(|(range, items)| self.observations(*range, items)).collect());
+            let listed: Vec<_> = additions.iter().flat_map(|(range, items)| self.observations(*range, items)).collect();
+            // The object of a write in progress is listed too, but is not inserted.
+            let added = reconciler.differences(&listed).await?;
+            report(added.into_iter().map(|(observation, _)| observation).collect());
         }
         self.insert(additions).await?;
         self.record_ranges().await
