@@ -78,7 +78,8 @@ def test_misses_in_one_partition_load_its_small_files_and_no_other_partition(clu
     read(fs, rest[:5])
     assert fetched(proxy) == sorted(stray + missed + rest)
     # The fifteen unread files are waste.
-    eventually(lambda: usage(cluster.cli).get("savedBytes") == -15 * SIZE, 60)
+    listed = sum(request.response_bytes for request in proxy.requests() if request.operation != "GetObject")
+    eventually(lambda: usage(cluster.cli).get("savedBytes") == -15 * SIZE - listed, 60)
     cluster.cli("fs", "free", "/data/t")
     eventually(lambda: worker_metric(cluster, "ahead_wasted_bytes") == 15 * SIZE, 60)
 

@@ -174,6 +174,10 @@ impl Runner<'_> {
         let visits = context.walker(pass.phase).walk(&context.roots, progress.cursor.as_ref());
         let mut results = visits
             .map(|visit| async move {
+                if let Some(tree) = &context.tree {
+                    let outcome = tree.load(context, &visit).boxed().await;
+                    return (visit, Ok(outcome));
+                }
                 let _permit = window.acquire_many(weight(&visit).min(window_blocks)).await;
                 let result = context.process(pass, &visit).await;
                 (visit, result)
@@ -321,10 +325,6 @@ impl Context<'_> {
     }
 
     async fn process(&self, pass: Pass, visit: &Visit) -> Result<Outcome, Failure> {
-        if let Some(tree) = &self.tree {
-            let Ok(status) = &visit.status else { return Ok(Outcome::Uncounted) };
-            return Ok(tree.load(self, status).boxed().await);
-        }
         match &visit.status {
             Ok(_) if pass.phase == JobPhase::Scan => visit.stale.clone().map_or(Ok(Outcome::Uncounted), Err),
             Ok(status) => {

@@ -3,6 +3,7 @@
 use super::Reader;
 use crate::jobs::load::is_cacheable;
 use crate::jobs::runner::{Context, Outcome, is_persisted, length};
+use crate::jobs::walk::Visit;
 use meta::Status;
 use parking_lot::Mutex;
 use proto::WARMED_FILE_BYTES_MAX;
@@ -10,6 +11,7 @@ use proto::internal::{WarmOutcome, job_task::Action};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::Semaphore;
+use tokio::task::coop::unconstrained;
 use types::{BlockId, GfsPath, Monotonic, OperationId, Right, WorkerId};
 
 /// Each byte that is read allows the job to load this many.
@@ -77,7 +79,8 @@ impl Tree {
     }
 
     /// Loads a file once the allowance covers it. A file that cannot be loaded is left to its reader.
-    pub async fn load(&self, context: &Context<'_>, status: &Status) -> Outcome {
+    pub async fn load(&self, context: &Context<'_>, visit: &Visit) -> Outcome {
+        let Ok(status) = &visit.status else { return Outcome::Uncounted };
         match self.try_load(context, status).await {
             Some(()) => Outcome::Done,
             None if status.spot.inode.is_directory() => Outcome::Uncounted,
@@ -93,10 +96,11 @@ impl Tree {
         if is_eligible(status) && !context.dispatcher.pool().holders(shared, block, bytes).complete.is_empty() {
             return None;
         }
-        self.entries.acquire().await.ok()?.forget();
+        // A cooperative yield would let later files overtake this one and spend its allowance.
+        unconstrained(self.entries.acquire()).await.ok()?.forget();
         context.fs.caller(&context.principal).check(Right::READ, &resolved.inode, &resolved.path).ok()?;
         let permits = u32::try_from(bytes).ok().filter(|_| is_eligible(status))?;
-        let allowance = self.bytes.acquire_many(permits).await.ok()?;
+        let allowance = unconstrained(self.bytes.acquire_many(permits)).await.ok()?;
         let worker = self.choose_worker(context, block, bytes)?;
         // A task that fails or is withdrawn may have fetched its bytes.
         allowance.forget();
