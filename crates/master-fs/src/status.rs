@@ -63,10 +63,14 @@ impl FileSystem {
                 Err(_) if store_keys::stays_in_cache(&resolved) => return Ok(current?),
                 checked => checked?,
             }
+            let is_strict = self.needs_current_absence(&Status::of(resolved.clone()), path, demand);
             // A recheck may have removed an entry that another kind of object has replaced.
-            let is_current = has_rechecked || self.needs_current_absence(&Status::of(resolved.clone()), path, demand);
-            let absence = if is_current { Absence::Verified } else { Absence::ByPolicy };
+            let absence = if is_strict || has_rechecked { Absence::Verified } else { Absence::ByPolicy };
             self.find_missing(path, &resolved, demand, absence).await?;
+            if is_strict {
+                // Another call may have loaded the path, with a request that is older than this call.
+                Box::pin(self.recheck_path(path, demand)).await?;
+            }
             current = read().await?;
         }
         Ok(current?)

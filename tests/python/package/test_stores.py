@@ -46,6 +46,21 @@ def test_a_small_unknown_object_is_read_in_one_round_trip(fs, bucket, proxy):
     assert proxy.in_one_round_trip(["GetObject", "HeadObject"], lambda: fs.cat_file("/data/a/file")) == b"data"
 
 
+def test_a_strict_open_does_not_share_a_lookup_that_was_sent_before_it(cluster, fs, bucket, proxy):
+    cluster.cli("ns", "setPolicy", "--freshness", "strict", "data")
+    bucket.put("a/file", b"old")
+    with ThreadPoolExecutor(2) as pool, proxy.hold(key="a/file", after=True) as held:
+        pool.submit(fs.size, "/data/a/file")
+        held.wait(1)
+        bucket.put("a/file", b"newer")
+        opened = pool.submit(fs.open, "/data/a/file")
+        # The preview shows that the open has reached the master.
+        assert [request.operation for request in held.wait(2)] == ["HeadObject", "GetObject"]
+    with opened.result() as file:
+        assert file.size == 5
+        assert file.read() == b"newer"
+
+
 def test_uncached_reads_follow_an_outside_overwrite(fs, bucket):
     keys = ["whole", "batch", "range", "sized"]
     bucket.put_many(dict.fromkeys(keys, b"old"))
