@@ -108,8 +108,9 @@ def test_a_user_without_rights_causes_no_fetch(cluster, connect, bucket, proxy):
     assert proxy.requests("GetObject") == []
 
 
-def test_a_name_that_is_known_to_be_missing_costs_no_request(cluster, s3, proxy):
-    cluster.cli("ns", "update", "data", "--freshness", "1h")
+def test_a_name_that_is_known_to_be_missing_costs_no_request(start_cluster, connect, proxy):
+    cluster = start_cluster(flags=["--freshness", "1h"])
+    s3 = connect(cluster).client()
     assert names(cluster, "/data") == []
     proxy.clear()
     with fails("NoSuchKey"):
