@@ -221,6 +221,15 @@ def test_an_older_object_with_the_same_content_does_not_pass_for_a_completion(s3
     assert s3.head_object(Bucket="data", Key="k")["Metadata"] == {"version": "old"}
 
 
+def test_checksums_have_their_standard_check_values(gateway):
+    data = b"123456789"
+    expected = {"crc32": "cbf43926", "crc32c": "e3069283", "crc64nvme": "ae8b14860a799888"}
+    expected |= {name: hashlib.new(name, data).hexdigest() for name in ("sha1", "sha256")}
+    for name, value in expected.items():
+        response = gateway.request("PUT", "/data/k", data, {"x-amz-checksum-algorithm": name.upper()})
+        assert base64.b64decode(response.headers[f"x-amz-checksum-{name}"]).hex() == value
+
+
 @pytest.mark.parametrize("algorithm", ["CRC32", "CRC32C", "CRC64NVME", "SHA256"])
 def test_full_object_checksums_equal_those_of_a_single_put(s3, gateway, algorithm):
     header, requested = f"x-amz-checksum-{algorithm.lower()}", {"x-amz-checksum-algorithm": algorithm}
