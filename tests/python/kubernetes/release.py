@@ -52,7 +52,10 @@ class Site:
 
     def uninstall(self) -> None:
         """Returns when the pods have stopped."""
-        self.helm("uninstall", "--wait", "--cascade=foreground")
+        # With `--wait`, Helm 4.2 sometimes fails at once because an object is still terminating.
+        self.helm("uninstall", "--cascade=foreground")
+        selector = f"--selector=app.kubernetes.io/instance={self.name}"
+        self.kubectl("wait", "--for=delete", "statefulsets,daemonsets,deployments", selector, TIMEOUT)
 
     def apply(self, *objects: Values) -> None:
         self.kubectl("apply", "-f", "-", stdin=json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}))
