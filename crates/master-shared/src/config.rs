@@ -142,6 +142,8 @@ pub struct MasterConfig {
     pub kerberos_token_lifetime: Duration,
     pub supergroup: String,
     pub permission_enabled: bool,
+    /// Whether users have their groups in the operating system. Those lookups run on threads, so a simulation has none.
+    pub system_groups: bool,
     /// `goosefs.security.authentication.type` = NOSASL
     pub nosasl: bool,
     /// The user that NOSASL clients act as.
@@ -296,6 +298,7 @@ impl MasterConfig {
             kerberos_token_lifetime: Duration::from_secs(7 * 86_400),
             supergroup: "supergroup".into(),
             permission_enabled: true,
+            system_groups: true,
             nosasl: false,
             nosasl_user: "nobody".into(),
             strict_channel: false,

@@ -135,11 +135,12 @@ impl Shared {
         entropy: Arc<dyn Entropy>,
     ) -> Shared {
         let authority = Authority { superusers: config.superusers(), enabled: config.permission_enabled };
+        let new_groups = if config.system_groups { rpc::Groups::system } else { rpc::Groups::none };
         let applied = state.store().applied();
         let registry = Registry::default();
         Shared {
             authority,
-            groups: rpc::Groups::system(clock.clone()),
+            groups: new_groups(clock.clone()),
             metrics: Metrics::default(),
             state,
             counters: RwLock::default(),

@@ -467,6 +467,7 @@ impl Machine {
             walk,
             expiry,
             root_freshness: self.freshness,
+            system_groups: false,
             ..config
         }
     }
