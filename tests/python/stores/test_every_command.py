@@ -401,7 +401,7 @@ def test_csi_commands(shared, tmp_path):
     with contextlib.closing(Node(shared.binary, tmp_path / "site")) as node:
         node.start("mounts", "plugin", "controller")
         claim = node.create("pvc-1", "ml", path="/", onDelete="delete")
-        assert claim["path"] in shared.cli("fs", "ls", "/")
+        assert claim["path"] in shared.cli("fs", "ls", "/ml_claim_pvc-1")
         node.delete(claim["volume_id"])
         volume = node.publish("volume", {"user": "ann"}, path="/")
         assert node.mount_points() == [str(volume.path)]
