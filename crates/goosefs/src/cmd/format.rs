@@ -69,7 +69,7 @@ struct FormatOptions {
     /// Skip directories that are already formatted
     #[arg(short = 's', conflicts_with = "force")]
     skip: bool,
-    /// Delete any existing local journal, metadata and cache without confirmation. A shared journal is never deleted
+    /// Delete the existing local data of each formatted role without confirmation. A shared journal is never deleted
     #[arg(long)]
     force: bool,
 }

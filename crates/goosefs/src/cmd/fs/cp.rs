@@ -55,7 +55,7 @@ pub struct TransferOptions {
     /// Number of files to copy concurrently
     #[arg(long = "thread", value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub threads: u16,
-    /// Buffer size for reading local files
+    /// Buffer size for reading local files; only uploads use it
     #[arg(long = "buffersize", value_name = "SIZE", default_value = "1MB", value_parser = parse_buffer)]
     pub buffer_bytes: u64,
 }
