@@ -95,6 +95,21 @@ def test_warming_loads_eight_times_the_bytes_read_and_stops_with_its_reader(clus
     assert fetched(proxy) == missed + rest[:16]
 
 
+def test_reading_the_start_of_a_warmed_file_loads_no_further_files(cluster, fs, put, proxy):
+    missed = put("t/a")
+    # Smaller files share a pack, which allows no short-circuit reads.
+    rest = put("t/b", 24, 2 * MISSES * SIZE)
+    read(fs, missed)
+    for key in rest[:2]:
+        eventually(lambda key=key: "100%" in cluster.cli("fs", "ls", f"/data/{key}"), 60)
+    # Both commands read by short circuit, and only the second adds to the allowance.
+    assert cluster.cli("fs", "head", "-c", 1, f"/data/{rest[0]}") == "t"
+    assert cluster.cli("fs", "cat", f"/data/{rest[1]}").rstrip() == rest[1]
+    assert worker_metric(cluster, "lent_blocks") == 2
+    assert completed(cluster)["done"]["files"] == 12
+    assert fetched(proxy) == missed + rest[:12]
+
+
 def test_few_reads_and_partial_reads_start_no_warming(cluster, fs, put):
     read(fs, put("t/a")[1:])
     for key in put("t/b", 10):

@@ -91,9 +91,14 @@ impl Reads {
             return;
         }
         drop(partial);
+        self.report_first_read(caller, file, coverage.has_missed);
+    }
+
+    /// Queues a report that `caller` has read all of a file, for the first time since it was fetched.
+    pub fn report_first_read(&self, caller: &Principal, file: &ResolvedFile, has_missed: bool) {
         // A full cache starts no jobs.
         if self.store.spare_bytes(file.mount) >= file.length {
-            self.first_reads.add(caller, container, coverage.has_missed);
+            self.first_reads.add(caller, file.container, has_missed);
         }
     }
 }

@@ -33,6 +33,14 @@ struct LeasedBlock {
     backing: Backing,
     /// The client's reads of the block. Unless the client reports them, one read of the whole block is assumed.
     usage: LeaseUse,
+    first_read: Option<FirstRead>,
+}
+
+/// The first reader of a file that a warming job has loaded.
+struct FirstRead {
+    reads: Arc<Reads>,
+    caller: Principal,
+    file: Arc<ResolvedFile>,
 }
 
 impl LeaseHolder for LeasedBlock {
@@ -47,6 +55,9 @@ impl Drop for LeasedBlock {
         self.stats.count_usage(bytes, reads, true, self.backing);
         self.stats.usage.add(Usage { short_circuit_bytes: bytes, ..Usage::default() });
         self.leased_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        if let Some(first) = self.first_read.as_ref().filter(|_| bytes >= self.bytes) {
+            first.reads.report_first_read(&first.caller, &first.file, false);
+        }
     }
 }
 
@@ -88,7 +99,7 @@ impl ShortCircuit {
         &self,
         lease: Lease,
         caller: &Principal,
-        resolved: &ResolvedFile,
+        resolved: &Arc<ResolvedFile>,
         max_bytes: u64,
     ) -> Option<FdLease> {
         let range = resolved.range_of(lease.id());
@@ -105,7 +116,12 @@ impl ShortCircuit {
         let stats = self.reads.metrics.spaces.stats_of_mount(lease.mount());
         stats.record_sent_bytes(length, true, backing);
         stats.record_read(true, backing);
-        self.reads.record_first_read(caller, resolved, 0..length, false);
+        // Only the release of the lease tells whether the file was read whole.
+        let first_read = self.reads.store.prefetch_budget().is_warmed(lease.id()).then(|| FirstRead {
+            reads: Arc::clone(&self.reads),
+            caller: caller.clone(),
+            file: Arc::clone(resolved),
+        });
         self.reads.store.prefetch_budget().record_read(lease.id(), &(0..length));
         self.leased_bytes.fetch_add(length, Ordering::Relaxed);
         self.reads.metrics.lent_blocks.inc();
@@ -117,6 +133,7 @@ impl ShortCircuit {
             stats: self.reads.metrics.spaces.stats_of_mount(resolved.mount),
             backing: if resolved.key.is_some() { Backing::UnderStore } else { Backing::CacheOnly },
             usage: LeaseUse { bytes: length, reads: 1 },
+            first_read,
         };
         Some(FdLease { file, sums: checksums, hold: Box::new(holder) })
     }
