@@ -168,6 +168,18 @@ def test_warming_obeys_the_readers_limit_on_jobs(cluster, put, proxy):
         assert [job["path"] for job in settled_jobs(cluster)] == [f"/data/{held}"]
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("scope", [["--ns", "data"], ["--cluster"]], ids=["namespace", "cluster"])
+def test_misses_do_not_queue_behind_many_warming_fetches_under_a_store_limit(cluster, fs, put, proxy, scope):
+    missed = put("t/a")
+    rest = put("t/b", 8, MISSES * SIZE)
+    cluster.cli("limit", "set", *scope, "--store-bandwidth", "1MB")
+    with proxy.hold("GetObject", "t/b*"):
+        read(fs, missed)
+        completed(cluster)
+    assert fetched(proxy) == missed + rest[:1]
+
+
 def test_a_restarted_leader_ends_the_warming_job(cluster, fs, put, proxy):
     missed = put("t/a")
     put("t/b", 1, 2 * MIB)
