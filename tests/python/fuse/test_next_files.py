@@ -29,6 +29,21 @@ def test_tar_fetches_many_files_at_once_and_each_only_once(files, mount, proxy, 
     assert fetched(proxy) == list(files)
 
 
+@pytest.mark.parametrize("options, is_fetched", [("", False), ("direct_io", True)])
+def test_freed_files_are_fetched_again_only_if_the_kernel_lacks_them(
+    files, cluster, start_mount, proxy, options, is_fetched
+):
+    mount = start_mount(cluster, options=options)
+    mount.sh("tar -cf - t | wc -c")
+    cluster.cli("job", "free", "/data/t")
+    proxy.clear()
+    with proxy.hold("GetObject", "t/b/*") as held:
+        tar = subprocess.Popen(["bash", "-c", "tar -cf - t | wc -c"], cwd=mount.path)
+        held.wait(11 if is_fetched else 0)
+    assert tar.wait(60) == 0
+    assert fetched(proxy) == (list(files) if is_fetched else [])
+
+
 def test_files_that_are_read_out_of_order_prefetch_nothing(files, mount, proxy):
     assert len(list((mount / "t/a").iterdir())) == 40
     keys = [f"t/a/{number:02}" for number in [7, 30, 2, 19, 38, 11, 25, 3]]

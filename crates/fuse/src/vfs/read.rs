@@ -104,6 +104,9 @@ impl Vfs {
         let reading = match slot.take().filter(|reading| reading.reader.status().file == entry.status.file) {
             Some(reading) => reading,
             None => {
+                if range.start == 0 {
+                    handle.fs.record_open(&entry.status);
+                }
                 let reader = Arc::new(open().map_err(inode_errno)?);
                 Reading {
                     read_ahead: StreamReadAhead::new(READ_AHEAD, &reader, self.budget.prefetch.semaphore()),

@@ -41,9 +41,13 @@ impl Vfs {
     ) -> Result<Option<Preread>> {
         let status = node.entry().status.clone();
         let needs_store = status.cached_percent < 100 && status.length > 0 && node.dirty().is_none();
+        // The kernel may serve a later open from its page cache, so only a `read` continues the prefetch then.
+        if std::mem::replace(&mut node.state.lock().was_opened, true) {
+            return Ok(None);
+        }
         let fs = self.client(caller);
         fs.record_open(&status);
-        if std::mem::replace(&mut node.state.lock().was_opened, true) || !needs_store || !is_stored(node) {
+        if !needs_store || !is_stored(node) {
             return Ok(None);
         }
         let (file, length) = (status.file, status.length);
