@@ -175,9 +175,11 @@ impl Fetcher {
             prefetch_budget.charge(block, request.block_length(), readahead.clone());
         }
         // A pure prefetch must run without a reader. The readahead of a demand read is short enough to finish anyway.
-        let detached_end = if request.demand_end > piece { pieces.start } else { readahead.end };
-        // Stores limit each connection, so large concurrent reads are faster as separate requests.
-        let is_small = request.demand_end < piece + MISS_PIECES;
+        let is_prefetch = request.demand_end <= piece;
+        let detached_end = if is_prefetch { readahead.end } else { pieces.start };
+        // Stores limit each connection, so large concurrent fetches are faster as separate requests.
+        let wanted_end = if is_prefetch { request.readahead_end } else { request.demand_end };
+        let is_small = wanted_end < piece + MISS_PIECES;
         let may_merge = is_caching && !running.is_empty() && is_small;
         if may_merge && let Some(fetch) = running.iter().find(|fetch| fetch.try_extend(&pieces, detached_end, origin)) {
             return Ok(Attached::Subscribed(fetch.subscribe(piece)));

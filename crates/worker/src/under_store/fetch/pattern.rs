@@ -26,6 +26,9 @@ const READS_PER_STEP: u64 = 8;
 /// A sequential run is prefetched as far as it has read, within these bounds. The minimum applies from its third read.
 const AHEAD_BYTES_MIN: u64 = 1 << 20;
 const AHEAD_BYTES_MAX: u64 = 16 << 20;
+/// Until a sequential run has read this much, its reader waits for the prefetch. A store limits each connection, so the
+/// run is prefetched in concurrent ranges of [`AHEAD_BYTES_MIN`].
+const RAMP_BYTES: u64 = 4 << 20;
 /// A run may prefetch 1/N of the bytes that it has read, even if the prefetch budget is empty. If the run then ends, a
 /// tenth of its traffic is wasted.
 pub(super) const EARNED_SHARE: u64 = 9;
@@ -223,6 +226,13 @@ fn pieces_of(bytes: u64) -> u32 {
     u32::try_from(bytes / PIECE_BYTES).unwrap_or(MISS_PIECES).clamp(1, MISS_PIECES)
 }
 
+/// Splits `range` into ranges of `bytes`. The last one includes the remainder.
+fn split(range: Range<u64>, bytes: u64) -> Vec<Range<u64>> {
+    let count = ((range.end - range.start) / bytes).max(1);
+    let boundary = |index: u64| if index == count { range.end } else { range.start + index * bytes };
+    (0..count).map(|index| boundary(index)..boundary(index + 1)).collect()
+}
+
 fn distance(from: u64, to: u64) -> i64 {
     to.cast_signed() - from.cast_signed()
 }
@@ -306,13 +316,13 @@ impl Run {
                 let to = (self.last.end + granted).min(reach.end);
                 // Waiting until half of the prefetched data has been read keeps requests large.
                 let is_due = from - self.last.end <= granted / 2 && from < to;
+                let mut ranges = Vec::new();
                 if is_due {
                     *prefetched_end = to;
+                    let range_bytes = if self.read_bytes <= RAMP_BYTES { AHEAD_BYTES_MIN } else { AHEAD_BYTES_MAX };
+                    ranges = split(from..to, range_bytes);
                 }
-                Prediction {
-                    min_fetch_pieces: pieces_of(granted),
-                    ranges: is_due.then_some(from..to).into_iter().collect(),
-                }
+                Prediction { min_fetch_pieces: pieces_of(granted), ranges }
             }
             RunKind::Strided { stride, jitter, prefetched_steps, length } => {
                 let step_bytes = *length + 2 * *jitter;

@@ -120,6 +120,18 @@ fn sequential_reads_hit_the_cache() {
 }
 
 #[test]
+fn only_a_short_run_is_prefetched_in_concurrent_ranges() {
+    let mut pattern = Pattern::default();
+    let layout = FileLayout { length: FILE_BYTES, block_bytes: FILE_BYTES };
+    let mut predicted = Vec::new();
+    for mib in 0..8 {
+        let prediction = pattern.record_read(&(mib * MIB..(mib + 1) * MIB), layout, |wanted, _| wanted);
+        predicted.extend(prediction.ranges.iter().map(|range| range.start / MIB..range.end / MIB));
+    }
+    assert_eq!(predicted, [2..3, 3..4, 4..5, 5..6, 6..7, 7..8, 8..12, 12..16]);
+}
+
+#[test]
 fn strided_reads_are_predicted_forwards_and_backwards() {
     let mut model = Model::new();
     for (length, stride) in [(256 * KIB, 3 * MIB), (64 * KIB, 200 * KIB), (3 * MIB, 5 * MIB), (10 * KIB, MIB + 7)] {
