@@ -127,6 +127,14 @@ def test_a_read_only_volume_stays_so_and_root_has_only_its_users_access(secured,
         root.read_file("theirs")
 
 
+def test_a_closed_directory_cannot_be_opened(secured, volume, pod):
+    """BusyBox's `ls`, `cp -r` and `tar` would take it for an empty one."""
+    secured.cli("fs", "mkdir", f"{volume['path']}/theirs")
+    secured.cli("fs", "chmod", "700", f"{volume['path']}/theirs")
+    with fails(errno.EACCES):
+        os.close(os.open(pod.mount.path / "theirs", os.O_RDONLY | os.O_DIRECTORY))
+
+
 def in_container(mount, *command):
     """Runs a command as user 45678 in a bind mount without any restrictive flag, as container runtimes make them."""
     script = 'mount --bind "$0" "$0"; mount -o remount,bind,rw,suid,dev,exec "$0"; cd "$0"; exec "$@"'

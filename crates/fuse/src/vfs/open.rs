@@ -238,6 +238,10 @@ impl Vfs {
         self.close_duplicate(caller).await;
         let node = self.node(caller, id).await?;
         self.directory_path(caller, &node).await?;
+        // Many programs take an error of `readdir` for the end of the directory.
+        if !self.config.options.default_permissions && !self.is_certainly_readable(&node.entry()) {
+            self.fetch(caller, &node, Right::READ, false).await?;
+        }
         let handle = self.add_handle(caller, node, OpenFlags(libc::O_RDONLY), false).id;
         Ok(Opened { handle, flags: FopenFlags::empty(), backing: None })
     }
