@@ -18,7 +18,7 @@ use claim::Claim;
 use client::{FileSystem, MakeDirectory, Remove};
 use std::path::Path;
 use tonic::{Request, Response, Status};
-use types::{ErrorKind, GfsPath, Mode};
+use types::{AclAction, AclChange, AclEntry, AclScope, AclTag, ErrorKind, GfsPath, Mode, Right};
 
 const VOLUME_MODE: Mode = Mode::new(0o770);
 
@@ -97,6 +97,11 @@ impl Service {
             Box::pin(self.fs.make_directory(directory, MakeDirectory { mode: VOLUME_MODE, ..options })).await?;
         }
         let closed = Box::pin(self.fs.grant(path, claim.team.clone())).await?;
+        // A directory with inherited rights disappears when another program deletes its last key.
+        let right = Right::READ.and(Right::WRITE).and(Right::EXECUTE);
+        let entry = AclEntry::new(AclScope::Access, AclTag::Group(claim.team.group.clone()), right);
+        let (files, change) = (self.fs.files(), AclChange::new(AclAction::Modify, vec![entry]));
+        Box::pin(files.change_acl(&claim.data, &change)).await.map_err(|error| Error::Acl(Box::new(error)))?;
         if !closed.is_empty() {
             tracing::warn!(%path, ?closed, "pods need execute permission on these directories to mount the volume");
         }

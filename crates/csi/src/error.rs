@@ -27,6 +27,8 @@ pub enum Error {
     Health { address: SocketAddr, source: io::Error },
     #[error(transparent)]
     Cluster(Box<client::Error>),
+    #[error(transparent)]
+    Acl(Box<client::files::FileError>),
     #[error("no daemon has accepted the volume; check the masters and this node's csi-mounts pod")]
     NoDaemon,
     /// The kernel or the daemon has refused.
@@ -53,6 +55,7 @@ impl From<Error> for Status {
     fn from(error: Error) -> Status {
         let code = match &error {
             Error::Cluster(source) => return rpc::status(source.kind(), source.to_string()),
+            Error::Acl(source) => return rpc::status(source.kind(), source.to_string()),
             Error::NotFound(_) => Code::NotFound,
             Error::Invalid(_) => Code::InvalidArgument,
             Error::Conflict(_) => Code::AlreadyExists,

@@ -12,6 +12,8 @@ from fuse import csi_node
 from fuse.conftest import fails, needs_root
 from fuse.csi_node import Node, refused
 from security.clusters import SecuredCluster
+from stores.cluster import store_flags
+from stores.s3 import Bucket, Server
 
 pytestmark = needs_root
 
@@ -92,6 +94,21 @@ def test_a_chmod_in_the_volume_does_not_open_the_claim(secured, node, parent, st
     secured.cli("fs", "rm", "-R", "--goosefsOnly", parent)
     check_closed()
     assert start_pod("ml", "colleague", volume).read_file("f") == b"data"
+
+
+def test_a_claim_outlasts_the_deletion_of_all_its_keys(secured, node, start_pod, tmp_path):
+    """A bucket's lifecycle rule also expires directory markers."""
+    with Server("moto", tmp_path) as server:
+        bucket = Bucket(server)
+        secured.cli("ns", "create", "expiring", f"s3://{bucket.name}", *store_flags(server.endpoint))
+        secured.cli("fs", "chmod", "711", "/expiring")
+        volume = node.create("pvc-1", "ml", path="/expiring")
+        for key in bucket.keys():
+            bucket.delete(key)
+        listed = secured.cli("fs", "ls", "-R", "/expiring", "-Dgoosefs.user.file.metadata.sync.interval=0")
+        assert volume["path"] in listed
+        start_pod("ml", "writer", volume).write_file("f", b"data")
+        assert bucket.contents() == {"ml_claim_pvc-1/data/f": b"data"}
 
 
 def test_only_a_class_that_says_so_deletes_data(secured, node, parent):
