@@ -131,6 +131,11 @@ impl Options {
         self.any_user || self.uid.or(self.gid).is_some()
     }
 
+    /// Returns whether the stored owner and group affect neither what a caller sees nor which callers have access.
+    pub(crate) fn hides_owners(&self) -> bool {
+        self.any_user && self.uid.is_some() && self.gid.is_some()
+    }
+
     /// Returns the options that the kernel or `fusermount3` applies.
     pub(crate) fn for_kernel(&self) -> impl Iterator<Item = MountOption> {
         let options = [

@@ -135,6 +135,15 @@ def test_a_closed_directory_cannot_be_opened(secured, volume, pod):
         os.close(os.open(pod.mount.path / "theirs", os.O_RDONLY | os.O_DIRECTORY))
 
 
+def test_a_chown_by_an_init_container_succeeds_and_gives_nothing_away(secured, node, volume, start_process):
+    mount = node.publish("v", **volume)
+    start_process(mount).write_file("f", b"data")
+    before = secured.cli("fs", "ls", volume["path"])
+    subprocess.run(["chown", "-R", "1001:1001", mount.path], check=True)
+    assert secured.cli("fs", "ls", volume["path"]).split()[:3] == before.split()[:3]
+    assert start_process(mount).stat("f").st_uid == 0
+
+
 def in_container(mount, *command):
     """Runs a command as user 45678 in a bind mount without any restrictive flag, as container runtimes make them."""
     script = 'mount --bind "$0" "$0"; mount -o remount,bind,rw,suid,dev,exec "$0"; cd "$0"; exec "$@"'

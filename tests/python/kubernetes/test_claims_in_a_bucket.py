@@ -81,11 +81,11 @@ def test_the_manual_repairs_a_claim_whose_keys_were_deleted(rig, release):
         assert pod.sh("cd /volume; echo new >g; cat *") == "new\n"
 
 
-def test_chown_succeeds_only_with_the_shown_ids(release):
+def test_chown_succeeds_and_only_a_mount_option_changes_the_shown_owner(release):
     claim = Claim(release, "owned", path="/volumes")
     chown = f"touch f; chown -R {UID}:{FS_GROUP} ."
-    with Pod(release, claim.source) as pod, pytest.raises(CommandFailed, match="Operation not permitted"):
-        pod.sh(chown)
+    with Pod(release, claim.source) as pod:
+        assert pod.sh(f"{chown}; stat -c %u:%g f") == f"0:{FS_GROUP}\n"
     release.kubectl("patch", claim.volume, "--patch", f"spec: {{mountOptions: [uid={UID}]}}")
     with Pod(release, claim.source) as pod:
         assert pod.sh(f"{chown}; stat -c %u:%g f") == f"{UID}:{FS_GROUP}\n"

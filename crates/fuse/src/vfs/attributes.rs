@@ -275,6 +275,8 @@ impl Vfs {
                 {
                     change_locally(Arc::make_mut(&mut node.state.lock().entry), change);
                 }
+                // Init containers and root's `tar` set owners that such a mount would neither show nor check.
+                Err(Errno::EPERM) if only_changes_owners(&change) && self.config.options.hides_owners() => {}
                 changed => {
                     if !node.update(&Arc::new(changed?), Instant::now()) {
                         node.invalidate();
@@ -295,6 +297,10 @@ fn only_clears_setuid(change: &Change, old: Mode) -> bool {
         return false;
     };
     *new != old && new.bits() | (old.bits() & SETUID_AND_SETGID) == old.bits()
+}
+
+fn only_changes_owners(change: &Change) -> bool {
+    matches!(change, Change { mode: None, modified: None, accessed: None, .. })
 }
 
 fn change_locally(entry: &mut Entry, change: Change) {
