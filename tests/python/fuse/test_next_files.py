@@ -6,6 +6,8 @@ import tarfile
 
 import pytest
 
+from conftest import eventually
+from fuse.test_dense_reads import worker_metric
 from jobs.conftest import fetched
 from jobs.test_warming import MISSES, completed
 
@@ -35,7 +37,10 @@ def test_freed_files_are_fetched_again_only_if_the_kernel_lacks_them(
 ):
     mount = start_mount(cluster, options=options)
     mount.sh("tar -cf - t | wc -c")
+    # The job frees only blocks that the worker has reported.
+    eventually(lambda: cluster.cli("fs", "ls", "-R", "/data/t").count("100%") == len(files), 60)
     cluster.cli("job", "free", "/data/t")
+    eventually(lambda: worker_metric(cluster, "blocks") == 0, 60)
     proxy.clear()
     with proxy.hold("GetObject", "t/b/*") as held:
         tar = subprocess.Popen(["bash", "-c", "tar -cf - t | wc -c"], cwd=mount.path)
