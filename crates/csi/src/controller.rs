@@ -100,7 +100,8 @@ impl Service {
         // A directory with inherited rights disappears when another program deletes its last key.
         let right = Right::READ.and(Right::WRITE).and(Right::EXECUTE);
         let entry = AclEntry::new(AclScope::Access, AclTag::Group(claim.team.group.clone()), right);
-        let (files, change) = (self.fs.files(), AclChange::new(AclAction::Modify, vec![entry]));
+        let change = AclChange::new(AclAction::Modify, vec![entry]);
+        let files = self.fs.files();
         Box::pin(files.change_acl(&claim.data, &change)).await.map_err(|error| Error::Acl(Box::new(error)))?;
         if !closed.is_empty() {
             tracing::warn!(%path, ?closed, "pods need execute permission on these directories to mount the volume");
