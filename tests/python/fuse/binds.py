@@ -6,6 +6,7 @@ import ctypes
 import io
 import os
 import urllib.parse
+import uuid
 from pathlib import Path
 
 _LIBC = ctypes.CDLL(None, use_errno=True)
@@ -30,10 +31,14 @@ def bound_file(root, binds, name):
     """Returns the bind mount in `binds` of a file below `root`, which the first call makes, or else `name`."""
     if isinstance(name, int) or not (path := Path(os.fsdecode(name)).absolute()).is_relative_to(root):
         return name
-    target = binds / urllib.parse.quote(str(path.relative_to(root)), safe="")
-    if target.name in os.listdir(binds):
-        return target
-    return bind(path, target) if os.geteuid() == 0 and path.is_file() else name
+    link = binds / urllib.parse.quote(str(path.relative_to(root)), safe="")
+    if not link.is_symlink():
+        if os.geteuid() != 0 or not path.is_file():
+            return name
+        # Several processes may bind a file at once. The link names the first bind mount that is complete.
+        with contextlib.suppress(FileExistsError):
+            link.symlink_to(bind(path, binds / uuid.uuid4().hex))
+    return link.readlink()
 
 
 def open_through_binds(root, binds, patch=setattr):
