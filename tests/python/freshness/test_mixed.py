@@ -35,9 +35,10 @@ class Workload:
         self.checker = lake.checker
         self.seed = seed
         self.rng = random.Random(seed)
-        self.mount = Mounted(start_mount(lake.cluster))
+        self.mounts = [start_mount(lake.cluster), start_mount(lake.cluster, "")]
+        self.mount = Mounted(self.mounts[0])
         self.paths = [lake.gateway, self.mount, Native(lake.cluster), lake.official, *extra_paths]
-        self.listers = [*self.paths, CachingMount(start_mount(lake.cluster, ""))]
+        self.listers = [*self.paths, CachingMount(self.mounts[1])]
         self.guarded = [(path, action) for path in self.paths for action in path.guarded_changes]
         self.effects = 0
 
@@ -80,6 +81,8 @@ class Workload:
         for task in tasks:
             self.mount.reader = self.rng.choice(Mounted.READERS)
             task()
+            for mount in self.mounts:
+                mount.note_progress()
 
     def random_operation(self):
         action = self.rng.choice(ACTIONS)
