@@ -6,6 +6,7 @@
 
 mod background;
 mod chance;
+mod checkout;
 pub mod cluster;
 mod compat;
 pub mod damage;
@@ -24,6 +25,7 @@ pub mod s3;
 mod skip;
 
 pub use chance::TestRng;
+pub use checkout::checkout;
 pub use eventually::{TimedOut, Verdict, eventually, eventually_async, try_eventually, try_eventually_async};
 pub use release::Release;
 pub use rounds::rounds;

@@ -1,6 +1,7 @@
 //! The binaries of earlier releases, for upgrade tests.
 
-use std::path::{Path, PathBuf};
+use crate::checkout;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 /// The exit code of `./x prepare` if this machine cannot provide the prerequisite.
@@ -29,7 +30,7 @@ impl Release {
             Release::Second => "second-release",
             Release::First => "first-release",
         };
-        let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../x"));
+        let mut command = Command::new(checkout().join("x"));
         for (variable, _) in std::env::vars_os() {
             if PACKAGE_VARIABLES.iter().any(|prefix| variable.to_string_lossy().starts_with(prefix)) {
                 command.env_remove(variable);

@@ -14,7 +14,6 @@ use client::files::{Begin, Draft};
 use client::jobs::{JobKind, NewJob};
 use client::{FileStatus, FileSystem, SetAttributes, WriteOptions};
 use std::collections::BTreeSet;
-use std::path::Path;
 use tonic::Code;
 use types::{FreshnessPolicy, InodeId, Mode};
 
@@ -137,7 +136,7 @@ async fn snapshot(root: &FileSystem) -> Vec<String> {
 /// Returns `/package.Service/Method` for every RPC in the proto files.
 fn declared_rpcs() -> BTreeSet<String> {
     let mut rpcs = BTreeSet::new();
-    for file in crate::support::files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto/proto"), "proto") {
+    for file in crate::support::files(&testkit::checkout().join("crates/proto/proto"), "proto") {
         let text = std::fs::read_to_string(file).expect("readable");
         let (mut package, mut service) = ("", "");
         for line in text.lines() {
