@@ -1,5 +1,8 @@
 //! Calls to the leader, with leader discovery, retries and failover.
 
+#[cfg(test)]
+mod tests;
+
 use crate::cluster::link::{self, Link, RETRIES, Service, kind_of};
 use crate::cluster::members::Members;
 use crate::error::{ACT_AS, IN_ZOOKEEPER, tag};
@@ -26,6 +29,8 @@ use types::{Entropy, ErrorKind, OperationId, Reason};
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a healthy master may take to respond to a probe. Each further round of a search allows this much more.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// A call that stays pending this long has had responses to its probes, so its master was working.
+const WORKING_AFTER: Duration = Duration::from_secs(5);
 /// The delay between rounds of a leader search. It grows only after [`QUICK_ROUNDS`], which outlast an election.
 const SEARCH_BACKOFF: rpc::RetryPolicy =
     rpc::RetryPolicy { tries: 64, base: Duration::from_millis(100), cap: Duration::from_secs(3) };
@@ -211,6 +216,7 @@ impl Master {
                     self.find_leader(until.min(deadline)).await?
                 }
             };
+            let started = Instant::now();
             let status = match call(link.clone(), deadline).await {
                 Ok(response) => return Ok(response),
                 Err(status) => status,
@@ -221,6 +227,11 @@ impl Master {
             }
             if link::requires_reconnect(kind) {
                 self.forget(&link);
+            }
+            // A long call may lose its master several times, and each outage gets the whole polling timeout.
+            let is_lost = !rpc::is_server_response(&status) || link.is_closed();
+            if is_lost && started.elapsed() >= WORKING_AFTER {
+                retry_until = None;
             }
             let retry_until = *retry_until.get_or_insert_with(|| Instant::now() + self.config.polling_timeout);
             let retry_at = RETRIES.pause(attempt, kind, self.entropy().next_u64()).map(|delay| Instant::now() + delay);
@@ -421,7 +432,7 @@ async fn unless_silent<T>(
             tokio::time::sleep(PROBE_INTERVAL).await;
             let until = Instant::now() + PROBE_TIMEOUT;
             if timeout_at(until, query_leadership(link, until)).await.is_err() {
-                return Status::unavailable(format!("{} stopped responding", link.address()));
+                return rpc::transport_error(ErrorKind::Unavailable, format!("{} stopped responding", link.address()));
             }
         }
     };
