@@ -431,7 +431,8 @@ async fn unless_silent<T>(
         loop {
             tokio::time::sleep(PROBE_INTERVAL).await;
             let until = Instant::now() + PROBE_TIMEOUT;
-            if timeout_at(until, query_leadership(link, until)).await.is_err() {
+            let probed = link::with_deadline(until, query_leadership(link, until)).await;
+            if probed.is_err_and(|status| kind_of(&status) == ErrorKind::Timeout) {
                 return rpc::transport_error(ErrorKind::Unavailable, format!("{} stopped responding", link.address()));
             }
         }
