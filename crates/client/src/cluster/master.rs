@@ -1,8 +1,5 @@
 //! Calls to the leader, with leader discovery, retries and failover.
 
-#[cfg(test)]
-mod tests;
-
 use crate::cluster::link::{self, Link, RETRIES, Service, kind_of};
 use crate::cluster::members::Members;
 use crate::error::{ACT_AS, IN_ZOOKEEPER, tag};
@@ -459,3 +456,6 @@ async fn query_leadership(link: &Link, until: Instant) -> std::result::Result<bo
 
 /// The reason why a round found no leader, and an error kind that tells whether another round can succeed.
 type SearchError = (String, ErrorKind);
+
+#[cfg(test)]
+mod tests;

@@ -1,6 +1,5 @@
 use super::*;
 use std::ops::Range;
-use tokio::time::sleep;
 
 /// The time in seconds at which the master finishes the call, however often it was repeated.
 const FINISHED_AT: u64 = 100;
@@ -9,8 +8,8 @@ const FINISHED_AT: u64 = 100;
 struct SlowMaster {
     started: Instant,
     outages: Vec<Range<u64>>,
-    /// If this is set, the master refuses each attempt after this long.
-    refuses_after: Option<Duration>,
+    /// If this is set, the master refuses each attempt after this many seconds.
+    refuses_after: Option<u64>,
 }
 
 impl SlowMaster {
@@ -34,20 +33,19 @@ impl Entropy for SlowMaster {
 impl MasterTransport for SlowMaster {
     fn ask(&self, _: &str, method: &'static str, _: Bytes) -> BoxFuture<'static, std::result::Result<Bytes, Status>> {
         let now = self.started.elapsed().as_secs();
+        let mut response = Ok(Bytes::new());
         let responds_at = if method == GetServiceVersionPRequest::PATH {
             self.outages.iter().find(|outage| outage.contains(&now)).map_or(now, |outage| outage.end)
-        } else if let Some(delay) = self.refuses_after {
-            return Box::pin(async move {
-                sleep(delay).await;
-                Err(Status::unavailable("the store does not respond"))
-            });
+        } else if let Some(seconds) = self.refuses_after {
+            response = Err(Status::unavailable("the store does not respond"));
+            now + seconds
         } else {
             FINISHED_AT
         };
         let response_time = self.started + Duration::from_secs(responds_at);
         Box::pin(async move {
             sleep_until(response_time).await;
-            Ok(Bytes::new())
+            response
         })
     }
 }
@@ -66,7 +64,7 @@ async fn an_outage_that_outlasts_the_polling_timeout_fails_the_call() {
 #[tokio::test(start_paused = true)]
 async fn slow_refusals_do_not_extend_the_retries() {
     let started = Instant::now();
-    let master = SlowMaster { refuses_after: Some(Duration::from_secs(20)), ..SlowMaster::with_outages([]) };
+    let master = SlowMaster { refuses_after: Some(20), ..SlowMaster::with_outages([]) };
     let error = master.call().await.expect_err("the call fails");
     assert!(error.to_string().contains("the store does not respond"), "{error}");
     assert_eq!(started.elapsed().as_secs(), 60);
