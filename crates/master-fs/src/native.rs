@@ -8,8 +8,8 @@ use meta::{
 };
 use types::{ContainerId, GfsPath, InodeId, OperationId, Principal};
 
-/// Maximum number of drafts that one request creates, if each is aborted before the request can return it.
-const DRAFTS_PER_REQUEST_MAX: u32 = 4;
+/// Maximum number of drafts that the repetitions of one operation create.
+const DRAFTS_PER_OPERATION_MAX: u32 = 4;
 
 impl FileSystem {
     /// Creates a draft. Returns its status at the target path, and the inode id that the file will have.
@@ -89,22 +89,14 @@ impl FileSystem {
         let (kind, op) = (MutationKind::of_draft(&op), Op::Native(entry(op)));
         // Each draft has an even step, and the commit has step 1.
         let step = |number| operation.map(|id| id.of_item(number));
-        let mut draft_step = 0;
-        let mut new_drafts = 0;
-        while new_drafts < DRAFTS_PER_REQUEST_MAX {
-            let draft = inode_of(self.submit_for(kind, principal, step(draft_step), &path, op.clone()).await?)?;
+        for attempt in 0..DRAFTS_PER_OPERATION_MAX {
+            let draft = inode_of(self.submit_for(kind, principal, step(2 * attempt), &path, op.clone()).await?)?;
             if let Some(found) = self.handle.read(|read| find_draft(read, draft, &path)).await? {
                 return Ok(found);
             }
-            draft_step += 2;
-            // Earlier drafts do not count, because a client that loses a race for the name repeats the operation.
-            if self.has_run(step(draft_step)).await? {
-                continue;
-            }
-            if self.has_run(step(1)).await? {
+            if self.has_run(step(1)).await? && !self.has_run(step(2 * attempt + 2)).await? {
                 return Err(Error::NotFound(format!("{path} was written, and has been removed since")));
             }
-            new_drafts += 1;
         }
         Err(Error::NotFound(format!("the write of {path} was aborted")))
     }

@@ -341,8 +341,9 @@ def test_an_uncontended_lock_and_unlock_cost_two_master_calls(shared, scratch, s
 def test_lock_files_that_come_and_go_can_always_be_created(start_scratch, start_process, options):
     processes = [start_process(mount) for mount in [start_scratch(options), start_scratch(options)] * 3]
     flags = [UPDATE, REWRITE, REWRITE, UPDATE, UPDATE, REWRITE]
-    calls = [(process, "cycle_lock_file", "lock", mode, 50) for process, mode in zip(processes, flags, strict=True)]
-    assert sum(together(*calls)) > 0
+    calls = [(process, "cycle_lock_file", "lock", mode, 2) for process, mode in zip(processes, flags, strict=True)]
+    # At the end of each round, the last process must create the file itself, even if it has lost a race for the name.
+    assert sum(sum(together(*calls)) for _ in range(25)) > 0
 
 
 @pytest.mark.parametrize("options", ["ro", pytest.param("ro,passthrough", marks=needs_root)])

@@ -8,7 +8,7 @@ use crate::node::{Content, Link, Node};
 use crate::opener::{Opener, Stage};
 use crate::process::Caller;
 use crate::recovery::{self, Kind};
-use client::files::{Begin, Change, Commit, Condition, Entry, Lookup};
+use client::files::{Begin, Change, Commit, Condition, Entry, Files, Lookup};
 use client::guard::Action;
 use client::{FileSystem, MakeDirectory, Remove, WriteOptions};
 use fuser::{Errno, FileType, INodeNo};
@@ -113,7 +113,8 @@ impl Vfs {
     }
 
     pub async fn mknod(&self, caller: Caller, parent: INodeNo, name: &OsStr, mode: NewMode) -> Result<Attributes> {
-        let (node, fs) = (self.create_placeholder(caller, parent, name, mode).await?, self.client(caller));
+        let node = self.create_placeholder(caller, self.files_for_change(caller), parent, name, mode).await?;
+        let fs = self.client(caller);
         let mut content = node.content.write().await;
         let mut editor = Editor::new(self, &fs, Actor::of(caller), &node, &mut content);
         editor.create();
@@ -195,6 +196,7 @@ impl Vfs {
     pub(super) async fn create_placeholder(
         &self,
         caller: Caller,
+        files: Files,
         parent: INodeNo,
         name: &OsStr,
         mode: NewMode,
@@ -209,7 +211,7 @@ impl Vfs {
             block_bytes: None,
         };
         let begin = Begin { write, condition: Condition::Absent, ..Begin::default() };
-        let draft = self.files_for_change(caller).with_umask(mode.umask).begin(&path, begin).await.map_err(errno)?;
+        let draft = files.with_umask(mode.umask).begin(&path, begin).await.map_err(errno)?;
         let entry = Box::pin(draft.commit(Commit::default())).await.map_err(errno)?;
         let node = self.adopt(caller, &parent, entry).await;
         self.note_creation(caller, &node);

@@ -179,8 +179,9 @@ impl Vfs {
     ) -> Result<(Attributes, Opened)> {
         self.close_duplicate(caller).await;
         let started = Instant::now();
+        let mut files = self.files_for_change(caller);
         let node = loop {
-            match self.create_placeholder(caller, parent, name, mode).await {
+            match self.create_placeholder(caller, files, parent, name, mode).await {
                 Err(Errno::EEXIST) if flags.0 & libc::O_EXCL == 0 => {}
                 created => break created?,
             }
@@ -188,6 +189,8 @@ impl Vfs {
                 Err(Errno::ENOENT) if started.elapsed() < self.config.timeout => {}
                 opened => return opened,
             }
+            // The master would repeat its rejection of the request's operation id, although the name is free now.
+            files = self.client(caller).files();
         };
         self.end_retries(caller, node.id);
         let mut content = node.content.write().await;

@@ -134,11 +134,8 @@ async fn a_repeated_exclusive_creation_gets_the_same_file() {
         mount.files.remove(&mount.at("file"), Remove::default()).await.expect("removed");
         assert_fails(create(1, "file").await, Reason::NotFound);
 
-        // A mount repeats one operation for as long as other hosts create and remove the name.
-        for _ in 0..10 {
-            claim(&mount, 3, "aborted").await.expect("begun").abort().await.expect("aborted");
-        }
-        let created = create(3, "aborted").await.expect("repeated after the aborts");
+        claim(&mount, 3, "aborted").await.expect("begun").abort().await.expect("aborted");
+        let created = create(3, "aborted").await.expect("repeated after an abort");
         assert_eq!(create(3, "aborted").await.expect("repeated again"), created);
         assert_eq!(mount.names("").await, ["aborted"]);
     }
