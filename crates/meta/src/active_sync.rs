@@ -227,13 +227,15 @@ pub(crate) fn difference(
     Ok(differs.then_some(if found.is_some() { Difference::Changed } else { Difference::Deleted }))
 }
 
-/// Returns whether an empty directory is kept although the store lacks it. That is the case if a client has emptied it
-/// and expects to use it again, or if it has a TTL, a pin or restrictive rights that it has not inherited.
+/// Returns whether an empty directory is kept although the store lacks it. That is the case if the store may never
+/// have had it, if a client has emptied it and expects to use it again, or if it has a TTL, a pin or restrictive rights
+/// that it has not inherited.
 fn outlives_store(read: &dyn Read, directory: &Resolved) -> Result<bool, StoreError> {
     let inode = &directory.last().inode;
     let is_private = !directory.mount.has_modes()
         && !inode.access().is_public(Right::READ.and(Right::EXECUTE))
         && !is_inherited(read, directory)?;
     let is_emptied = !directory.mount.has_modes() && inode.extension().emptied;
-    Ok(is_private || is_emptied || own_ttl(read, inode.id)?.is_some() || pins(read)?.inodes.contains(&inode.id))
+    let is_expected = is_emptied || inode.extension().presumed;
+    Ok(is_private || is_expected || own_ttl(read, inode.id)?.is_some() || pins(read)?.inodes.contains(&inode.id))
 }

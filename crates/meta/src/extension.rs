@@ -65,6 +65,9 @@ pub struct Extension {
     /// The generation has changed its predecessor in place and kept its length, and this is the first generation of
     /// that chain. Set from [`crate::LEVEL_OPEN_FILES`] on.
     pub patch_origin: Option<ContainerId>,
+    /// The directory counts as persisted because an upload was about to create it, but nothing in it has been seen
+    /// in the store. Set from [`crate::LEVEL_PRESUMED_DIRECTORIES`] on.
+    pub presumed: bool,
 }
 
 /// The former location of a replaced generation, and the cluster age at which it was replaced.
@@ -99,6 +102,7 @@ pub(crate) enum Field {
     AncestorAcls(Vec<Acl>),
     RightsTable(TableId),
     PatchOrigin(ContainerId),
+    Presumed,
 }
 
 impl Extension {
@@ -138,6 +142,7 @@ impl Extension {
             acls_above.map(Field::AncestorAcls),
             self.rights_table.map(Field::RightsTable),
             self.patch_origin.map(Field::PatchOrigin),
+            self.presumed.then_some(Field::Presumed),
         ];
         fields.into_iter().flatten().collect()
     }
@@ -163,6 +168,7 @@ impl Extension {
             Field::FollowsTime => self.follows_time = true,
             Field::RightsTable(table) => self.rights_table = Some(table),
             Field::PatchOrigin(container) => self.patch_origin = Some(container),
+            Field::Presumed => self.presumed = true,
             Field::Acl(acl) => self.acl = acl,
             Field::AncestorAcls(acls) => {
                 if let Some(retention) = &mut self.retention {

@@ -49,6 +49,7 @@ mod session;
 mod step;
 mod store;
 mod store_time;
+mod stored_directories;
 mod suspended;
 mod system;
 mod tables;

@@ -363,17 +363,6 @@ impl<'r> Step<'_, 'r> {
         })
     }
 
-    /// Marks directories as persisted, because one of their descendants is in the under store. `ancestors` is ordered
-    /// from `/` downwards. Works upwards, and stops at the first directory that is already marked.
-    pub fn mark_persisted(&mut self, ancestors: &[ResolvedInode]) -> Result<(), StoreError> {
-        let is_persisted =
-            |ancestor: &&ResolvedInode| ancestor.inode.directory().is_some_and(|directory| directory.persisted);
-        for ancestor in ancestors.iter().rev().take_while(|ancestor| !is_persisted(ancestor)) {
-            self.edit_directory(ancestor, |directory| directory.persisted = true)?;
-        }
-        Ok(())
-    }
-
     /// Permanently removes an inode from the tree. The descendants of a directory are queued for garbage collection.
     /// Unless a user has deleted the entry, its rights and those of its descendants are remembered.
     pub fn unlink(

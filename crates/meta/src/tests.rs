@@ -31,6 +31,7 @@ mod samples;
 mod savings;
 mod sessions;
 mod store_times;
+mod stored_directories;
 mod tables;
 mod workers;
 mod world;

@@ -773,6 +773,21 @@ fn a_killed_workers_object_is_deleted_with_its_directory() {
     }
 }
 
+/// Makes an upload to the local store fail in its last step, after it has created the parent directory.
+async fn fail_upload_at_its_end(fs: &FileSystem, pair: &Pair, target: &str) {
+    let options = WriteOptions { write_type: Some(WriteType::Through), ..WriteOptions::default() };
+    let mut writer = fs.create(&path(target), options).await.expect("created");
+    writer.write(b"some bytes").await.expect("taken");
+    writer.flush().await.expect("flushed");
+    for entry in std::fs::read_dir(pair.root_store()).expect("readable") {
+        let entry = entry.expect("readable").path();
+        if entry.is_file() {
+            std::fs::remove_file(entry).expect("removed");
+        }
+    }
+    writer.close().await.expect_err("the upload fails");
+}
+
 #[test]
 fn a_directory_name_is_reusable_after_a_failed_upload_into_it() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -782,18 +797,7 @@ fn a_directory_name_is_reusable_after_a_failed_upload_into_it() {
         let fs = pair.client().await;
         let mkdir_options = MakeDirectory { recursive: false, allow_exists: false, mode: Mode::new(0o755) };
         for renamed in [false, true] {
-            let options = WriteOptions { write_type: Some(WriteType::Through), ..WriteOptions::default() };
-            let mut writer = fs.create(&path("/d/f"), options).await.expect("created");
-            writer.write(b"some bytes").await.expect("taken");
-            writer.flush().await.expect("flushed");
-            // Make the upload fail in its last step, after it has created the parent directory.
-            for entry in std::fs::read_dir(pair.root_store()).expect("readable") {
-                let entry = entry.expect("readable").path();
-                if entry.is_file() {
-                    std::fs::remove_file(entry).expect("removed");
-                }
-            }
-            writer.close().await.expect_err("the upload fails");
+            fail_upload_at_its_end(&fs, &pair, "/d/f").await;
             assert!(pair.root_store().join("d").is_dir());
             match renamed {
                 true => fs.rename(&path("/d"), &path("/e")).await.expect("renamed"),
@@ -805,6 +809,27 @@ fn a_directory_name_is_reusable_after_a_failed_upload_into_it() {
             fs.rename(&path("/next"), &path("/d")).await.expect("the name is free");
             fs.remove(&path("/d"), Remove { recursive: true, ..Remove::default() }).await.expect("removed");
         }
+    });
+}
+
+#[test]
+fn a_cache_only_directory_survives_an_upload_that_never_created_it() {
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut pair = Pair::start(&dir.path().join("goosefs"));
+    runtime.block_on(async {
+        let fs = pair.client().await;
+        let options = WriteOptions { write_type: Some(WriteType::MustCache), ..WriteOptions::default() };
+        fs.create(&path("/d/f"), options).await.expect("created").close().await.expect("closed");
+        fs.remove(&path("/d/f"), Remove::default()).await.expect("removed");
+        fail_upload_at_its_end(&fs, &pair, "/d/f").await;
+        // The store is now as if the worker had died just before it created the directory.
+        std::fs::remove_dir(pair.root_store().join("d")).expect("removed");
+        // A new leader rechecks every directory.
+        pair.kill9_master();
+        pair.start_master();
+        let entries = list_recursively(&pair.client().await, "/").await;
+        assert_eq!(entries.iter().map(|entry| entry.path.to_string()).collect::<Vec<_>>(), ["/d"]);
     });
 }
 

@@ -11,6 +11,6 @@ use crate::step::{Outcome, Step};
 pub(crate) fn apply(step: &mut Step<'_, '_>, op: &AnnounceStream) -> Outcome {
     let resolved = find_streaming_file(step, op.container)?;
 
-    step.mark_persisted(&resolved.spots[..resolved.spots.len() - 1])?;
+    step.presume_persisted(&resolved, resolved.spots.len() - 1)?;
     Ok(Done::Inode(resolved.last().inode.id))
 }

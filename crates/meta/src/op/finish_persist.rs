@@ -30,6 +30,9 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &FinishPersist) -> Outcome {
         file.locations.clear();
     })?;
     step.record_store_time(target, None)?;
+    if step.has_presumed_directories() {
+        step.mark_persisted(&resolved.spots[..resolved.spots.len() - 1])?;
+    }
     if step.counters.rules >= LEVEL_LOADED_HEADERS && !resolved.mount.has_modes() {
         // The upload sent the recorded headers, or none, so no reader has to ask the store for them.
         step.edit(target, |inode| inode.extend(|extension| _ = extension.headers.get_or_insert_default()))?;

@@ -21,6 +21,6 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &GrantPersist) -> Outcome {
 
     persist.granted = true;
     step.put_persist(op.container, &persist);
-    step.mark_persisted(&resolved.spots[..resolved.spots.len() - 1])?;
+    step.presume_persisted(&resolved, resolved.spots.len() - 1)?;
     Ok(Done::Inode(target.inode.id))
 }

@@ -6,7 +6,7 @@ use types::{LogIndex, UnixMs};
 
 /// Applies one observation per word of `paths`. Paths that end in `/` are directories, and those that begin with `-`
 /// are absent.
-fn observe(world: &mut World, seen: LogIndex, paths: &str) {
+pub fn observe(world: &mut World, seen: LogIndex, paths: &str) {
     let observation = |text: &str| {
         let path = path(text.trim_start_matches('-'));
         let (name, directory, fingerprint) = (name(path.file_name()), text.ends_with('/'), etag("outside"));

@@ -29,7 +29,7 @@ pub(super) fn seal(step: &mut Step<'_, '_>, container: ContainerId, completion: 
         return Err(Reject::Refused("staged files exist only in the cache".to_owned()).into());
     }
     // The object may appear even if its report is lost.
-    step.mark_persisted(&target.spots[..open.draft.placement.path.depth()])?;
+    step.presume_persisted(&target, open.draft.placement.path.depth())?;
     let OpenDraft { hidden, mut draft } = open;
     let Placement { path, mount, key } = draft.placement.clone();
     let intent = step.open_intent(mount, IntentKind::Publish { path, key, container }, false);

@@ -98,6 +98,13 @@ fn patch_entries_and_records_are_pinned() {
 }
 
 #[test]
+fn a_presumed_directory_is_pinned() {
+    let mut inode = Inode::clone(&World::native("/a/f!").status("/a").spot.inode);
+    inode.extend(|extension| extension.presumed = true);
+    expect_file!["../../../golden/presumed.txt"].assert_eq(&line("inode-presumed", &inode));
+}
+
+#[test]
 fn object_changes_are_pinned() {
     let changes = vec![
         ObjectChange::Deleted { path: path("/a"), generation: Some(ContainerId(5)) },
