@@ -44,6 +44,11 @@ impl Admission {
         self.fits(file_bytes) && (!self.rules.second_use || self.read_once.contains(block))
     }
 
+    /// Returns whether the blocks of a file of this length are cached without an earlier read.
+    pub fn admits_first_use(&self, file_bytes: u64) -> bool {
+        self.fits(file_bytes) && !self.rules.second_use
+    }
+
     fn fits(&self, file_bytes: u64) -> bool {
         self.rules.file_bytes_max.is_none_or(|max| file_bytes <= max)
     }

@@ -64,6 +64,17 @@ def test_files_that_the_cache_would_not_admit_are_not_prefetched(files, start_cl
     assert fetched(proxy) == list(files)[:20]
 
 
+def test_a_hint_is_not_a_second_use(files, start_cluster, start_mount, proxy):
+    cluster = start_cluster({"goosefs.worker.read.cache.second.use": "true"})
+    first = start_mount(cluster)
+    for key in list(files)[:40]:
+        (first / key).read_bytes()
+    proxy.clear()
+    for path in sorted((start_mount(cluster) / "t/a").iterdir())[:20]:
+        path.read_bytes()
+    assert fetched(proxy) == list(files)[:20]
+
+
 def test_an_object_that_is_replaced_before_its_prefetch_is_read_whole(files, mount, bucket):
     paths = sorted((mount / "t/a").iterdir())
     files["t/a/30"] = b"a longer version"

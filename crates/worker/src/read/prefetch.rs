@@ -84,6 +84,13 @@ impl Reads {
         (file.cacheable && self.store.resident_bytes(block).is_some()) || self.would_cache(file, block)
     }
 
+    /// Returns whether a client's hint may load `block`. An earlier read does not admit it, because the hint may have
+    /// arrived after the read that it predicts.
+    pub fn may_follow_hint(&self, file: &ResolvedFile, block: BlockId) -> bool {
+        let is_partly_cached = self.store.resident_bytes(block).is_some();
+        file.cacheable && (is_partly_cached || self.admission.lock().admits_first_use(file.length))
+    }
+
     fn would_cache(&self, file: &ResolvedFile, block: BlockId) -> bool {
         file.cacheable && self.admission.lock().would_admit(block, file.length)
     }

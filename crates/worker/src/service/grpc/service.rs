@@ -184,7 +184,7 @@ impl BlockWorker for Service {
         let AsyncCacheRequest { source_host, source_port, length, open_ufs_block_options, .. } = request.into_inner();
         let is_load = length.is_some() || open_ufs_block_options.is_some();
         // The explicit load of an official client overrides the admission rules. A hint does not.
-        let is_admitted = open_ufs_block_options.is_some() || reads.may_prefetch(&file, block);
+        let is_admitted = open_ufs_block_options.is_some() || reads.may_follow_hint(&file, block);
         let source = source_host.filter(|host| !host.is_empty() && !is_load).zip(source_port);
         self.tasks.spawn(async move {
             let _permit = permit;
