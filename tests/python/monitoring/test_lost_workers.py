@@ -27,8 +27,8 @@ class ImpatientGroup(Group):
     def lost(self):
         """Returns the number of lost workers in the summary, the capacity report, the doctor and the metrics."""
         return [
-            json.loads(self.admin("report", "--json").stdout)["lostWorkers"],
-            len(json.loads(self.admin("report", "capacity", "--lost", "--json").stdout)["workers"]),
+            json.loads(self.run("fsadmin", "report", "--json"))["lostWorkers"],
+            len(json.loads(self.run("fsadmin", "report", "capacity", "--lost", "--json"))["workers"]),
             len(self.doctor("servers")[1]["lostWorkers"]),
             self.metric(self.leader(), "Cluster_LostWorkers"),
         ]
@@ -66,6 +66,9 @@ def test_a_lost_worker_and_its_files_are_reported_until_it_is_forgotten(fleet):
         step()
         eventually(lambda: fleet.lost() == [1] * 4 and damaged() == ["/cached"], SECONDS, "the loss to be reported")
         assert fleet.doctor("servers")[0] == fleet.doctor("damage")[0] == 1
+        capacity = json.loads(fleet.run("fsadmin", "report", "capacity", "--json"))
+        assert [worker["state"] for worker in capacity["workers"]] == ["LOST"] and capacity["directories"] == []
+        assert json.loads(fleet.run("fsadmin", "report", "cache", "--json"))["workers"] == []
 
     refused = fleet.admin("worker", "forget", address)
     assert refused.returncode == 1 and "    /cached\n" in refused.stdout and fleet.lost() == [1] * 4

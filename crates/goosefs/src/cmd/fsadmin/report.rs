@@ -86,6 +86,10 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
 
 /// Returns the cache reports of the live workers. Prints an error for each worker that cannot be queried.
 async fn fetch_cache_reports(fs: &FileSystem) -> client::Result<Vec<(WorkerStatus, CacheReport)>> {
+    // Without a live worker, `cache_reports` would wait for one to register.
+    if !fs.worker_report().await?.iter().any(|worker| worker.alive) {
+        return Ok(Vec::new());
+    }
     let skip_failed = |(worker, response): (WorkerStatus, client::Result<CacheReport>)| {
         response.inspect_err(|error| eprintln!("{error}")).ok().map(|report| (worker, report))
     };

@@ -62,8 +62,7 @@ pub async fn run(fs: &FileSystem, args: &Args) -> anyhow::Result<()> {
         // Print this part before querying the workers, because one of them may hang.
         print!("{}", format_text(&workers, selection));
     }
-    let reports =
-        if workers.iter().any(|worker| worker.status.alive) { fetch_cache_reports(fs).await? } else { Vec::new() };
+    let reports = if args.lost { Vec::new() } else { fetch_cache_reports(fs).await? };
     if args.json {
         let mut namespaces = namespace_stats::namespaces(&reports);
         // Workers of a secured cluster show store URIs only to superusers.
