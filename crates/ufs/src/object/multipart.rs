@@ -27,6 +27,8 @@ const PARTS_MAX: u64 = 10_000;
 /// [`PARTS_PER_DOUBLING`] parts. From 8 MiB that reaches 35 TiB, while a part stays below 1% of the bytes before it.
 const PARTS_BEFORE_GROWTH: u64 = 1000;
 const PARTS_PER_DOUBLING: u64 = 250;
+/// How long a slow store may take to name a new upload. Without its id, the upload cannot be aborted.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Retries of the abort of a dropped upload. They span minutes, because uploads often end when the store is failing.
 const ABORT_TRIES: u32 = 10;
 const ABORT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -45,6 +47,7 @@ pub(super) fn part_bytes(initial_bytes: u64, length: Option<u64>, index: u64) ->
 }
 
 /// Identifies an upload to the tasks that send its parts.
+#[derive(Clone)]
 pub(super) struct Target {
     pub store: ObjectStore,
     pub key: Key,
@@ -80,40 +83,41 @@ impl Multipart {
         headers: HeaderMap,
         log: Option<Arc<dyn UploadLog>>,
     ) -> Result<Multipart, UfsError> {
-        let mut target = Target { store: store.clone(), key: key.clone(), verb, id: String::new(), log, headers };
+        let target = Target { store: store.clone(), key: key.clone(), verb, id: String::new(), log, headers };
         if store.bucket.provider.protocol == Protocol::Blob {
             // Blocks cannot be aborted, so there is nothing to log.
-            let target = Arc::new(Target { id: blocks::new_upload_id(), log: None, ..target });
-            return Ok(Multipart {
-                target,
-                in_flight: JoinSet::new(),
-                receipts: Vec::new(),
-                part_count: 0,
-                is_open: true,
-            });
+            return Ok(Multipart::new(Target { id: blocks::new_upload_id(), log: None, ..target }));
         }
-        // The task outlives a cancelled caller, so that the new upload is dropped and aborted instead of leaked.
-        let task = tokio::spawn(async move {
-            let Target { store, key, .. } = &target;
-            let call = store.bucket.call(verb, Method::POST, key).query("uploads", "").headers(&target.headers);
-            let create = || call.document::<xml::Initiated>("InitiateMultipartUploadResult");
-            let id = store.policy.run(verb, key, RequestCost::Metadata, create).await?.upload_id;
-            if id.is_empty() {
-                return Err(call.malformed("the upload id is empty"));
-            }
-            target.id = id;
-            let target = Arc::new(target);
-            let (in_flight, receipts) = Default::default();
-            let upload = Multipart { target: target.clone(), in_flight, receipts, part_count: 0, is_open: true };
-            if let Some(log) = &target.log {
-                let logged = log.begun(&target.key, &target.id).await;
-                logged.map_err(|error| {
-                    target.error(Failure::Internal { words: format!("cannot record the upload locally: {error}") })
-                })?;
-            }
-            Ok(upload)
-        });
-        task.await.map_err(|error| store.bucket.error(verb, key, interrupted(&error)))?
+        // The task outlives an attempt that is cancelled or times out. Its upload is then dropped, and so aborted.
+        let attempt = || async {
+            let task = tokio::spawn(Multipart::create(target.clone()));
+            task.await.map_err(|error| target.error(interrupted(&error)))?
+        };
+        let upload = store.policy.run(verb, key, RequestCost::Metadata, attempt).await?;
+        if let Some(log) = &target.log {
+            let logged = log.begun(key, &upload.target.id).await;
+            logged.map_err(|error| {
+                target.error(Failure::Internal { words: format!("cannot record the upload locally: {error}") })
+            })?;
+        }
+        Ok(upload)
+    }
+
+    /// Sends one request for a new upload to a `target` that has no id yet.
+    async fn create(target: Target) -> Result<Multipart, UfsError> {
+        let call = target.store.bucket.call(target.verb, Method::POST, &target.key);
+        let call = call.query("uploads", "").headers(&target.headers);
+        let response = timeout(CREATE_TIMEOUT, call.document::<xml::Initiated>("InitiateMultipartUploadResult")).await;
+        let id = response.map_err(|_| target.error(crate::layered::timed_out(CREATE_TIMEOUT)))??.upload_id;
+        if id.is_empty() {
+            return Err(call.malformed("the upload id is empty"));
+        }
+        Ok(Multipart::new(Target { id, ..target }))
+    }
+
+    fn new(target: Target) -> Multipart {
+        let target = Arc::new(target);
+        Multipart { target, in_flight: JoinSet::new(), receipts: Vec::new(), part_count: 0, is_open: true }
     }
 
     /// Continues an upload that has these parts and belongs to another program. It is never aborted.

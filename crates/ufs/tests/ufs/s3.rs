@@ -210,6 +210,23 @@ async fn an_upload_survives_a_failing_store() {
 }
 
 #[tokio::test]
+async fn an_upload_that_a_slow_store_creates_after_the_timeout_is_aborted() {
+    let s3 = S3::start();
+    let proxy = proxy(&s3);
+    let options = LayerOptions { attempt_timeout: Duration::from_secs(2), ..LayerOptions::default() };
+    let store = layered(s3.store_at("s3://bucket", &proxy.endpoint()), options);
+    proxy.inject(Rule::once(Fault::Late).method("POST"));
+    let content = pattern(9 << 20, 1);
+    let mut writer = store.write(&key("o"), WriteOptions::default()).await.expect("a writer");
+    writer.write(content.clone()).await.expect("a write");
+    writer.finish().await.expect("the second upload finishes");
+    proxy.clear();
+    let is_aborted = async || proxy.stats().of("DELETE") > 0 && s3.server.open_uploads() == 0;
+    testkit::try_eventually_async(TIMEOUT, is_aborted).await.expect("the first upload is aborted");
+    assert!(get(&store, "o").await == content);
+}
+
+#[tokio::test]
 async fn abandoned_upload_leaves_nothing_in_the_store() {
     let s3 = S3::start();
     let store = s3.store("s3://bucket");
