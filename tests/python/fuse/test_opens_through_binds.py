@@ -44,6 +44,8 @@ NEEDS_LOOKUP = {
     "test_passthrough_serves_only_verified_single_blocks",
     "test_an_open_file_keeps_its_version",
     "test_an_open_file_keeps_its_own_version_after_a_merge_until_it_is_locked",
+    # A bound file cannot move to its replacement while a descriptor has O_TRUNC.
+    "test_lock_files_that_come_and_go_can_always_be_created",
     # The test waits for the lookup of the retry.
     "test_the_kernels_retry_of_a_stale_open_survives_a_restart",
 }
