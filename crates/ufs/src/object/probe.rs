@@ -8,7 +8,7 @@ use super::copy::with_source;
 use super::multipart::Multipart;
 use super::part::{Part, PartBuffer};
 use super::provider::may_drop_tags;
-use super::request::Head;
+use super::request::{Call, Head};
 use super::write::{Digest, send_part};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
@@ -81,15 +81,19 @@ impl ObjectStore {
                 upload.add_part(|target, number| send_part(target, number, part_of("part"), Digest::Md5)).await?;
                 upload.drain_to(0).await?;
                 let call = upload.completion_call();
-                let outcome = self.policy.once(Verb::Write, target, call.send_guarded(mutation, condition)).await;
+                let outcome = self.send_probe(&call, mutation, condition).await;
                 drop(call);
                 upload.abort().await.ok();
-                return outcome.map(drop);
+                return outcome;
             }
         };
-        // MinIO resets its connection after it has refused a PUT, so the next request may need a retry.
+        self.send_probe(&call, mutation, condition).await
+    }
+
+    /// MinIO resets its connection after it has refused a PUT, so any later request may need a retry.
+    async fn send_probe(&self, call: &Call<'_>, mutation: Mutation, condition: &Condition) -> Result<(), UfsError> {
         let send = || call.send_guarded(mutation, condition);
-        Box::pin(self.policy.run(Verb::Write, target, RequestCost::Metadata, send)).await.map(drop)
+        Box::pin(self.policy.run(Verb::Write, call.key, RequestCost::Metadata, send)).await.map(drop)
     }
 
     /// The objects get no storage class, because an archived one could not be copied.

@@ -227,6 +227,19 @@ async fn an_upload_that_a_slow_store_creates_after_the_timeout_is_aborted() {
 }
 
 #[tokio::test]
+async fn a_reset_connection_does_not_change_the_probed_conditions() {
+    let s3 = S3::start();
+    let proxy = proxy(&s3);
+    let store = layered(s3.store_at("s3://bucket", &proxy.endpoint()), LayerOptions::default());
+    let bucket = store.as_object_store().expect("a bucket");
+    let expected = Box::pin(bucket.probe_conditions(&key("a/"))).await.expect("probed");
+    let reset = Rule::once(Fault::Cut { side: Side::Request, after_bytes: 0 });
+    let rule = proxy.inject(reset.method("POST").path("uploadId="));
+    assert_eq!(Box::pin(bucket.probe_conditions(&key("b/"))).await.expect("probed again"), expected);
+    assert_eq!(proxy.hits(rule), 1);
+}
+
+#[tokio::test]
 async fn abandoned_upload_leaves_nothing_in_the_store() {
     let s3 = S3::start();
     let store = s3.store("s3://bucket");
