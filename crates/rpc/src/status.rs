@@ -10,6 +10,8 @@ use types::ErrorKind;
 /// Maximum length of a status message. It is sent percent-encoded in the trailers, whose usual limit is 16 KiB. Three
 /// times this length fits, but a maximum-length path would not.
 pub const MAX_STATUS_BYTES: usize = 4096;
+/// Only this text identifies tonic's status for a stream that ends within a message.
+const TRUNCATED_MESSAGE: &str = "Unexpected EOF decoding stream.";
 
 /// Returns the status for an error of `kind`. `message` is shown to the user, and is truncated to [`MAX_STATUS_BYTES`].
 pub fn status(kind: ErrorKind, message: impl Into<String>) -> Status {
@@ -56,7 +58,7 @@ struct TransportError(String);
 
 /// Returns whether the peer itself sent `status`, which shows that it is reachable although the call failed.
 pub fn is_server_response(status: &Status) -> bool {
-    std::error::Error::source(status).is_none()
+    std::error::Error::source(status).is_none() && !is_broken_call(status)
 }
 
 fn code(kind: ErrorKind) -> Code {
@@ -77,8 +79,11 @@ fn code(kind: ErrorKind) -> Code {
 }
 
 /// Returns the error category of a status. [`ErrorKind::Busy`] is returned as `Unavailable`, because both use the same
-/// code. UNKNOWN indicates a transport failure if the status has a source.
+/// code. A call whose connection or stream broke is `Unavailable` too.
 pub fn kind_of(status: &Status) -> ErrorKind {
+    if is_broken_call(status) {
+        return ErrorKind::Unavailable;
+    }
     match status.code() {
         Code::InvalidArgument | Code::OutOfRange => ErrorKind::Invalid,
         Code::NotFound => ErrorKind::NotFound,
@@ -87,12 +92,23 @@ pub fn kind_of(status: &Status) -> ErrorKind {
         Code::FailedPrecondition => ErrorKind::Precondition,
         Code::Unauthenticated => ErrorKind::Unauthenticated,
         Code::ResourceExhausted => ErrorKind::Full,
-        Code::Unavailable | Code::Aborted | Code::Cancelled => ErrorKind::Unavailable,
+        Code::Unavailable | Code::Aborted | Code::Cancelled | Code::Unknown => ErrorKind::Unavailable,
         Code::DeadlineExceeded => ErrorKind::Timeout,
         Code::DataLoss => ErrorKind::Corrupt,
         Code::Unimplemented => ErrorKind::Unimplemented,
-        Code::Unknown if std::error::Error::source(status).is_some() => ErrorKind::Unavailable,
-        Code::Unknown | Code::Internal | Code::Ok => ErrorKind::Internal,
+        Code::Internal | Code::Ok => ErrorKind::Internal,
+    }
+}
+
+/// Returns whether tonic made `status` because a connection or stream broke. Its code then says nothing about the
+/// request: for example, a call that races with a graceful shutdown gets INTERNAL.
+fn is_broken_call(status: &Status) -> bool {
+    let mut causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
+    match status.code() {
+        // Our servers never send it. tonic uses it for a closed channel, and for a response without a status.
+        Code::Unknown => true,
+        Code::Internal if status.message() == TRUNCATED_MESSAGE => true,
+        _ => causes.any(|cause| cause.is::<hyper::Error>()),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the servers and clients of both protocols over real sockets.
 
 mod block_stream;
+mod broken_calls;
 mod common;
 mod handshake;
 mod leases;
