@@ -85,7 +85,7 @@ pub const LEVEL_TABLES: u32 = 23;
 pub const LEVEL_WARMING: u32 = 23;
 /// From this level, tokens are counted and indexed by their parent, which allows far more of them.
 pub const LEVEL_TOKEN_INDEX: u32 = 23;
-/// From this level, a directory records that only an unfinished upload has marked it as persisted.
+/// From this level, a directory records that only an unfinished upload or rename has marked it as persisted.
 pub const LEVEL_PRESUMED_DIRECTORIES: u32 = 23;
 
 /// The ids that the leader reserves for the inodes that an entry may create: `count` inode ids starting at `inode`, and

@@ -65,8 +65,8 @@ pub struct Extension {
     /// The generation has changed its predecessor in place and kept its length, and this is the first generation of
     /// that chain. Set from [`crate::LEVEL_OPEN_FILES`] on.
     pub patch_origin: Option<ContainerId>,
-    /// The directory counts as persisted because an upload was about to create it, but nothing in it has been seen
-    /// in the store. Set from [`crate::LEVEL_PRESUMED_DIRECTORIES`] on.
+    /// The directory counts as persisted because an upload or a rename was about to create it, but nothing in it has
+    /// been seen in the store. Set from [`crate::LEVEL_PRESUMED_DIRECTORIES`] on.
     pub presumed: bool,
 }
 

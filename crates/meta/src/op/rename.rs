@@ -91,7 +91,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &Rename, existing: Existing) ->
     }
     if step.has_ufs_safety() && (entry.inode.is_in_store() || step.has_uncertain_persist(entry)?) {
         // Copies may appear below the target's parents from now on, even if the rename fails.
-        step.mark_persisted(&target.spots)?;
+        step.presume_persisted(&target, target.spots.len())?;
         return Ok(tree::open(step, entry, TreeKind::Rename(place())));
     }
     if let Some(old) = &replaced {

@@ -1,4 +1,4 @@
-//! The parents of an upload in a file system, when the store turns out to lack them.
+//! The parents of an upload or a rename, when the store turns out to lack them.
 
 use super::freshness::observe;
 use super::persists::{begin, finish, grant};
@@ -11,20 +11,23 @@ enum Upload {
     Stream,
     Persist,
     Draft,
+    Rename,
 }
 
-const UPLOADS: [Upload; 3] = [Upload::Stream, Upload::Persist, Upload::Draft];
+const UPLOADS: [Upload; 4] = [Upload::Stream, Upload::Persist, Upload::Draft, Upload::Rename];
+const FILE_SYSTEM: &str = "file:///store";
+const BUCKET: &str = "s3://bucket";
 
 #[track_caller]
 fn run(world: &mut World, op: Op) -> Done {
     world.run(op).outcome.expect("the entry is valid")
 }
 
-/// Returns a namespace over a file system that has no directory yet.
-fn over_a_file_system(level: u32) -> World {
+/// Returns a namespace over a store that has no directory yet.
+fn over(store: &str, level: u32) -> World {
     let Op::Format(in_memory) = format() else { panic!("another entry") };
     let mut world = World::unformatted();
-    run(&mut world, Op::Format(Format { root: spec("file:///store"), ..in_memory }));
+    run(&mut world, Op::Format(Format { root: spec(store), ..in_memory }));
     run(&mut world, Op::RaiseRules(RaiseRules { version: level }));
     world
 }
@@ -74,6 +77,13 @@ impl Upload {
                 run(world, Op::Native(NativeOp::Seal(container, ten_bytes())));
                 container
             }
+            Upload::Rename => {
+                world.run_ok("create /source CACHE_THROUGH");
+                world.close_stream("/source", 10).unwrap();
+                world.run_ok("complete /source 10");
+                world.run_ok("mv /source /a/b/f");
+                world.container("/source")
+            }
         }
     }
 
@@ -83,6 +93,7 @@ impl Upload {
             Upload::Stream => vec![close, complete("/a/b/f", 10)],
             Upload::Persist => vec![finish(container, 1)],
             Upload::Draft => vec![close, Op::Native(NativeOp::Commit(container, ten_bytes()))],
+            Upload::Rename => return world.finish_oldest(),
         };
         for op in entries {
             run(world, op);
@@ -100,6 +111,10 @@ impl Upload {
                 world.run_ok("rm /a/b/f");
             }
             Upload::Draft => world.run_ok("refused"),
+            Upload::Rename => {
+                world.run_ok("refused");
+                world.run_ok("rm /source");
+            }
         }
         while world.namespace.intents().next().is_some() {
             world.finish_oldest();
@@ -117,31 +132,35 @@ fn recheck(world: &mut World, observations: &[&str]) {
 
 #[test]
 fn a_failed_upload_leaves_its_parents() {
-    for upload in UPLOADS {
-        let mut world = over_a_file_system(LEVEL_PRESUMED_DIRECTORIES);
-        make_cached_directories(&mut world);
-        let container = upload.permit(&mut world);
-        upload.fail(&mut world, container);
-        recheck(&mut world, &["-/a/b", "-/a"]);
-        assert_eq!(world.tree(), "/a/ /a/b/", "{upload:?}");
+    for store in [FILE_SYSTEM, BUCKET] {
+        for upload in UPLOADS {
+            let mut world = over(store, LEVEL_PRESUMED_DIRECTORIES);
+            make_cached_directories(&mut world);
+            let container = upload.permit(&mut world);
+            upload.fail(&mut world, container);
+            recheck(&mut world, &["-/a/b", "-/a"]);
+            assert_eq!(world.tree(), "/a/ /a/b/", "{upload:?} in {store}");
+        }
     }
 }
 
 #[test]
 fn the_parents_of_an_uploaded_file_follow_the_store() {
-    for upload in UPLOADS {
-        let mut world = over_a_file_system(LEVEL_PRESUMED_DIRECTORIES);
-        make_cached_directories(&mut world);
-        let container = upload.permit(&mut world);
-        upload.succeed(&mut world, container);
-        recheck(&mut world, &["-/a/b/f", "-/a/b", "-/a"]);
-        assert_eq!(world.tree(), "", "{upload:?}");
+    for store in [FILE_SYSTEM, BUCKET] {
+        for upload in UPLOADS {
+            let mut world = over(store, LEVEL_PRESUMED_DIRECTORIES);
+            make_cached_directories(&mut world);
+            let container = upload.permit(&mut world);
+            upload.succeed(&mut world, container);
+            recheck(&mut world, &["-/a/b/f", "-/a/b", "-/a"]);
+            assert_eq!(world.tree(), "", "{upload:?} in {store}");
+        }
     }
 }
 
 #[test]
 fn a_parent_follows_the_store_once_another_program_has_used_it() {
-    let mut world = over_a_file_system(LEVEL_PRESUMED_DIRECTORIES);
+    let mut world = over(FILE_SYSTEM, LEVEL_PRESUMED_DIRECTORIES);
     make_cached_directories(&mut world);
     let container = Upload::Stream.permit(&mut world);
     Upload::Stream.fail(&mut world, container);
@@ -151,7 +170,7 @@ fn a_parent_follows_the_store_once_another_program_has_used_it() {
 
 #[test]
 fn the_implicit_parents_of_a_failed_draft_disappear() {
-    let mut world = over_a_file_system(LEVEL_PRESUMED_DIRECTORIES);
+    let mut world = over(FILE_SYSTEM, LEVEL_PRESUMED_DIRECTORIES);
     let container = Upload::Draft.permit(&mut world);
     Upload::Draft.fail(&mut world, container);
     recheck(&mut world, &["-/a/b", "-/a"]);
@@ -159,9 +178,27 @@ fn the_implicit_parents_of_a_failed_draft_disappear() {
 }
 
 #[test]
+fn a_parent_above_an_implicit_one_stays_only_until_an_upload_succeeds() {
+    for store in [FILE_SYSTEM, BUCKET] {
+        let mut world = over(store, LEVEL_PRESUMED_DIRECTORIES);
+        make_cached_directories(&mut world);
+        world.run_ok("rm /a/b");
+        let container = Upload::Draft.permit(&mut world);
+        Upload::Draft.fail(&mut world, container);
+        recheck(&mut world, &["-/a/b", "-/a"]);
+        assert_eq!(world.tree(), "/a/", "{store}");
+
+        let container = Upload::Draft.permit(&mut world);
+        Upload::Draft.succeed(&mut world, container);
+        recheck(&mut world, &["-/a/b/f", "-/a/b", "-/a"]);
+        assert_eq!(world.tree(), "", "{store}");
+    }
+}
+
+#[test]
 fn below_its_feature_level_the_parents_disappear_as_they_do_in_an_earlier_release() {
     for upload in UPLOADS {
-        let mut world = over_a_file_system(LEVEL_PRESUMED_DIRECTORIES - 1);
+        let mut world = over(FILE_SYSTEM, LEVEL_PRESUMED_DIRECTORIES - 1);
         make_cached_directories(&mut world);
         let container = upload.permit(&mut world);
         upload.fail(&mut world, container);

@@ -108,6 +108,9 @@ impl TreeRun<'_, '_, '_> {
                 directory.removed_at = log_index;
             }
         })?;
+        if self.step.has_presumed_directories() && self.tree.objects > 0 {
+            self.step.mark_persisted(&parent.spots)?;
+        }
         Ok(())
     }
 
