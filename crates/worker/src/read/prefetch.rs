@@ -111,10 +111,7 @@ impl BlockRead {
     /// Charges a speculative load to the prefetch budget, or resumes the window of the read that this one continues.
     pub(super) fn init_prefetch(&mut self) {
         let (reads, spec) = (&self.reads, self.spec);
-        if spec.is_hinted && spec.block.index() > 0 && !reads.would_cache(&self.file, spec.block) {
-            // A sequential reader's hint does not override the admission rules.
-            self.end_offset = self.next_offset;
-        } else if spec.is_hinted {
+        if spec.is_hinted {
             reads.store.prefetch_budget().charge_load(spec.block, self.end_offset);
         } else if spec.is_warming {
             reads.store.prefetch_budget().charge_warming(spec.block, self.end_offset);

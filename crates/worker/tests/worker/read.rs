@@ -4,7 +4,7 @@ use crate::client::{Client, request};
 use crate::cluster::{BLOCK, Cluster, MIB, TIMEOUT, file, pattern};
 use crate::master::{File, block};
 use futures::future::join_all;
-use proto::grpc::block::{MoveBlockRequest, ReadRequest, RemoveBlockRequest, SyncCacheRequest};
+use proto::grpc::block::{AsyncCacheRequest, MoveBlockRequest, ReadRequest, RemoveBlockRequest, SyncCacheRequest};
 use std::collections::BTreeSet;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::sync::Arc;
@@ -394,6 +394,19 @@ async fn dropped_reader_stops_the_fetch() {
     assert!(cluster.worker().metrics().fetch_bytes.get() < size, "read-ahead is bounded");
     assert!(client.read(block(1, 0), 0, size).await.expect("the rest is fetched") == data);
     cluster.idle().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_explicit_background_load_overrides_the_admission_rules_for_every_block() {
+    let cluster = Cluster::with(|config| config.admission.file_bytes_max = Some(1)).await;
+    let client = cluster.client().await;
+    cluster.object(1, &pattern(1, BLOCK + 5)).await;
+    for id in [block(1, 1), block(1, 0)] {
+        let mut load = AsyncCacheRequest { block_id: Some(id.to_wire()), ..AsyncCacheRequest::default() };
+        load.open_ufs_block_options.get_or_insert_default();
+        client.stub.clone().async_cache(load).await.expect("accepted");
+        eventually_async(TIMEOUT, || async { client.resident(id).await > 0 }).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
