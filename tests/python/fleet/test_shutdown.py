@@ -7,7 +7,7 @@ import pytest
 from goosefs import WriteType
 
 from conftest import eventually
-from fleet.conftest import SECONDS, check_files, content, write_files, write_pending
+from fleet.conftest import SECONDS, SHORT_LISTS, check_files, content, write_files, write_pending
 
 LONG_LISTS = {"goosefs.master.worker.list.lifetime": "1h", "goosefs.worker.shutdown.timeout": "1h"}
 
@@ -43,6 +43,24 @@ def test_a_stopping_worker_serves_old_and_new_clients_until_a_second_signal(star
 
     fleet.worker(0).terminate()
     assert fleet.worker(0).wait(SECONDS) == 130
+
+
+def test_a_stopping_worker_finishes_its_uploads_while_the_other_has_not_registered(start_fleet, bucket, tmp_path):
+    fleet = start_fleet(1, SHORT_LISTS | {"goosefs.master.worker.timeout": "1h"})
+    write_pending(fleet, tmp_path, 4)
+    fleet.start_workers(1)
+    with fleet.paused_worker(1):
+        for n in fleet.MASTERS:
+            fleet.kill(n)
+        for n in fleet.MASTERS:
+            fleet.start_master(n)
+        fleet.leader()
+        eventually(lambda: fleet.state(0) == "ACTIVE", SECONDS, "the registration")
+        fleet.worker(0).terminate()
+        eventually(lambda: fleet.state(0) != "ACTIVE", SECONDS, "the announcement")
+        assert [fleet.state(1), fleet.state(0)] == ["REGISTERING", "STOPPING"]
+    assert fleet.worker(0).wait(SECONDS) == 0
+    assert [key for key in bucket.keys() if not key.endswith("/")] == [f"pending/{n}" for n in range(4)]
 
 
 def test_the_last_workers_stop_at_once(start_fleet):

@@ -2,7 +2,7 @@
 
 use super::WorkerService;
 use master_shared::error::Error;
-use master_shared::workers::registry::{State, Worker};
+use master_shared::workers::registry::Worker;
 use meta::{Op, OrderChange, Shutdown, WorkerOp};
 use proto::internal::{StopWorkerRequest, StopWorkerResponse};
 use types::WorkerId;
@@ -33,8 +33,9 @@ impl WorkerService {
             self.submit(Op::Worker(WorkerOp::Change(id, OrderChange::Shutdown(epoch, shutdown)))).await?;
         }
         let registry = shared.registry.lock();
-        // Waiting helps nobody if clients have no other worker to turn to.
-        let can_take_over = |other: &Worker| other.state == State::Live && other.orders.shutdown.is_none();
+        // Waiting helps nobody if clients have no other worker to turn to. One that has not yet registered with
+        // a new leader counts, because it is probably running.
+        let can_take_over = |other: &Worker| other.is_serving() && other.orders.shutdown.is_none();
         let is_last = !registry.list().any(|other| other.id != id && can_take_over(other));
         let departure = registry.get(id).and_then(|worker| worker.departure.clone()).unwrap_or_default();
         Ok(StopWorkerResponse { may_stop: is_last || departure.is_complete, progress: Some(departure.progress) })
