@@ -16,6 +16,9 @@ use types::ErrorKind;
 const PING_AFTER: Duration = Duration::from_millis(500);
 /// Its calls fail if it does not answer within this time.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
+/// Limits the wait for a new connection to a master of a group. No ping can be sent before the connection is open,
+/// and the master may have returned at another address.
+const GROUP_CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
 /// A channel to one master. A request that gets no response fails with a status.
 pub type MasterChannel = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
@@ -70,7 +73,10 @@ impl Dial for TcpDialer {
             .map_err(|error| WorkerError::Invalid(format!("{address:?} is not a valid master address: {error}")))?
             .connect_timeout(self.connect_timeout);
         if self.sends_pings.load(Ordering::Relaxed) {
-            endpoint = endpoint.http2_keep_alive_interval(PING_AFTER).keep_alive_timeout(PING_TIMEOUT);
+            endpoint = endpoint
+                .connect_timeout(self.connect_timeout.min(GROUP_CONNECT_TIMEOUT_MAX))
+                .http2_keep_alive_interval(PING_AFTER)
+                .keep_alive_timeout(PING_TIMEOUT);
         }
         let dialer = self.dialer.clone();
         match self.runtime.spawn(async move { dialer.channel(&endpoint).await }).await {
@@ -111,5 +117,19 @@ mod tests {
         let mut client = WorkerMasterClient::new(channel);
         let response = tokio::time::timeout(limit, client.hello(HelloRequest::default())).await.expect("the call ends");
         assert_eq!(rpc::kind_of(&response.expect_err("nothing responds")), types::ErrorKind::Unavailable);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn dial_to_a_vanished_master_ends_before_a_long_request_timeout() {
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+        let listener = socket.listen(0).expect("it listens");
+        let address = listener.local_addr().expect("it is bound");
+        // This fills the backlog, so the kernel ignores further attempts.
+        let _queued = std::net::TcpStream::connect(address).expect("the kernel accepts it");
+        let dialer = TcpDialer::new(Duration::from_secs(3600));
+        dialer.enable_pings();
+        let outcome = tokio::time::timeout(Duration::from_secs(11), dialer.dial(&address.to_string())).await;
+        assert!(matches!(outcome, Ok(Err(WorkerError::NoMaster { .. }))));
     }
 }
