@@ -5,9 +5,21 @@ import os
 import pytest
 
 from kubernetes import packaged
-from kubernetes.release import Release
+from kubernetes.release import Release, Site
 from kubernetes.rig import started
 from prerequisites import prepare
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item):
+    """Reports the pods' logs after a failure. A fixture never sees the exception, so it cannot do that itself."""
+    try:
+        return (yield)
+    except (Exception, pytest.fail.Exception):
+        for name, fixture in item.funcargs.items():
+            if isinstance(fixture, Site):
+                item.add_report_section("call", name, fixture.diagnosis())
+        raise
 
 
 @pytest.fixture(scope="package")
