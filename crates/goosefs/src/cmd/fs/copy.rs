@@ -232,7 +232,8 @@ async fn plan_goose(fs: &FileSystem, root: &GfsPath, writes_to_store: bool) -> a
             .push(PlannedDirectory { relative_path: Vec::new(), mode: modes::of_copy(status.mode, &acl, true) });
     }
     let bar = progress::counter("planned");
-    let mut entries = walk::with_acls(fs, root.clone(), (writes_to_store && status.folder).then(Instant::now));
+    let fresh_since = (writes_to_store && status.folder).then(Instant::now);
+    let mut entries = walk::with_acls(fs, root.clone(), fresh_since, walk::OnVanished::Fail);
     while let Some((status, acl)) = entries.try_next().await? {
         let relative_path = status.path.below(root).context("a listing returned a path outside its directory")?;
         let relative_path: Vec<Name> =

@@ -33,7 +33,7 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
         let Some((status, acl)) = unreadable.tolerate(fs.status_with_acl(path, None).await)? else { continue };
         writeln!(std::io::stdout(), "{}", format(&status, &acl))?;
         if args.recursive && status.folder {
-            let mut entries = pin!(unreadable.skip(walk::with_acls(&fs, status.path, None)));
+            let mut entries = pin!(unreadable.skip(walk::with_acls(&fs, status.path, None, walk::OnVanished::Skip)));
             while let Some((status, acl)) = entries.try_next().await? {
                 writeln!(std::io::stdout(), "{}", format(&status, &acl))?;
             }

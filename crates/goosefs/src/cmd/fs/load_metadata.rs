@@ -4,10 +4,10 @@ use super::unreadable::Unreadable;
 use super::walk;
 use crate::cmd::{CommandResult, Context, PathArg};
 use crate::progress;
-use client::Freshness;
+use client::{FileSystem, Freshness};
 use futures::TryStreamExt;
 use std::time::Instant;
-use types::{GfsPath, LoadMetadata};
+use types::{ErrorKind, GfsPath, LoadMetadata};
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -26,21 +26,19 @@ pub struct Args {
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let fs = context.connect_at(&[&args.path]).await?;
-    let (start, cached_only) = (Instant::now(), Freshness { load: LoadMetadata::Never, sync_interval: None });
+    let start = Instant::now();
     let freshness =
-        || if args.force { walk::since(start) } else { Freshness { load: LoadMetadata::Once, ..cached_only } };
+        || if args.force { walk::since(start) } else { Freshness { load: LoadMetadata::Once, sync_interval: None } };
     let bar = progress::counter("directories loaded");
     let mut pending: Vec<GfsPath> = vec![args.path.path.clone()];
     let unreadable = Unreadable::default();
     while let Some(directory) = pending.pop() {
-        if unreadable.tolerate(fs.load_listing(&directory, freshness()).await)?.is_none() {
-            continue;
-        }
-        bar.inc(1);
-        if args.recursive {
-            let entries =
-                fs.list_with(&directory, cached_only).await?.try_filter(|entry| std::future::ready(entry.folder));
-            let subdirectories: Vec<GfsPath> = entries.map_ok(|entry| entry.path).try_collect().await?;
+        let subdirectories = match load(&fs, &directory, freshness(), args.recursive).await {
+            Err(error) if error.kind() == ErrorKind::NotFound && directory != args.path.path => None,
+            result => unreadable.tolerate(result)?,
+        };
+        if let Some(subdirectories) = subdirectories {
+            bar.inc(1);
             // The master prefetches listings in key order, so the first subdirectory must be visited next.
             pending.extend(subdirectories.into_iter().rev());
         }
@@ -49,4 +47,19 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     bar.finish_and_clear();
     println!("{} is loaded: {loaded} {}", args.path.path, if loaded == 1 { "directory" } else { "directories" });
     Ok(unreadable.exit_code())
+}
+
+/// Loads one directory, and returns the subdirectories to visit.
+async fn load(
+    fs: &FileSystem,
+    directory: &GfsPath,
+    freshness: Freshness,
+    recursive: bool,
+) -> client::Result<Vec<GfsPath>> {
+    fs.load_listing(directory, freshness).await?;
+    if !recursive {
+        return Ok(Vec::new());
+    }
+    let entries = fs.list_with(directory, Freshness::KNOWN).await?;
+    entries.try_filter(|entry| std::future::ready(entry.folder)).map_ok(|entry| entry.path).try_collect().await
 }

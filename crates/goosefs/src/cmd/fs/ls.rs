@@ -1,7 +1,7 @@
 //! `goosefs fs ls`
 
 use super::unreadable::Unreadable;
-use super::walk::{self, Listed};
+use super::walk::{self, Listed, OnVanished};
 use super::wildcard;
 use crate::cmd::{CommandResult, Context, PathArg};
 use crate::output;
@@ -88,7 +88,7 @@ async fn entries(
     Ok(if args.directory {
         stream::iter([fs.status_with_acl(&path, freshness).await]).boxed()
     } else if args.recursive {
-        walk::with_acls(fs, path, args.force.then(Instant::now))
+        walk::with_acls(fs, path, args.force.then(Instant::now), OnVanished::Skip)
     } else {
         fs.list_with_acls(&path, freshness).await?
     })

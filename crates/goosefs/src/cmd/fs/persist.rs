@@ -7,7 +7,6 @@ use crate::settings::value::duration;
 use client::{FileStatus, FileSystem};
 use futures::StreamExt;
 use indicatif::ProgressFinish;
-use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -99,9 +98,9 @@ async fn unpersisted_files(
     failures: &mut Failures,
 ) -> anyhow::Result<Vec<FileStatus>> {
     let (mut files, mut links) = (Vec::new(), Vec::new());
-    let mut entries = pin!(walk::below(fs, root.clone()));
+    let mut entries = walk::with_acls(fs, root.clone(), None, walk::OnVanished::Fail);
     while let Some(entry) = entries.next().await {
-        match entry {
+        match entry.map(|(status, _)| status) {
             Ok(status) if status.folder || status.persistence == PersistenceState::Persisted => {}
             Ok(status) if status.symlink.is_some() => links.push(status.path),
             Ok(status) => files.push(status),

@@ -8,12 +8,20 @@ use types::{Acl, ErrorKind, GfsPath, LoadMetadata, MAX_DEPTH};
 /// An entry with its ACLs.
 pub type Listed = (FileStatus, Acl);
 
+/// What a walk does if a subdirectory is deleted or renamed after its parent was listed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum OnVanished {
+    Skip,
+    /// For commands whose success promises that no file was missed.
+    Fail,
+}
+
 /// Streams all descendants of `root` in listing order, parents before children. If `root` is a file, yields only that
 /// file. The stream continues after the error for a directory that the user may not read, and ends after any other.
 ///
-/// Holds one listing response in memory per directory level.
+/// Skips subdirectories that vanish. Holds one listing response in memory per directory level.
 pub fn below(fs: &FileSystem, root: GfsPath) -> impl Stream<Item = client::Result<FileStatus>> + Send + use<> {
-    with_acls(fs, root, None).map_ok(|(status, _)| status)
+    with_acls(fs, root, None, OnVanished::Skip).map_ok(|(status, _)| status)
 }
 
 /// Returns a freshness that accepts any metadata that was loaded from the under store after `start`.
@@ -27,10 +35,11 @@ pub fn with_acls(
     fs: &FileSystem,
     root: GfsPath,
     fresh_since: Option<Instant>,
+    on_vanished: OnVanished,
 ) -> BoxStream<'static, client::Result<Listed>> {
-    let walk = Walk { fs: fs.clone(), fresh_since, next_directory: Some(root), listings: Vec::new() };
+    let walk = Walk { fs: fs.clone(), fresh_since, on_vanished, next_directory: Some(root), listings: Vec::new() };
     let entries = stream::unfold(walk, |mut walk| async move {
-        let entry = walk.advance().await.transpose()?;
+        let entry = walk.next_entry().await.transpose()?;
         if entry.as_ref().is_err_and(|error| error.kind() != ErrorKind::Denied) {
             walk.listings.clear();
         }
@@ -48,11 +57,24 @@ pub fn below_all(fs: &FileSystem, roots: Vec<GfsPath>) -> impl Stream<Item = cli
 struct Walk {
     fs: FileSystem,
     fresh_since: Option<Instant>,
+    on_vanished: OnVanished,
     next_directory: Option<GfsPath>,
     listings: Vec<BoxStream<'static, client::Result<Listed>>>,
 }
 
 impl Walk {
+    async fn next_entry(&mut self) -> client::Result<Option<Listed>> {
+        loop {
+            let entry = self.advance().await;
+            let has_vanished = entry.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
+            // After an error, only the listings above the failed one are open.
+            let is_subdirectory = !self.listings.is_empty();
+            if !(has_vanished && is_subdirectory && self.on_vanished == OnVanished::Skip) {
+                return entry;
+            }
+        }
+    }
+
     async fn advance(&mut self) -> client::Result<Option<Listed>> {
         if let Some(directory) = self.next_directory.take() {
             // The maximum path depth bounds the number of open listings.
