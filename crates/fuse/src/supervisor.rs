@@ -20,7 +20,7 @@ use std::future::pending;
 use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::Duration;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
 /// A daemon that has run for this long did not crash because of its start.
@@ -41,6 +41,8 @@ pub struct Mount {
     kept: Descriptors,
     keeper: Option<Link>,
     daemon: Child,
+    /// Waits for the daemons that have exited, but cannot be reaped until the current one has answered a request.
+    predecessors: JoinSet<()>,
     /// A daemon that takes over when the current one has exited.
     successor: Option<Child>,
     /// The `fuse restart` command that waits for the successor.
@@ -78,6 +80,7 @@ impl Mount {
             kept: Descriptors::new(),
             keeper: None,
             daemon,
+            predecessors: JoinSet::new(),
             successor: None,
             restart: None,
             control,
@@ -110,6 +113,7 @@ impl Mount {
                     Event::Exited => self.schedule_start()?,
                 },
                 () = sleep_until(start_at.unwrap_or_else(Instant::now)), if start_at.is_some() => self.start_daemon(),
+                Some(_) = self.predecessors.join_next() => self.stop_daemon_if_leaving(),
                 event = next_event(successor) => self.follow_successor(&event),
                 event = next_link_event(self.keeper.as_mut()) => self.follow_keeper(&event),
                 restart = self.control.accept() => self.begin_restart(restart),
@@ -182,7 +186,11 @@ impl Mount {
         let spawn = || self.launch.spawn(&self.program).or_else(|_| self.launch.spawn("/proc/self/exe".as_ref()));
         match self.successor.take().map_or_else(spawn, Ok) {
             Ok(daemon) => {
-                (self.daemon, self.start_at) = (daemon, None);
+                let predecessor = std::mem::replace(&mut self.daemon, daemon);
+                if !predecessor.is_reaped() {
+                    self.predecessors.spawn(predecessor.reap());
+                }
+                self.start_at = None;
                 if self.daemon.is_ready {
                     self.hand_over();
                 }

@@ -80,7 +80,8 @@ class Node:
             process.kill()
             process.wait()
         for target in self.mount_points():
-            subprocess.run(["umount", "--lazy", "--no-canonicalize", target], check=True)
+            # A killed daemon that is inside a notification to the kernel blocks an unmount without force.
+            subprocess.run(["umount", "--force", "--lazy", "--no-canonicalize", target], check=True)
         print(self.log()[-6000:])
         shutil.rmtree(self.home)
 

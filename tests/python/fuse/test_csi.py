@@ -2,6 +2,7 @@
 
 import contextlib
 import errno
+import getpass
 import json
 import os
 import shutil
@@ -275,6 +276,30 @@ def test_open_files_and_locks_survive_every_restart(secured, node, volume, pod, 
     pod.close(fd)
     assert pod.read_file("open") == b"".join(content(1000, number) for number in range(6))
     assert int(secured.cli("fs", "cat", f"{volume['path']}/count")) == 60
+
+
+def test_a_stopping_supervisor_lets_one_daemon_finish_a_slow_read(cluster, bucket, proxy, tmp_path, start_process):
+    """Each new daemon drops the pages of files that are open for writing, so one of its threads waits for the read."""
+    bucket.put_many({"f": b"data"})
+    cluster.cli("fs", "ls", "/data")
+    site = Site(tmp_path / "site.properties", {"goosefs.master.rpc.addresses": cluster.address})
+    with contextlib.closing(Node(cluster.binary, site.path)) as node:
+        node.start("plugin", "mounts")
+        reader = start_process(node.publish("v", {"user": getpass.getuser()}, path="/data"))
+        observer = start_process(reader.mount)
+        with proxy.hold("GetObject") as fetch:
+            reader.start("read_all", reader.create("f", UPDATE))
+            fetch.wait()
+            first = daemon(observer)
+            os.kill(first, SIGKILL)
+            eventually(lambda: daemon(observer) != first)
+            node.processes["mounts"].terminate()
+            eventually(lambda: node.log().count("starting another") >= 2, START_SECONDS, "a handover")
+            last = daemon(observer)
+            consistently(lambda: daemon(observer) == last, 2)
+        assert node.processes["mounts"].wait(START_SECONDS) == 0
+        node.start("mounts")
+        assert reader.result() == b"data"
 
 
 def test_data_survives_that_the_killed_supervisor_had_not_passed_on(secured, node, volume, pod):

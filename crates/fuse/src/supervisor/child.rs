@@ -153,6 +153,11 @@ impl Child {
         self.status.is_some()
     }
 
+    /// Waits until the daemon's last thread has ended.
+    pub async fn reap(mut self) {
+        self.process.wait().await.ok();
+    }
+
     /// Asks the daemon to hand over.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);

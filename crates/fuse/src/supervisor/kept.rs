@@ -109,8 +109,10 @@ impl Mount {
         }
     }
 
+    /// The daemon must first answer the request for which a predecessor waits, however long that takes.
     pub(super) fn may_leave(&self) -> bool {
-        self.keeper.as_ref().is_some_and(|link| link.channel.is_some() && link.leave == Leave::Granted)
+        self.predecessors.is_empty()
+            && self.keeper.as_ref().is_some_and(|link| link.channel.is_some() && link.leave == Leave::Granted)
     }
 }
 
