@@ -113,7 +113,13 @@ impl Mount {
                     Event::Exited => self.schedule_start()?,
                 },
                 () = sleep_until(start_at.unwrap_or_else(Instant::now)), if start_at.is_some() => self.start_daemon(),
-                Some(_) = self.predecessors.join_next() => self.stop_daemon_if_leaving(),
+                Some(_) = self.predecessors.join_next() => {
+                    // On a busy host, a daemon may only have been slow to exit. The next one then has no work to do.
+                    if self.may_leave() && !self.daemon.is_ready {
+                        return Ok(());
+                    }
+                    self.stop_daemon_if_leaving();
+                }
                 event = next_event(successor) => self.follow_successor(&event),
                 event = next_link_event(self.keeper.as_mut()) => self.follow_keeper(&event),
                 restart = self.control.accept() => self.begin_restart(restart),
