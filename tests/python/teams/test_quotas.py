@@ -303,6 +303,7 @@ def test_usage_and_limits_survive_a_failover_and_a_restart(start_group, tmp_path
         group.kill(n)
     for n in group.MASTERS:
         group.start_master(n)
+    group.leader()
     eventually(lambda: bob.used() == 900)
     assert "holds 900B" in bob.refusal(101)
 
