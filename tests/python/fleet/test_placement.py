@@ -79,10 +79,6 @@ def test_every_file_is_readable_right_after_all_masters_restart(start_fleet):
     files = write_files(fleet.client(), "/only", WriteType.MustCache)
     # The worker registers only after the masters have begun to serve a list without it.
     with fleet.paused_worker(0):
-        for n in fleet.MASTERS:
-            fleet.kill(n)
-        for n in fleet.MASTERS:
-            fleet.start_master(n)
-        fleet.leader()
+        fleet.restart_masters()
         client = fleet.client()
     check_files(client, files)

@@ -50,11 +50,7 @@ def test_a_stopping_worker_finishes_its_uploads_while_the_other_has_not_register
     write_pending(fleet, tmp_path, 4)
     fleet.start_workers(1)
     with fleet.paused_worker(1):
-        for n in fleet.MASTERS:
-            fleet.kill(n)
-        for n in fleet.MASTERS:
-            fleet.start_master(n)
-        fleet.leader()
+        fleet.restart_masters()
         eventually(lambda: fleet.state(0) == "ACTIVE", SECONDS, "the registration")
         fleet.worker(0).terminate()
         eventually(lambda: fleet.state(0) != "ACTIVE", SECONDS, "the announcement")

@@ -24,6 +24,7 @@ def run_beside_a_rename(cluster, proxy, *command):
     [
         ("ls -R", "/kept/f"),
         ("getfacl -R", "/kept/f"),
+        ("du", "/kept/f"),
         ("count --json", '"files":1'),
         ("loadMetadata -R", "3 directories"),
     ],
@@ -37,8 +38,8 @@ def test_a_walk_continues_past_a_vanished_directory(cluster, proxy, command, exp
     assert "does not exist" in missing_root.stderr
 
 
-@pytest.mark.parametrize("command", ["copyToLocal", "persist"])
-def test_a_copy_or_persist_fails_at_a_vanished_directory(cluster, proxy, tmp_path, command):
+@pytest.mark.parametrize("command", ["copyToLocal", "persist", "load", "verify"])
+def test_an_exhaustive_command_fails_at_a_vanished_directory(cluster, proxy, tmp_path, command):
     destination = [tmp_path / "copy"] if command == "copyToLocal" else []
     done = run_beside_a_rename(cluster, proxy, command, "/", *destination)
     assert done.returncode == 1

@@ -55,7 +55,7 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
         counts.folders += u64::from(fs.status(root).await?.folder);
     }
     let unreadable = Unreadable::default();
-    let mut entries = pin!(unreadable.skip(walk::below_all(&fs, roots)));
+    let mut entries = pin!(unreadable.skip(walk::below_all(&fs, roots, walk::OnVanished::Skip)));
     while let Some(status) = entries.try_next().await? {
         counts.add(&status);
         bar.inc(1);

@@ -89,7 +89,7 @@ async fn print_tree(
 ) -> client::Result<()> {
     let queries_workers = args.group || args.memory;
     let mut total = Row { path: root.to_string(), ..Row::default() };
-    let mut entries = pin!(unreadable.skip(walk::below(fs, root)));
+    let mut entries = pin!(unreadable.skip(walk::below(fs, root, walk::OnVanished::Skip)));
     while let Some(status) = entries.try_next().await? {
         if status.folder {
             continue;

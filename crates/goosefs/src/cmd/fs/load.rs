@@ -156,7 +156,8 @@ fn loadable_files(
     fs: &FileSystem,
     roots: &[GfsPath],
 ) -> impl futures::Stream<Item = client::Result<FileStatus>> + use<> {
-    walk::below_all(fs, roots.to_vec()).try_filter(|file| std::future::ready(!file.folder && file.completed))
+    walk::below_all(fs, roots.to_vec(), walk::OnVanished::Fail)
+        .try_filter(|file| std::future::ready(!file.folder && file.completed))
 }
 
 fn is_missing(file: &FileStatus) -> bool {

@@ -7,6 +7,7 @@ use crate::settings::value::duration;
 use client::{FileStatus, FileSystem};
 use futures::StreamExt;
 use indicatif::ProgressFinish;
+use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -98,9 +99,9 @@ async fn unpersisted_files(
     failures: &mut Failures,
 ) -> anyhow::Result<Vec<FileStatus>> {
     let (mut files, mut links) = (Vec::new(), Vec::new());
-    let mut entries = walk::with_acls(fs, root.clone(), None, walk::OnVanished::Fail);
+    let mut entries = pin!(walk::below(fs, root.clone(), walk::OnVanished::Fail));
     while let Some(entry) = entries.next().await {
-        match entry.map(|(status, _)| status) {
+        match entry {
             Ok(status) if status.folder || status.persistence == PersistenceState::Persisted => {}
             Ok(status) if status.symlink.is_some() => links.push(status.path),
             Ok(status) => files.push(status),

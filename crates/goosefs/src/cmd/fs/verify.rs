@@ -42,7 +42,7 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let bar = progress::byte_counter("verified");
     let unreadable = Unreadable::default();
     let files = unreadable
-        .skip(walk::below_all(&fs, wildcard::existing(&fs, &args.path).await?))
+        .skip(walk::below_all(&fs, wildcard::existing(&fs, &args.path).await?, walk::OnVanished::Fail))
         .try_filter(|s| std::future::ready(!s.folder && s.completed));
     let verdicts = files.map(|file| async {
         let file = file?;

@@ -19,9 +19,13 @@ pub enum OnVanished {
 /// Streams all descendants of `root` in listing order, parents before children. If `root` is a file, yields only that
 /// file. The stream continues after the error for a directory that the user may not read, and ends after any other.
 ///
-/// Skips subdirectories that vanish. Holds one listing response in memory per directory level.
-pub fn below(fs: &FileSystem, root: GfsPath) -> impl Stream<Item = client::Result<FileStatus>> + Send + use<> {
-    with_acls(fs, root, None, OnVanished::Skip).map_ok(|(status, _)| status)
+/// Holds one listing response in memory per directory level.
+pub fn below(
+    fs: &FileSystem,
+    root: GfsPath,
+    on_vanished: OnVanished,
+) -> impl Stream<Item = client::Result<FileStatus>> + Send + use<> {
+    with_acls(fs, root, None, on_vanished).map_ok(|(status, _)| status)
 }
 
 /// Returns a freshness that accepts any metadata that was loaded from the under store after `start`.
@@ -49,9 +53,13 @@ pub fn with_acls(
 }
 
 /// Chains [`below`] for several roots.
-pub fn below_all(fs: &FileSystem, roots: Vec<GfsPath>) -> impl Stream<Item = client::Result<FileStatus>> + use<> {
+pub fn below_all(
+    fs: &FileSystem,
+    roots: Vec<GfsPath>,
+    on_vanished: OnVanished,
+) -> impl Stream<Item = client::Result<FileStatus>> + use<> {
     let fs = fs.clone();
-    stream::iter(roots).flat_map(move |root| below(&fs, root))
+    stream::iter(roots).flat_map(move |root| below(&fs, root, on_vanished))
 }
 
 struct Walk {
