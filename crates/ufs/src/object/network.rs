@@ -1,6 +1,6 @@
 //! The HTTP client of one store.
 //!
-//! Each store has its own connection pool, so a slow store does not delay another. The client follows no redirects,
+//! Each store has its own connection pools, so a slow store does not delay another. The client follows no redirects,
 //! because a signed request must not go to another host.
 
 use super::fail::with_causes;
@@ -10,10 +10,11 @@ use super::relay::LiveBody;
 use super::s3::host_of;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
-use http::{Request, Response};
+use http::{Method, Request, Response};
 use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport, HttpTransporter, Result};
 use opendal_http_transport_reqwest::ReqwestTransport;
-use reqwest::Certificate;
+use reqwest::{Certificate, ClientBuilder};
+use std::convert::identity;
 use std::time::Duration;
 
 /// Limit for establishing a TCP or TLS connection.
@@ -22,6 +23,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_CONNECTIONS_MAX: usize = 128;
 /// Idle connections are closed before servers close them, which most do after a minute.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the kernel retransmits a change that the store's host has not acknowledged. It does so even after the
+/// process has died, so without this limit a change could outlast a partition and undo a later write.
+#[cfg(target_os = "linux")]
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// A body of this size fits the receive window of a store that is too busy to read it.
+const SMALL_BODY_BYTES_MAX: usize = 32 << 10;
 
 /// Creates the client for the bucket at `url`. Fails if `url` needs TLS and the host has no CA certificates.
 pub(super) fn client(url: &str, proxy: Option<&Proxy>) -> std::result::Result<HttpTransporter, String> {
@@ -58,19 +65,36 @@ pub(super) fn client_trusting(
             (url.scheme() == "https" || url.host_str() == host.as_deref()).then(|| proxy.clone())
         }))
     };
-    let client = match builder().build() {
-        Err(_) if url.starts_with("http://") => builder().tls_certs_only([]).build(),
+    let build = |configure: fn(ClientBuilder) -> ClientBuilder| match configure(builder()).build() {
+        Err(_) if url.starts_with("http://") => configure(builder()).tls_certs_only([]).build(),
         built => built,
     };
-    client.map(|client| HttpTransporter::new(Network(client))).map_err(|error| {
+    let network = build(identity).and_then(|transfers| Ok(Network { transfers, changes: build(limit_delivery)? }));
+    network.map(HttpTransporter::new).map_err(|error| {
         let cause = with_causes("cannot set up TLS", std::error::Error::source(&error));
         format!("{cause}; install the ca-certificates package or set SSL_CERT_FILE")
     })
 }
 
-struct Network(reqwest::Client);
+fn limit_delivery(builder: ClientBuilder) -> ClientBuilder {
+    #[cfg(target_os = "linux")]
+    let builder = builder.tcp_user_timeout(DELIVERY_TIMEOUT);
+    builder
+}
+
+struct Network {
+    /// Sends reads and large uploads. The delivery timeout would end an upload whenever a slow store pauses it.
+    transfers: reqwest::Client,
+    /// Sends all other requests, with the delivery timeout.
+    changes: reqwest::Client,
+}
 
 impl Network {
+    fn client_for(&self, request: &Request<Buffer>) -> &reqwest::Client {
+        let is_large_upload = request.method() == Method::PUT && request.body().len() > SMALL_BODY_BYTES_MAX;
+        if request.method().is_safe() || is_large_upload { &self.transfers } else { &self.changes }
+    }
+
     /// Streams a part that is spilled or still arriving. OpenDAL's transport sends only bodies that are in memory.
     async fn upload(
         &self,
@@ -78,7 +102,7 @@ impl Network {
         part: BoxStream<'static, std::io::Result<Bytes>>,
     ) -> reqwest::Result<Response<HttpBody>> {
         let request = request.map(|_| reqwest::Body::wrap_stream(part));
-        let received = self.0.execute(request.try_into()?).await?;
+        let received = self.transfers.execute(request.try_into()?).await?;
         let (status, headers) = (received.status(), received.headers().clone());
         let body = Buffer::from(received.bytes().await?);
         let mut response = Response::new(HttpBody::new(stream::iter([Ok(body)]), None));
@@ -92,7 +116,7 @@ impl HttpTransport for Network {
         let host = request.uri().authority().map(ToString::to_string).unwrap_or_default();
         let spilled = request.extensions_mut().remove().map(Part::into_stream);
         let response = match spilled.or_else(|| request.extensions_mut().remove().map(LiveBody::into_stream)) {
-            None => ReqwestTransport::new(self.0.clone()).fetch(request).await,
+            None => ReqwestTransport::new(self.client_for(&request).clone()).fetch(request).await,
             Some(part) => self.upload(request, part).await.map_err(|error| {
                 Error::new(ErrorKind::Unexpected, "send a part").set_temporary().set_source(error.without_url())
             }),
