@@ -233,6 +233,14 @@ class Group:
         process.kill()
         process.wait()
 
+    def restart_masters(self):
+        """Kills all masters, starts them again and waits for a leader."""
+        for n in self.MASTERS:
+            self.kill(n)
+        for n in self.MASTERS:
+            self.start_master(n)
+        self.leader()
+
     def stop_master(self, n):
         process = self.processes.pop(f"master{n}")
         process.terminate()

@@ -103,14 +103,6 @@ class Fleet(Group):
     def state(self, n):
         return self.admin("ls", n)["state"]
 
-    def restart_masters(self):
-        """Kills all masters, starts them again and waits for a leader."""
-        for n in self.MASTERS:
-            self.kill(n)
-        for n in self.MASTERS:
-            self.start_master(n)
-        self.leader()
-
     def fail_over(self):
         leader = self.leader()
         self.kill(leader)

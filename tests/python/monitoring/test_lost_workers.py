@@ -36,13 +36,6 @@ class ImpatientGroup(Group):
     def kill_worker(self):
         self.processes.pop("worker").close()
 
-    def restart_masters(self):
-        for n in self.MASTERS:
-            self.kill(n)
-        for n in self.MASTERS:
-            self.start_master(n)
-        self.leader()
-
 
 @pytest.fixture
 def fleet(tmp_path):
