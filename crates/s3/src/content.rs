@@ -14,6 +14,7 @@ use futures::{StreamExt, TryStreamExt};
 use s3s::dto::StreamingBlob;
 use s3s::{S3Error, S3Result, StdError, s3_error};
 use std::ops::Range;
+use types::WriteType;
 use ufs::FOLDER_SUFFIX;
 
 /// S3's limit for one PutObject or UploadPart.
@@ -88,6 +89,17 @@ impl Call {
 
     /// Starts to replace an object.
     pub async fn begin(&self, target: &Location, attributes: Attributes, condition: Condition) -> S3Result<Sink> {
+        self.begin_as(None, target, attributes, condition).await
+    }
+
+    /// Like [`Call::begin`], but `write_type` overrides the write policy.
+    pub async fn begin_as(
+        &self,
+        write_type: Option<WriteType>,
+        target: &Location,
+        attributes: Attributes,
+        condition: Condition,
+    ) -> S3Result<Sink> {
         if target.is_marker() {
             return Err(marker_with_content(target));
         }
@@ -97,8 +109,8 @@ impl Call {
                 "keys ending in {FOLDER_SUFFIX} are reserved for directory markers"
             ));
         }
-        let draft =
-            self.begin_tagged(&target.path, &attributes, condition).await.map_err(|error| write_error(self, error))?;
+        let begun = self.begin_tagged(&target.path, &attributes, condition, write_type).await;
+        let draft = begun.map_err(|error| write_error(self, error))?;
         Ok(Sink::new(draft, attributes.tags))
     }
 }

@@ -3,9 +3,10 @@
 use crate::attributes::{Attributes, Tags};
 use crate::call::Call;
 use crate::error::to_s3;
+use client::WriteOptions;
 use client::files::{self, Begin, Condition, Draft, Entry, ObjectKey, Reason, XattrMode};
 use s3s::S3Result;
-use types::{ErrorKind, GfsPath};
+use types::{ErrorKind, GfsPath, WriteType};
 
 impl Call {
     /// Returns the current tags of an object.
@@ -36,9 +37,11 @@ impl Call {
         path: &GfsPath,
         attributes: &Attributes,
         condition: Condition,
+        write_type: Option<WriteType>,
     ) -> files::Result<Draft> {
         let begin = |headers| {
-            Box::pin(self.files.begin(path, Begin { write: self.write_options(), condition, headers: Some(headers) }))
+            let write = WriteOptions { write_type, ..self.write_options() };
+            Box::pin(self.files.begin(path, Begin { write, condition, headers: Some(headers) }))
         };
         match begin(attributes.write_headers()).await {
             // An earlier release finds the header invalid.

@@ -90,6 +90,28 @@ def test_a_cache_only_policy_stages_the_parts(start_cluster, connect, bucket):
     assert (read(s3, "k"), bucket.keys()) == (PART + b"end", [])
 
 
+@pytest.mark.parametrize("policy", ["ASYNC_THROUGH", "MUST_CACHE"])
+def test_an_upload_completes_after_the_deletion_of_the_object_that_it_replaces(start_cluster, connect, bucket, policy):
+    bucket.put("k", b"old")
+    s3 = connect(start_cluster(flags=["--wPolicy", policy])).client()
+    upload = Upload(s3, "k").put(1, PART).put(2, b"end")
+    assert open_uploads(bucket) == 1
+    s3.delete_object(Bucket="data", Key="k")
+    upload.complete()
+    assert read(s3, "k") == bucket.get("k") == PART + b"end"
+    assert open_uploads(bucket) == 0
+
+
+@pytest.mark.parametrize(("before", "after"), [("THROUGH", "ASYNC_THROUGH"), ("ASYNC_THROUGH", "THROUGH")])
+def test_an_upload_completes_after_a_change_of_the_write_policy(start_cluster, connect, bucket, before, after):
+    cluster = start_cluster(flags=["--wPolicy", before])
+    s3 = connect(cluster).client()
+    upload = Upload(s3, "k").put(1, PART)
+    cluster.cli("ns", "setPolicy", "--wPolicy", after, "data")
+    upload.put(2, b"end").complete()
+    assert read(s3, "k") == bucket.get("k") == PART + b"end"
+
+
 def test_parts_reach_the_store_as_they_arrive_and_need_no_cache_space(start_cluster, connect, bucket, proxy):
     s3 = connect(start_cluster(SMALL_CACHE)).client()
     upload = Upload(s3, "k", Tagging="a=b%20c%3D", ContentType="text/x").put(1, PART * 4).put(2, PART[::-1] * 2)

@@ -18,6 +18,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use client::files::{Entry, Lookup};
 use futures::TryStreamExt;
 use s3s::{S3Error, S3ErrorCode, S3Result, dto, s3_error};
+use types::WriteType;
 
 const PART_BYTES_MIN: u64 = 5 << 20;
 /// The memory for one part's metadata.
@@ -64,7 +65,10 @@ async fn complete(call: &Call, target: &Location, id: &str, listed: &[dto::Compl
     check_sizes(call, &parts)?;
     let (algorithm, composite) = (choose_algorithm(call, upload.manifest.algorithm)?, upload.manifest.composite);
     let condition = conditions::for_write(call, target).await?;
-    let mut sink = call.begin(target, upload.manifest.attributes.clone(), condition).await?;
+    // The store has the parts of a relayed upload, even if a new write of the key would now stay in the cache. The
+    // object is cached only if its parts were.
+    let write_type = upload.is_relayed.then_some(WriteType::CacheThrough);
+    let mut sink = call.begin_as(write_type, target, upload.manifest.attributes.clone(), condition).await?;
     let full_algorithm = algorithm.filter(|_| !composite);
     let full = if upload.is_relayed {
         combine_checksums(full_algorithm, &parts)?
