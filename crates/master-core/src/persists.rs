@@ -22,6 +22,11 @@ pub const RETRY_MS: u64 = 1_000;
 /// How long a new leader waits for an upload that an earlier leader allowed to complete. Its worker may still report
 /// the result, and two uploads of one file should not overlap needlessly.
 const GRANTED_WAIT_MS: u64 = 3_000;
+/// How long the first attempt waits for workers to report the file's blocks. The official clients complete a file
+/// without its locations, and can do so before that report arrives.
+const LOCATIONS_WAIT_MS: u64 = 10_000;
+/// Interval at which a waiting attempt checks the locations.
+const LOCATIONS_CHECK_MS: u64 = 20;
 /// Interval at which a task is sent again to a worker that has not reported its result. A worker that is still running
 /// the task continues it. If the task has already ended, its report was lost.
 const RESEND_INTERVAL: Duration = Duration::from_secs(10);
@@ -142,12 +147,30 @@ impl Core {
             if record.is_parked() || self.persists.runs.contains_key(&container) || self.defer_if_throttled(container) {
                 continue;
             }
+            if self.awaits_locations(container, &record, age) {
+                self.persists.schedule.insert(AgeMs(age.0 + LOCATIONS_CHECK_MS), container);
+                continue;
+            }
             self.track_unfinished_upload(now, container, &record);
             let attempt = Attempt(record.attempt.0 + 1);
             self.persists.runs.insert(container, Run { attempt, stage: Stage::Beginning });
             let op = Op::BeginPersist(BeginPersist { container, attempt });
             self.queue_internal(now, Origin::BeginPersist(container), op);
         }
+    }
+
+    /// Returns whether a block of a new file has not been reported yet. An attempt would fail, and a rename does not
+    /// always wait for an upload that has failed.
+    fn awaits_locations(&self, container: ContainerId, record: &Persist, age: AgeMs) -> bool {
+        if record.attempt != Attempt(0) || age.0.saturating_sub(record.due.0) >= LOCATIONS_WAIT_MS {
+            return false;
+        }
+        let Ok(Some(status)) = meta::by_container(&self.shared.state.latest(), container) else { return false };
+        let Some(file) = status.spot.inode.file() else { return false };
+        let reported = self.shared.locations.of(container).into_iter().map(|(index, _, _)| index);
+        let recorded = file.locations.iter().map(|(index, _)| u64::from(*index));
+        let located: BTreeSet<u64> = reported.chain(recorded).collect();
+        (0..file.length.div_ceil(file.block_bytes)).any(|index| !located.contains(&index))
     }
 
     /// Returns the maximum number of concurrent uploads in the cluster.

@@ -1,6 +1,7 @@
 //! Assignment and repetition of persist tasks.
 
 use super::*;
+use master_shared::workers::locations::Session;
 use meta::{CompleteFile, FailPersist, FinishPersist};
 use proto::internal::PersistTask;
 use std::collections::BTreeSet;
@@ -9,17 +10,24 @@ use types::{Attempt, ContainerId, SessionEpoch, WorkerId};
 const EPOCH: SessionEpoch = SessionEpoch(1);
 const WORKER: WorkerId = WorkerId(1);
 
-/// A fixture with workers and an empty file that one of them has to upload.
+/// A fixture with workers and a file that one of them has to upload.
 struct Upload {
     world: World,
     workers: Vec<WorkerId>,
+    /// The location session of each worker.
+    sessions: Vec<Session>,
     container: ContainerId,
     heartbeats: u64,
 }
 
 impl Upload {
     fn new(workers: &[WorkerId]) -> Upload {
+        Upload::with_length(workers, 0)
+    }
+
+    fn with_length(workers: &[WorkerId], length: u64) -> Upload {
         let mut world = World::new(61);
+        let mut sessions = Vec::new();
         for &id in workers {
             let record = meta::WorkerRecord {
                 id,
@@ -32,9 +40,14 @@ impl Upload {
             let (session, now) = (world.shared.locations.open(id), world.shared.clock.monotonic());
             assert!(world.shared.registry.lock().begin_registration(&record, session, 0, now).is_none());
             assert!(world.shared.registry.lock().finish_registration(id, EPOCH, now));
+            sessions.push(session);
         }
-        let container = write_empty_file(&mut world, "/f");
-        Upload { world, workers: workers.to_vec(), container, heartbeats: 0 }
+        let container = write_file(&mut world, "/f", length);
+        Upload { world, workers: workers.to_vec(), sessions, container, heartbeats: 0 }
+    }
+
+    fn record(&self) -> meta::Persist {
+        meta::persist(&self.world.shared.state.latest(), self.container).expect("readable").expect("a pending upload")
     }
 
     /// Advances the clock with one heartbeat per second, and returns the persist tasks that each worker received.
@@ -56,6 +69,11 @@ impl Upload {
 }
 
 fn write_empty_file(world: &mut World, path: &str) -> ContainerId {
+    write_file(world, path, 0)
+}
+
+/// Completes a file without locations, as the official clients do.
+fn write_file(world: &mut World, path: &str, length: u64) -> ContainerId {
     let path = GfsPath::parse(path).expect("a path");
     world.request(Op::CreateFile(CreateFile {
         path: path.clone(),
@@ -70,7 +88,7 @@ fn write_empty_file(world: &mut World, path: &str) -> ContainerId {
     world.request(Op::CompleteFile(CompleteFile {
         path,
         file: Some(container.file()),
-        length: 0,
+        length,
         checksum: None,
         locations: Vec::new(),
         persist_after_ms: Some(0),
@@ -92,6 +110,26 @@ fn concurrent_uploads_follow_the_number_of_workers_unless_a_limit_is_set() {
         let started: BTreeSet<u64> = upload.tasks_sent_during(3).iter().map(|(_, task)| task.container).collect();
         assert_eq!(started.len(), expected);
     }
+}
+
+#[test]
+fn first_attempt_waits_until_every_block_is_reported() {
+    let mut upload = Upload::with_length(&[WORKER], 2 << 20);
+    for index in 0..2 {
+        assert_eq!(upload.tasks_sent_during(3), []);
+        let block = upload.container.block(index).expect("a valid block index");
+        upload.world.shared.locations.add(upload.sessions[0], block, 1 << 20);
+    }
+    let attempts: Vec<_> = upload.tasks_sent_during(2).iter().map(|(_, task)| task.attempt).collect();
+    assert_eq!(attempts, [1]);
+    assert_eq!(upload.record().failures, 0);
+}
+
+#[test]
+fn upload_fails_if_a_block_is_never_reported() {
+    let mut upload = Upload::with_length(&[WORKER], 1);
+    assert_eq!(upload.tasks_sent_during(15), []);
+    assert_eq!(upload.record().last_error, "no live worker holds block 0 of /f");
 }
 
 #[test]
