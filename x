@@ -427,7 +427,7 @@ prepare() {
       prepare_rocksdb static
       printf '%s\n' "$static"
       ;;
-    static-binary | previous-release | second-release | first-release)
+    static-binary | previous-release | third-release | second-release | first-release)
       prepare_machine build
       prepare_rocksdb any
       if [ "$1" = static-binary ]; then
@@ -441,7 +441,7 @@ prepare() {
     *)
       die "there is no prerequisite named '$1'; choose azurite, chromium, fio, helm, kubernetes, prometheus, promtool, rclone," \
         "ceph, seaweedfs, csi-provisioner, csi-sanity, wheel," \
-        "static-rocksdb, static-binary, previous-release, second-release or first-release"
+        "static-rocksdb, static-binary, previous-release, third-release, second-release or first-release"
       ;;
   esac
 }

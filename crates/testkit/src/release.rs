@@ -19,6 +19,8 @@ pub enum Release {
     Second,
     /// Release 0.1.0.
     First,
+    /// Release 0.3.0.
+    Third,
 }
 
 impl Release {
@@ -27,6 +29,7 @@ impl Release {
     pub fn binary(self) -> Option<PathBuf> {
         let name = match self {
             Release::Previous => "previous-release",
+            Release::Third => "third-release",
             Release::Second => "second-release",
             Release::First => "first-release",
         };
