@@ -8,9 +8,10 @@ use crate::*;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The number of members at each released level, starting with level 1. A release appends its levels, and the numbers
+/// The number of members at each released level, starting with level 1. A release appends its level, and the numbers
 /// never change.
-const RELEASED_MEMBER_COUNTS: &[usize] = &[315, 1, 125, 1, 1, 15, 1, 6, 93, 80, 136, 20, 24, 84, 28];
+const RELEASED_MEMBER_COUNTS: &[usize] =
+    &[315, 1, 125, 1, 1, 15, 1, 6, 93, 80, 136, 20, 24, 84, 28, 2, 11, 136, 9, 6, 6, 0, 42];
 
 #[test]
 fn released_levels_gain_nothing() {
@@ -21,6 +22,12 @@ fn released_levels_gain_nothing() {
     }
     assert_eq!(pinned.values().min(), Some(&FIRST_FEATURE_LEVEL));
     assert_eq!(pinned.values().max(), Some(&MAX_FEATURE_LEVEL));
+}
+
+#[test]
+fn a_release_adds_at_most_one_level() {
+    let unreleased: Vec<u32> = (FIRST_FEATURE_LEVEL..=MAX_FEATURE_LEVEL).skip(RELEASED_MEMBER_COUNTS.len()).collect();
+    assert!(unreleased.len() <= 1, "the levels {unreleased:?} are not released; use only the first of them");
 }
 
 #[test]
