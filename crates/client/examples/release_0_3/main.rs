@@ -8,16 +8,8 @@
 #[macro_use]
 #[path = "../release_0_2/macros.rs"]
 mod macros;
-
-/// Checks the field types and traits of each non-exhaustive struct, which may gain further fields.
-macro_rules! extensible_structs {
-    ($($name:ident: $($bound:path),+ { $($field:ident: $type:ty),* $(,)? })*) => {$(
-        traits! { $name: $($bound),+; }
-        const _: fn($name) = |$name { $($field,)* .. }| {
-            $(let _: $type = $field;)*
-        };
-    )*};
-}
+#[macro_use]
+mod extensible;
 
 mod credentials;
 mod file_system;
