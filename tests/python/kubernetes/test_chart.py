@@ -43,9 +43,9 @@ def helm(values, *arguments, chart=CHART):
     return subprocess.run(command, input=json.dumps(values), capture_output=True, text=True)
 
 
-def render(values, namespace="storage"):
+def render(values, namespace="storage", chart=CHART):
     """Returns the objects by kind and name."""
-    done = helm(values, "template", "goosefs", f"--namespace={namespace}")
+    done = helm(values, "template", "goosefs", f"--namespace={namespace}", chart=chart)
     assert done.returncode == 0, done.stderr
     return {(it["kind"], it["metadata"]["name"]): it for it in yaml.safe_load_all(done.stdout) if it}
 

@@ -1,4 +1,4 @@
-"""An upgrade from the chart of release 0.3.0. Both charts run the image under test."""
+"""An upgrade from the chart of an earlier release. Both charts run the image under test."""
 
 import subprocess
 
@@ -10,20 +10,21 @@ from kubernetes.rig import CHART, REPOSITORY
 
 pytestmark = pytest.mark.full
 
-RELEASE_0_3 = "256f532342de"
+COMMITS = {"0.3.0": "256f532342de", "0.4.0": "821c63cc6967"}
 
 
 @pytest.fixture
-def old_chart(tmp_path):
+def old_chart(tmp_path, version):
     # That chart links to a file outside its directory.
-    archived = subprocess.run(["git", "archive", RELEASE_0_3, "packaging"], cwd=REPOSITORY, capture_output=True)
+    archived = subprocess.run(["git", "archive", COMMITS[version], "packaging"], cwd=REPOSITORY, capture_output=True)
     if archived.returncode:
-        pytest.skip("this clone lacks release 0.3.0")
+        pytest.skip(f"this clone lacks release {version}")
     subprocess.run(["tar", "-x", "-C", tmp_path], input=archived.stdout, check=True)
     return tmp_path / CHART.relative_to(REPOSITORY)
 
 
-def test_a_running_pod_and_the_metadata_survive_an_upgrade_from_the_released_chart(rig, old_chart):
+@pytest.mark.parametrize("version", COMMITS)
+def test_a_running_pod_and_the_metadata_survive_an_upgrade_from_the_released_chart(rig, old_chart, version):
     values = {"namespaces": {"data": {"mode": "0755"}}}
     with Release(rig, values, csi=True, chart=old_chart) as release, Workload(release) as workload:
         workload.check()
@@ -41,6 +42,9 @@ def test_a_running_pod_and_the_metadata_survive_an_upgrade_from_the_released_cha
 
         del release.values["namespaces"]["data"]["mode"]
         release.upgrade()
-        assert release.permissions("/data") == before, "the old chart recorded no earlier mode"
+        if version == "0.3.0":
+            assert release.permissions("/data") == before, "the old chart recorded no earlier mode"
+        else:
+            assert release.permissions("/data")[0] == "drwxr-x---"
         release.upgrade({"namespaces": {"data": {"mode": "0700"}}})
         assert release.permissions("/data")[0] == "drwx------"
