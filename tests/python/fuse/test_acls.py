@@ -185,20 +185,18 @@ def test_an_append_to_a_write_only_file_is_kept_on_an_unprivileged_mount(cluster
     assert bucket.contents() == {"own": b"Old12", "foreign": b"new"}
 
 
-def test_modes_are_copied_and_acls_refused_with_masters_of_the_previous_release(
-    shared, start_local, start_mount, old_binary
-):
-    cluster = start_local(binary=old_binary)
+def test_modes_are_copied_and_acls_refused_with_masters_of_release_0_3(shared, start_local, start_mount, third_binary):
+    cluster = start_local(binary=third_binary)
     cluster.binary = shared.binary
     mount = start_mount(cluster, "/", "allow_other")
     assert mount.sh("umask 027; mkdir d; touch d/f; cp -a d e; stat -c %a e e/f") == "750\n640\n"
     assert "not supported" in mount.sh(f"! setfacl -m u:{ANN}:r d/f 2>&1")
 
 
-def test_a_mount_of_the_previous_release_enforces_acls_after_a_restart(start_local, start_mount, start_as, old_binary):
+def test_a_mount_of_release_0_3_enforces_acls_after_a_restart(start_local, start_mount, start_as, third_binary):
     cluster = start_local()
     current = cluster.binary
-    cluster.binary = old_binary
+    cluster.binary = third_binary
     mount = start_mount(cluster, "/", f"allow_other,nocto,{LONG_TIMEOUTS}")
     mount.cli("restart", mount.path, binary=current)
     mount.sh(f"umask 022; echo data >f; setfacl -m u:{ANN}:0 f")
@@ -207,7 +205,7 @@ def test_a_mount_of_the_previous_release_enforces_acls_after_a_restart(start_loc
         start_as(mount, ANN).read_file("f")
 
 
-def test_a_daemon_that_would_ignore_the_umask_does_not_take_over(scratch, old_binary):
-    restart = scratch.spawn("restart", scratch.path, binary=old_binary)
+def test_a_daemon_that_would_ignore_the_umask_does_not_take_over(scratch, third_binary):
+    restart = scratch.spawn("restart", scratch.path, binary=third_binary)
     assert "the previous program runs again" in restart.communicate(timeout=60)[1]
     assert scratch.sh("umask 077; touch f; stat -c %a f") == "600\n"

@@ -39,8 +39,8 @@ def test_a_name_does_not_change_the_errno(mount, proxy):
 
 @pytest.mark.full
 @pytest.mark.parametrize("old", ["servers", "mount"])
-def test_errnos_are_the_same_with_the_previous_release(start_cluster, start_mount, proxy, old_binary, old):
+def test_errnos_are_the_same_with_earlier_releases(start_cluster, start_mount, proxy, recent_binary, old):
     current = os.environ["GOOSEFS_BIN"]
-    cluster = start_cluster(binary=old_binary if old == "servers" else current)
-    cluster.binary = old_binary if old == "mount" else current
+    cluster = start_cluster(binary=recent_binary if old == "servers" else current)
+    cluster.binary = recent_binary if old == "mount" else current
     check_errnos(start_mount(cluster), proxy, "plain")

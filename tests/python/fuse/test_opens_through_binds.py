@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.full, needs_root]
 # The modules that test access to files. All of their light tests are repeated, except those whose name has the pattern
 # of another subject and lacks "open".
 OTHER_SUBJECTS = {
-    "acls": "programs_copy|without_accounts|master_requests|previous_release|umask",
+    "acls": "programs_copy|without_accounts|master_requests|release_0_3|umask",
     "faults": "stalled|signal|worker|stream|refuses",
     "followers": "commit|refuses",
     "locks": "clusive|ranges|fcntl|descriptor|killed|local_lock|failover|expire|session|signal|unlock",

@@ -222,10 +222,10 @@ def test_the_misses_of_several_clients_and_workers_add_up(fleet, put, proxy):
     assert fetched(proxy) == keys
 
 
-def test_warming_skips_the_files_of_an_older_worker(fleet, put, old_binary):
+def test_warming_skips_the_files_of_an_older_worker(fleet, put, third_binary):
     rpc, web = free_ports(2)
     command = fleet.command(["worker"], "old", {"goosefs.worker.rpc.port": rpc, "goosefs.worker.web.port": web})
-    fleet.spawn("old", [old_binary, *command[1:]]).wait_for_http(web)
+    fleet.spawn("old", [third_binary, *command[1:]]).wait_for_http(web)
     eventually(lambda: len(fleet.task_queues()) == 4, 60)
     keys = put("t/", 3 * MISSES)
     read_from_fleet(fleet, keys[: 2 * MISSES])

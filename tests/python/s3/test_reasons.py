@@ -34,10 +34,10 @@ def test_a_key_does_not_change_the_error_code(s3, bucket, proxy):
 
 @pytest.mark.full
 @pytest.mark.parametrize("old", ["servers", "gateway"])
-def test_error_codes_are_the_same_with_the_previous_release(start_cluster, connect, bucket, proxy, old_binary, old):
+def test_error_codes_are_the_same_with_earlier_releases(start_cluster, connect, bucket, proxy, recent_binary, old):
     current = os.environ["GOOSEFS_BIN"]
-    cluster = start_cluster(binary=old_binary if old == "servers" else current)
+    cluster = start_cluster(binary=recent_binary if old == "servers" else current)
     builtin = connect(cluster)
-    cluster.binary = old_binary if old == "gateway" else current
+    cluster.binary = recent_binary if old == "gateway" else current
     with proxy_process(cluster, cluster.address) as (_, port):
         check_codes(Endpoint(port, builtin.key_id, builtin.secret).client(), bucket, proxy, "plain")

@@ -129,6 +129,18 @@ def old_binary():
 
 
 @pytest.fixture(scope="session")
+def third_binary():
+    """The binary of release 0.3.0."""
+    return prepare("third-release")
+
+
+@pytest.fixture(scope="session", params=["third-release", "previous-release"])
+def recent_binary(request):
+    """The binary of each release to which a cluster can be rolled back."""
+    return prepare(request.param)
+
+
+@pytest.fixture(scope="session")
 def second_binary():
     """The binary of release 0.2.0."""
     return prepare("second-release")

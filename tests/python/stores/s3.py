@@ -91,10 +91,10 @@ class Server:
 class Bucket:
     """A new, empty bucket. Requests made here go straight to the server, like those of an outside program."""
 
-    def __init__(self, server):
+    def __init__(self, server, name=None):
         self.server = server
         self.client = server.client
-        self.name = f"bucket-{uuid.uuid4().hex[:12]}"
+        self.name = name or f"bucket-{uuid.uuid4().hex[:12]}"
         self.client.create_bucket(Bucket=self.name)
 
     def put(self, key, data=b"", **arguments):

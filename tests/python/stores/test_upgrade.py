@@ -16,7 +16,7 @@ pytestmark = pytest.mark.full
 DELETES = ("DeleteObject", "DeleteObjects")
 
 
-@pytest.fixture(params=["second_binary", "old_binary"])
+@pytest.fixture(params=["second_binary", "third_binary", "old_binary"])
 def earlier_binary(request):
     """The binary of each release that records the versions."""
     return request.getfixturevalue(request.param)

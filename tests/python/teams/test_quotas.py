@@ -308,8 +308,8 @@ def test_usage_and_limits_survive_a_failover_and_a_restart(start_group, tmp_path
     assert "holds 900B" in bob.refusal(101)
 
 
-def test_files_and_pins_of_the_previous_release_count(old_binary, tmp_path):
-    with contextlib.closing(Cluster(tmp_path / "cluster", binary=old_binary)) as old:
+def test_files_and_pins_of_release_0_3_count(third_binary, tmp_path):
+    with contextlib.closing(Cluster(tmp_path / "cluster", binary=third_binary)) as old:
         fs = old.start().client()
         fs.write_file("/cached", bytes(600), write_type=WriteType.MustCache)
         fs.write_file("/pinned", bytes(300), write_type=WriteType.CacheThrough)

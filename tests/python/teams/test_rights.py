@@ -264,8 +264,8 @@ def test_a_grant_warns_if_the_store_has_its_own_owners(start_cluster, tmp_path):
     assert cluster.run("fs", "grant", "bob:ads", "/data/ads").stderr == ""
 
 
-def test_entries_of_the_previous_release_keep_their_rights(start_cluster, bucket, old_binary):
-    cluster = start_cluster(binary=old_binary)
+def test_entries_of_release_0_3_keep_their_rights(start_cluster, bucket, third_binary):
+    cluster = start_cluster(binary=third_binary)
     put_private(cluster, bucket)
     cluster.cli("fs", "chown", "carol:staff", "/data/hr")
     put_again(cluster, bucket, "hr/plain")

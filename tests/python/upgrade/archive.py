@@ -2,7 +2,8 @@
 
 An archive holds the directories of a cluster that was killed, its under stores, and the values that the release
 reported. The family `features` has the state of feature levels up to 12. The family `secured` has that of levels 13 to
-15, some of which needs TLS. Each of the two `PARTS` has all the state of its family.
+15, some of which needs TLS, and `teams` that of levels 16 to 23. Each of the two `PARTS` has all the state of its
+family.
 """
 
 import json
@@ -16,6 +17,7 @@ BYTES_MAX = 200_000
 # A single master with each metastore, a master in ZooKeeper mode, and a backup in place of the master's directories.
 KINDS = ("ROCKS", "HEAP", "SHARED", "BACKUP")
 SECURED_KINDS = ("ROCKS", "HEAP")
+TEAMS_KINDS = ("ROCKS", "HEAP", "BACKUP")
 # The first namespace was filled before the last checkpoint, and the second after it.
 PARTS = ("checkpoint", "journal")
 
@@ -40,12 +42,19 @@ def releases(family: str = "features") -> list[str]:
     return sorted({archive.parent.name for archive in FIXTURES.glob(f"*/{family}-*.tar.gz")})
 
 
+def metastore(kind: str) -> dict[str, str]:
+    """Returns the setting that selects the metastore of a kind of archive."""
+    return {"goosefs.master.metastore": "HEAP" if kind == "HEAP" else "ROCKS"}
+
+
 def pack(directory: Path, expected: Json, archive: Path) -> None:
     (directory / EXPECTED).write_text(json.dumps(expected, indent=1, sort_keys=True))
     archive.parent.mkdir(parents=True, exist_ok=True)
     # The POSIX format keeps nanoseconds, which are part of a local file's fingerprint.
     options = ["--format=posix", "--owner=0", "--group=0", "--numeric-owner", "--sort=name", "--sparse"]
     options += ["--no-wildcards-match-slash", *(f"--exclude={pattern}" for pattern in EXCLUDED)]
+    if (directory / BACKUP).exists():
+        options += ["--exclude=./journal", "--exclude=./metastore"]
     subprocess.run(["tar", *options, "-czf", archive, "-C", directory, "."], check=True)
     size = archive.stat().st_size
     assert size <= BYTES_MAX, f"{archive} has {size} bytes; the limit is {BYTES_MAX}"

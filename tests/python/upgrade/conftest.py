@@ -25,9 +25,16 @@ SETTINGS = {
 STARTS = {"rocks": "ROCKS", "heap": "HEAP", "backup": "BACKUP", "shared": "SHARED", "shared-empty-disk": "SHARED"}
 
 
-@pytest.fixture(
-    scope="module", params=[(release, start) for release in archive.releases() for start in STARTS], ids="-".join
-)
+def cases(releases, starts):
+    """Returns every pair of a release and a way to start. After 0.3.0, all ways but the first are heavy tests."""
+    return [
+        pytest.param((release, start), marks=() if index == 0 or release in ("0.2.0", "0.3.0") else pytest.mark.full)
+        for release in releases
+        for index, start in enumerate(starts)
+    ]
+
+
+@pytest.fixture(scope="module", params=cases(archive.releases(), STARTS), ids="-".join)
 def opened(request, tmp_path_factory):
     release, start = request.param
     binary, kind = find_program(os.environ.get("GOOSEFS_BIN", "goosefs")), STARTS[start]
@@ -40,9 +47,7 @@ def opened(request, tmp_path_factory):
     if kind == "SHARED":
         cluster = shared(binary, directory, SETTINGS, request.getfixturevalue("zookeeper").port)
     else:
-        cluster = local(
-            binary, directory, SETTINGS | {"goosefs.master.metastore": "HEAP" if kind == "HEAP" else "ROCKS"}
-        )
+        cluster = local(binary, directory, SETTINGS | archive.metastore(kind))
     with cluster as servers, contextlib.ExitStack() as stack:
         if kind == "BACKUP":
             servers.cli("fsadmin", "restored", "confirm")

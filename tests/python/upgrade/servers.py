@@ -6,6 +6,7 @@ import json
 import os
 import shutil
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -104,9 +105,9 @@ def working_directory(directory: Path) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def local(binary: str, directory: Path, settings: Settings) -> Iterator[Servers]:
+def local(binary: str, directory: Path, settings: Settings, environment: Settings | None = None) -> Iterator[Servers]:
     """Runs `goosefs local`, and kills it at the end."""
-    with contextlib.closing(Cluster(directory, SETTINGS | settings, binary=binary)) as cluster:
+    with contextlib.closing(Cluster(directory, SETTINGS | settings, environment or {}, binary)) as cluster:
         with working_directory(directory):
             cluster.start()
         yield Servers(binary, directory, cluster.address, cluster.ports["web"])
@@ -123,6 +124,12 @@ def shared(binary: str, directory: Path, settings: Settings, zookeeper_port: int
         yield Servers(binary, directory, group.address(0), group.ports[0]["web"])
     finally:
         group.stop()
+
+
+def supported_level(binary: str) -> int:
+    """Returns the highest feature level of a release."""
+    with tempfile.TemporaryDirectory() as directory, local(binary, Path(directory), {}) as servers:
+        return int(servers.document("fsadmin", "report", "servers")["supportedFeatureLevel"])
 
 
 def start_gateway(servers: Servers, stack: contextlib.ExitStack) -> None:

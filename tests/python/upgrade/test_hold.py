@@ -8,6 +8,7 @@ from unittest import mock
 import pytest
 
 from conftest import Group, eventually
+from upgrade.servers import supported_level
 
 LEVEL = 15
 HOLD = {"goosefs.feature.level.hold": LEVEL}
@@ -54,9 +55,10 @@ def test_a_restore_keeps_the_hold_and_removing_the_setting_ends_it(start_local, 
     assert_final(cluster.cli)
 
 
-def test_a_single_master_returns_to_the_previous_release_with_the_same_settings(start_local, old_binary):
-    cluster = start_local(HOLD, binary=old_binary)
-    for number, binary in enumerate([os.environ.get("GOOSEFS_BIN", "goosefs"), old_binary] * 2):
+def test_a_single_master_returns_to_the_previous_release_with_the_same_settings(start_local, recent_binary):
+    hold = {"goosefs.feature.level.hold": supported_level(recent_binary)}
+    cluster = start_local(hold, binary=recent_binary)
+    for number, binary in enumerate([os.environ.get("GOOSEFS_BIN", "goosefs"), recent_binary] * 2):
         cluster.cli("fs", "cp", f"file://{__file__}", f"/{number}", "-Dgoosefs.user.file.writetype.default=MUST_CACHE")
         cluster.cli("fsadmin", "journal", "checkpoint")
         cluster.cli("fs", "mv", f"/{number}", f"/moved-{number}")
@@ -95,16 +97,16 @@ def test_one_master_holds_the_group_and_must_run_for_it_to_finalize(tmp_path, re
     assert_final(group.run)
 
 
-def test_a_master_of_the_previous_release_prevents_finalizing(tmp_path, request, old_binary):
+def test_a_master_of_release_0_3_prevents_finalizing(tmp_path, request, third_binary):
     group = Group(tmp_path / "group")
     request.addfinalizer(group.stop)
-    with mock.patch.object(group, "binary", old_binary):
+    with mock.patch.object(group, "binary", third_binary):
         for n in group.MASTERS:
             group.format(n)
     group.start_master(0)
     group.start_master(1)
     group.leader()
-    with mock.patch.object(group, "binary", old_binary):
+    with mock.patch.object(group, "binary", third_binary):
         group.start_master(2)
     group.caught_up(2)
 

@@ -1,4 +1,4 @@
-"""`goosefs fuse restart` moves a mount between the previous release and the current one."""
+"""`goosefs fuse restart` moves a mount between an earlier release and the current one."""
 
 import os
 
@@ -11,19 +11,19 @@ from upgrade.servers import find_program
 
 
 @pytest.mark.full
-def test_open_files_and_locks_survive_an_upgrade_and_a_rollback_of_the_daemon(start_local, old_binary):
+def test_open_files_and_locks_survive_an_upgrade_and_a_rollback_of_the_daemon(start_local, recent_binary):
     if reason := why_unavailable():
         pytest.skip(reason)
     cluster = start_local()
     current = find_program(cluster.binary)
-    cluster.binary = old_binary
+    cluster.binary = recent_binary
     with Mount(cluster, "/", NO_PERIODIC_COMMITS) as mount, Process(mount) as writer, Process(mount) as rival:
         for name in ["appended", "rewritten", "locked"]:
             writer.write_file(name, b"old")
         locked = writer.open("locked", os.O_RDWR)
         writer.lock(locked, "flock")
         files = [writer.create("appended", APPEND, b"1"), writer.create("rewritten", REWRITE, b"1")]
-        for binary, data in [(current, b"2"), (old_binary, b"3")]:
+        for binary, data in [(current, b"2"), (recent_binary, b"3")]:
             mount.cli("restart", mount.path, binary=binary)
             assert os.path.samefile(f"/proc/{mount.pid}/exe", binary)
             assert not rival.is_free("locked", "flock")

@@ -11,12 +11,12 @@ from stores.azure import azure_flags
 OLD_MASTER = 2
 
 
-def test_azure_gcs_and_oss_wait_for_the_last_master_to_be_upgraded(tmp_path, old_binary):
+def test_azure_gcs_and_oss_wait_for_the_last_master_to_be_upgraded(tmp_path, third_binary):
     def run(words):
         return subprocess.run(group.command(words, "client"), capture_output=True, text=True, timeout=120)
 
     def is_refused(words):
-        # The previous release does not know these schemes, so it must not lead.
+        # Release 0.3.0 does not know these schemes, so it must not lead.
         if group.leader() == OLD_MASTER:
             group.elect(0)
         done = run(words)
@@ -28,7 +28,7 @@ def test_azure_gcs_and_oss_wait_for_the_last_master_to_be_upgraded(tmp_path, old
         stack.callback(group.stop)
         current = group.binary
         for n in group.MASTERS:
-            group.binary = old_binary if n == OLD_MASTER else current
+            group.binary = third_binary if n == OLD_MASTER else current
             group.format(n)
             group.start_master(n)
         group.binary = current

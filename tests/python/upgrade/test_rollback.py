@@ -1,8 +1,8 @@
 """The previous release opens all that the current masters and workers write at its feature level.
 
 Either one master of three stays on the previous release, or all are upgraded and hold the level. The current leader and
-workers write the contents of both families of archives, and fail some operations in the store. All servers are then
-killed and rolled back, and the tests of the archives run against them.
+workers write the contents of the `features` and `secured` archives, and fail some operations in the store. All servers
+are then killed and rolled back, and the tests of the archives run against them.
 """
 
 import contextlib
@@ -116,16 +116,16 @@ def write_and_kill(group, upgraded, level, bucket, proxy):
 
 
 @pytest.fixture(scope="module", params=[(LEADER, 1), (LEADER, 1, 2)], ids=["mixed", "held"])
-def rolled_back(request, tmp_path_factory, moto_server, old_binary):
+def rolled_back(request, tmp_path_factory, moto_server, recent_binary):
     if reason := why_unavailable():
         pytest.skip(reason)
     with Proxy(moto_server.port) as proxy, contextlib.ExitStack() as stack:
         group = MovableGroup(tmp_path_factory.mktemp("rollback"), proxy.server_port, WRITE_SETTINGS, mode="accept")
         stack.callback(group.stop)
-        level = upgrade_masters(group, old_binary, request.param)
+        level = upgrade_masters(group, recent_binary, request.param)
         expected = write_and_kill(group, request.param, level, Bucket(moto_server), proxy)
 
-        group.use(old_binary)
+        group.use(recent_binary)
         journals = [run_offline(group, n, "readJournal") for n in group.MASTERS]
         checks = [run_offline(group, n, "fsck", "--offline") for n in group.MASTERS]
         group.overrides |= conftest.SETTINGS

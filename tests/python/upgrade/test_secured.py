@@ -18,12 +18,12 @@ from security.credentials import CLIENT_CERTIFICATE
 from stores.proxy import Proxy
 from upgrade import archive
 from upgrade.archive import FIRST_PART, PARTS, STORES
-from upgrade.conftest import SETTINGS
+from upgrade.conftest import SETTINGS, cases
 from upgrade.secured_group import ACTIVE_WORKER, DRAINED_WORKERS, MovableGroup
 from upgrade.secured_part import PACKED_FILES, POLICIES, USER
 from upgrade.test_features import assert_same
 
-ARCHIVES = [(release, kind) for release in archive.releases("secured") for kind in archive.SECURED_KINDS]
+ARCHIVES = cases(archive.releases("secured"), archive.SECURED_KINDS)
 WHOAMI = ("token", "whoami", "--json")
 
 

@@ -9,7 +9,6 @@ import argparse
 import contextlib
 import getpass
 import os
-import shutil
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
@@ -18,11 +17,11 @@ from conftest import eventually
 from fuse.mount import Mount, why_unavailable
 from s3.gateway import MIB, Upload, read
 from stores.s3 import Bucket, Server
-from upgrade import archive, mount_records
+from upgrade import archive, mount_records, teams_part
 from upgrade.archive import BACKUP, CENTURY, FIRST_PART, KINDS, PARTS, STORES, USER, Json
 from upgrade.secured_group import ACTIVE_WORKER, MovableGroup
 from upgrade.secured_part import SecuredPart
-from upgrade.servers import Servers, find_program, local, shared, start_gateway, store_uri
+from upgrade.servers import Servers, Settings, find_program, local, shared, start_gateway, store_uri
 from zookeeper.servers import ZooKeeper
 
 SETTINGS = {
@@ -210,9 +209,7 @@ def write(binary: str, kind: str, zookeeper_port: int, target: Path) -> None:
         if kind == "SHARED":
             cluster = shared(binary, directory, SETTINGS, zookeeper_port)
         else:
-            cluster = local(
-                binary, directory, SETTINGS | {"goosefs.master.metastore": "HEAP" if kind == "HEAP" else "ROCKS"}
-            )
+            cluster = local(binary, directory, SETTINGS | archive.metastore(kind))
         # The master is killed first. Otherwise the gateway would abort the drafts.
         with contextlib.ExitStack() as connections, cluster as servers:
             start_gateway(servers, connections)
@@ -221,9 +218,6 @@ def write(binary: str, kind: str, zookeeper_port: int, target: Path) -> None:
             # A backup flushes the metastore, so it needs an archive of its own.
             if kind == "BACKUP":
                 servers.back_up(directory / BACKUP)
-        if kind == "BACKUP":
-            shutil.rmtree(directory / "journal")
-            shutil.rmtree(directory / "metastore")
         archive.pack(directory, expected, target)
 
 
@@ -243,6 +237,16 @@ def write_secured(kind: str, bucket: Bucket, target: Path) -> None:
         archive.pack(directory, expected, target)
 
 
+def write_teams(binary: str, kind: str, settings: Settings, bucket: Bucket, target: Path) -> None:
+    with tempfile.TemporaryDirectory(prefix="goosefs-fixture-", dir="/tmp") as name:
+        directory = Path(name)
+        with teams_part.site(binary, directory, archive.metastore(kind) | settings, bucket) as site:
+            expected = write_parts(directory, site.servers.cli, lambda part: teams_part.TeamsPart(site, part).write())
+            if kind == "BACKUP":
+                site.servers.back_up(directory / BACKUP)
+        archive.pack(directory, expected, target)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("release", help="the name of the fixtures' directory, such as 0.3.0")
@@ -259,6 +263,8 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory, Server("moto", Path(directory)) as store:
         for kind in archive.SECURED_KINDS:
             write_secured(kind, Bucket(store), archive.path(arguments.release, kind, "secured"))
+        for kind in archive.TEAMS_KINDS:
+            write_teams(arguments.binary, kind, {}, Bucket(store), archive.path(arguments.release, kind, "teams"))
     mount_records.write(arguments.binary, archive.FIXTURES / arguments.release / "mount-records.bin")
 
 

@@ -45,7 +45,9 @@ def secured_catalog(locations):
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            self.respond(self.headers["Authorization"] == f"Bearer {TOKEN}", pages[self.path])
+            # A request to a proxy has an absolute URL.
+            target = self.path[self.path.index("/v1/") :]
+            self.respond(self.headers["Authorization"] == f"Bearer {TOKEN}", pages[target])
 
         def do_POST(self):
             form = dict(urllib.parse.parse_qsl(self.rfile.read(int(self.headers["Content-Length"])).decode()))
