@@ -50,9 +50,12 @@ class SplitCluster(Cluster):
         eventually(lambda: self.master.metric("Cluster_Workers") == len(self.workers), START_SECONDS, "registration")
 
     def kill_worker(self, index: int) -> None:
-        [process] = (process for process in self._commands if process.pid == self.workers[index].pid)
-        process.kill()
-        process.wait()
+        self._worker_process(index).close()
+
+    def stop_worker(self, index: int) -> None:
+        process = self._worker_process(index)
+        process.terminate()
+        assert process.wait(START_SECONDS) == 0, process.output()
 
     def start_worker_again(self, index: int) -> Node:
         old = self.workers[index]
@@ -62,6 +65,10 @@ class SplitCluster(Cluster):
     def disable_short_circuit_reads(self) -> None:
         for worker in self.workers:
             (worker.directory / "socket").unlink()
+
+    def _worker_process(self, index: int) -> ServerProcess:
+        process: ServerProcess = next(process for process in self._commands if process.pid == self.workers[index].pid)
+        return process
 
     def _start_node(self, role: str, name: str, rpc_port: int, web_port: int) -> Node:
         directory = self.directory / name
