@@ -22,8 +22,8 @@ use native_write::NativeWrite;
 pub(crate) use pool::{ConnectionPool, PooledConnection};
 use proto::admin::worker_admin_client::WorkerAdminClient;
 use proto::admin::{
-    CacheReportRequest, CacheReportResponse, HeldBlock, HeldBlocksRequest, ReloadSettingsRequest,
-    ReloadSettingsResponse,
+    CacheReportRequest, CacheReportResponse, EvictionReportRequest, EvictionReportResponse, HeldBlock,
+    HeldBlocksRequest, ReloadSettingsRequest, ReloadSettingsResponse,
 };
 use proto::grpc::block::block_worker_client::BlockWorkerClient;
 use proto::grpc::block::{AsyncCacheRequest, FreeWorkerRequest, SyncCacheRequest};
@@ -286,6 +286,10 @@ pub(crate) async fn link_blocks(service: Service, draft: types::FileId, is_cache
 /// Returns the worker's recent cache hits, with estimates for other policies and capacities.
 pub(crate) async fn cache_report(service: Service) -> Result<CacheReportResponse, Status> {
     Ok(WorkerAdminClient::new(service).cache_report(CacheReportRequest {}).await?.into_inner())
+}
+
+pub(crate) async fn eviction_report(service: Service) -> Result<EvictionReportResponse, Status> {
+    Ok(WorkerAdminClient::new(service).eviction_report(EvictionReportRequest {}).await?.into_inner())
 }
 
 pub(crate) async fn reload_settings(service: Service) -> Result<ReloadSettingsResponse, Status> {

@@ -45,6 +45,11 @@ pub struct Shortfall {
 }
 
 impl Budget {
+    /// Returns whether a worker that holds `bytes` may have to evict. Its watermarks are unknown, so half counts as full.
+    pub fn may_evict(bytes: u64, capacity_bytes: u64) -> bool {
+        bytes > capacity_bytes / 2
+    }
+
     pub fn new(
         rooms: impl IntoIterator<Item = (WorkerId, Room)>,
         shares: impl IntoIterator<Item = (MountId, (String, u32))>,

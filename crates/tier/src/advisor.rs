@@ -1,28 +1,37 @@
-//! Estimates the hit ratio of other eviction policies and capacities.
+//! Estimates the hit ratio of other eviction policies and capacities, and chooses the mode of the adaptive policy.
 //!
 //! Each candidate is a shadow cache that runs its policy over a sample of the blocks, with proportionally less
-//! capacity. The real cache is not affected. To keep the CPU cost small, each read earns a simulation budget in
+//! capacity. Hits are counted in bytes. To keep the CPU cost small, each read earns a simulation budget in
 //! proportion to its size, and the sampling rate adapts to that budget.
 //!
 //! Source: Waldspurger et al., "Efficient MRC construction with SHARDS", 2015, and "Cache modeling and optimization
 //! using miniature simulations", 2017,
 //! <https://www.usenix.org/conference/atc17/technical-sessions/presentation/waldspurger>
 
+mod modes;
 mod sample;
+mod shadow;
 
+pub use modes::ModeChoice;
+pub(crate) use sample::hash;
+
+use crate::access::{AccessEvent, AccessKind};
 use crate::directory::Watermarks;
-use crate::evict::{AccessClock, Eviction, Policy, RemovalCause, merge_distance};
+use crate::evict::{Eviction, Mode, merge_distance};
+use crate::presence::{PIECE_BYTES, Presence};
 use crate::tiers::Settings;
 use sample::Sample;
-use std::collections::{BTreeMap, VecDeque};
-use types::BlockId;
+use shadow::{Configuration, ShadowCache};
+use std::collections::VecDeque;
 
 /// Capacities to simulate with the current policy, in percent of the current capacity.
 const CAPACITY_PERCENTS: [u32; 3] = [50, 200, 400];
 /// Maximum number of blocks in all shadow caches together, at about 200 bytes each. Exceeding it halves the sample.
-const MAX_SHADOW_BLOCKS: usize = 1 << 16;
+const MAX_SHADOW_BLOCKS: usize = 90_000;
+/// The sample of a cache that is filling up keeps this many blocks at any cost, because fewer cannot choose a mode.
+const MIN_SAMPLED_BLOCKS: usize = 100;
 /// Read bytes that pay for one simulated access. Simulating an access costs less than 1% of reading this many bytes.
-const SIMULATION_COST_BYTES: u64 = 2 << 20;
+const SIMULATION_COST_BYTES: u64 = 3 << 20;
 /// Fixed cost of any read, expressed in bytes.
 const READ_OVERHEAD_BYTES: u64 = 32 << 10;
 /// Number of accesses that can be simulated on credit. Once it is used up, reads must pay for the simulation, or the
@@ -35,30 +44,6 @@ const WIDEN_HEADROOM: u64 = 4;
 const WINDOW_FACTOR: u64 = 8;
 /// Minimum length of a counting window, in reads.
 const MIN_WINDOW_READS: u64 = 10_000;
-
-/// A read, write or removal of a block in the real cache.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct AccessEvent {
-    pub block: BlockId,
-    /// Bytes of the block that are cached after the event.
-    pub bytes: u64,
-    /// Bytes that the read returned.
-    pub read_bytes: u64,
-    /// The kind of event.
-    pub what: AccessKind,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum AccessKind {
-    /// A read found all or part of the block in the cache.
-    Found,
-    /// A read missed and fetched the block.
-    Missed,
-    /// The block was cached without being read.
-    Written,
-    /// The block was freed, so every shadow cache drops it too.
-    Freed,
-}
 
 /// The capacity of the real cache.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -73,11 +58,16 @@ pub struct CacheCapacity {
 #[derive(Clone, PartialEq, Debug)]
 pub struct HitRatioEstimates {
     pub capacity_bytes: u64,
-    /// Whether both watermarks are 1, so that the cache fills completely.
+    /// Whether the watermarks let the cache fill almost completely.
     pub fills_up: bool,
     pub reads: u64,
-    /// Reads that hit in the real cache.
+    /// `reads`, multiplied by the fraction of their bytes that were hits.
     pub hits: u64,
+    pub read_bytes: u64,
+    /// The part of `read_bytes` that the under stores did not have to send.
+    pub hit_bytes: u64,
+    /// The mode in force, if the policy is adaptive.
+    pub choice: Option<ModeChoice>,
     /// Number of sampled reads that the estimates are based on.
     pub sampled: u64,
     pub estimates: Vec<Estimate>,
@@ -91,13 +81,15 @@ pub struct Estimate {
     pub capacity_percent: u32,
     /// Estimated hits among [`HitRatioEstimates::reads`].
     pub hits: u64,
+    /// Estimated hits among [`HitRatioEstimates::read_bytes`].
+    pub hit_bytes: u64,
 }
 
 /// Runs shadow caches beside the real cache to estimate their hit ratios.
 pub struct Advisor {
     capacity: CacheCapacity,
     /// Accesses that later reads may still be merged into. See [`merge_distance`].
-    recent: VecDeque<AccessEvent>,
+    recent: VecDeque<Access>,
     /// Simulation budget that reads have earned and simulations have not spent.
     budget_bytes: u64,
     /// Simulation budget earned in the current window.
@@ -108,34 +100,96 @@ pub struct Advisor {
     wider: Option<Simulation>,
     /// Counts for the current and the previous window.
     counts: [Counts; 2],
+    choice: ModeChoice,
 }
 
-/// Read counts by outcome in the real cache: hits, then misses.
-type Reads = [u64; 2];
+/// One event, or several reads of a block that follow each other closely.
+struct Access {
+    event: AccessEvent,
+    /// The pieces that were read, or `None` for all of them.
+    pieces: Option<Presence>,
+}
 
+impl Access {
+    fn new(event: AccessEvent) -> Access {
+        let is_partial = event.what.is_read() && event.read_bytes < event.length;
+        let mut access = Access { event, pieces: is_partial.then(|| Presence::empty(event.length)).flatten() };
+        access.add_pieces(&event);
+        access
+    }
+
+    fn merge(&mut self, read: &AccessEvent) {
+        self.event.bytes = self.event.bytes.max(read.bytes);
+        self.event.read_bytes += read.read_bytes;
+        self.event.missed_bytes += read.missed_bytes;
+        self.add_pieces(read);
+    }
+
+    fn add_pieces(&mut self, read: &AccessEvent) {
+        let Some(pieces) = &mut self.pieces else { return };
+        let end = (read.offset + read.read_bytes).min(pieces.length());
+        for piece in read.offset / PIECE_BYTES..end.div_ceil(PIECE_BYTES) {
+            pieces.insert(u32::try_from(piece).expect("the piece lies within the block"));
+        }
+    }
+}
+
+/// The reads of one window. Sampled bytes are weighted by the inverse of the sampling rate.
 #[derive(Clone, Default)]
 struct Counts {
-    all: Reads,
-    /// Number of reads of sampled blocks.
+    reads: u64,
+    read_bytes: u64,
+    missed_bytes: u64,
     sampled_reads: u64,
-    /// Reads of sampled blocks, weighted by the inverse of the sampling rate.
-    weighted: Reads,
-    /// For each shadow cache, the part of `weighted` that it missed.
-    missed: Vec<Reads>,
+    sampled_missed_bytes: u64,
+    /// The sampled bytes that each shadow cache missed.
+    shadows: Vec<ShadowMisses>,
+}
+
+#[derive(Clone, Default)]
+struct ShadowMisses {
+    /// Bytes that the real cache missed too.
+    shared_bytes: u64,
+    /// Bytes that were hits in the real cache.
+    own_bytes: u64,
+}
+
+impl Counts {
+    fn new(simulation: &Simulation) -> Counts {
+        Counts { shadows: vec![ShadowMisses::default(); simulation.caches.len()], ..Counts::default() }
+    }
+}
+
+/// Returns `value` × `part` / `whole`, rounded to the nearest number.
+fn scale(value: u64, part: u64, whole: u64) -> u64 {
+    let whole = u128::from(whole.max(1));
+    u64::try_from((u128::from(value) * u128::from(part) + whole / 2) / whole).unwrap_or(u64::MAX)
 }
 
 impl Advisor {
     /// Creates an advisor for an empty cache.
     pub fn new(settings: &Settings, capacity: CacheCapacity) -> Advisor {
-        let current = settings.eviction;
-        let policies = settings.others.iter().map(|other| (*other, 100));
-        let capacities = CAPACITY_PERCENTS.iter().map(|percent| (current, *percent));
-        let configs = std::iter::once((current, 100)).chain(policies).chain(capacities);
-        let simulation = Simulation::new(Sample::new(0), configs, capacity);
-        let counts = Counts { missed: vec![[0; 2]; simulation.caches.len()], ..Counts::default() };
-        let counts = [counts.clone(), counts];
-        let budget_bytes = FREE_SIMULATIONS * SIMULATION_COST_BYTES;
-        Advisor { capacity, recent: VecDeque::new(), budget_bytes, earned_bytes: 0, simulation, wider: None, counts }
+        let current = Configuration { eviction: settings.eviction, capacity_percent: 100, mode: None };
+        let policies = settings.others.iter().map(|other| Configuration { eviction: *other, ..current });
+        let capacities = CAPACITY_PERCENTS.map(|capacity_percent| Configuration { capacity_percent, ..current });
+        let modes = Mode::ALL.map(|mode| Configuration { eviction: Eviction::Adaptive, mode: Some(mode), ..current });
+        let configurations = std::iter::once(current).chain(policies).chain(capacities).chain(modes);
+        let simulation = Simulation::new(Sample::new(0), configurations, capacity);
+        Advisor {
+            capacity,
+            recent: VecDeque::new(),
+            budget_bytes: FREE_SIMULATIONS * SIMULATION_COST_BYTES,
+            earned_bytes: 0,
+            counts: [Counts::new(&simulation), Counts::new(&simulation)],
+            simulation,
+            wider: None,
+            choice: ModeChoice::default(),
+        }
+    }
+
+    /// Returns the mode in which the adaptive policy would have done best on recent reads.
+    pub fn mode(&self) -> Mode {
+        self.choice.mode
     }
 
     /// Updates the capacity of the real cache.
@@ -151,48 +205,60 @@ impl Advisor {
         let earned_bytes = READ_OVERHEAD_BYTES + event.read_bytes;
         self.earned_bytes += earned_bytes;
         self.budget_bytes = (self.budget_bytes + earned_bytes).min(FREE_SIMULATIONS * SIMULATION_COST_BYTES);
-        let earlier = self.recent.iter().rposition(|earlier| earlier.block == event.block);
-        if event.what == AccessKind::Freed {
-            if let Some(last) = earlier.and_then(|index| self.recent.remove(index)) {
-                self.count_access(last);
+        let earlier = self.recent.iter().rposition(|earlier| earlier.event.block == event.block);
+        let earlier_read = earlier.filter(|index| event.what.is_read() && self.recent[*index].event.what.is_read());
+        self.counts[0].read_bytes += event.read_bytes;
+        self.counts[0].missed_bytes += event.missed_bytes;
+        if let Some(index) = earlier_read {
+            return self.recent[index].merge(&event);
+        }
+        if let Some(completed) = earlier.and_then(|index| self.recent.remove(index)) {
+            self.simulate(&completed);
+        }
+        match event.what {
+            AccessKind::Freed => {
+                let caches = self.simulations().flat_map(|simulation| &mut simulation.caches);
+                return caches.for_each(|cache| cache.remove(event.block));
             }
-            self.simulations()
-                .flat_map(|simulation| &mut simulation.caches)
-                .for_each(|cache| cache.remove(event.block));
-        } else if let Some(index) = earlier {
-            self.recent[index].bytes = event.bytes;
-        } else {
-            self.recent.push_back(event);
-            while self.recent.len()
-                > 1 + usize::try_from(merge_distance(self.estimated_blocks()))
-                    .expect("the merge distance is at most 64")
-                && let Some(completed) = self.recent.pop_front()
-            {
-                self.count_access(completed);
-            }
+            // Shadow caches fetch on demand, which takes as many bytes.
+            AccessKind::Warmed => return,
+            AccessKind::Found | AccessKind::Missed | AccessKind::Written | AccessKind::Loaded => {}
+        }
+        self.recent.push_back(Access::new(event));
+        while self.recent.len() as u64 > 1 + merge_distance(self.estimated_blocks())
+            && let Some(completed) = self.recent.pop_front()
+        {
+            self.simulate(&completed);
         }
     }
 
     pub fn estimates(&self) -> HitRatioEstimates {
         let sum = |field: &dyn Fn(&Counts) -> u64| self.counts.iter().map(field).sum::<u64>();
-        let (hits, misses) = (sum(&|counts| counts.all[0]), sum(&|counts| counts.all[1]));
-        let weighted_misses = sum(&|counts| counts.weighted[1]);
-        let estimates = self.simulation.caches.iter().enumerate().map(|(index, cache)| {
-            // Real misses are spread over many rarely read blocks, so the sample represents them well, and a shadow
-            // cache's miss fraction among them is extrapolated to all real misses. Real hits can be dominated by a few
+        let reads = sum(&|counts| counts.reads);
+        let read_bytes = sum(&|counts| counts.read_bytes);
+        let missed_bytes = sum(&|counts| counts.missed_bytes);
+        let sampled_missed_bytes = sum(&|counts| counts.sampled_missed_bytes);
+        let configurations = self.simulation.caches.iter().map(|cache| cache.configuration).enumerate();
+        let estimates = configurations.filter(|(_, it)| it.mode.is_none()).map(|(index, configuration)| {
+            // Real misses are spread over many rarely read blocks, so the sample represents them well, and the fraction
+            // of them that a shadow cache avoids is extrapolated to all real misses. Real hits can be dominated by a few
             // blocks that may or may not be sampled, so for those only the shadow cache's weighted misses are counted.
-            let missed_hits = sum(&|counts| counts.missed[index][0]);
-            let missed = sum(&|counts| counts.missed[index][1]);
-            let extrapolated = u128::from(misses) * u128::from(missed) / u128::from(weighted_misses.max(1));
-            let missed = missed_hits + u64::try_from(extrapolated).unwrap_or(u64::MAX);
-            let hits = (hits + misses).saturating_sub(missed);
-            Estimate { eviction: cache.eviction, capacity_percent: cache.capacity_percent, hits }
+            let avoided_bytes = sampled_missed_bytes - sum(&|counts| counts.shadows[index].shared_bytes);
+            let gained_bytes = scale(missed_bytes, avoided_bytes, sampled_missed_bytes);
+            let lost_bytes = sum(&|counts| counts.shadows[index].own_bytes);
+            let hit_bytes = (read_bytes - missed_bytes + gained_bytes).saturating_sub(lost_bytes);
+            let Configuration { eviction, capacity_percent, .. } = configuration;
+            Estimate { eviction, capacity_percent, hits: scale(reads, hit_bytes, read_bytes), hit_bytes }
         });
+        let hit_bytes = read_bytes - missed_bytes;
         HitRatioEstimates {
             capacity_bytes: self.capacity.capacity_bytes,
-            fills_up: self.capacity.watermarks == Watermarks::FULL,
-            reads: hits + misses,
-            hits,
+            fills_up: self.capacity.watermarks.low >= Watermarks::NARROW.low,
+            reads,
+            hits: scale(reads, hit_bytes, read_bytes),
+            read_bytes,
+            hit_bytes,
+            choice: (self.simulation.caches[0].configuration.eviction == Eviction::Adaptive).then_some(self.choice),
             sampled: sum(&|counts| counts.sampled_reads),
             estimates: estimates.collect(),
         }
@@ -204,33 +270,40 @@ impl Advisor {
 
     /// Estimates the number of blocks in the real cache.
     fn estimated_blocks(&self) -> usize {
-        self.simulation.caches[0].blocks.len()
+        self.simulation.caches[0].block_count()
             * usize::try_from(self.simulation.sample.inverse_rate()).expect("usize has 64 bits")
     }
 
-    /// Counts a completed access and feeds it to the shadow caches.
-    fn count_access(&mut self, event: AccessEvent) {
-        let outcome = match event.what {
-            AccessKind::Found => Some(0),
-            AccessKind::Missed => Some(1),
-            AccessKind::Written | AccessKind::Freed => None,
-        };
-        let (weight, current) = (self.simulation.sample.inverse_rate(), &mut self.counts[0]);
-        let missed = |index: usize| outcome.into_iter().for_each(|outcome| current.missed[index][outcome] += weight);
-        let is_sampled = self.simulation.access(event, self.capacity, missed);
-        if let Some(outcome) = outcome {
-            current.all[outcome] += 1;
-            if is_sampled {
-                current.sampled_reads += 1;
-                current.weighted[outcome] += weight;
-            }
+    /// Counts a sampled read, of which each shadow cache has missed `missed_bytes`.
+    fn count_sampled(&mut self, read: &AccessEvent, missed_bytes: &[u64]) {
+        let weight = self.simulation.sample.inverse_rate();
+        let counts = &mut self.counts[0];
+        counts.sampled_reads += 1;
+        counts.sampled_missed_bytes += weight * read.missed_bytes;
+        for (misses, bytes) in counts.shadows.iter_mut().zip(missed_bytes) {
+            misses.shared_bytes += weight * read.missed_bytes.min(*bytes);
+            misses.own_bytes += weight * bytes.saturating_sub(read.missed_bytes);
         }
-        let is_sampled_by_wider = self.wider.as_mut().is_some_and(|wider| wider.access(event, self.capacity, |_| {}));
+        let by_mode = missed_bytes.last_chunk().expect("the last shadow caches run the modes");
+        let capacity_bytes = self.capacity.capacity_bytes.saturating_sub(self.capacity.kept_bytes);
+        self.choice.record(weight * read.read_bytes, by_mode.map(|bytes| weight * bytes), capacity_bytes);
+    }
+
+    /// Feeds a completed access to the shadow caches.
+    fn simulate(&mut self, access: &Access) {
+        let mode = self.mode();
+        let missed_bytes = self.simulation.access(access, self.capacity, mode);
+        let is_sampled = missed_bytes.is_some();
+        self.counts[0].reads += u64::from(access.event.what.is_read());
+        if let Some(missed_bytes) = missed_bytes.filter(|_| access.event.what.is_read()) {
+            self.count_sampled(&access.event, &missed_bytes);
+        }
+        let is_sampled_by_wider = self.wider.as_mut().and_then(|it| it.access(access, self.capacity, mode)).is_some();
         if is_sampled || is_sampled_by_wider {
             self.budget_bytes = self
                 .budget_bytes
                 .saturating_sub(SIMULATION_COST_BYTES * (u64::from(is_sampled) + u64::from(is_sampled_by_wider)));
-            while self.budget_bytes == 0
+            while (self.budget_bytes == 0 && !self.simulation.has_fewer_blocks_than(2 * MIN_SAMPLED_BLOCKS))
                 || self.simulations().map(|simulation| simulation.block_count()).sum::<usize>() > MAX_SHADOW_BLOCKS
             {
                 self.reduce_sampling();
@@ -238,7 +311,7 @@ impl Advisor {
         }
         let window =
             MIN_WINDOW_READS.max(WINDOW_FACTOR * u64::try_from(self.estimated_blocks()).expect("usize fits in u64"));
-        if self.counts[0].all.iter().sum::<u64>() >= window {
+        if self.counts[0].reads >= window {
             self.end_window();
         }
     }
@@ -246,8 +319,7 @@ impl Advisor {
     /// Starts a new window, and switches to the wider sample if one has been warming up.
     fn end_window(&mut self) {
         self.counts.swap(0, 1);
-        let missed = vec![[0; 2]; self.simulation.caches.len()];
-        self.counts[0] = Counts { missed, ..Counts::default() };
+        self.counts[0] = Counts::new(&self.simulation);
         if let Some(wider) = self.wider.take() {
             self.simulation = wider;
         }
@@ -257,7 +329,8 @@ impl Advisor {
         let sampled_accesses = std::mem::take(&mut self.simulation.sampled_accesses);
         let block_count = u64::try_from(self.simulation.block_count()).expect("usize fits in u64");
         let has_headroom = block_count * WIDEN_HEADROOM <= u64::try_from(MAX_SHADOW_BLOCKS).expect("usize fits in u64");
-        if has_headroom && sampled_accesses * SIMULATION_COST_BYTES * WIDEN_HEADROOM <= earned_bytes {
+        let is_affordable = sampled_accesses * SIMULATION_COST_BYTES * WIDEN_HEADROOM <= earned_bytes;
+        if has_headroom && (is_affordable || self.simulation.has_fewer_blocks_than(MIN_SAMPLED_BLOCKS)) {
             self.wider = self.simulation.wider(self.capacity);
         }
     }
@@ -280,8 +353,9 @@ struct Simulation {
 }
 
 impl Simulation {
-    fn new(sample: Sample, configs: impl Iterator<Item = (Eviction, u32)>, capacity: CacheCapacity) -> Simulation {
-        let caches = configs.map(|(eviction, percent)| ShadowCache::new(eviction, percent)).collect();
+    fn new(sample: Sample, configurations: impl Iterator<Item = Configuration>, capacity: CacheCapacity) -> Simulation {
+        let caches =
+            configurations.map(|it| ShadowCache::new(it, capacity.capacity_bytes / sample.inverse_rate())).collect();
         let mut simulation = Simulation { sample, caches, sampled_accesses: 0 };
         simulation.resize(capacity);
         simulation
@@ -289,32 +363,31 @@ impl Simulation {
 
     /// Returns the same caches, empty, with twice the sampling rate. Returns `None` if every block is sampled already.
     fn wider(&self, capacity: CacheCapacity) -> Option<Simulation> {
-        let configs = self.caches.iter().map(|cache| (cache.eviction, cache.capacity_percent));
-        Some(Simulation::new(self.sample.wider()?, configs, capacity))
+        let configurations = self.caches.iter().map(|cache| cache.configuration);
+        Some(Simulation::new(self.sample.wider()?, configurations, capacity))
     }
 
     /// Returns the number of blocks in all shadow caches.
     fn block_count(&self) -> usize {
-        self.caches.iter().map(|cache| cache.blocks.len()).sum()
+        self.caches.iter().map(ShadowCache::block_count).sum()
     }
 
-    /// Records an access and returns whether the block is sampled. If it is, calls `missed` with the index of each
-    /// shadow cache that missed.
-    fn access(&mut self, event: AccessEvent, capacity: CacheCapacity, mut missed: impl FnMut(usize)) -> bool {
+    /// Returns whether the real cache is filling up, and fewer than `blocks` of its blocks are sampled.
+    fn has_fewer_blocks_than(&self, blocks: usize) -> bool {
+        self.caches[0].is_half_full() && self.caches[0].block_count() < blocks
+    }
+
+    /// Records an access. If the block is sampled, returns the bytes that each shadow cache missed.
+    fn access(&mut self, Access { event, pieces }: &Access, capacity: CacheCapacity, mode: Mode) -> Option<Vec<u64>> {
         self.sample.record(event.block, event.bytes);
         if !self.sample.contains(event.block) {
-            return false;
+            return None;
         }
         self.sampled_accesses += 1;
         if self.sample.is_first_window() {
             self.resize(capacity);
         }
-        for (index, cache) in self.caches.iter_mut().enumerate() {
-            if !cache.access(event.block, event.bytes) {
-                missed(index);
-            }
-        }
-        true
+        Some(self.caches.iter_mut().map(|cache| cache.access(event, pieces.as_ref(), mode)).collect())
     }
 
     /// Halves the sampling rate.
@@ -326,94 +399,6 @@ impl Simulation {
 
     /// Scales each shadow cache's capacity and watermarks to the sample.
     fn resize(&mut self, capacity: CacheCapacity) {
-        let CacheCapacity { capacity_bytes, kept_bytes, watermarks } = capacity;
-        for cache in &mut self.caches {
-            let capacity_bytes = capacity_bytes.saturating_mul(cache.capacity_percent.into()) / 100;
-            let scale_down = |bytes: u64| self.sample.scale_down(bytes.saturating_sub(kept_bytes));
-            cache.capacity_bytes = scale_down(capacity_bytes);
-            cache.high_bytes = scale_down(watermarks.high.of(capacity_bytes));
-            cache.low_bytes = scale_down(watermarks.low.of(capacity_bytes));
-        }
-    }
-}
-
-/// A scaled-down simulation of one policy and capacity.
-struct ShadowCache {
-    eviction: Eviction,
-    capacity_percent: u32,
-    policy: Box<dyn Policy>,
-    blocks: BTreeMap<BlockId, u64>,
-    cached_bytes: u64,
-    accesses: u64,
-    capacity_bytes: u64,
-    high_bytes: u64,
-    low_bytes: u64,
-}
-
-impl ShadowCache {
-    fn new(eviction: Eviction, capacity_percent: u32) -> ShadowCache {
-        let (policy, blocks) = (eviction.policy(AccessClock::without_merging()), BTreeMap::new());
-        let (capacity_bytes, high_bytes, low_bytes) = (0, 0, 0);
-        ShadowCache {
-            eviction,
-            capacity_percent,
-            policy,
-            blocks,
-            cached_bytes: 0,
-            accesses: 0,
-            capacity_bytes,
-            high_bytes,
-            low_bytes,
-        }
-    }
-
-    /// Records an access, which caches the block, and returns whether it was a hit.
-    fn access(&mut self, block: BlockId, bytes: u64) -> bool {
-        let old_bytes = self.blocks.insert(block, bytes);
-        if old_bytes.is_some() {
-            self.policy.mark_unevictable(block);
-        }
-        self.cached_bytes = self.cached_bytes + bytes - old_bytes.unwrap_or(0);
-        self.evict(self.capacity_bytes);
-        self.accesses += 1;
-        self.policy.mark_evictable(block, bytes, self.accesses);
-        if self.cached_bytes > self.high_bytes {
-            self.evict(self.low_bytes);
-        }
-        old_bytes.is_some()
-    }
-
-    /// Evicts until at most `max_bytes` are cached or no victim remains.
-    fn evict(&mut self, max_bytes: u64) {
-        if self.cached_bytes <= max_bytes {
-            return;
-        }
-        let mut victims = Vec::new();
-        for block in self.policy.victims() {
-            self.cached_bytes -= self.blocks[&block];
-            victims.push(block);
-            if self.cached_bytes <= max_bytes {
-                break;
-            }
-        }
-        for block in victims {
-            self.blocks.remove(&block);
-            self.policy.mark_unevictable(block);
-            self.policy.remove(block, RemovalCause::Evicted);
-        }
-    }
-
-    fn remove(&mut self, block: BlockId) {
-        if let Some(bytes) = self.blocks.remove(&block) {
-            self.cached_bytes -= bytes;
-            self.policy.mark_unevictable(block);
-            self.policy.remove(block, RemovalCause::Removed);
-        }
-    }
-
-    fn halve_sample_rate(&mut self, sample: &Sample) {
-        let unsampled: Vec<_> = self.blocks.keys().copied().filter(|block| !sample.contains(*block)).collect();
-        unsampled.into_iter().for_each(|block| self.remove(block));
-        self.policy.halve_sample_rate();
+        self.caches.iter_mut().for_each(|cache| cache.resize(capacity, &self.sample));
     }
 }

@@ -107,6 +107,11 @@ impl<K: Ord + Copy, V> DenseMap<K, V> {
         entries.filter(move |(key, _)| keys.contains(key)).map(|(key, value)| (key, value))
     }
 
+    /// Returns the entries after the key `last`, or all entries if it is `None`.
+    pub fn after(&self, last: Option<K>) -> impl Iterator<Item = (&K, &V)> {
+        self.range((last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
+    }
+
     fn last_key(&self) -> Option<K> {
         let (_, chunk) = self.chunks.last_key_value()?;
         chunk.last().map(|(key, _)| *key)

@@ -68,6 +68,19 @@ pub struct Watermarks {
 impl Watermarks {
     /// Watermarks that evict nothing until the space is needed.
     pub const FULL: Watermarks = Watermarks { high: Permille(1000), low: Permille(1000) };
+    /// The watermarks of a worker that sets neither. They evict just enough to keep ahead of the writers.
+    pub const NARROW: Watermarks = Watermarks { high: Permille(990), low: Permille(980) };
+
+    /// Completes the watermarks that an operator has set. A single one is paired with that of [`Watermarks::default`],
+    /// unless that would reverse their order.
+    pub fn from_settings(high: Option<Permille>, low: Option<Permille>) -> Watermarks {
+        match (high, low) {
+            (None, None) => Watermarks::NARROW,
+            (Some(high), None) => Watermarks { high, low: Watermarks::default().low.min(high) },
+            (None, Some(low)) => Watermarks { high: Watermarks::default().high.max(low), low },
+            (Some(high), Some(low)) => Watermarks { high, low },
+        }
+    }
 }
 
 impl Default for Watermarks {

@@ -1,5 +1,7 @@
 //! Eviction policies and planning.
 
+mod adaptive;
+mod candidates;
 mod clock;
 mod epoch;
 mod ghosts;
@@ -14,6 +16,9 @@ mod s3fifo;
 #[cfg(test)]
 mod tests;
 
+pub use adaptive::Mode;
+pub(crate) use adaptive::{Adaptive, Pool, Rank, Rules, Status, StatusBytes, Urgency};
+pub(crate) use candidates::{Candidate, Candidates};
 pub(crate) use clock::{AccessClock, merge_distance};
 pub(crate) use ghosts::Ghosts;
 pub(crate) use groups::{Groups, NamespacePolicies, ShareStatus};
@@ -21,4 +26,4 @@ pub(crate) use order::Order;
 pub(crate) use plan::fits_after_eviction;
 pub use plan::{BackgroundPlan, BatchPlanner, Move, plan, plan_background};
 pub use policy::Eviction;
-pub(crate) use policy::{Policy, RemovalCause};
+pub(crate) use policy::RemovalCause;

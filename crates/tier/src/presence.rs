@@ -108,6 +108,14 @@ impl Presence {
         true
     }
 
+    /// Adds the pieces of `other`, unless it describes a block of another length.
+    pub(crate) fn insert_all(&mut self, other: &Presence) {
+        if self.length == other.length {
+            self.words.iter_mut().zip(&other.words).for_each(|(word, added)| *word |= added);
+            self.present = self.words.iter().map(|word| word.count_ones()).sum();
+        }
+    }
+
     /// Removes `piece` and returns whether it was present.
     pub fn remove(&mut self, piece: u32) -> bool {
         if !self.has(piece) {

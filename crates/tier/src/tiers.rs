@@ -4,17 +4,22 @@ use crate::advisor::CacheCapacity;
 use crate::allocate::Allocator;
 use crate::dense_map::DenseMap;
 use crate::directory::{Directory, DirectorySpec, DirectoryState, Permille, ReadOnlyReason, Volatile, Watermarks};
-use crate::error::AllocationError;
-use crate::evict::{AccessClock, Eviction, Groups, Move, NamespacePolicies, RemovalCause, fits_after_eviction, plan};
+use crate::evict::{
+    AccessClock, Adaptive, Candidate, Eviction, Groups, Move, NamespacePolicies, Rank, RemovalCause, Status,
+    StatusBytes,
+};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU64;
 use std::ops::Bound;
-use types::{BlockId, ContainerId, DirIndex, Ordinal};
+use types::{BlockId, ContainerId, DirIndex};
 
 mod extra;
 mod heat;
 mod migration;
+mod placement;
+mod ranks;
 mod reconfigure;
+mod saved;
 mod share;
 #[cfg(test)]
 mod tests;
@@ -23,7 +28,9 @@ use extra::ExtraCopies;
 pub use heat::RecentUsage;
 use heat::{AccessHistogram, Bucket};
 pub use migration::{AccessHistory, Migration};
+use placement::{medium_allows, no_space_error};
 pub use reconfigure::DrainStatus;
+pub use saved::{OrderCursor, OrderPart};
 pub use share::Share;
 
 /// Whether a block can be evicted, and if not, why.
@@ -81,8 +88,20 @@ impl Default for Settings {
             volatile: Volatile::Refuse,
             allocator: Allocator::MaxFree,
             eviction: Eviction::Lru,
-            others: vec![Eviction::Lrfu { step: 0.25, attenuation: 2.0 }, Eviction::S3Fifo, Eviction::Epoch],
+            others: vec![
+                Eviction::Lrfu { step: 0.25, attenuation: 2.0 },
+                Eviction::S3Fifo,
+                Eviction::Epoch,
+                Eviction::Adaptive,
+            ],
         }
+    }
+}
+
+impl Settings {
+    /// Returns all policies of these settings except `chosen`.
+    pub fn others_than(&self, chosen: Eviction) -> Vec<Eviction> {
+        std::iter::once(&self.eviction).chain(&self.others).copied().filter(|other| *other != chosen).collect()
     }
 }
 
@@ -130,9 +149,14 @@ struct Entry {
     /// The time bucket of the last access by a client.
     access_bucket: Bucket,
     accesses: AccessHistory,
+    rank: Rank,
 }
 
 impl Entry {
+    fn candidate(&self, block: BlockId) -> Candidate {
+        Candidate { block, bytes: self.info.resident_bytes, last_access: self.accesses.last, rank: self.rank }
+    }
+
     /// Returns the bytes that the block is still expected to need, or 0 if it is not open.
     fn expected_bytes(&self) -> u64 {
         let allocated = self.info.resident_bytes + self.info.reserved_bytes;
@@ -145,7 +169,7 @@ impl Entry {
 struct NamespaceBytes {
     used: u64,
     /// The part of `used` in evictable blocks, including those that are open.
-    evictable: u64,
+    evictable: StatusBytes,
 }
 
 /// The accounting for all blocks and directories of a worker's cache.
@@ -175,6 +199,7 @@ pub struct Tiers {
     /// Blocks that are being migrated, each with its destination and the bytes reserved there.
     migrating: BTreeMap<BlockId, (DirIndex, u64)>,
     clock: AccessClock,
+    adaptive: Adaptive,
     /// Reused blocks in slower tiers, the most recent last.
     promotion_queue: VecDeque<BlockId>,
 }
@@ -188,6 +213,7 @@ impl Tiers {
         let orders = specs.iter().map(|_| Groups::new(settings.eviction, &NamespacePolicies::new())).collect();
         let histograms = specs.iter().map(|_| AccessHistogram::default()).collect();
         let held = vec![BTreeSet::new(); specs.len()];
+        let adaptive = Adaptive::new(specs.iter().map(|spec| spec.capacity_bytes).max().unwrap_or(0));
         let directories = specs.into_iter().map(Directory::new).collect();
         Tiers {
             settings,
@@ -202,6 +228,7 @@ impl Tiers {
             last_choice: DirIndex(0),
             migrating: BTreeMap::new(),
             clock: AccessClock::default(),
+            adaptive,
             promotion_queue: VecDeque::new(),
         }
     }
@@ -232,8 +259,7 @@ impl Tiers {
     }
     /// Returns the blocks after `last` in id order.
     pub fn blocks_after(&self, last: Option<BlockId>) -> impl Iterator<Item = (BlockId, BlockInfo)> {
-        let from = last.map_or(Bound::Unbounded, Bound::Excluded);
-        self.blocks.range((from, Bound::Unbounded)).map(|(block, entry)| (*block, entry.info))
+        self.blocks.after(last).map(|(block, entry)| (*block, entry.info))
     }
     /// Returns the blocks of one file generation. Costs O(log n), plus one step per block.
     pub fn blocks_of(&self, container: ContainerId) -> impl Iterator<Item = (BlockId, BlockInfo)> {
@@ -277,6 +303,11 @@ impl Tiers {
         let usable = dir.usable_bytes();
         dir.spec.watermarks.high.of(usable).min(usable.saturating_sub(self.settings.free_ahead_bytes))
     }
+    /// Returns whether the last `added_bytes` have taken `dir` beyond the point where background eviction starts.
+    pub fn has_just_filled(&self, dir: DirIndex, added_bytes: u64) -> bool {
+        let dir = &self.directories[usize::from(dir.0)];
+        (1..=added_bytes).contains(&dir.allocated_bytes().saturating_sub(self.eviction_threshold(dir)))
+    }
     /// Returns how many bytes background eviction should free in `dir`. `is_reducing` says that an earlier
     /// batch has begun to reduce it to its low watermark.
     pub(crate) fn surplus(&self, dir: &Directory, is_reducing: bool) -> u64 {
@@ -289,88 +320,6 @@ impl Tiers {
         let largest = self.active_directories().max_by_key(|dir| dir.usable_bytes());
         let watermarks = largest.map_or_else(Watermarks::default, |dir| dir.spec.watermarks);
         CacheCapacity { capacity_bytes: self.capacity_bytes(), kept_bytes: self.non_evictable_bytes(), watermarks }
-    }
-    /// Chooses the directory for a new block without changing any state. The caller applies the returned evictions and
-    /// then calls [`Tiers::begin`].
-    ///
-    /// Prefers the fastest tier with space for the whole block, below the high watermark if possible. Otherwise
-    /// considers the directories where eviction frees enough, and picks the one where namespaces lose the fewest
-    /// guaranteed bytes, then the one whose first victim is the oldest. Costs O(directories + evictions).
-    pub fn place(&self, block: BlockId, size: AllocationSize, class: Class) -> Result<Placement, AllocationError> {
-        self.place_expecting(block, size, class, |dir| dir.expected_size(size.whole_bytes))
-    }
-
-    /// Like [`Tiers::place`], for a block that is fetched. Its size is exact, so it skips a tier that is too small.
-    pub fn place_fetched(&self, block: BlockId, size: AllocationSize) -> Result<Placement, AllocationError> {
-        self.place_expecting(block, size, Class::Evictable, |_| size.whole_bytes)
-    }
-
-    fn place_expecting(
-        &self,
-        block: BlockId,
-        size: AllocationSize,
-        class: Class,
-        expected_size: impl Fn(&Directory) -> u64,
-    ) -> Result<Placement, AllocationError> {
-        if let Some(info) = self.get(block) {
-            return Err(AllocationError::Exists { block, class: info.class });
-        }
-        let usable = self.usable_directories(block, class)?;
-        // Includes the bytes that the directory's open blocks are still expected to need.
-        let total_need = |dir: &Directory| size.first_bytes.max(expected_size(dir)) + dir.expected_bytes;
-        for tier in distinct_tiers(&usable) {
-            let of_tier = usable.iter().copied().filter(|dir| dir.spec.tier == tier);
-            let free = of_tier.filter(|dir| {
-                dir.free_bytes() >= total_need(dir) && self.preserves_read_share(dir, total_need(dir), class)
-            });
-            let free: Vec<&Directory> = free.collect();
-            let below_threshold = free
-                .iter()
-                .copied()
-                .filter(|dir| dir.allocated_bytes() + total_need(dir) <= self.eviction_threshold(dir));
-            let below_threshold: Vec<&Directory> = below_threshold.collect();
-            let candidates = if below_threshold.is_empty() { &free } else { &below_threshold };
-            if let Some(dir) = self.settings.allocator.choose(candidates, self.last_choice) {
-                return Ok(Placement { dir, moves: Vec::new() });
-            }
-        }
-        let within_share = usable.iter().copied().filter(|dir| self.preserves_read_share(dir, size.first_bytes, class));
-        let within_share: Vec<&Directory> = within_share.collect();
-        if within_share.is_empty() {
-            return Err(self.read_share_error(&usable, block, size.first_bytes));
-        }
-        let fitting = within_share.iter().copied().filter(|dir| fits_after_eviction(dir, total_need(dir)));
-        let fitting: Vec<&Directory> =
-            fitting.filter(|dir| self.preserves_read_share(dir, total_need(dir), class)).collect();
-        let planned = if fitting.is_empty() { &within_share } else { &fitting };
-        let planned = planned.iter().filter_map(|directory| {
-            let dir = directory.spec.index;
-            let moves = plan(self, dir, size.first_bytes)?;
-            let guaranteed_bytes =
-                self.guaranteed_bytes(moves.iter().map(|Move::Evict { block, bytes, .. }| (*block, *bytes)));
-            let oldest_access = self.victims(dir).next().map_or(u64::MAX, |(first, _)| self.last_access(first));
-            Some(((guaranteed_bytes, oldest_access, directory.spec.tier, dir), moves))
-        });
-        match planned.min_by_key(|(rank, _)| *rank) {
-            Some(((.., dir), moves)) => Ok(Placement { dir, moves }),
-            None => Err(no_space_error(&usable, block, size.first_bytes)),
-        }
-    }
-
-    /// Returns the evictions needed to grow a cached block by `more_bytes` in its directory. Changes no state.
-    pub fn place_more(&self, block: BlockId, more_bytes: u64) -> Result<Vec<Move>, AllocationError> {
-        let info = self.get(block).ok_or(AllocationError::Gone { block })?;
-        let directory = &self.directories[usize::from(info.dir.0)];
-        if !self.preserves_read_share(directory, more_bytes, info.class) {
-            return Err(self.read_share_error(&[directory], block, more_bytes));
-        }
-        // A write stream that began before its directory started retiring may finish there.
-        let retiring_reason = (directory.standing == DirectoryState::Retiring && info.stage == Stage::Committed)
-            .then_some("it was removed from the settings and is being drained");
-        if let Some(reason) = directory.unwritable_reason().or(retiring_reason) {
-            return Err(AllocationError::Shut { block, dir: info.dir, why: reason.to_owned() });
-        }
-        plan(self, info.dir, more_bytes).ok_or_else(|| no_space_error(&[directory], block, more_bytes))
     }
 
     /// Applies one step of a plan made since the last change, and returns the evicted block's state.
@@ -596,11 +545,14 @@ impl Tiers {
             assert!(!idle || entry.info.reserved_bytes == 0, "{block} has no reservation while idle");
         }
         for (namespace, bytes) in (0..).map(NamespaceIndex).zip(&self.namespace_bytes) {
-            let blocks = || self.blocks.values().map(|entry| &entry.info).filter(|info| info.space == namespace);
-            let evictable =
-                blocks().filter(|info| info.class == Class::Evictable).map(|info| info.resident_bytes).sum();
-            let used = blocks().map(|info| info.resident_bytes).sum();
-            assert_eq!(*bytes, NamespaceBytes { used, evictable }, "bytes of {namespace:?}");
+            let mut expected = NamespaceBytes::default();
+            for Entry { info, rank, .. } in self.blocks.values().filter(|entry| entry.info.space == namespace) {
+                expected.used += info.resident_bytes;
+                if info.class == Class::Evictable {
+                    *expected.evictable.of_mut(rank.status) += info.resident_bytes;
+                }
+            }
+            assert_eq!(*bytes, expected, "bytes of {namespace:?}");
         }
         let extra = self.blocks().filter(|(_, info)| info.is_extra).map(|(_, info)| info.resident_bytes);
         assert_eq!(self.extra_bytes(), extra.sum::<u64>(), "bytes of extra copies");
@@ -612,6 +564,9 @@ impl Tiers {
         let mut entry = self.blocks.remove(&block)?;
         self.remove_from_order(block, &mut entry);
         self.orders[usize::from(entry.info.dir.0)].remove(entry.info.space, block, cause);
+        if cause == RemovalCause::Evicted && self.is_adaptive(entry.info.space) {
+            self.adaptive.record_eviction(block, entry.rank, self.blocks.len());
+        }
         self.update_totals(block, &entry, false);
         self.update_short_flag(entry.info.dir);
         Some(entry.info)
@@ -623,53 +578,13 @@ impl Tiers {
         directory.is_short &= directory.allocated_bytes() > directory.low_watermark_bytes();
     }
 
-    /// Returns whether `bytes` more of `class` leave the read cache its minimum share of `directory`.
-    fn preserves_read_share(&self, directory: &Directory, bytes: u64, class: Class) -> bool {
-        !class.is_non_evictable() || directory.kept_bytes + bytes <= self.non_evictable_limit(directory)
-    }
-
-    /// Returns how many bytes of `directory` non-evictable blocks may use.
-    fn non_evictable_limit(&self, directory: &Directory) -> u64 {
-        let usable = directory.usable_bytes();
-        usable - self.settings.read_share_min.of(usable)
-    }
-
-    /// Builds an [`AllocationError::ReadShare`] error for the directory that came closest to fitting.
-    fn read_share_error(&self, directories: &[&Directory], block: BlockId, need_bytes: u64) -> AllocationError {
-        let headroom = |dir: &&&Directory| self.non_evictable_limit(dir).saturating_sub(dir.kept_bytes);
-        let best = directories.iter().max_by_key(headroom).expect("the caller passes at least one directory");
-        let (dir, non_evictable_bytes, limit_bytes) =
-            (best.spec.index, best.kept_bytes, self.non_evictable_limit(best));
-        AllocationError::ReadShare { block, need_bytes, dir, kept_bytes: non_evictable_bytes, limit_bytes }
-    }
-
-    /// Returns the directories to which a cached block may migrate. A non-evictable block on durable media is treated
-    /// as unpersisted, so that it keeps surviving a reboot.
-    pub(crate) fn migration_targets(
-        &self,
-        block: BlockId,
-        info: &BlockInfo,
-    ) -> Result<Vec<&Directory>, AllocationError> {
-        let is_durable = !self.directories[usize::from(info.dir.0)].spec.medium.is_volatile();
-        self.usable_directories(
-            block,
-            if info.class.is_non_evictable() && is_durable { Class::Unpersisted } else { info.class },
-        )
-    }
-
-    pub(crate) fn usable_directories(&self, block: BlockId, class: Class) -> Result<Vec<&Directory>, AllocationError> {
-        let mut working: Vec<&Directory> = self.directories.iter().filter(|dir| dir.is_writable()).collect();
-        if working.is_empty() {
-            return Err(AllocationError::NoDirectory { block });
-        }
-        working.retain(|dir| medium_allows(dir, class, self.settings.volatile));
-        if working.is_empty() { Err(AllocationError::OnlyVolatile { block }) } else { Ok(working) }
-    }
-
     fn insert(&mut self, block: BlockId, info: BlockInfo, expected_size: u64) {
         let last = self.clock.count(None, self.blocks.len()).expect("the first access to a block always counts");
         let accesses = AccessHistory { last, previous: None };
-        let mut entry = Entry { info, expected_size, is_in_order: false, access_bucket: 0, accesses };
+        // A block that was found on disk has presumably been read.
+        let status = if info.opens == 0 { Status::New } else { Status::Unread };
+        let rank = self.adaptive.next_rank(status, info.resident_bytes);
+        let mut entry = Entry { info, expected_size, is_in_order: false, access_bucket: 0, accesses, rank };
         self.update_totals(block, &entry, true);
         self.add_to_order(block, &mut entry);
         let replaced = self.blocks.insert(block, entry);
@@ -725,14 +640,14 @@ impl Tiers {
         }
         adjust(&mut self.namespace_bytes[namespace].used, info.resident_bytes);
         if info.class == Class::Evictable {
-            adjust(&mut self.namespace_bytes[namespace].evictable, info.resident_bytes);
+            adjust(self.namespace_bytes[namespace].evictable.of_mut(entry.rank.status), info.resident_bytes);
         }
     }
 
     fn add_to_order(&mut self, block: BlockId, entry: &mut Entry) {
         if is_evictable_now(&entry.info) {
             let dir = usize::from(entry.info.dir.0);
-            self.orders[dir].mark_evictable(entry.info.space, block, entry.info.resident_bytes, entry.accesses.last);
+            self.orders[dir].mark_evictable(entry.info.space, entry.candidate(block));
             if entry.info.is_extra {
                 self.extra.idle.insert(block, (entry.info.dir, self.extra.now_seconds));
             }
@@ -744,7 +659,7 @@ impl Tiers {
     fn remove_from_order(&mut self, block: BlockId, entry: &mut Entry) {
         if std::mem::take(&mut entry.is_in_order) {
             let dir = usize::from(entry.info.dir.0);
-            self.orders[dir].mark_unevictable(entry.info.space, block);
+            self.orders[dir].mark_unevictable(entry.info.space, block, entry.rank);
             self.extra.idle.remove(block);
             self.directories[dir].evictable_bytes -= entry.info.resident_bytes;
         }
@@ -753,32 +668,4 @@ impl Tiers {
 
 fn is_evictable_now(info: &BlockInfo) -> bool {
     info.class == Class::Evictable && info.stage == Stage::Committed && info.opens == 0
-}
-
-/// Returns whether blocks of `class` may be stored on the medium of `directory`.
-fn medium_allows(directory: &Directory, class: Class, volatile: Volatile) -> bool {
-    class != Class::Unpersisted || volatile == Volatile::Allow || !directory.spec.medium.is_volatile()
-}
-
-/// Returns the distinct tiers of `directories`, fastest first.
-fn distinct_tiers(directories: &[&Directory]) -> Vec<Ordinal> {
-    let mut tiers: Vec<Ordinal> = directories.iter().map(|dir| dir.spec.tier).collect();
-    tiers.sort_unstable();
-    tiers.dedup();
-    tiers
-}
-
-/// Builds an [`AllocationError::NoRoom`] error for the directory that came closest to fitting.
-fn no_space_error(usable: &[&Directory], block: BlockId, need_bytes: u64) -> AllocationError {
-    let best = usable.iter().max_by_key(|dir| dir.free_bytes() + dir.evictable_bytes);
-    match best {
-        Some(dir) => AllocationError::NoRoom {
-            block,
-            need_bytes,
-            tier: dir.spec.tier,
-            free_bytes: dir.free_bytes(),
-            evictable_bytes: dir.evictable_bytes,
-        },
-        None => AllocationError::NoDirectory { block },
-    }
 }

@@ -48,7 +48,7 @@ macro_rules! usage {
 
 usage! {
     read_bytes "Bytes delivered to clients";
-    cached_bytes "Bytes delivered to clients from the cache";
+    cached_bytes "Bytes delivered to clients that the under store did not have to send";
     short_circuit_bytes "Bytes that clients read from the cache by short-circuit reads";
     fallback_bytes "Bytes that clients read directly from the under store and reported";
     direct_requests "GET requests that clients would have sent to the under store without a cache";

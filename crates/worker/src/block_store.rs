@@ -7,6 +7,7 @@
 //! for [`BlockStore::run_maintenance`]. This file holds the shared state; the submodules implement the operations.
 
 mod access_log;
+mod accesses;
 mod assembling;
 mod batches;
 mod block;
@@ -32,6 +33,7 @@ mod problems;
 mod reconfigure;
 mod repair;
 mod report;
+mod saved_order;
 mod scan;
 mod scrub;
 mod siblings;

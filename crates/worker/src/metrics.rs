@@ -57,6 +57,7 @@ metrics! {
     counters {
         read_bytes "read_bytes" "Bytes sent to readers";
         read_cached_bytes "read_cached_bytes" "Bytes sent to readers from the cache";
+        read_prefetched_bytes "read_prefetched_bytes" "Bytes that clients read for the first time after a prefetch or load; they are no hits";
         read_store_bytes "read_store_bytes" "Bytes sent to readers from an under store on a cache miss";
         read_streams "read_streams" "Read streams opened";
         lent_blocks "lent_blocks" "Blocks leased to local clients for short-circuit reads";
@@ -203,9 +204,11 @@ fn register_namespaces(registry: &mut Registry, namespaces: &[NamespaceUse]) {
         namespace.found_reads
     });
     counter("namespace_read_bytes", "Bytes sent to clients in a namespace", |namespace| namespace.read_bytes);
-    counter("namespace_found_bytes", "Bytes sent to clients in a namespace from the cache", |namespace| {
-        namespace.found_bytes
-    });
+    counter(
+        "namespace_found_bytes",
+        "Bytes sent to clients in a namespace that the under store did not have to send",
+        |namespace| namespace.found_bytes,
+    );
     counter("namespace_store_requests", "Read requests to a namespace's under store", |namespace| {
         namespace.store_requests
     });

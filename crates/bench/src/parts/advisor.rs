@@ -68,7 +68,7 @@ fn advisor_us(files: &[FileStatus], block_bytes: u64, read_bytes: u64) -> f64 {
     let mut record = |reads: u64| {
         for _ in 0..reads {
             let block = rng.pick(files).blocks[0].block;
-            advisor.record(AccessEvent { block, bytes: block_bytes, read_bytes, what: AccessKind::Found });
+            advisor.record(AccessEvent { read_bytes, ..AccessEvent::whole(block, AccessKind::Found, block_bytes) });
         }
     };
     record(WARM_UP_READS);

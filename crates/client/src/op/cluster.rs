@@ -8,9 +8,9 @@ use proto::admin::change_members_request::Step;
 use proto::admin::{
     AuditMetadataRequest, AuditMetadataResponse, BackupRequest, BackupResponse as Backup, CacheReportResponse,
     ChangeMembersRequest, CheckStoresRequest, CheckpointNowRequest, CompactMetastoreRequest, CompactMetastoreResponse,
-    DamagedFile, DamagedFilesRequest, ElectRequest, MasterInfoRequest, MetadataReportRequest, MetadataReportResponse,
-    QuarantinedFile, QuarantinedRequest, ReloadSettingsResponse, SettingWarning, SettingWarningsRequest,
-    SkippedKeysRequest, SkippedKeysResponse, StoreFailure,
+    DamagedFile, DamagedFilesRequest, ElectRequest, EvictionReportResponse, MasterInfoRequest, MetadataReportRequest,
+    MetadataReportResponse, QuarantinedFile, QuarantinedRequest, ReloadSettingsResponse, SettingWarning,
+    SettingWarningsRequest, SkippedKeysRequest, SkippedKeysResponse, StoreFailure,
 };
 use proto::grpc::block::{
     GetCapacityBytesPOptions, GetUsedBytesPOptions, GetWorkerLostStoragePOptions, GetWorkerReportPOptions, WorkerRange,
@@ -199,6 +199,14 @@ impl FileSystem {
             (worker, response)
         };
         Ok(stream::iter(live.members.clone()).map(query).buffered(PARALLEL_CHECKS).collect().await)
+    }
+
+    /// Returns a worker's eviction mode and its hits in bytes. Errors: Unimplemented for a worker before 0.5.0.
+    #[doc(hidden)]
+    pub async fn eviction_report(&self, worker: &WorkerStatus) -> Result<EvictionReportResponse> {
+        let response = self.shared.workers.call(worker, transport::eviction_report).await;
+        let subject = || format!("the eviction of worker {}:{}", worker.host, worker.port);
+        response.map_err(|status| Error::refused("report on", subject(), &status))
     }
 
     /// Makes a worker reload its settings and apply those that can change at run time. Call it again to see progress.

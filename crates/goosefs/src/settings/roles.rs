@@ -479,7 +479,8 @@ fn evictions(settings: &Settings) -> (tier::Eviction, Vec<tier::Eviction>) {
         step: settings.ratio("goosefs.worker.block.annotator.lrfu.step.factor"),
         attenuation: settings.ratio("goosefs.worker.block.annotator.lrfu.attenuation.factor"),
     };
-    let mut others = vec![tier::Eviction::Lru, lrfu, tier::Eviction::S3Fifo, tier::Eviction::Epoch];
+    let mut others =
+        vec![tier::Eviction::Adaptive, tier::Eviction::Lru, lrfu, tier::Eviction::S3Fifo, tier::Eviction::Epoch];
     let name = settings.word("goosefs.worker.block.annotator.class");
     let selected = others
         .iter()
@@ -538,10 +539,10 @@ fn directories(settings: &Settings) -> Result<Vec<DirectoryConfig>, Error> {
             }
             Some(_) | None => per_directory(settings, &quota_key, &paths, Vec::new)?,
         };
-        let watermarks = Watermarks {
-            high: permille(settings.ratio(&key("watermark.high.ratio"))),
-            low: permille(settings.ratio(&key("watermark.low.ratio"))),
-        };
+        let watermark =
+            |key: String| (settings.source(&key) != Source::Default).then(|| permille(settings.ratio(&key)));
+        let watermarks =
+            Watermarks::from_settings(watermark(key("watermark.high.ratio")), watermark(key("watermark.low.ratio")));
         if watermarks.low > watermarks.high {
             return Err(settings.unusable(&key("watermark.low.ratio"), "it must not be above watermark.high.ratio"));
         }

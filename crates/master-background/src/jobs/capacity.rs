@@ -9,6 +9,7 @@ use master_shared::error::Error;
 use master_shared::workers::registry::Worker;
 use meta::{JobPhase, JobProgress, JobWork, Status};
 use placement::{Budget, Room, Shortfall};
+use proto::internal::{BlockSource, job_task::Action};
 use types::{ContainerId, GfsPath, size};
 
 /// Files that are loaded again at a time.
@@ -67,6 +68,29 @@ pub async fn recount(context: &Context<'_>) {
     while let Some(visit) = visits.next().await {
         visit.status.iter().for_each(|status| estimate(context, status, &mut progress, &mut Budget::default()));
     }
+}
+
+/// Tells the workers that the cached blocks belong to a user's load, so that the missing ones do not replace them.
+pub async fn protect_cached_blocks(context: &Context<'_>, progress: &JobProgress) {
+    let shared = context.fs.shared();
+    let pool = &context.dispatcher.pool();
+    let may_evict = |it: &Worker| Budget::may_evict(it.used_bytes() + progress.missing_bytes, it.capacity_bytes());
+    let is_full = pool.members.keys().any(|id| shared.registry.lock().get(*id).is_some_and(may_evict));
+    if !is_full || context.spec.automatic || progress.required_bytes <= progress.missing_bytes {
+        return;
+    }
+    let protect = |visit: Visit| async move {
+        let Some(status) = visit.status.ok().filter(|it| is_cacheable(it) && is_persisted(it)) else { return };
+        let replica_table = pool.replicas(shared, status.spot.inode.container);
+        for block in status.blocks() {
+            for holder in replica_table.of(block.id, block.length).complete {
+                let source = BlockSource { block: block.id.to_wire().cast_unsigned(), peers: Vec::new() };
+                // After a failure, the block is loaded again if it has left the cache.
+                context.on_worker(holder, Action::Cache(source), 0).await.ok();
+            }
+        }
+    };
+    loaded_files(context).for_each_concurrent(PARALLEL_RELOADS, protect).await;
 }
 
 /// Walks the job's paths without a request to a store.

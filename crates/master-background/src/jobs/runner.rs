@@ -149,6 +149,7 @@ impl Runner<'_> {
             if let Some(reason) = refusal {
                 return Ok(JobEnd::Aborted(reason));
             }
+            capacity::protect_cached_blocks(context, &self.job.progress).boxed().await;
         }
         let newer = context.fs.shared().counters().map(|counters| counters.next_container).unwrap_or_default();
         for &phase in phases_after_scan(&context.spec.work) {

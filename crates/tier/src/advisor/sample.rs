@@ -121,7 +121,7 @@ fn is_sampled(block: BlockId, sample_shift: u32) -> bool {
 }
 
 /// Mixes all bits of the id. The high bits select the bitmap position, and the low bits decide sampling.
-fn hash(block: BlockId) -> u64 {
+pub(crate) fn hash(block: BlockId) -> u64 {
     let mixed = block.to_wire().cast_unsigned();
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);

@@ -2,16 +2,20 @@
 //!
 //! The namespace is chosen first: those above their maximum come first, those within their guarantee last, and
 //! otherwise the owner of the least recently used block. Its policy then chooses the victim. If that is a different
-//! block, the two swap LRU positions, so that a policy that keeps old blocks is not chosen repeatedly.
+//! block, the two swap LRU positions, so that a policy that keeps old blocks is not chosen repeatedly. All
+//! namespaces with the adaptive policy act as one owner, so that a scan in one does not flush the hot set of another.
 //!
 //! Source: Cao et al., "Application-controlled file caching policies", 1994 (LRU-SP),
 //! <https://www.usenix.org/conference/usenix-summer-1994-technical-conference/application-controlled-file-caching-policies>
 
+use super::adaptive::{Rank, Rules, Urgency};
+use super::candidates::{Candidate, Candidates};
 use super::clock::AccessClock;
 use super::order::Order;
-use super::policy::{Eviction, Policy, RemovalCause};
+use super::policy::{Eviction, RemovalCause};
 use crate::tiers::NamespaceIndex;
 use std::collections::{BTreeMap, VecDeque};
+use std::iter::Peekable;
 use types::BlockId;
 
 /// The eviction policy of each namespace that has a share.
@@ -25,7 +29,7 @@ pub(crate) struct Groups {
 }
 
 struct Group {
-    policy: Box<dyn Policy>,
+    policy: Candidates,
     /// The evictable blocks by last access. Unused and empty while there is only one group.
     by_access: Order<u64>,
 }
@@ -40,32 +44,56 @@ pub(crate) enum ShareStatus {
     Guaranteed,
 }
 
+/// Blocks in eviction order.
+type Victims<'a> = Box<dyn Iterator<Item = (Urgency, BlockId)> + 'a>;
+
 /// A cursor over one group's victims during victim selection.
 struct VictimCursor<'a> {
     namespace: Option<NamespaceIndex>,
-    accesses: Box<dyn Iterator<Item = u64> + 'a>,
-    victims: Box<dyn Iterator<Item = BlockId> + 'a>,
-    next: Option<(u64, BlockId)>,
+    group: &'a Group,
+    accesses: Peekable<Box<dyn Iterator<Item = u64> + 'a>>,
+    victims: Peekable<Victims<'a>>,
     evicted_bytes: u64,
 }
 
+/// The victim that a group would give up next.
+#[derive(Clone, Copy)]
+struct Offer {
+    cursor: usize,
+    status: ShareStatus,
+    is_ranked: bool,
+    /// The LRU position of the group's least recently used block.
+    oldest_access: u64,
+    urgency: Urgency,
+    block: BlockId,
+}
+
 impl VictimCursor<'_> {
-    fn advance(&mut self) {
-        self.next = self.accesses.next().zip(self.victims.next());
+    fn offer(&mut self, cursor: usize, status: impl Fn(NamespaceIndex, u64) -> ShareStatus) -> Option<Offer> {
+        let &(urgency, block) = self.victims.peek()?;
+        Some(Offer {
+            cursor,
+            status: self.namespace.map_or(ShareStatus::Normal, |namespace| status(namespace, self.evicted_bytes)),
+            is_ranked: self.group.policy.is_ranked(),
+            oldest_access: *self.accesses.peek()?,
+            urgency,
+            block,
+        })
     }
+}
+
+/// Chooses the group that loses the next block.
+fn best_offer(offers: &[Offer], time: impl Fn(BlockId) -> u64) -> Option<&Offer> {
+    let oldest = offers.iter().min_by_key(|offer| (offer.status, offer.oldest_access))?;
+    if !oldest.is_ranked {
+        return Some(oldest);
+    }
+    offers.iter().filter(|offer| offer.is_ranked).min_by_key(|offer| (offer.status, offer.urgency, time(offer.block)))
 }
 
 impl Group {
     fn new(eviction: Eviction) -> Group {
-        Group { policy: eviction.policy(AccessClock::default()), by_access: Order::default() }
-    }
-
-    fn victim_cursor(&self, namespace: Option<NamespaceIndex>) -> VictimCursor<'_> {
-        let accesses = Box::new(self.by_access.iter().map(|(last_access, _)| last_access));
-        let mut candidate =
-            VictimCursor { namespace, accesses, victims: self.policy.victims(), next: None, evicted_bytes: 0 };
-        candidate.advance();
-        candidate
+        Group { policy: Candidates::new(eviction, AccessClock::default()), by_access: Order::default() }
     }
 }
 
@@ -79,20 +107,28 @@ impl Groups {
         self.dedicated.get_mut(&namespace).unwrap_or(&mut self.common)
     }
 
-    /// See [`Policy::mark_evictable`].
-    pub fn mark_evictable(&mut self, namespace: NamespaceIndex, block: BlockId, bytes: u64, last_access: u64) {
+    fn group(&self, namespace: NamespaceIndex) -> &Group {
+        self.dedicated.get(&namespace).unwrap_or(&self.common)
+    }
+
+    pub fn mark_evictable(&mut self, namespace: NamespaceIndex, candidate: Candidate) {
         let has_multiple_groups = !self.dedicated.is_empty();
         let group = self.group_mut(namespace);
-        group.policy.mark_evictable(block, bytes, last_access);
+        group.policy.mark_evictable(candidate);
         if has_multiple_groups {
-            group.by_access.insert(block, last_access);
+            group.by_access.insert(candidate.block, candidate.last_access);
         }
     }
 
-    pub fn mark_unevictable(&mut self, namespace: NamespaceIndex, block: BlockId) {
+    pub fn mark_unevictable(&mut self, namespace: NamespaceIndex, block: BlockId, rank: Rank) {
         let group = self.group_mut(namespace);
-        group.policy.mark_unevictable(block);
+        group.policy.mark_unevictable(block, rank);
         group.by_access.remove(block);
+    }
+
+    /// See [`Candidates::oldest_time`].
+    pub fn oldest_time(&self, namespace: NamespaceIndex) -> Option<u64> {
+        self.group(namespace).policy.oldest_time()
     }
 
     pub fn remove(&mut self, namespace: NamespaceIndex, block: BlockId, cause: RemovalCause) {
@@ -100,53 +136,67 @@ impl Groups {
     }
 
     /// Prepares the eviction of `block`: if it is evictable, swaps its LRU position with that of the least recently
-    /// used block of its group.
+    /// used block of its owner.
     pub fn swap_with_oldest(&mut self, namespace: NamespaceIndex, block: BlockId) {
-        let by_access = &mut self.group_mut(namespace).by_access;
-        let Some(last_access) = by_access.remove(block) else { return };
-        let oldest = by_access.iter().next().filter(|(oldest_access, _)| *oldest_access < last_access);
+        let Some(last_access) = self.group_mut(namespace).by_access.remove(block) else { return };
+        let owner = if self.group(namespace).policy.is_ranked() {
+            let groups = self.dedicated.values_mut().chain([&mut self.common]);
+            let ranked = groups.filter(|group| group.policy.is_ranked() && group.by_access.len() > 0);
+            ranked.min_by_key(|group| group.by_access.iter().next())
+        } else {
+            Some(self.group_mut(namespace))
+        };
         let mut position = last_access;
-        if let Some((oldest_access, oldest)) = oldest {
-            by_access.remove(oldest);
-            by_access.insert(oldest, last_access);
-            position = oldest_access;
+        if let Some(Group { by_access, .. }) = owner {
+            let oldest = by_access.iter().next().filter(|(oldest_access, _)| *oldest_access < last_access);
+            if let Some((oldest_access, oldest)) = oldest {
+                by_access.remove(oldest);
+                by_access.insert(oldest, last_access);
+                position = oldest_access;
+            }
         }
-        by_access.insert(block, position);
+        self.group_mut(namespace).by_access.insert(block, position);
     }
 
     /// Returns all evictable blocks in eviction order. Each item costs one step of a policy's iterator and a pass over
     /// the groups.
     ///
     /// `status` returns the status of a namespace with a share after it has lost the given number of bytes. `bytes`
-    /// returns the size of a block.
+    /// returns the size of a block, `time` the time in its rank, and `rules` the rules for a group.
     pub fn victims<'a>(
         &'a self,
         status: impl Fn(NamespaceIndex, u64) -> ShareStatus + 'a,
-        bytes: impl Fn(BlockId) -> u64 + 'a,
-    ) -> Box<dyn Iterator<Item = BlockId> + 'a> {
+        bytes: impl Fn(BlockId) -> u64 + Copy + 'a,
+        time: impl Fn(BlockId) -> u64 + 'a,
+        rules: impl Fn(Option<NamespaceIndex>) -> Rules,
+    ) -> Victims<'a> {
         if self.dedicated.is_empty() {
-            return self.common.policy.victims();
+            return self.common.policy.victims(rules(None), bytes);
         }
-        let dedicated = self.dedicated.iter().map(|(namespace, group)| group.victim_cursor(Some(*namespace)));
-        let mut candidates: Vec<VictimCursor<'a>> = dedicated.chain([self.common.victim_cursor(None)]).collect();
+        let cursor = |namespace, group: &'a Group| {
+            let accesses: Box<dyn Iterator<Item = u64>> = Box::new(group.by_access.iter().map(|(access, _)| access));
+            let victims = group.policy.victims(rules(namespace), bytes).peekable();
+            VictimCursor { namespace, group, accesses: accesses.peekable(), victims, evicted_bytes: 0 }
+        };
+        let dedicated = self.dedicated.iter().map(|(namespace, group)| cursor(Some(*namespace), group));
+        let mut cursors: Vec<VictimCursor<'a>> = dedicated.chain([cursor(None, &self.common)]).collect();
         Box::new(std::iter::from_fn(move || {
-            let rank = |candidate: &&mut VictimCursor<'_>| {
-                let status = candidate
-                    .namespace
-                    .map_or(ShareStatus::Normal, |namespace| status(namespace, candidate.evicted_bytes));
-                (status, candidate.next.map(|(last_access, _)| last_access))
-            };
-            let candidate = candidates.iter_mut().filter(|candidate| candidate.next.is_some()).min_by_key(rank)?;
-            let (_, block) = candidate.next?;
-            candidate.evicted_bytes += bytes(block);
-            candidate.advance();
-            Some(block)
+            let offers = cursors.iter_mut().enumerate().filter_map(|(index, cursor)| cursor.offer(index, &status));
+            let offers: Vec<Offer> = offers.collect();
+            let cursor = &mut cursors[best_offer(&offers, &time)?.cursor];
+            cursor.accesses.next();
+            cursor.victims.next().inspect(|(_, block)| cursor.evicted_bytes += bytes(*block))
         }))
     }
 
     /// Returns the evictable blocks of one namespace with a share, in eviction order.
-    pub fn victims_of(&self, namespace: NamespaceIndex) -> impl Iterator<Item = BlockId> {
-        self.dedicated.get(&namespace).into_iter().flat_map(|group| group.policy.victims())
+    pub fn victims_of<'a>(
+        &'a self,
+        namespace: NamespaceIndex,
+        rules: Rules,
+        bytes: impl Fn(BlockId) -> u64 + 'a,
+    ) -> Victims<'a> {
+        self.dedicated[&namespace].policy.victims(rules, bytes)
     }
 
     /// Returns all evictable blocks, starting with those most worth keeping. The groups take turns.

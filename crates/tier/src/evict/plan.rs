@@ -210,7 +210,11 @@ impl<'a> Planner<'a> {
         let tiers = self.tiers;
         let slower = self.directories.iter().copied().filter(|dir| dir.is_writable() && dir.spec.tier > tier);
         let mut slower: Vec<&Directory> = slower.collect();
-        slower.sort_by_key(|dir| (dir.spec.tier, Reverse(self.free_bytes(dir))));
+        slower.sort_by_cached_key(|dir| {
+            let starts_eviction = self.allocated[index_of(dir)] + bytes > tiers.eviction_threshold(dir);
+            let victim = starts_eviction.then(|| tiers.next_victim_rank(dir.spec.index));
+            (dir.spec.tier, victim, Reverse(self.free_bytes(dir)))
+        });
         let with_space = slower.iter().copied().find(|dir| self.free_bytes(dir) >= bytes);
         let unclaimed = slower.iter().copied().find(|dir| self.free_bytes(dir) >= bytes + dir.expected_bytes);
         unclaimed.or(with_space).or_else(|| {

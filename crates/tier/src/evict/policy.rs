@@ -41,8 +41,10 @@ pub enum RemovalCause {
 /// The eviction policy, set by `goosefs.worker.block.annotator.class`.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub enum Eviction {
-    /// Evicts the least recently used block first.
+    /// Adapts to scans, epochs and changing working sets.
     #[default]
+    Adaptive,
+    /// Evicts the least recently used block first.
     Lru,
     /// Combines recency and frequency: an access weighs `attenuation`^(−`step` × later accesses).
     Lrfu { step: f64, attenuation: f64 },
@@ -55,25 +57,27 @@ pub enum Eviction {
 impl Eviction {
     /// Returns the name used in `goosefs.worker.block.annotator.class`.
     pub fn name(self) -> &'static str {
-        self.kind().name()
+        if self == Eviction::Adaptive { "AdaptiveAnnotator" } else { self.kind().name() }
     }
 
-    /// Returns the policy without its parameters.
+    /// Returns the policy without its parameters. Namespaces cannot name the adaptive policy, which counts as LRU here.
     pub fn kind(self) -> CachePolicy {
         match self {
-            Eviction::Lru => CachePolicy::Lru,
+            Eviction::Adaptive | Eviction::Lru => CachePolicy::Lru,
             Eviction::Lrfu { .. } => CachePolicy::Lrfu,
             Eviction::S3Fifo => CachePolicy::S3Fifo,
             Eviction::Epoch => CachePolicy::Epoch,
         }
     }
 
-    pub(crate) fn policy(self, clock: AccessClock) -> Box<dyn Policy> {
+    /// Creates the policy's state for one directory. The adaptive policy has none, because it spans all directories.
+    pub(crate) fn policy(self, clock: AccessClock) -> Option<Box<dyn Policy>> {
         match self {
-            Eviction::Lru => Box::new(Lru::default()),
-            Eviction::Lrfu { step, attenuation } => Box::new(Lrfu::new(step, attenuation, clock)),
-            Eviction::S3Fifo => Box::new(S3Fifo::new(clock)),
-            Eviction::Epoch => Box::new(Epoch::new(clock)),
+            Eviction::Adaptive => None,
+            Eviction::Lru => Some(Box::new(Lru::default())),
+            Eviction::Lrfu { step, attenuation } => Some(Box::new(Lrfu::new(step, attenuation, clock))),
+            Eviction::S3Fifo => Some(Box::new(S3Fifo::new(clock))),
+            Eviction::Epoch => Some(Box::new(Epoch::new(clock))),
         }
     }
 }

@@ -45,7 +45,7 @@ fn bytes(block: BlockId) -> u64 {
 }
 
 fn check_against_model(eviction: Eviction, mut model: impl Model, steps: Vec<Step>) -> Result<(), TestCaseError> {
-    let mut policy = eviction.policy(AccessClock::default());
+    let mut policy = eviction.policy(AccessClock::default()).expect("a fixed policy");
     let (mut cached, mut evictable) = (BTreeSet::new(), BTreeSet::new());
     for (access, step) in (1..).zip(steps) {
         match step {
@@ -307,7 +307,8 @@ proptest! {
 
 #[test]
 fn lrfu_keeps_hot_blocks_during_a_piecewise_scan() {
-    let mut policy = Eviction::Lrfu { step: 0.01, attenuation: 2.0 }.policy(AccessClock::default());
+    let mut policy =
+        Eviction::Lrfu { step: 0.01, attenuation: 2.0 }.policy(AccessClock::default()).expect("a fixed policy");
     let mut read = |number: u64| {
         policy.mark_unevictable(block(number));
         policy.mark_evictable(block(number), 1, 0);
@@ -319,7 +320,7 @@ fn lrfu_keeps_hot_blocks_during_a_piecewise_scan() {
 
 #[test]
 fn one_s3fifo_eviction_requeues_a_bounded_number_of_blocks() {
-    let mut policy = Eviction::S3Fifo.policy(AccessClock::without_merging());
+    let mut policy = Eviction::S3Fifo.policy(AccessClock::without_merging()).expect("a fixed policy");
     // The second access moves a block to the main queue, and the third makes an eviction skip it.
     for number in (0..=1000).chain(0..=1000).chain(0..1000) {
         policy.mark_unevictable(block(number));

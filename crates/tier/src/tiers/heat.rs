@@ -3,7 +3,7 @@
 //! The caller supplies the time, which is divided into buckets of ten minutes. Each block records the bucket of its
 //! last access, and each directory the bytes per bucket. Every call is O(1).
 
-use super::Tiers;
+use super::{Entry, Tiers};
 use std::time::Duration;
 use types::{BlockId, DirIndex, Monotonic};
 
@@ -20,13 +20,15 @@ pub(super) type Bucket = u32;
 /// A directory's bytes by the time of their last access.
 pub(super) struct AccessHistogram {
     now: Bucket,
+    /// The bucket in which the time was first set.
+    first: Option<Bucket>,
     /// A ring with the bytes of each bucket of the last day, indexed by bucket number modulo its length.
     bytes: Vec<u64>,
 }
 
 impl Default for AccessHistogram {
     fn default() -> AccessHistogram {
-        AccessHistogram { now: 1, bytes: (0..DAY_BUCKETS).map(|_| 0).collect() }
+        AccessHistogram { now: 1, first: None, bytes: (0..DAY_BUCKETS).map(|_| 0).collect() }
     }
 }
 
@@ -41,6 +43,7 @@ impl AccessHistogram {
     }
 
     fn advance(&mut self, now: Bucket) {
+        self.first.get_or_insert(now);
         let first = (self.now + 1).max(now.saturating_sub(DAY_BUCKETS - 1));
         (first..=now).for_each(|bucket| self.bytes[ring_index(bucket)] = 0);
         self.now = self.now.max(now);
@@ -86,6 +89,12 @@ impl Tiers {
             entry.access_bucket = histogram.now;
             histogram.bytes[ring_index(histogram.now)] += bytes;
         }
+    }
+
+    /// Returns whether no client has accessed a block for an hour. The time before startup does not count.
+    pub(super) fn is_idle_for_an_hour(&self, entry: &Entry) -> bool {
+        let histogram = &self.histograms[usize::from(entry.info.dir.0)];
+        histogram.first.is_some_and(|first| histogram.now - entry.access_bucket.max(first) >= HOUR_BUCKETS)
     }
 
     /// Returns the recently accessed bytes of `dir`. Only accesses since startup are known.

@@ -107,10 +107,10 @@ impl Tiers {
         let Some(info) = self.get(from).filter(|info| info.stage == Stage::Committed && self.get(to).is_none()) else {
             return false;
         };
-        let access_bucket = self.blocks[&from].access_bucket;
+        let Entry { access_bucket, rank, .. } = self.blocks[&from];
         self.remove(from);
         let info = BlockInfo { class: Class::Evictable, reserved_bytes: 0, opens: 0, is_extra: false, ..info };
-        let mut entry = Entry { info, expected_size: 0, is_in_order: false, access_bucket, accesses };
+        let mut entry = Entry { info, expected_size: 0, is_in_order: false, access_bucket, accesses, rank };
         self.update_totals(to, &entry, true);
         self.add_to_order(to, &mut entry);
         self.blocks.insert(to, entry);

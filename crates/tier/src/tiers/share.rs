@@ -2,7 +2,7 @@
 
 use super::{NamespaceIndex, Tiers};
 use crate::directory::Permille;
-use crate::evict::{Eviction, Groups, NamespacePolicies, ShareStatus};
+use crate::evict::{Eviction, Groups, NamespacePolicies, Rules, ShareStatus, Urgency};
 use std::collections::BTreeMap;
 use types::{BlockId, DirIndex};
 
@@ -21,8 +21,8 @@ pub struct Share {
 impl Tiers {
     /// Sets the namespaces' shares. All other namespaces share the rest.
     ///
-    /// Adding or removing a share, or changing its policy, costs O(n log n) and resets the policies, which then know
-    /// only the last access to each block. A change of percentages visits no block.
+    /// Adding or removing a share, or changing its policy, costs O(n log n) and resets the fixed policies, which
+    /// then know only the last access to each block. A change of percentages visits no block.
     pub fn set_shares(&mut self, shares: BTreeMap<NamespaceIndex, Share>) {
         let previous = self.namespace_policies();
         self.shares = shares;
@@ -36,7 +36,7 @@ impl Tiers {
         for (block, entry) in evictable {
             let info = &entry.info;
             let order = &mut self.orders[usize::from(info.dir.0)];
-            order.mark_evictable(info.space, *block, info.resident_bytes, entry.accesses.last);
+            order.mark_evictable(info.space, entry.candidate(*block));
         }
     }
 
@@ -48,11 +48,27 @@ impl Tiers {
     /// Returns the evictable blocks of `dir` in eviction order, each with its size in bytes. Extra copies that have
     /// cooled come first.
     pub fn victims(&self, dir: DirIndex) -> impl Iterator<Item = (BlockId, u64)> {
-        let bytes = |block: BlockId| self.blocks[&block].info.resident_bytes;
-        let victims = self.orders[usize::from(dir.0)]
-            .victims(|namespace, evicted_bytes| self.share_status(namespace, evicted_bytes), bytes);
-        let victims = self.extra.cooled(dir).chain(victims.filter(|block| !self.extra.has_cooled(*block)));
-        victims.map(move |block| (block, bytes(block)))
+        // Most plans need no victim, so the order is set up only when the first one is taken.
+        let victims = std::iter::once_with(move || self.victims_by(dir, |group| self.rules(group))).flatten();
+        victims.map(|(_, block)| (block, self.blocks[&block].info.resident_bytes))
+    }
+
+    /// Like [`Tiers::victims`], with the given `rules` for each group of the adaptive policy.
+    pub(super) fn victims_by(
+        &self,
+        dir: DirIndex,
+        rules: impl Fn(Option<NamespaceIndex>) -> Rules,
+    ) -> Box<dyn Iterator<Item = (Urgency, BlockId)> + '_> {
+        let status = |namespace, evicted_bytes| self.share_status(namespace, evicted_bytes);
+        let time = |block| self.blocks[&block].rank.time;
+        let victims = self.orders[usize::from(dir.0)].victims(status, self.sizes(), time, rules);
+        let cooled = self.extra.cooled(dir).map(|block| (Urgency::Rejected, block));
+        Box::new(cooled.chain(victims.filter(|(_, block)| !self.extra.has_cooled(*block))))
+    }
+
+    /// Returns a function that gives the cached bytes of a block.
+    pub(super) fn sizes(&self) -> impl Fn(BlockId) -> u64 + Copy {
+        |block| self.blocks[&block].info.resident_bytes
     }
 
     /// Returns the bytes that a namespace can add within its share and below the low watermarks.
@@ -78,7 +94,8 @@ impl Tiers {
 
     /// Returns the evictable blocks in `dir` of one namespace with a share, in its own eviction order.
     pub(crate) fn victims_of(&self, dir: DirIndex, namespace: NamespaceIndex) -> impl Iterator<Item = (BlockId, u64)> {
-        let victims = self.orders[usize::from(dir.0)].victims_of(namespace);
+        let victims = self.orders[usize::from(dir.0)].victims_of(namespace, self.rules(Some(namespace)), self.sizes());
+        let victims = victims.map(|(_, block)| block);
         let cooled = self.extra.cooled(dir).filter(move |block| self.blocks[block].info.space == namespace);
         let victims = cooled.chain(victims.filter(|block| !self.extra.has_cooled(*block)));
         victims.map(|block| (block, self.blocks[&block].info.resident_bytes))
@@ -120,12 +137,12 @@ impl Tiers {
     }
 
     /// Returns the capacity that non-evictable blocks leave for the others.
-    fn shareable_bytes(&self) -> u64 {
+    pub(super) fn shareable_bytes(&self) -> u64 {
         self.capacity_bytes().saturating_sub(self.non_evictable_bytes())
     }
 
     /// Returns the bytes of a namespace's evictable blocks, including those that are open.
-    fn evictable_bytes(&self, namespace: NamespaceIndex) -> u64 {
-        self.namespace_bytes.get(usize::from(namespace.0)).map_or(0, |bytes| bytes.evictable)
+    pub(super) fn evictable_bytes(&self, namespace: NamespaceIndex) -> u64 {
+        self.namespace_bytes.get(usize::from(namespace.0)).map_or(0, |bytes| bytes.evictable.total())
     }
 }

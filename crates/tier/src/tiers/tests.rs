@@ -1,9 +1,11 @@
 use super::*;
+use crate::access::{AccessEvent, AccessKind};
 use crate::directory::{Medium, Watermarks};
-use crate::evict::{BackgroundPlan, plan_background};
+use crate::error::AllocationError;
+use crate::evict::{BackgroundPlan, Mode, plan_background};
 use proptest::prelude::*;
 use std::time::Duration;
-use types::Monotonic;
+use types::{Monotonic, Ordinal};
 
 mod batches;
 mod migration;
@@ -448,6 +450,8 @@ enum Step {
     FinishMigration { number: u64 },
     Lose { dir: u16 },
     ClientAccess { number: u64 },
+    Event { number: u64, what: AccessKind },
+    SetMode(Mode),
     AdvanceTime { minutes: u64 },
     Share { guaranteed: u16, most: u16, eviction: Eviction },
     Retire { dir: u16 },
@@ -456,7 +460,13 @@ enum Step {
 
 fn eviction() -> impl Strategy<Value = Eviction> {
     let lrfu = Eviction::Lrfu { step: 0.1, attenuation: 2.0 };
-    prop_oneof![Just(Eviction::Lru), Just(lrfu), Just(Eviction::S3Fifo), Just(Eviction::Epoch)]
+    prop_oneof![
+        Just(Eviction::Lru),
+        Just(lrfu),
+        Just(Eviction::S3Fifo),
+        Just(Eviction::Epoch),
+        Just(Eviction::Adaptive)
+    ]
 }
 
 fn class() -> impl Strategy<Value = Class> {
@@ -465,6 +475,7 @@ fn class() -> impl Strategy<Value = Class> {
 
 fn step() -> impl Strategy<Value = Step> {
     let number = || 0u64..12;
+    let kinds = vec![AccessKind::Found, AccessKind::Missed, AccessKind::Written, AccessKind::Loaded];
     prop_oneof![
         6 => (number(), 0u64..60, class()).prop_map(|(number, bytes, class)| Step::Put { number, bytes, class }),
         3 => (number(), 0u64..60, class()).prop_map(|(number, bytes, class)| Step::Begin { number, bytes, class }),
@@ -476,6 +487,8 @@ fn step() -> impl Strategy<Value = Step> {
         1 => number().prop_map(|number| Step::Persisted { number }),
         1 => (number(), 0u64..60).prop_map(|(number, bytes)| Step::Shrink { number, bytes }),
         2 => number().prop_map(|number| Step::Remove { number }),
+        8 => (number(), proptest::sample::select(kinds)).prop_map(|(number, what)| Step::Event { number, what }),
+        1 => proptest::sample::select(Mode::ALL.to_vec()).prop_map(Step::SetMode),
         2 => Just(Step::Background),
         2 => (number(), 0u16..3).prop_map(|(number, dir)| Step::BeginMigration { number, dir }),
         2 => number().prop_map(|number| Step::FinishMigration { number }),
@@ -646,6 +659,8 @@ proptest! {
                         for (block, _) in tiers.mark_lost(DirIndex(2), "pulled out") { model.remove(&block); }
                     }
                 }
+                Step::Event { number, what } => tiers.record(&AccessEvent::whole(id(number), what, 30)),
+                Step::SetMode(mode) => tiers.set_mode(mode),
                 Step::ClientAccess { number } => tiers.record_client_access(id(number)),
                 Step::Share { guaranteed, most, eviction } => {
                     tiers.set_shares([(NamespaceIndex(2), shares::share(guaranteed, most, eviction))].into());

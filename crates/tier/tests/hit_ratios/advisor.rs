@@ -3,7 +3,6 @@
 
 use super::workloads::{Score, epochs, epochs_of_two, scans, scans_by_pieces};
 use super::{BLOCK_BYTES, CAPACITY_BLOCKS, Cache, block, percent};
-use std::collections::BTreeMap;
 use testkit::TestRng;
 use tier::{AccessEvent, AccessKind, Advisor, CacheCapacity, Settings, Watermarks};
 
@@ -23,35 +22,32 @@ fn compare(
 ) -> (u64, u64) {
     let capacity = CacheCapacity { capacity_bytes: blocks * BLOCK_BYTES, kept_bytes: 0, watermarks: Watermarks::FULL };
     let mut advisor = Advisor::new(&Settings::default(), capacity);
-    let mut caches: Vec<(Cache, Vec<bool>)> = Vec::new();
+    let mut caches: Vec<(Cache, Vec<u64>)> = Vec::new();
     for candidate in advisor.estimates().estimates {
         let capacity_bytes = capacity.capacity_bytes * u64::from(candidate.capacity_percent) / 100;
         caches.push((Cache::new(candidate.eviction, capacity_bytes, capacity.watermarks), Vec::new()));
     }
-    // Interleaved reads of the pieces of a block count as one access.
-    let (mut last, mut accesses, merge_distance) = (BTreeMap::new(), 0_u64, 64.min(blocks / 16));
+    let mut sizes = Vec::new();
     workload(&mut TestRng::new(7), &mut |number| {
         // Four block sizes that average `BLOCK_BYTES`.
         let bytes = if number < FIRST_SMALL_BLOCK { BLOCK_BYTES / 4 * (1 + 2 * (number % 4)) } else { SMALL_BYTES };
-        let counts = last.get(&number).is_none_or(|previous| accesses - previous > merge_distance);
-        if counts {
-            accesses += 1;
-            last.insert(number, accesses);
-        }
+        sizes.push(bytes);
         let results: Vec<bool> = caches.iter_mut().map(|(cache, _)| cache.read(block(number), bytes)).collect();
-        if counts {
-            caches.iter_mut().zip(&results).for_each(|((_, hits), hit)| hits.push(*hit));
-        }
+        caches.iter_mut().zip(&results).for_each(|((_, hits), hit)| hits.push(if *hit { bytes } else { 0 }));
         let label = if results[0] { AccessKind::Found } else { AccessKind::Missed };
-        advisor.record(AccessEvent { block: block(number), bytes, read_bytes: bytes, what: label });
+        advisor.record(AccessEvent::whole(block(number), label, bytes));
         results[0]
     });
     let report = advisor.estimates();
-    let reads = usize::try_from(report.reads).expect("usize has 64 bits");
+    let mut covered_bytes = 0;
+    let covered = sizes.iter().rev().take_while(|bytes| {
+        covered_bytes += **bytes;
+        covered_bytes <= report.read_bytes
+    });
+    let reads = covered.count();
     for (candidate, (_, hits)) in report.estimates.iter().zip(&caches) {
-        let hits = hits.iter().rev().take(reads).filter(|hit| **hit).count();
-        let actual = percent(u64::try_from(hits).expect("usize fits in u64"), report.reads);
-        let estimate = percent(candidate.hits, report.reads);
+        let actual = percent(hits.iter().rev().take(reads).sum(), report.read_bytes);
+        let estimate = percent(candidate.hit_bytes, report.read_bytes);
         let cache = format!("{} with {} % of the room", candidate.eviction.name(), candidate.capacity_percent);
         println!("{label}: {cache}: {actual:.1} %, estimated {estimate:.1} %");
         assert!((estimate - actual).abs() <= TOLERANCE, "{label}: {cache}: {actual:.1} %, estimated {estimate:.1} %");
@@ -99,4 +95,22 @@ fn sampling_rate_recovers_after_many_small_files() {
         epochs(CAPACITY_BLOCKS, rng, (0, 200, 0), read)
     });
     assert_eq!(sampled, reads);
+}
+
+#[test]
+fn another_column_of_a_cached_block_is_no_hit_at_any_capacity() {
+    let capacity = CacheCapacity { capacity_bytes: 100 * BLOCK_BYTES, kept_bytes: 0, watermarks: Watermarks::NARROW };
+    let mut advisor = Advisor::new(&Settings::default(), capacity);
+    let column_bytes = BLOCK_BYTES / 16;
+    for (column, what) in
+        [(0, AccessKind::Missed), (1, AccessKind::Missed), (2, AccessKind::Missed), (0, AccessKind::Found)]
+    {
+        for number in 0..50 {
+            let read = AccessEvent::whole(block(number), what, column_bytes);
+            advisor.record(AccessEvent { length: BLOCK_BYTES, offset: column * column_bytes, ..read });
+        }
+    }
+    let report = advisor.estimates();
+    assert_eq!(report.hit_bytes, report.read_bytes / 4);
+    assert!(report.estimates.iter().all(|estimate| estimate.hit_bytes == report.hit_bytes), "{report:?}");
 }

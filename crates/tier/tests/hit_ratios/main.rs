@@ -1,14 +1,14 @@
 //! Measures each policy's hit ratio by workload, and the accuracy of the advisor. The workloads are seeded, so the
 //! results are deterministic. `cargo test -p tier --test hit_ratios -- --nocapture` prints them.
 
+mod adaptive;
 mod advisor;
+mod cache;
 mod workloads;
 
+use cache::{Cache, block};
 use testkit::TestRng;
-use tier::{
-    AllocationSize, Class, DirectorySpec, Eviction, Medium, NamespaceIndex, Settings, Stage, Tiers, Watermarks,
-};
-use types::{BlockId, ContainerId, DirIndex, Ordinal};
+use tier::{Eviction, Watermarks};
 use workloads::{Score, epochs, epochs_of_two, scans, scans_by_pieces};
 
 const BLOCK_BYTES: u64 = 64 << 20;
@@ -21,43 +21,8 @@ const POLICIES: [(&str, Eviction); 4] = [
     ("EPOCH", Eviction::Epoch),
 ];
 
-struct Cache(Tiers);
-
-impl Cache {
-    fn new(eviction: Eviction, capacity_bytes: u64, watermarks: Watermarks) -> Cache {
-        let medium = Medium::Ssd;
-        let spec = DirectorySpec { index: DirIndex(0), tier: Ordinal(0), medium, capacity_bytes, watermarks };
-        Cache(Tiers::new(Settings { eviction, ..Settings::default() }, vec![spec]))
-    }
-
-    /// Reads a block and returns whether it was a hit.
-    fn read(&mut self, block: BlockId, bytes: u64) -> bool {
-        let tiers = &mut self.0;
-        if tiers.open(block) {
-            tiers.close(block);
-            return true;
-        }
-        let size = AllocationSize { first_bytes: bytes, whole_bytes: bytes };
-        let placement = tiers.place(block, size, Class::Evictable).expect("a block can be evicted");
-        for step in &placement.moves {
-            tiers.apply(step);
-        }
-        tiers.begin(block, placement.dir, NamespaceIndex::default(), Class::Evictable, Stage::Committed, size);
-        tiers.fill(block, bytes);
-        tiers.close(block);
-        for step in tier::plan_background(tiers).moves {
-            tiers.apply(&step);
-        }
-        false
-    }
-}
-
-fn block(number: u64) -> BlockId {
-    ContainerId(1 + number).block(0).expect("a small index")
-}
-
 fn percent(part: u64, total: u64) -> f64 {
-    100.0 * f64::from(u32::try_from(part).expect("fits in u32")) / f64::from(u32::try_from(total).expect("fits in u32"))
+    100.0 * part as f64 / total as f64
 }
 
 /// Runs a workload with each policy, and prints and returns the hit ratios in percent.

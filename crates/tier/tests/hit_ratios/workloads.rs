@@ -101,7 +101,7 @@ pub fn epochs_of_two(capacity: u64, rng: &mut TestRng, mut read: impl FnMut(u64)
     epochs(capacity, rng, (1 << 32, 20, 15), &mut read)
 }
 
-fn shuffle(numbers: &mut [u64], rng: &mut TestRng) {
+pub fn shuffle(numbers: &mut [u64], rng: &mut TestRng) {
     for index in (1..numbers.len()).rev() {
         numbers.swap(index, rng.below(index + 1));
     }

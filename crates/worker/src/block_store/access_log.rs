@@ -3,9 +3,9 @@
 use crate::sharded::Sharded;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use tier::{AccessEvent, Advisor, CacheCapacity, HitRatioEstimates};
+use tier::{AccessEvent, Advisor, CacheCapacity, HitRatioEstimates, Mode};
 
-/// Maximum number of buffered events, which take 3 MB. Further events are dropped until the next maintenance run.
+/// Maximum number of buffered events, which take 5 MB. Further events are dropped until the next maintenance run.
 const EVENTS_MAX: u64 = 1 << 16;
 
 pub(super) struct AccessLog {
@@ -37,14 +37,16 @@ impl AccessLog {
         buffered + 1 == EVENTS_MAX / 2
     }
 
-    /// Passes the buffered events to the advisor. Costs at most a few microseconds per event.
-    pub fn flush(&self, capacity: CacheCapacity) {
+    /// Passes the buffered events to the advisor, and returns the mode that it chooses. Costs at most a few
+    /// microseconds per event.
+    pub fn flush(&self, capacity: CacheCapacity) -> Mode {
         let mut advisor = self.advisor.lock();
         self.flushed.store(self.next_sequence.load(Relaxed), Relaxed);
         let mut events: Vec<_> = self.events.shards().flat_map(|shard| std::mem::take(&mut *shard.lock())).collect();
         events.sort_by_key(|(sequence, _)| *sequence);
         advisor.resize(capacity);
         events.into_iter().for_each(|(_, event)| advisor.record(event));
+        advisor.mode()
     }
 
     pub fn try_estimates(&self) -> Option<HitRatioEstimates> {

@@ -15,7 +15,7 @@ use rpc::{Checksums, Content, ExpectedChecksums};
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use tier::{AccessEvent, AccessKind, Class, PIECE_BYTES, Presence};
 use tracing::warn;
 use types::{BlockId, DirIndex, MountId};
@@ -133,7 +133,7 @@ pub struct Lease {
     pub(super) inner: Arc<Inner>,
     pub(super) block: Arc<Block>,
     /// Whether a client accessed the block through this lease.
-    is_client_access: AtomicBool,
+    pub(super) is_client_access: AtomicBool,
 }
 
 /// The result of [`Lease::read`].
@@ -272,30 +272,9 @@ impl Lease {
         // The advisor does not track non-evictable blocks.
         match class {
             Class::Evictable => self.record_access(AccessKind::Written, 0),
-            Class::Pinned | Class::Unpersisted => {
-                self.inner.record_event(AccessEvent {
-                    block: self.id(),
-                    bytes: 0,
-                    read_bytes: 0,
-                    what: AccessKind::Freed,
-                });
-            }
+            Class::Pinned | Class::Unpersisted => self.inner.record_event(AccessEvent::freed(self.id())),
         }
         self.inner.wake.notify_one();
-    }
-
-    /// Records a client's access, and reports it to the advisor if the block is evictable.
-    ///
-    /// `read_bytes` were sent to the client. They count as cached even if they are not stored yet.
-    pub fn record_access(&self, kind: AccessKind, read_bytes: u64) {
-        self.is_client_access.store(true, Ordering::Relaxed);
-        let (class, bytes) = {
-            let table = self.block.table.lock();
-            (table.class, table.presence.resident_bytes().max(read_bytes))
-        };
-        if class == Class::Evictable {
-            self.inner.record_event(AccessEvent { block: self.id(), bytes, read_bytes, what: kind });
-        }
     }
 
     /// Reads and verifies `range`. Rounded out to whole pieces, the range must fit in one buffer (1 MiB).
@@ -436,6 +415,9 @@ impl Lease {
             let moves = state.tiers.place_more(block, new_bytes)?;
             let evicted = self.inner.apply_evictions(&mut state, self.block.dir, &moves);
             state.tiers.reserve(block, new_bytes);
+            if state.tiers.has_just_filled(self.block.dir, new_bytes) {
+                self.inner.wake.notify_one();
+            }
             state.blocks.open(block);
             (new_bytes, evicted)
         };

@@ -8,10 +8,8 @@ use crate::error::WorkerError;
 use crate::metrics::namespaces::RemovalCause;
 use std::io::ErrorKind as IoKind;
 use std::sync::Arc;
-use tier::{
-    AccessEvent, AccessKind, AllocationError, BlockInfo, Class, Directory, Move, Permille, Settings, Share, Stage,
-};
-use types::{BlockId, CacheShare, ContainerId, DirIndex};
+use tier::{AccessEvent, AllocationError, BlockInfo, Class, Directory, Move, Permille, Settings, Share, Stage};
+use types::{BlockId, CachePolicy, CacheShare, ContainerId, DirIndex};
 
 impl BlockStore {
     /// Removes a block of any class, and returns whether it was cached. Readers that have it open can continue.
@@ -91,7 +89,8 @@ impl BlockStore {
     pub fn apply_shares(&self) {
         let mut state = self.inner.state.lock();
         let Settings { eviction, others, .. } = state.tiers.settings();
-        let policy_of = |kind| others.iter().copied().find(|other| other.kind() == kind).unwrap_or(*eviction);
+        let policy_of =
+            |kind: CachePolicy| others.iter().copied().find(|other| other.name() == kind.name()).unwrap_or(*eviction);
         let percent = |percent: u8| Permille::new(u16::from(percent) * 10).expect("at most 100 %");
         let share = |share: CacheShare| Share {
             guaranteed: percent(share.guaranteed_percent),
@@ -116,7 +115,7 @@ impl Inner {
         let Some(info) = state.tiers.remove(block) else { return false };
         self.count_removal(&info, cause);
         self.discard_files(state, block, &info);
-        self.record_event(AccessEvent { block, bytes: 0, read_bytes: 0, what: AccessKind::Freed });
+        self.record_event(AccessEvent::freed(block));
         true
     }
 

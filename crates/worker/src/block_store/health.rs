@@ -25,6 +25,8 @@ const REOPEN_DIVISOR: u64 = 100;
 /// capacity, and to less than `FULL_BYTES_MAX`.
 const FULL_DIVISOR: u64 = 20;
 const FULL_BYTES_MAX: u64 = 128 << 20;
+/// The cache leaves 1/N of its file system free, whatever its quota.
+const RESERVE_DIVISOR: u64 = 20;
 const FILE_SYSTEM_FULL: &str = "its file system is full";
 
 impl BlockStore {
@@ -162,12 +164,15 @@ impl Inner {
         let has_space =
             (can_evict || space.free_bytes > directory.capacity_bytes() / REOPEN_DIVISOR) && !is_short_of_inodes;
         // When inodes run short, report slightly less than the current usage, so that evictions free some.
-        let usable_bytes = if is_short_of_inodes {
+        let available_bytes = if is_short_of_inodes {
             allocated_bytes - allocated_bytes / 50
         } else {
             allocated_bytes + space.free_bytes + reclaimable_bytes
         };
-        let spare_bytes = usable_bytes.saturating_sub(directory.kept_bytes);
+        let spare_bytes = available_bytes.saturating_sub(directory.kept_bytes);
+        // If other files have almost filled the disk, the cache still gets half of the rest.
+        let reserve_bytes = (space.total_bytes / RESERVE_DIVISOR).min(spare_bytes / 2);
+        let usable_bytes = if is_short_of_inodes { available_bytes } else { available_bytes - reserve_bytes };
         let spare_bytes_min = (directory.capacity_bytes() / FULL_DIVISOR).min(FULL_BYTES_MAX);
         state.tiers.set_disk_capacity(dir.index, usable_bytes);
         self.measured_capacity_bytes.store(state.tiers.capacity_bytes(), Ordering::Relaxed);

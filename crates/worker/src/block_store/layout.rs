@@ -7,6 +7,7 @@
 //! <dir>/blocks/<shard>/<stem>.meta    the sidecar: present pieces and checksums
 //! <dir>/blocks/packs/<id>.pack        the bytes and sidecars of small blocks
 //! <dir>/blocks/packs/<id>.index       their places in that pack
+//! <dir>/blocks/order                  the eviction order, in one directory
 //! <dir>/damaged/                      blocks with an unreadable sidecar that may exist nowhere else
 //! ```
 //! A stem is `<container>-<index>.<serial>` in hexadecimal. The serial is new for each copy, so that removing an old
@@ -107,6 +108,9 @@ impl Dir {
     }
     pub fn damaged(&self) -> PathBuf {
         self.root.join("damaged")
+    }
+    pub fn order(&self) -> PathBuf {
+        self.blocks().join("order")
     }
     pub fn packs(&self) -> PathBuf {
         self.blocks().join("packs")

@@ -115,8 +115,8 @@ impl Inner {
         self.clear_block_state(&mut state, old.block);
         state.changed.insert(new.block);
         drop(state);
-        self.record_event(AccessEvent { block: old.block, bytes: 0, read_bytes: 0, what: AccessKind::Freed });
-        self.record_event(AccessEvent { block: new.block, bytes, read_bytes: 0, what: AccessKind::Written });
+        self.record_event(AccessEvent::freed(old.block));
+        self.record_event(AccessEvent::whole(new.block, AccessKind::Written, bytes));
         self.wake.notify_one();
         Ok(())
     }

@@ -24,7 +24,8 @@ const MOVE_STEPS: usize = 32;
 impl BlockStore {
     pub(super) fn flush_access_log(&self) {
         let capacity = self.inner.state.lock().tiers.capacity();
-        self.inner.access_log.flush(capacity);
+        let mode = self.inner.access_log.flush(capacity);
+        self.inner.state.lock().tiers.set_mode(mode);
     }
 
     /// Runs one round of maintenance. Call it when [`BlockStore::wake`] fires, and periodically.

@@ -10,7 +10,7 @@ use super::prefetch_budget::PrefetchBudget;
 use super::scan::{self, ScannedBlock};
 use super::state_lock::StateLock;
 use super::throttle::RateLimit;
-use super::{BlockStore, CurrentCopy, DIRECTORIES_MAX, Inner, State, Trash, siblings};
+use super::{BlockStore, CurrentCopy, DIRECTORIES_MAX, Inner, State, Trash, saved_order, siblings};
 use crate::budget::Budget;
 use crate::config::DirectoryConfig;
 use crate::error::WorkerError;
@@ -102,7 +102,7 @@ impl BlockStore {
                 Err(error) => failed[usize::from(index.0)] = Some(error),
             }
         }
-        // The order of creation stands in for the order of last access.
+        // The order of creation stands in for the order of last access, unless that was saved.
         scanned.sort_unstable_by_key(|(_, block)| (block.copy.serial, block.slot));
         for (dir, block) in scanned {
             let (id, namespace) = (block.copy.block, metrics.spaces.index_of(block.mount));
@@ -128,9 +128,10 @@ impl BlockStore {
             }));
         }
         corrupt.add_quarantined(quarantined, blocks);
+        saved_order::restore(io.as_ref(), &dirs, tiers);
         let mut advisor = Advisor::new(tiers.settings(), tiers.capacity());
         for (block, info) in tiers.blocks().filter(|(_, info)| info.class == Class::Evictable) {
-            advisor.record(AccessEvent { block, bytes: info.resident_bytes, read_bytes: 0, what: AccessKind::Written });
+            advisor.record(AccessEvent::whole(block, AccessKind::Written, info.resident_bytes));
         }
         let empty_slots = (dirs.len()..DIRECTORIES_MAX).map(|_| OnceLock::new());
         let inner = Inner {

@@ -89,6 +89,11 @@ impl PrefetchBudget {
         self.load_account.totals.balance_bytes() > 0
     }
 
+    /// Returns the number of blocks that clients have loaded in advance and not read to their end.
+    pub fn unread_loads(&self) -> u64 {
+        self.load_account.lock().blocks.len() as u64
+    }
+
     /// Charges a whole block that a client loads in advance.
     pub fn charge_load(&self, block: BlockId, length: u64) {
         self.load_account.charge_block(block, length);

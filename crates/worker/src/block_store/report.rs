@@ -7,7 +7,7 @@ use proto::admin::NamespaceUse;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use tier::{BlockInfo, Class, DirectoryState, HitRatioEstimates, Medium, PIECE_BYTES, RecentUsage, Stage};
-use types::{BlockId, DirIndex, MountId};
+use types::{BlockId, DirIndex};
 
 /// A block's state, as reported to the masters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -120,12 +120,6 @@ impl BlockStore {
     /// Returns how many bytes evictable blocks can occupy before eviction starts.
     pub fn evictable_capacity_bytes(&self) -> u64 {
         self.inner.state.lock().tiers.evictable_capacity_bytes()
-    }
-
-    /// Returns the bytes that a namespace can add within its share and below the low watermarks.
-    pub fn spare_bytes(&self, mount: MountId) -> u64 {
-        let namespace = self.inner.metrics.spaces.index_of(mount);
-        self.inner.state.lock().tiers.spare_bytes(namespace)
     }
 
     /// Returns the cached bytes and statistics of each namespace.

@@ -4,6 +4,7 @@
 //! they are treated like the readers of a freed block.
 
 use super::State;
+use super::table::{BufferedEvent, Uses};
 use parking_lot::{Mutex, MutexGuard};
 #[cfg(test)]
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -45,20 +46,27 @@ impl StateLock {
     fn begin_hold(&self, state: &mut State) {
         #[cfg(test)]
         self.holds.fetch_add(1, SeqCst);
-        for (block, uses) in state.blocks.take_uses() {
-            // Reads that have begun and ended count as one access.
-            let merged = uses.opens.min(uses.closes).saturating_sub(1);
-            for _ in merged..uses.opens {
-                state.tiers.open(block);
+        let buffered = state.blocks.take_uses();
+        // Reads that have begun and ended count as one access.
+        let merged = |uses: &Uses| uses.opens.min(uses.closes).saturating_sub(1);
+        for (block, uses) in &buffered.by_block {
+            for _ in merged(uses)..uses.opens {
+                state.tiers.open(*block);
             }
             if uses.is_client_access {
-                state.tiers.record_client_access(block);
+                state.tiers.record_client_access(*block);
             }
             if uses.promotes {
-                state.tiers.promote(block);
+                state.tiers.promote(*block);
             }
-            for _ in merged..uses.closes {
-                state.tiers.close(block);
+        }
+        // An open block is outside the eviction order, which makes its events cheap.
+        for BufferedEvent { event, .. } in &buffered.events {
+            state.tiers.record(event);
+        }
+        for (block, uses) in &buffered.by_block {
+            for _ in merged(uses)..uses.closes {
+                state.tiers.close(*block);
             }
         }
     }

@@ -17,7 +17,7 @@ use parking_lot::MutexGuard;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use tier::{BlockInfo, Class, DenseMap, Stage};
+use tier::{AccessEvent, BlockInfo, Class, DenseMap, Stage};
 use types::{BlockId, DirIndex};
 
 /// Maximum number of unused blocks whose files stay open, in all shards.
@@ -26,6 +26,9 @@ pub(super) const IDLE_FILES_MAX: usize = 256;
 const BUFFERED_BLOCKS_DUE: usize = 4;
 /// Beyond this many, a finished read does not count as an access. That bounds the next hold of the state lock.
 pub(super) const BUFFERED_BLOCKS_MAX: usize = 16;
+/// The same two limits for events, of which a block can have several.
+const BUFFERED_EVENTS_DUE: usize = 16;
+const BUFFERED_EVENTS_MAX: usize = 64;
 
 const _: () = assert!(SHARDS <= u64::BITS as usize);
 
@@ -46,6 +49,9 @@ struct Shard {
     idle: VecDeque<BlockId>,
     closed: TableCache,
     uses: HashMap<BlockId, Uses>,
+    events: Vec<BufferedEvent>,
+    /// The fetched bytes of each block that no reader has received, if there are any.
+    unread_bytes: DenseMap<BlockId, u64>,
 }
 
 #[derive(Clone, Copy)]
@@ -87,6 +93,18 @@ pub(super) struct Uses {
     pub promotes: bool,
     /// Orders blocks by their last open.
     sequence: u64,
+}
+
+pub(super) struct BufferedEvent {
+    pub event: AccessEvent,
+    sequence: u64,
+}
+
+/// The activity of readers since the last hold of the state lock, oldest first.
+#[derive(Default)]
+pub(super) struct BufferedUses {
+    pub by_block: Vec<(BlockId, Uses)>,
+    pub events: Vec<BufferedEvent>,
 }
 
 /// A block that has gained a user, who must call [`BlockTable::close`].
@@ -173,7 +191,7 @@ impl BlockTable {
         if is_balanced && shard.uses.len() > BUFFERED_BLOCKS_MAX {
             shard.uses.remove(&id);
         }
-        after.should_apply_uses = shard.uses.len() >= BUFFERED_BLOCKS_DUE;
+        after.should_apply_uses = shard.uses.len() >= BUFFERED_BLOCKS_DUE || shard.events.len() >= BUFFERED_EVENTS_DUE;
         after
     }
 
@@ -182,16 +200,52 @@ impl BlockTable {
         self.uses_of(&mut self.shard(block), block).promotes = true;
     }
 
+    /// Buffers an event of a leased block for [`tier::Tiers::record`], and adds the block's unread bytes to it.
+    pub fn record(&self, event: AccessEvent) {
+        let mut shard = self.shard(event.block);
+        if shard.events.len() < BUFFERED_EVENTS_MAX {
+            self.mark_used(&shard, event.block);
+            let unread_bytes = shard.unread_bytes.get(&event.block).copied().unwrap_or(0);
+            let sequence = self.next_sequence.fetch_add(1, SeqCst);
+            shard.events.push(BufferedEvent { event: AccessEvent { unread_bytes, ..event }, sequence });
+        }
+    }
+
+    pub fn add_unread(&self, block: BlockId, bytes: u64) {
+        let mut shard = self.shard(block);
+        if shard.committed(block).is_some() {
+            let earlier_bytes = shard.unread_bytes.get(&block).copied().unwrap_or(0);
+            shard.unread_bytes.insert(block, earlier_bytes + bytes);
+        }
+    }
+
+    /// Subtracts up to `bytes` from the unread bytes of a leased block, and returns the amount. Returns `None` if the
+    /// block is gone.
+    pub fn take_unread(&self, block: BlockId, bytes: u64) -> Option<u64> {
+        let mut shard = self.shard(block);
+        match shard.unread_bytes.get_mut(&block) {
+            Some(unread_bytes) if *unread_bytes > bytes => {
+                *unread_bytes -= bytes;
+                Some(bytes)
+            }
+            Some(_) => shard.unread_bytes.remove(&block),
+            None => shard.active.contains_key(&block).then_some(0),
+        }
+    }
+
     /// Takes the buffered uses, oldest first. Needs the state lock, as do all the following methods.
-    pub fn take_uses(&self) -> Vec<(BlockId, Uses)> {
-        let mut all: Vec<(BlockId, Uses)> = Vec::new();
+    pub fn take_uses(&self) -> BufferedUses {
+        let mut all = BufferedUses::default();
         let used_shards = self.used_shards.swap(0, SeqCst);
         for (index, shard) in self.shards.shards().enumerate() {
             if used_shards & (1 << index) != 0 {
-                all.extend(shard.lock().uses.drain());
+                let mut shard = shard.lock();
+                all.by_block.extend(shard.uses.drain());
+                all.events.append(&mut shard.events);
             }
         }
-        all.sort_unstable_by_key(|(block, uses)| (uses.sequence, *block));
+        all.events.sort_unstable_by_key(|buffered| buffered.sequence);
+        all.by_block.sort_unstable_by_key(|(block, uses)| (uses.sequence, *block));
         all
     }
 
@@ -210,6 +264,7 @@ impl BlockTable {
         let mut shard = self.shard(block);
         shard.unload(block);
         shard.uses.remove(&block);
+        shard.unread_bytes.remove(&block);
         shard.stored.remove(&block).map(|stored| stored.copy)
     }
 
@@ -268,10 +323,15 @@ impl BlockTable {
         self.shards.lock(block_key(block))
     }
 
-    fn uses_of<'a>(&self, shard: &'a mut Shard, block: BlockId) -> &'a mut Uses {
+    /// Notes that the shard of `block` is about to buffer something.
+    fn mark_used(&self, shard: &Shard, block: BlockId) {
         if shard.uses.is_empty() {
             self.used_shards.fetch_or(1 << bucket_of(block_key(block), SHARDS), SeqCst);
         }
+    }
+
+    fn uses_of<'a>(&self, shard: &'a mut Shard, block: BlockId) -> &'a mut Uses {
+        self.mark_used(shard, block);
         let first_use = || Uses { sequence: self.next_sequence.fetch_add(1, SeqCst), ..Uses::default() };
         shard.uses.entry(block).or_insert_with(first_use)
     }

@@ -4,6 +4,7 @@ mod link;
 mod locking;
 mod packs;
 mod reconfigure;
+mod saved_order;
 mod scrub;
 mod tiers;
 

@@ -41,6 +41,8 @@ const TICK: Duration = Duration::from_millis(50);
 const MAINTENANCE_TICKS: u32 = 10;
 /// Interval between two checks for masters that no link reaches.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a shutdown waits for the eviction order to be saved.
+const LAST_SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Capacity of the queue of results. Tasks wait when it is full.
 const QUEUED_INPUTS_MAX: usize = 1024;
 
@@ -153,6 +155,8 @@ impl Driver {
             let (store, seed) = (self.components.store.clone(), self.seed);
             self.tasks.spawn(async move { store.scrub(scrub_rate, seed).await });
         }
+        let store = self.components.store.clone();
+        self.tasks.spawn(async move { store.keep_order_saved().await });
         let repairer = Arc::clone(&self.components.repairer);
         self.tasks.spawn(async move { repairer.run().await });
         self.tasks.spawn(Arc::clone(&self.components.jobs).run());
@@ -190,6 +194,8 @@ impl Driver {
         self.tasks.abort_all();
         while self.tasks.join_next().await.is_some() {}
         self.components.store.run_maintenance().await;
+        // After a timeout, the next start uses the order that was saved before.
+        let _ = tokio::time::timeout(LAST_SAVE_TIMEOUT, self.components.store.save_order()).await;
     }
 
     /// Passes the store's block changes and then `input` to the core, and executes the resulting actions.

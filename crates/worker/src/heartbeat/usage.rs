@@ -63,7 +63,7 @@ pub fn capacity_estimate(report: HitRatioEstimates) -> CapacityEstimate {
     // The first estimate at each capacity is for the current policy.
     let hits = |percent| {
         let estimate = report.estimates.iter().find(|estimate| estimate.capacity_percent == percent);
-        estimate.map_or(0, |estimate| estimate.hits)
+        estimate.map_or(0, |estimate| estimate.hit_bytes)
     };
-    CapacityEstimate { reads: report.reads, half_hits: hits(50), current_hits: hits(100), double_hits: hits(200) }
+    CapacityEstimate { reads: report.read_bytes, half_hits: hits(50), current_hits: hits(100), double_hits: hits(200) }
 }

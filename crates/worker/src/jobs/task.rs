@@ -64,6 +64,10 @@ impl Task<'_> {
         // The headers from an earlier load may be outdated.
         self.reads.fetcher.take_headers(block);
         self.cache(source).await?;
+        // A copy from a departing worker says nothing about the demand for its block.
+        if source.peers.is_empty() {
+            self.reads.store.record_load(block);
+        }
         let headers = self.reads.fetcher.take_headers(block);
         Ok(headers.map(|headers| ObjectHeaders { values: headers.into_iter().collect() }))
     }

@@ -1,4 +1,4 @@
-//! The worker's part of automatic warming: it reports first reads, and loads blocks into spare space.
+//! The worker's part of automatic warming: it reports first reads, and loads blocks in place of cold data.
 
 use super::TaskRunner;
 use super::task::block_length;
@@ -40,19 +40,21 @@ pub async fn report_reads(runner: &TaskRunner) {
     }
 }
 
-/// Caches a block if the admission rules accept it and there is spare space. Cancel-safe.
+/// Caches a block if the admission rules accept it and there is spare space or cold data. Cancel-safe.
 pub async fn load(runner: &TaskRunner, caller: &Principal, block: BlockId) -> Result<TaskResult, WorkerError> {
     let result = |outcome: WarmOutcome| TaskResult { warm_outcome: outcome.into(), ..TaskResult::default() };
     let reads = &runner.service.reads;
     let file = reads.resolver.for_read(caller, block.container()).await?;
     let bytes = block_length(&file, block);
     reads.fetcher.wait_for_fetches(block).await;
-    if reads.store.resident_bytes(block) == Some(bytes) || !reads.may_prefetch(&file, block) {
+    // The readers have already passed a block that was just evicted.
+    let is_needed = reads.store.resident_bytes(block) != Some(bytes) && !reads.store.was_just_evicted(block);
+    if !is_needed || !reads.may_prefetch(&file, block) {
         return Ok(result(WarmOutcome::Skipped));
     }
     let reserved_bytes = runner.warming_bytes.fetch_add(bytes, Ordering::SeqCst) + bytes;
     let _reservation = Reservation { total: &runner.warming_bytes, bytes };
-    if reserved_bytes > reads.store.spare_bytes(file.mount) {
+    if !reads.store.may_warm(file.mount, reserved_bytes) {
         return Ok(result(WarmOutcome::Full));
     }
     // The headers from an earlier load may be outdated.

@@ -70,7 +70,7 @@ impl RemovalCause {
 /// The statistics of one namespace since the worker started.
 #[derive(Default)]
 pub struct NamespaceStats {
-    /// The usage for the savings report. Unlike the counters below, it includes the actual reads of a leased block.
+    /// The usage for the savings report.
     pub usage: Arc<UsageMeter>,
     reads: Counter,
     hit_reads: Counter,
@@ -93,32 +93,25 @@ pub enum Backing {
 }
 
 impl NamespaceStats {
-    /// Adds client reads to the usage. `is_hit` tells whether the bytes came from the cache.
-    pub fn count_usage(&self, bytes: u64, reads: u64, is_hit: bool, backing: Backing) {
-        let (direct_bytes, direct_requests) = if backing == Backing::UnderStore { (bytes, reads) } else { (0, 0) };
-        let cached_bytes = if is_hit { bytes } else { 0 };
-        self.usage.add(Usage { read_bytes: bytes, cached_bytes, direct_bytes, direct_requests, ..Usage::default() });
-    }
-
-    /// Records bytes sent to a client. `is_hit` tells whether they were cached before the read.
-    pub fn record_sent_bytes(&self, bytes: u64, is_hit: bool, backing: Backing) {
+    /// Records `bytes` that a client has received, of which the under store had to send `missed_bytes`.
+    pub fn count_bytes(&self, bytes: u64, missed_bytes: u64, backing: Backing) {
+        let cached_bytes = bytes - missed_bytes;
+        let direct_bytes = if backing == Backing::UnderStore { bytes } else { 0 };
+        self.usage.add(Usage { read_bytes: bytes, cached_bytes, direct_bytes, ..Usage::default() });
         self.read_bytes.inc_by(bytes);
-        if is_hit {
-            self.hit_bytes.inc_by(bytes);
-        }
-        if backing == Backing::UnderStore {
-            self.saved_bytes.inc_by(signed(bytes));
-        }
+        self.hit_bytes.inc_by(cached_bytes);
+        self.saved_bytes.inc_by(signed(direct_bytes));
     }
 
-    /// Records a completed client read. `is_hit` tells whether it needed no fetch.
-    pub fn record_read(&self, is_hit: bool, backing: Backing) {
-        self.reads.inc();
+    /// Records completed client reads. `is_hit` tells whether all their bytes were hits.
+    pub fn count_reads(&self, reads: u64, is_hit: bool, backing: Backing) {
+        self.reads.inc_by(reads);
         if is_hit {
-            self.hit_reads.inc();
+            self.hit_reads.inc_by(reads);
         }
         if backing == Backing::UnderStore {
-            self.saved_requests.inc();
+            self.usage.add(Usage { direct_requests: reads, ..Usage::default() });
+            self.saved_requests.inc_by(signed(reads));
         }
     }
 

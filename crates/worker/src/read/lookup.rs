@@ -1,6 +1,5 @@
 //! Finds a piece in the cache and reads it, or subscribes to a fetch if the piece is missing.
 
-use super::stats::CacheOutcome;
 use super::{BlockRead, Chunk, Source, piece_of};
 use crate::block_store::{Lease, Origin, ReadOutcome};
 use crate::error::WorkerError;
@@ -25,8 +24,6 @@ impl BlockRead {
             if self.lease.is_none() && matches!(self.source, Source::Cache) && self.follow_appends()? {
                 return Ok(None);
             }
-            let outcome = if self.lease.is_some() { self.outcome_of_cached_bytes() } else { CacheOutcome::Miss };
-            self.stats.record_lookup(outcome);
         }
         if let Some(lease) = self.lease.clone().filter(|lease| lease.has(piece)) {
             if let Source::CatchingUp(subscription) = &self.source {

@@ -9,7 +9,8 @@ use tier::AccessKind;
 use tokio::time::Instant;
 use types::{MountId, RateKind};
 
-/// Whether data came from the cache. It counts as a hit only if it was cached independently of this reader.
+/// Whether a reader found data in the cache, or had it fetched. Hit ratios count more strictly: the first read of data
+/// that was prefetched or loaded is no hit there.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CacheOutcome {
     Hit,
@@ -21,8 +22,8 @@ pub(super) struct ReadStats {
     opened_at: Instant,
     /// When the read last returned a chunk that counted as demand.
     last_demand_at: Option<Instant>,
-    /// The outcome of the first lookup of the block. A partly cached block is a hit.
-    first_lookup: Option<CacheOutcome>,
+    /// The returned bytes that the under store had to send, whether on demand or in advance.
+    missed_bytes: u64,
     /// The read as a whole is a hit until one of its chunks is a miss.
     outcome: CacheOutcome,
 }
@@ -36,13 +37,9 @@ impl ReadStats {
             namespace: metrics.spaces.stats_of_mount(mount),
             opened_at,
             last_demand_at: None,
-            first_lookup: None,
+            missed_bytes: 0,
             outcome: CacheOutcome::Hit,
         }
-    }
-
-    pub(super) fn record_lookup(&mut self, outcome: CacheOutcome) {
-        self.first_lookup.get_or_insert(outcome);
     }
 }
 
@@ -65,8 +62,15 @@ impl BlockRead {
         metrics.read_bytes.inc_by(bytes);
         let counter = if is_hit { &metrics.read_cached_bytes } else { &metrics.read_store_bytes };
         counter.inc_by(bytes);
-        self.stats.namespace.record_sent_bytes(bytes, is_hit, self.backing());
-        self.stats.namespace.count_usage(bytes, 0, is_hit, self.backing());
+        if self.is_for_client() {
+            let missed_bytes = self.lease.as_ref().and_then(|lease| self.reads.store.count_read(lease.id(), bytes));
+            let missed_bytes = missed_bytes.unwrap_or(if is_hit { 0 } else { bytes });
+            self.stats.missed_bytes += missed_bytes;
+            self.stats.namespace.count_bytes(bytes, missed_bytes, self.backing());
+            if is_hit && missed_bytes > 0 {
+                metrics.read_prefetched_bytes.inc_by(missed_bytes);
+            }
+        }
         if !self.has_returned_bytes() {
             let latency = if is_hit { &metrics.read_hit_seconds } else { &metrics.read_miss_seconds };
             latency.record(self.stats.opened_at.elapsed());
@@ -100,37 +104,35 @@ impl BlockRead {
 
     /// Counts an ended read in its namespace, if a client has received bytes from it.
     pub(super) fn count_read(&self) {
-        if self.has_returned_bytes() && !self.spec.is_load {
-            let is_hit = self.stats.outcome == CacheOutcome::Hit;
-            self.stats.namespace.record_read(is_hit, self.backing());
-            self.stats.namespace.count_usage(0, 1, is_hit, self.backing());
+        if self.has_returned_bytes() && self.is_for_client() {
+            self.stats.namespace.count_reads(1, self.stats.missed_bytes == 0, self.backing());
         }
     }
 
     /// Passes a client's read of a block that the cache has admitted to automatic warming.
     pub(super) fn record_first_read(&self) {
-        if self.has_returned_bytes() && self.lease.is_some() && !self.spec.is_load && !self.spec.is_for_peer {
+        if self.has_returned_bytes() && self.lease.is_some() && self.is_for_client() {
             let is_miss = self.stats.outcome == CacheOutcome::Miss;
             self.reads.record_first_read(&self.caller, &self.file, self.spec.offset..self.next_offset, is_miss);
         }
     }
 
-    /// Records the client's access for the cache advisor and the recent usage, and promotes the block if its namespace
-    /// is configured for that.
-    ///
-    /// A load fills the advisor's shadow caches as a write does, without counting as a read. A prefetch hint does
-    /// count, because the advisor merges the read that follows into it.
+    /// Records the access for the eviction policy, the advisor and the recent usage, and promotes the block if its
+    /// namespace is configured for that. Hints and copies are no accesses.
     pub(super) fn record_block_access(&self) {
-        let (Some(lease), Some(outcome)) = (&self.lease, self.stats.first_lookup) else { return };
-        let access = match outcome {
-            _ if self.spec.is_load && !self.spec.is_hinted => AccessKind::Written,
-            CacheOutcome::Hit => AccessKind::Found,
-            CacheOutcome::Miss => AccessKind::Missed,
-        };
-        lease.record_access(access, self.next_offset - self.spec.offset);
+        let Some(lease) = self.lease.as_ref().filter(|_| self.has_returned_bytes()) else { return };
+        if self.is_for_client() {
+            lease.record_read(self.spec.offset..self.next_offset, self.stats.missed_bytes);
+        } else if self.spec.is_warming {
+            lease.record_access(AccessKind::Warmed, 0);
+        }
         if self.file.promotes {
             self.reads.store.promote(self.spec.block);
         }
+    }
+
+    fn is_for_client(&self) -> bool {
+        !self.spec.is_load && !self.spec.is_for_peer
     }
 
     /// Returns whether the under store has the file. Only then does the cache save under-store traffic.

@@ -12,11 +12,12 @@ use futures::future::join_all;
 use rpc::{FdLease, LeaseHolder, LeaseUse};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tier::{AccessKind, Class};
 use types::{BlockId, Principal, RateKind, Usage};
 
 /// At most 1/N of the worker's capacity may be leased at once, which leaves the rest for new blocks.
 const LEASED_DIVISOR: u64 = 4;
+/// The eviction policy counts at most this many passes over a leased block, whatever its client reports.
+const PASSES_MAX: u64 = 64;
 
 /// Grants descriptor leases for short-circuit reads.
 pub struct ShortCircuit {
@@ -26,7 +27,8 @@ pub struct ShortCircuit {
 
 /// Keeps a block cached while a client holds its descriptor.
 struct LeasedBlock {
-    _lease: Lease,
+    reads: Arc<Reads>,
+    lease: Lease,
     bytes: u64,
     leased_bytes: Arc<AtomicU64>,
     stats: Arc<NamespaceStats>,
@@ -38,7 +40,6 @@ struct LeasedBlock {
 
 /// The first reader of a file that a warming job has loaded.
 struct FirstRead {
-    reads: Arc<Reads>,
     caller: Principal,
     file: Arc<ResolvedFile>,
 }
@@ -52,11 +53,17 @@ impl LeaseHolder for LeasedBlock {
 impl Drop for LeasedBlock {
     fn drop(&mut self) {
         let LeaseUse { bytes, reads } = self.usage;
-        self.stats.count_usage(bytes, reads, true, self.backing);
+        let missed_bytes = self.reads.store.count_read(self.lease.id(), bytes).unwrap_or(0);
+        if bytes > 0 {
+            self.lease.record_read(0..bytes.min(PASSES_MAX * self.bytes), missed_bytes);
+        }
+        self.reads.metrics.read_prefetched_bytes.inc_by(missed_bytes);
+        self.stats.count_bytes(bytes, missed_bytes, self.backing);
+        self.stats.count_reads(reads, missed_bytes == 0, self.backing);
         self.stats.usage.add(Usage { short_circuit_bytes: bytes, ..Usage::default() });
         self.leased_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
         if let Some(first) = self.first_read.as_ref().filter(|_| bytes >= self.bytes) {
-            first.reads.report_first_read(&first.caller, &first.file, false);
+            self.reads.report_first_read(&first.caller, &first.file, false);
         }
     }
 }
@@ -108,26 +115,23 @@ impl ShortCircuit {
             return None;
         }
         let (file, checksums) = lease.short_circuit_file()?;
-        lease.record_access(AccessKind::Found, length);
         if resolved.promotes {
             self.reads.store.promote(lease.id());
         }
-        let backing = if lease.class() == Class::Evictable { Backing::UnderStore } else { Backing::CacheOnly };
-        let stats = self.reads.metrics.spaces.stats_of_mount(lease.mount());
-        stats.record_sent_bytes(length, true, backing);
-        stats.record_read(true, backing);
         // Only the release of the lease tells whether the file was read whole.
-        let first_read = self.reads.store.prefetch_budget().is_warmed(lease.id()).then(|| FirstRead {
-            reads: Arc::clone(&self.reads),
-            caller: caller.clone(),
-            file: Arc::clone(resolved),
-        });
+        let first_read = self
+            .reads
+            .store
+            .prefetch_budget()
+            .is_warmed(lease.id())
+            .then(|| FirstRead { caller: caller.clone(), file: Arc::clone(resolved) });
         self.reads.store.prefetch_budget().record_read(lease.id(), &(0..length));
         self.leased_bytes.fetch_add(length, Ordering::Relaxed);
         self.reads.metrics.lent_blocks.inc();
         self.reads.metrics.lent_bytes.inc_by(length);
         let holder = LeasedBlock {
-            _lease: lease,
+            reads: Arc::clone(&self.reads),
+            lease,
             bytes: length,
             leased_bytes: Arc::clone(&self.leased_bytes),
             stats: self.reads.metrics.spaces.stats_of_mount(resolved.mount),

@@ -110,6 +110,7 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
             Shortfall::describe_all(&shortfalls),
         );
     }
+    protect_cached_files(&fs, &roots, &plan).await?;
     let (loaded, failed) = load(&fs, &roots, &plan, &unreadable).await?;
     if args.json {
         let document = json!({
@@ -187,6 +188,24 @@ async fn plan_load(
     }
     bar.finish_and_clear();
     Ok(plan)
+}
+
+/// Tells the workers that the cached files belong to the load, so that the missing ones do not replace them.
+async fn protect_cached_files(fs: &FileSystem, roots: &[GfsPath], plan: &LoadPlan) -> client::Result<()> {
+    if plan.cached.bytes == 0 {
+        return Ok(());
+    }
+    let may_evict = |it: &WorkerStatus| Budget::may_evict(it.used_bytes + plan.missing.bytes, it.capacity_bytes);
+    if fs.workers().await?.iter().any(may_evict) {
+        // The load itself meets the same errors, and reports them.
+        let protect = async |file: client::Result<FileStatus>| {
+            if let Some(file) = file.ok().filter(|file| !is_missing(file)) {
+                fs.load(&file, drop).await.ok();
+            }
+        };
+        loadable_files(fs, roots).for_each_concurrent(MAX_CONCURRENT_FILES, protect).await;
+    }
+    Ok(())
 }
 
 /// Loads the files that are not fully cached, and the headers of all files. Returns the totals of the loaded files, and

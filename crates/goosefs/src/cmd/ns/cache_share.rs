@@ -30,8 +30,12 @@ pub struct UnsetArgs {
 }
 
 fn parse_policy(text: &str) -> Result<CachePolicy, String> {
-    let error_message =
-        || format!("expected one of the policies {}", CachePolicy::ALL.map(CachePolicy::name).join(", "));
+    let names = CachePolicy::ALL.map(CachePolicy::name).join(", ");
+    let error_message = || {
+        format!(
+            "expected one of the policies {names}; omit --policy for the workers' own, which is adaptive by default"
+        )
+    };
     CachePolicy::from_name(text).ok_or_else(error_message)
 }
 

@@ -18,6 +18,8 @@ use types::BlockId;
 
 /// While a directory has space, a pack is compacted when no more than this percentage of it is in use.
 const SPARSE_LIVE_PERCENT: u64 = 50;
+/// A full directory compacts fuller packs once 1/N of its capacity is reclaimable. Until then, eviction may empty them.
+const SLACK_DIVISOR: u64 = 50;
 /// Compaction has fallen behind when the reclaimable space takes a directory 1/N beyond its capacity.
 const OVERRUN_DIVISOR: u64 = 10;
 
@@ -65,11 +67,14 @@ impl Inner {
         if !is_writable && !is_short {
             return Default::default();
         }
-        let live_percent = if is_short { RECLAIMABLE_LIVE_PERCENT } else { SPARSE_LIVE_PERCENT };
+        let is_urgent = is_short && (!is_writable || packs.reclaimable_bytes() > usable_bytes / SLACK_DIVISOR);
+        let live_percent = if is_urgent { RECLAIMABLE_LIVE_PERCENT } else { SPARSE_LIVE_PERCENT };
         let sparse = packs.blocks_to_move(live_percent, BATCH_SIZE, |pack, block| {
             let is_in_pack = self.blocks.get(block)?.slot?.pack == pack && tiers.get(block)?.dir == dir.index;
             is_in_pack.then(|| is_idle(tiers, dirty, block))
         });
+        let pack_of = |block: &BlockId| Some(self.blocks.get(*block)?.slot?.pack);
+        let sparsest = sparse.first().and_then(pack_of);
         let mut blocks = BTreeSet::from_iter(sparse);
         if is_writable && !is_behind {
             // A few files cost little, so these blocks wait for a full batch.
@@ -83,6 +88,8 @@ impl Inner {
             }
             return (blocks, false);
         }
+        // These blocks may be hot, and one pack may be enough to catch up.
+        blocks.retain(|block| !is_writable || pack_of(block) == sparsest);
         let mut has_evicted = false;
         blocks.retain(|&block| {
             let Some(info) = state.tiers.get(block).filter(|info| info.class == Class::Evictable) else {

@@ -84,7 +84,7 @@ fn closed_packed_and_partial_blocks_are_read_while_the_state_lock_is_held() {
     });
     assert_eq!(store.measured_capacity_bytes(), 64 * MIB);
     assert_eq!(state.blocks.active_count(), IDLE_FILES_MAX);
-    assert_eq!(state.blocks.take_uses().len(), buffered_max);
+    assert_eq!(state.blocks.take_uses().by_block.len(), buffered_max);
 }
 
 #[tokio::test]

@@ -11,9 +11,9 @@ use crate::write::append;
 use proto::admin::worker_admin_server::WorkerAdmin;
 use proto::admin::{
     CacheEstimate, CacheReportRequest, CacheReportResponse, DescribeBlocksRequest, DescribeBlocksResponse,
-    DirectoryUse, ExportBlockRequest, ExportBlockResponse, HeldBlock, HeldBlocksRequest, HeldBlocksResponse,
-    LinkBlocksRequest, LinkBlocksResponse, PrefetchRequest, PrefetchResponse, ReloadSettingsRequest,
-    ReloadSettingsResponse, StorageDirectory, TransferRequest, TransferResponse,
+    DirectoryUse, EvictionReportRequest, EvictionReportResponse, ExportBlockRequest, ExportBlockResponse, HeldBlock,
+    HeldBlocksRequest, HeldBlocksResponse, LinkBlocksRequest, LinkBlocksResponse, PrefetchRequest, PrefetchResponse,
+    ReloadSettingsRequest, ReloadSettingsResponse, StorageDirectory, TransferRequest, TransferResponse,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -109,11 +109,6 @@ impl WorkerAdmin for Admin {
         request: Request<CacheReportRequest>,
     ) -> Result<Response<CacheReportResponse>, Status> {
         let report = self.service.reads.store.hit_ratio_estimates().await.map_err(|error| status_of(&error))?;
-        let estimate = |estimate: tier::Estimate| CacheEstimate {
-            policy: estimate.eviction.name().to_owned(),
-            capacity_percent: estimate.capacity_percent,
-            hits: estimate.hits,
-        };
         let directory = |directory: DirectoryReport| DirectoryUse {
             tier: directory.tier.into(),
             tier_alias: directory.medium.name().to_owned(),
@@ -136,11 +131,27 @@ impl WorkerAdmin for Admin {
             reads: report.reads,
             hits: report.hits,
             sampled_reads: report.sampled,
-            estimates: report.estimates.into_iter().map(estimate).collect(),
+            estimates: report.estimates.iter().map(|it| estimate_to_wire(it, it.hits)).collect(),
             namespaces,
             directories: store.directories().into_iter().map(directory).collect(),
             cached_room_bytes: Some(store.evictable_capacity_bytes()),
             fills_up: report.fills_up,
+        }))
+    }
+
+    async fn eviction_report(
+        &self,
+        _request: Request<EvictionReportRequest>,
+    ) -> Result<Response<EvictionReportResponse>, Status> {
+        let reads = &self.service.reads;
+        let report = reads.store.hit_ratio_estimates().await.map_err(|error| status_of(&error))?;
+        Ok(Response::new(EvictionReportResponse {
+            mode: report.choice.map(|choice| choice.mode.name().to_owned()),
+            mode_reason: report.choice.map(|choice| choice.reason()),
+            read_bytes: report.read_bytes,
+            hit_bytes: report.hit_bytes,
+            estimates: report.estimates.iter().map(|it| estimate_to_wire(it, it.hit_bytes)).collect(),
+            prefetched_bytes: reads.metrics.read_prefetched_bytes.get(),
         }))
     }
 
@@ -174,4 +185,8 @@ impl WorkerAdmin for Admin {
             directories: store.directories().into_iter().map(directory).collect(),
         }))
     }
+}
+
+fn estimate_to_wire(estimate: &tier::Estimate, hits: u64) -> CacheEstimate {
+    CacheEstimate { policy: estimate.eviction.name().to_owned(), capacity_percent: estimate.capacity_percent, hits }
 }

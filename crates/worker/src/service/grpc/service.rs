@@ -95,9 +95,7 @@ pub(super) fn check_block_count(blocks: usize) -> Result<(), Status> {
 /// Reads a whole block into the cache. `is_prefetch` means that no reader has requested it yet.
 async fn load(reads: Arc<Reads>, caller: Principal, block: BlockId, is_prefetch: bool) -> Result<(), WorkerError> {
     let spec = ReadSpec { is_load: true, is_hinted: is_prefetch, ..ReadSpec::whole(block) };
-    let mut read = BlockRead::open(Arc::clone(&reads), caller, spec).await?;
-    while read.next().await?.is_some() {}
-    drop(read);
+    BlockRead::open(Arc::clone(&reads), caller, spec).await?.load().await?;
     reads.fetcher.wait_for_fetches(block).await;
     Ok(())
 }
@@ -197,7 +195,9 @@ impl BlockWorker for Service {
             }
             let is_cached =
                 reads.store.lease(block).await.is_ok_and(|lease| lease.is_some_and(|lease| lease.is_whole()));
-            if is_cached || !is_admitted || !reads.store.prefetch_budget().may_load() {
+            let block_range = file.range_of(block);
+            let has_space = || reads.store.has_space_for_hint(block, block_range.end - block_range.start);
+            if is_cached || !is_admitted || !reads.store.prefetch_budget().may_load() || !has_space() {
                 return;
             }
             if let Err(error) = load(reads, caller, block, true).await {
@@ -212,6 +212,7 @@ impl BlockWorker for Service {
         let caller = Principal::clone(rpc::caller(request.extensions())?);
         let block = block_of(request.get_ref().block_id).map_err(|error| status_of(&error))?;
         load(Arc::clone(&self.reads), caller, block, false).await.map_err(|error| super::read_status(&error))?;
+        self.reads.store.record_load(block);
         let is_whole = match self.reads.store.lease(block).await {
             Ok(lease) => lease.is_some_and(|lease| lease.is_whole()),
             Err(error) => return Err(super::read_status(&error)),

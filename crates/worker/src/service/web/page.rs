@@ -76,13 +76,14 @@ fn page(
     }
     put(&mut out, format_args!("</table>"));
 
-    let read = metrics.read_bytes.get() + metrics.lent_bytes.get();
-    let cached = metrics.read_cached_bytes.get() + metrics.lent_bytes.get();
+    let read = namespaces.iter().map(|namespace| namespace.read_bytes).sum();
+    let cached = namespaces.iter().map(|namespace| namespace.found_bytes).sum();
     let wasted = metrics.ahead_wasted_bytes.get();
     let prefetched = wasted + metrics.ahead_used_bytes.get();
     let mut rows = vec![
         ("Bytes sent to readers", size(read)),
         ("Bytes served from the cache", with_percent(cached, read, &size(cached))),
+        ("First reads of prefetched or loaded bytes", size(metrics.read_prefetched_bytes.get())),
         ("Bytes fetched from under stores", size(metrics.fetch_bytes.get())),
         ("Requests to under stores", metrics.fetches.get().to_string()),
         ("Prefetched but never read", with_percent(wasted, prefetched, &size(wasted))),
@@ -90,8 +91,9 @@ fn page(
     if let Some(estimates) = estimates {
         rows.push((
             "Recent block cache hits",
-            with_percent(estimates.hits, estimates.reads, &estimates.hits.to_string()),
+            with_percent(estimates.hit_bytes, estimates.read_bytes, &size(estimates.hit_bytes)),
         ));
+        rows.extend(estimates.choice.map(|it| ("Eviction mode", format!("{}: {}", it.mode.name(), it.reason()))));
     }
     table(&mut out, "Reads since start-up", &rows);
     namespace_table(&mut out, namespaces);
@@ -178,8 +180,6 @@ mod tests {
     #[test]
     fn page_shows_usage_hits_and_failures() {
         let metrics = Metrics::default();
-        metrics.read_bytes.inc_by(4_000_000);
-        metrics.read_cached_bytes.inc_by(3_000_000);
         let directory = DirectoryReport {
             index: DirIndex(0),
             tier: 0,
@@ -197,6 +197,8 @@ mod tests {
             ufs_uri: "s3://b".into(),
             reads: 4,
             found_reads: 3,
+            read_bytes: 4_000_000,
+            found_bytes: 3_000_000,
             store_bytes: 64 << 20,
             spared_bytes: -(16 << 20),
             left: vec![LeftBlocks { reason: "room".into(), blocks: 2, bytes: 5 }],

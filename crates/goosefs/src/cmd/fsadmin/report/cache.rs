@@ -4,6 +4,8 @@ use super::fetch_cache_reports;
 use crate::cmd::which_worker::address;
 use crate::output;
 use client::{CacheReport, FileSystem, WorkerStatus};
+use futures::future::join_all;
+use proto::admin::{CacheEstimate, EvictionReportResponse};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,11 +20,14 @@ const MIN_CAPACITY_GAIN: u64 = 10;
 const MIN_SAMPLED_READS: u64 = 1_000;
 
 pub async fn run(fs: &FileSystem, json: bool) -> anyhow::Result<()> {
-    let caches: Vec<_> = fetch_cache_reports(fs)
-        .await?
-        .iter()
-        .map(|(worker, report)| (worker.clone(), HitStats::from_report(report)))
-        .collect();
+    let reports = fetch_cache_reports(fs).await?;
+    let evictions = join_all(reports.iter().map(|(worker, _)| fs.eviction_report(worker))).await;
+    // Earlier releases count only reads, which cannot be added to bytes.
+    let counts_bytes = evictions.iter().all(Result::is_ok);
+    let caches = reports.into_iter().zip(evictions).map(|((worker, report), eviction)| {
+        (worker, HitStats::from_reports(&report, eviction.unwrap_or_default(), counts_bytes))
+    });
+    let caches: Vec<_> = caches.collect();
     let total = caches.iter().fold(HitStats::default(), |total, (_, hits)| total.merge(hits));
     if json {
         println!("{}", to_json(&total, &caches));
@@ -56,38 +61,48 @@ struct HitStats {
     reads: u64,
     /// The number of reads that the estimates are based on.
     sampled: u64,
+    /// The size of the reads in the unit of all hits: bytes, unless a worker counts only reads.
+    volume: u64,
     hits: u64,
     /// The estimated hits of the current configuration, with which the alternatives are compared.
     baseline: u64,
-    /// Whether any of the caches evicts at watermarks below 1.
+    /// Whether any of the caches evicts long before it is full.
     has_watermarks: bool,
     alternatives: BTreeMap<Alternative, u64>,
+    /// The policy of a single worker.
+    policy: String,
+    eviction: EvictionReportResponse,
 }
 
 impl HitStats {
-    fn from_report(report: &CacheReport) -> HitStats {
-        let alternative = |percent: u32, policy: &str| match percent {
-            100 => Alternative::Policy(policy.to_owned()),
+    fn from_reports(report: &CacheReport, eviction: EvictionReportResponse, counts_bytes: bool) -> HitStats {
+        let alternative = |estimate: &CacheEstimate| match estimate.capacity_percent {
+            100 => Alternative::Policy(estimate.policy.clone()),
             percent => Alternative::Capacity(percent),
         };
+        let estimates = if counts_bytes { &eviction.estimates } else { &report.estimates };
+        let current = estimates.first().cloned().unwrap_or_default();
         HitStats {
             reads: report.reads,
             sampled: report.sampled_reads,
-            hits: report.hits,
-            baseline: report.estimates.first().map_or(0, |baseline| baseline.hits),
+            volume: if counts_bytes { eviction.read_bytes } else { report.reads },
+            hits: if counts_bytes { eviction.hit_bytes } else { report.hits },
+            baseline: current.hits,
             has_watermarks: !report.fills_up,
-            alternatives: report
-                .estimates
-                .iter()
-                .map(|estimate| (alternative(estimate.capacity_percent, &estimate.policy), estimate.hits))
-                .collect(),
+            alternatives: estimates.iter().map(|estimate| (alternative(estimate), estimate.hits)).collect(),
+            policy: current.policy,
+            eviction,
         }
     }
 
     fn merge(mut self, other: &HitStats) -> HitStats {
         self.reads += other.reads;
         self.sampled += other.sampled;
+        self.volume += other.volume;
         self.hits += other.hits;
+        self.eviction.read_bytes += other.eviction.read_bytes;
+        self.eviction.hit_bytes += other.eviction.hit_bytes;
+        self.eviction.prefetched_bytes += other.eviction.prefetched_bytes;
         self.baseline += other.baseline;
         self.has_watermarks |= other.has_watermarks;
         for (alternative, hits) in &other.alternatives {
@@ -98,14 +113,35 @@ impl HitStats {
 
     /// Formats `hits` as a percentage of the reads.
     fn percent(&self, hits: u64) -> String {
-        if self.reads == 0 { "-".to_owned() } else { format!("{}%", output::percent(hits, self.reads)) }
+        if self.volume == 0 { "-".to_owned() } else { format!("{}%", output::percent(hits, self.volume)) }
+    }
+
+    /// Converts `hits` to the same fraction of the number of reads.
+    fn in_reads(&self, hits: u64) -> u64 {
+        (self.reads as f64 * hits as f64 / self.volume.max(1) as f64).round() as u64
+    }
+
+    /// Explains why there is no advice.
+    fn no_advice(&self) -> String {
+        if self.sampled < MIN_SAMPLED_READS {
+            return format!("none yet: too few reads were sampled, {} of {MIN_SAMPLED_READS}", self.sampled);
+        }
+        "none: no other policy or capacity is clearly better".to_owned()
+    }
+
+    /// Describes the policy of a single worker.
+    fn describe_policy(&self) -> String {
+        match &self.eviction.mode {
+            Some(mode) => format!("{} in {mode} mode, because {}", self.policy, self.eviction.mode_reason()),
+            None => self.policy.clone(),
+        }
     }
 
     /// Returns a recommendation if an alternative is clearly better. Prefers a policy change, which costs nothing, and
     /// otherwise picks the smallest capacity that helps.
     fn advice(&self) -> Option<String> {
         let is_clear_gain = |hits: u64, percent: u64| {
-            self.sampled >= MIN_SAMPLED_READS && hits.saturating_sub(self.baseline) >= self.reads / 100 * percent
+            self.sampled >= MIN_SAMPLED_READS && hits.saturating_sub(self.baseline) >= self.volume / 100 * percent
         };
         let comparison = |condition: &str, hits: u64| {
             let (estimated, current) = (self.percent(hits), self.percent(self.baseline));
@@ -142,13 +178,17 @@ fn format_text(total: &HitStats, caches: &[(WorkerStatus, HitStats)]) -> String 
     let mut field = |name: &str, value: String| out.push_str(&format!("    {name}: {value}\n"));
     field("Reads", total.reads.to_string());
     field("Hit Ratio", total.percent(total.hits));
+    field("Read After Prefetch Or Load", output::size(total.eviction.prefetched_bytes));
     let advice = total.advice();
-    field("Advice", advice.clone().unwrap_or_else(|| "none: no other policy or capacity is clearly better".to_owned()));
+    field("Advice", advice.clone().unwrap_or_else(|| total.no_advice()));
     for (worker, hits) in caches {
         // Show per-worker advice only if there is no advice for the whole cluster.
         if let Some(worker_advice) = hits.advice().filter(|_| advice.is_none()) {
             field(&format!("Advice For {}", address(worker)), worker_advice);
         }
+    }
+    for (worker, hits) in caches {
+        field(&format!("Policy Of {}", address(worker)), hits.describe_policy());
     }
     out.push_str("\nHit ratios, with estimates for other policies and capacities:\n");
     let mut headers = vec!["Worker".to_owned(), "Reads".to_owned(), "Actual".to_owned()];
@@ -171,15 +211,18 @@ fn format_text(total: &HitStats, caches: &[(WorkerStatus, HitStats)]) -> String 
 fn to_json(total: &HitStats, caches: &[(WorkerStatus, HitStats)]) -> Value {
     let stats_to_json = |hits: &HitStats| {
         let (mut policies, mut capacities) = (BTreeMap::new(), BTreeMap::new());
-        for (alternative, hits) in &hits.alternatives {
+        for (alternative, estimate) in &hits.alternatives {
             match alternative {
-                Alternative::Policy(class) => policies.insert(class.clone(), *hits),
-                Alternative::Capacity(percent) => capacities.insert(percent.to_string(), *hits),
+                Alternative::Policy(class) => policies.insert(class.clone(), hits.in_reads(*estimate)),
+                Alternative::Capacity(percent) => capacities.insert(percent.to_string(), hits.in_reads(*estimate)),
             };
         }
         json!({
             "reads": hits.reads,
-            "hits": hits.hits,
+            "hits": hits.in_reads(hits.hits),
+            "readBytes": hits.eviction.read_bytes,
+            "hitBytes": hits.eviction.hit_bytes,
+            "prefetchedBytes": hits.eviction.prefetched_bytes,
             "sampledReads": hits.sampled,
             "hitsByPolicy": policies,
             "hitsByCapacityPercent": capacities,
@@ -191,6 +234,9 @@ fn to_json(total: &HitStats, caches: &[(WorkerStatus, HitStats)]) -> Value {
         let mut entry = stats_to_json(hits);
         entry["host"] = json!(worker.host);
         entry["rpcPort"] = json!(worker.port);
+        entry["policy"] = json!(hits.policy);
+        entry["mode"] = json!(hits.eviction.mode);
+        entry["modeReason"] = json!(hits.eviction.mode_reason);
         entry
     };
     document["workers"] = caches.iter().map(worker).collect();
@@ -208,10 +254,12 @@ mod tests {
         HitStats {
             reads: 10_000,
             sampled,
+            volume: 10_000,
             hits: 3_900,
             baseline: 4_000,
             has_watermarks: true,
             alternatives: alternatives.into(),
+            ..HitStats::default()
         }
     }
 
@@ -233,6 +281,7 @@ mod tests {
             "a policy gains only 4 points, and twice the capacity only 9"
         );
         assert_eq!(hits(900, 6_200, 8_000).advice(), None, "too few reads");
+        assert_eq!(hits(900, 6_200, 8_000).no_advice(), "none yet: too few reads were sampled, 900 of 1000");
     }
 
     #[test]

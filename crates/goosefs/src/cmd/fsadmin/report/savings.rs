@@ -89,11 +89,11 @@ fn summary(report: &Savings, usage: &Usage) -> Vec<(&'static str, String)> {
             format!("{half} at half, {current} at the current and {twice} at twice the capacity (estimates)")
         },
     );
-    let cached = format!("{} ({} by short-circuit reads)", size(usage.cached_bytes), size(usage.short_circuit_bytes));
+    let read = format!("{} ({} by short-circuit reads)", size(usage.read_bytes), size(usage.short_circuit_bytes));
     let fetched = format!("{} ({} by client fallback)", size(usage.store_read_bytes), size(usage.fallback_bytes));
     vec![
-        ("Read By Clients", size(usage.read_bytes)),
-        ("Served From Cache", cached),
+        ("Read By Clients", read),
+        ("Served From Cache", size(usage.cached_bytes)),
         ("Cache Share Of Reads", percent(usage.cache_share())),
         ("Read From Stores", fetched),
         ("Written To Stores", size(usage.store_write_bytes)),

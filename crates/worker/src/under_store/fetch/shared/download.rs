@@ -159,6 +159,7 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
         }
         inner.metrics.fetch_bytes.inc_by(chunk_bytes);
         namespace_stats.record_store_bytes(chunk_bytes);
+        inner.store.count_fetched(plan.block, chunk_bytes);
         let data = buffer.freeze(filled);
         let cache_mode = fetch.push_chunk(pending.start, data.clone());
         let is_being_cached = cache_mode == CacheMode::Fill && cache_writer.start_write(pending.start, data).await;

@@ -1,0 +1,115 @@
+//! Applies the adaptive policy to a worker's directories and namespaces.
+
+use super::{Class, NamespaceIndex, Tiers};
+use crate::access::AccessEvent;
+use crate::evict::{Eviction, Mode, Pool, Rules, ShareStatus, Status, StatusBytes, Urgency};
+use types::{BlockId, DirIndex};
+
+/// A namespace replaces its own blocks once it is within 1/N of its maximum share.
+const NEAR_LIMIT_DIVISOR: u64 = 16;
+/// Maximum number of victims that one decision about warming visits in a directory.
+const WARMING_VICTIMS_MAX: usize = 256;
+
+impl Tiers {
+    /// Ranks a block after a client has read, written or loaded it. Prefetches, migrations and scrubs are no events.
+    pub fn record(&mut self, event: &AccessEvent) {
+        let Some(entry) = self.blocks.get(&event.block).copied() else { return };
+        let namespace = entry.info.space;
+        if entry.info.class != Class::Evictable || !self.is_adaptive(namespace) {
+            return;
+        }
+        let pool = self.pool(Some(namespace));
+        let oldest_time = if entry.rank.status == Status::Unread { self.oldest_rival(namespace) } else { None };
+        let rank = self.adaptive.record(event, entry.rank, &pool, oldest_time);
+        if entry.is_in_order || rank.status != entry.rank.status {
+            self.update_entry(event.block, |entry| entry.rank = rank);
+        } else if let Some(entry) = self.blocks.get_mut(&event.block) {
+            // A warm read changes no total and no order.
+            entry.rank = rank;
+        }
+    }
+
+    /// Sets the mode of the adaptive policy. [`crate::Advisor::mode`] chooses it.
+    pub fn set_mode(&mut self, mode: Mode) {
+        self.adaptive.mode = mode;
+    }
+
+    /// Returns the bytes that clients have read since they last read `block`, if it was evicted recently.
+    pub fn bytes_since_evicted_read(&self, block: BlockId) -> Option<u64> {
+        self.adaptive.history.gap(block, self.adaptive.now)
+    }
+
+    /// Returns whether automatic warming may add `bytes` to a namespace: into spare space, or in place of cold blocks.
+    pub fn may_warm(&self, namespace: NamespaceIndex, bytes: u64) -> bool {
+        let mut missing_bytes = bytes.saturating_sub(self.spare_bytes(namespace));
+        if self.is_adaptive(namespace) {
+            for dir in self.active_directories().filter(|dir| dir.is_writable()) {
+                missing_bytes -= self.cold_bytes(dir.spec.index, namespace, missing_bytes);
+            }
+        }
+        missing_bytes == 0
+    }
+
+    /// Returns how many of the next `wanted_bytes` that `dir` would evict for a warming job are cold. A cold block is
+    /// idle for an hour, or was never reused and is older than the data set that is being read.
+    fn cold_bytes(&self, dir: DirIndex, namespace: NamespaceIndex, wanted_bytes: u64) -> u64 {
+        let rules = |group| Rules { is_loading: true, ..self.rules(group) };
+        let awaited_since = rules(Some(namespace)).awaited_since;
+        let victims = match self.reached_limit(namespace) {
+            Some(_) => self.orders[usize::from(dir.0)].victims_of(namespace, rules(Some(namespace)), self.sizes()),
+            None => self.victims_by(dir, rules),
+        };
+        let mut cold_bytes = 0;
+        for (urgency, block) in victims.take(WARMING_VICTIMS_MAX) {
+            let entry = &self.blocks[&block];
+            let is_one_off = urgency <= Urgency::NeverReused && entry.rank.time < awaited_since;
+            if cold_bytes >= wanted_bytes || self.is_guaranteed(block) && entry.info.space != namespace {
+                break;
+            } else if is_one_off || self.is_idle_for_an_hour(entry) {
+                cold_bytes += entry.info.resident_bytes;
+            } else if urgency != Urgency::Rejected {
+                break;
+            }
+        }
+        cold_bytes.min(wanted_bytes)
+    }
+
+    /// Returns the rules for the victims of a namespace with a share, or for those of all others.
+    pub(super) fn rules(&self, namespace: Option<NamespaceIndex>) -> Rules {
+        self.adaptive.rules(&self.pool(namespace))
+    }
+
+    pub(super) fn is_adaptive(&self, namespace: NamespaceIndex) -> bool {
+        self.shares.get(&namespace).map_or(self.settings.eviction, |share| share.eviction) == Eviction::Adaptive
+    }
+
+    /// Returns the maximum share of a namespace in bytes, if that rather than the cache's capacity limits it.
+    fn reached_limit(&self, namespace: NamespaceIndex) -> Option<u64> {
+        let limit_bytes = self.shares.get(&namespace)?.most.of(self.shareable_bytes());
+        let is_near = self.evictable_bytes(namespace) >= limit_bytes - limit_bytes / NEAR_LIMIT_DIVISOR;
+        (is_near && limit_bytes < self.shareable_bytes()).then_some(limit_bytes)
+    }
+
+    /// Returns the namespaces whose blocks compete with those of `namespace`, including itself.
+    fn rivals(&self, namespace: Option<NamespaceIndex>) -> impl Iterator<Item = NamespaceIndex> {
+        let is_alone = namespace.is_some_and(|namespace| self.reached_limit(namespace).is_some());
+        let can_lose = |other| self.is_adaptive(other) && self.share_status(other, 0) != ShareStatus::Guaranteed;
+        let all = (0..).map(NamespaceIndex).take(self.namespace_bytes.len());
+        all.filter(move |other| Some(*other) == namespace || (!is_alone && can_lose(*other)))
+    }
+
+    fn pool(&self, namespace: Option<NamespaceIndex>) -> Pool {
+        let mut bytes = StatusBytes::default();
+        for rival in self.rivals(namespace) {
+            bytes += self.namespace_bytes[usize::from(rival.0)].evictable;
+        }
+        let limit_bytes = namespace.and_then(|namespace| self.reached_limit(namespace));
+        Pool { capacity_bytes: limit_bytes.unwrap_or_else(|| self.shareable_bytes()), bytes }
+    }
+
+    /// Returns the earliest time of a block that a block of `namespace` could replace.
+    fn oldest_rival(&self, namespace: NamespaceIndex) -> Option<u64> {
+        let times = |rival| self.orders.iter().filter_map(move |groups| groups.oldest_time(rival));
+        self.rivals(Some(namespace)).flat_map(times).min()
+    }
+}

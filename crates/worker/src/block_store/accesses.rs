@@ -1,0 +1,97 @@
+//! Tells hits from fetched bytes, and reports clients' accesses to the eviction policy and the advisor.
+//!
+//! A hit is a byte that the under store did not have to send. Each block counts its fetched bytes that have not been
+//! read, and a read uses those up before it has any hit. Every fetched byte is therefore one miss at most, whether it
+//! was fetched on demand, prefetched or loaded, and however many readers waited for it.
+
+use super::{BlockStore, Lease};
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use tier::{AccessEvent, AccessKind, Class};
+use types::{BlockId, MountId};
+
+/// Hints for blocks that were evicted recently may hold 1/N of the cache. The data set does not fit, so more would take
+/// the space of blocks that can stay.
+const REPEATED_HINTS_DIVISOR: u64 = 50;
+
+impl BlockStore {
+    /// Counts bytes of a block that have arrived from its under store. Call it before any reader can receive them.
+    pub fn count_fetched(&self, block: BlockId, bytes: u64) {
+        self.inner.blocks.add_unread(block, bytes);
+    }
+
+    /// Counts `bytes` as read, and returns how many of them were no hits. Returns `None` if the block is not cached.
+    pub fn count_read(&self, block: BlockId, bytes: u64) -> Option<u64> {
+        self.inner.blocks.take_unread(block, bytes)
+    }
+
+    /// Records that a user's load includes a block, if it is cached.
+    pub fn record_load(&self, block: BlockId) {
+        if let Some(summary) = self.inner.blocks.summary(block).filter(|summary| summary.class == Class::Evictable) {
+            let event = AccessEvent::whole(block, AccessKind::Loaded, summary.resident_bytes);
+            let mut state = self.inner.state.lock();
+            // The fixed policies count opens.
+            state.tiers.open(block);
+            state.tiers.record(&event);
+            state.tiers.record_client_access(block);
+            state.tiers.close(block);
+            drop(state);
+            self.inner.record_event(event);
+        }
+    }
+
+    /// See [`tier::Tiers::may_warm`].
+    pub fn may_warm(&self, mount: MountId, bytes: u64) -> bool {
+        let namespace = self.inner.metrics.spaces.index_of(mount);
+        self.inner.state.lock().tiers.may_warm(namespace, bytes)
+    }
+
+    /// Returns whether a block was evicted before clients had read half of the cache's capacity after it.
+    pub fn was_just_evicted(&self, block: BlockId) -> bool {
+        let gap = self.inner.state.lock().tiers.bytes_since_evicted_read(block);
+        gap.is_some_and(|gap| gap < self.measured_capacity_bytes() / 2)
+    }
+
+    /// Returns whether the cache has space for a client's hint to load a block of `length` bytes.
+    pub fn has_space_for_hint(&self, block: BlockId, length: u64) -> bool {
+        let hinted_bytes = self.prefetch_budget().unread_loads() * length;
+        hinted_bytes < self.measured_capacity_bytes() / REPEATED_HINTS_DIVISOR
+            || self.inner.state.lock().tiers.bytes_since_evicted_read(block).is_none()
+    }
+}
+
+impl Lease {
+    /// Records an access that returned the first `read_bytes` of the block, if any.
+    pub fn record_access(&self, kind: AccessKind, read_bytes: u64) {
+        self.record(kind, 0..read_bytes, if kind == AccessKind::Missed { read_bytes } else { 0 });
+    }
+
+    /// Records a client's read of `range`, of which `missed_bytes` were no hits.
+    pub fn record_read(&self, range: Range<u64>, missed_bytes: u64) {
+        let kind = if missed_bytes > 0 { AccessKind::Missed } else { AccessKind::Found };
+        self.record(kind, range, missed_bytes);
+    }
+
+    fn record(&self, what: AccessKind, range: Range<u64>, missed_bytes: u64) {
+        self.is_client_access.store(true, Ordering::Relaxed);
+        let read_bytes = range.end - range.start;
+        let table = self.block.table.lock();
+        if table.class != Class::Evictable {
+            return;
+        }
+        let event = AccessEvent {
+            block: self.id(),
+            what,
+            length: self.length(),
+            // The bytes that were sent count as cached even if they are not stored yet.
+            bytes: table.presence.resident_bytes().max(read_bytes).min(self.length()),
+            unread_bytes: 0,
+            offset: range.start,
+            read_bytes,
+            missed_bytes: missed_bytes.min(read_bytes),
+        };
+        drop(table);
+        self.inner.blocks.record(event);
+        self.inner.record_event(event);
+    }
+}
