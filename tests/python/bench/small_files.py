@@ -109,7 +109,9 @@ def eviction(run: Run) -> Iterator[Figure]:
     directories = run.scaled(1000)
     files = directories * FILES_PER_DIRECTORY
     quota_bytes = files * FILE_BYTES * 100 // 94
-    cluster = SplitCluster(run.directory, {"goosefs.worker.tieredstore.level0.dirs.quota": quota_bytes})
+    tier = "goosefs.worker.tieredstore.level0"
+    # With this watermark, one eviction removes a quarter of the files.
+    cluster = SplitCluster(run.directory, {f"{tier}.dirs.quota": quota_bytes, f"{tier}.watermark.low.ratio": 0.7})
     run.cleanup.callback(cluster.close)
     cluster.start()
     worker = cluster.workers[0]

@@ -28,9 +28,10 @@ def test_a_hot_set_stays_on_three_workers_beside_a_scan(start_cache, connect):
     assert workloads.hot_set_beside_scan(cache, connect(cache, "jar")) <= CACHED_TARGET
 
 
-@pytest.mark.parametrize("path, layout", [("official", "packed"), full("mount", "unpacked")])
-def test_new_data_and_output_replace_an_earlier_working_set(start_cache, connect, path, layout):
-    cache = start_cache(**LAYOUTS[layout])
+@pytest.mark.parametrize("path", ["official", full("mount")])
+def test_new_data_and_output_replace_an_earlier_working_set(start_cache, connect, path):
+    # A writer reserves 1 MiB, which would be a third of a cache of 50 packed files.
+    cache = start_cache(**LAYOUTS["unpacked"])
     reader = connect(cache, path)
     reader.read(cache.upload("earlier", 0.9) * 2)
     assert workloads.second_pass(cache, reader) <= CACHED_TARGET

@@ -10,6 +10,15 @@ const NEAR_LIMIT_DIVISOR: u64 = 16;
 /// Maximum number of victims that one decision about warming visits in a directory.
 const WARMING_VICTIMS_MAX: usize = 256;
 
+/// The blocks that warming may replace.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cold {
+    /// Those that have been idle for an hour.
+    Idle,
+    /// Also those that were never reused, and are older than the data set that is being read.
+    IdleOrOneOff,
+}
+
 impl Tiers {
     /// Ranks a block after a client has read, written or loaded it. Prefetches, migrations and scrubs are no events.
     pub fn record(&mut self, event: &AccessEvent) {
@@ -34,25 +43,34 @@ impl Tiers {
         self.adaptive.mode = mode;
     }
 
-    /// Returns the bytes that clients have read since they last read `block`, if it was evicted recently.
-    pub fn bytes_since_evicted_read(&self, block: BlockId) -> Option<u64> {
-        self.adaptive.history.gap(block, self.adaptive.now)
+    /// Returns whether `block` was read and then evicted, as far as the adaptive policy remembers.
+    pub fn was_evicted(&self, block: BlockId) -> bool {
+        self.adaptive.history.gap(block, self.adaptive.now).is_some()
     }
 
     /// Returns whether automatic warming may add `bytes` to a namespace: into spare space, or in place of cold blocks.
     pub fn may_warm(&self, namespace: NamespaceIndex, bytes: u64) -> bool {
+        self.can_free(namespace, bytes, Cold::IdleOrOneOff)
+    }
+
+    /// Like [`Tiers::may_warm`], for a block that [`Tiers::was_evicted`]. Its data set may not fit, and the blocks that
+    /// were read once may belong to it.
+    pub fn may_warm_again(&self, namespace: NamespaceIndex, bytes: u64) -> bool {
+        self.can_free(namespace, bytes, Cold::Idle)
+    }
+
+    fn can_free(&self, namespace: NamespaceIndex, bytes: u64, cold: Cold) -> bool {
         let mut missing_bytes = bytes.saturating_sub(self.spare_bytes(namespace));
         if self.is_adaptive(namespace) {
             for dir in self.active_directories().filter(|dir| dir.is_writable()) {
-                missing_bytes -= self.cold_bytes(dir.spec.index, namespace, missing_bytes);
+                missing_bytes -= self.cold_bytes(dir.spec.index, namespace, missing_bytes, cold);
             }
         }
         missing_bytes == 0
     }
 
-    /// Returns how many of the next `wanted_bytes` that `dir` would evict for a warming job are cold. A cold block is
-    /// idle for an hour, or was never reused and is older than the data set that is being read.
-    fn cold_bytes(&self, dir: DirIndex, namespace: NamespaceIndex, wanted_bytes: u64) -> u64 {
+    /// Returns how many of the next `wanted_bytes` that `dir` would evict for a warming job are cold.
+    fn cold_bytes(&self, dir: DirIndex, namespace: NamespaceIndex, wanted_bytes: u64, cold: Cold) -> u64 {
         let rules = |group| Rules { is_loading: true, ..self.rules(group) };
         let awaited_since = rules(Some(namespace)).awaited_since;
         let victims = match self.reached_limit(namespace) {
@@ -63,9 +81,9 @@ impl Tiers {
         for (urgency, block) in victims.take(WARMING_VICTIMS_MAX) {
             let entry = &self.blocks[&block];
             let is_one_off = urgency <= Urgency::NeverReused && entry.rank.time < awaited_since;
-            if cold_bytes >= wanted_bytes || self.is_guaranteed(block) && entry.info.space != namespace {
+            if cold_bytes >= wanted_bytes || (self.is_guaranteed(block) && entry.info.space != namespace) {
                 break;
-            } else if is_one_off || self.is_idle_for_an_hour(entry) {
+            } else if (is_one_off && cold == Cold::IdleOrOneOff) || self.is_idle_for_an_hour(entry) {
                 cold_bytes += entry.info.resident_bytes;
             } else if urgency != Urgency::Rejected {
                 break;

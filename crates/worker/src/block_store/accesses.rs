@@ -46,17 +46,18 @@ impl BlockStore {
         self.inner.state.lock().tiers.may_warm(namespace, bytes)
     }
 
-    /// Returns whether a block was evicted before clients had read half of the cache's capacity after it.
-    pub fn was_just_evicted(&self, block: BlockId) -> bool {
-        let gap = self.inner.state.lock().tiers.bytes_since_evicted_read(block);
-        gap.is_some_and(|gap| gap < self.measured_capacity_bytes() / 2)
+    /// Returns whether warming a block of `bytes` would only undo its recent eviction.
+    pub fn would_undo_eviction(&self, block: BlockId, mount: MountId, bytes: u64) -> bool {
+        let namespace = self.inner.metrics.spaces.index_of(mount);
+        let tiers = &self.inner.state.lock().tiers;
+        tiers.was_evicted(block) && !tiers.may_warm_again(namespace, bytes)
     }
 
     /// Returns whether the cache has space for a client's hint to load a block of `length` bytes.
     pub fn has_space_for_hint(&self, block: BlockId, length: u64) -> bool {
         let hinted_bytes = self.prefetch_budget().unread_loads() * length;
         hinted_bytes < self.measured_capacity_bytes() / REPEATED_HINTS_DIVISOR
-            || self.inner.state.lock().tiers.bytes_since_evicted_read(block).is_none()
+            || !self.inner.state.lock().tiers.was_evicted(block)
     }
 }
 

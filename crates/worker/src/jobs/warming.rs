@@ -47,15 +47,16 @@ pub async fn load(runner: &TaskRunner, caller: &Principal, block: BlockId) -> Re
     let file = reads.resolver.for_read(caller, block.container()).await?;
     let bytes = block_length(&file, block);
     reads.fetcher.wait_for_fetches(block).await;
-    // The readers have already passed a block that was just evicted.
-    let is_needed = reads.store.resident_bytes(block) != Some(bytes) && !reads.store.was_just_evicted(block);
-    if !is_needed || !reads.may_prefetch(&file, block) {
+    if reads.store.resident_bytes(block) == Some(bytes) || !reads.may_prefetch(&file, block) {
         return Ok(result(WarmOutcome::Skipped));
     }
     let reserved_bytes = runner.warming_bytes.fetch_add(bytes, Ordering::SeqCst) + bytes;
     let _reservation = Reservation { total: &runner.warming_bytes, bytes };
     if !reads.store.may_warm(file.mount, reserved_bytes) {
         return Ok(result(WarmOutcome::Full));
+    }
+    if reads.store.would_undo_eviction(block, file.mount, reserved_bytes) {
+        return Ok(result(WarmOutcome::Skipped));
     }
     // The headers from an earlier load may be outdated.
     reads.fetcher.take_headers(block);

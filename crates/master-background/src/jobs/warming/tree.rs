@@ -88,7 +88,9 @@ impl Tree {
 
     pub(super) fn is_expired(&self, now: Monotonic) -> bool {
         let state = self.state.lock();
-        now - state.read_at >= IDLE_TIMEOUT || state.stopped_at.is_some_and(|at| now - at >= RESTART_DELAY)
+        // If the tree does not fit, another job would only load its beginning again.
+        let may_restart = state.full.is_empty() && state.stopped_at.is_some_and(|at| now - at >= RESTART_DELAY);
+        now - state.read_at >= IDLE_TIMEOUT || may_restart
     }
 
     /// Loads a file once the allowance covers it. A file that cannot be loaded is left to its reader.
