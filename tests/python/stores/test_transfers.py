@@ -71,8 +71,8 @@ def test_random_small_reads_start_no_prefetch(fs, bucket, proxy):
     for at in offsets:
         assert reader.read_at(at, 4096) == data[at : at + 4096]
     assert len(proxy.requests("GetObject")) == len(offsets)
-    # The first miss fetches 1 MiB, and each seek halves that down to 64 KiB.
-    assert fetched_bytes(proxy) <= (1024 + 512 + 256 + 128 + 4 * 64) << 10
+    # The first miss fetches 768 KiB, and each seek reduces that down to 64 KiB.
+    assert fetched_bytes(proxy) <= (768 + 512 + 256 + 128 + 4 * 64) << 10
 
 
 @pytest.mark.full

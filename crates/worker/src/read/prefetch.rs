@@ -7,7 +7,7 @@ use super::{BlockRead, Phase, Reads, piece_of};
 use crate::block_store::pieces_of;
 use crate::error::WorkerError;
 use crate::master_client::resolve::ResolvedFile;
-use crate::under_store::fetch::{FileLayout, MISS_PIECES, RANGE_BYTES, Subscription, Window};
+use crate::under_store::fetch::{FileLayout, ISOLATED_PIECES, MISS_PIECES, RANGE_BYTES, Subscription, Window};
 use std::ops::Range;
 use std::sync::Arc;
 use tier::PIECE_BYTES;
@@ -120,6 +120,10 @@ impl BlockRead {
             self.prefetch.window = reads.fetcher.windows().resume(&self.file, self.file_offset(self.next_offset));
             self.prefetch.is_resumed = self.prefetch.window.is_some();
         }
+        // The request may be the rest of a range whose start has been rounded to a piece already.
+        if spec.offset == 0 && spec.block.index() > 0 {
+            self.prefetch.min_fetch_pieces = ISOLATED_PIECES;
+        }
         self.prefetch.is_unreported = !self.prefetch.window.as_ref().is_some_and(|window| window.is_active());
     }
 
@@ -136,6 +140,10 @@ impl BlockRead {
         }
         let layout = FileLayout { length: file.length, block_bytes: file.block_bytes };
         let range = self.file_offset(spec.offset)..self.file_offset(self.end_offset);
+        // The inner blocks of one long range would look like a run.
+        if range == self.block_range {
+            return;
+        }
         let grant = |wanted_bytes, earned_bytes| reads.store.prefetch_budget().grant(wanted_bytes, earned_bytes);
         let prediction = reads.history.record_read(file.container, &range, layout, grant);
         self.prefetch.min_fetch_pieces = prediction.min_fetch_pieces;
@@ -174,14 +182,16 @@ impl BlockRead {
         Ok(())
     }
 
-    /// Returns the piece at which an on-demand fetch stops because the window fetches the rest.
+    /// Returns the piece at which an on-demand fetch stops, because the window fetches the rest or the block ends.
     pub(super) fn demand_limit(&self) -> u32 {
         match &self.prefetch.window {
             Some(window) if window.is_active() || self.end_offset - self.next_offset > RANGE_BYTES => {
                 let range_end = (self.next_offset + 1).next_multiple_of(RANGE_BYTES);
                 piece_of(range_end - 1) + 1
             }
-            Some(_) | None => u32::MAX,
+            // An excess is fetched from before the read, which helps only with the footer of a file.
+            Some(_) | None if self.block_range.end == self.file.length => u32::MAX,
+            Some(_) | None => piece_of(self.block_length() - 1) + 1,
         }
     }
 
@@ -199,8 +209,9 @@ impl BlockRead {
         let Some(window) = &mut self.prefetch.window else { return };
         let (reads, file, spec) = (&self.reads, &self.file, self.spec);
         let request_end = self.block_range.start + self.end_offset;
-        let is_stream = !spec.positioned && request_end == self.block_range.end;
-        let is_long_run = self.prefetch.is_resumed && window.read_bytes() >= RUN_BYTES;
+        // Official clients request the first part of a range like a stream, so a short rest of a block proves nothing.
+        let is_stream = !spec.positioned && request_end == self.block_range.end && spec.offset <= self.end_offset / 2;
+        let is_long_run = window.spans_reads() && window.read_bytes() >= RUN_BYTES;
         let continues = !spec.is_load && (is_stream || is_long_run);
         if !continues && self.end_offset - spec.offset <= RANGE_BYTES {
             return;

@@ -14,7 +14,7 @@ mod tests;
 mod window;
 
 pub use history::AccessHistory;
-pub use pattern::{FileLayout, MISS_PIECES};
+pub use pattern::{FileLayout, ISOLATED_PIECES, MISS_PIECES};
 pub use shared::{Received, Subscription, UNREAD_PIECES_MAX};
 pub use window::{RANGE_BYTES, Window, Windows};
 

@@ -82,7 +82,7 @@ async fn a_requested_prefetch_needs_a_valid_range_of_a_cacheable_file() {
 async fn strided_reads_are_prefetched() {
     let fixture = Fixture::new().await;
     // The first misses also fetch surrounding data, in shrinking amounts.
-    let (stride, around) = (3 * MIB, [MIB, MIB / 2, READ_BYTES, READ_BYTES]);
+    let (stride, around) = (3 * MIB, [3 * MIB / 4, MIB / 2, READ_BYTES, READ_BYTES]);
     for (record, _) in (0..).zip(around) {
         fixture.read(record * stride, READ_BYTES).await;
     }
@@ -121,7 +121,7 @@ async fn footer_is_fetched_in_one_request() {
     fixture.read(FILE_BYTES - 8, 8).await;
     fixture.read(FILE_BYTES - 300_008, 300_000).await;
     fixture.cluster.idle().await;
-    assert_eq!((fixture.fetch_bytes(), fixture.cluster.worker().metrics().fetches.get()), (MIB, 1));
+    assert_eq!((fixture.fetch_bytes(), fixture.cluster.worker().metrics().fetches.get()), (3 * MIB / 4, 1));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -37,6 +37,11 @@ pub(super) const EARNED_SHARE: u64 = 9;
 const CROSSINGS_MIN: u32 = 2;
 /// Default minimum size of a fetch after a miss: 1 MiB.
 pub const MISS_PIECES: u32 = 16;
+/// A miss outside a run is widened to at most 768 KiB. With a preview and the rounding to pieces, an isolated range then
+/// costs less than 1 MiB extra.
+pub const ISOLATED_PIECES: u32 = 12;
+/// It is also widened to at most 1/N of its file, because a smaller file has a smaller footer and smaller columns.
+const ISOLATED_FILE_SHARE: u64 = 32;
 
 /// The size of a file and of its blocks, in bytes.
 #[derive(Clone, Copy)]
@@ -106,8 +111,10 @@ impl Pattern {
     /// `grant(wanted_bytes, earned_bytes)` returns how many of the wanted bytes may be prefetched. See
     /// [`EARNED_SHARE`].
     pub fn record_read(&mut self, read: &Range<u64>, file: FileLayout, grant: impl Fn(u64, u64) -> u64) -> Prediction {
+        let read = &self.join_parts(read, file);
         let run = self.take_run(read, file);
-        let min_fetch_pieces = if run.is_none() { self.adapt_fetch_size(read) } else { 0 };
+        let min_fetch_pieces =
+            if run.is_none() { self.adapt_fetch_size(read).min(file.isolated_pieces(read)) } else { 0 };
         // A read that starts a run is also kept, because it can belong to a second one: record headers and record
         // bodies form separate runs.
         if run.as_ref().is_none_or(|run| run.read_count < CONFIRMED_READS) {
@@ -129,6 +136,17 @@ impl Pattern {
         }
         self.runs.push(run);
         prediction
+    }
+
+    /// Joins `read` with a recent read that it meets at a block boundary, and forgets that one. Clients split a range
+    /// there, so the two parts do not indicate a run.
+    fn join_parts(&mut self, read: &Range<u64>, file: FileLayout) -> Range<u64> {
+        let meet = |end: u64, start: u64| end == start && start.is_multiple_of(file.block_bytes);
+        let index = self.recent.iter().rposition(|other| meet(other.end, read.start) || meet(read.end, other.start));
+        match index.and_then(|index| self.recent.remove(index)) {
+            Some(other) => other.start.min(read.start)..other.end.max(read.end),
+            None => read.clone(),
+        }
     }
 
     /// Removes and returns the run that a read continues, or returns a new run that it starts.
@@ -215,6 +233,19 @@ impl Pattern {
 }
 
 impl FileLayout {
+    /// Returns the size up to which a miss of `read` may be widened if it belongs to no run.
+    fn isolated_pieces(self, read: &Range<u64>) -> u32 {
+        // A small object that arrives in one response is verified against the store's checksum.
+        if self.length <= u64::from(MISS_PIECES) * PIECE_BYTES {
+            return MISS_PIECES;
+        }
+        // A scan usually begins at the start.
+        if read.start == 0 {
+            return ISOLATED_PIECES;
+        }
+        pieces_of(self.length / ISOLATED_FILE_SHARE).min(ISOLATED_PIECES)
+    }
+
     /// Returns 1 if two offsets lie in different blocks, and 0 otherwise.
     fn crossings(self, from: u64, to: u64) -> u32 {
         u32::from(from / self.block_bytes != to / self.block_bytes)

@@ -72,6 +72,8 @@ pub struct Window {
     file: Arc<ResolvedFile>,
     position: u64,
     read_bytes: u64,
+    /// See [`Window::spans_reads`].
+    spans_reads: bool,
     /// Everything between the position and this offset is cached or being fetched.
     frontier: u64,
     /// The prefetched ranges that are still unread, in file order.
@@ -109,7 +111,8 @@ impl Windows {
 
     /// Takes the window of the read that ended at `offset` of the same object version.
     pub fn resume(&self, file: &ResolvedFile, offset: u64) -> Option<Box<Window>> {
-        let window = self.parked.lock(file.container.0 ^ offset).remove(&(file.container, offset))?.window;
+        let mut window = self.parked.lock(file.container.0 ^ offset).remove(&(file.container, offset))?.window;
+        window.spans_reads |= !offset.is_multiple_of(file.block_bytes);
         (window.file.origin() == file.origin()).then_some(window)
     }
 
@@ -166,11 +169,17 @@ impl Windows {
 impl Window {
     /// Opens a window at `position` for a reader that has already read `read_bytes` sequentially.
     pub fn new(store: BlockStore, file: Arc<ResolvedFile>, position: u64, read_bytes: u64) -> Window {
-        Window { store, file, position, read_bytes, frontier: position, ranges: VecDeque::new() }
+        Window { store, file, position, read_bytes, spans_reads: false, frontier: position, ranges: VecDeque::new() }
     }
 
     pub fn read_bytes(&self) -> u64 {
         self.read_bytes
+    }
+
+    /// Returns whether the window has been resumed inside a block. Requests that meet only at block boundaries may be
+    /// the parts of one range.
+    pub fn spans_reads(&self) -> bool {
+        self.spans_reads
     }
 
     /// Returns whether any prefetched range is still unread.
