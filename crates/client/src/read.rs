@@ -45,6 +45,8 @@ struct Generation {
     status: Arc<FileStatus>,
     /// See [`Reader::with_own_read_ahead`].
     caller_reads_ahead: bool,
+    /// See [`Reader::with_end`].
+    end: Option<u64>,
     cursor: Cursor,
     copies: Copies,
     /// The leases of recent positioned reads, least recently used first.
@@ -74,6 +76,7 @@ impl FileSystem {
             fs: self.clone(),
             status: Arc::new(status),
             caller_reads_ahead: false,
+            end: None,
             cursor: Cursor::default(),
             copies: Copies::default(),
             leases: Mutex::default(),
@@ -99,8 +102,20 @@ impl Generation {
             || self.status.persistence != PersistenceState::Persisted
     }
 
+    /// Returns the offset at which sequential reads end.
+    fn stream_end(&self) -> u64 {
+        self.end.unwrap_or(u64::MAX).min(self.status.length)
+    }
+
+    /// Returns whether sequential reads end before the file does.
+    fn ends_early(&self) -> bool {
+        self.stream_end() < self.status.length
+    }
+
     fn read_spec(&self, part: BlockRange, is_sequential: bool) -> ReadSpec {
         let config = self.fs.config();
+        // A worker prefetches past the end of a stream's request, but not past that of a positioned read.
+        let is_stream = is_sequential && !self.ends_early();
         let is_part_of_scan = self.caller_reads_ahead && part.length > BATCHED_BYTES_MAX;
         ReadSpec {
             block: part.block,
@@ -109,7 +124,7 @@ impl Generation {
             chunk_bytes: config.read_chunk_bytes,
             bypasses_cache: !self.status.ufs_path.is_empty() && !self.populates_cache(),
             may_lease: self.may_lease(part.index),
-            prefetch_window: (is_sequential || is_part_of_scan).then_some(config.prefetch_window),
+            prefetch_window: (is_stream || is_part_of_scan).then_some(config.prefetch_window),
         }
     }
 

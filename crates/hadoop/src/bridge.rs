@@ -72,6 +72,7 @@ extern "system" fn Java_com_qcloud_cos_goosefs_hadoop_Native_read<'local>(
     handle: i64,
     timeout_ms: i64,
     position: i64,
+    read_end: i64,
     reads_ahead: bool,
     array: JByteArray<'local>,
     direct: JByteBuffer<'local>,
@@ -81,7 +82,8 @@ extern "system" fn Java_com_qcloud_cos_goosefs_hadoop_Native_read<'local>(
     guarded(env, |env| {
         let handle = handles::get(handle)?;
         let range = checked(position)..checked(position + i64::from(length));
-        let data = wait(env, &class, &handle, timeout_ms, handle.expect::<Reader>().read(range, reads_ahead))?;
+        let read = handle.expect::<Reader>().read(range, checked(read_end), reads_ahead);
+        let data = wait(env, &class, &handle, timeout_ms, read)?;
         let mut offset: usize = checked(offset);
         for part in &data.parts {
             if array.is_null() {

@@ -79,14 +79,15 @@ impl Reader {
         Reader { guard: Mutex::new(Some(Arc::clone(guard))), ..self }
     }
 
-    /// Reads `range`, which lies within the file and has at most 8 MiB. Cancel-safe.
-    pub async fn read(&self, range: Range<u64>, reads_ahead: bool) -> Result<Data> {
+    /// Reads `range`, which lies within the file and has at most 8 MiB. It is a part of the application's read, which
+    /// ends at `read_end`. Cancel-safe.
+    pub async fn read(&self, range: Range<u64>, read_end: u64, reads_ahead: bool) -> Result<Data> {
         let length = u32::try_from(range.end - range.start).expect("Java splits long reads");
         let cached_bytes = self.count_cached(&range).await?;
         let memory = READ_BUDGET.acquire_many(length).await.expect("the semaphore is never closed");
         let is_cold = cached_bytes < u64::from(length);
         let parts = if reads_ahead {
-            self.chunks.read(&range, is_cold).await?
+            self.chunks.read_part(&range, read_end, is_cold).await?
         } else {
             self.chunks.read_exactly(&range).await?
         };

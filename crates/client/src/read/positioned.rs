@@ -27,6 +27,7 @@ impl Generation {
     pub(super) async fn read_at(&self, offset: u64, length: u64) -> Result<Bytes> {
         self.check_offset(offset)?;
         let end = offset.saturating_add(length).min(self.status.length);
+        self.fs.shared.hints.files.record_read(end - offset);
         let parts: Vec<BlockRange> = plan::block_ranges(&self.status.blocks, offset, end).collect();
         let mut chunks: Vec<Bytes> = match parts[..] {
             [part] => self.fetch(part).await?,

@@ -74,6 +74,13 @@ impl Reader {
         self
     }
 
+    /// Makes [`Reader::next_chunk`] stop at the offset `end`, so that workers do not prefetch the rest of the file.
+    /// Positioned reads are unaffected.
+    pub fn with_end(mut self, end: u64) -> Reader {
+        self.current_mut().set_end(end);
+        self
+    }
+
     /// Returns the offset of the next sequential read.
     pub fn position(&self) -> u64 {
         self.current().cursor.position
@@ -138,10 +145,11 @@ impl Reader {
 
     fn switch_version(&self, error: Error) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let Generation { fs, status, cursor, .. } = &self.opened;
+            let Generation { fs, status, cursor, end, .. } = &self.opened;
             let (newer, error) = fs.newer_version(status, error).await?;
             if newer.length == status.length || !self.is_length_known.load(Ordering::Relaxed) {
                 let mut newer = Box::new(fs.open_generation(newer)?);
+                newer.end = *end;
                 newer.seek(cursor.position);
                 self.replacement.get_or_init(|| Some(newer));
             }

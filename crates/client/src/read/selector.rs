@@ -182,7 +182,7 @@ impl<'a> Selector<'a> {
     /// Returns the file range that the under store must deliver to replace the workers from the start of `part`.
     fn file_range(&self, part: BlockRange) -> Range<u64> {
         let start = self.file.status.blocks[part.index].offset + part.offset;
-        start..if self.is_sequential { self.file.status.length } else { start + part.length }
+        start..if self.is_sequential { self.file.stream_end() } else { start + part.length }
     }
 
     fn path(&self) -> &str {

@@ -51,11 +51,18 @@ impl Generation {
         }
     }
 
+    /// Sets the end of sequential reads, and closes the sources that were opened for another end.
+    pub(super) fn set_end(&mut self, end: u64) {
+        self.end = Some(end);
+        self.cursor.worker = None;
+        self.cursor.store = None;
+    }
+
     /// See [`crate::Reader::next_chunk`].
     pub(super) fn next_chunk(&mut self) -> BoxFuture<'_, Result<Option<Bytes>>> {
         Box::pin(async move {
             let mut progress = Progress::default();
-            while self.cursor.position < self.status.length {
+            while self.cursor.position < self.stream_end() {
                 let part = self.rest_of_block().expect("the blocks cover the file");
                 if let Some((worker, throughput)) = self.cursor.slow_worker.take()
                     && let Some(store) = Selector::sequential(self).start_trial(&worker, throughput, part).await
@@ -81,9 +88,9 @@ impl Generation {
         })
     }
 
-    /// Returns the range from the position to the end of its block.
+    /// Returns the range from the position to the end of its block or of the read.
     fn rest_of_block(&self) -> Option<BlockRange> {
-        plan::block_ranges(&self.status.blocks, self.cursor.position, self.status.length).next()
+        plan::block_ranges(&self.status.blocks, self.cursor.position, self.stream_end()).next()
     }
 
     async fn open_block(&self, part: BlockRange) -> Result<WorkerSource> {
@@ -113,6 +120,7 @@ impl Generation {
         cursor.slow_worker = cursor.throughput.take_if_slow().map(|slow| (source.worker.clone(), slow));
         let remaining_bytes = part.length - length;
         self.lease_next_block(&source, remaining_bytes);
+        self.fs.shared.hints.files.record_read(length);
         self.hint_next_blocks();
         self.cursor.worker = (remaining_bytes > 0).then_some(source);
         data
@@ -124,7 +132,7 @@ impl Generation {
             return;
         }
         let block_end = self.cursor.position + remaining_bytes;
-        let next = plan::block_ranges(&self.status.blocks, block_end, self.status.length).next();
+        let next = plan::block_ranges(&self.status.blocks, block_end, self.stream_end()).next();
         let next = next.filter(|next| self.may_lease(next.index) && self.is_cached_on(&source.worker, *next));
         self.cursor.next_lease = next.and_then(|next| source.stream.request_lease(next.block));
     }

@@ -33,9 +33,17 @@ pub struct ChunkReadAhead<E> {
 
 struct Window<E> {
     run: Run,
+    /// The end of the caller's first read after a seek. Only a read beyond it indicates a scan.
+    first_read_end: u64,
     /// Adjacent chunks from the end of the run on.
     chunks: VecDeque<Chunk<E>>,
     is_idle: bool,
+}
+
+impl<E> Window<E> {
+    fn new() -> Window<E> {
+        Window { run: Run::default(), first_read_end: 0, chunks: VecDeque::new(), is_idle: false }
+    }
 }
 
 #[derive(Clone)]
@@ -54,13 +62,19 @@ impl<E: Clone + Send + Sync + 'static> ChunkReadAhead<E> {
         budget: &'static Semaphore,
         spawn_fetch: impl Fn(Range<u64>) -> Fetch<E> + Send + Sync + 'static,
     ) -> ChunkReadAhead<E> {
-        let window = Mutex::new(Window { run: Run::default(), chunks: VecDeque::new(), is_idle: false });
+        let window = Mutex::new(Window::new());
         ChunkReadAhead { policy, file_bytes, budget, spawn_fetch: Box::new(spawn_fetch), window }
     }
 
-    /// Reads `range`, which lies within the file, and reads ahead. `is_cold` means that it is not fully cached.
+    /// Reads `range`, which lies within the file, and reads ahead if it continues an earlier read. `is_cold` means that
+    /// it is not fully cached.
     pub async fn read(&self, range: &Range<u64>, is_cold: bool) -> Result<Vec<Bytes>, E> {
-        self.collect(self.advance(range, is_cold), range).await
+        self.read_part(range, range.end, is_cold).await
+    }
+
+    /// Like [`ChunkReadAhead::read`], for one part of a longer read that ends at `read_end`.
+    pub async fn read_part(&self, range: &Range<u64>, read_end: u64, is_cold: bool) -> Result<Vec<Bytes>, E> {
+        self.collect(self.advance(range, read_end, is_cold), range).await
     }
 
     /// Reads only `range`, without using or moving the window.
@@ -71,7 +85,7 @@ impl<E: Clone + Send + Sync + 'static> ChunkReadAhead<E> {
 
     /// Drops the data that was read ahead, and forgets the access pattern.
     pub fn reset(&self) {
-        *self.window.lock() = Window { run: Run::default(), chunks: VecDeque::new(), is_idle: false };
+        *self.window.lock() = Window::new();
     }
 
     /// Drops the data that was read ahead, unless there was a read since the previous call.
@@ -84,7 +98,7 @@ impl<E: Clone + Send + Sync + 'static> ChunkReadAhead<E> {
     }
 
     /// Returns the chunks that cover `range`, and moves the window past it.
-    fn advance(&self, range: &Range<u64>, is_cold: bool) -> Vec<Chunk<E>> {
+    fn advance(&self, range: &Range<u64>, read_end: u64, is_cold: bool) -> Vec<Chunk<E>> {
         let window = &mut *self.window.lock();
         window.is_idle = false;
         window.chunks.retain(|chunk| chunk.range.end > range.start);
@@ -92,8 +106,13 @@ impl<E: Clone + Send + Sync + 'static> ChunkReadAhead<E> {
             window.chunks.clear();
         }
         let requested_to = window.chunks.back().map_or(range.start, |last| last.range.end);
+        if window.chunks.is_empty() && !window.run.is_continued_by(range) {
+            window.first_read_end = read_end;
+        }
+        let is_isolated = range.end <= window.first_read_end && self.file_bytes > self.policy.chunk_bytes;
+        let reach = if is_isolated { window.first_read_end } else { self.file_bytes };
         let limit = range.end + self.policy.ahead_bytes(&mut window.run, range, is_cold);
-        let end = if limit > range.end { self.file_bytes } else { range.end };
+        let end = if limit > range.end { reach } else { range.end };
         for part in self.policy.split(requested_to..end).take_while(|part| part.start < limit) {
             if part.end <= range.end {
                 window.chunks.push_back(self.start(part, None));
@@ -143,9 +162,11 @@ mod tests {
         });
         let parts = file.read(&(0..100), true).await.expect("the fetch succeeds");
         assert_eq!(parts.concat().len(), 100);
+        assert_eq!(std::mem::take(&mut *fetched.lock()), [0], "one read is no scan");
+        file.read(&(100..200), true).await.expect("the fetch succeeds");
         assert_eq!(*fetched.lock(), [0, 1, 2]);
-        let parts = file.read(&(100..4 * MIB), true).await.expect("the fetch succeeds");
-        assert_eq!(parts.concat().len(), to_usize(4 * MIB - 100));
+        let parts = file.read(&(200..4 * MIB), true).await.expect("the fetch succeeds");
+        assert_eq!(parts.concat().len(), to_usize(4 * MIB - 200));
         assert_eq!(*fetched.lock(), [0, 1, 2, 3], "without permits, only the requested chunk is fetched");
     }
 }

@@ -7,7 +7,7 @@ use std::ops::Range;
 pub struct RangePolicy {
     /// The limit for a range that ends with the file.
     pub tail_bytes_max: u64,
-    /// The limit for any other range. It can be higher, because a stream would prefetch past the end of the range.
+    /// The limit for any other range.
     pub inner_bytes_max: u64,
 }
 
@@ -35,7 +35,7 @@ pub struct StreamPolicy {
 impl StreamPolicy {
     /// Adds `request` to `run`, and returns whether to stream the rest of the file.
     pub(super) fn starts_stream(&self, run: &mut Run, request: &Range<u64>, file_bytes: u64) -> bool {
-        let earlier_bytes = run.record(request, 2 * (request.end - request.start));
+        let earlier_bytes = run.record(request, 2 * (request.end - request.start).min(self.chunk_bytes));
         let needed_bytes = match run.span.start {
             0 if file_bytes <= self.chunk_bytes => 0,
             0 => self.first_run_bytes,
@@ -91,10 +91,17 @@ pub(super) struct Run {
 }
 
 impl Run {
+    /// Returns whether `request` starts exactly where an earlier one ended.
+    pub(super) fn is_continued_by(&self, request: &Range<u64>) -> bool {
+        self.read_bytes > 0 && request.start == self.span.end
+    }
+
     /// Records a request, and returns the number of bytes that the run had read before it. A request that starts more
-    /// than `tolerance_bytes` from the end of the run begins a new one.
+    /// than `tolerance_bytes` from the end of the run begins a new one, and so does one that brings the
+    /// run's gaps to more than that.
     fn record(&mut self, request: &Range<u64>, tolerance_bytes: u64) -> u64 {
-        if request.start.abs_diff(self.span.end) > tolerance_bytes {
+        let skipped_bytes = request.start.saturating_sub(self.span.start + self.read_bytes);
+        if request.start.abs_diff(self.span.end).max(skipped_bytes) > tolerance_bytes {
             *self = Run { span: request.clone(), read_bytes: 0 };
         }
         let earlier_bytes = self.read_bytes;
@@ -125,6 +132,7 @@ pub(super) mod tests {
         assert_eq!(first_stream(100..200, 1 << 40), Some(132));
         assert_eq!(first_stream((100..200).map(|index| index ^ 1), 1 << 40), Some(133));
         assert_eq!(first_stream((0..1000).map(|index| index * 8), 1 << 40), None);
+        assert_eq!(first_stream((50..1000).map(|index| index * 2), 1 << 40), None, "half of the bytes are skipped");
         assert_eq!(first_stream(0..8, MIB), Some(0), "a file of one chunk is streamed at once");
         assert_eq!(first_stream(0..1, 1 << 17), None, "nothing follows the request");
         assert_eq!([100, 1 << 40].map(|file_bytes| STREAM.memory_bytes(file_bytes)), [100, 7 * MIB]);

@@ -4,7 +4,7 @@ use super::policy::{RangePolicy, Run, StreamPolicy};
 use super::slice;
 use crate::read::copies::Copies;
 use crate::read::dense::DenseDetector;
-use crate::units::{length_of, to_usize};
+use crate::units::length_of;
 use crate::{Reader, Result};
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -13,8 +13,9 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 
-/// The run that starts a stream during a dense prefetch. A stream for a shorter tensor would mostly read past its end.
-const DENSE_RUN_BYTES: u64 = 16 << 20;
+/// The run that starts a stream in a file that is read in parts. A stream for a shorter tensor or column would mostly
+/// read past its end.
+const LONG_RUN_BYTES: u64 = 16 << 20;
 
 /// Reads one range of a file in order.
 pub struct RangeReader {
@@ -28,7 +29,7 @@ impl RangeReader {
     pub fn new(reader: Reader, range: Range<u64>, policy: &RangePolicy) -> RangeReader {
         let range = range.start..range.end.min(reader.status().length).max(range.start);
         let is_single_read = policy.is_single_read(&range, reader.status().length);
-        RangeReader { reader, remaining: range, is_single_read }
+        RangeReader { reader: reader.with_end(range.end), remaining: range, is_single_read }
     }
 
     /// Returns the next chunk, or `None` at the end of the range.
@@ -42,8 +43,7 @@ impl RangeReader {
             self.reader.seek(start);
             self.reader.next_chunk().await?
         };
-        let Some(mut chunk) = chunk else { return Ok(None) };
-        chunk.truncate(to_usize(end - start));
+        let Some(chunk) = chunk else { return Ok(None) };
         self.remaining.start += length_of(&chunk);
         Ok(Some(chunk))
     }
@@ -58,6 +58,9 @@ pub struct StreamReadAhead {
     file_bytes: u64,
     budget: Arc<Semaphore>,
     run: Run,
+    is_cold: bool,
+    /// Whether the first request was for the end of the file, where columnar formats keep their index.
+    began_at_footer: Option<bool>,
     window: Option<Window>,
     dense: Option<DenseDetector>,
     copies: Copies,
@@ -81,6 +84,8 @@ impl StreamReadAhead {
             file_bytes,
             budget,
             run: Run::default(),
+            is_cold: reader.status().cached_percent < 100,
+            began_at_footer: None,
             window: None,
             dense,
             copies: reader.copies(),
@@ -94,7 +99,7 @@ impl StreamReadAhead {
         range: &Range<u64>,
         open: impl FnOnce() -> Result<Reader>,
     ) -> Result<Option<Vec<Bytes>>> {
-        let policy = self.track_density(range);
+        let policy = self.policy_for(range);
         let slack_bytes = policy.chunk_bytes;
         let covers = |window: &Window| (window.span.start..=window.span.end + slack_bytes).contains(&range.start);
         if self.window.as_ref().is_some_and(covers) {
@@ -113,10 +118,18 @@ impl StreamReadAhead {
     }
 
     /// Reports a request to the dense prefetch, and returns the policy for it.
-    fn track_density(&mut self, range: &Range<u64>) -> StreamPolicy {
-        let Some(dense) = &mut self.dense else { return self.policy };
-        dense.record(range);
-        if dense.is_prefetching() { StreamPolicy { run_bytes: DENSE_RUN_BYTES, ..self.policy } } else { self.policy }
+    fn policy_for(&mut self, range: &Range<u64>) -> StreamPolicy {
+        if let Some(dense) = &mut self.dense {
+            dense.record(range);
+        }
+        let began_at_footer = *self.began_at_footer.get_or_insert(range.start > 0 && range.end == self.file_bytes);
+        if began_at_footer && self.is_cold {
+            StreamPolicy { run_bytes: LONG_RUN_BYTES, first_run_bytes: LONG_RUN_BYTES, ..self.policy }
+        } else if self.dense.as_ref().is_some_and(DenseDetector::is_prefetching) {
+            StreamPolicy { run_bytes: LONG_RUN_BYTES, ..self.policy }
+        } else {
+            self.policy
+        }
     }
 
     fn start(&self, reader: Reader, offset: u64) -> Option<Window> {

@@ -1,7 +1,8 @@
 //! Predicts the next blocks of a file.
 //!
 //! A worker prefetches only blocks that it expects to serve. In a cluster of several workers, a
-//! sequential reader therefore asks the owners of the next blocks to load them.
+//! sequential reader therefore asks the owners of the next blocks to load them. So does the reader of
+//! a long range, whose requests do not tell a worker that more blocks follow.
 
 use crate::read::{Generation, plan};
 use types::PersistenceState;
@@ -43,10 +44,11 @@ impl Generation {
         let Some((start, end)) = self.cursor.hints.advance(self.cursor.position) else { return };
         let next = plan::block_ranges(&file.blocks, start.min(file.length), end.min(file.length));
         let next = next.filter(|part| part.offset == 0).map(|part| &file.blocks[part.index]);
+        let next = next.filter(|next| next.offset + next.length <= self.stream_end());
         let cold: Vec<_> =
             next.filter(|next| next.locations.is_empty()).map(|next| (next.block, next.length)).collect();
         let can_load = self.populates_cache() && file.persistence == PersistenceState::Persisted;
-        if !cold.is_empty() && can_load && fs.shared.workers.has_several() {
+        if !cold.is_empty() && can_load && (fs.shared.workers.has_several() || self.ends_early()) {
             fs.send_hints(&file.path, cold);
         }
     }

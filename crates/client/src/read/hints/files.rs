@@ -6,6 +6,7 @@ use crate::FileStatus;
 use parking_lot::Mutex;
 use proto::WARMED_FILE_BYTES_MAX;
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use types::{BlockId, GfsPath, PersistenceState};
 
 /// Limits on the remembered listings and on the files of each. A file takes about 100 bytes.
@@ -23,15 +24,45 @@ const OPENS_PER_FILE: usize = 4;
 /// Maximum bytes requested at one open, unless they are a single block. Only the first block of each file is loaded,
 /// because reading that block makes the worker prefetch the rest.
 const AHEAD_BYTES_MAX: u64 = 64 << 20;
+/// A longer block is prefetched only while the client reads most of the files that it opens.
+const SMALL_BLOCK_BYTES: u64 = 1 << 20;
+/// Each open reduces the weight of the earlier ones in [`Consumption`] by 1/N.
+const DECAY_DIVISOR: u64 = 8;
 
 #[derive(Default)]
-pub(crate) struct FileOrder(Mutex<State>);
+pub(crate) struct FileOrder {
+    state: Mutex<State>,
+    /// The bytes that the client has read since its latest open.
+    read_bytes: AtomicU64,
+}
 
 #[derive(Default)]
 struct State {
     /// The recent listings, oldest first.
     listings: Vec<Listing>,
     walk: Option<Walk>,
+    consumption: Consumption,
+}
+
+/// Compares the bytes read with the first blocks of the uncached files that were opened recently.
+#[derive(Default)]
+struct Consumption {
+    opened_bytes: u64,
+    read_bytes: u64,
+    /// Whether three quarters of the files before the latest one were read.
+    reads_most: bool,
+}
+
+impl Consumption {
+    /// Records the first open of a listed file.
+    fn record_open(&mut self, file: &FileStatus) {
+        // One long read must not outweigh the partial reads that follow it.
+        self.read_bytes = self.read_bytes.min(self.opened_bytes);
+        self.reads_most = self.read_bytes >= self.opened_bytes / 4 * 3;
+        self.read_bytes -= self.read_bytes / DECAY_DIVISOR;
+        self.opened_bytes -= self.opened_bytes / DECAY_DIVISOR;
+        self.opened_bytes += file.blocks.first().filter(|_| needs_load(file)).map_or(0, |block| block.length);
+    }
 }
 
 /// The position after the latest open, from which a walk of a tree continues in its next directory.
@@ -55,6 +86,7 @@ struct ListedFile {
     name: Box<str>,
     /// The id and length of the block to prefetch. `None` if the file is cached or cannot be loaded.
     first_block: Option<(BlockId, u64)>,
+    was_opened: bool,
 }
 
 /// Detects files being opened in listing order. Files are identified by their index in the listing.
@@ -76,7 +108,7 @@ impl FileOrder {
         if entry.folder || !entry.completed || entry.path == *directory {
             return;
         }
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let mut listing = state.take_listing(directory);
         if listing.has_passed(entry) {
             // The names have started over, so this is a new listing.
@@ -93,7 +125,7 @@ impl FileOrder {
         page: impl Iterator<Item = &'a FileStatus>,
         is_first: bool,
     ) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let mut listing = state.take_listing(directory);
         if is_first {
             listing = Listing::new(directory);
@@ -114,7 +146,16 @@ impl FileOrder {
 
     /// Records that a file was opened, and returns the blocks to prefetch with their lengths.
     pub(super) fn open(&self, file: &FileStatus) -> Vec<(BlockId, u64)> {
-        self.0.lock().open(file).unwrap_or_default()
+        let mut state = self.state.lock();
+        state.consumption.read_bytes += self.read_bytes.swap(0, Ordering::Relaxed);
+        let mut blocks = state.open(file).unwrap_or_default();
+        blocks.retain(|(_, length)| state.consumption.reads_most || *length <= SMALL_BLOCK_BYTES);
+        blocks
+    }
+
+    /// Records that the client has read `bytes` of any file.
+    pub(in crate::read) fn record_read(&self, bytes: u64) {
+        self.read_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 }
 
@@ -140,6 +181,10 @@ impl State {
         let listing = self.listings.iter_mut().rfind(|listing| listing.directory == directory)?;
         let name = file.path.file_name();
         let index = listing.files.binary_search_by(|listed| (*listed.name).cmp(name)).ok()?;
+        // A mount reports a file at its `open` and again at its first `read`.
+        if !std::mem::replace(&mut listing.files[index].was_opened, true) {
+            self.consumption.record_open(file);
+        }
         let leads_here =
             |walk: &Walk| walk.directory != directory && (walk.is_at_last_file || directory.is_within(&walk.directory));
         let next = match self.walk.take().filter(leads_here) {
@@ -175,7 +220,7 @@ impl Listing {
         if self.files.len() < FILES_MAX {
             let block = entry.blocks.first().filter(|_| needs_load(entry) && entry.length <= bytes_max);
             let first_block = block.map(|block| (block.block, block.length));
-            self.files.push(ListedFile { name: entry.path.file_name().into(), first_block });
+            self.files.push(ListedFile { name: entry.path.file_name().into(), first_block, was_opened: false });
         }
     }
 

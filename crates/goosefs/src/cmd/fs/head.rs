@@ -5,9 +5,6 @@ use crate::settings::value::bytes;
 use std::io::Write;
 use std::process::ExitCode;
 
-/// The number of bytes that are read and printed at a time.
-const CHUNK_BYTES: u64 = 4 << 20;
-
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs fs head -c 4KB /data/part-0")]
 pub struct Args {
@@ -25,15 +22,10 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let reader = context.connect_at(&[&args.path]).await?.open(&args.path.path).await?;
-    let mut end = args.bytes;
+    let mut reader = reader.with_end(args.bytes);
     let mut out = std::io::stdout().lock();
-    // Use positioned reads, because a stream would make the worker fetch and send data beyond `end`.
-    let mut offset = 0;
-    while offset < end {
-        out.write_all(&reader.read_at(offset, (end - offset).min(CHUNK_BYTES)).await?)?;
-        offset += CHUNK_BYTES;
-        // The length is final only after the first read, which may switch to a newer version.
-        end = end.min(reader.status().length);
+    while let Some(chunk) = reader.next_chunk().await? {
+        out.write_all(&chunk)?;
     }
     out.flush()?;
     Ok(ExitCode::SUCCESS)

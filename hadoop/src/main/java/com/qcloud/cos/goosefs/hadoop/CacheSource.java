@@ -40,7 +40,7 @@ final class CacheSource implements Source {
       int count = Math.min(target.remaining(), CALL_BYTES_MAX);
       int offset = target.position() + (array == null ? 0 : target.arrayOffset());
       long cached = Native.read(
-          reader.id, timeoutMs, end - target.remaining(), access == Access.STREAM, array, target, offset, count);
+          reader.id, timeoutMs, end - target.remaining(), end, access == Access.STREAM, array, target, offset, count);
       reader.keepAlive();
       target.position(target.position() + count);
       session.count(Counter.CACHED, cached);

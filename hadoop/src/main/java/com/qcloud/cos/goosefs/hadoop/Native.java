@@ -31,8 +31,11 @@ final class Native {
 
   static native byte[] call(long handle, long timeoutMs, byte[] request) throws IOException;
 
-  /** Reads exactly {@code length} bytes into the array, or else the direct buffer. Returns how many were cached. */
-  static native long read(long handle, long timeoutMs, long position, boolean readsAhead,
+  /**
+   * Reads exactly {@code length} bytes into the array, or else the direct buffer. Returns how many were cached.
+   * They are a part of the application's read, which ends at {@code readEnd}.
+   */
+  static native long read(long handle, long timeoutMs, long position, long readEnd, boolean readsAhead,
       byte[] array, ByteBuffer direct, int offset, int length) throws IOException;
 
   static native void write(long handle, byte[] data) throws IOException;
