@@ -1,5 +1,7 @@
 //! GetObject and HeadObject.
 
+mod early_read;
+
 use crate::attributes::{Attributes, CONTENT_HEADERS};
 use crate::call::{Call, parameters};
 use crate::content::{Content, OPEN_ATTEMPTS, keeps_changing};
@@ -20,12 +22,19 @@ pub(super) async fn get_object(call: &Call, input: dto::GetObjectInput) -> S3Res
     let is_revalidation = call.header("if-none-match").is_some() || call.header("if-modified-since").is_some();
     let reads_start = !is_revalidation && call.header("range").is_none_or(|range| range.starts_with("bytes=0-"));
     for _ in 0..OPEN_ATTEMPTS {
-        let entry = match reads_start {
-            true => call.object_to_read(&input.bucket, &input.key).await?,
-            false => call.object(&input.bucket, &input.key).await?,
+        let (entry, early) = if reads_start {
+            (call.object_to_read(&input.bucket, &input.key).await?, None)
+        } else if is_revalidation {
+            (call.object(&input.bucket, &input.key).await?, None)
+        } else {
+            early_read::look_up(call, &input).await?
         };
         let selection = Selection::new(call, &entry, input.range, input.part_number)?;
-        if let Some(content) = call.read(&entry, selection.range.clone()).await? {
+        let content = match early.and_then(|early| early.into_content_of(&entry, &selection.range)) {
+            Some(content) => Some(content),
+            None => call.read(&entry, selection.range.clone()).await?,
+        };
+        if let Some(content) = content {
             selection.set_headers(call, &entry);
             return Ok(dto::GetObjectOutput { body: Some(response_body(call, content)), ..Default::default() });
         }
