@@ -90,6 +90,8 @@ pub enum Part {
     Checkpoints,
     /// The Python package beside the official client, s3fs, the Rust client and a local disk
     Python,
+    /// Store bytes and time for cold Parquet columns; about a minute
+    Columns,
     /// Many readers of one file on bandwidth-limited workers; needs root
     Hot,
     /// Disk space, inodes, memory and restart time of a worker with many small files
@@ -111,6 +113,7 @@ macro_rules! script_parts {
     () => {
         Part::Changes
             | Part::Checkpoints
+            | Part::Columns
             | Part::Disk
             | Part::Dlio
             | Part::Freshness
