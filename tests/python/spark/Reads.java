@@ -17,6 +17,20 @@ public final class Reads {
     return bytes;
   }
 
+  /** Reads a range with one call, after a seek or as a positioned read, and returns its CRC-32. */
+  public static long rangeCrc32(FSDataInputStream stream, long offset, int length, boolean seeks) throws IOException {
+    byte[] bytes = new byte[length];
+    if (seeks) {
+      stream.seek(offset);
+      stream.readFully(bytes);
+    } else {
+      stream.readFully(offset, bytes);
+    }
+    CRC32 checksum = new CRC32();
+    checksum.update(bytes);
+    return checksum.getValue();
+  }
+
   /** Returns the CRC-32 of the next {@code length} bytes, which are too many to pass to Python quickly. */
   public static long crc32(FSDataInputStream stream, int length) throws IOException {
     CRC32 checksum = new CRC32();
