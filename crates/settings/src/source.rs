@@ -4,7 +4,7 @@
 
 use super::Error;
 use super::properties;
-use super::table::TABLE;
+use super::table::{self, TABLE};
 use super::text_file;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -231,13 +231,18 @@ fn key_of_variable(name: &str) -> Variable {
     if !name.starts_with("GOOSEFS_") || OTHER_VARIABLES.contains(&name) || name.ends_with("_JAVA_OPTS") {
         return Variable::Other;
     }
-    let plain = TABLE.iter().filter(|row| !row.is_pattern()).flat_map(|row| row.aliases.iter().chain([&row.key]));
-    if let Some(key) = plain.into_iter().find(|key| variable_of_key(key) == name) {
-        return Variable::Key((*key).to_owned());
+    // Servers reload their settings every second, so only keys of the right length are converted.
+    let is_named = |key: &&&str| key.len() == name.len() && variable_of_key(key) == name;
+    for row in TABLE {
+        if let Some(key) = row.aliases.iter().chain([&row.key]).find(is_named)
+            && !row.is_pattern()
+        {
+            return Variable::Key((*key).to_owned());
+        }
     }
     // The fixed prefix of a pattern may contain underscores. In the rest of the name, every underscore is read as a
     // dot.
-    let instance = TABLE.iter().filter(|row| row.is_pattern()).find_map(|row| {
+    let instance = table::patterns().find_map(|row| {
         let prefix = row.key.split('{').next().unwrap_or_default();
         let rest = name.strip_prefix(&variable_of_key(prefix))?;
         let key = format!("{prefix}{}", rest.to_ascii_lowercase().replace('_', "."));

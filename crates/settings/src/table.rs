@@ -90,7 +90,13 @@ fn matches_pattern(pattern: &str, key: &str) -> bool {
 /// Returns the row for `key`. Exact keys and aliases take precedence over patterns.
 pub fn find(key: &str) -> Option<&'static Setting> {
     static ROWS: LazyLock<HashMap<&str, &Setting>> = LazyLock::new(rows_by_key);
-    ROWS.get(key).copied().or_else(|| TABLE.iter().find(|row| row.matches(key)))
+    ROWS.get(key).copied().or_else(|| patterns().find(|row| row.matches(key)))
+}
+
+/// Returns the rows whose key is a pattern.
+pub(crate) fn patterns() -> impl Iterator<Item = &'static Setting> {
+    static ROWS: LazyLock<Vec<&Setting>> = LazyLock::new(|| TABLE.iter().filter(|row| row.is_pattern()).collect());
+    ROWS.iter().copied()
 }
 
 fn rows_by_key() -> HashMap<&'static str, &'static Setting> {
