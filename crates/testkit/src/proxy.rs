@@ -133,16 +133,7 @@ impl FaultProxy {
         let background = Background::start("proxy")?;
         let listener = background.listen(addr)?;
         let addr = listener.local_addr()?;
-        let shared = Arc::new(Shared {
-            upstream,
-            protocol,
-            latency_us: AtomicU64::new(0),
-            limit: Limit::new(None),
-            connection_bytes_per_s: Mutex::new(None),
-            rules: Mutex::default(),
-            counters: Counters::default(),
-            cut: watch::channel(0).0,
-        });
+        let shared = Arc::new(Shared::new(upstream, protocol));
         let proxy = FaultProxy { addr, shared, acceptor: Mutex::new(None), background };
         proxy.accept_on(listener);
         Ok(proxy)
@@ -348,6 +339,19 @@ impl Drop for InFlight<'_> {
 }
 
 impl Shared {
+    fn new(upstream: SocketAddr, protocol: Protocol) -> Shared {
+        Shared {
+            upstream,
+            protocol,
+            latency_us: AtomicU64::new(0),
+            limit: Limit::new(None),
+            connection_bytes_per_s: Mutex::new(None),
+            rules: Mutex::default(),
+            counters: Counters::default(),
+            cut: watch::channel(0).0,
+        }
+    }
+
     async fn connect(&self) -> io::Result<TcpStream> {
         let server = TcpStream::connect(self.upstream).await?;
         server.set_nodelay(true)?;

@@ -1,7 +1,8 @@
 //! A bandwidth limit, for one connection or for all together.
 
 use parking_lot::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Maximum idle time that a sender may make up for with a burst. Timers have millisecond resolution, and oversleeping
 /// must not reduce the bandwidth.

@@ -39,3 +39,38 @@ async fn forward(
         Outcome::Cut => Err(io::ErrorKind::ConnectionReset.into()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proxy::{Limit, Protocol, Shared};
+    use std::sync::Arc;
+    use tokio::time::Instant;
+
+    /// Returns the simulated seconds in which four connections forward 10 MB each. HTTP bodies take the same path.
+    async fn transfer_seconds(total_bytes_per_s: Option<u64>, connection_bytes_per_s: Option<u64>) -> f64 {
+        let shared = Arc::new(Shared::new(([127, 0, 0, 1], 0).into(), Protocol::Tcp));
+        shared.limit.set(total_bytes_per_s);
+        let sent = vec![7; 10_000_000];
+        let transfer = async |_| {
+            let link = Link { shared: shared.clone(), limit: Limit::new(connection_bytes_per_s) };
+            let faults = shared.admit("TCP", "");
+            let mut received = Vec::new();
+            forward(&link, Side::Response, &faults, &mut sent.as_slice(), &mut received).await.unwrap();
+            assert_eq!(received.len(), sent.len());
+        };
+        let start = Instant::now();
+        futures::future::join_all((0..4).map(&transfer)).await;
+        start.elapsed().as_secs_f64()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn transfers_are_neither_faster_nor_slower_than_the_limit() {
+        let seconds = [
+            transfer_seconds(Some(40_000_000), None).await,
+            transfer_seconds(None, Some(10_000_000)).await,
+            transfer_seconds(Some(40_000_000), Some(20_000_000)).await,
+        ];
+        assert!(seconds.iter().all(|took| (0.99..1.01).contains(took)), "40 MB at 40 MB/s took {seconds:?} s");
+    }
+}
