@@ -1,14 +1,12 @@
 """A quirk that one worker learns reaches the other servers, and outlasts all of them."""
 
 import goosefs
-import pytest
 
 from conftest import eventually
 from fleet.conftest import SECONDS, write_files
 from stores import quirks
 
 
-@pytest.mark.full
 def test_one_refusal_teaches_every_worker_and_the_next_leader(start_fleet, bucket, proxy):
     fleet = start_fleet(1)
     refusals = quirks.refuse_conditions(proxy)

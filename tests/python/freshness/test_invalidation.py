@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from freshness.support import metric, names
+from freshness.support import names
 from stores.listings import Listed, serve
 
 CURRENT = "-Dgoosefs.user.file.metadata.sync.interval=0"
@@ -54,11 +54,12 @@ def test_rewritten_files_are_rechecked_by_a_listing(start_cluster, bucket, proxy
     bucket.put_many(dict.fromkeys(keys, b"newer"))
     assert exists(cluster, keys[0], CURRENT)
     proxy.clear()
-    rechecked = metric(cluster, "FreshnessRecheckedNames")
     fs = cluster.client()
     assert {fs.get_status(f"/data/{key}").length for key in keys} == {len(b"newer")}
-    assert metric(cluster, "FreshnessRecheckedNames") == rechecked + 13
-    assert len(proxy.requests("ListObjects")) == 1
+    # Thirteen lookups lead to a listing. A listing may lag, so a lookup confirms each change that it shows.
+    operations = [request.operation for request in proxy.requests()]
+    assert operations == ["HeadObject"] * 13 + ["ListObjects"] + ["HeadObject"] * 46
+    assert sorted(request.key for request in proxy.requests("HeadObject")) == keys[1:]
 
 
 def test_a_directory_is_not_dated_by_its_first_page(proxy, mount):

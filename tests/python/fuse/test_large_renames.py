@@ -3,10 +3,7 @@
 import contextlib
 import os
 
-import pytest
 
-
-@pytest.mark.full
 def test_all_open_directories_follow_a_rename(start_scratch):
     root = start_scratch().path
     names = [str(number) for number in range(300)]
