@@ -1,5 +1,6 @@
 """Real processes for the official Python clients, on free ports: one `goosefs local` per session, groups of three masters."""
 
+import gc
 import os
 import pathlib
 import signal
@@ -22,6 +23,17 @@ def pytest_addoption(parser):
     parser.addoption("--heavy-only", action="store_true", help="run the heavy tests instead of the others")
     parser.addoption("--match", action="append", help="run only tests whose id or module contains one of these strings")
     parser.addoption("--allow-no-tests", action="store_true", help="succeed even if no test is selected")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Keeps the garbage collector from scanning the imported modules and the collected tests again and again."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_collection_modifyitems(config, items):

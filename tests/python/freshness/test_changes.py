@@ -7,6 +7,8 @@ import pytest
 from freshness.support import names, read
 from fuse.mount import Mount
 
+pytestmark = pytest.mark.shared_cluster
+
 
 @pytest.fixture(params=["never", "1h"])
 def cluster(request, start_cluster):
@@ -19,6 +21,7 @@ def replace_behind_cache(cluster, bucket, key):
     bucket.put(key, b"current")
 
 
+@pytest.mark.own_cluster
 def test_copies_and_moves_take_the_current_version(cluster, bucket, s3):
     def gateway_copy(top):
         s3.copy_object(Bucket="data", Key=f"{top}-out/a", CopySource=f"data/{top}/a")
@@ -114,6 +117,7 @@ def test_a_process_that_read_an_outdated_version_cannot_destroy_the_new_one(clus
 
 
 @pytest.mark.usefixtures("start_mount")
+@pytest.mark.own_cluster
 def test_a_move_between_namespaces_on_a_mount_takes_the_current_version(cluster, bucket):
     replace_behind_cache(cluster, bucket, "a")
     with Mount(cluster, "/") as top:

@@ -12,6 +12,8 @@ import pytest
 from conftest import eventually
 from fuse.conftest import fails
 
+pytestmark = pytest.mark.shared_cluster
+
 SCRIPTS = {
     "renamed-over": "sort $1 >t && mv t $1",
     "unlinked": "cp $1 copy && rm $1",
@@ -107,6 +109,7 @@ def test_a_version_that_was_current_when_it_was_read_causes_no_refusal(bucket, m
     assert bucket.keys() == []
 
 
+@pytest.mark.own_cluster
 def test_a_read_adds_one_lookup_to_a_delete(bucket, proxy, mount):
     def requests_of(script):
         proxy.clear()

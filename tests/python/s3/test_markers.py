@@ -4,6 +4,8 @@ import pytest
 
 from s3.gateway import fails, listed, restart
 
+pytestmark = pytest.mark.shared_cluster
+
 MODE = {"mode": "16877", "uid": "1000"}
 
 
@@ -47,6 +49,7 @@ def test_only_the_named_key_is_deleted(s3, cluster, bucket, is_listed):
     assert (listed(s3, Delimiter="/"), bucket.keys()) == (([], []), [])
 
 
+@pytest.mark.own_cluster
 def test_a_marker_is_a_key_of_its_own(anywhere):
     cluster, s3 = anywhere
     put(s3, "a/b/", "a/b/c/k", "late/k", "late/", "plain/k")
@@ -65,6 +68,7 @@ def test_a_marker_is_a_key_of_its_own(anywhere):
     put(s3, "a", "late", "plain")
 
 
+@pytest.mark.own_cluster
 def test_a_marker_keeps_its_metadata(anywhere):
     cluster, s3 = anywhere
     at = {"Bucket": "data", "Key": "d/"}
@@ -94,6 +98,7 @@ def test_marker_metadata_is_the_stores(start_cluster, connect, bucket):
         metadata(s3, "e/")
 
 
+@pytest.mark.own_cluster
 def test_listings_follow_the_markers_of_other_programs(s3, bucket, proxy):
     bucket.put_many({f"d{n}/{name}": b"" for n in range(20) for name in ["", "k", "sub/k"]})
     assert listed(s3)[0] == bucket.keys()

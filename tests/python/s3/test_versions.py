@@ -2,7 +2,11 @@
 
 import hashlib
 
+import pytest
+
 from s3.gateway import MIB, Upload, fails, read
+
+pytestmark = pytest.mark.shared_cluster
 
 AT = {"Bucket": "data", "Key": "k"}
 ATTRIBUTES = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"]

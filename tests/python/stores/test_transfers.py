@@ -10,6 +10,8 @@ from goosefs import WriteType, exceptions
 
 from conftest import eventually
 
+pytestmark = pytest.mark.shared_cluster
+
 MIB = 1 << 20
 
 
@@ -76,6 +78,7 @@ def test_random_small_reads_start_no_prefetch(fs, bucket, proxy):
 
 
 @pytest.mark.full
+@pytest.mark.own_cluster
 def test_small_cold_objects_cost_one_request_each(fs, bucket, proxy, pool):
     objects = dict.fromkeys((f"small/{number:04}" for number in range(2000)), content(64 << 10))
     bucket.put_many(objects)
@@ -85,6 +88,7 @@ def test_small_cold_objects_cost_one_request_each(fs, bucket, proxy, pool):
 
 
 @pytest.mark.parametrize("write_type", [WriteType.Through, WriteType.AsyncThrough], ids=["through", "async"])
+@pytest.mark.own_cluster
 def test_a_restarted_worker_aborts_its_own_upload_and_no_other(cluster, bucket, proxy, write_type):
     def upload_ids():
         listed = bucket.client.list_multipart_uploads(Bucket=bucket.name)["Uploads"]

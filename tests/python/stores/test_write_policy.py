@@ -5,6 +5,8 @@ from goosefs import WriteType
 
 from conftest import eventually
 
+pytestmark = pytest.mark.shared_cluster
+
 
 @pytest.mark.parametrize("flags", [[], ["--wPolicy", "3"], ["--wPolicy", "4"], ["--wPolicy", "5"]], ids=str)
 def test_a_write_with_default_settings_reaches_the_bucket(bucket, start_cluster, flags):
@@ -68,6 +70,7 @@ def linked(tmp_path, start_local):
     return cluster, store
 
 
+@pytest.mark.own_cluster
 def test_chmod_reaches_a_local_store_and_follows_no_links(linked):
     cluster, store = linked
     cluster.cli("fs", "chmod", "600", "/data/v1/f")
@@ -77,6 +80,7 @@ def test_chmod_reaches_a_local_store_and_follows_no_links(linked):
     assert cluster.cli("fs", "ls", "/data/d/sub/g").startswith("-rwxr-x---")
 
 
+@pytest.mark.own_cluster
 def test_renames_and_deletes_follow_no_links(linked):
     cluster, store = linked
     cluster.cli("fs", "ls", "-R", "/data")
@@ -86,6 +90,7 @@ def test_renames_and_deletes_follow_no_links(linked):
     assert sorted(str(path.relative_to(store)) for path in store.rglob("*")) == ["v1", "v1/f"]
 
 
+@pytest.mark.own_cluster
 def test_a_name_that_cannot_be_deleted_fails_the_delete(linked):
     cluster, store = linked
     (store / "v1" / "caf\udce9").write_text("data")
