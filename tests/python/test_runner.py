@@ -1,9 +1,11 @@
-"""The commands of `./x` that answer without a build."""
+"""The commands of `./x` that answer without a build, and the measurement of CPU time."""
 
 import subprocess
+import sys
 
 import pytest
 
+import cpu_time
 from prerequisites import X, prepare
 
 
@@ -23,3 +25,12 @@ def test_a_failed_preparation_fails_the_test():
     with pytest.raises((pytest.fail.Exception, pytest.skip.Exception), match="no prerequisite named") as raised:
         prepare("nothing")
     assert raised.type is pytest.fail.Exception
+
+
+def test_the_cpu_time_of_a_server_counts_while_it_runs_and_after_it_exits():
+    program = "import sys, time\nwhile time.process_time() < 0.3: pass\nprint(flush=True)\nsys.stdin.read()"
+    before_ms = cpu_time.used_ms()
+    with subprocess.Popen([sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as server:
+        server.stdout.readline()
+        assert cpu_time.used_ms() - before_ms >= 250
+    assert cpu_time.used_ms() - before_ms >= 250

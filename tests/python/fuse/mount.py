@@ -7,9 +7,11 @@ import shutil
 import signal
 import subprocess
 import tempfile
+import threading
 from pathlib import Path
 
 from conftest import START_SECONDS, eventually, free_ports, get
+from cpu_time import adopting_orphans
 from fuse import binds
 from stores.s3 import clean_environment
 
@@ -94,10 +96,18 @@ class Mount:
     def kill(self):
         """Kills the supervisor and the daemon, as the failure of their host would."""
         if not self.process.stdin.closed:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(self.process.pid, signal.SIGKILL)
-            self.process.stdin.close()
-            self.process.wait()
+            with adopting_orphans():
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(self.process.pid, signal.SIGKILL)
+                self.process.stdin.close()
+                self.process.wait()
+            # A daemon that is blocked in the kernel may exit late.
+            threading.Thread(target=self._reap_group, daemon=True).start()
+
+    def _reap_group(self):
+        with contextlib.suppress(ChildProcessError):
+            while True:
+                os.waitpid(-self.process.pid, 0)
 
     @contextlib.contextmanager
     def paused(self):

@@ -43,6 +43,7 @@ def start_as(start_process):
 
 
 @pytest.mark.parametrize("options", ["allow_other", UNPRIVILEGED, VOLUME])
+@pytest.mark.not_about_open
 def test_programs_copy_and_show_acls(shared, root, start_mount, options):
     program("rsync")
     mount = start_mount(shared, root, f"{options},{LONG_TIMEOUTS}")
@@ -64,6 +65,7 @@ def test_programs_copy_and_show_acls(shared, root, start_mount, options):
     assert mount.sh(modes).split() == ["drwx------", "-rw-------", "-rw-------", "drwx------"]
 
 
+@pytest.mark.not_about_open
 def test_names_without_accounts_survive_setfacl_copies_and_a_new_daemon(shared, root, start_mount):
     mount = start_mount(shared, root, f"{UNPRIVILEGED},{NO_TIMEOUTS}")
     mount.sh("echo data >f")
@@ -108,6 +110,7 @@ def test_an_acl_that_is_set_during_a_write_survives_the_daemon_and_the_commit(st
     assert start_scratch().sh("cat f; echo new >f; getfacl -n f") == "data" + expected
 
 
+@pytest.mark.not_about_open
 def test_acls_cost_no_master_requests(shared, start_scratch, start_as):
     mount = start_scratch(f"allow_other,{LONG_TIMEOUTS}")
     start_scratch().sh(f"chmod 755 .; mkdir plain acl; touch plain/f acl/f; setfacl -R -m u:{ANN}:rX,o::0 acl")
@@ -143,6 +146,7 @@ def test_a_cluster_group_admits_only_its_members(shared, root, start_mount, star
 
 
 @pytest.mark.parametrize("spec", ["group:{}:---", "group::---"], ids=["named", "owning"])
+@pytest.mark.needs_lookup("the kernel does not check the directories above a bound file")
 def test_a_cluster_group_can_be_excluded_from_cached_data(shared, root, start_mount, start_as, spec):
     group = f"guests-{root[1:]}"
     start_mount(shared, root).sh("umask 022; mkdir d; echo data | tee f d/f")
@@ -185,6 +189,7 @@ def test_an_append_to_a_write_only_file_is_kept_on_an_unprivileged_mount(cluster
     assert bucket.contents() == {"own": b"Old12", "foreign": b"new"}
 
 
+@pytest.mark.not_about_open
 def test_modes_are_copied_and_acls_refused_with_masters_of_release_0_3(shared, start_local, start_mount, third_binary):
     cluster = start_local(binary=third_binary)
     cluster.binary = shared.binary
@@ -193,6 +198,7 @@ def test_modes_are_copied_and_acls_refused_with_masters_of_release_0_3(shared, s
     assert "not supported" in mount.sh(f"! setfacl -m u:{ANN}:r d/f 2>&1")
 
 
+@pytest.mark.not_about_open
 def test_a_mount_of_release_0_3_enforces_acls_after_a_restart(start_local, start_mount, start_as, third_binary):
     cluster = start_local()
     current = cluster.binary
@@ -205,6 +211,7 @@ def test_a_mount_of_release_0_3_enforces_acls_after_a_restart(start_local, start
         start_as(mount, ANN).read_file("f")
 
 
+@pytest.mark.not_about_open
 def test_a_daemon_that_would_ignore_the_umask_does_not_take_over(scratch, third_binary):
     restart = scratch.spawn("restart", scratch.path, binary=third_binary)
     assert "the previous program runs again" in restart.communicate(timeout=60)[1]

@@ -13,6 +13,7 @@ from fuse.conftest import APPEND, MIB, NO_PERIODIC_COMMITS, REWRITE, SMALL_SPOOL
 pytestmark = pytest.mark.shared_cluster
 
 
+@pytest.mark.not_about_open
 def test_reads_survive_a_failover_and_the_loss_of_a_worker(group, mount_group):
     group.start_worker("second", *free_ports(2))
     mount, data = mount_group("direct_io,goosefs.user.block.size.bytes.default=1MB"), content(16 * MIB)
@@ -26,6 +27,7 @@ def test_reads_survive_a_failover_and_the_loss_of_a_worker(group, mount_group):
 
 
 @pytest.mark.own_cluster
+@pytest.mark.not_about_open
 def test_a_read_waits_for_the_only_worker_to_restart(cluster, bucket, mount):
     bucket.put("f", content(8 * MIB))
     with open(mount / "f", "rb", buffering=0) as file, concurrent.futures.ThreadPoolExecutor() as pool:
@@ -69,6 +71,7 @@ def test_open_writers_survive_a_restart_of_the_cluster(cluster, bucket, mount, s
 
 
 @pytest.mark.parametrize("successor", ["worker", "second"], ids=["restart", "loss"])
+@pytest.mark.not_about_open
 def test_a_stream_survives_the_failure_of_its_worker(group, mount_group, start_process, successor):
     writer, data = start_process(mount_group()), content(6 * MIB)
     fd = writer.create("f", REWRITE, data)
@@ -80,6 +83,7 @@ def test_a_stream_survives_the_failure_of_its_worker(group, mount_group, start_p
 
 
 @pytest.mark.own_cluster
+@pytest.mark.not_about_open
 def test_a_stream_without_a_copy_fails_loudly_after_a_restart(cluster, bucket, start_mount, start_process):
     writer = start_process(start_mount(cluster, options=SMALL_SPOOL))
     writer.write_file("f", b"old")
@@ -106,6 +110,7 @@ def test_a_failed_commit_affects_only_its_writer(cluster, bucket, proxy, start_m
 
 
 @pytest.mark.parametrize("size", [10, 6 * MIB])
+@pytest.mark.not_about_open
 def test_a_new_file_that_the_store_refuses_leaves_no_name(cluster, bucket, proxy, mount, start_mount, size):
     other = start_mount(cluster)
     with proxy.refuse(("PutObject", "CreateMultipartUpload")), fails(errno.EACCES, errno.EIO):
@@ -148,6 +153,7 @@ def stalled(request, cluster, bucket, proxy, start_mount, start_process):
     [[signal.SIGTERM], [signal.SIGKILL], [signal.SIGALRM, signal.SIGKILL]],
     ids=["term", "kill", "alarm-kill"],
 )
+@pytest.mark.not_about_open
 def test_a_process_that_waits_for_a_stalled_store_can_be_killed(stalled, signals):
     process, held, _ = stalled
     *handled, fatal = signals
@@ -162,6 +168,7 @@ def test_a_process_that_waits_for_a_stalled_store_can_be_killed(stalled, signals
     assert (process.mount / "d/f").read_bytes().endswith(b"data")
 
 
+@pytest.mark.not_about_open
 def test_a_handled_signal_does_not_interrupt_a_wait_for_the_store(stalled):
     process, held, expected = stalled
     for number in (signal.SIGALRM, signal.SIGCHLD):

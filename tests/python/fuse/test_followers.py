@@ -39,6 +39,7 @@ def test_tail_beside_another_hosts_appends_prints_each_line_once(start_scratch, 
         tail.wait(30)
 
 
+@pytest.mark.not_about_open
 def test_a_writer_reads_its_own_appends_without_a_commit(start_scratch, start_process):
     writer = start_process(start_scratch(LONG_INTERVAL))
     writer.create("log", APPEND, b"record")
@@ -46,6 +47,7 @@ def test_a_writer_reads_its_own_appends_without_a_commit(start_scratch, start_pr
     assert (start_scratch() / "log").read_bytes() == b""
 
 
+@pytest.mark.not_about_open
 def test_a_read_commits_nothing_without_a_commit_interval(start_scratch, start_process):
     mount = start_scratch(NO_PERIODIC_COMMITS)
     start_process(mount).create("log", APPEND, b"line\n")
@@ -53,6 +55,7 @@ def test_a_read_commits_nothing_without_a_commit_interval(start_scratch, start_p
     assert (start_scratch() / "log").read_bytes() == b""
 
 
+@pytest.mark.not_about_open
 def test_appends_stay_readable_while_the_store_refuses_them(cluster, bucket, proxy, start_mount, start_process):
     mount = start_mount(cluster, options=LONG_INTERVAL)
     writer = start_process(mount)

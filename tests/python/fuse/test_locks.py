@@ -41,6 +41,7 @@ def begin_waiting(process, name, kind):
 
 
 @every_kind
+@pytest.mark.not_about_open
 def test_an_exclusive_lock_has_one_holder(hosts, start_process, kind):
     a, b = hosts
     neighbor, held = start_process(a.mount), hold(a, "f", kind)
@@ -54,6 +55,7 @@ def test_an_exclusive_lock_has_one_holder(hosts, start_process, kind):
 
 
 @every_kind
+@pytest.mark.not_about_open
 def test_shared_locks_exclude_only_exclusive_ones(hosts, kind):
     a, b = hosts
     first, second = a.create("f", UPDATE), b.create("f", UPDATE)
@@ -66,6 +68,7 @@ def test_shared_locks_exclude_only_exclusive_ones(hosts, kind):
 
 
 @pytest.mark.parametrize("kind", ["posix", "ofd"])
+@pytest.mark.not_about_open
 def test_ranges_are_split_merged_and_reported(hosts, kind):
     a, b = hosts
     first, second = a.create("f", UPDATE), b.create("f", UPDATE)
@@ -80,12 +83,14 @@ def test_ranges_are_split_merged_and_reported(hosts, kind):
     assert found == [("exclusive", 10, 5), None, None, ("exclusive", 20, 10)]
 
 
+@pytest.mark.not_about_open
 def test_fcntl_locks_conflict_with_each_other_but_not_with_flock(hosts):
     a, b = hosts
     hold(a, "f", "posix")
     assert (b.is_free("f", "ofd"), b.is_free("f", "flock")) == (False, True)
 
 
+@pytest.mark.not_about_open
 def test_closing_any_descriptor_releases_a_posix_lock(hosts):
     a, b = hosts
     hold(a, "f", "posix")
@@ -96,6 +101,7 @@ def test_closing_any_descriptor_releases_a_posix_lock(hosts):
 
 
 @pytest.mark.parametrize("kind", ["flock", "ofd"])
+@pytest.mark.not_about_open
 def test_other_locks_last_until_the_last_copy_of_their_descriptor_closes(hosts, kind):
     a, b = hosts
     held = hold(a, "f", kind)
@@ -108,6 +114,7 @@ def test_other_locks_last_until_the_last_copy_of_their_descriptor_closes(hosts, 
 
 
 @every_kind
+@pytest.mark.not_about_open
 def test_a_killed_process_releases_its_lock(hosts, kind):
     a, b = hosts
     hold(a, "f", kind)
@@ -116,6 +123,7 @@ def test_a_killed_process_releases_its_lock(hosts, kind):
     b.result()
 
 
+@pytest.mark.not_about_open
 def test_a_process_that_is_killed_behind_a_slow_unlock_leaves_no_lock(
     cluster, bucket, proxy, start_mount, start_process
 ):
@@ -136,6 +144,7 @@ def test_a_process_that_is_killed_behind_a_slow_unlock_leaves_no_lock(
 
 
 @every_kind
+@pytest.mark.not_about_open
 def test_local_lock_keeps_locks_within_the_mount(start_scratch, start_process, kind):
     local = start_scratch("local_lock")
     holder, neighbor, remote = map(start_process, [local, local, start_scratch()])
@@ -144,6 +153,7 @@ def test_local_lock_keeps_locks_within_the_mount(start_scratch, start_process, k
 
 
 @every_kind
+@pytest.mark.needs_lookup("a bound file stays with its inode when its path changes")
 def test_a_lock_follows_a_rewrite_and_a_rename(hosts, start_process, kind):
     a, b = hosts
     neighbor, held = start_process(a.mount), hold(a, "f", kind)
@@ -179,6 +189,7 @@ def test_a_new_holder_sees_that_its_file_has_lost_its_name(start_scratch, start_
     assert b.stat("f").st_ino != b.fstat(waiting).st_ino
 
 
+@pytest.mark.not_about_open
 def test_locks_and_waits_survive_a_failover(group, mount_group, start_process):
     first, second = mount_group(), mount_group()
     holder, checker, waiter = map(start_process, [first, second, second])
@@ -195,6 +206,7 @@ def test_locks_and_waits_survive_a_failover(group, mount_group, start_process):
     assert checker.is_free("posix", "posix") and checker.is_free("ofd", "ofd")
 
 
+@pytest.mark.not_about_open
 def test_only_the_locks_of_a_dead_mount_expire(start_scratch, start_process):
     idle, restarted, dead, checker = (start_process(start_scratch(SHORT_SESSION)) for _ in range(4))
     hold(idle, "idle", "flock")
@@ -210,6 +222,7 @@ def test_only_the_locks_of_a_dead_mount_expire(start_scratch, start_process):
 
 
 @pytest.mark.parametrize(("kind", "release"), [("flock", "unlock"), ("posix", "close")])
+@pytest.mark.not_about_open
 def test_a_holder_that_lost_its_session_gets_errors_and_commits_nothing(start_scratch, start_process, kind, release):
     mount = start_scratch(f"{SHORT_SESSION},{NO_PERIODIC_COMMITS}")
     holder, neighbor, successor = map(start_process, [mount, mount, start_scratch()])
@@ -249,6 +262,7 @@ def test_a_holder_that_lost_its_session_gets_errors_and_commits_nothing(start_sc
 
 @every_kind
 @pytest.mark.parametrize("number", [signal.SIGALRM, signal.SIGKILL], ids=["handled", "fatal"])
+@pytest.mark.not_about_open
 def test_a_signal_ends_a_wait_and_leaves_no_lock(hosts, kind, number):
     a, b = hosts
     held = hold(a, "f", kind)
@@ -281,6 +295,7 @@ def test_the_next_holder_sees_the_writes_of_the_last_through_open_descriptors(st
         b.unlock(second, kind)
 
 
+@pytest.mark.not_about_open
 def test_unlock_commits_the_holders_appends_but_not_its_rewrites(start_scratch, start_process):
     a, b = (start_process(start_scratch(NO_PERIODIC_COMMITS)) for _ in range(2))
     for name in ["log", "checkpoint"]:
@@ -300,6 +315,7 @@ def test_a_locked_counter_loses_no_increment(hosts, start_process, kind):
     assert b.read_file("counter") == b"45"
 
 
+@pytest.mark.not_about_open
 def test_hosts_write_their_own_locked_ranges_at_the_same_time(hosts):
     a, b = hosts
     a.write_file("f", b"0" * 16)
@@ -324,6 +340,7 @@ def test_sqlite_transactions_on_two_mounts(hosts):
 
 
 @every_kind
+@pytest.mark.not_about_open
 def test_an_uncontended_lock_and_unlock_cost_two_master_calls(shared, scratch, start_process, kind):
     process = start_process(scratch)
     process.write_file("f", b"data")
@@ -338,6 +355,7 @@ def test_an_uncontended_lock_and_unlock_cost_two_master_calls(shared, scratch, s
 
 
 @pytest.mark.parametrize("options", ["", pytest.param("allow_other", marks=needs_root)])
+@pytest.mark.needs_lookup("a bound file cannot move to its replacement while a descriptor has O_TRUNC")
 def test_lock_files_that_come_and_go_can_always_be_created(start_scratch, start_process, options):
     processes = [start_process(mount) for mount in [start_scratch(options), start_scratch(options)] * 3]
     flags = [UPDATE, REWRITE, REWRITE, UPDATE, UPDATE, REWRITE]
@@ -347,6 +365,7 @@ def test_lock_files_that_come_and_go_can_always_be_created(start_scratch, start_
 
 
 @pytest.mark.parametrize("options", ["ro", pytest.param("ro,passthrough", marks=needs_root)])
+@pytest.mark.not_about_open
 def test_an_inherited_descriptor_does_not_keep_a_dead_holders_posix_lock(start_scratch, start_process, options):
     other = start_process(start_scratch())
     other.write_file("f", bytes(MIB))
@@ -361,6 +380,7 @@ def test_an_inherited_descriptor_does_not_keep_a_dead_holders_posix_lock(start_s
         os.kill(child, signal.SIGKILL)
 
 
+@pytest.mark.not_about_open
 def test_a_lock_outlasts_its_session_until_the_holders_commit_is_settled(cluster, proxy, start_mount, start_process):
     holder = start_process(start_mount(cluster, options=SHORT_SESSION))
     waiter = start_process(start_mount(cluster))

@@ -117,6 +117,7 @@ def test_an_open_reader_follows_appends_but_not_a_rewrite(start_scratch, start_p
     assert reader.read_all(fd) == b"first\nsecond\nthird\n"
 
 
+@pytest.mark.not_about_open
 def test_a_synchronous_append_is_committed_when_it_returns(start_pair):
     writer, reader = start_pair()
     writer.create("log", APPEND | os.O_DSYNC, b"durable\n")
@@ -162,6 +163,7 @@ def test_part_of_a_new_file_does_not_replace_another_mounts_version(start_pair):
     assert reader.read_file("checkpoint") == b"halves"
 
 
+@pytest.mark.not_about_open
 def test_a_rewrite_is_committed_only_by_fsync_or_close(start_pair):
     writer, reader = start_pair(SHORT_INTERVAL)
     for name in ["truncated", "patched"]:
@@ -181,6 +183,7 @@ def test_a_rewrite_is_committed_only_by_fsync_or_close(start_pair):
         pytest.param("", 66 * MIB, 8, id="large", marks=pytest.mark.full),
     ],
 )
+@pytest.mark.not_about_open
 def test_a_large_stream_is_committed_only_at_close(start_pair, options, size, seconds):
     writer, reader = start_pair(f"goosefs.fuse.commit.interval={seconds}s,{options}")
     data, began = content(size), time.monotonic()
@@ -212,6 +215,7 @@ def test_a_file_is_committed_less_often_as_it_grows(start_pair):
     assert reader.stat("large").st_size > 256 * MIB
 
 
+@pytest.mark.not_about_open
 def test_child_processes_do_not_commit_their_parents_file(cluster, bucket, proxy, start_mount, start_process):
     parent, data = start_process(start_mount(cluster, options=NO_PERIODIC_COMMITS)), content(MIB)
     fd = parent.create("f", REWRITE)
@@ -226,6 +230,7 @@ def test_child_processes_do_not_commit_their_parents_file(cluster, bucket, proxy
     assert sent_bytes(proxy) < 11 * MIB
 
 
+@pytest.mark.not_about_open
 def test_a_child_that_writes_an_inherited_descriptor_commits_it(start_pair):
     parent, reader = start_pair(NO_PERIODIC_COMMITS)
     fd = parent.create("f", REWRITE, b"parent ")
@@ -234,6 +239,7 @@ def test_a_child_that_writes_an_inherited_descriptor_commits_it(start_pair):
     assert reader.read_file("f") == b"parent child\n"
 
 
+@pytest.mark.not_about_open
 def test_an_append_sends_only_new_bytes_and_keeps_the_cached_prefix(cluster, bucket, proxy, start_mount):
     writer, reader, data = start_mount(cluster), start_mount(cluster), content(20 * MIB)
     (writer / "log").write_bytes(data)
@@ -267,6 +273,7 @@ def test_an_append_to_a_gibibyte_log_sends_little(mount, bucket, proxy):
 
 
 @pytest.mark.parametrize("size", [1, 6 * MIB], ids=["sent again", "copied"])
+@pytest.mark.not_about_open
 def test_an_append_keeps_the_tags_of_the_object(cluster, bucket, start_mount, start_process, size):
     bucket.put("log", b"x" * size, Tagging="expires=soon")
     writer = start_process(start_mount(cluster))

@@ -106,6 +106,7 @@ def test_the_creator_of_a_file_does_not_overwrite_the_other_half(hosts):
     assert b.read_file("f") == b"aabb"
 
 
+@pytest.mark.needs_lookup("all descriptors of a bound file have one version")
 def test_an_open_file_keeps_its_own_version_after_a_merge_until_it_is_locked(hosts):
     a, b = hosts
     a.write_file("f", b"....")
@@ -187,6 +188,7 @@ def test_the_changes_of_two_users_are_merged(start_scratch, start_process):
     assert a.read_file("f") == b"bbaa"
 
 
+@pytest.mark.not_about_open
 def test_a_conflict_at_munmap_is_logged_counted_and_shown(hosts):
     a, b = hosts
     a.write_file("f", b"....")
@@ -207,6 +209,7 @@ def test_a_conflict_at_munmap_is_logged_counted_and_shown(hosts):
 
 
 @needs_root
+@pytest.mark.not_about_open
 def test_pages_that_do_not_fit_the_spool_count_once_and_their_path_is_private(start_scratch, start_process):
     mount = start_scratch(f"allow_other,{SMALL_SPOOL}")
     host = start_process(mount)

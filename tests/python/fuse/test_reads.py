@@ -45,6 +45,7 @@ def test_the_page_cache_is_kept_until_another_mount_closes_a_new_version(start_s
         (reader / "f").read_bytes()
 
 
+@pytest.mark.needs_lookup("all descriptors of a bound file have one version")
 def test_an_open_file_keeps_its_version(start_scratch):
     writer, reader = start_scratch(), start_scratch(NO_TIMEOUTS)
     old, new = content(6 * MIB), content(5 * MIB, 1)
@@ -165,6 +166,7 @@ def mount_tree(start_local, start_mount, tmp_path):
     return start
 
 
+@pytest.mark.not_about_open
 def test_a_listing_carries_attributes_and_can_be_resumed(mount_tree):
     names = sorted(f"{n} é{'x' * (n % 90)}" for n in range(700))
     mount = mount_tree(names, LONG_TIMEOUTS)
@@ -180,6 +182,7 @@ def test_a_listing_carries_attributes_and_can_be_resumed(mount_tree):
     os.close(directory)
 
 
+@pytest.mark.not_about_open
 def test_a_listing_fetches_each_page_once_and_follows_changes(start_local, start_mount, tmp_path):
     names, cluster = [f"{n:03}" for n in range(800)], start_local()
     (tmp_path / "store/d").mkdir(parents=True)
@@ -216,6 +219,7 @@ def test_a_walk_with_a_thousand_open_files_evicts_idle_inodes(mount_tree):
 
 
 @pytest.mark.parametrize("options", ["direct_io", pytest.param("ro,passthrough", marks=needs_root)])
+@pytest.mark.not_about_open
 def test_only_blocks_too_large_for_packing_are_leased(cluster, bucket, start_mount, options):
     files = {"small": content(128 << 10), "large": content((128 << 10) + 1, 1)}
     bucket.put_many(files)
@@ -228,6 +232,7 @@ def test_only_blocks_too_large_for_packing_are_leased(cluster, bucket, start_mou
 
 
 @needs_root
+@pytest.mark.needs_lookup("all descriptors of a bound file have one version")
 def test_passthrough_serves_only_verified_single_blocks(cluster, start_mount):
     writer = start_mount(cluster, options="goosefs.user.block.size.bytes.default=2MB")
     reader = start_mount(cluster, options="ro,passthrough")

@@ -22,6 +22,7 @@ def reader(start_scratch):
 
 
 @pytest.mark.parametrize(("target", "path"), [("{}", "latest/weights"), ("{}/weights", "latest")])
+@pytest.mark.needs_lookup("a bound file stays with its inode when its path changes")
 def test_an_open_follows_a_replaced_link(writer, reader, target, path):
     # The reader learns the link by creating it, by a lookup, and from a listing.
     (reader / "latest").symlink_to(target.format("old"))
@@ -70,6 +71,7 @@ def rotate(writer):
 
 
 @pytest.mark.parametrize("find", [os.stat, lambda path: os.listdir(path.parent)], ids=["lookup", "listing"])
+@pytest.mark.needs_lookup("a bound file stays with its inode when its path changes")
 def test_a_rotated_file_does_not_open_by_its_old_name(writer, reader, find):
     assert (reader / "old/weights").exists()
     rotate(writer)
@@ -78,6 +80,7 @@ def test_a_rotated_file_does_not_open_by_its_old_name(writer, reader, find):
     assert (reader / "backup").read_text() == "old"
 
 
+@pytest.mark.needs_lookup("a bound file stays with its inode when its path changes")
 def test_a_rotated_file_that_is_open_loses_its_old_name(writer, reader):
     with open(reader / "old/weights") as file:
         rotate(writer)

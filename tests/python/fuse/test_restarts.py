@@ -36,6 +36,7 @@ def kill_and_reap(pid):
 
 
 @every_way
+@pytest.mark.needs_lookup("all descriptors of a bound file have one version")
 def test_descriptors_and_mappings_keep_their_files(hosts, how):
     a, b = hosts
     names = ["plain", "rewritten", "replaced", "removed", "unlinked", "left", "right", "mapped"]
@@ -60,6 +61,7 @@ def test_descriptors_and_mappings_keep_their_files(hosts, how):
 
 
 @every_way
+@pytest.mark.not_about_open
 def test_working_directories_and_listings_continue(hosts, how):
     a, b = hosts
     # The names exceed the C library's buffer, so the listing needs further requests.
@@ -108,6 +110,7 @@ def test_uncommitted_writes_in_the_spool_are_kept(start_scratch, start_process, 
     eventually(lambda: a.mount.metric("spool_bytes") == 0)
 
 
+@pytest.mark.not_about_open
 def test_a_stream_without_a_copy_fails_loudly_after_a_kill(start_scratch, start_process):
     a, b = start_process(start_scratch(SMALL_SPOOL)), start_process(start_scratch())
     b.write_file("f", b"old")
@@ -135,6 +138,7 @@ def test_a_rotated_log_is_not_taken_for_the_file_that_replaces_it_after_a_kill(s
 
 
 @pytest.mark.parametrize("how", ["terminate", "restart"])
+@pytest.mark.not_about_open
 def test_a_handover_waits_for_a_stream_without_a_copy(start_scratch, start_process, how):
     mount, data = start_scratch(SMALL_STREAM_LIMIT), content(8 * MIB)
     writer, old = start_process(mount), mount.pid
@@ -155,6 +159,7 @@ def test_a_handover_waits_for_a_stream_without_a_copy(start_scratch, start_proce
 
 
 @pytest.mark.parametrize("after", [False, True], ids=["before-the-store", "after-the-store"])
+@pytest.mark.not_about_open
 def test_an_append_that_is_killed_in_its_commit_is_applied_once(mount, bucket, proxy, start_process, after):
     writer = start_process(mount)
     writer.write_file("log", b"first\n")
@@ -179,6 +184,7 @@ def test_an_append_that_is_killed_in_its_commit_is_applied_once(mount, bucket, p
         pytest.param(("rename", "old", "new"), ["new"], id="rename"),
     ],
 )
+@pytest.mark.not_about_open
 def test_a_request_in_flight_succeeds_once(start_local, start_mount, start_process, call, expected, is_applied):
     cluster = start_local()
     cluster.cli("fs", "mkdir", "/d")
@@ -205,6 +211,7 @@ def test_a_request_in_flight_succeeds_once(start_local, start_mount, start_proce
 
 
 @pytest.mark.parametrize("cause", ["a rewrite", "an earlier restart"])
+@pytest.mark.needs_lookup("the test waits for the lookup of the retry")
 def test_the_kernels_retry_of_a_stale_open_survives_a_restart(start_local, start_mount, start_process, cause):
     cluster = start_local()
     writer = start_mount(cluster, "/")
@@ -233,6 +240,7 @@ def test_the_kernels_retry_of_a_stale_open_survives_a_restart(start_local, start
 
 
 @every_way
+@pytest.mark.not_about_open
 def test_locks_and_waits_continue(hosts, start_process, how):
     a, b = hosts
     waiter, kinds = start_process(a.mount), ["flock", "posix", "ofd"]
@@ -255,6 +263,7 @@ def test_locks_and_waits_continue(hosts, start_process, how):
 
 
 @every_way
+@pytest.mark.not_about_open
 def test_writes_under_range_locks_are_still_merged(hosts, how):
     a, b = hosts
     a.write_file("f", b"........")
@@ -291,6 +300,7 @@ def test_busy_programs_see_no_error(start_scratch, start_process, how):
     assert appender.result() == 0
 
 
+@pytest.mark.not_about_open
 def test_restart_moves_to_the_binary_of_the_command(scratch, start_process, tmp_path):
     binary, writer = shutil.copy(shutil.which(scratch.binary), tmp_path / "goosefs"), start_process(scratch)
     fd, old = writer.create("f", REWRITE, b"one"), scratch.pid

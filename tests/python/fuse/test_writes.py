@@ -17,6 +17,7 @@ from s3.gateway import Endpoint, local_port
 pytestmark = pytest.mark.shared_cluster
 
 
+@pytest.mark.not_about_open
 def test_close_and_fsync_upload_the_file(mount, bucket, proxy):
     with open(mount / "f", "wb", buffering=0) as file:
         file.write(b"one")
@@ -33,6 +34,7 @@ def test_close_and_fsync_upload_the_file(mount, bucket, proxy):
 
 
 @pytest.mark.parametrize("redirection", [">", ">>"])
+@pytest.mark.not_about_open
 def test_a_write_drops_the_headers_that_describe_the_old_content(cluster, mount, bucket, redirection):
     gateway = Endpoint.create_key(cluster.cli, local_port(cluster), getpass.getuser())
     gateway.client().put_object(Bucket="data", Key="f", Body=b"old", Metadata={"mtime": "1"})
@@ -48,6 +50,7 @@ def test_other_clients_do_not_read_a_link_as_an_empty_file(cluster, mount):
     assert refused.returncode == 1 and 'symbolic link to "f"' in refused.stderr
 
 
+@pytest.mark.not_about_open
 def test_only_sequential_files_may_exceed_the_spool(cluster, bucket, start_mount):
     mount, data = start_mount(cluster, options="goosefs.fuse.spool.quota=1MB"), content(10 * MIB)
     (mount / "d").mkdir()
@@ -66,6 +69,7 @@ def test_only_sequential_files_may_exceed_the_spool(cluster, bucket, start_mount
 
 
 @pytest.mark.parametrize("quota", ["1GB", "8MB"])
+@pytest.mark.not_about_open
 def test_a_stream_can_be_read_and_patched(start_scratch, quota):
     mount, data = start_scratch(f"direct_io,goosefs.fuse.spool.quota={quota}"), content(7 * MIB)
     with open(mount / "f", "w+b", buffering=0) as file:
@@ -76,6 +80,7 @@ def test_a_stream_can_be_read_and_patched(start_scratch, quota):
     assert (start_scratch() / "f").read_bytes() == b"header" + data[6:]
 
 
+@pytest.mark.not_about_open
 def test_a_refused_upload_fails_close_and_keeps_the_old_content(mount, bucket, proxy):
     (mount / "f").write_bytes(b"old")
     with proxy.refuse("PutObject"), fails(errno.EACCES, errno.EIO):
@@ -134,6 +139,7 @@ def test_only_its_writer_can_rename_a_rewrite_without_a_copy(start_scratch, star
     assert other.read_file("f") == data
 
 
+@pytest.mark.not_about_open
 def test_bytes_that_the_spool_refuses_are_not_read_back(start_scratch):
     mount, data = start_scratch("goosefs.fuse.spool.quota=4MB"), content(6 * MIB)
     (mount / "f").write_bytes(data)
@@ -147,6 +153,7 @@ def test_bytes_that_the_spool_refuses_are_not_read_back(start_scratch):
 
 @pytest.mark.parametrize("written", [0, 10 * MIB, 24 * MIB])
 @pytest.mark.parametrize("extend", ["ftruncate", "fallocate"])
+@pytest.mark.not_about_open
 def test_a_presized_file_may_exceed_the_spool(start_scratch, start_process, extend, written):
     writer, size, data = start_process(start_scratch("goosefs.fuse.spool.quota=16MB")), 24 * MIB, content(written)
     fd = writer.create("f", REWRITE)
@@ -157,6 +164,7 @@ def test_a_presized_file_may_exceed_the_spool(start_scratch, start_process, exte
     assert (start_scratch() / "f").read_bytes() == data.ljust(size, b"\0")
 
 
+@pytest.mark.not_about_open
 def test_fallocate_only_extends(hosts):
     a, b = hosts
     keep_size, punch_hole, collapse_range, zero_range = 1, 2, 8, 16
@@ -173,6 +181,7 @@ def test_fallocate_only_extends(hosts):
     assert b.read_file("f") == b"data\0\0"
 
 
+@pytest.mark.not_about_open
 def test_an_impossible_length_is_refused_before_any_upload(scratch, start_process):
     process = start_process(scratch)
     process.write_file("f", b"data")
@@ -269,6 +278,7 @@ def test_exclusive_creation_has_one_winner_across_mounts(start_scratch):
             list(pool.map(lambda path: path.write_text("same"), [mount / f"shared{name}" for mount in mounts]))
 
 
+@pytest.mark.not_about_open
 def test_attributes_reach_other_mounts(scratch, start_scratch):
     path = scratch / "f"
     with open(path, "w+b", buffering=0) as file:
@@ -312,6 +322,7 @@ def test_conventional_errors(scratch):
 
 
 @pytest.mark.moto
+@pytest.mark.not_about_open
 def test_a_path_above_the_stores_limit_is_too_long(mount, bucket):
     parent = mount.path.joinpath(*["d" * 250] * 4)
     parent.mkdir(parents=True)
@@ -323,6 +334,7 @@ def test_a_path_above_the_stores_limit_is_too_long(mount, bucket):
     assert (os.listdir(parent), bucket.contents()) == ([], {"f": b"data"})
 
 
+@pytest.mark.not_about_open
 def test_expected_refusals_have_specific_errors(start_local, start_mount, tmp_path):
     cluster = start_local()
     for name, flags in [("writable", []), ("frozen", ["--readonly"])]:
