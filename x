@@ -9,6 +9,7 @@ usage: ./x COMMAND [ARGUMENT...]
 
   demo     build GooseFS and show a cold and a warm read; `./x demo --help` lists the flags
   test     run the lints and the tests; `./x test FILTER` runs only matching tests
+           `--quick` runs the core tests and real clients without Java, and `--skip-quick` runs the others
            `--shard NAME` runs one part of the heavy tests, `--list-shards` names them, and `--full` runs everything
   prepare  install or build one prerequisite of the tests, and print its path; `./x prepare` lists them
   nightly  run the full suite with many random rounds, the simulator and the fuzzers (takes hours)
@@ -17,14 +18,14 @@ usage: ./x COMMAND [ARGUMENT...]
   wheel    build the Python package, and print the path of its wheel
   package  build a tarball, a .deb, the wheel and the Helm chart's archive, and print their paths
   image    build the container image as an OCI archive, and print its path
-  lint     run rustfmt, clippy, Checkstyle, ruff, mypy and tidy, and check the shards and that no test code is shipped
+  lint     run rustfmt, clippy, Checkstyle, ShellCheck, ruff, mypy and tidy, and check the shards and the shipped features
   cargo    run cargo with the same RocksDB and target directory as `./x test`
   clean    delete all build output and cached tools
   help     show this help
 
 Build output goes to ${XDG_CACHE_HOME:-~/.cache}/goosefs-build. Set CARGO_TARGET_DIR to move cargo's part of it.
 Set GOOSEFS_BIN to make demo, bench, package and image use an existing goosefs binary.
-Set BUILD_PROFILE to choose their cargo profile. The default is demo for demo, and dist for the others, jar and wheel.
+Set BUILD_PROFILE to choose their cargo profile. The default is dev for demo, and dist for the others, jar and wheel.
 Set GOOSEFS_JNI_LIB to make them and jar use an existing libgoosefs_hadoop.so.
 Set GOOSEFS_WHEEL to make package and image use an existing wheel, and GOOSEFS_PYTHON_LIB to give bench a libgoosefs_io.so.
 END
@@ -48,7 +49,7 @@ has_libclang() {
   return 1
 }
 
-# Prints the missing Debian packages for the task $1: build, chromium, fio, fuse, image, java, package, test or wheel.
+# Prints the missing Debian packages for $1: build, chromium, fio, fuse, image, java, package, shellcheck, test or wheel.
 missing_packages() {
   command -v g++ >/dev/null || echo g++
   command -v make >/dev/null || echo make
@@ -82,7 +83,7 @@ missing_packages() {
     command -v setfacl >/dev/null || echo acl
   fi
   [ "$1" != chromium ] || command -v chromium >/dev/null || echo chromium fonts-dejavu-core
-  [ "$1" != fio ] || command -v fio >/dev/null || echo fio
+  case $1 in fio | shellcheck) command -v "$1" >/dev/null || echo "$1" ;; esac
 }
 
 install_packages() {
@@ -292,136 +293,15 @@ prepare_nextest() {
   export GOOSEFS_TEST_NEXTEST="$nextest"
 }
 
-# MinIO and rclone are optional: the tests and benchmarks that need them are reported as skipped.
-prepare_minio() {
-  GOOSEFS_TEST_MINIO=${GOOSEFS_TEST_MINIO:-$(conda_program minio minio-server 2025.01.20 || :)}
-  [ -n "$GOOSEFS_TEST_MINIO" ] || say "MinIO is not available; put micromamba or minio on PATH"
-  export GOOSEFS_TEST_MINIO
-}
-
-prepare_rclone() {
-  GOOSEFS_TEST_RCLONE=${GOOSEFS_TEST_RCLONE:-$(conda_program rclone rclone 1.73.3 || :)}
-  export GOOSEFS_TEST_RCLONE
-}
-
 # --- Prerequisites of single tests ------------------------------------------------------------------------------------
 
-# Exits with EX_UNAVAILABLE, which makes the calling test skip. Any other failure makes it fail.
-unavailable() { say "$*"; exit 69; }
-
-# Exits unless this machine can install the program $1 with apt.
-require_apt() {
-  if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then unavailable "installing $1 needs root and Debian"; fi
-}
-
-# Waits for other tests that use apt, and holds the lock until this shell exits.
-lock_apt() {
-  exec 8>"$cache/apt.lock"
-  flock 8
-}
-
-# Installs Azurite from npm, and prints a directory that holds `azurite-blob` and the `node` to run it with.
-install_azurite() (
-  version=3.37.0
-  root=$cache/azurite-$version
-  node=$(conda_prefix nodejs 22) || unavailable "Azurite needs Node.js 22; put micromamba on PATH"
-  exec 9>"$cache/azurite.lock"
-  flock 9
-  if [ ! -x "$root/node_modules/.bin/node" ]; then
-    say "installing Azurite $version into $root"
-    rm -rf "$root"
-    PATH=$node/bin:$PATH npm install --prefix "$root" --loglevel error --ignore-scripts --no-audit --no-fund \
-      --no-update-notifier "azurite@$version" </dev/null >&2
-    ln -s "$node/bin/node" "$root/node_modules/.bin/node"
-  fi
-  printf '%s\n' "$root/node_modules/.bin"
-)
-
-# Unpacks Debian's packages into $1, because installing them would start a service. conda-forge has no promtool.
-unpack_prometheus() (
-  exec </dev/null >&2
-  lock_apt
-  [ ! -f "$1/complete" ] || exit 0
-  say "unpacking Prometheus into $1"
-  rm -rf "$1"
-  mkdir -p "$1"
-  cd "$1"
-  apt-get download -qq prometheus || { apt-get update -qq; apt-get download -qq prometheus; }
-  # It is a package of its own from Debian 13 on.
-  apt-get download -qq promtool 2>/dev/null || :
-  for package in *.deb; do dpkg-deb -x "$package" .; done
-  rm ./*.deb
-  touch complete
-)
-
-# Unpacks Debian's Ceph into $1, with the libraries that this machine lacks. Installing it would add a user and services.
-unpack_ceph() (
-  exec </dev/null >&2
-  lock_apt
-  [ ! -f "$1/complete" ] || exit 0
-  say "unpacking Ceph into $1"
-  rm -rf "$1"
-  mkdir -p "$1"
-  cd "$1"
-  programs="ceph-base ceph-common ceph-mon ceph-osd radosgw"
-  # shellcheck disable=SC2046,SC2086 # word splitting is intended
-  download() {
-    apt-get download -qq $programs \
-      $(apt-get install --simulate --no-install-recommends $programs | awk '$1 == "Inst" && $2 ~ /^lib/ && $3 !~ /^\[/ { print $2 }')
-  }
-  download || { apt-get update -qq; download; }
-  for package in *.deb; do dpkg-deb -x "$package" .; done
-  rm ./*.deb
-  touch complete
-)
+. tools/prerequisites.sh
 
 # Installs or builds the prerequisite $1, and prints its path.
 prepare() {
   mkdir -p "$cache"
   case $1 in
-    azurite) install_azurite ;;
     wheel) BUILD_PROFILE=dev nice ./x wheel ;;
-    chromium | fio)
-      command -v "$1" >/dev/null || require_apt "$1"
-      lock_apt
-      install_packages "$1"
-      command -v "$1"
-      ;;
-    helm)
-      command -v "${GOOSEFS_TEST_HELM:-}" || conda_program helm kubernetes-helm 4.2.0 ||
-        unavailable "Helm is not installed; put micromamba or helm on PATH"
-      ;;
-    rclone)
-      prepare_rclone
-      command -v "$GOOSEFS_TEST_RCLONE" || unavailable "rclone is not installed; put micromamba or rclone on PATH"
-      ;;
-    prometheus | promtool)
-      if command -v apt-get >/dev/null; then unpack_prometheus "$cache/prometheus"; fi
-      command -v "$cache/prometheus/usr/bin/$1" || command -v "$1" || unavailable "$1 is not on PATH"
-      ;;
-    ceph)
-      command -v apt-get >/dev/null || unavailable "unpacking Ceph needs Debian"
-      unpack_ceph "$cache/ceph"
-      printf '%s\n' "$cache/ceph"
-      ;;
-    seaweedfs)
-      conda_program weed seaweedfs 4.18 || unavailable "SeaweedFS is not installed; put micromamba or weed on PATH"
-      ;;
-    kubernetes)
-      command -v micromamba >/dev/null || unavailable "installing Kubernetes needs micromamba on PATH"
-      require_apt Kubernetes
-      lock_apt
-      install_packages image
-      export RIG_DIR="${GOOSEFS_TEST_RIG:-$cache/kubernetes}"
-      flock "$cache/conda.lock" tests/python/kubernetes/rig.sh install </dev/null >&2
-      printf '%s\n' "$RIG_DIR"
-      ;;
-    csi-provisioner | csi-sanity)
-      command -v micromamba >/dev/null || unavailable "building $1 needs micromamba on PATH"
-      prepare_machine test
-      prepare_python
-      PYTHONPATH=tests/python "$GOOSEFS_PYTHON" -m kubernetes.csi_tools "$1" </dev/null
-      ;;
     static-rocksdb)
       prepare_machine build
       prepare_rocksdb static
@@ -439,67 +319,17 @@ prepare() {
       exec nice "$CARGO_TARGET_DIR/debug/xtask" prepare "$@" </dev/null
       ;;
     *)
-      die "there is no prerequisite named '$1'; choose azurite, chromium, fio, helm, kubernetes, prometheus, promtool, rclone," \
-        "ceph, seaweedfs, csi-provisioner, csi-sanity, wheel," \
+      prepare_tool "$1" "wheel," \
         "static-rocksdb, static-binary, previous-release, third-release, second-release or first-release"
       ;;
   esac
 }
 
-# --- The peers of `./x bench --only peers` ----------------------------------------------------------------------------
-
-# Builds JuiceFS from its Go module, with only the S3 store and the BadgerDB and Redis metadata engines.
-prepare_juicefs() {
-  version=1.4.1
-  prefix=$cache/juicefs-$version
-  if [ ! -x "$prefix/juicefs" ] && go=$(command -v go || conda_program go go-nocgo 1.25); then
-    (
-      flock 9
-      [ ! -x "$prefix/juicefs" ] || exit 0
-      say "building JuiceFS $version once, into $prefix (takes several minutes)"
-      export GOPATH="$prefix/go" GOCACHE="$prefix/go/cache" GOFLAGS=-modcacherw CGO_ENABLED=1 CC=gcc
-      module=github.com/juicedata/juicefs@v$version
-      tags=nogateway,nowebdav,nocos,nobos,nohdfs,noibmcos,noobs,nooss,noqingstor,nosftp,noswift,noazure,nogs,noufile
-      tags=$tags,nob2,nonfs,nodragonfly,nosqlite,nomysql,nopg,notikv,noetcd,nocifs,nostorj,noqiniu,notos,noks3
-      # `go install` refuses a module that has replace directives.
-      "$go" mod download "$module" && "$go" build -C "$GOPATH/pkg/mod/$module" -tags "$tags" -o "$GOPATH/juicefs" . &&
-        mv "$GOPATH/juicefs" "$prefix/juicefs" && rm -rf "$GOPATH"
-    ) 9>"$cache/juicefs.lock" </dev/null >&2 || say "JuiceFS could not be built; it needs Go 1.25 and the Go module proxy"
-  fi
-  [ ! -x "$prefix/juicefs" ] || export GOOSEFS_TEST_JUICEFS="$prefix/juicefs"
-}
-
-# Each peer is optional: the benchmark shows a missing one as not run. It downloads Alluxio through hadoop/build.
-prepare_peers() {
-  case ${GOOSEFS_BENCH_SYSTEMS:-juicefs} in *[Jj]uice*)
-    [ -n "${GOOSEFS_TEST_JUICEFS:-}" ] || prepare_juicefs
-    GOOSEFS_TEST_REDIS=${GOOSEFS_TEST_REDIS:-$(conda_program redis-server redis-server 8.8.0 || :)}
-    export GOOSEFS_TEST_REDIS
-    ;;
-  esac
-  # Alluxio 2.9 supports Java 8 and 11.
-  GOOSEFS_TEST_JAVA11=${GOOSEFS_TEST_JAVA11:-$(conda_program java openjdk 11 || :)}
-  export GOOSEFS_TEST_JAVA11
-}
-
-# Optional too. Leaves out the dependencies that DLIO declares, because they include CUDA.
-prepare_dlio() {
-  version=2.0.0 pins=tests/python/requirements/dlio.txt
-  venv=$cache/dlio-$version-$(cksum <"$pins" | cut -d' ' -f1)
-  (
-    flock 9
-    [ ! -f "$venv/complete" ] || exit 0
-    # pydftracer has no wheel for a later Python.
-    base=$(conda_prefix pytorch-cpu 2.13.0 python=3.12 pip mpi4py=4.1 mpich) || exit 1
-    say "installing DLIO $version into $venv"
-    pip_install() { "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-input --no-compile "$@"; }
-    "$base/bin/python" -m venv --clear --system-site-packages --without-pip "$venv" && pip_install -r "$pins" &&
-      pip_install --no-deps "dlio-benchmark==$version" && touch "$venv/complete"
-  ) 9>"$cache/dlio.lock" </dev/null >&2 || say "DLIO could not be installed; it needs micromamba, mamba or conda on PATH"
-  [ ! -f "$venv/complete" ] || export GOOSEFS_TEST_DLIO_PYTHON="$venv/bin/python"
-}
-
 # --- Commands ---------------------------------------------------------------------------------------------------------
+
+# Enables the features of the workspace's test build, so that nothing is compiled twice. These packages have no examples:
+# the flag only enables the features of their dev-dependencies.
+test_features="-p goosefs -p bench --examples"
 
 # Builds the listed programs with the cargo profile $profile: goosefs, hadoop or python (their libraries), demo, bench or xtask.
 # Exports GOOSEFS_BIN, GOOSEFS_JNI_LIB and GOOSEFS_PYTHON_LIB, and does not build a program that its variable already names.
@@ -507,9 +337,10 @@ build_programs() {
   output=$CARGO_TARGET_DIR/$profile
   [ "$profile" != dev ] || output=$CARGO_TARGET_DIR/debug
   # Selecting the same packages enables the same features, so bench, package and jar share one build and one binary.
-  packages="-p goosefs -p hadoop -p bench" rocksdb=static targets= libraries=
+  packages="-p goosefs -p hadoop -p bench" rocksdb=static targets='' libraries=''
   [ "$command" != demo ] || rocksdb=any
   case $* in "goosefs demo" | demo) packages="-p goosefs" ;; esac
+  [ "$command $profile" != "demo dev" ] || packages="$packages $test_features"
   for program; do
     case $program in
       goosefs)
@@ -566,10 +397,9 @@ selects() {
   return 1
 }
 
-# Builds xtask with the features of the workspace's test build, so that no dependency is compiled twice. These
-# packages have no examples: the flag only enables the features of their dev-dependencies.
 build_xtask() {
-  set -- --package goosefs --package bench --package xtask --bin xtask --examples --locked
+  # shellcheck disable=SC2086 # word splitting is intended
+  set -- $test_features -p xtask --bin xtask --locked
   cargo build "$@" </dev/null && return 0
   # An incremental cache left by another checkout can crash the compiler. Repeat the build to capture the error.
   case $(cargo build "$@" </dev/null 2>&1 || :) in
@@ -601,7 +431,7 @@ command=${1:-help}
 [ $# -eq 0 ] || shift
 case $command in
   demo)
-    profile=${BUILD_PROFILE:-demo}
+    profile=${BUILD_PROFILE:-dev}
     prepare_machine build
     case " $* " in
       *" --help "* | *" -h "*) build_programs demo ;;
@@ -623,7 +453,7 @@ case $command in
       *)
         prepare_python
         prepare_minio
-        prepare_rclone
+        export_tool rclone
         (install_packages fuse && install_packages fio) || :
         # Some benchmarks build examples of the master, even if GOOSEFS_BIN is set.
         prepare_rocksdb static
@@ -685,7 +515,10 @@ case $command in
   test | nightly | lint)
     [ "$command" != test ] || handle_shard_flags "$@"
     prepare_machine test
-    install_packages java
+    if [ "$*" != --quick ]; then
+      install_packages java
+      prepare_shellcheck
+    fi
     prepare_python
     if [ "$command" != lint ]; then
       # Without FUSE, its tests are reported as skipped.

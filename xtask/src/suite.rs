@@ -1,5 +1,6 @@
 //! Runs test programs under a time limit, streams their output, and collects their results in a report.
 
+mod cpu;
 mod junit;
 
 use crate::tree;
@@ -20,8 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for a runner to stop its tests after an interrupt.
 const GRACE: Duration = Duration::from_secs(1);
-/// How many of the slowest tests the summary lists.
-const SLOWEST_TESTS: usize = 20;
+/// How many tests and test files the summary ranks.
+const RANKED_ROWS: usize = 20;
 /// Text that rustc prints when it crashes.
 const COMPILER_CRASH_MARKER: &str = "internal compiler error";
 
@@ -42,11 +43,21 @@ pub struct Report {
     pub suites: Vec<Suite>,
     /// The failed tests, which the summary repeats because a CI log may be cut to its end.
     pub failures: Vec<String>,
-    pub(crate) phases: Vec<Timing>,
+    pub(crate) phases: Vec<Phase>,
+    /// The wall time of each test.
     pub(crate) tests: Vec<Timing>,
+    /// The CPU time of each test file, including the servers that its tests start.
+    pub(crate) files: Vec<Timing>,
 }
 
-/// The wall time of a phase or a test.
+/// The cost of a phase.
+pub(crate) struct Phase {
+    name: String,
+    wall: Duration,
+    cpu: Duration,
+}
+
+/// The time of a test or a test file.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Timing {
     name: String,
@@ -65,12 +76,13 @@ impl Report {
         self.suites.iter().map(|suite| suite.failed).sum()
     }
 
-    /// Announces and runs a phase, and records its wall time.
+    /// Announces and runs a phase, and records its wall time and CPU time.
     pub(crate) fn phase<T>(&mut self, name: &str, work: impl FnOnce() -> T) -> T {
         println!("--- {name}");
         let start = Instant::now();
+        let cpu_before = cpu::used();
         let result = work();
-        self.phases.push(Timing { name: name.into(), took: start.elapsed() });
+        self.phases.push(Phase { name: name.into(), wall: start.elapsed(), cpu: cpu::used() - cpu_before });
         result
     }
 
@@ -84,12 +96,13 @@ impl Report {
                 })
             }));
             for thread in threads {
-                let Report { suites, failures, phases, tests } =
+                let Report { suites, failures, phases, tests, files } =
                     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
                 self.suites.extend(suites);
                 self.failures.extend(failures);
                 self.phases.extend(phases);
                 self.tests.extend(tests);
+                self.files.extend(files);
             }
             Ok(())
         })
@@ -158,13 +171,18 @@ impl Report {
             counter.suites = junit::parse(xml).with_context(|| format!("parse {}", junit.display()))?;
             self.failures.extend(junit::failures(xml)?);
             self.tests.extend(junit::timings(xml)?);
+            let files = junit::cpu_times(xml)?;
+            let list = junit.with_extension("cpu.txt");
+            std::fs::write(&list, ranking(&files, files.len())).with_context(|| format!("write {}", list.display()))?;
+            self.files.extend(files);
             println!("{name} took {:.0?}; the time of each test is in {}", counter.start.elapsed(), junit.display());
+            println!("The CPU time of each test file is in {}", list.display());
         }
         self.suites.extend(counter.finish(status.success() && xml.is_ok()));
         Ok(())
     }
 
-    /// Prints the table of suites, the slowest tests, the phases, the skipped and failed tests, and the totals.
+    /// Prints the table of suites, the costliest tests and files, the phases, the skipped and failed tests, and the totals.
     pub fn print(&self, elapsed: Duration) {
         println!("\n{}", self.table());
         println!("{}", self.timings());
@@ -172,7 +190,9 @@ impl Report {
             suite.skipped.iter().for_each(|test| println!("skipped: {} {test}", suite.name));
         }
         self.failures.iter().for_each(|test| println!("failed: {test}"));
-        println!("Finished in {elapsed:.0?}. A suite's time is the sum over its tests, which run concurrently.");
+        let cpu: Duration = self.phases.iter().map(|phase| phase.cpu).sum();
+        println!("A suite's time is the sum over its tests, which run concurrently.");
+        println!("Finished in {elapsed:.0?}, with {cpu:.0?} of CPU time.");
         println!("{}", self.totals());
     }
 
@@ -182,12 +202,16 @@ impl Report {
     }
 
     fn timings(&self) -> String {
-        let row = |timing: &Timing| format!("{:>8.1} s  {}\n", timing.took.as_secs_f64(), timing.name);
-        let mut tests = Vec::from_iter(&self.tests);
-        tests.sort_by_key(|test| std::cmp::Reverse(test.took));
-        let slowest: String = tests.into_iter().take(SLOWEST_TESTS).map(row).collect();
-        let phases: String = self.phases.iter().map(row).collect();
-        format!("Slowest tests:\n{slowest}\nWall time of the phases, which may overlap:\n{phases}")
+        let row = |Phase { name, wall, cpu }: &Phase| {
+            format!("{:>8.1} s {:>8.1} s  {name}\n", wall.as_secs_f64(), cpu.as_secs_f64())
+        };
+        format!(
+            "Slowest tests:\n{}\nTest files with the most CPU time, servers included:\n{}\n\
+             Wall time and CPU time of the phases, which may overlap:\n{}",
+            ranking(&self.tests, RANKED_ROWS),
+            ranking(&self.files, RANKED_ROWS),
+            String::from_iter(self.phases.iter().map(row)),
+        )
     }
 
     fn table(&self) -> String {
@@ -200,6 +224,14 @@ impl Report {
         }
         out
     }
+}
+
+/// Returns a line for each of the `count` longest times.
+fn ranking(timings: &[Timing], count: usize) -> String {
+    let row = |timing: &Timing| format!("{:>8.1} s  {}\n", timing.took.as_secs_f64(), timing.name);
+    let mut timings = Vec::from_iter(timings);
+    timings.sort_by_key(|timing| std::cmp::Reverse(timing.took));
+    timings.into_iter().take(count).map(row).collect()
 }
 
 /// Prints a line of a program's output. Ignores a closed terminal, so that the run can still clean up.
@@ -279,7 +311,7 @@ fn run_once(command: &mut Command, limit: Duration, mut on_line: impl FnMut(&str
             Err(RecvTimeoutError::Disconnected) => break,
         }
         if exited.is_none() {
-            exited = child.try_wait()?.map(|status| (status, Instant::now()));
+            exited = cpu::try_wait(&mut child)?.map(|status| (status, Instant::now()));
         }
         if exited.is_some_and(|(_, exit_time)| exit_time.elapsed() > DRAIN_TIMEOUT) {
             break;
@@ -501,8 +533,24 @@ mod tests {
         assert_eq!(report.totals(), "1 passed, 2 failed, 0 skipped");
         assert_eq!(report.failures, ["a slow: why"]);
         let timings = report.timings();
-        let rows = Vec::from_iter(timings.lines().filter_map(|line| Some(line.split_once(" s  ")?.1)));
+        let rows = Vec::from_iter(timings.lines().filter_map(|line| Some(line.rsplit_once(" s  ")?.1)));
         assert_eq!(rows, ["a slow", "a quick", "tests", "lint"]);
+    }
+
+    #[test]
+    fn the_cpu_time_of_a_server_counts_for_its_test_and_its_phase_only() {
+        let mut test = Command::new(tree::root().unwrap().join("tools/report-cpu-time"));
+        // The kernel kills the subshell after one second of CPU time.
+        test.args(["sh", "-c", "(ulimit -t 1; while :; do :; done); exit 3"]);
+        let mut report = Report::default();
+        let mut last_line = String::new();
+        let status = report.phase("busy", || run(test, Duration::from_secs(600), |line| last_line = line.into()));
+        report.phase("idle", || ());
+        assert_eq!(status.unwrap().code(), Some(3));
+        let test_ms = last_line.strip_prefix(junit::CPU_MARKER).unwrap().parse().unwrap();
+        let test_cpu = Duration::from_millis(test_ms);
+        assert!(report.phases[0].cpu >= test_cpu);
+        assert!(report.phases[1].cpu < test_cpu / 10);
     }
 
     #[test]

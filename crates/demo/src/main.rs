@@ -31,6 +31,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const BUCKET: &str = "demo";
 /// The maximum size of the data set.
 const DATA_BYTES: u64 = 200 << 20;
+/// The default data set takes this much of the binary, whose size depends on the profile.
+const BINARY_BYTES: u64 = 100 << 20;
 /// The number of files that each pass reads concurrently.
 const READERS: usize = 8;
 
@@ -131,6 +133,11 @@ impl Demo {
         let passes = self.passes(&cluster, &server, &proxy, &items).await?;
         println!("\n{}", table(&passes));
         println!("Every byte was compared with its source.");
+        if cfg!(debug_assertions) {
+            println!(
+                "This build is shared with the tests and mostly unoptimised; `BUILD_PROFILE=demo ./x demo` reads faster."
+            );
+        }
         if self.once {
             return Ok(());
         }
@@ -151,7 +158,7 @@ impl Demo {
             let cargo =
                 cargo.or_else(|| home.map(|home| home.join(".cargo"))).context("neither CARGO_HOME nor HOME is set")?;
             let bytes = self.binary.metadata().with_context(|| format!("stat {}", self.binary.display()))?.len();
-            items.push(Item { key: "bin/goosefs".into(), source: self.binary.clone(), bytes });
+            items.push(Item { key: "bin/goosefs".into(), source: self.binary.clone(), bytes: bytes.min(BINARY_BYTES) });
             let archives = cargo.join("registry/cache");
             if archives.is_dir() {
                 let mut found = Vec::new();
@@ -264,7 +271,8 @@ fn walk(root: &Path, dir: &Path, items: &mut Vec<Item>) -> Result<()> {
 
 fn upload(server: &S3Server, items: &[Item]) -> Result<()> {
     for item in items {
-        let bytes = std::fs::read(&item.source).with_context(|| format!("read {}", item.source.display()))?;
+        let mut bytes = std::fs::read(&item.source).with_context(|| format!("read {}", item.source.display()))?;
+        bytes.truncate(usize::try_from(item.bytes)?);
         server.put(BUCKET, &item.key, &bytes).with_context(|| format!("put {}", item.key))?;
     }
     Ok(())

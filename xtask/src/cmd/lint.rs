@@ -1,4 +1,4 @@
-//! `cargo xtask lint`: rustfmt, clippy, Checkstyle, the shipped feature set, ruff, mypy, the shards and tidy.
+//! `cargo xtask lint`: rustfmt, clippy, Checkstyle, ShellCheck, the shipped feature set, ruff, mypy, the shards and tidy.
 
 mod shipped;
 
@@ -7,7 +7,7 @@ use crate::python;
 use crate::shards::{self, Shards};
 use crate::suite::{self, Report};
 use crate::tree::{self, Tree};
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use clap::Args;
 use std::path::Path;
 use std::process::Command;
@@ -15,15 +15,20 @@ use std::time::Duration;
 
 /// How long clippy may take on a cold machine, beside the tests.
 const CHECK_LIMIT: Duration = Duration::from_secs(90 * 60);
+/// The other shell scripts predate the lint.
+const SHELL_SCRIPTS: [&str; 4] = ["x", ".ci/run", "tools/prerequisites.sh", "tools/report-cpu-time"];
 
-/// Run rustfmt, clippy, Checkstyle, ruff, mypy and tidy, and check the shards and that no test code is shipped
+/// Run rustfmt, clippy, Checkstyle, ShellCheck, ruff, mypy and tidy, and check the shards and that no test code is shipped
 #[derive(Args, Debug)]
 pub struct Lint {}
 
 impl Lint {
     pub fn run(self) -> Result<()> {
         let mut report = Report::default();
-        checks(&mut report, &tree::root()?)?;
+        let root = tree::root()?;
+        quick_checks(&mut report, &root)?;
+        other_checks(&mut report, &root)?;
+        shipped_clippy(&mut report, &root)?;
         match report.failed() {
             0 => Ok(()),
             failed => bail!("{failed} of {} checks failed", report.suites.len()),
@@ -31,25 +36,10 @@ impl Lint {
     }
 }
 
-/// Runs every lint. Clippy also covers the examples, which the tests do not build.
-pub fn checks(report: &mut Report, root: &Path) -> Result<()> {
+/// Runs the lints of `./x test --quick`.
+pub fn quick_checks(report: &mut Report, root: &Path) -> Result<()> {
     report.check("formatting", || cargo(root, &["fmt", "--all", "--check"]))?;
-    report.check("clippy", || {
-        cargo(root, &["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"])
-    })?;
-    report.check("shipped features", || {
-        let problems = shipped::test_code(root)?;
-        problems.iter().for_each(|problem| println!("{problem}"));
-        // Every other build in the test run enables the test features, and would hide a missing `cfg`.
-        Ok(problems.is_empty() && cargo(root, &["clippy", "--package=goosefs", "--locked", "--", "-D", "warnings"])?)
-    })?;
-    report.check("checkstyle", || {
-        let mut command = Command::new(root.join("hadoop/build"));
-        command.arg("lint");
-        Ok(suite::run(command, CHECK_LIMIT, suite::echo)?.success())
-    })?;
     report.check("ruff", || Ok(ruff(root, &["check"])? & ruff(root, &["format", "--check"])?))?;
-    report.check("mypy", || mypy(root))?;
     report.check("shards", || {
         let tree = Tree::of_git(root)?;
         let problems = Shards::read(&tree)?.problems(&tree);
@@ -57,6 +47,40 @@ pub fn checks(report: &mut Report, root: &Path) -> Result<()> {
         Ok(problems.is_empty())
     })?;
     report.check("tidy", || Tidy { write: false }.is_clean(root))
+}
+
+/// Runs the remaining lints of `./x test`. Clippy also covers the examples, which the tests do not build.
+pub fn other_checks(report: &mut Report, root: &Path) -> Result<()> {
+    report.check("clippy", || {
+        cargo(root, &["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"])
+    })?;
+    report.check("shipped features", || {
+        let problems = shipped::test_code(root)?;
+        problems.iter().for_each(|problem| println!("{problem}"));
+        Ok(problems.is_empty())
+    })?;
+    report.check("checkstyle", || {
+        let mut command = Command::new(root.join("hadoop/build"));
+        command.arg("lint");
+        Ok(suite::run(command, CHECK_LIMIT, suite::echo)?.success())
+    })?;
+    report.check("shellcheck", || shellcheck(root))?;
+    report.check("mypy", || mypy(root))
+}
+
+/// Checks the binary without the test features, which every other build enables and which would hide a missing `cfg`.
+pub fn shipped_clippy(report: &mut Report, root: &Path) -> Result<()> {
+    report.check("clippy without test features", || {
+        cargo(root, &["clippy", "--package=goosefs", "--locked", "--", "-D", "warnings"])
+    })
+}
+
+fn shellcheck(root: &Path) -> Result<bool> {
+    let program = std::env::var_os("GOOSEFS_TEST_SHELLCHECK")
+        .context("cannot run ShellCheck: GOOSEFS_TEST_SHELLCHECK is not set; run this command through ./x")?;
+    let mut command = Command::new(program);
+    command.args(SHELL_SCRIPTS).current_dir(root);
+    Ok(suite::run(command, CHECK_LIMIT, suite::echo)?.success())
 }
 
 fn ruff(root: &Path, args: &[&str]) -> Result<bool> {

@@ -1,5 +1,6 @@
 //! `cargo xtask test`: the lints, the Rust tests under cargo-nextest, and the Python tests under pytest.
 
+mod quick;
 mod run;
 mod selection;
 
@@ -13,6 +14,7 @@ use crate::tree::{self, Tree};
 use anyhow::{Result, ensure};
 use clap::Args;
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Time limit for one build, or for one runner of the default tests or of a shard.
@@ -24,13 +26,19 @@ const LINT_NICENESS: i32 = 19;
 
 /// Run the lints and the tests, and print the time and counts per suite
 #[derive(Args, Debug)]
-#[command(after_help = "Examples:\n  ./x test\n  ./x test rename\n  ./x test goosefs::cluster\n  \
+#[command(after_help = "Examples:\n  ./x test --quick\n  ./x test\n  ./x test rename\n  ./x test goosefs::cluster\n  \
                         ./x test --shard fuse\n  ./x test --full upgrade")]
 pub struct Test {
+    /// Run only the fast lints, the core crates' unit tests, and real clients on each access path that needs no Java
+    #[arg(long, exclusive = true)]
+    quick: bool,
+    /// Run the default lints and tests that --quick leaves out
+    #[arg(long, exclusive = true)]
+    skip_quick: bool,
     /// Run every shard after the default tests
     #[arg(long)]
     full: bool,
-    /// Run only the heavy tests of this shard, and no lints; can be repeated
+    /// Run only the heavy tests of this shard; can be repeated
     #[arg(long = "shard", value_name = "NAME", conflicts_with = "full")]
     shards: Vec<String>,
     /// Print the names of the shards
@@ -55,16 +63,12 @@ impl Test {
         for run in self.plan(&tree, &shards)? {
             run.build(&mut report, &root)?;
             run.rust(&mut report, &root)?;
-            if run.scope == Scope::Default && self.filters.is_empty() {
-                // Clippy locks the target directory, so it cannot overlap the Rust tests.
-                report.concurrently(&[&|report| run.python(report, &root), &|report| {
-                    // On Linux, this affects only the calling thread and its child processes.
-                    rustix::process::nice(LINT_NICENESS)?;
-                    lint::checks(report, &root)
-                }])?;
-            } else {
-                run.python(&mut report, &root)?;
-            }
+            // Clippy locks the target directory, so it cannot overlap the Rust tests.
+            report.concurrently(&[&|report| run.python(report, &root), &|report| {
+                // On Linux, this affects only the calling thread and its child processes.
+                rustix::process::nice(LINT_NICENESS)?;
+                self.lint(&run.scope, report, &root)
+            }])?;
         }
         let hint = if self.full { "" } else { ", or use --full to search all tests" };
         ensure!(!report.suites.is_empty(), "no test matches {}; check the spelling{hint}", self.filters.join(" or "));
@@ -73,20 +77,40 @@ impl Test {
         Ok(())
     }
 
+    /// Runs the lints that accompany the tests of `scope`.
+    fn lint(&self, scope: &Scope, report: &mut Report, root: &Path) -> Result<()> {
+        if !self.filters.is_empty() {
+            return Ok(());
+        }
+        match scope {
+            Scope::Quick => lint::quick_checks(report, root),
+            Scope::Default => {
+                if !self.skip_quick {
+                    lint::quick_checks(report, root)?;
+                }
+                lint::other_checks(report, root)
+            }
+            Scope::Shard { name, .. } if name == "packages" => lint::shipped_clippy(report, root),
+            Scope::Shard { .. } | Scope::Nightly { .. } => Ok(()),
+        }
+    }
+
     /// Returns the default run, unless only shards are requested, and one run per requested shard.
     fn plan(&self, tree: &Tree, shards: &Shards) -> Result<Vec<Run>> {
-        let run = |scope, files: &Tree| -> Result<Run> {
-            Ok(Run { scope, selection: Selection::of(files, &self.filters)?, release: false, limit: SUITE_LIMIT })
-        };
+        let run = |scope, selection| Run { scope, selection, release: false, limit: SUITE_LIMIT };
         let mut runs = Vec::new();
-        if self.shards.is_empty() {
-            runs.push(run(Scope::Default, tree)?);
+        if self.quick {
+            runs.push(run(Scope::Quick, quick::tests()));
+        } else if self.skip_quick {
+            runs.push(run(Scope::Default, quick::other_tests(tree)?));
+        } else if self.shards.is_empty() {
+            runs.push(run(Scope::Default, Selection::of(tree, &self.filters)?));
         }
         let names: BTreeSet<&str> =
             if self.full { shards.names().collect() } else { self.shards.iter().map(String::as_str).collect() };
         for name in names {
             let scope = Scope::Shard { name: name.to_owned(), workers: shards.get(name)?.workers };
-            runs.push(run(scope, &shards.files(tree, name))?);
+            runs.push(run(scope, Selection::of(&shards.files(tree, name), &self.filters)?));
         }
         Ok(runs)
     }

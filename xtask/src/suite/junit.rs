@@ -8,6 +8,10 @@ use std::time::Duration;
 
 /// Precedes the reason that `testkit::skip` prints. It is repeated here because testkit is slow to build.
 const SKIP_MARKER: &str = "TEST SKIPPED: ";
+/// Precedes the milliseconds that `tools/report-cpu-time` prints after a Rust test.
+pub(super) const CPU_MARKER: &str = "TEST CPU MS: ";
+/// The property that `tests/python/cpu_time.py` adds to a Python test.
+const CPU_PROPERTY: &str = "cpu_ms";
 /// How much of a failure's message is repeated in the summary.
 const REASON_CHARS_MAX: usize = 300;
 
@@ -39,6 +43,22 @@ struct TestCase {
     skipped: Option<Outcome>,
     #[serde(rename = "system-err", default)]
     stderr: String,
+    #[serde(default)]
+    properties: Properties,
+}
+
+#[derive(Deserialize, Default)]
+struct Properties {
+    #[serde(default)]
+    property: Vec<Property>,
+}
+
+#[derive(Deserialize)]
+struct Property {
+    #[serde(rename = "@name")]
+    name: String,
+    #[serde(rename = "@value")]
+    value: String,
 }
 
 #[derive(Deserialize)]
@@ -87,6 +107,33 @@ pub(super) fn timings(xml: &str) -> Result<Vec<Timing>> {
     report.testsuite.iter().flat_map(|suite| &suite.testcase).map(timing).collect()
 }
 
+/// Returns the CPU time of each Python or Rust module.
+pub(super) fn cpu_times(xml: &str) -> Result<Vec<Timing>> {
+    let report: TestSuites = quick_xml::de::from_str(xml)?;
+    let mut modules: BTreeMap<String, Duration> = BTreeMap::new();
+    for case in report.testsuite.iter().flat_map(|suite| &suite.testcase) {
+        if let Some(Timing { name, took }) = python_cpu_time(case).or_else(|| rust_cpu_time(case)) {
+            *modules.entry(name).or_default() += took;
+        }
+    }
+    Ok(modules.into_iter().map(|(name, took)| Timing { name, took }).collect())
+}
+
+fn python_cpu_time(case: &TestCase) -> Option<Timing> {
+    let property = case.properties.property.iter().find(|property| property.name == CPU_PROPERTY)?;
+    let module = case.suite.split(".Test").next()?;
+    Some(Timing { name: module.to_owned(), took: Duration::from_millis(property.value.parse().ok()?) })
+}
+
+fn rust_cpu_time(case: &TestCase) -> Option<Timing> {
+    let (_, rest) = case.stderr.rsplit_once(CPU_MARKER)?;
+    let name = match case.name.rsplit_once("::") {
+        Some((module, _)) => format!("{} {module}", case.suite),
+        None => case.suite.clone(),
+    };
+    Some(Timing { name, took: Duration::from_millis(rest.lines().next()?.parse().ok()?) })
+}
+
 fn skip_reason(stderr: &str) -> Option<&str> {
     stderr.lines().find_map(|line| Some(line.split_once(SKIP_MARKER)?.1))
 }
@@ -94,6 +141,24 @@ fn skip_reason(stderr: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cpu_time_is_summed_by_file() {
+        let rust = format!("<system-err>noise\n{CPU_MARKER}1000\n</system-err>");
+        let python = "<properties><property name='cpu_ms' value='3000'/></properties>";
+        let xml = format!(
+            r#"<testsuites><testsuite>
+                <testcase classname="rust" name="a::one">{rust}</testcase>
+                <testcase classname="rust" name="a::two">{rust}</testcase>
+                <testcase classname="rust" name="b::one">{rust}</testcase>
+                <testcase classname="s3.test_c" name="one"/>
+                <testcase classname="s3.test_c" name="two[::1]">{python}</testcase>
+                <testcase classname="s3.test_c.TestClass" name="one">{python}</testcase>
+            </testsuite></testsuites>"#
+        );
+        let timing = |name: &str, seconds| Timing { name: name.into(), took: Duration::from_secs(seconds) };
+        assert_eq!(cpu_times(&xml).unwrap(), [timing("rust a", 2), timing("rust b", 1), timing("s3.test_c", 6)]);
+    }
 
     #[test]
     fn skipped_tests_are_not_counted_as_passed_and_never_hide_a_failure() {

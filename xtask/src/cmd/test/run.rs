@@ -19,6 +19,8 @@ const PYTEST_WORKERS_MAX: usize = 8;
 pub enum Scope {
     /// All but the heavy tests.
     Default,
+    /// Like `Default`, for the selection of `--quick`, which needs no Hadoop library.
+    Quick,
     /// Only the heavy tests, with at most `workers` pytest processes.
     Shard { name: String, workers: Option<usize> },
     /// All tests. Randomised ones repeat `rounds` times.
@@ -46,7 +48,8 @@ impl Run {
         if !self.selection.pytest.is_empty() {
             // These packages have no examples: the flag only enables the features of their dev-dependencies.
             let mut cargo = self.cargo(root, &["build", "--bin=goosefs", "--lib", "--examples"]);
-            cargo.args(["--package=hadoop", "--package=python"]).args(FEATURE_PACKAGES);
+            cargo.arg("--package=python").args(FEATURE_PACKAGES);
+            cargo.args((self.scope != Scope::Quick).then_some("--package=hadoop"));
             commands.push(cargo);
         }
         if commands.is_empty() {
@@ -85,10 +88,12 @@ impl Run {
         std::fs::write(&config, format!("store.dir = {dir}\nprofile.{profile}.junit = {junit}\n"))
             .with_context(|| format!("write {}", config.display()))?;
 
+        let runner = toml::Value::from(root.join("tools/report-cpu-time").display().to_string());
         let mut nextest = Command::new(std::env::var_os("GOOSEFS_TEST_NEXTEST").unwrap_or("cargo-nextest".into()));
         nextest
             .args(["nextest", "run", "--locked", "--no-tests=pass", "--color=never", "--profile", profile])
             .arg(format!("--tool-config-file=xtask:{}", config.display()))
+            .arg(format!("--config=target.'cfg(unix)'.runner=[{runner}]"))
             .arg(format!("--test-threads={}", cores() * NEXTEST_SLOTS_PER_CORE))
             .args(self.release.then_some("--release"))
             .args(&self.selection.targets)
@@ -106,7 +111,7 @@ impl Run {
         let mut pytest = python::module("pytest")?;
         let mut workers_max = PYTEST_WORKERS_MAX;
         match self.scope {
-            Scope::Default => {}
+            Scope::Default | Scope::Quick => {}
             Scope::Shard { workers, .. } => {
                 pytest.arg("--heavy-only");
                 workers_max = workers.unwrap_or(workers_max);
@@ -132,17 +137,19 @@ impl Run {
     fn title(&self, phase: &str) -> String {
         match &self.scope {
             Scope::Shard { name, .. } => format!("shard {name}: {phase}"),
-            Scope::Default | Scope::Nightly { .. } => phase.to_owned(),
+            Scope::Default | Scope::Quick | Scope::Nightly { .. } => phase.to_owned(),
         }
     }
 
     /// Creates and returns the directory for reports. Each shard has its own, so that shards can run concurrently.
     fn reports(&self, root: &Path) -> Result<PathBuf> {
         let mut dir = tree::reports(root)?;
-        if let Scope::Shard { name, .. } = &self.scope {
-            dir.extend(["shards", name.as_str()]);
-            std::fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
+        match &self.scope {
+            Scope::Shard { name, .. } => dir.extend(["shards", name.as_str()]),
+            Scope::Quick => dir.push("quick"),
+            Scope::Default | Scope::Nightly { .. } => {}
         }
+        std::fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
         Ok(dir)
     }
 

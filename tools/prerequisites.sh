@@ -1,0 +1,207 @@
+# shellcheck shell=sh
+# The third-party tools of tests, lints and benchmarks. `./x` sources this file, and provides the functions that it calls.
+set -eu
+: "${cache:?}"
+
+# --- Programs from conda-forge ----------------------------------------------------------------------------------------
+
+# The columns are the tool's name, its program, its package and its version.
+conda_tools='
+helm        helm          kubernetes-helm  4.2.0
+java11      java          openjdk          11
+minio       minio         minio-server     2025.01.20
+rclone      rclone        rclone           1.73.3
+redis       redis-server  redis-server     8.8.0
+seaweedfs   weed          seaweedfs        4.18
+shellcheck  shellcheck    shellcheck       0.10.0
+'
+
+tool_variable() { echo "GOOSEFS_TEST_$1" | LC_ALL=C tr '[:lower:]' '[:upper:]'; }
+
+# Prints the path of the tool $1, which it installs unless GOOSEFS_TEST_NAME names a program. Fails if it cannot.
+conda_tool() {
+  printenv "$(tool_variable "$1")" | grep . && return 0
+  # shellcheck disable=SC2046 # word splitting is intended
+  conda_program $(echo "$conda_tools" | sed -n "s/^$1 //p")
+}
+
+# Exports GOOSEFS_TEST_NAME for the tool $1. It is empty if the tool is unavailable, and its tests are then skipped.
+export_tool() { export "$(tool_variable "$1")=$(conda_tool "$1" || :)"; }
+
+prepare_minio() {
+  export_tool minio
+  [ -n "$GOOSEFS_TEST_MINIO" ] || say "MinIO is not available; put micromamba or minio on PATH"
+}
+
+prepare_shellcheck() {
+  conda_tool shellcheck >/dev/null || install_packages shellcheck
+  export_tool shellcheck
+}
+
+# --- Prerequisites of single tests ------------------------------------------------------------------------------------
+
+# Exits with EX_UNAVAILABLE, which makes the calling test skip. Any other failure makes it fail.
+unavailable() { say "$*"; exit 69; }
+
+# Exits unless this machine can install the program $1 with apt.
+require_apt() {
+  if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then unavailable "installing $1 needs root and Debian"; fi
+}
+
+# Waits for other tests that use apt, and holds the lock until this shell exits.
+lock_apt() {
+  exec 8>"$cache/apt.lock"
+  flock 8
+}
+
+# Installs Azurite from npm, and prints a directory that holds `azurite-blob` and the `node` to run it with.
+install_azurite() (
+  version=3.37.0
+  root=$cache/azurite-$version
+  node=$(conda_prefix nodejs 22) || unavailable "Azurite needs Node.js 22; put micromamba on PATH"
+  exec 9>"$cache/azurite.lock"
+  flock 9
+  if [ ! -x "$root/node_modules/.bin/node" ]; then
+    say "installing Azurite $version into $root"
+    rm -rf "$root"
+    PATH=$node/bin:$PATH npm install --prefix "$root" --loglevel error --ignore-scripts --no-audit --no-fund \
+      --no-update-notifier "azurite@$version" </dev/null >&2
+    ln -s "$node/bin/node" "$root/node_modules/.bin/node"
+  fi
+  printf '%s\n' "$root/node_modules/.bin"
+)
+
+# Unpacks Debian's packages into $1, because installing them would start a service. conda-forge has no promtool.
+unpack_prometheus() (
+  exec </dev/null >&2
+  lock_apt
+  [ ! -f "$1/complete" ] || exit 0
+  say "unpacking Prometheus into $1"
+  rm -rf "$1"
+  mkdir -p "$1"
+  cd "$1"
+  apt-get download -qq prometheus || { apt-get update -qq; apt-get download -qq prometheus; }
+  # It is a package of its own from Debian 13 on.
+  apt-get download -qq promtool 2>/dev/null || :
+  for package in *.deb; do dpkg-deb -x "$package" .; done
+  rm ./*.deb
+  touch complete
+)
+
+# Unpacks Debian's Ceph into $1, with the libraries that this machine lacks. Installing it would add a user and services.
+unpack_ceph() (
+  exec </dev/null >&2
+  lock_apt
+  [ ! -f "$1/complete" ] || exit 0
+  say "unpacking Ceph into $1"
+  rm -rf "$1"
+  mkdir -p "$1"
+  cd "$1"
+  programs="ceph-base ceph-common ceph-mon ceph-osd radosgw"
+  # shellcheck disable=SC2046,SC2086 # word splitting is intended
+  download() {
+    apt-get download -qq $programs \
+      $(apt-get install --simulate --no-install-recommends $programs | awk '$1 == "Inst" && $2 ~ /^lib/ && $3 !~ /^\[/ { print $2 }')
+  }
+  download || { apt-get update -qq; download; }
+  for package in *.deb; do dpkg-deb -x "$package" .; done
+  rm ./*.deb
+  touch complete
+)
+
+# Installs the tool $1, and prints its path. Further arguments list the caller's own prerequisites, for the error message.
+prepare_tool() {
+  case $1 in
+    azurite) install_azurite ;;
+    chromium | fio)
+      command -v "$1" >/dev/null || require_apt "$1"
+      lock_apt
+      install_packages "$1"
+      command -v "$1"
+      ;;
+    helm | rclone | seaweedfs)
+      command -v "$(conda_tool "$1")" || unavailable "$1 is not installed; put micromamba on PATH, or set $(tool_variable "$1")"
+      ;;
+    prometheus | promtool)
+      if command -v apt-get >/dev/null; then unpack_prometheus "$cache/prometheus"; fi
+      command -v "$cache/prometheus/usr/bin/$1" || command -v "$1" || unavailable "$1 is not on PATH"
+      ;;
+    ceph)
+      command -v apt-get >/dev/null || unavailable "unpacking Ceph needs Debian"
+      unpack_ceph "$cache/ceph"
+      printf '%s\n' "$cache/ceph"
+      ;;
+    kubernetes)
+      command -v micromamba >/dev/null || unavailable "installing Kubernetes needs micromamba on PATH"
+      require_apt Kubernetes
+      lock_apt
+      install_packages image
+      export RIG_DIR="${GOOSEFS_TEST_RIG:-$cache/kubernetes}"
+      flock "$cache/conda.lock" tests/python/kubernetes/rig.sh install </dev/null >&2
+      printf '%s\n' "$RIG_DIR"
+      ;;
+    csi-provisioner | csi-sanity)
+      command -v micromamba >/dev/null || unavailable "building $1 needs micromamba on PATH"
+      prepare_machine test
+      prepare_python
+      PYTHONPATH=tests/python "$GOOSEFS_PYTHON" -m kubernetes.csi_tools "$1" </dev/null
+      ;;
+    *)
+      unknown=$1
+      shift
+      die "there is no prerequisite named '$unknown'; choose azurite, chromium, fio, helm, kubernetes, prometheus, promtool," \
+        "rclone, ceph, seaweedfs, csi-provisioner, csi-sanity," "$@"
+      ;;
+  esac
+}
+
+# --- The peers of `./x bench --only peers` ----------------------------------------------------------------------------
+
+# Builds JuiceFS from its Go module, with only the S3 store and the BadgerDB and Redis metadata engines.
+prepare_juicefs() {
+  version=1.4.1
+  prefix=$cache/juicefs-$version
+  if [ ! -x "$prefix/juicefs" ] && go=$(command -v go || conda_program go go-nocgo 1.25); then
+    (
+      flock 9
+      [ ! -x "$prefix/juicefs" ] || exit 0
+      say "building JuiceFS $version once, into $prefix (takes several minutes)"
+      export GOPATH="$prefix/go" GOCACHE="$prefix/go/cache" GOFLAGS=-modcacherw CGO_ENABLED=1 CC=gcc
+      module=github.com/juicedata/juicefs@v$version
+      tags=nogateway,nowebdav,nocos,nobos,nohdfs,noibmcos,noobs,nooss,noqingstor,nosftp,noswift,noazure,nogs,noufile
+      tags=$tags,nob2,nonfs,nodragonfly,nosqlite,nomysql,nopg,notikv,noetcd,nocifs,nostorj,noqiniu,notos,noks3
+      # `go install` refuses a module that has replace directives.
+      "$go" mod download "$module" && "$go" build -C "$GOPATH/pkg/mod/$module" -tags "$tags" -o "$GOPATH/juicefs" . &&
+        mv "$GOPATH/juicefs" "$prefix/juicefs" && rm -rf "$GOPATH"
+    ) 9>"$cache/juicefs.lock" </dev/null >&2 || say "JuiceFS could not be built; it needs Go 1.25 and the Go module proxy"
+  fi
+  [ ! -x "$prefix/juicefs" ] || export GOOSEFS_TEST_JUICEFS="$prefix/juicefs"
+}
+
+# Each peer is optional: the benchmark shows a missing one as not run. It downloads Alluxio through hadoop/build.
+prepare_peers() {
+  case ${GOOSEFS_BENCH_SYSTEMS:-juicefs} in *[Jj]uice*)
+    [ -n "${GOOSEFS_TEST_JUICEFS:-}" ] || prepare_juicefs
+    export_tool redis
+    ;;
+  esac
+  # Alluxio 2.9 supports Java 8 and 11.
+  export_tool java11
+}
+
+# Optional too. Leaves out the dependencies that DLIO declares, because they include CUDA.
+prepare_dlio() {
+  version=2.0.0 pins=tests/python/requirements/dlio.txt
+  venv=$cache/dlio-$version-$(cksum <"$pins" | cut -d' ' -f1)
+  (
+    flock 9
+    [ ! -f "$venv/complete" ] || exit 0
+    # pydftracer has no wheel for a later Python.
+    base=$(conda_prefix pytorch-cpu 2.13.0 python=3.12 pip mpi4py=4.1 mpich) || exit 1
+    say "installing DLIO $version into $venv"
+    pip_install() { "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-input --no-compile "$@"; }
+    "$base/bin/python" -m venv --clear --system-site-packages --without-pip "$venv" && pip_install -r "$pins" &&
+      pip_install --no-deps "dlio-benchmark==$version" && touch "$venv/complete"
+  ) 9>"$cache/dlio.lock" </dev/null >&2 || say "DLIO could not be installed; it needs micromamba, mamba or conda on PATH"
+  [ ! -f "$venv/complete" ] || export GOOSEFS_TEST_DLIO_PYTHON="$venv/bin/python"
+}
