@@ -2,26 +2,33 @@
 
 import contextlib
 import errno
+import mimetypes
+import os
 import posixpath
 import shutil
+import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import datetime, timezone
 from glob import has_magic
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, cast, get_args
 
 from fsspec import AbstractFileSystem
+from fsspec.callbacks import DEFAULT_CALLBACK
 from fsspec.compression import compr
 from fsspec.core import get_compression
 
-from . import _batch, _cancellation
+from . import _batch, _bulk, _cancellation
 from ._batch import OnError, Request
-from ._cluster import Cluster, environment_hash
+from ._cluster import Cluster
+from ._invalidations import Invalidations
 from ._links import Resolver, follow
+from ._options import to_headers
 from ._paths import SCHEME, Location, PathLike, parse
-from ._reader import ReadableFile
-from ._writer import CompressedFile, WritableFile
+from ._reader import BlockFile, ReadableFile
+from ._upload import CHUNK_BYTES, Upload
+from ._writer import CompressedFile, OnUnclosed, WritableFile
 
 MISSING = (FileNotFoundError, NotADirectoryError)
 # The master applies this umask to the parents that it creates for a file.
@@ -34,17 +41,29 @@ class GooseFileSystem(AbstractFileSystem):
 
     `masters` is `host:port`, or several separated by commas, and serves the paths that name no host. `settings`
     override the environment and the site file, as `-D` flags do. The client connects at its first call.
+
+    `on_unclosed` decides about a written file that the program never closes: "keep" publishes it without replacing
+    another file, "publish" also replaces one, and "discard" drops it.
     """
 
     protocol = "gfs"
     root_marker = "/"
 
-    def __init__(self, masters: str = "", settings: Mapping[str, object] | None = None, **options: Any) -> None:
+    def __init__(
+        self,
+        masters: str = "",
+        settings: Mapping[str, object] | None = None,
+        *,
+        on_unclosed: OnUnclosed = "keep",
+        **options: Any,
+    ) -> None:
         super().__init__(**options)
         if misplaced := [key for key in options if key.startswith("goosefs.")]:
             raise TypeError(f"{misplaced[0]} is not a storage option; put it in the dictionary `settings`")
-        flags = sorted((key, _setting_text(value)) for key, value in (settings or {}).items())
-        self._clusters = {"": Cluster(masters, tuple(flags), environment_hash())}
+        self._clusters = {"": Cluster.of(masters, settings)}
+        self._on_unclosed = _checked(on_unclosed)
+        self._invalidations = Invalidations()
+        self._checked_tops: set[Location] = set()
 
     @classmethod
     def _strip_protocol(cls, path: PathLike | list[PathLike]) -> Any:
@@ -73,25 +92,35 @@ class GooseFileSystem(AbstractFileSystem):
 
     # Lookups. Unlike fsspec's defaults, they do not report an outage as a missing file.
 
-    def info(self, path: PathLike, **_: Any) -> dict[str, Any]:
+    def invalidate_cache(self, path: PathLike | None = None) -> None:
+        """Makes the next use of each path in this tree check the store."""
+        self._invalidations.add(_key(path or "/"))
+
+    def info(self, path: PathLike, refresh: bool = False, **_: Any) -> dict[str, Any]:
+        return self._invalidations.use(_key(path), lambda current: self._describe(path, current), refresh)
+
+    def _describe(self, path: PathLike, current: bool) -> dict[str, Any]:
         cluster, name = self._locate(path)
         session = cluster.session()
         try:
-            entry = session.info(name)
+            entry = session.info(name, current)
         except NotADirectoryError:
             parent, last = posixpath.split(name)
-            entry = session.info(posixpath.join(Resolver(session).resolve(parent), last))
+            entry = session.info(posixpath.join(Resolver(session).resolve(parent), last), current)
         if entry["type"] == "link":
             entry = Resolver(session).describe(entry)
         return entry | {"name": str(parse(path))}
 
-    def ls(self, path: PathLike, detail: bool = False, **_: Any) -> list[Any]:
+    def ls(self, path: PathLike, detail: bool = False, refresh: bool = False, **_: Any) -> list[Any]:
+        return self._invalidations.use(f"{_key(path)}/", lambda current: self._list(path, detail, current), refresh)
+
+    def _list(self, path: PathLike, detail: bool, current: bool) -> list[Any]:
         cluster, name = self._locate(path)
         session = cluster.session()
         try:
-            entries = follow(session, name, session.entries)
+            entries = follow(session, name, lambda directory: session.entries(directory, current))
         except NotADirectoryError:
-            entry = self.info(path)
+            entry = self.info(path, current)
             return [entry if detail else entry["name"]]
         directory = str(parse(path)).rstrip("/")
         resolver = Resolver(session)
@@ -102,8 +131,8 @@ class GooseFileSystem(AbstractFileSystem):
             entry["name"] = f"{directory}/{entry['name'].rpartition('/')[2]}"
         return entries if detail else [entry["name"] for entry in entries]
 
-    def exists(self, path: PathLike, **_: Any) -> bool:
-        return self._type(path) is not None
+    def exists(self, path: PathLike, refresh: bool = False, **_: Any) -> bool:
+        return self._type(path, refresh) is not None
 
     def isdir(self, path: PathLike) -> bool:
         return self._type(path) == "directory"
@@ -111,17 +140,17 @@ class GooseFileSystem(AbstractFileSystem):
     def isfile(self, path: PathLike) -> bool:
         return self._type(path) == "file"
 
-    def _type(self, path: PathLike) -> str | None:
+    def _type(self, path: PathLike, refresh: bool = False) -> str | None:
         try:
-            return str(self.info(path)["type"])
+            return str(self.info(path, refresh)["type"])
         except MISSING:
             return None
 
     def created(self, path: PathLike) -> datetime:
-        return datetime.fromtimestamp(self.info(path)["created"], UTC)
+        return datetime.fromtimestamp(self.info(path)["created"], timezone.utc)
 
     def modified(self, path: PathLike) -> datetime:
-        return datetime.fromtimestamp(self.info(path)["mtime"], UTC)
+        return datetime.fromtimestamp(self.info(path)["mtime"], timezone.utc)
 
     def walk(
         self,
@@ -136,6 +165,15 @@ class GooseFileSystem(AbstractFileSystem):
         handler = options.setdefault("inherited_on_error", on_error or _skip(*MISSING))
         yield from super().walk(path, maxdepth, topdown, handler, **options)
 
+    def find(
+        self, path: PathLike, maxdepth: int | None = None, withdirs: bool = False, detail: bool = False, **options: Any
+    ) -> Any:
+        found = super().find(path, maxdepth, withdirs, detail, **options)
+        # pyarrow makes this call, and requires names that start with the path as it was given.
+        if withdirs and detail and path and _key(path) == f"/{path}".rstrip("/"):
+            return {name[1:]: entry | {"name": name[1:]} for name, entry in found.items()}
+        return found
+
     def glob(self, path: str, maxdepth: int | None = None, **options: Any) -> Any:
         """Expands a pattern. As in a shell, unreadable directories have no matches."""
         options.setdefault("on_error", _skip(*MISSING, PermissionError))
@@ -145,15 +183,33 @@ class GooseFileSystem(AbstractFileSystem):
 
     def mkdir(self, path: PathLike, create_parents: bool = True, **_: Any) -> None:
         cluster, name = self._locate(path)
+        if create_parents:
+            self._check_namespace(self._parent(path))
         cluster.session().make_directory(name, _umask(), parents=create_parents, exist_ok=False)
 
     def makedirs(self, path: PathLike, exist_ok: bool = False) -> None:
         cluster, name = self._locate(path)
+        self._check_namespace(path)
         try:
             cluster.session().make_directory(name, _umask(), parents=True, exist_ok=exist_ok)
         except OSError as error:
             if not (exist_ok and error.errno in (errno.EACCES, errno.EEXIST, errno.EROFS) and self.isdir(path)):
                 raise
+
+    def _check_namespace(self, directory: PathLike) -> None:
+        """Warns before a top-level directory is created beside the namespaces, because it may be a misspelt one."""
+        location = parse(directory)
+        top = Location(location.prefix, "/" + location.path.split("/")[1])
+        if top in self._checked_tops:
+            return
+        self._checked_tops.add(top)
+        cluster, _ = self._locate(directory)
+        with contextlib.suppress(PermissionError):
+            if not self.exists(str(top)) and (namespaces := set(cluster.session().namespace_paths()) - {"/"}):
+                message = f"{top.path} is not a namespace, so it is created in the cluster's root store"
+                warnings.warn(
+                    f"{message}; the namespaces are {', '.join(sorted(namespaces))}", RuntimeWarning, stacklevel=3
+                )
 
     def rmdir(self, path: PathLike) -> None:
         entry = self.info(path)
@@ -166,12 +222,14 @@ class GooseFileSystem(AbstractFileSystem):
         cluster.session().remove(name, recursive=False)
 
     def rm(self, path: PathLike | list[PathLike], recursive: bool = False, maxdepth: int | None = None) -> None:
-        if maxdepth is not None:
-            super().rm(path, recursive, maxdepth)
-            return
-        for match in sorted(self._expand(path), reverse=True):
-            cluster, name = self._locate(match)
-            cluster.session().remove(name, recursive)
+        """Removes files in batches. If some cannot be removed, it removes the others and raises the first error."""
+        names = self._expand(path) if maxdepth is None else self.expand_path(path, recursive, maxdepth)
+        clusters: dict[Cluster, list[str]] = {}
+        for cluster, name in map(self._locate, names):
+            clusters.setdefault(cluster, []).append(name)
+        errors = [error for item in clusters.items() for error in _bulk.remove(*item, recursive and maxdepth is None)]
+        if errors:
+            raise errors[0]
 
     def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> None:
         """Renames files or directories, replacing files. Copies and deletes them if the namespaces differ."""
@@ -183,7 +241,8 @@ class GooseFileSystem(AbstractFileSystem):
             sources = self._expand(path1)
             if sources == [str(parse(path2))]:
                 return
-            is_into = isinstance(path1, list) or len(sources) > 1 or str(path2).endswith("/") or self.isdir(path2)
+            is_several = isinstance(path1, list) or sources != [str(parse(path1))]
+            is_into = is_several or str(path2).endswith("/") or self.isdir(path2)
             moves = [(name, posixpath.join(path2, posixpath.basename(name)) if is_into else path2) for name in sources]
         if len({target for _, target in moves}) < len(moves):
             raise ValueError(f"cannot move several files with the same name to {path2}")
@@ -207,8 +266,8 @@ class GooseFileSystem(AbstractFileSystem):
             if links := [name for name, entry in names.items() if "destination" in entry]:
                 message = f"cannot move {source} to another namespace: {links[0]} is a symbolic link; use a mount"
                 raise OSError(errno.EXDEV, message) from None
-            for name in names:
-                self.cp_file(name, target + name.removeprefix(source))
+            # A transaction defers neither renames nor deletes, so it must not defer these copies.
+            _bulk.run(lambda name: self.cp_file(name, target + name.removeprefix(source), autocommit=True), names)
             # A recursive delete would also remove files that have appeared since the listing.
             for name in reversed(names):
                 with contextlib.suppress(FileNotFoundError):
@@ -225,8 +284,9 @@ class GooseFileSystem(AbstractFileSystem):
         """Expands patterns. An existing name such as `a[1].jpg` stands for itself."""
         names: list[str] = []
         for name in self._strip_protocol(paths if isinstance(paths, list) else [paths]):
-            matches = self.glob(name) if has_magic(name) and not self.exists(name) else None
-            names.extend(matches or [name])
+            # Without brackets, an existing name matches itself, so it needs no lookup.
+            matches = self.glob(name) if has_magic(name) and not ("[" in name and self.exists(name)) else []
+            names.extend(matches if matches and name not in matches else [name])
         return list(dict.fromkeys(names))
 
     # Data.
@@ -241,42 +301,141 @@ class GooseFileSystem(AbstractFileSystem):
         **options: Any,
     ) -> Any:
         """Opens a file in the mode r, w, x or a. The native client's read-ahead replaces fsspec's cache options."""
+        options.pop("cache_type", None)
         compression = get_compression(str(path), compression)
         if compression and "b" in mode and "r" not in mode:
             file = super().open(path, mode, **options)
             return CompressedFile(compr[compression](file, mode="w"), file)
         return super().open(path, mode, compression=compression, **options)
 
-    def _open(self, path: str, mode: str = "rb", autocommit: bool = True, **_: Any) -> ReadableFile | WritableFile:
+    def _open(
+        self,
+        path: str,
+        mode: str = "rb",
+        autocommit: bool = True,
+        on_unclosed: OnUnclosed | None = None,
+        cache_type: str | None = None,
+        **options: Any,
+    ) -> ReadableFile | BlockFile | WritableFile:
         if mode not in ("rb", "wb", "xb", "ab"):
             raise ValueError(f"cannot open {path} in mode {mode!r}; use r, w, x or a, or a mount to change it in place")
         cluster, name = self._locate(path)
-        session = cluster.session()
+        headers = to_headers(path, options)
         if mode == "rb":
-            return _open_reader(cluster, name, current=False)
-        if mode == "ab":
-            with contextlib.suppress(FileNotFoundError):
-                return WritableFile(name, mode, session.append(name), autocommit=autocommit)
-        umask = _umask()
-        if umask != USUAL_UMASK:
-            try:
-                session.info(posixpath.dirname(name))
-            except FileNotFoundError:
-                self.makedirs(self._parent(path), exist_ok=True)
-        return WritableFile(name, mode, session.create(name, umask, exclusive=mode != "wb"), autocommit=autocommit)
+            file = self._invalidations.use(_key(path), lambda current: _open_reader(cluster, name, current=current))
+            # Only `blockcache::` gets here with a cache type.
+            return BlockFile(self, path, file, options.get("block_size")) if cache_type else file
+        on_unclosed = _checked(on_unclosed or self._on_unclosed)
+        upload = Upload(cluster.session(), name, mode, self._prepare_parent(path), headers)
+        return WritableFile(upload, on_unclosed, autocommit=autocommit)
 
-    def pipe_file(self, path: PathLike, value: bytes, mode: str = "overwrite", **_: Any) -> None:
-        with self.open(path, "xb" if mode == "create" else "wb") as file:
+    def _prepare_parent(self, path: PathLike) -> int:
+        """Precedes the creation of a file, and returns the umask."""
+        parent = self._parent(path)
+        self._check_namespace(parent)
+        umask = _umask()
+        if umask != USUAL_UMASK and not self.exists(parent):
+            self.makedirs(parent, exist_ok=True)
+        return umask
+
+    def pipe_file(self, path: PathLike, value: bytes, mode: str = "overwrite", **options: Any) -> None:
+        with self.open(path, "xb" if mode == "create" else "wb", **options) as file:
             file.write(value)
 
-    def cp_file(self, path1: PathLike, path2: PathLike, **_: Any) -> None:
+    def put_file(
+        self,
+        lpath: PathLike,
+        rpath: PathLike,
+        callback: Any = DEFAULT_CALLBACK,
+        mode: str = "overwrite",
+        **options: Any,
+    ) -> None:
+        if os.path.isdir(lpath):
+            self.makedirs(rpath, exist_ok=True)
+            return
+        options.setdefault("ContentType", mimetypes.guess_type(lpath)[0])
+        with open(lpath, "rb") as source, self.open(rpath, "xb" if mode == "create" else "wb", **options) as target:
+            callback.set_size(os.fstat(source.fileno()).st_size)
+            while chunk := source.read(CHUNK_BYTES):
+                callback.relative_update(target.write(chunk))
+
+    def cp_file(self, path1: PathLike, path2: PathLike, **options: Any) -> None:
         if self.isdir(path1):
             self.makedirs(path2, exist_ok=True)
             return
         cluster, name = self._locate(path1)
+        target_cluster, new_name = self._locate(path2)
+        session = cluster.session()
+        autocommit = options.pop("autocommit", not self._intrans)
+        headers = to_headers(new_name, options)
+        umask = self._prepare_parent(path2)
+        if autocommit and not headers and cluster == target_cluster:
+            if follow(session, name, lambda source: session.copy_in_store(source, new_name, umask)):
+                return
         with _open_reader(cluster, name, current=True) as source:
-            with self.open(path2, "wb") as target:
-                shutil.copyfileobj(source, target, self.blocksize)
+            upload = Upload(target_cluster.session(), new_name, "wb", umask, session.headers(source.path) | headers)
+            with WritableFile(upload, "discard", autocommit=autocommit) as target:
+                shutil.copyfileobj(source, target, CHUNK_BYTES)
+        if not autocommit:
+            self.transaction.files.append(target)
+
+    # Bulk calls. The option `batch_size` limits the number of files in flight.
+
+    def pipe(self, path: Any, value: Any = None, batch_size: int | None = None, **options: Any) -> None:
+        contents = path if isinstance(path, dict) else {path: value}
+        _bulk.run(lambda name: self.pipe_file(name, contents[name], **options), contents, batch_size)
+
+    def put(
+        self,
+        lpath: Any,
+        rpath: Any,
+        recursive: bool = False,
+        callback: Any = DEFAULT_CALLBACK,
+        maxdepth: int | None = None,
+        **options: Any,
+    ) -> None:
+        plan = _bulk.Plan(self)
+        AbstractFileSystem.put(plan, lpath, rpath, recursive, maxdepth=maxdepth)
+        _bulk.transfer(self.put_file, _bulk.without_parents(plan.transfers, os.path.isdir), callback, options)
+
+    def get(
+        self,
+        rpath: Any,
+        lpath: Any,
+        recursive: bool = False,
+        callback: Any = DEFAULT_CALLBACK,
+        maxdepth: int | None = None,
+        **options: Any,
+    ) -> None:
+        plan = _bulk.Plan(self)
+        AbstractFileSystem.get(plan, rpath, lpath, recursive, maxdepth=maxdepth)
+        _bulk.transfer(self.get_file, plan.transfers, callback, options)
+
+    def copy(
+        self,
+        path1: Any,
+        path2: Any,
+        recursive: bool = False,
+        maxdepth: int | None = None,
+        on_error: str | None = None,
+        **options: Any,
+    ) -> None:
+        ignores_missing = recursive if on_error is None else on_error != "raise"
+
+        def copy_file(source: str, target: str, **file_options: Any) -> None:
+            try:
+                self.cp_file(source, target, **file_options)
+            except FileNotFoundError:
+                if not ignores_missing:
+                    raise
+
+        plan = _bulk.Plan(self)
+        AbstractFileSystem.copy(plan, path1, path2, recursive, maxdepth)
+        transfers = [_bulk.Transfer(*self._strip_protocol(list(item))) for item in plan.transfers]
+        callback = options.pop("callback", DEFAULT_CALLBACK)
+        _bulk.transfer(copy_file, _bulk.without_parents(transfers, self.isdir), callback, options)
+
+    # Reads of whole files and ranges.
 
     def cat_file(self, path: PathLike, start: int | None = None, end: int | None = None, **_: Any) -> bytes:
         if start or end is not None:
@@ -316,8 +475,18 @@ class GooseFileSystem(AbstractFileSystem):
             raise TypeError("paths must be a list of paths")
         starts = starts if isinstance(starts, Iterable) else [starts] * len(paths)
         ends = ends if isinstance(ends, Iterable) else [ends] * len(paths)
+        if self._invalidations:
+            _bulk.run(self._refresh, {path for path in paths if self._invalidations.is_due(_key(path))})
         ranges = zip(paths, starts, ends, strict=True)
         return _batch.read([Request(*self._locate(path), start, end) for path, start, end in ranges], on_error)
+
+    def _refresh(self, path: PathLike) -> None:
+        try:
+            self.info(path)
+        except OSError as error:
+            # The read reports the errors of single files.
+            if isinstance(error, ConnectionError):
+                raise
 
     def read_many(self, paths: Sequence[PathLike]) -> list[bytes]:
         """Returns the content of each file, in order. Unlike `cat`, it keeps duplicates and expands no patterns."""
@@ -329,8 +498,14 @@ def _open_reader(cluster: Cluster, path: str, *, current: bool) -> ReadableFile:
     return follow(session, path, lambda name: ReadableFile(cluster, name, session.open(name, current)))
 
 
-def _setting_text(value: object) -> str:
-    return str(value).lower() if isinstance(value, bool) else str(value)
+def _key(path: PathLike) -> str:
+    return parse(path).path.rstrip("/")
+
+
+def _checked(on_unclosed: OnUnclosed) -> OnUnclosed:
+    if on_unclosed not in get_args(OnUnclosed):
+        raise ValueError(f'on_unclosed must be "keep", "publish" or "discard", not {on_unclosed!r}')
+    return on_unclosed
 
 
 def _skip(*kinds: type[OSError]) -> Callable[[OSError], None]:

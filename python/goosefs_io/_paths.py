@@ -29,5 +29,6 @@ def parse(name: PathLike) -> Location:
             names.insert(0, first)
             first = ""
     elif text.startswith(f"{first}//") and first.endswith(":"):
-        raise ValueError(f"{text} is not a GooseFS path; use {SCHEME}host:port/path or /path")
+        hint = ", or call goosefs_io.accelerate() and give the URL to fsspec" if first in ("s3:", "s3a:") else ""
+        raise ValueError(f"{text} is not a GooseFS path; use {SCHEME}host:port/path or /path{hint}")
     return Location(first, "/" + "/".join([part for part in names if part not in ("", ".")]))

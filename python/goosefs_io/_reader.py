@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import io
 import operator
@@ -10,6 +11,8 @@ import sys
 import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
+
+from fsspec.spec import AbstractBufferedFile
 
 from ._cluster import Cluster
 from ._process import PerProcess
@@ -93,7 +96,9 @@ class ReadableFile(io.BufferedIOBase):
             if view.nbytes < BUFFER_BYTES:
                 return super().readinto(view)
             with view.cast("B") as target:
-                count = self._call(lambda reader: reader.read_into(self._position, target))
+                # The view keeps the memory in place, and ctypes refuses it unless it is writable.
+                address = ctypes.addressof(ctypes.c_char.from_buffer(target))
+                count = self._call(lambda reader: reader.read_into(self._position, address, len(target)))
             self._position += count
             return count
 
@@ -176,6 +181,18 @@ class ReadableFile(io.BufferedIOBase):
             return False
         self._use(newer)
         return True
+
+
+class BlockFile(AbstractBufferedFile):
+    """Adapts a file to `blockcache::`, which depends on the internals of fsspec's own class."""
+
+    def __init__(self, fs: Any, path: str, file: ReadableFile, block_size: int | None) -> None:
+        self._file = file
+        super().__init__(fs, path, block_size=block_size, cache_type="none", size=file.size)
+
+    def _fetch_range(self, start: int, end: int) -> bytes:
+        self._file.seek(start)
+        return self._file.read(end - start)
 
 
 def _limit(size: int | None) -> int:

@@ -1,51 +1,41 @@
-"""Files that are open for writing, and the decision whether closing one publishes it.
-
-Wrappers such as `io.TextIOWrapper`, `fsspec.open` and `ParquetWriter` call `close` after an exception and from their
-finalisers, without saying so. `close` therefore compares its circumstances with those of the open.
-"""
+"""Files that are open for writing, and the decision whether their end publishes them."""
 
 from __future__ import annotations
 
 import errno
-import inspect
 import io
 import os
-import sys
 import threading
 import warnings
-import weakref
-from typing import IO, TYPE_CHECKING
+from typing import IO, TYPE_CHECKING, Literal
 
-from . import _cancellation
+from ._circumstances import Circumstances, Outcome, outcome_of
+from ._finalisers import OnRelease, close_at_exit
+from ._upload import Upload
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
-    from ._native import Writer
-
-CHUNK_BYTES = 1 << 20
+OnUnclosed = Literal["keep", "publish", "discard"]
 
 
 class DiscardedFileWarning(RuntimeWarning):
-    """A file was not published, because its writer did not finish it."""
+    """A file was not published under its name, because its writer did not finish it."""
 
 
 class WritableFile(io.BufferedIOBase):
     """A file that becomes visible as a whole, at `close` or `commit`. `flush` publishes nothing."""
 
-    def __init__(self, path: str, mode: str, writer: Writer, *, autocommit: bool) -> None:
-        self.path = path
-        self.mode = mode
-        self._pid = os.getpid()
-        self._lock = threading.RLock()
-        self._writer: Writer | None = writer
+    def __init__(self, upload: Upload, on_unclosed: OnUnclosed, *, autocommit: bool) -> None:
+        self.path = upload.path
+        self.mode = upload.mode
+        self._state = _State(upload, on_unclosed if autocommit else "discard")
         self._autocommit = autocommit
-        self._buffer = bytearray()
-        self._position = writer.start()
+        self._position = upload.start
         self._is_committed = False
-        self._is_abandoned = False
-        self._exception_at_open = sys.exception()
-        self._was_opened_in_cleanup = _is_cleanup()
+        self._is_in_block = False
+        self._is_wrapper_dying = False
+        close_at_exit(self)
 
     def writable(self) -> bool:
         return True
@@ -57,98 +47,142 @@ class WritableFile(io.BufferedIOBase):
         if self.closed:
             raise ValueError(f"{self.path} is closed")
         with memoryview(data) as view:
-            if view.nbytes and not self._is_abandoned:
+            if view.nbytes:
                 self._check_process()
-                with self._lock, memoryview(view if view.c_contiguous else view.tobytes()).cast("B") as source:
-                    self._append(source)
+                with self._state.lock, memoryview(view if view.c_contiguous else view.tobytes()).cast("B") as source:
+                    self._live_upload().write(source)
+                    self._position += len(source)
             return view.nbytes
+
+    def flush(self) -> None:
+        """In mode `a`, makes the data so far outlast an exception."""
+        super().flush()
+        state = self._state
+        if self.mode == "ab" and self._autocommit and state.is_own():
+            with state.lock:
+                # Wrappers also flush when an exception closes them. That alone does not keep the data.
+                has_failed = state.opened.new_exception() is not None or state.opened.is_dying()
+                if state.upload and (state.upload.was_flushed or not (has_failed or self._is_wrapper_dying)):
+                    state.upload.flush()
 
     def close(self) -> None:
         """Publishes the file, unless an exception, a finaliser or the interpreter's exit has led to this call."""
-        if self.closed:
-            return
-        error = sys.exception()
-        if error is not None and error is not self._exception_at_open:
-            self._abandon(f"it was closed during {type(error).__name__}; call commit() to keep it")
-        elif self._is_abandoned or (not self._was_opened_in_cleanup and _is_cleanup()):
-            self._abandon("a finaliser or exit handler closed it; close it earlier, or call commit()")
-        else:
-            self._finish()
+        if self._is_wrapper_dying:
+            # The program may still hold this file. If it does not, the file's own finaliser follows.
+            self._is_wrapper_dying = False
+        elif not self.closed:
+            outcome = self._state.opened.outcome_of_close()
+            is_block_running = self._is_in_block and threading.main_thread().is_alive()
+            if outcome is not Outcome.UNKNOWN or not is_block_running:
+                self._end(outcome, warns=True)
 
     def commit(self) -> None:
         """Publishes and closes the file, whatever the circumstances."""
         self._check_process()
-        with self._lock:
+        with self._state.lock:
             if self._is_committed:
                 return
             try:
-                self._send()
-                self._live_writer().commit()
+                upload = self._live_upload()
+                if upload.has_failed:
+                    self._state.abandon(Outcome.FAILURE, warns=False)
+                upload.commit()
                 self._is_committed = True
             finally:
                 self.discard()
 
     def discard(self) -> None:
         """Closes the file without publishing it. Does not block."""
-        self._writer = None
-        self._buffer = bytearray()
-        self._exception_at_open = None
+        self._state.upload = None
         super().close()
 
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if kind:
-            self.discard()
-        elif not self.closed:
-            self._finish()
+    def __enter__(self) -> WritableFile:
+        self._is_in_block = True
+        return super().__enter__()
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, *_: object) -> None:
+        outcome = outcome_of(error)
+        if not self.closed or outcome is Outcome.FAILURE:
+            self._end(outcome, warns=False)
 
     def __del__(self) -> None:
-        self._abandon("it was not closed")
+        # In a reference cycle, the finalisers of wrappers may follow this one. Attributes are released after them all.
+        if self._state.upload:
+            self._last = OnRelease(self._state.finalise)
 
     def _dealloc_warn(self, wrapper: object) -> None:
         """Receives the notice that the wrappers of the `io` module give when they are finalised."""
-        self._is_abandoned = True
+        self._is_wrapper_dying = True
 
-    def _finish(self) -> None:
-        if self._pid != os.getpid():
-            self.discard()
+    def _end(self, outcome: Outcome, *, warns: bool) -> None:
+        if outcome is not Outcome.SUCCESS or not self._state.is_own():
+            try:
+                self._state.abandon(outcome, warns=warns)
+            finally:
+                self.discard()
         elif self._autocommit:
             self.commit()
         else:
             super().close()
 
-    def _abandon(self, reason: str) -> None:
-        is_lost = self._writer is not None and self._pid == os.getpid()
-        self.discard()
-        if is_lost:
-            warnings.warn(f"{self.path} was discarded, because {reason}", DiscardedFileWarning, stacklevel=3)
-
-    def _append(self, source: memoryview) -> None:
-        self._live_writer()
-        try:
-            for start in range(0, len(source), CHUNK_BYTES):
-                self._buffer += source[start : start + CHUNK_BYTES]
-                if len(self._buffer) >= CHUNK_BYTES:
-                    self._send()
-            self._position += len(source)
-        except BaseException:
-            # The file stays open, so that its close reports the loss.
-            self._writer = None
-            raise
-
-    def _send(self) -> None:
-        _cancellation.check()
-        if self._buffer:
-            self._live_writer().write(bytes(self._buffer))
-            self._buffer.clear()
-
-    def _live_writer(self) -> Writer:
-        if self._writer is None:
+    def _live_upload(self) -> Upload:
+        if self._state.upload is None:
             raise OSError(errno.EIO, f"cannot write {self.path}: the write has failed or was discarded; open it again")
-        return self._writer
+        return self._state.upload
 
     def _check_process(self) -> None:
-        if self._pid != os.getpid():
+        if not self._state.is_own():
             raise OSError(errno.EBADF, f"cannot write {self.path}: it was opened before a fork, by another process")
+
+
+class _State:
+    """The part of a file that outlives its finaliser."""
+
+    def __init__(self, upload: Upload, on_unclosed: OnUnclosed) -> None:
+        self.upload: Upload | None = upload
+        self.lock = threading.RLock()
+        self.opened = Circumstances()
+        self._on_unclosed = on_unclosed
+        self._pid = os.getpid()
+
+    def is_own(self) -> bool:
+        return self._pid == os.getpid()
+
+    def finalise(self) -> None:
+        self.abandon(self.opened.outcome_of_finaliser(), warns=True)
+
+    def abandon(self, outcome: Outcome, *, warns: bool) -> None:
+        """Ends a file that may be incomplete. It only warns, because an error would hide the program's own."""
+        upload = self.upload
+        self.upload = None
+        if not upload or not self.is_own():
+            return
+        try:
+            with self.lock:
+                problem = self._salvage(upload, outcome)
+            if outcome is Outcome.FAILURE and not warns:
+                return
+        except OSError as error:
+            problem = f"was not closed, and could not be saved: {error}"
+        if problem:
+            warnings.warn(f"{upload.path} {problem}", DiscardedFileWarning, stacklevel=4)
+
+    def _salvage(self, upload: Upload, outcome: Outcome) -> str | None:
+        """Publishes as much as the rules allow. Returns the text of a warning."""
+        if outcome is Outcome.FAILURE or upload.has_failed or self.opened.is_dying():
+            if not upload.was_flushed:
+                return "was discarded, because an exception ended it; call commit() to keep such a file"
+            upload.commit_flushed()
+        elif self._on_unclosed == "discard":
+            return "was discarded, because it was not closed; close it, or use a `with` block"
+        elif self._on_unclosed == "publish":
+            upload.commit()
+        elif (path := upload.commit_without_replacing()) != upload.path:
+            return (
+                f"keeps its old content, because the new file was not closed. The new data is in {path}. "
+                'Close the file, use a `with` block, or set the option on_unclosed="publish"'
+            )
+        return None
 
 
 class CompressedFile(io.BufferedIOBase):
@@ -176,20 +210,3 @@ class CompressedFile(io.BufferedIOBase):
 
     def _dealloc_warn(self, wrapper: object) -> None:
         self._file._dealloc_warn(wrapper)
-
-
-def _is_cleanup() -> bool:
-    """Returns whether this thread is running a finaliser or an exit handler."""
-    main = threading.main_thread()
-    if sys.is_finalizing() or (threading.get_ident() == main.ident and not main.is_alive()):
-        return True
-    frame = inspect.currentframe()
-    while frame:
-        if frame.f_code.co_name == "__del__" or frame.f_code is weakref.finalize.__call__.__code__:
-            return True
-        # The finaliser of IOBase has no frame, but marks its object.
-        owner = frame.f_locals.get("self") if frame.f_code.co_name == "close" else None
-        if isinstance(owner, io.IOBase) and getattr(owner, "_finalizing", False):
-            return True
-        frame = frame.f_back
-    return False

@@ -10,11 +10,11 @@ mod versions;
 pub use versions::Action;
 
 use crate::files::{Entry, FileError, Lookup, Reason, Result};
-use crate::{Error, FileSystem, Freshness};
+use crate::{Error, FileStatus, FileSystem, Freshness};
 use parking_lot::Mutex;
 use rpc::SystemClock;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use types::{Clock, ErrorKind, GfsPath, PersistenceState};
+use types::{Clock, ErrorKind, GfsPath, InodeId, PersistenceState};
 use versions::{ServedVersions, Version};
 
 /// The versions that one client has been served.
@@ -28,6 +28,15 @@ impl Guard {
     pub fn record_open(&self, process: Option<u32>, entry: &Entry) {
         if entry.status.persistence == PersistenceState::Persisted {
             self.versions.lock().record_open(process, &entry.status.path, version_of(entry), SystemClock.unix());
+        }
+    }
+
+    /// Like [`Guard::record_open`], for a file whose inode is unknown. Its versions are told apart by fingerprint.
+    pub fn record_read(&self, status: &FileStatus) {
+        if status.persistence == PersistenceState::Persisted {
+            let fingerprint = fingerprint_of(status);
+            let version = Version { inode: InodeId(0), file: status.file, fingerprint, written_outside: None };
+            self.versions.lock().record_open(None, &status.path, version, SystemClock.unix());
         }
     }
 
@@ -86,8 +95,11 @@ fn version_of(entry: &Entry) -> Version {
     let is_loaded =
         status.persistence == PersistenceState::Persisted && status.crc32c().is_none() && entry.origin == status.file;
     let written_outside = is_loaded.then_some(entry.stored.unwrap_or(status.modified));
-    let fingerprint = BuildHasherDefault::<DefaultHasher>::default().hash_one(&status.fingerprint);
-    Version { inode: entry.inode, file: status.file, fingerprint, written_outside }
+    Version { inode: entry.inode, file: status.file, fingerprint: fingerprint_of(status), written_outside }
+}
+
+fn fingerprint_of(status: &FileStatus) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(&status.fingerprint)
 }
 
 fn refusal(path: &GfsPath) -> FileError {

@@ -2,6 +2,7 @@
 
 use crate::error::exception;
 use crate::runtime::wait;
+use crate::session::State;
 use bytes::Bytes;
 use client::files::{FileError, Result};
 use client::{Error, FileSystem, Freshness};
@@ -21,10 +22,11 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// The start and end of a Python slice. Negative offsets count from the end of the file.
 pub type Slice = (i64, i64);
 
-pub fn read_files<'py>(py: Python<'py>, fs: &FileSystem, paths: &[String]) -> PyResult<Vec<Bound<'py, PyAny>>> {
+pub fn read_files<'py>(py: Python<'py>, session: &State, paths: &[String]) -> PyResult<Vec<Bound<'py, PyAny>>> {
+    let State { fs, guard, .. } = session;
     let parsed: Vec<_> = paths.iter().map(|path| GfsPath::parse(path)).collect();
     let valid: Vec<GfsPath> = parsed.iter().flatten().cloned().collect();
-    let reads = fs.read_many(stream::iter(valid)).collect::<Vec<_>>().boxed();
+    let reads = fs.read_many_guarded(stream::iter(valid), Some(guard.clone())).collect::<Vec<_>>().boxed();
     let mut contents = wait(py, while_masters_respond(fs, reads))?.into_iter();
     let results = parsed.into_iter().map(|path| {
         match path.map_err(Error::from).and_then(|_| contents.next().expect("each valid path has a result").1) {
@@ -37,23 +39,25 @@ pub fn read_files<'py>(py: Python<'py>, fs: &FileSystem, paths: &[String]) -> Py
 
 pub fn read_slices<'py>(
     py: Python<'py>,
-    fs: &FileSystem,
+    session: &State,
     files: Vec<(String, Vec<Slice>)>,
 ) -> PyResult<Vec<Bound<'py, PyAny>>> {
-    let reads = files.into_iter().map(|(path, slices)| read_file_slices(fs, path, slices));
+    let reads = files.into_iter().map(|(path, slices)| read_file_slices(session, path, slices));
     let reads = stream::iter(reads).buffered(PARALLEL_FILES).collect::<Vec<_>>().boxed();
-    let results = wait(py, while_masters_respond(fs, reads))?.into_iter().map(|result| match result {
+    let results = wait(py, while_masters_respond(&session.fs, reads))?.into_iter().map(|result| match result {
         Ok(parts) => PyList::new(py, parts.iter().map(|part| PyBytes::new(py, part))).map(Bound::into_any),
         Err(error) => Ok(exception_object(py, &error)),
     });
     results.collect()
 }
 
-fn read_file_slices(fs: &FileSystem, path: String, slices: Vec<Slice>) -> BoxFuture<'_, Result<Vec<Bytes>>> {
+fn read_file_slices(session: &State, path: String, slices: Vec<Slice>) -> BoxFuture<'_, Result<Vec<Bytes>>> {
     Box::pin(async move {
-        let reader = fs.open(&GfsPath::parse(&path)?).await?;
+        let reader = session.fs.open(&GfsPath::parse(&path)?).await?;
         let ranges = resolve(&slices, reader.status().length);
-        Ok(reader.read_ranges(&ranges).await?)
+        let parts = reader.read_ranges(&ranges).await?;
+        session.guard.record_read(reader.status());
+        Ok(parts)
     })
 }
 
@@ -81,6 +85,6 @@ async fn while_masters_respond<T>(fs: &FileSystem, reads: BoxFuture<'_, T>) -> R
     }
 }
 
-fn exception_object<'py>(py: Python<'py>, error: &FileError) -> Bound<'py, PyAny> {
+pub fn exception_object<'py>(py: Python<'py>, error: &FileError) -> Bound<'py, PyAny> {
     exception(py, error).into_value(py).into_bound(py).into_any()
 }

@@ -3,7 +3,9 @@
 //! `python/goosefs_io/_native.pyi` declares them. A forked child loads its own copy of this library, and uses the
 //! inherited one only to release objects.
 
+mod acceleration;
 mod batch;
+mod changes;
 mod error;
 mod reader;
 mod runtime;
@@ -15,6 +17,7 @@ use pyo3::prelude::*;
 #[pymodule]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<session::Session>()?;
+    module.add_class::<acceleration::Objects>()?;
     module.add_class::<reader::Reader>()?;
     module.add_class::<writer::Writer>()
 }

@@ -1,12 +1,13 @@
 //! A client of one cluster, and its calls that take paths.
 
 use crate::batch::{self, Slice};
+use crate::changes::{self, REMOVE};
 use crate::error::settings_exception;
 use crate::reader::Reader;
 use crate::runtime::{ProcessLocal, wait};
-use crate::writer::{self, Writer};
+use crate::writer::{self, Headers, Writer};
 use client::files::{Change, Condition, Entry, Existing, List, Lookup, Time};
-use client::guard::{Action, Guard};
+use client::guard::Guard;
 use client::recheck::{Needs, recheck};
 use client::resumable::WriterConfig;
 use client::{FileStatus, FileSystem, Freshness, MakeDirectory, Remove};
@@ -14,9 +15,8 @@ use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use rpc::security::Role;
 use settings::{Inputs, Settings, embedded, tls};
+use std::sync::Arc;
 use types::{GfsPath, Mode, Right};
-
-const REMOVE: Action = Action::Remove { process: None };
 
 #[pyclass(frozen, module = "goosefs_io._native")]
 pub struct Session {
@@ -25,7 +25,7 @@ pub struct Session {
 
 pub struct State {
     pub fs: FileSystem,
-    pub guard: Guard,
+    pub guard: Arc<Guard>,
     pub writers: WriterConfig,
     warnings: Vec<String>,
 }
@@ -34,13 +34,11 @@ pub struct State {
 impl Session {
     #[new]
     fn new(py: Python<'_>, authority: String, flags: Vec<(String, String)>) -> PyResult<Session> {
-        // The GIL keeps other threads from changing the environment meanwhile.
-        let inputs = Inputs::of_process(flags);
-        let started = wait(py, async move {
-            let task = tokio::task::spawn_blocking(move || start(inputs, &authority));
-            Ok(task.await.expect("starting a session does not panic"))
-        })?;
-        let state = started.map_err(|error| settings_exception(py, &error))?;
+        let Client { fs, settings } = Client::new(py, authority, flags)?;
+        // A loader process may start while the masters fail over.
+        fs.trust_addresses();
+        let writers = writer::config(&settings, fs.config().polling_timeout);
+        let state = State { fs, guard: Arc::default(), writers, warnings: settings.warnings() };
         Ok(Session { state: ProcessLocal::new(state) })
     }
 
@@ -52,14 +50,24 @@ impl Session {
         self.state.fs.config().polling_timeout.as_secs_f64()
     }
 
-    fn info<'py>(&self, py: Python<'py>, path: &str) -> PyResult<Bound<'py, PyDict>> {
-        let entry = wait(py, async { self.state.fs.files().entry(&GfsPath::parse(path)?).await })?;
+    fn master_hosts(&self) -> Vec<String> {
+        self.state.fs.config().masters.iter().map(|(host, _)| host.clone()).collect()
+    }
+
+    fn namespace_paths(&self, py: Python<'_>) -> PyResult<Vec<String>> {
+        wait(py, async { Ok(self.state.fs.namespaces().await?.into_iter().map(|namespace| namespace.path).collect()) })
+    }
+
+    #[pyo3(signature = (path, current = false))]
+    fn info<'py>(&self, py: Python<'py>, path: &str, current: bool) -> PyResult<Bound<'py, PyDict>> {
+        let lookup = Lookup { freshness: current.then_some(Freshness::NOW), ..Lookup::default() };
+        let entry = wait(py, async { self.state.fs.files().entry_with(&GfsPath::parse(path)?, lookup).await })?;
         describe(py, &entry.status)
     }
 
-    fn entries<'py>(&self, py: Python<'py>, path: &str) -> PyResult<Vec<Bound<'py, PyDict>>> {
+    fn entries<'py>(&self, py: Python<'py>, path: &str, current: bool) -> PyResult<Vec<Bound<'py, PyDict>>> {
         let mut entries = Vec::new();
-        let mut list = List::default();
+        let mut list = List { freshness: current.then_some(Freshness::NOW), ..List::default() };
         loop {
             let page = wait(py, async { self.state.fs.files().list(&GfsPath::parse(path)?, &list).await })?;
             for entry in &page.entries {
@@ -98,6 +106,28 @@ impl Session {
         })
     }
 
+    fn remove_files<'py>(&self, py: Python<'py>, paths: Vec<String>) -> PyResult<Bound<'py, PyDict>> {
+        let outcomes = PyDict::new(py);
+        for (path, outcome) in wait(py, changes::remove_files(&self.state, &paths))? {
+            outcomes.set_item(path.as_str(), outcome.err().map(|error| batch::exception_object(py, &error)))?;
+        }
+        Ok(outcomes)
+    }
+
+    fn copy_in_store(&self, py: Python<'_>, source: &str, target: &str, umask: u16) -> PyResult<bool> {
+        wait(py, changes::copy_in_store(&self.state, source, target, umask))
+    }
+
+    fn headers(&self, py: Python<'_>, path: &str) -> PyResult<Headers> {
+        let lookup = Lookup { headers: true, ..Lookup::default() };
+        let entry = wait(py, async { self.state.fs.files().entry_with(&GfsPath::parse(path)?, lookup).await })?;
+        Ok(entry.headers.unwrap_or_default())
+    }
+
+    fn copy_rights(&self, py: Python<'_>, source: &str, target: &str) -> PyResult<()> {
+        wait(py, changes::copy_rights(&self.state.fs, source, target))
+    }
+
     fn rename(&self, py: Python<'_>, source: &str, target: &str) -> PyResult<()> {
         let State { fs, guard, .. } = &*self.state;
         wait(py, async {
@@ -127,36 +157,59 @@ impl Session {
         wait(py, async { Reader::new(&self.state.fs, &Entry::from_bytes(record)?) })
     }
 
-    fn create(&self, py: Python<'_>, path: &str, umask: u16, exclusive: bool) -> PyResult<Writer> {
+    fn create(
+        &self,
+        py: Python<'_>,
+        path: &str,
+        mode: u16,
+        umask: u16,
+        exclusive: bool,
+        headers: Headers,
+    ) -> PyResult<Writer> {
         let condition = if exclusive { Condition::Absent } else { Condition::Any };
-        wait(py, writer::create(&self.state, path, umask, condition))
+        wait(py, writer::create(&self.state, path, umask, writer::options(mode, condition, headers)))
     }
 
-    fn append(&self, py: Python<'_>, path: &str) -> PyResult<Writer> {
-        wait(py, writer::append(&self.state, path))
+    fn append(&self, py: Python<'_>, path: &str, current: bool, headers: Headers) -> PyResult<Writer> {
+        wait(py, writer::append(&self.state, path, current.then_some(Freshness::CURRENT), headers))
     }
 
     fn read_files<'py>(&self, py: Python<'py>, paths: Vec<String>) -> PyResult<Vec<Bound<'py, PyAny>>> {
-        batch::read_files(py, &self.state.fs, &paths)
+        batch::read_files(py, &self.state, &paths)
     }
 
     fn read_slices<'py>(&self, py: Python<'py>, files: Vec<(String, Vec<Slice>)>) -> PyResult<Vec<Bound<'py, PyAny>>> {
-        batch::read_slices(py, &self.state.fs, files)
+        batch::read_slices(py, &self.state, files)
+    }
+}
+
+/// A client, and the settings from which it was made.
+pub struct Client {
+    pub fs: FileSystem,
+    pub settings: Settings,
+}
+
+impl Client {
+    pub fn new(py: Python<'_>, authority: String, flags: Vec<(String, String)>) -> PyResult<Client> {
+        // The GIL keeps other threads from changing the environment meanwhile.
+        let inputs = Inputs::of_process(flags);
+        let started = wait(py, async move {
+            let task = tokio::task::spawn_blocking(move || start(inputs, &authority));
+            Ok(task.await.expect("starting a session does not panic"))
+        })?;
+        started.map_err(|error| settings_exception(py, &error))
     }
 }
 
 /// Loads the settings and credentials, which may block on a KDC. The client connects at its first call.
-fn start(mut inputs: Inputs, authority: &str) -> Result<State, settings::Error> {
+fn start(mut inputs: Inputs, authority: &str) -> Result<Client, settings::Error> {
     embedded::skip_private_site_files(&mut inputs);
     if !authority.is_empty() {
         embedded::use_authority(&mut inputs, authority)?;
     }
     let settings = Settings::load(&inputs)?;
     let fs = settings::client::options(&settings)?.lazy(&tls::start(&settings, Role::User)?);
-    // A loader process may start while the masters fail over.
-    fs.trust_addresses();
-    let writers = writer::config(&settings, fs.config().polling_timeout);
-    Ok(State { fs, guard: Guard::default(), writers, warnings: settings.warnings() })
+    Ok(Client { fs, settings })
 }
 
 /// Returns fsspec's description of an entry. Caches hash it, so it must not depend on what the workers hold.

@@ -8,10 +8,12 @@ use client::recheck::{Needs, recheck};
 use client::resumable::{self, Spool, WriterConfig};
 use client::{Error, Freshness, WriteOptions};
 use pyo3::prelude::*;
+use pyo3::types::PyBytes;
 use settings::Settings;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, MutexGuard, Semaphore};
 use types::{GfsPath, Mode, Right};
 
 const SPOOL_QUOTA: &str = "goosefs.user.file.spool.quota";
@@ -22,9 +24,16 @@ const WRITE_BEHIND_BYTES: usize = 16 << 20;
 pub struct Writer {
     path: String,
     start_offset: u64,
-    /// Stays empty after a call that has failed or was interrupted.
-    file: ProcessLocal<Mutex<Option<resumable::Writer>>>,
+    file: ProcessLocal<Mutex<File>>,
 }
+
+struct File {
+    writer: resumable::Writer,
+    /// Stays set after a call that has failed or was interrupted. Only the spool may be used then.
+    is_broken: bool,
+}
+
+pub type Headers = BTreeMap<String, String>;
 
 pub fn config(settings: &Settings, retry_timeout: Duration) -> WriterConfig {
     let directory = settings.absolute_path_if_set("goosefs.user.file.spool.dir").unwrap_or_else(std::env::temp_dir);
@@ -37,41 +46,54 @@ pub fn config(settings: &Settings, retry_timeout: Duration) -> WriterConfig {
     }
 }
 
-pub async fn create(session: &State, path: &str, umask: u16, condition: Condition) -> Result<Writer> {
-    let parsed = GfsPath::parse(path)?;
+/// Returns the options for a new content. The headers of a replaced object are dropped, because they describe the old one.
+pub fn options(mode: u16, condition: Condition, headers: Headers) -> Begin {
+    let write = WriteOptions { mode: Mode::new(mode), ..WriteOptions::default() };
+    Begin { write, condition, headers: Some(headers) }
+}
+
+/// Checks that the session may write `path`, according to the store's current state.
+pub async fn check_target(session: &State, path: &GfsPath, condition: Condition) -> Result<()> {
     let action = if condition == Condition::Absent { Action::Create } else { Action::Overwrite };
-    recheck(&session.fs, &parsed, Needs::Type).await?;
-    session.guard.check(&session.fs, &parsed, action, Freshness::KNOWN).await?;
-    let write = WriteOptions { mode: Mode::new(0o666), ..WriteOptions::default() };
-    let options = Begin { write, condition, ..without_headers() };
+    recheck(&session.fs, path, Needs::Type).await?;
+    session.guard.check(&session.fs, path, action, Freshness::KNOWN).await
+}
+
+pub async fn create(session: &State, path: &str, umask: u16, options: Begin) -> Result<Writer> {
+    let parsed = GfsPath::parse(path)?;
+    check_target(session, &parsed, options.condition).await?;
     let files = session.fs.files().with_umask(umask);
     let file = Box::pin(resumable::Writer::create(files, parsed, options, session.writers.clone())).await?;
     Ok(Writer::new(path, 0, file))
 }
 
-pub async fn append(session: &State, path: &str) -> Result<Writer> {
+/// Continues a file, and adds `headers` to those that it has.
+pub async fn append(session: &State, path: &str, freshness: Option<Freshness>, headers: Headers) -> Result<Writer> {
     let files = session.fs.files();
-    let lookup = Lookup { freshness: Some(Freshness::CURRENT), access: Some(Right::WRITE), ..Lookup::default() };
+    let lookup = Lookup { freshness, access: Some(Right::WRITE), headers: true };
     let entry = files.entry_with(&GfsPath::parse(path)?, lookup).await?;
     if entry.status.folder {
         return Err(Error::IsDirectory { verb: "append to", path: path.to_owned() }.into());
     }
-    let file = resumable::Writer::append(files, &entry, without_headers(), session.writers.clone());
+    let headers = entry.headers.clone().into_iter().flatten().chain(headers).collect();
+    let options = Begin { headers: Some(headers), ..Begin::default() };
+    let file = resumable::Writer::append(files, &entry, options, session.writers.clone());
     Ok(Writer::new(path, entry.status.length, file))
 }
 
-/// The headers of a replaced object describe its old content.
-fn without_headers() -> Begin {
-    Begin { headers: Some(Default::default()), ..Begin::default() }
-}
-
 impl Writer {
-    fn new(path: &str, start_offset: u64, file: resumable::Writer) -> Writer {
-        Writer { path: path.to_owned(), start_offset, file: ProcessLocal::new(Mutex::new(Some(file))) }
+    fn new(path: &str, start_offset: u64, writer: resumable::Writer) -> Writer {
+        let file = ProcessLocal::new(Mutex::new(File { writer, is_broken: false }));
+        Writer { path: path.to_owned(), start_offset, file }
     }
 
-    async fn take(&self) -> Result<resumable::Writer> {
-        self.file.lock().await.take().ok_or_else(|| Error::WriterBroken { path: self.path.clone() }.into())
+    /// Returns the file, marked as broken until the caller has succeeded.
+    async fn begin_call(&self) -> Result<MutexGuard<'_, File>> {
+        let mut file = self.file.lock().await;
+        if std::mem::replace(&mut file.is_broken, true) {
+            return Err(Error::WriterBroken { path: self.path.clone() }.into());
+        }
+        Ok(file)
     }
 }
 
@@ -83,17 +105,24 @@ impl Writer {
 
     fn write(&self, py: Python<'_>, data: &[u8]) -> PyResult<()> {
         wait(py, async {
-            let mut file = self.take().await?;
-            file.write(data).await?;
-            *self.file.lock().await = Some(file);
+            let mut file = self.begin_call().await?;
+            file.writer.write(data).await?;
+            file.is_broken = false;
             Ok(())
         })
     }
 
     fn commit(&self, py: Python<'_>) -> PyResult<()> {
-        wait(py, async {
-            let mut file = self.take().await?;
-            file.publish().await
-        })
+        wait(py, async { self.begin_call().await?.writer.publish().await })
+    }
+
+    /// Returns a range of the written bytes, or `None` if the spool has no copy of it.
+    fn spooled<'py>(&self, py: Python<'py>, start: u64, end: u64) -> PyResult<Option<Bound<'py, PyBytes>>> {
+        let data = wait(py, async {
+            let file = self.file.lock().await;
+            let copy = file.writer.spooled().filter(|copy| copy.range().start <= start && end <= copy.range().end);
+            Ok(copy.map(|copy| copy.read(start..end)))
+        })?;
+        Ok(data.transpose()?.map(|data| PyBytes::new(py, &data)))
     }
 }

@@ -1,6 +1,7 @@
 //! Reads many small files with few requests.
 
 use super::batch::{Part, read_parts};
+use crate::guard::Guard;
 use crate::op::batch::PathResult;
 use crate::op::status::Freshness;
 use crate::{FileStatus, FileSystem, Reader, Result};
@@ -9,6 +10,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, Stream, StreamExt};
 use proto::grpc::file::GetStatusBatchPRequest;
 use std::collections::HashMap;
+use std::sync::Arc;
 use types::{ErrorKind, GfsPath};
 
 /// Maximum number of files in one status request.
@@ -29,16 +31,38 @@ impl FileSystem {
     where
         S: Stream<Item = GfsPath> + Send + 'static,
     {
+        self.read_many_guarded(paths, None)
+    }
+
+    /// Like [`FileSystem::read_many`], and tells `guard` which versions were served.
+    #[doc(hidden)]
+    pub fn read_many_guarded<S>(
+        &self,
+        paths: S,
+        guard: Option<Arc<Guard>>,
+    ) -> impl Stream<Item = PathResult<Bytes>> + Send + use<S>
+    where
+        S: Stream<Item = GfsPath> + Send + 'static,
+    {
         let fs = self.clone();
         paths
             .ready_chunks(BATCH_FILES)
-            .map(move |paths| read_batch(fs.clone(), paths))
+            .map(move |paths| read_batch(fs.clone(), paths, guard.clone()))
             .buffered(PARALLEL_BATCHES)
             .flat_map(stream::iter)
     }
 
+    /// Reads open files in full, with one request to each worker for the small ones.
+    #[doc(hidden)]
+    pub fn read_whole<'a>(&'a self, files: &[&'a Reader]) -> BoxFuture<'a, Vec<Result<Bytes>>> {
+        let parts: Vec<Part> =
+            files.iter().map(|file| Part { file: file.current(), range: 0..file.status().length }).collect();
+        Box::pin(async move { read_parts(self, &parts).await })
+    }
+
     /// Looks up `paths` with one request. The caller must look up any that are missing from the result individually.
-    async fn statuses(&self, paths: &[GfsPath]) -> Result<HashMap<GfsPath, FileStatus>> {
+    #[doc(hidden)]
+    pub async fn statuses(&self, paths: &[GfsPath]) -> Result<HashMap<GfsPath, FileStatus>> {
         let request = GetStatusBatchPRequest {
             paths: paths.iter().map(ToString::to_string).collect(),
             options: Some(Freshness::configured(self.config()).status_options()),
@@ -58,7 +82,11 @@ impl FileSystem {
     }
 }
 
-fn read_batch(fs: FileSystem, paths: Vec<GfsPath>) -> BoxFuture<'static, Vec<PathResult<Bytes>>> {
+fn read_batch(
+    fs: FileSystem,
+    paths: Vec<GfsPath>,
+    guard: Option<Arc<Guard>>,
+) -> BoxFuture<'static, Vec<PathResult<Bytes>>> {
     Box::pin(async move {
         let mut known = match fs.statuses(&paths).await {
             Ok(known) => known,
@@ -79,17 +107,16 @@ fn read_batch(fs: FileSystem, paths: Vec<GfsPath>) -> BoxFuture<'static, Vec<Pat
         };
         let opening: Vec<_> = paths.iter().map(open).collect();
         let readers: Vec<Result<Reader>> = stream::iter(opening).buffered(PARALLEL_OPENS).collect().await;
-        let parts: Vec<Part> = readers
-            .iter()
-            .flatten()
-            .map(|file| Part { file: file.current(), range: 0..file.status().length })
-            .collect();
-        let mut results = read_parts(&fs, &parts).await.into_iter();
-        drop(parts);
-        let content = |reader: Result<Reader>| reader.and_then(|_| results.next().expect("each part has a result"));
+        let opened: Vec<&Reader> = readers.iter().flatten().collect();
+        let mut results = fs.read_whole(&opened).await.into_iter();
+        let guard = guard.as_deref();
+        let content = |reader: Result<Reader>| {
+            let reader = reader?;
+            results.next().expect("each open file has a result").inspect(|_| record_read(guard, &reader))
+        };
         let refreshed = |(path, content): PathResult<Bytes>| async {
             let content = match content {
-                Err(error) if error.is_stale() => Box::pin(read_again(&fs, &path)).await,
+                Err(error) if error.is_stale() => Box::pin(read_again(&fs, &path, guard)).await,
                 content => content,
             };
             (path, content)
@@ -100,6 +127,13 @@ fn read_batch(fs: FileSystem, paths: Vec<GfsPath>) -> BoxFuture<'static, Vec<Pat
 }
 
 /// Reads the current version of a file whose object was overwritten.
-async fn read_again(fs: &FileSystem, path: &GfsPath) -> Result<Bytes> {
-    fs.open(path).await?.read_at(0, u64::MAX).await
+async fn read_again(fs: &FileSystem, path: &GfsPath, guard: Option<&Guard>) -> Result<Bytes> {
+    let reader = fs.open(path).await?;
+    reader.read_at(0, u64::MAX).await.inspect(|_| record_read(guard, &reader))
+}
+
+fn record_read(guard: Option<&Guard>, reader: &Reader) {
+    if let Some(guard) = guard {
+        guard.record_read(reader.status());
+    }
 }

@@ -186,6 +186,12 @@ impl Writer {
         self.reach(Goal::Commit, self.config.retry_timeout)
     }
 
+    /// Returns the copy of the unpublished data, if there is one. It stays valid after an error or a cancelled call.
+    pub fn spooled(&self) -> Option<&SpoolFile> {
+        let Unpublished::Spooled { copy, .. } = &self.unpublished else { return None };
+        Some(copy)
+    }
+
     /// Tells the writer that the file has been renamed since [`Writer::publish`].
     pub fn set_path(&mut self, path: GfsPath) {
         self.path = path;

@@ -1,0 +1,76 @@
+"""Turns on the acceleration of `s3://` paths, in this process and in the Python processes that it starts."""
+
+import importlib
+import json
+import os
+import sys
+import threading
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from ._cluster import Cluster
+from ._process import PerProcess
+from ._startup.sitecustomize import ADAPTERS, Finder
+
+# Holds the arguments of `accelerate`. `_startup/sitecustomize.py` looks for it too.
+VARIABLE = "_GOOSEFS_IO_ACCELERATE"
+
+
+@dataclass(frozen=True)
+class ReadStatistics:
+    """The bytes that a process has read from `s3://` paths."""
+
+    # From GooseFS, including the data that a worker had to fetch.
+    cache_bytes: int
+    # From the store, by s3fs.
+    store_bytes: int
+
+
+class Counter:
+    def __init__(self) -> None:
+        self.total = 0
+        self._lock = threading.Lock()
+
+    def add(self, count: int) -> None:
+        with self._lock:
+            self.total += count
+
+
+cache_bytes = PerProcess(Counter)
+store_bytes = PerProcess(Counter)
+
+
+def accelerate(masters: str = "", settings: Mapping[str, object] | None = None) -> None:
+    """Makes fsspec and s3fs read mounted buckets through the cache. File systems that exist already are not affected.
+
+    The arguments are those of `GooseFileSystem`. This call does not contact the cluster.
+    """
+    try:
+        importlib.import_module("s3fs")
+    except ImportError as error:
+        raise ImportError("accelerating s3:// paths needs s3fs; install goosefs-io[s3]") from error
+    export(Cluster.of(masters, settings))
+    for name, adapter in ADAPTERS.items():
+        if name in sys.modules:
+            importlib.import_module(adapter).install()
+    if not any(isinstance(finder, Finder) for finder in sys.meta_path):
+        sys.meta_path.insert(0, Finder())
+
+
+def read_statistics() -> ReadStatistics:
+    """Returns the bytes that this process has read from each source. Each loader worker has its own counts."""
+    return ReadStatistics(cache_bytes.get().total, store_bytes.get().total)
+
+
+def export(cluster: Cluster) -> None:
+    """Sets the variables that make a new interpreter adapt the libraries that it imports."""
+    os.environ[VARIABLE] = json.dumps({"masters": cluster.authority, "settings": dict(cluster.settings)})
+    startup = str(Path(__file__).with_name("_startup"))
+    path = os.environ.get("PYTHONPATH", "")
+    if startup not in path.split(os.pathsep):
+        os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [startup, path]))
+
+
+def exported_cluster() -> Cluster:
+    return Cluster.of(**json.loads(os.environ[VARIABLE]))

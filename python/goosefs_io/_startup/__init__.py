@@ -1,0 +1,1 @@
+"""The directory that `accelerate` puts on PYTHONPATH."""
