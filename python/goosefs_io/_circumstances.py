@@ -7,6 +7,7 @@ import sys
 import threading
 import weakref
 from collections.abc import Iterator
+from traceback import walk_tb
 from types import FrameType
 
 
@@ -42,13 +43,17 @@ class Circumstances:
         return None if error is self._handled else error
 
     def is_dying(self) -> bool:
-        return _fatal_exception() is not self._fatal and not hasattr(sys, "ps1")
+        return _fatal_exception() not in (None, self._fatal) and not hasattr(sys, "ps1")
 
 
 def outcome_of(error: BaseException | None) -> Outcome:
     """Classifies the exception with which a block ends."""
-    if error is None or (isinstance(error, SystemExit) and error.code in (None, 0)):
+    if error is None:
         return Outcome.SUCCESS
+    if isinstance(error, SystemExit) and error.code in (None, 0):
+        # A handler of SIGTERM may exit with status 0 in the middle of a save.
+        is_interruption = any(_is_signal_handler(frame) for frame, _ in walk_tb(error.__traceback__))
+        return Outcome.UNKNOWN if is_interruption else Outcome.SUCCESS
     return Outcome.UNKNOWN if isinstance(error, GeneratorExit) else Outcome.FAILURE
 
 
@@ -57,6 +62,15 @@ def frames() -> Iterator[FrameType]:
     frame = inspect.currentframe()
     while frame and (frame := frame.f_back):
         yield frame
+
+
+def _is_signal_handler(frame: FrameType) -> bool:
+    """Recognises a handler by its argument, the interrupted frame."""
+    call = inspect.getargvalues(frame)
+    arguments = [call.locals.get(name) for name in call.args]
+    if call.varargs and isinstance(rest := call.locals.get(call.varargs), tuple):
+        arguments += rest
+    return any(type(argument) is FrameType for argument in arguments)
 
 
 def _fatal_exception() -> object:

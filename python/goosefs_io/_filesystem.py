@@ -338,8 +338,12 @@ class GooseFileSystem(AbstractFileSystem):
             self.makedirs(parent, exist_ok=True)
         return umask
 
+    def _create(self, path: PathLike, mode: str, options: dict[str, Any]) -> Any:
+        """Opens a file for a call that writes all of it, so that an unclosed one is known to be incomplete."""
+        return self.open(path, "xb" if mode == "create" else "wb", **options | {"on_unclosed": "discard"})
+
     def pipe_file(self, path: PathLike, value: bytes, mode: str = "overwrite", **options: Any) -> None:
-        with self.open(path, "xb" if mode == "create" else "wb", **options) as file:
+        with self._create(path, mode, options) as file:
             file.write(value)
 
     def put_file(
@@ -354,7 +358,7 @@ class GooseFileSystem(AbstractFileSystem):
             self.makedirs(rpath, exist_ok=True)
             return
         options.setdefault("ContentType", mimetypes.guess_type(lpath)[0])
-        with open(lpath, "rb") as source, self.open(rpath, "xb" if mode == "create" else "wb", **options) as target:
+        with open(lpath, "rb") as source, self._create(rpath, mode, options) as target:
             callback.set_size(os.fstat(source.fileno()).st_size)
             while chunk := source.read(CHUNK_BYTES):
                 callback.relative_update(target.write(chunk))

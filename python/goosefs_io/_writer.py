@@ -33,7 +33,8 @@ class WritableFile(io.BufferedIOBase):
         self._autocommit = autocommit
         self._position = upload.start
         self._is_committed = False
-        self._is_in_block = False
+        # The thread that has entered a `with` block for this file.
+        self._block_thread: threading.Thread | None = None
         self._is_wrapper_dying = False
         close_at_exit(self)
 
@@ -72,9 +73,11 @@ class WritableFile(io.BufferedIOBase):
             self._is_wrapper_dying = False
         elif not self.closed:
             outcome = self._state.opened.outcome_of_close()
-            is_block_running = self._is_in_block and threading.main_thread().is_alive()
-            if outcome is not Outcome.UNKNOWN or not is_block_running:
+            if outcome is not Outcome.UNKNOWN or not (self._block_thread and self._block_thread.is_alive()):
                 self._end(outcome, warns=True)
+            elif self._block_thread.daemon and not threading.main_thread().is_alive():
+                # The program ends in the middle of the block.
+                self._end(Outcome.FAILURE, warns=True)
 
     def commit(self) -> None:
         """Publishes and closes the file, whatever the circumstances."""
@@ -97,7 +100,7 @@ class WritableFile(io.BufferedIOBase):
         super().close()
 
     def __enter__(self) -> WritableFile:
-        self._is_in_block = True
+        self._block_thread = threading.current_thread()
         return super().__enter__()
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, *_: object) -> None:
@@ -171,7 +174,7 @@ class _State:
         """Publishes as much as the rules allow. Returns the text of a warning."""
         if outcome is Outcome.FAILURE or upload.has_failed or self.opened.is_dying():
             if not upload.was_flushed:
-                return "was discarded, because an exception ended it; call commit() to keep such a file"
+                return "was discarded, because its writer failed or was interrupted; call commit() to keep such a file"
             upload.commit_flushed()
         elif self._on_unclosed == "discard":
             return "was discarded, because it was not closed; close it, or use a `with` block"

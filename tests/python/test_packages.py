@@ -5,7 +5,6 @@ import os
 import pathlib
 import shutil
 import subprocess
-import sys
 import tempfile
 import uuid
 import venv
@@ -22,7 +21,6 @@ from stores.s3 import clean_environment
 pytestmark = pytest.mark.full
 
 SITE_FILE = "/etc/goosefs/goosefs-site.properties"
-NEEDS_PYTHON_3_11 = pytest.mark.skipif(sys.version_info < (3, 11), reason="goosefs-io needs Python 3.11")
 
 
 @pytest.fixture(scope="session")
@@ -103,13 +101,11 @@ def test_cargo_install_builds_a_binary_that_serves_a_file(host, repository):
     read_cold_then_warm(host, administrator="nobody")
 
 
-@NEEDS_PYTHON_3_11
 def test_the_wheel_installs_and_works_after_a_fork(packages, own_local, tmp_path):
-    assert "-cp311-abi3-" in packages[".whl"].name
+    assert "-cp310-abi3-" in packages[".whl"].name
     check_python_package(packages[".whl"], own_local, tmp_path)
 
 
-@NEEDS_PYTHON_3_11
 def test_pip_builds_the_python_package_from_git_without_rocksdb(repository, own_local, tmp_path, monkeypatch):
     prepare("wheel")
     with tempfile.TemporaryDirectory(dir=TARGET) as build:

@@ -250,6 +250,9 @@ def install() -> None:
     s3fs.S3FileSystem = S3FileSystem
     for protocol in S3FileSystem.protocol:
         fsspec.register_implementation(protocol, S3FileSystem, clobber=True)
+    if not hasattr(fsspec.asyn, "reset_after_fork") and hasattr(fsspec.asyn, "reset_lock"):
+        # In these releases, a forked child would wait forever for its parent's event loop.
+        os.register_at_fork(after_in_child=fsspec.asyn.reset_lock)
 
 
 def _has_customer_key(options: Mapping[str, Any]) -> bool:

@@ -1,10 +1,11 @@
-"""Warm reads with the Python package, beside other clients of the same worker on this host.
+"""The Python package, beside other clients of the same worker on this host, and beside s3fs on the remote store.
 
 Contenders alternate, after one round that warms them up, and each figure is a median. All bytes are verified. The Rust
 client compares its chunks while it is timed, whereas the package copies them into a buffer that is compared afterwards.
 """
 
 import contextlib
+import functools
 import getpass
 import random
 import statistics
@@ -20,6 +21,7 @@ import extras
 from bench import batch_reader
 from bench.driver import MIB, Driver, content
 from bench.harness import Figure, Run, main, timed
+from package.scenarios import job_variables
 from package.staging import stage
 from s3.gateway import Endpoint, local_port
 from stores.cluster import Cluster
@@ -30,6 +32,10 @@ BATCH_FILES = 128
 LARGE_BYTES = 384 * MIB
 PARQUET_FILES = 8
 PARQUET_ROWS = 1_000_000
+# The number of files that are read one at a time, and in one call.
+S3_READS = {"open": 50, "cat": 512}
+BULK_FILES = 50
+BULK_BYTES = 4 << 10
 CACHE = {"goosefs.worker.tieredstore.level0.dirs.quota": "2GB"}
 
 
@@ -134,5 +140,80 @@ def parquet(run: Run) -> Iterator[Figure]:
     yield Figure("Parquet scan, time against a local disk", f"{ratio:.2f}×", "at most 1.2×", ratio <= 1.2)
 
 
+def originals(run: Run, name: str, count: int, length: int) -> dict[str, bytes]:
+    """Writes the local files of `fsspec_client`, and returns them by key."""
+    files = {f"{name}/{number}": content(number, length) for number in range(run.scaled(count))}
+    (run.directory / name).mkdir()
+    for key, data in files.items():
+        (run.directory / key).write_bytes(data)
+    return files
+
+
+def fsspec_client(run: Run, cluster: Cluster, url: str, *launcher: str) -> Driver:
+    script = Path(__file__).with_name("fsspec_client.py")
+    variables = job_variables(cluster.address, run.remote.endpoint) | {"PYTHONPATH": str(stage())}
+    driver = Driver([extras.environment("s3fs") / "python", "-P", *launcher, script, url, run.directory], variables)
+    return run.cleanup.enter_context(contextlib.closing(driver))
+
+
+def s3_paths(run: Run, is_down: bool) -> Iterator[Figure]:
+    objects: dict[str, bytes] = {}
+    for operation, count in S3_READS.items():
+        objects |= originals(run, operation, count, SMALL_BYTES)
+    cluster = warm_cluster(run, objects)
+    cluster.cli("ns", "setPolicy", "--freshness", "10min", "data")
+    url = f"s3://{run.bucket.name}"
+    drivers = {
+        "s3fs": fsspec_client(run, cluster, url),
+        "ours": fsspec_client(run, cluster, url, "-m", "goosefs_io", "run"),
+    }
+    if is_down:
+        cluster.kill()
+    target = 0.9 if is_down else 5
+    for operation, count in S3_READS.items():
+        contenders = {name: functools.partial(driver.run, operation, operation) for name, driver in drivers.items()}
+        seconds = median_seconds(run, contenders)
+        ratio = seconds["s3fs"] / seconds["ours"]
+        what = f"{operation} of 64 KiB files by s3://, {'cluster down' if is_down else 'warm'}"
+        measured = f"{run.scaled(count) / seconds['ours']:,.0f} files/s, {ratio:.2f}× s3fs"
+        yield Figure(what, measured, f"at least {target}×", ratio >= target)
+
+
+def bulk(run: Run) -> Iterator[Figure]:
+    files = originals(run, "tree", BULK_FILES, BULK_BYTES)
+    cluster = run.cluster()
+    urls = {"s3fs": f"s3://{run.bucket.name}/s3fs", "ours": "gfs:///data/ours"}
+    drivers = {name: fsspec_client(run, cluster, url) for name, url in urls.items()}
+    requests = {}
+
+    def measure(name: str, operation: str) -> float:
+        run.remote.take_traffic()
+        elapsed = drivers[name].run(operation, "tree")
+        requests[name, operation] = run.remote.take_traffic().total_requests
+        expected = {f"{name}/{key}": data for key, data in files.items() if operation == "put"}
+        assert run.bucket.contents() == expected, "wrong objects"
+        return elapsed
+
+    operations = ["put", "rm"]
+    seconds = median_seconds(
+        run, {f"{name} {call}": functools.partial(measure, name, call) for name in urls for call in operations}
+    )
+    for call in operations:
+        for name, label in [("s3fs", "s3fs"), ("ours", "goosefs-io")]:
+            measured = f"{seconds[f'{name} {call}'] * 1000:.0f} ms, {requests[name, call]} requests"
+            yield Figure(f"{call} of {len(files)} files, {label}", measured)
+        ratio = seconds[f"ours {call}"] / seconds[f"s3fs {call}"]
+        yield Figure(f"{call}, time against s3fs", f"{ratio:.2f}×", "at most 1.5×", ratio <= 1.5)
+
+
 if __name__ == "__main__":
-    main({"batches": batches, "large": large, "parquet": parquet})
+    main(
+        {
+            "batches": batches,
+            "large": large,
+            "parquet": parquet,
+            "s3-warm": functools.partial(s3_paths, is_down=False),
+            "s3-down": functools.partial(s3_paths, is_down=True),
+            "bulk": bulk,
+        }
+    )

@@ -1,13 +1,12 @@
 """Kerberos logins of the Python package."""
 
-import sys
 
 import pytest
 
 from kerberos.settings import cache_user, keytab_user
 from package import scenarios
 
-pytestmark = [pytest.mark.full, pytest.mark.skipif(sys.version_info < (3, 11), reason="goosefs-io needs Python 3.11")]
+pytestmark = pytest.mark.full
 
 
 def test_a_parent_and_its_forked_child_log_in(kerberized, kdc, tmp_path):

@@ -68,7 +68,6 @@ def run(rig, team, tmp_path_factory):
     return run
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="goosefs-io needs Python 3.11")
 def test_a_pod_takes_the_python_package_from_the_image(run):
     extras.install("fsspec")
     assert SAMPLE in run(PYTHON)

@@ -7,20 +7,11 @@ import pytest
 
 import extras
 from fuse import tools
+from package.scenarios import job_variables
 from package.staging import stage
 from security.conftest import *  # noqa: F403
 
-if sys.version_info >= (3, 11):
-    stage()
-
-
-def pytest_pycollect_makemodule(module_path, parent):
-    return None if sys.version_info >= (3, 11) else Unsupported.from_parent(parent, path=module_path)
-
-
-class Unsupported(pytest.Module):
-    def collect(self):
-        pytest.skip("goosefs-io needs Python 3.11")
+stage()
 
 
 @pytest.fixture
@@ -46,3 +37,26 @@ def url(fs, root):
 def data_python():
     """An interpreter with PyTorch and the data frame libraries."""
     return tools.training(extras.HERE / "requirements/data-frames.txt")
+
+
+@pytest.fixture(scope="session")
+def s3_python():
+    return extras.environment("s3fs") / "python"
+
+
+@pytest.fixture(scope="session")
+def oldest_python():
+    return tools.conda(extras.HERE / "requirements/oldest-python.txt") / "python"
+
+
+@pytest.fixture(
+    params=[None, *(pytest.param(name, marks=pytest.mark.full) for name in ["oldest_python", "data_python"])]
+)
+def any_python(request):
+    """This interpreter, Python 3.10 and Python 3.13."""
+    return request.getfixturevalue(request.param) if request.param else sys.executable
+
+
+@pytest.fixture
+def s3_variables(cluster, proxy):
+    return job_variables(cluster.address, proxy.endpoint)

@@ -8,17 +8,28 @@ import sys
 from pathlib import Path
 
 from package.staging import stage
-from stores.s3 import clean_environment
+from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY, clean_environment
 
 SECONDS_MAX = 300
 OFFLINE = {"HF_HUB_OFFLINE": "1", "HF_HUB_DISABLE_TELEMETRY": "1", "GLOO_SOCKET_IFNAME": "lo", "OMP_NUM_THREADS": "1"}
 
 
-@contextlib.contextmanager
+def job_variables(masters, endpoint):
+    """Returns the environment of a program that uses both a cluster and its store."""
+    keys = {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY, "AWS_DEFAULT_REGION": REGION}
+    return keys | {"AWS_ENDPOINT_URL": endpoint, "GOOSEFS_MASTER_ADDR": masters}
+
+
 def start(function, *arguments, python=sys.executable, environment=()):
-    """Starts `MODULE.FUNCTION` of `programs` with text arguments. Kills it and its children afterwards."""
+    """Starts `MODULE.FUNCTION` of `programs` with text arguments."""
     module = function.partition(".")[0]
     command = [python, "-B", "-u", "-c", f"import sys, {module}; {function}(*sys.argv[1:])", *map(str, arguments)]
+    return launch(command, environment)
+
+
+@contextlib.contextmanager
+def launch(command, environment):
+    """Starts a command that can import the package. Kills it and its children afterwards."""
     path = {"PYTHONPATH": f"{stage()}:{Path(__file__).with_name('programs')}"}
     variables = clean_environment() | OFFLINE | dict(environment) | path
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}

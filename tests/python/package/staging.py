@@ -11,15 +11,18 @@ from pathlib import Path
 
 import extras
 
+if sys.version_info >= (3, 11):
+    import tomllib
+else:
+    # pytest depends on it there.
+    import tomli as tomllib
+
 CHECKOUT = Path(__file__).parents[3]
 
 
 @functools.cache
 def stage() -> Path:
     """Adds the package to this interpreter, and returns a directory for the PYTHONPATH of others."""
-    # Imported here, because the tests are skipped on Python 3.10, which lacks it.
-    import tomllib
-
     extras.install("fsspec")
     directory = Path(tempfile.mkdtemp(prefix="goosefs-io-"))
     atexit.register(shutil.rmtree, directory)

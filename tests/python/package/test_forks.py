@@ -5,8 +5,8 @@ import pytest
 from package import scenarios
 
 
-def test_children_work_while_the_parent_reads_in_threads(fs, url):
-    scenarios.run("forks.while_threads_read", url)
+def test_children_work_while_the_parent_reads_in_threads(fs, url, any_python):
+    scenarios.run("forks.while_threads_read", url, python=any_python)
     assert fs.read_many(fs.ls(f"{url}/children")) == [b"0", b"1", b"2", b"3"]
 
 

@@ -2,8 +2,11 @@
 
 import errno
 import os
+import socket
+from unittest import mock
 
 import fsspec
+import pyarrow.dataset
 import pytest
 from goosefs_io import GooseFileSystem
 
@@ -98,3 +101,31 @@ def test_wrong_settings_are_reported(local):
 def test_the_site_file_supplies_tls_and_a_token_to_parent_and_child(secured):
     environment = secured.token_user("ann").site.environment
     assert scenarios.run("forks.print_owners", f"gfs://{secured.home('ann')}", environment=environment) == "ann ann"
+
+
+def test_a_pattern_with_one_match_moves_into_a_directory(fs, root):
+    for name in ["1.csv", "2.csv"]:
+        fs.pipe(f"{root}/in/{name}", b"data")
+        fs.mv(f"{root}/in/*.csv", f"{root}/done")
+    assert fs.find(root) == [f"{root}/done/1.csv", f"{root}/done/2.csv"]
+
+
+def test_a_namespace_in_the_place_of_the_host_is_explained(local):
+    unknown = socket.gaierror(socket.EAI_NONAME, "unknown name")
+    with (
+        mock.patch("socket.getaddrinfo", side_effect=unknown),
+        pytest.raises(ConnectionError, match="gfs:///localhost/"),
+    ):
+        GooseFileSystem(settings={"goosefs.master.rpc.port": local.address.split(":")[1]}).ls("gfs://localhost/x")
+
+
+def test_pyarrow_takes_a_path_without_the_leading_slash(fs, root):
+    fs.pipe(f"{root}/part/1.csv", b"n\n1\n")
+    assert pyarrow.dataset.dataset(root[1:], format="csv", filesystem=fs).count_rows() == 1
+
+
+def test_a_url_can_be_chained_with_a_block_cache(fs, url, tmp_path):
+    fs.pipe(f"{url}/file", b"data")
+    for _ in range(2):
+        with fsspec.open(f"blockcache::{url}/file", blockcache={"cache_storage": str(tmp_path)}) as file:
+            assert file.read() == b"data"

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.shared_cluster
 
 @pytest.fixture
 def fs(cluster):
-    return GooseFileSystem(cluster.address)
+    return GooseFileSystem(cluster.address, skip_instance_cache=True)
 
 
 @pytest.mark.parametrize(("call", "operation"), [("read", "GetObject"), ("batch", "GetObject"), ("write", "PutObject")])
@@ -90,3 +90,67 @@ def test_a_name_that_was_freed_outside_can_be_created(fs, bucket):
     bucket.delete("lock")
     fs.pipe("/data/lock", b"second", mode="create")
     assert bucket.get("lock") == b"second"
+
+
+def test_a_failed_transaction_does_not_lose_a_moved_file(fs, bucket):
+    bucket.put("file", b"data")
+    with pytest.raises(KeyError), fs.transaction:
+        fs.copy("/data/file", "/data/copy")
+        fs.mv("/data/file", "/kept")
+        raise KeyError
+    assert fs.cat("/kept") == b"data"
+    assert bucket.contents() == {}
+
+
+def test_a_refresh_or_an_invalidation_shows_the_store(fs, bucket, proxy):
+    bucket.put("dir/a", b"1")
+    assert fs.cat("/data/dir/*") == {"/data/dir/a": b"1"}
+    bucket.put_many({"dir/a": b"22", "dir/b": b""})
+    assert fs.info("/data/dir/a", refresh=True)["size"] == 2
+    assert len(fs.ls("/data/dir", refresh=True)) == 2
+    for path in [None, "/data/dir", "/data/dir/a"]:
+        fs.cat("/data/dir/a")
+        content = str(path).encode()
+        bucket.put_many({"dir/a": content, f"dir/{len(content)}": b""})
+        fs.invalidate_cache(path)
+        assert fs.read_many(["/data/dir/a"]) == [content]
+        assert len(fs.ls("/data/dir")) == len(bucket.keys())
+        proxy.clear()
+        fs.sizes(fs.ls("/data/dir"))
+        assert proxy.requests() == []
+
+
+def test_repeated_appends_are_cheap_and_follow_an_outside_write(fs, bucket, proxy, monkeypatch):
+    def append(**options):
+        with fs.open("/data/log", "ab", **options) as file:
+            file.write(b"+")
+
+    monkeypatch.setattr("goosefs_io._upload.RECENT_SECONDS", 3600)
+    append(ContentType="text/plain")
+    proxy.clear()
+    for _ in range(5):
+        append()
+    # The servers read the tags and check the version. The open adds no request.
+    assert [request.operation for request in proxy.requests()] == ["GetObjectTagging", "HeadObject", "PutObject"] * 5
+    assert bucket.head("log")["ContentType"] == "text/plain"
+    bucket.put("log", b"outside")
+    append()
+    assert bucket.get("log") == b"outside+"
+    bucket.delete("log")
+    append()
+    assert bucket.get("log") == b"+"
+
+
+def test_no_option_is_dropped_silently(fs, bucket):
+    fs.pipe("/data/page", b"data", CacheControl="no-cache", Metadata={"Run": "7"})
+    assert bucket.head("page")["CacheControl"] == "no-cache"
+    assert list(bucket.head("page")["Metadata"].values()) == ["7"]
+    with pytest.raises(ValueError, match="SSEKMSKeyId"):
+        fs.open("/data/secret", "wb", s3_additional_kwargs={"SSEKMSKeyId": "key"})
+    with pytest.warns(RuntimeWarning, match="StorageClass"):
+        fs.pipe("/data/page", b"data", StorageClass="GLACIER")
+
+
+def test_a_write_below_a_misspelt_namespace_warns(fs):
+    with pytest.warns(RuntimeWarning, match="/dtaa is not a namespace.*/data"):
+        fs.pipe("/dtaa/dir/file", b"data")

@@ -1,13 +1,16 @@
-"""Only a finished file is published."""
+"""However a file ends, neither its data nor the file that it replaces is lost."""
 
 import gc
+import gzip
 import io
+import signal
+import sys
 
 import fsspec
 import pyarrow
 import pyarrow.parquet
 import pytest
-from goosefs_io import DiscardedFileWarning
+from goosefs_io import DiscardedFileWarning, GooseFileSystem
 
 from package import scenarios
 
@@ -33,26 +36,106 @@ def test_only_a_normal_end_of_the_block_publishes(fs, url, mode, data, compressi
 
 @MODES
 @COMPRESSIONS
-def test_a_finaliser_discards_and_warns(fs, root, mode, data, compression):
-    with pytest.warns(DiscardedFileWarning):
-        fs.open(f"{root}/file", f"w{mode}", compression=compression).write(data)
-        gc.collect()
+def test_a_finaliser_publishes_but_does_not_replace(fs, root, mode, data, compression):
+    def read(name):
+        return fs.read_text(f"{root}/{name}", compression=compression)
+
+    def abandon(count, **options):
+        fs.open(f"{root}/file", f"w{mode}", compression=compression, **options).write(data * count)
+
+    with pytest.warns(DiscardedFileWarning, match="discarded"):
+        abandon(1, on_unclosed="discard")
     assert fs.ls(root) == []
+    abandon(1)
+    for count in [2, 3]:
+        with pytest.warns(DiscardedFileWarning, match=r"\.file\.unclosed"):
+            abandon(count)
+        assert [read("file"), read(".file.unclosed")] == ["new", "new" * count]
+    abandon(4, on_unclosed="publish")
+    assert read("file") == "new" * 4
 
 
-def test_the_finaliser_of_a_wrapper_does_not_publish(fs, root):
+@pytest.mark.shared_cluster
+@pytest.mark.parametrize("spool_limit", ["1MB", "256MB"])
+def test_an_unclosed_replacement_is_saved_with_the_rights_of_the_file(cluster, bucket, spool_limit):
+    fs = GooseFileSystem(cluster.address, {"goosefs.user.file.spool.stream.limit": spool_limit})
+    old = b"old" * 500_000
+    new = b"new" * 500_000
+    fs.open("/data/file", "wb").write(old)
+    cluster.cli("fs", "chmod", "640", "/data/file")
+    cluster.cli("fs", "setfacl", "-m", "user:ann:r--", "/data/file")
+    fs.open("/data/file", "wb").write(new)
+    assert bucket.contents() == {"file": old, ".file.unclosed": new}
+    for path in fs.ls("/data"):
+        assert fs.info(path)["mode"] == 0o640
+        assert "user:ann:r--" in cluster.cli("fs", "getfacl", path)
+
+
+def test_wrappers_finish_before_an_unclosed_file_is_published(fs, root, url):
     table = pyarrow.table({"n": [1]})
-    with pytest.warns(DiscardedFileWarning) as caught:
-        io.BufferedWriter(fs.open(f"{root}/buffered", "wb")).write(b"partial")
-        pyarrow.parquet.ParquetWriter(f"{root}/table", table.schema, filesystem=fs).write_table(table)
-        gc.collect()
-    assert sum(root in str(warning.message) for warning in caught) == 2
-    assert fs.ls(root) == []
+    pyarrow.parquet.ParquetWriter(f"{root}/table", table.schema, filesystem=fs).write_table(table)
+    with pyarrow.parquet.ParquetWriter(fs.open(f"{root}/other", "wb"), table.schema) as writer:
+        writer.write_table(table)
+    with fsspec.open(f"zip://a::{url}/zip", "wb", zip={"mode": "w"}) as member:
+        member.write(b"member")
+    cycle = [fs.open(f"{root}/cycle", "w")]
+    cycle[0].write("buffered")
+    cycle.append(cycle)
+    del writer, member, cycle
+    gc.collect()
+    assert pyarrow.parquet.read_table([f"{root}/table", f"{root}/other"], filesystem=fs).num_rows == 2
+    assert fs.cat(f"{root}/cycle") == b"buffered"
+    with fsspec.open(f"zip://a::{url}/zip") as member:
+        assert member.read() == b"member"
 
 
-def test_the_exit_publishes_only_what_an_exit_handler_writes_in_full(fs, root, url):
-    scenarios.run("exits.leave_files_open", url)
-    assert fs.cat(root, recursive=True) == {f"{root}/report": b"complete"}
+def test_control_flow_is_no_failure(fs, root):
+    fs.pipe(f"{root}/file", b"old")
+    for status, expected in [(1, b"old"), (0, b"new")]:
+        with pytest.raises(SystemExit), fs.open(f"{root}/file", "wb") as file:
+            io.TextIOWrapper(file).write("new")
+            sys.exit(status)
+        assert fs.cat(f"{root}/file") == expected
+    with pytest.raises(KeyError), gzip.open(fs.open(f"{root}/failed", "wb"), "wt"):
+        raise KeyError
+    assert fs.ls(root) == [f"{root}/file"]
+
+
+def test_a_signal_handler_that_exits_cleanly_leaves_the_old_file(fs, root):
+    fs.pipe(f"{root}/file", b"old")
+    previous = signal.signal(signal.SIGUSR1, lambda *_: sys.exit(0))
+    with pytest.raises(SystemExit), fs.open(f"{root}/file", "wb") as file:
+        file.write(b"half")
+        signal.raise_signal(signal.SIGUSR1)
+    signal.signal(signal.SIGUSR1, previous)
+    assert fs.read_many([f"{root}/file", f"{root}/.file.unclosed"]) == [b"old", b"half"]
+
+
+def test_an_interrupted_append_keeps_its_flushed_part(fs, root):
+    with pytest.raises(KeyboardInterrupt), fs.open(f"{root}/log", "ab") as file:
+        file.write(b"flushed")
+        file.flush()
+        file.write(bytes(2 << 20))
+        raise KeyboardInterrupt
+    assert fs.cat(f"{root}/log") == b"flushed"
+
+
+def test_two_writers_append_to_a_missing_file(fs, root):
+    with fs.open(f"{root}/log", "ab") as later, fs.open(f"{root}/log", "ab") as earlier:
+        later.write(b"2")
+        earlier.write(b"1")
+    assert fs.cat(f"{root}/log") == b"12"
+
+
+def test_the_exit_publishes_open_files_unless_an_exception_caused_it(fs, root, url, any_python):
+    with scenarios.start("exits.leave_files_open", url, "failure", python=any_python) as process:
+        assert process.wait(scenarios.SECONDS_MAX) == 1
+    assert fs.cat(root, recursive=True) == {f"{root}/report": b"complete", f"{root}/log": b"flushed\n"}
+    scenarios.run("exits.leave_files_open", url, "success", python=any_python)
+    contents = fs.read_many([f"{root}/{name}" for name in ["binary", "text", "registered", "log"]])
+    assert contents == [bytes(2 << 20), b"text and more", b"data", b"flushed\n" * 2]
+    assert gzip.decompress(fs.cat(f"{root}/compressed")) == b"text"
+    assert not fs.exists(f"{root}/unfinished")
 
 
 def test_an_exception_handler_can_save_files(fs, root):

@@ -4,7 +4,6 @@ import contextlib
 import getpass
 import json
 import os
-import sys
 import time
 
 import pytest
@@ -222,7 +221,6 @@ def test_the_jar_rereads_its_token(secured, issuer, token_file):
     junit.run(["OidcTest"], properties, {"issue": lambda name: replace_file(token_file, issuer.token(name))})
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="goosefs-io needs Python 3.11")
 @pytest.mark.full
 def test_python_and_its_forked_child_reread_their_token(secured, issuer, token_file):
     url = f"gfs://{open_directory(secured, '/python')}"

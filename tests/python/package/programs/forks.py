@@ -63,6 +63,10 @@ def while_threads_read(url):
     def check(file):
         file.seek(0)
         assert b"".join(iter(lambda: file.read(200_000), b"")) == content
+        buffer = bytearray(len(content))
+        file.seek(0)
+        file.readinto(buffer)
+        assert buffer == content
         assert fs.cat_file(f"{root}/file", -9) == content[-9:]
 
     def keep_reading(file):

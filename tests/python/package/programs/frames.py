@@ -45,6 +45,11 @@ def with_duckdb(url):
         database.sql(f"COPY (SELECT range AS number FROM range({ROWS})) TO '{url}/{name}'")
     assert database.sql(f"SELECT sum(number) FROM '{url}/*.parquet'").fetchall() == [(2 * sum(range(ROWS)),)]
     assert database.sql(f"SELECT count(*) FROM '{url}/c.csv'").fetchall() == [(ROWS,)]
+    for count in [3, 2]:
+        rows = f"SELECT range AS part, 1 AS number FROM range({count})"
+        database.sql(f"COPY ({rows}) TO '{url}/parts' (FORMAT parquet, PARTITION_BY part)")
+        assert database.sql(f"SELECT count(*) FROM '{url}/parts/*/*.parquet'").fetchall() == [(count,)]
+        fsspec.filesystem("gfs").rm(f"{url}/parts", recursive=True)
 
 
 def with_datasets(url):

@@ -1,5 +1,6 @@
 """Programs that use PyTorch."""
 
+import contextlib
 import pickle
 import sys
 import tempfile
@@ -61,6 +62,20 @@ def shard_and_batch(url):
         assert sorted(orders[-1]) == SAMPLES
     assert orders[0] == orders[2] != orders[1]
     assert list(pickle.loads(pickle.dumps(shards[0]))) == list(shards[0])
+
+
+def save_without_closing(url):
+    from torch.utils.tensorboard import SummaryWriter
+
+    fs, root = fsspec.url_to_fs(url)
+    torch.save(torch.ones(3), fs.open(f"{root}/model", "wb"))
+    with contextlib.suppress(TypeError):
+        torch.save([torch.zeros(3), sys.stdin], fs.open(f"{root}/model", "wb"))
+    assert torch.load(fs.open(f"{root}/model")).equal(torch.ones(3))
+    with SummaryWriter(f"{url}/events") as writer:
+        for step in range(10):
+            writer.add_scalar("accuracy", 1, step)
+    assert fs.cat(*fs.ls(f"{root}/events")).count(b"accuracy") == 10
 
 
 def two_ranks(url):
