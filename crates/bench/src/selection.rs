@@ -92,6 +92,8 @@ pub enum Part {
     Python,
     /// Store bytes and time for cold Parquet columns; about a minute
     Columns,
+    /// Store bytes of epochs, hot sets and new data in a full cache
+    FullCache,
     /// Many readers of one file on bandwidth-limited workers; needs root
     Hot,
     /// Disk space, inodes, memory and restart time of a worker with many small files
@@ -117,6 +119,7 @@ macro_rules! script_parts {
             | Part::Disk
             | Part::Dlio
             | Part::Freshness
+            | Part::FullCache
             | Part::Fuse
             | Part::Growth
             | Part::Hdfs
