@@ -112,6 +112,8 @@ impl Pattern {
     /// [`EARNED_SHARE`].
     pub fn record_read(&mut self, read: &Range<u64>, file: FileLayout, grant: impl Fn(u64, u64) -> u64) -> Prediction {
         let read = &self.join_parts(read, file);
+        // Repeated reads of a few columns must not add up to a densely read region.
+        self.recent.retain(|other| other != read);
         let run = self.take_run(read, file);
         let min_fetch_pieces =
             if run.is_none() { self.adapt_fetch_size(read).min(file.isolated_pieces(read)) } else { 0 };
