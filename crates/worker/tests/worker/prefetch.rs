@@ -82,7 +82,7 @@ async fn a_requested_prefetch_needs_a_valid_range_of_a_cacheable_file() {
 async fn strided_reads_are_prefetched() {
     let fixture = Fixture::new().await;
     // The first misses also fetch surrounding data, in shrinking amounts.
-    let (stride, around) = (3 * MIB, [3 * MIB / 4, MIB / 2, READ_BYTES, READ_BYTES]);
+    let (stride, around) = (3 * MIB, [MIB, MIB / 2, READ_BYTES, READ_BYTES]);
     for (record, _) in (0..).zip(around) {
         fixture.read(record * stride, READ_BYTES).await;
     }

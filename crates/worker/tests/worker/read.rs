@@ -59,7 +59,7 @@ async fn concurrent_readers_share_one_fetch() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn random_miss_fetches_one_mebibyte_and_sequential_misses_more() {
+async fn random_miss_fetches_a_share_of_the_file_and_sequential_misses_more() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
     cluster.master.state.lock().permission_ttl_ms = 60_000;
@@ -68,10 +68,10 @@ async fn random_miss_fetches_one_mebibyte_and_sequential_misses_more() {
     let fetched = || cluster.worker().metrics().fetch_bytes.get();
     assert_eq!(client.pread(block(1, 0), 2 * MIB + 5, 100).await.expect("read"), data.slice(2_097_157..2_097_257));
     eventually_async(TIMEOUT, || async { cluster.worker().metrics().active_fetches.get() == 0 }).await;
-    assert_eq!(fetched(), MIB);
-    assert_eq!(client.resident(block(1, 0)).await, i64::try_from(MIB).expect("small"));
-    client.pread(block(1, 0), 2 * MIB + 500_000, 100).await.expect("read");
-    assert_eq!(fetched(), MIB, "the range was already fetched");
+    assert_eq!(fetched(), BLOCK / 32);
+    assert_eq!(client.resident(block(1, 0)).await, i64::try_from(BLOCK / 32).expect("small"));
+    client.pread(block(1, 0), 2 * MIB + 100_000, 100).await.expect("read");
+    assert_eq!(fetched(), BLOCK / 32, "the range was already fetched");
     client.pread(block(1, 0), 0, 100).await.expect("read");
     client.pread(block(1, 0), 100, 100).await.expect("read");
     client.pread(block(1, 0), 200, 2 * MIB).await.expect("read");

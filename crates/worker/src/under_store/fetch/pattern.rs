@@ -37,7 +37,7 @@ pub(super) const EARNED_SHARE: u64 = 9;
 const CROSSINGS_MIN: u32 = 2;
 /// Default minimum size of a fetch after a miss: 1 MiB.
 pub const MISS_PIECES: u32 = 16;
-/// A miss outside a run is widened to at most 768 KiB. With a preview and the rounding to pieces, an isolated range then
+/// A miss outside a run is widened by at most 768 KiB. With a preview and the rounding to pieces, an isolated range then
 /// costs less than 1 MiB extra.
 pub const ISOLATED_PIECES: u32 = 12;
 /// It is also widened to at most 1/N of its file, because a smaller file has a smaller footer and smaller columns.
@@ -111,12 +111,12 @@ impl Pattern {
     /// `grant(wanted_bytes, earned_bytes)` returns how many of the wanted bytes may be prefetched. See
     /// [`EARNED_SHARE`].
     pub fn record_read(&mut self, read: &Range<u64>, file: FileLayout, grant: impl Fn(u64, u64) -> u64) -> Prediction {
+        let max_pieces = file.isolated_pieces(read);
         let read = &self.join_parts(read, file);
         // Repeated reads of a few columns must not add up to a densely read region.
         self.recent.retain(|other| other != read);
         let run = self.take_run(read, file);
-        let min_fetch_pieces =
-            if run.is_none() { self.adapt_fetch_size(read).min(file.isolated_pieces(read)) } else { 0 };
+        let min_fetch_pieces = if run.is_none() { self.adapt_fetch_size(read).min(max_pieces) } else { 0 };
         // A read that starts a run is also kept, because it can belong to a second one: record headers and record
         // bodies form separate runs.
         if run.as_ref().is_none_or(|run| run.read_count < CONFIRMED_READS) {
@@ -241,11 +241,9 @@ impl FileLayout {
         if self.length <= u64::from(MISS_PIECES) * PIECE_BYTES {
             return MISS_PIECES;
         }
+        let bytes = read.end - read.start + u64::from(ISOLATED_PIECES) * PIECE_BYTES;
         // A scan usually begins at the start.
-        if read.start == 0 {
-            return ISOLATED_PIECES;
-        }
-        pieces_of(self.length / ISOLATED_FILE_SHARE).min(ISOLATED_PIECES)
+        pieces_of(if read.start == 0 { bytes } else { bytes.min(self.length / ISOLATED_FILE_SHARE) })
     }
 
     /// Returns 1 if two offsets lie in different blocks, and 0 otherwise.
