@@ -9,18 +9,19 @@ use client::files::{Entry, List, Lookup, ObjectKey, Result};
 use client::recheck::{has_known_entries, if_present};
 use client::{Error, FileStatus, Freshness};
 use futures::FutureExt;
-use futures::future::{BoxFuture, try_join_all};
+use futures::future::{BoxFuture, join_all, try_join_all};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use std::collections::HashMap;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::net::TcpStream;
+use tokio::time::sleep;
 use types::{ErrorKind, Fingerprint, FreshnessPolicy, GfsPath, PersistenceState, Right};
 
 const PREFIX: &str = "goosefs.user.client.transparent_acceleration";
 const ENDPOINT_KEYS: [&str; 2] = ["goosefs.underfs.s3.endpoint", "fs.s3a.endpoint"];
-/// How often a slow call checks that a master still responds.
-const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// A call that takes this long checks that a master still responds.
+const SLOW_CALL: Duration = Duration::from_millis(50);
 /// More changed files than this in one directory are refreshed by a listing.
 const LOOKUPS_MAX: usize = 16;
 
@@ -199,19 +200,24 @@ impl Objects {
     fn outage(&self) -> BoxFuture<'_, Error> {
         Box::pin(async {
             let root = GfsPath::root();
-            loop {
-                sleep(PROBE_INTERVAL).await;
-                if timeout(self.master_timeout, self.client.fs.status_with(&root, Freshness::KNOWN)).await.is_err() {
-                    let message = format!("no response within {:?}", self.master_timeout);
-                    return Error::Refused {
-                        verb: "reach",
-                        subject: "a master".into(),
-                        kind: ErrorKind::Unavailable,
-                        message,
-                    };
+            sleep(SLOW_CALL).await;
+            let message = loop {
+                tokio::select! {
+                    biased;
+                    _ = self.client.fs.status_with(&root, Freshness::KNOWN) => sleep(self.master_timeout).await,
+                    true = self.are_masters_down() => break "none accepts connections".to_owned(),
+                    () = sleep(self.master_timeout) => break format!("no response within {:?}", self.master_timeout),
                 }
-            }
+            };
+            Error::Refused { verb: "reach", subject: "a master".into(), kind: ErrorKind::Unavailable, message }
         })
+    }
+
+    /// Saves each new loader worker the whole timeout, during which the client would try to connect.
+    async fn are_masters_down(&self) -> bool {
+        sleep(SLOW_CALL).await;
+        let Ok(masters) = self.client.fs.masters().await else { return false };
+        join_all(masters.into_iter().map(TcpStream::connect)).await.iter().all(std::io::Result::is_err)
     }
 }
 
