@@ -10,6 +10,7 @@ import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timezone
+from fnmatch import fnmatchcase
 from glob import has_magic
 from pathlib import Path
 from typing import Any, cast, get_args
@@ -285,9 +286,19 @@ class GooseFileSystem(AbstractFileSystem):
         names: list[str] = []
         for name in self._strip_protocol(paths if isinstance(paths, list) else [paths]):
             # Without brackets, an existing name matches itself, so it needs no lookup.
-            matches = self.glob(name) if has_magic(name) and not ("[" in name and self.exists(name)) else []
+            matches = self._matches(name) if has_magic(name) and not ("[" in name and self.exists(name)) else []
             names.extend(matches if matches and name not in matches else [name])
         return list(dict.fromkeys(names))
+
+    def _matches(self, pattern: str) -> list[str]:
+        directory = self._parent(pattern)
+        if has_magic(directory) or "**" in pattern:
+            return list(self.glob(pattern))
+        # `glob` would first look the directory up, which can cost a request to the store.
+        try:
+            return [name for name in self.ls(directory) if fnmatchcase(name, pattern)]
+        except (*MISSING, PermissionError):
+            return []
 
     # Data.
 
@@ -340,7 +351,8 @@ class GooseFileSystem(AbstractFileSystem):
 
     def _create(self, path: PathLike, mode: str, options: dict[str, Any]) -> Any:
         """Opens a file for a call that writes all of it, so that an unclosed one is known to be incomplete."""
-        return self.open(path, "xb" if mode == "create" else "wb", **options | {"on_unclosed": "discard"})
+        options["on_unclosed"] = "discard"
+        return self.open(path, "xb" if mode == "create" else "wb", **options)
 
     def pipe_file(self, path: PathLike, value: bytes, mode: str = "overwrite", **options: Any) -> None:
         with self._create(path, mode, options) as file:

@@ -1,6 +1,5 @@
 """Kerberos logins of the Python package."""
 
-
 import pytest
 
 from kerberos.settings import cache_user, keytab_user

@@ -15,7 +15,13 @@ pytestmark = pytest.mark.shared_cluster
 def test_random_calls_have_the_results_of_s3fs(s3_python, s3_variables, cluster, bucket, tmp_path, seed):
     cluster.cli("ns", "setPolicy", "--freshness", ["1h", "default"][seed % 2], "data")
     scenarios.run(
-        "judge.compare", bucket.name, tmp_path / "tree", seed, max(120, rounds(1)), python=s3_python, environment=s3_variables
+        "judge.compare",
+        bucket.name,
+        tmp_path / "tree",
+        seed,
+        max(120, rounds(1)),
+        python=s3_python,
+        environment=s3_variables,
     )
 
 
