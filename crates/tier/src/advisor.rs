@@ -187,6 +187,11 @@ impl Advisor {
         }
     }
 
+    /// Chooses `mode` until reads show that another one is better.
+    pub fn resume(&mut self, mode: Mode) {
+        self.choice = ModeChoice::resumed(mode, self.capacity.capacity_bytes);
+    }
+
     /// Returns the mode in which the adaptive policy would have done best on recent reads.
     pub fn mode(&self) -> Mode {
         self.choice.mode

@@ -18,6 +18,12 @@ pub struct ModeChoice {
 }
 
 impl ModeChoice {
+    /// Continues in the mode that was in force before a restart, with half of the greatest lead.
+    pub(super) fn resumed(mode: Mode, capacity_bytes: u64) -> ModeChoice {
+        let lead_bytes = if mode == Mode::default() { 0 } else { capacity_bytes / LAG_MAX_DIVISOR / 2 };
+        ModeChoice { mode, lag_bytes: Mode::ALL.map(|other| if other == mode { 0 } else { lead_bytes }) }
+    }
+
     /// Counts a read of `read_bytes`, of which each of [`Mode::ALL`] would have missed `missed_bytes`.
     pub(super) fn record(&mut self, read_bytes: u64, missed_bytes: [u64; Mode::ALL.len()], capacity_bytes: u64) {
         for (lag, missed) in self.lag_bytes.iter_mut().zip(missed_bytes) {
@@ -37,7 +43,7 @@ impl ModeChoice {
         if behind.is_empty() {
             return "no other mode would have fetched clearly less for recent reads".to_owned();
         }
-        format!("recent reads would have fetched at least {}", behind.join(", and "))
+        format!("recent reads would have fetched an estimated {}", behind.join(", and "))
     }
 
     fn lags(&self) -> impl Iterator<Item = (Mode, u64)> {

@@ -13,6 +13,7 @@ pub(crate) use queues::{Queues, Rules, Urgency};
 
 use crate::access::{AccessEvent, AccessKind};
 use history::History;
+use serde::{Deserialize, Serialize};
 use std::ops::AddAssign;
 use types::BlockId;
 
@@ -24,6 +25,12 @@ const WINDOW_MAX_DIVISOR: u64 = 4;
 const WINDOW_DECAY_DIVISOR: u64 = 8;
 /// In a cache of few blocks, reads that are this many blocks apart are still one use.
 const SAME_USE_BLOCKS: u64 = 4;
+/// Reads of new data that are at least this many seconds apart are separate uses, however little is read in between.
+const SAME_USE_SECONDS: u64 = 30;
+/// New data also counts as reused once it has been read this many more times, which is more than one host's ranks do.
+const SAME_USE_PASSES: u64 = 8;
+/// The value of [`Rank::repeats`] for one pass over a block.
+const REPEATS_PER_PASS: u64 = 4_096;
 /// A short while, and a small part of the cache, are both 1/N of the capacity.
 const MARGIN_DIVISOR: u64 = 16;
 /// A block is stale once it has been idle for this percentage of the typical gap. In shuffled epochs, a live block waits
@@ -34,8 +41,9 @@ const HOTTER_GAPS: u64 = 8;
 /// An isolated read can leave this many fetched bytes unread. More of them mean that a reader is still on its way.
 const READAHEAD_BYTES: u64 = 1 << 20;
 
-/// The way in which the adaptive policy divides the cache between new and reused data.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+/// The way in which the adaptive policy divides the cache between new and reused data. It is stored on disk by
+/// its position.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum Mode {
     /// New and reused data can each claim half of the cache. A block that returns replaces only a colder one.
     #[default]
@@ -85,6 +93,8 @@ pub(crate) struct Rank {
     pub status: Status,
     /// The time of the block's last read, or of its arrival.
     pub time: u64,
+    /// How much of a new block has been read again within its first use. See [`REPEATS_PER_PASS`].
+    pub repeats: u16,
 }
 
 /// Cached bytes by [`Status`].
@@ -140,6 +150,9 @@ pub(crate) struct Adaptive {
     unknown_at: u64,
     /// The last time at which an evicted block returned.
     returned_at: u64,
+    /// The time at the start of the previous period of [`SAME_USE_SECONDS`], and at that of the current one.
+    period_starts: [u64; 2],
+    period: u64,
 }
 
 impl Adaptive {
@@ -155,13 +168,24 @@ impl Adaptive {
             loading_until: 0,
             unknown_at: 0,
             returned_at: 0,
+            period_starts: [0; 2],
+            period: 0,
+        }
+    }
+
+    /// Sets the real time. Shadow caches do without it.
+    pub fn set_seconds(&mut self, seconds: u64) {
+        let period = seconds / SAME_USE_SECONDS;
+        if period > self.period {
+            self.period = period;
+            self.period_starts = [self.period_starts[1], self.now];
         }
     }
 
     /// Advances the time by `bytes`, and returns a rank that is newer than all others.
     pub fn next_rank(&mut self, status: Status, bytes: u64) -> Rank {
         self.now += bytes.max(1);
-        Rank { status, time: self.now }
+        Rank { status, time: self.now, repeats: 0 }
     }
 
     /// Returns the new rank of a cached block after `event`. `oldest_time` is the earliest time of an evictable
@@ -172,15 +196,7 @@ impl Adaptive {
             self.unknown_at = self.now;
         }
         match event.what {
-            AccessKind::Found | AccessKind::Missed => {
-                let status = match rank.status {
-                    Status::Unread => self.assess_first_read(event, rank, pool, oldest_time),
-                    _ => self.assess_later_read(event, rank, pool),
-                };
-                let is_passing =
-                    status == Status::Rejected && event.unread_bytes > READAHEAD_BYTES.max(event.bytes / 8);
-                self.next_rank(if is_passing { Status::Passing } else { status }, event.read_bytes)
-            }
+            AccessKind::Found | AccessKind::Missed => self.record_read(event, rank, pool, oldest_time),
             AccessKind::Written => {
                 let rank = self.next_rank(rank.status, event.bytes);
                 // A job's input must not displace its output, which the next job reads.
@@ -245,6 +261,21 @@ impl Adaptive {
         self.window(pool).max((SAME_USE_BLOCKS * event.bytes).min(pool.capacity_bytes / MARGIN_DIVISOR))
     }
 
+    fn record_read(&mut self, event: &AccessEvent, rank: Rank, pool: &Pool, oldest_time: Option<u64>) -> Rank {
+        let assessed = match rank.status {
+            Status::Unread => self.assess_first_read(event, rank, pool, oldest_time),
+            _ => self.assess_later_read(event, rank, pool),
+        };
+        let hit_bytes = event.read_bytes - event.missed_bytes;
+        let repeats = u64::from(rank.repeats) + hit_bytes.saturating_mul(REPEATS_PER_PASS) / event.bytes.max(1);
+        let status = match assessed {
+            Status::New if repeats >= SAME_USE_PASSES * REPEATS_PER_PASS => Status::Reused,
+            Status::Rejected if event.unread_bytes > READAHEAD_BYTES.max(event.bytes / 8) => Status::Passing,
+            other => other,
+        };
+        Rank { repeats: u16::try_from(repeats).unwrap_or(u16::MAX), ..self.next_rank(status, event.read_bytes) }
+    }
+
     /// Decides whether a block that is read for the first time since it arrived may stay.
     fn assess_first_read(&mut self, event: &AccessEvent, rank: Rank, pool: &Pool, oldest_time: Option<u64>) -> Status {
         let margin = pool.capacity_bytes / MARGIN_DIVISOR;
@@ -286,7 +317,8 @@ impl Adaptive {
             return status;
         }
         let gap = self.now - rank.time;
-        let is_reuse = gap > self.same_use_gap(event, pool);
+        let has_paused = status == Status::New && rank.time <= self.period_starts[0];
+        let is_reuse = has_paused || gap > self.same_use_gap(event, pool);
         if status == Status::Rejected {
             self.grow_window(gap, event, pool);
         }

@@ -74,6 +74,7 @@ impl Tiers {
     pub fn advance_time(&mut self, now: Monotonic) {
         let bucket = Bucket::try_from(now.0.as_secs() / BUCKET_DURATION.as_secs()).unwrap_or(Bucket::MAX - 1) + 1;
         self.histograms.iter_mut().for_each(|histogram| histogram.advance(bucket));
+        self.adaptive.set_seconds(now.0.as_secs());
         self.extra.now_seconds = self.extra.now_seconds.max(now.0.as_secs());
     }
 

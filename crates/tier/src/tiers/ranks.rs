@@ -38,6 +38,10 @@ impl Tiers {
         }
     }
 
+    pub fn mode(&self) -> Mode {
+        self.adaptive.mode
+    }
+
     /// Sets the mode of the adaptive policy. [`crate::Advisor::mode`] chooses it.
     pub fn set_mode(&mut self, mode: Mode) {
         self.adaptive.mode = mode;

@@ -1,7 +1,7 @@
 //! Exports and restores the knowledge of the adaptive policy, so that a restart keeps the eviction order.
 
 use super::Tiers;
-use crate::evict::{Rank, Status};
+use crate::evict::{Mode, Rank, Status};
 use serde::{Deserialize, Serialize};
 use types::BlockId;
 
@@ -13,6 +13,7 @@ const TIME_MAX: u64 = 1 << 60;
 pub struct OrderPart {
     now: u64,
     tick_bytes: u64,
+    mode: Mode,
     cached: Vec<CachedBlock>,
     evicted: Vec<EvictedBlock>,
 }
@@ -49,11 +50,12 @@ impl Tiers {
         let mut part = OrderPart {
             now: self.adaptive.now,
             tick_bytes: history.tick_bytes,
+            mode: self.adaptive.mode,
             cached: Vec::new(),
             evicted: Vec::new(),
         };
         for (block, entry) in self.blocks.after(cursor.last_block).take(limit) {
-            let Rank { status, time } = entry.rank;
+            let Rank { status, time, .. } = entry.rank;
             part.cached.push(CachedBlock { block: block.to_wire(), status: status as u8, time });
             cursor.last_block = Some(*block);
         }
@@ -72,13 +74,14 @@ impl Tiers {
         for part in parts.filter(|part| part.now < TIME_MAX && part.tick_bytes > 0) {
             saved_at = saved_at.max(part.now);
             self.adaptive.history.tick_bytes = part.tick_bytes;
+            self.adaptive.mode = part.mode;
             for EvictedBlock { key, tick } in part.evicted {
                 self.adaptive.history.ticks.insert(key, tick);
             }
             for CachedBlock { block, status, time } in part.cached {
                 let Some(block) = BlockId::from_wire(block) else { continue };
                 let Some(&status) = Status::ALL.get(usize::from(status)) else { continue };
-                self.update_entry(block, |entry| entry.rank = Rank { status, time: time.min(part.now) });
+                self.update_entry(block, |entry| entry.rank = Rank { status, time: time.min(part.now), repeats: 0 });
                 restored.push(block);
             }
         }

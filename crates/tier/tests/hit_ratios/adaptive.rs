@@ -88,6 +88,19 @@ impl FullCache {
         self.read(&order)
     }
 
+    fn restart(&mut self) {
+        let restarted = Cache::new(Eviction::Adaptive, self.blocks * BLOCK_BYTES, Watermarks::NARROW);
+        let stopped = std::mem::replace(&mut self.cache, restarted).tiers;
+        let Cache { tiers, advisor, .. } = &mut self.cache;
+        for (block, info) in stopped.blocks() {
+            tiers.adopt(block, info.dir, info.space, Class::Evictable, info.resident_bytes);
+        }
+        let mut cursor = OrderCursor::default();
+        tiers.restore_order(std::iter::from_fn(|| stopped.export_order(&mut cursor, 16)));
+        tiers.check_invariants();
+        advisor.as_mut().expect("the policy is adaptive").resume(tiers.mode());
+    }
+
     fn mode(&self) -> Mode {
         self.cache.advisor.as_ref().expect("the policy is adaptive").mode()
     }
@@ -214,6 +227,9 @@ fn mode_follows_the_workload() {
         full.read(&hot.repeat(2))
     });
     assert_eq!((full.mode(), fetched), (Mode::Selective, 0.0));
+    full.restart();
+    full.scan(200);
+    assert_eq!(full.read(&hot), 0.0, "a restart keeps the mode");
 
     let fetched = full.train(|full| {
         let data = full.data_set(80);
@@ -293,14 +309,22 @@ fn restored_order_continues_a_training() {
     let mut full = FullCache::new(Filler::Scanned);
     let data = full.data_set(200);
     full.train(|full| full.read(&data));
-    let restarted = Cache::new(Eviction::Adaptive, full.blocks * BLOCK_BYTES, Watermarks::NARROW);
-    let stopped = std::mem::replace(&mut full.cache, restarted).tiers;
-    for (block, info) in stopped.blocks() {
-        full.cache.tiers.adopt(block, info.dir, info.space, Class::Evictable, info.resident_bytes);
-    }
-    let mut cursor = OrderCursor::default();
-    full.cache.tiers.restore_order(std::iter::from_fn(|| stopped.export_order(&mut cursor, 16)));
-    full.cache.tiers.check_invariants();
+    full.restart();
     let fetched = full.read(&data.repeat(2));
     assert!(fetched <= 56.0, "{fetched:.1}%");
+}
+
+#[test]
+fn tiny_set_is_reused_after_many_passes_or_a_pause_but_not_by_ranks_in_step() {
+    let mut full = FullCache::new(Filler::Scanned);
+    let looped = full.data_set(2);
+    full.read(&looped.repeat(10));
+    let in_step = full.data_set(2);
+    full.read(&in_step.repeat(8));
+    let paused = full.data_set(2);
+    full.read(&paused);
+    (1..=60).for_each(|seconds| full.cache.tiers.advance_time(Monotonic(Duration::from_secs(seconds))));
+    full.read(&paused);
+    full.scan(200);
+    assert_eq!([looped, paused, in_step].map(|data| full.read(&data)), [0.0, 0.0, 100.0]);
 }

@@ -130,6 +130,7 @@ impl BlockStore {
         corrupt.add_quarantined(quarantined, blocks);
         saved_order::restore(io.as_ref(), &dirs, tiers);
         let mut advisor = Advisor::new(tiers.settings(), tiers.capacity());
+        advisor.resume(tiers.mode());
         for (block, info) in tiers.blocks().filter(|(_, info)| info.class == Class::Evictable) {
             advisor.record(AccessEvent::whole(block, AccessKind::Written, info.resident_bytes));
         }

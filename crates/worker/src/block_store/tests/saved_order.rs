@@ -57,9 +57,9 @@ async fn saved_order_has_the_documented_layout() {
     let time = [0x81, 0x80, 0x04];
     let tick_bytes = [0x80, 0x02];
     let block_id = [0x80, 0x80, 0x80, 0x50];
-    let part = [&time[..], &tick_bytes, &[1], &block_id, &[1], &time, &[0]].concat();
+    let part = [&time[..], &tick_bytes, &[0, 1], &block_id, &[1], &time, &[0]].concat();
     let crc32c = postcard::to_stdvec(&crc32c::crc32c(&part)).expect("a number");
-    assert_eq!(io.read(Path::new(ORDER), MIB).expect("saved"), [b"GFSORD01", &crc32c[..], &[15], &part].concat());
+    assert_eq!(io.read(Path::new(ORDER), MIB).expect("saved"), [b"GFSORD01", &crc32c[..], &[16], &part].concat());
 }
 
 #[tokio::test]
