@@ -58,7 +58,7 @@ pub struct CacheCapacity {
 #[derive(Clone, PartialEq, Debug)]
 pub struct HitRatioEstimates {
     pub capacity_bytes: u64,
-    /// Whether the watermarks let the cache fill almost completely.
+    /// Whether the watermarks are 1 or the defaults, so that the cache fills almost completely.
     pub fills_up: bool,
     pub reads: u64,
     /// `reads`, multiplied by the fraction of their bytes that were hits.
@@ -258,7 +258,7 @@ impl Advisor {
         let hit_bytes = read_bytes - missed_bytes;
         HitRatioEstimates {
             capacity_bytes: self.capacity.capacity_bytes,
-            fills_up: self.capacity.watermarks.low >= Watermarks::NARROW.low,
+            fills_up: matches!(self.capacity.watermarks, Watermarks::FULL | Watermarks::NARROW),
             reads,
             hits: scale(reads, hit_bytes, read_bytes),
             read_bytes,

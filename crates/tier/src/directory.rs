@@ -144,6 +144,8 @@ pub struct Directory {
     /// Whether the last new block went to a slower tier for lack of space here, and the directory has not reached its
     /// low watermark since.
     pub is_short: bool,
+    /// The space to free below the high watermark for new blocks, if the default low watermark leaves less.
+    pub headroom_bytes: u64,
     /// Set while the directory is read-only.
     pub shut: Option<ReadOnlyReason>,
     /// The reason why the directory failed and its blocks were dropped. `None` while it works.
@@ -165,6 +167,7 @@ impl Directory {
             disk_bytes: u64::MAX,
             file_system_bytes: u64::MAX,
             is_short: false,
+            headroom_bytes: 0,
             shut: None,
             lost: None,
         }
@@ -209,7 +212,9 @@ impl Directory {
     }
     /// Returns the low watermark in bytes.
     pub(crate) fn low_watermark_bytes(&self) -> u64 {
-        self.spec.watermarks.low.of(self.usable_bytes())
+        let Watermarks { high, low } = self.spec.watermarks;
+        let headroom_bytes = if self.spec.watermarks == Watermarks::NARROW { self.headroom_bytes } else { 0 };
+        low.of(self.usable_bytes()).min(high.of(self.usable_bytes()).saturating_sub(headroom_bytes))
     }
     /// Returns whether the directory accepts new blocks.
     pub fn is_writable(&self) -> bool {

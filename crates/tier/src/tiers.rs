@@ -33,6 +33,9 @@ pub use reconfigure::DrainStatus;
 pub use saved::{OrderCursor, OrderPart};
 pub use share::Share;
 
+/// A fast tier that a new block had to skip makes space for this many such blocks.
+const HEADROOM_BLOCKS: u64 = 4;
+
 /// Whether a block can be evicted, and if not, why.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Class {
@@ -348,12 +351,18 @@ impl Tiers {
         size: AllocationSize,
     ) {
         self.last_choice = dir;
-        let (tier, volatile) = (self.directories[usize::from(dir.0)].spec.tier, self.settings.volatile);
+        let chosen = &self.directories[usize::from(dir.0)];
+        let tier = chosen.spec.tier;
+        let spare_bytes = chosen.low_watermark_bytes().saturating_sub(chosen.allocated_bytes());
+        let volatile = self.settings.volatile;
         for directory in
             self.directories.iter_mut().filter(|dir| dir.is_writable() && medium_allows(dir, class, volatile))
         {
-            directory.is_short =
-                directory.spec.tier < tier && directory.allocated_bytes() > directory.low_watermark_bytes();
+            let was_skipped = directory.spec.tier < tier;
+            // A fast tier of few blocks makes space for the next ones, as far as the slower tier can take its own.
+            let wanted_bytes = directory.expected_size(size.whole_bytes.saturating_mul(HEADROOM_BLOCKS));
+            directory.headroom_bytes = if was_skipped { wanted_bytes.min(spare_bytes) } else { 0 };
+            directory.is_short = was_skipped && directory.allocated_bytes() > directory.low_watermark_bytes();
         }
         let info = BlockInfo {
             dir,

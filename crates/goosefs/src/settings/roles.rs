@@ -663,7 +663,18 @@ mod tests {
         assert!(five.expect("five").iter().map(|dir| dir.tier).eq((0..5).map(Ordinal)));
         let mem = run(&[tier("alias", "MEM"), ("goosefs.worker.memory.size".into(), "3GB".into())]).expect("one");
         assert_eq!(mem[0].quota_bytes, 3 << 30);
-        let error = run(&[tier("watermark.low.ratio", "0.99")]).expect_err("refused");
+        for (key, value, expected) in [
+            ("alias", "SSD", [990, 980]),
+            ("watermark.low.ratio", "0.5", [950, 500]),
+            ("watermark.low.ratio", "0.99", [990, 990]),
+            ("watermark.high.ratio", "0.9", [900, 700]),
+            ("watermark.high.ratio", "0.6", [600, 600]),
+        ] {
+            let Watermarks { high, low } = run(&[tier(key, value)]).expect("one")[0].watermarks;
+            assert_eq!([high.of(1000), low.of(1000)], expected, "{key}={value}");
+        }
+        let error =
+            run(&[tier("watermark.high.ratio", "0.95"), tier("watermark.low.ratio", "0.99")]).expect_err("refused");
         assert!(error.contains("it must not be above watermark.high.ratio"), "{error}");
     }
 

@@ -60,7 +60,8 @@ fn the_cache_report_names_a_policy_with_a_higher_hit_ratio() {
     // Half of the files fit.
     let settings = ["dirs.quota=1280KB", "watermark.high.ratio=1", "watermark.low.ratio=0.99"];
     let settings = settings.map(|setting| format!("goosefs.worker.tieredstore.level0.{setting}"));
-    let local = Local::start_with(&home.join("goosefs"), &settings.each_ref().map(String::as_str));
+    let settings = settings.iter().map(String::as_str).chain(["goosefs.worker.block.annotator.class=LRUAnnotator"]);
+    let local = Local::start_with(&home.join("goosefs"), &settings.collect::<Vec<_>>());
     let idle = run_ok(&local, home, &["fsadmin", "report", "cache"]);
     assert!(idle.contains("    Reads: 0\n") && idle.contains("    Advice: none"), "{idle}");
 

@@ -26,8 +26,9 @@ pub(super) const IDLE_FILES_MAX: usize = 256;
 const BUFFERED_BLOCKS_DUE: usize = 4;
 /// Beyond this many, a finished read does not count as an access. That bounds the next hold of the state lock.
 pub(super) const BUFFERED_BLOCKS_MAX: usize = 16;
-/// The same two limits for events, of which a block can have several.
-const BUFFERED_EVENTS_DUE: usize = 16;
+/// Once a shard has buffered this many events, a read is added to the previous one of its block.
+const SEPARATE_EVENTS_MAX: usize = 16;
+/// Further events are dropped.
 const BUFFERED_EVENTS_MAX: usize = 64;
 
 const _: () = assert!(SHARDS <= u64::BITS as usize);
@@ -191,7 +192,7 @@ impl BlockTable {
         if is_balanced && shard.uses.len() > BUFFERED_BLOCKS_MAX {
             shard.uses.remove(&id);
         }
-        after.should_apply_uses = shard.uses.len() >= BUFFERED_BLOCKS_DUE || shard.events.len() >= BUFFERED_EVENTS_DUE;
+        after.should_apply_uses = shard.uses.len() >= BUFFERED_BLOCKS_DUE;
         after
     }
 
@@ -201,8 +202,16 @@ impl BlockTable {
     }
 
     /// Buffers an event of a leased block for [`tier::Tiers::record`], and adds the block's unread bytes to it.
-    pub fn record(&self, event: AccessEvent) {
+    pub fn record(&self, mut event: AccessEvent) {
         let mut shard = self.shard(event.block);
+        let is_alike = |other: &BufferedEvent| other.event.block == event.block && other.event.what == event.what;
+        if shard.events.len() >= SEPARATE_EVENTS_MAX
+            && let Some(index) = shard.events.iter().rposition(is_alike)
+        {
+            let previous = shard.events.remove(index).event;
+            event.read_bytes += previous.read_bytes;
+            event.missed_bytes += previous.missed_bytes;
+        }
         if shard.events.len() < BUFFERED_EVENTS_MAX {
             self.mark_used(&shard, event.block);
             let unread_bytes = shard.unread_bytes.get(&event.block).copied().unwrap_or(0);

@@ -110,7 +110,8 @@ impl Cluster {
     /// Returns the block files whose path ends with `suffix`.
     pub fn files(&self, suffix: &str) -> Vec<PathBuf> {
         let shards = std::fs::read_dir(self.home.path().join("blocks/blocks")).expect("it exists");
-        let files = shards.flat_map(|shard| std::fs::read_dir(shard.expect("readable").path()).expect("readable"));
+        let shards = shards.map(|shard| shard.expect("readable").path()).filter(|path| path.is_dir());
+        let files = shards.flat_map(|shard| std::fs::read_dir(shard).expect("readable"));
         let mut paths: Vec<PathBuf> = files.map(|file| file.expect("readable").path()).collect();
         paths.retain(|path| path.to_string_lossy().ends_with(suffix));
         paths
