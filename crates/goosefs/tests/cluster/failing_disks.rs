@@ -159,8 +159,9 @@ fn an_emptied_storage_directory_accepts_new_blocks() {
     let [bad, good, home] = ["bad", "good", "goosefs"].map(|name| dir.path().join(name));
     block_on(async {
         let (mut pair, fs) = start_with_files(&home, [&good, &bad], false).await;
-        for shard in std::fs::read_dir(bad.join("blocks")).expect("readable") {
-            std::fs::remove_dir_all(shard.expect("readable").path()).expect("removed");
+        let entries = std::fs::read_dir(bad.join("blocks")).expect("readable");
+        for shard in entries.map(|entry| entry.expect("readable").path()).filter(|path| path.is_dir()) {
+            std::fs::remove_dir_all(shard).expect("removed");
         }
         assert_service_works(&fs, 100).await;
         assert!(!block_files(&bad).is_empty());
