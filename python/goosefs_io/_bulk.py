@@ -29,9 +29,18 @@ class Plan:
     def __init__(self, fs: Any) -> None:
         self._fs = fs
         self.transfers: list[Transfer] = []
+        self._literal: str | None = None
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._fs, name)
+
+    def alias(self, source: str) -> str:
+        """Returns a stand-in for a name such as `a[1]`, because fsspec copies any pattern into a directory."""
+        self._literal = source
+        return "source/" if source.endswith("/") else "source"
+
+    def expand_path(self, path: Any, **options: Any) -> Any:
+        return self._fs.expand_path(self._literal or path, **options)
 
     def cp_file(self, source: str, target: str, **_: Any) -> None:
         self.transfers.append(Transfer(source, target))

@@ -290,6 +290,26 @@ class GooseFileSystem(AbstractFileSystem):
             names.extend(matches if matches and name not in matches else [name])
         return list(dict.fromkeys(names))
 
+    def expand_path(self, path: Any, recursive: bool = False, maxdepth: int | None = None, **options: Any) -> list[str]:
+        """Expands patterns and trees. As in `rm`, an existing name stands for itself."""
+        found: set[str] = set()
+        others = []
+        for name in self._strip_protocol([path] if isinstance(path, str | os.PathLike) else list(path)):
+            if self._is_literal(name):
+                found.update([name], self.find(name, maxdepth, withdirs=True) if recursive else [])
+            else:
+                others.append(name)
+        try:
+            found.update(super().expand_path(others, recursive, maxdepth, **options))
+        except FileNotFoundError:
+            if not found:
+                raise
+        return sorted(found)
+
+    def _is_literal(self, name: object) -> bool:
+        """Returns whether `name` only looks like a pattern."""
+        return isinstance(name, str) and has_magic(name) and self.exists(name)
+
     def _matches(self, pattern: str) -> list[str]:
         directory = self._parent(pattern)
         if has_magic(directory) or "**" in pattern:
@@ -424,7 +444,8 @@ class GooseFileSystem(AbstractFileSystem):
         **options: Any,
     ) -> None:
         plan = _bulk.Plan(self)
-        AbstractFileSystem.get(plan, rpath, lpath, recursive, maxdepth=maxdepth)
+        source = plan.alias(rpath) if self._is_literal(rpath) else rpath
+        AbstractFileSystem.get(plan, source, lpath, recursive, maxdepth=maxdepth)
         _bulk.transfer(self.get_file, plan.transfers, callback, options)
 
     def copy(
@@ -446,7 +467,8 @@ class GooseFileSystem(AbstractFileSystem):
                     raise
 
         plan = _bulk.Plan(self)
-        AbstractFileSystem.copy(plan, path1, path2, recursive, maxdepth)
+        source = plan.alias(path1) if self._is_literal(path1) else path1
+        AbstractFileSystem.copy(plan, source, path2, recursive, maxdepth)
         transfers = [_bulk.Transfer(*self._strip_protocol(list(item))) for item in plan.transfers]
         callback = options.pop("callback", DEFAULT_CALLBACK)
         _bulk.transfer(copy_file, _bulk.without_parents(transfers, self.isdir), callback, options)

@@ -42,6 +42,18 @@ def test_files_are_transferred_at_once_and_removed_in_one_request(fs, bucket, pr
     assert bucket.contents() == {f"b/{name}": data for name, data in FILES.items()}
 
 
+def test_a_name_that_looks_like_a_pattern_selects_no_other_file(fs, bucket, tmp_path):
+    bucket.put_many({"a[1]": b"wanted", "a1": b"other", "d[1]/f": b"wanted", "d1/f": b"other"})
+    fs.get("/data/a[1]", f"{tmp_path}/file")
+    assert (tmp_path / "file").read_bytes() == b"wanted"
+    fs.copy("/data/a[1]", "/data/file")
+    fs.copy(["/data/a[1]"], "/data/list/")
+    fs.copy("/data/d[1]", "/data/tree", recursive=True)
+    fs.rm(["/data/a[1]", "/data/d[1]"], recursive=True, maxdepth=1)
+    copies = dict.fromkeys(["file", "list/a[1]", "tree/f"], b"wanted")
+    assert bucket.contents() == copies | {"a1": b"other", "d1/f": b"other"}
+
+
 def test_the_failure_of_one_file_is_reported(fs, bucket, proxy):
     with proxy.refuse("PutObject", "b"), pytest.raises(PermissionError):
         fs.pipe({"/data/a": b"a", "/data/b": b"b"})
