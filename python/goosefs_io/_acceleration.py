@@ -3,6 +3,7 @@
 import importlib
 import json
 import os
+import re
 import sys
 import threading
 from collections.abc import Mapping
@@ -15,6 +16,7 @@ from ._startup.sitecustomize import ADAPTERS, Finder
 
 # Holds the arguments of `accelerate`. `_startup/sitecustomize.py` looks for it too.
 VARIABLE = "_GOOSEFS_IO_ACCELERATE"
+SECRET_KEY = re.compile(r"(token|secret|secretid|key|password|digest)$", re.IGNORECASE)
 
 
 @dataclass(frozen=True)
@@ -44,8 +46,14 @@ store_bytes = PerProcess(Counter)
 def accelerate(masters: str = "", settings: Mapping[str, object] | None = None) -> None:
     """Makes fsspec and s3fs read mounted buckets through the cache. File systems that exist already are not affected.
 
-    The arguments are those of `GooseFileSystem`. This call does not contact the cluster.
+    The arguments are those of `GooseFileSystem`. Child processes get them through the environment, so a secret in
+    `settings` raises `ValueError`. This call does not contact the cluster.
     """
+    if secrets := [key for key, value in (settings or {}).items() if value and SECRET_KEY.search(key)]:
+        raise ValueError(
+            f"{secrets[0]} is secret, and accelerate would put it in the environment of all child processes; "
+            "use goosefs.security.token.file or the site file"
+        )
     try:
         importlib.import_module("s3fs")
     except ImportError as error:

@@ -21,7 +21,7 @@ from .batch import SMALL_BYTES, Batch
 from .file import CachedObject, S3File
 from .monitor import Monitor, in_thread
 from .mounts import Target, service_of
-from .versions import describe, versions
+from .versions import ABSENT, describe, versions
 
 if TYPE_CHECKING:
     from .._native import Object
@@ -189,10 +189,15 @@ class S3FileSystem(s3fs.core.S3FileSystem):
         changed = _names_in(request) if method in CHANGES else []
         for name in changed:
             versions.record_change(name)
-        response = await super()._call_s3(method, *defaults, **request)
-        if method == "head_object" and "VersionId" not in request:
-            for name in _names_in(request):
-                versions.record_seen(name, response.get("ETag", ""))
+        described = _names_in(request) if method == "head_object" and "VersionId" not in request else []
+        try:
+            response = await super()._call_s3(method, *defaults, **request)
+        except FileNotFoundError:
+            for name in described:
+                versions.record_seen(name, ABSENT)
+            raise
+        for name in described:
+            versions.record_seen(name, response.get("ETag", ""))
         if changed:
             await self._announce(changed)
         return response

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from datetime import datetime, timezone
+from datetime import datetime
 from typing import TYPE_CHECKING, Any
+
+from dateutil.tz import tzutc
 
 from .mounts import Target
 
@@ -12,6 +14,8 @@ if TYPE_CHECKING:
     from .._native import Object
 
 NAMES_MAX = 100_000
+# Stands for the ETag of an object that the store does not have.
+ABSENT = "(absent)"
 
 
 class Versions:
@@ -73,7 +77,8 @@ def describe(name: str, found: Object) -> dict[str, Any]:
 
 
 def _modified(found: Object) -> datetime | None:
-    return None if found.stored_seconds is None else datetime.fromtimestamp(found.stored_seconds, timezone.utc)
+    # `ukey` hashes the text of this value, so the time zone must have botocore's type.
+    return None if found.stored_seconds is None else datetime.fromtimestamp(found.stored_seconds, tzutc())
 
 
 versions = Versions()

@@ -2,10 +2,12 @@
 
 import ast
 import contextlib
+import os
 import random
 import select
 import signal
 
+import goosefs_io
 import pytest
 
 from launcher import eventually
@@ -80,6 +82,26 @@ def test_a_freshness_duration_saves_all_requests_but_hides_no_known_change(start
     assert job("read('@/small')") == b"outside!"
     job("fs.rm('@/large')")
     assert cluster.run("fs", "cat", "/data/large").returncode != 0
+
+
+@pytest.mark.full
+def test_a_refresh_keeps_the_key_of_a_file_and_reveals_its_deletion(start_job, cluster, bucket, proxy):
+    warm(cluster, bucket, proxy, "1h")
+    job = start_job()
+    assert job("str(fs.info('@/small'))") == job("str(fs.info('@/small', refresh=True))")
+    bucket.delete("small")
+    assert job("fs.info('@/small', refresh=True)") == job("fs.cat('@/small')") == "FileNotFoundError"
+    assert job("fs.exists('@/small')") is False
+    bucket.put("small", b"back")
+    assert job("read('@/small')") == b"back"
+
+
+@pytest.mark.parametrize("key", ["goosefs.security.token", "goosefs.user.store.option.s3a.secretKey"])
+def test_secrets_stay_out_of_the_environment(key):
+    before = dict(os.environ)
+    with pytest.raises(ValueError, match=f"{key} is secret"):
+        goosefs_io.accelerate(settings={key: "value"})
+    assert os.environ == before
 
 
 @pytest.mark.full
