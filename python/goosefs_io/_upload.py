@@ -6,6 +6,7 @@ import contextlib
 import errno
 import hashlib
 import posixpath
+import secrets
 import time
 from typing import TYPE_CHECKING
 
@@ -18,8 +19,8 @@ CHUNK_BYTES = 1 << 20
 # TensorBoard opens its log again for each event. This soon after an append, only the commit checks the store.
 RECENT_SECONDS = 1.0
 RECENT_APPENDS_MAX = 1000
-# Leaves space for the additions of `_hidden_path` within the limit of 255 bytes.
-HIDDEN_NAME_BYTES_MAX = 240
+# Leaves space for the prefix and suffixes of a hidden name within the limit of 255 bytes.
+HIDDEN_NAME_BYTES_MAX = 230
 
 _append_times: dict[str, float] = {}
 
@@ -35,6 +36,7 @@ class Upload:
         self._headers = headers
         self._buffer = bytearray()
         self._length = 0
+        self._sent_length = 0
         self._flushed_length = 0
         self.has_failed = False
         self._is_base_checked = time.monotonic() > _append_times.get(path, 0) + RECENT_SECONDS
@@ -87,37 +89,46 @@ class Upload:
             self.commit()
             return self.path
         self._check_intact()
-        self._send()
-        has_copy = self._has_copy(self._length)
-        try:
+        has_copy = self._has_copy(self._sent_length)
+        with contextlib.suppress(FileExistsError):
             exclusive = self._create(self.path, exclusive=True)
-            (self._fill(exclusive, self._length) if has_copy else self._writer).commit()
+            if has_copy:
+                self._commit_copy(exclusive)
+            else:
+                self.commit()
             return self.path
-        except FileExistsError:
-            hidden = _hidden_path(self.path, "unclosed")
-        if has_copy:
-            self._fill(self._create_private(hidden), self._length).commit()
-        else:
-            self._commit_and_swap(hidden)
+        if not has_copy:
+            raise OSError(
+                errno.EFBIG,
+                "the old file stays, and the new data did not fit into the spool. "
+                'Close the file, use a `with` block, or set the option on_unclosed="publish"',
+            )
+        hidden = self._commit_hidden()
         # If the group cannot be given away, the file stays private.
         with contextlib.suppress(PermissionError, FileNotFoundError):
             self._session.copy_rights(self.path, hidden)
         return hidden
 
-    def _commit_and_swap(self, hidden: str) -> None:
-        """Saves a stream that can reach only its own name. The old content is kept aside meanwhile."""
-        previous = _hidden_path(self.path, "previous")
-        self._create_private(previous).commit()
-        _copy_file(self._session, self.path, previous, self._umask)
-        self._writer.commit()
-        generation = self._session.info(self.path)["generation"]
+    def _commit_hidden(self) -> str:
+        """Saves the data in a private file, and returns its path. An earlier one stays until this one is complete."""
+        hidden = _hidden_path(self.path)
+        with contextlib.suppress(FileExistsError):
+            self._commit_copy(self._create(hidden, exclusive=True, mode=0o600))
+            return hidden
+        # An overwritten file would keep its owner and mode.
+        temporary = f"{hidden}.{secrets.token_hex(4)}"
+        self._commit_copy(self._create(temporary, exclusive=True, mode=0o600))
         try:
-            self._create_private(hidden).commit()
-            _copy_file(self._session, self.path, hidden, self._umask)
-        finally:
-            if self._session.info(self.path, current=True)["generation"] == generation:
-                _copy_file(self._session, previous, self.path, self._umask)
-        self._session.remove(previous, recursive=False)
+            self._session.rename(temporary, hidden)
+        except OSError:
+            return temporary
+        return hidden
+
+    def _commit_copy(self, target: Writer) -> None:
+        self._fill(target, self._sent_length)
+        if self._buffer:
+            target.write(bytes(self._buffer))
+        target.commit()
 
     def _commit_append(self, writer: Writer, length: int) -> None:
         try:
@@ -141,12 +152,6 @@ class Upload:
     def _create(self, path: str, *, exclusive: bool, mode: int = 0o666) -> Writer:
         return self._session.create(path, mode, self._umask, exclusive, self._headers)
 
-    def _create_private(self, path: str) -> Writer:
-        # A replaced file would keep its owner and mode.
-        with contextlib.suppress(FileNotFoundError):
-            self._session.remove(path, recursive=False)
-        return self._create(path, exclusive=True, mode=0o600)
-
     def _has_copy(self, length: int) -> bool:
         return length == 0 or self._writer.spooled(length - 1, length) is not None
 
@@ -162,6 +167,7 @@ class Upload:
         _cancellation.check()
         if self._buffer:
             self._writer.write(bytes(self._buffer))
+            self._sent_length += len(self._buffer)
             self._buffer.clear()
 
     def _check_intact(self) -> None:
@@ -169,18 +175,8 @@ class Upload:
             raise OSError(errno.EIO, f"cannot write {self.path}: an earlier write has failed; open it again")
 
 
-def _copy_file(session: Session, source: str, target: str, umask: int) -> None:
-    if session.copy_in_store(source, target, umask):
-        return
-    reader = session.open(source, current=True)
-    writer = session.create(target, 0o666, umask, False, session.headers(source))
-    for offset in range(0, reader.size(), CHUNK_BYTES):
-        writer.write(reader.read(offset, CHUNK_BYTES))
-    writer.commit()
-
-
-def _hidden_path(path: str, suffix: str) -> str:
+def _hidden_path(path: str) -> str:
     directory, name = posixpath.split(path)
     if len(name.encode()) > HIDDEN_NAME_BYTES_MAX:
         name = hashlib.sha256(name.encode()).hexdigest()
-    return posixpath.join(directory, f".{name}.{suffix}")
+    return posixpath.join(directory, f".{name}.unclosed")

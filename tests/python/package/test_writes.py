@@ -56,7 +56,7 @@ def test_a_finaliser_publishes_but_does_not_replace(fs, root, mode, data, compre
 
 
 @pytest.mark.shared_cluster
-@pytest.mark.parametrize("spool_limit", ["1MB", "256MB"])
+@pytest.mark.parametrize("spool_limit", ["256MB"])
 def test_an_unclosed_replacement_is_saved_with_the_rights_of_the_file(cluster, bucket, spool_limit):
     fs = GooseFileSystem(cluster.address, {"goosefs.user.file.spool.stream.limit": spool_limit})
     old = b"old" * 500_000
@@ -64,11 +64,27 @@ def test_an_unclosed_replacement_is_saved_with_the_rights_of_the_file(cluster, b
     fs.open("/data/file", "wb").write(old)
     cluster.cli("fs", "chmod", "640", "/data/file")
     cluster.cli("fs", "setfacl", "-m", "user:ann:r--", "/data/file")
+    fs.pipe("/data/.file.unclosed", b"earlier")
     fs.open("/data/file", "wb").write(new)
     assert bucket.contents() == {"file": old, ".file.unclosed": new}
     for path in fs.ls("/data"):
         assert fs.info(path)["mode"] == 0o640
         assert "user:ann:r--" in cluster.cli("fs", "getfacl", path)
+
+
+@pytest.mark.shared_cluster
+def test_an_unclosed_replacement_that_cannot_be_saved_changes_nothing(cluster, bucket, proxy):
+    fs = GooseFileSystem(cluster.address, {"goosefs.user.file.spool.quota": "0"})
+    old = b"old" * 500_000
+    fs.open("/data/file", "wb").write(old)
+    fs.open("/data/file", "wb").write(b"saved")
+    proxy.clear()
+    with pytest.warns(DiscardedFileWarning, match="did not fit into the spool"):
+        fs.open("/data/file", "wb").write(b"new" * 500_000)
+    assert proxy.requests(("PutObject", "CopyObject")) == []
+    with proxy.refuse("PutObject"), pytest.warns(DiscardedFileWarning, match="could not be saved"):
+        fs.open("/data/file", "wb").write(b"refused")
+    assert bucket.contents() == {"file": old, ".file.unclosed": b"saved"}
 
 
 def test_wrappers_finish_before_an_unclosed_file_is_published(fs, root, url):
