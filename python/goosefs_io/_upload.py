@@ -60,6 +60,17 @@ class Upload:
         self._length += len(source)
         self.has_failed = False
 
+    def keep_copy_if_replacing(self) -> None:
+        """Lets a replacement use the whole spool, because `commit_without_replacing` needs its copy."""
+        try:
+            self._session.info(self.path)
+        except FileNotFoundError:
+            return
+        except OSError:
+            # The file may exist, and the write can outlast an outage.
+            pass
+        self._writer.keep_copy()
+
     def flush(self) -> None:
         """Marks the data so far for `commit_flushed`."""
         if not self.has_failed:

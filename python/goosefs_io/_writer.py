@@ -11,7 +11,7 @@ from typing import IO, TYPE_CHECKING, Literal
 
 from ._circumstances import Circumstances, Outcome, outcome_of
 from ._finalisers import OnRelease, close_at_exit
-from ._upload import Upload
+from ._upload import CHUNK_BYTES, Upload
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
@@ -31,6 +31,7 @@ class WritableFile(io.BufferedIOBase):
         self.mode = upload.mode
         self._state = _State(upload, on_unclosed if autocommit else "discard")
         self._autocommit = autocommit
+        self._may_need_copy = autocommit and on_unclosed == "keep" and self.mode == "wb"
         self._position = upload.start
         self._is_committed = False
         # The thread that has entered a `with` block for this file.
@@ -51,7 +52,11 @@ class WritableFile(io.BufferedIOBase):
             if view.nbytes:
                 self._check_process()
                 with self._state.lock, memoryview(view if view.c_contiguous else view.tobytes()).cast("B") as source:
-                    self._live_upload().write(source)
+                    upload = self._live_upload()
+                    fills_first_chunk = self._position < CHUNK_BYTES <= self._position + len(source)
+                    if fills_first_chunk and self._may_need_copy and not self._block_thread:
+                        upload.keep_copy_if_replacing()
+                    upload.write(source)
                     self._position += len(source)
             return view.nbytes
 

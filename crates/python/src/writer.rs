@@ -116,6 +116,13 @@ impl Writer {
         wait(py, async { self.begin_call().await?.writer.publish().await })
     }
 
+    fn keep_copy(&self, py: Python<'_>) -> PyResult<()> {
+        wait(py, async {
+            self.file.lock().await.writer.keep_copy();
+            Ok(())
+        })
+    }
+
     /// Returns a range of the written bytes, or `None` if the spool has no copy of it.
     fn spooled<'py>(&self, py: Python<'py>, start: u64, end: u64) -> PyResult<Option<Bound<'py, PyBytes>>> {
         let data = wait(py, async {

@@ -56,7 +56,7 @@ def test_a_finaliser_publishes_but_does_not_replace(fs, root, mode, data, compre
 
 
 @pytest.mark.shared_cluster
-@pytest.mark.parametrize("spool_limit", ["256MB"])
+@pytest.mark.parametrize("spool_limit", ["1MB", "256MB"])
 def test_an_unclosed_replacement_is_saved_with_the_rights_of_the_file(cluster, bucket, spool_limit):
     fs = GooseFileSystem(cluster.address, {"goosefs.user.file.spool.stream.limit": spool_limit})
     old = b"old" * 500_000

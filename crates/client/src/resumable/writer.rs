@@ -192,6 +192,12 @@ impl Writer {
         Some(copy)
     }
 
+    /// Lifts [`WriterConfig::copy_bytes`] for this file. The spool's quota still applies.
+    #[doc(hidden)]
+    pub fn keep_copy(&mut self) {
+        self.config.copy_bytes = u64::MAX;
+    }
+
     /// Tells the writer that the file has been renamed since [`Writer::publish`].
     pub fn set_path(&mut self, path: GfsPath) {
         self.path = path;
