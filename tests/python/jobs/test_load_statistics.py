@@ -22,4 +22,7 @@ def test_loads_are_not_reads_in_the_hit_ratio_estimates(cluster, bucket):
     eventually(lambda: report()["reads"] >= len(keys) - 2, what="the reads")
     counted = report()
     assert counted["reads"] <= len(keys)
-    assert {counted["hits"], *counted["hitsByCapacityPercent"].values()} == {counted["reads"]}
+    assert {counted["hits"], *counted["hitsByCapacityPercent"].values()} == {0}, "the store has sent every byte once"
+
+    cluster.cli("fs", "cat", *(f"/data/{key}" for key in keys))
+    eventually(lambda: (counted := report())["readBytes"] == 2 * counted["hitBytes"], what="hits in the second pass")

@@ -98,14 +98,17 @@ def test_reads_are_counted_for_every_protocol(cluster, fs, bucket, proxy):
             counts[key] += size if short_circuit or key != "shortCircuitBytes" else 0
         await_usage(cluster.cli, lambda: counts)
 
-    assert fs.read_file("/data/file") == data
-    expect(len(data), short_circuit=False)
+    # The first read of loaded data is no hit.
+    counts["cachedBytes"] -= len(data)
+    for _ in range(2):
+        assert fs.read_file("/data/file") == data
+        expect(len(data), short_circuit=False)
     assert cluster.cli("fs", "cat", "/data/file", text=False) == data
     expect(len(data), short_circuit=True)
     # A lease covers the whole block, but only the range counts.
     assert read(s3, "file", Range="bytes=1000-1099") == data[1000:1100]
     expect(100, short_circuit=True)
-    assert usage(cluster.cli)["cacheShare"] == 1
+    assert usage(cluster.cli)["cacheShare"] == pytest.approx(1 - len(data) / counts["readBytes"])
 
     bucket.put("cold", b"x" * 1000)
     assert fs.read_file("/data/cold") == b"x" * 1000
@@ -118,6 +121,8 @@ def test_reads_through_a_mount_are_counted(cluster, bucket, options):
         pytest.skip(reason)
     bucket.put("file", content(2 * MIB))
     cluster.cli("fs", "load", "/data/file")
+    # The first read of loaded data is no hit.
+    cluster.client().read_file("/data/file")
     with Mount(cluster, options=options) as mount:
         assert mount.sh("cat file | wc -c").strip() == str(2 * MIB)
         eventually(lambda: usage(cluster.cli)["cachedBytes"] >= 2 * MIB)
