@@ -203,6 +203,8 @@ pub struct Tiers {
     migrating: BTreeMap<BlockId, (DirIndex, u64)>,
     clock: AccessClock,
     adaptive: Adaptive,
+    /// The times of the latest first reads of blocks, the oldest first.
+    first_reads: VecDeque<u64>,
     /// Reused blocks in slower tiers, the most recent last.
     promotion_queue: VecDeque<BlockId>,
 }
@@ -232,6 +234,7 @@ impl Tiers {
             migrating: BTreeMap::new(),
             clock: AccessClock::default(),
             adaptive,
+            first_reads: VecDeque::new(),
             promotion_queue: VecDeque::new(),
         }
     }

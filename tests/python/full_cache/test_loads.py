@@ -55,9 +55,9 @@ def test_a_load_of_twice_the_quota_fetches_each_byte_once_and_leaves_half_cached
 
 
 def test_warming_replaces_data_that_was_read_once(start_cache, connect):
-    cache = start_cache(file_bytes=16 * KIB, files_per_worker=200)
+    cache = start_cache(file_bytes=16 * KIB, files_per_worker=220)
     reader = connect(cache)
-    files = shuffled(cache.upload("samples", 0.8))
+    files = shuffled(cache.upload("samples", 0.7))
     # Warming starts after 128 misses.
     reader.read(files[:140])
     unread = files[140:]
@@ -68,7 +68,7 @@ def test_warming_replaces_data_that_was_read_once(start_cache, connect):
 
 @pytest.mark.full
 def test_warming_of_three_times_the_quota_wastes_little_and_spares_the_hot_set(start_cache, connect):
-    cache = start_cache(file_bytes=16 * KIB, files_per_worker=150)
+    cache = start_cache(file_bytes=16 * KIB, files_per_worker=300)
     reader = connect(cache)
     hot = hot_set(cache, reader, 0.2)
     assert fetched(cache, reader, shuffled(cache.upload("samples", 3))) <= ONCE

@@ -143,7 +143,7 @@ def test_warming_obeys_rights_restrictions_and_admission(start_cluster, put, pro
     assert fetched(proxy) == sorted([*missed, rest])
 
 
-@pytest.mark.parametrize("share, spare_mib", [(None, 11), (40, 6)])
+@pytest.mark.parametrize("share, spare_mib", [(None, 15), (40, 6)])
 def test_warming_uses_only_spare_space_within_the_share(start_cluster, put, proxy, share, spare_mib):
     # With one task at a time, the space runs out at an exact file.
     cluster = start_cluster({QUOTA: "16MB", "goosefs.job.worker.threadpool.size": 1})

@@ -9,6 +9,12 @@ use types::{BlockId, DirIndex};
 const NEAR_LIMIT_DIVISOR: u64 = 16;
 /// Maximum number of victims that one decision about warming visits in a directory.
 const WARMING_VICTIMS_MAX: usize = 256;
+/// A warming job starts soon after 128 misses, so this many of the latest first reads may belong to its data set.
+const TRIGGER_READS: u64 = 160;
+/// Their duration is extrapolated from this many, because each worker sees only some of them.
+const SAMPLED_READS: usize = 32;
+/// The files of such a data set have at most 4 MiB.
+const TRIGGER_BYTES_MAX: u64 = TRIGGER_READS * (4 << 20);
 
 /// The blocks that warming may replace.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -17,6 +23,8 @@ enum Cold {
     Idle,
     /// Also those that were never reused, and are older than the data set that is being read.
     IdleOrOneOff,
+    /// Also those that were never reused, of any data set.
+    IdleOrNeverReused,
 }
 
 impl Tiers {
@@ -28,7 +36,14 @@ impl Tiers {
             return;
         }
         let pool = self.pool(Some(namespace));
-        let oldest_time = if entry.rank.status == Status::Unread { self.oldest_rival(namespace) } else { None };
+        let mut oldest_time = None;
+        if entry.rank.status == Status::Unread && event.what.is_read() {
+            oldest_time = self.oldest_rival(namespace);
+            if self.first_reads.len() == SAMPLED_READS {
+                self.first_reads.pop_front();
+            }
+            self.first_reads.push_back(self.adaptive.now);
+        }
         let rank = self.adaptive.record(event, entry.rank, &pool, oldest_time);
         if entry.is_in_order || rank.status != entry.rank.status {
             self.update_entry(event.block, |entry| entry.rank = rank);
@@ -63,6 +78,11 @@ impl Tiers {
         self.can_free(namespace, bytes, Cold::Idle)
     }
 
+    /// Like [`Tiers::may_warm`], for a job that has not started, and whose data set is therefore unknown.
+    pub fn may_start_warming(&self, namespace: NamespaceIndex, bytes: u64) -> bool {
+        self.can_free(namespace, bytes, Cold::IdleOrNeverReused)
+    }
+
     fn can_free(&self, namespace: NamespaceIndex, bytes: u64, cold: Cold) -> bool {
         let mut missing_bytes = bytes.saturating_sub(self.spare_bytes(namespace));
         if self.is_adaptive(namespace) {
@@ -76,7 +96,10 @@ impl Tiers {
     /// Returns how many of the next `wanted_bytes` that `dir` would evict for a warming job are cold.
     fn cold_bytes(&self, dir: DirIndex, namespace: NamespaceIndex, wanted_bytes: u64, cold: Cold) -> u64 {
         let rules = |group| Rules { is_loading: true, ..self.rules(group) };
-        let awaited_since = rules(Some(namespace)).awaited_since;
+        let now = self.adaptive.now;
+        let read_interval = self.first_reads.front().map_or(0, |time| (now - time) / SAMPLED_READS as u64);
+        let triggered_at = now.saturating_sub(read_interval.saturating_mul(TRIGGER_READS).min(TRIGGER_BYTES_MAX));
+        let data_set_start = triggered_at.min(rules(Some(namespace)).awaited_since);
         let victims = match self.reached_limit(namespace) {
             Some(_) => self.orders[usize::from(dir.0)].victims_of(namespace, rules(Some(namespace)), self.sizes()),
             None => self.victims_by(dir, rules),
@@ -84,10 +107,14 @@ impl Tiers {
         let mut cold_bytes = 0;
         for (urgency, block) in victims.take(WARMING_VICTIMS_MAX) {
             let entry = &self.blocks[&block];
-            let is_one_off = urgency <= Urgency::NeverReused && entry.rank.time < awaited_since;
+            let is_one_off = match cold {
+                Cold::Idle => false,
+                Cold::IdleOrOneOff => urgency <= Urgency::NeverReused && entry.rank.time < data_set_start,
+                Cold::IdleOrNeverReused => urgency == Urgency::NeverReused,
+            };
             if cold_bytes >= wanted_bytes || (self.is_guaranteed(block) && entry.info.space != namespace) {
                 break;
-            } else if (is_one_off && cold == Cold::IdleOrOneOff) || self.is_idle_for_an_hour(entry) {
+            } else if is_one_off || self.is_idle_for_an_hour(entry) {
                 cold_bytes += entry.info.resident_bytes;
             } else if urgency != Urgency::Rejected {
                 break;

@@ -40,6 +40,12 @@ impl BlockStore {
         }
     }
 
+    /// See [`tier::Tiers::may_start_warming`].
+    pub fn may_start_warming(&self, mount: MountId, bytes: u64) -> bool {
+        let namespace = self.inner.metrics.spaces.index_of(mount);
+        self.inner.state.lock().tiers.may_start_warming(namespace, bytes)
+    }
+
     /// See [`tier::Tiers::may_warm`].
     pub fn may_warm(&self, mount: MountId, bytes: u64) -> bool {
         let namespace = self.inner.metrics.spaces.index_of(mount);

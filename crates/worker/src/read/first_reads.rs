@@ -97,7 +97,7 @@ impl Reads {
     /// Queues a report that `caller` has read all of a file, for the first time since it was fetched.
     pub fn report_first_read(&self, caller: &Principal, file: &ResolvedFile, has_missed: bool) {
         // A cache that is full of useful data starts no jobs.
-        if self.store.may_warm(file.mount, file.length) {
+        if self.store.may_start_warming(file.mount, file.length) {
             self.first_reads.add(caller, file.container, has_missed);
         }
     }
