@@ -22,6 +22,8 @@ const SPARSE_LIVE_PERCENT: u64 = 50;
 const SLACK_DIVISOR: u64 = 50;
 /// Compaction has fallen behind when the reclaimable space takes a directory 1/N beyond its capacity.
 const OVERRUN_DIVISOR: u64 = 10;
+/// In a small directory, one or two packs would reach that limit. It may use this much instead, if its disk has the space.
+const OVERRUN_BYTES_MIN: u64 = 2 << 20;
 
 /// A block that has been copied to a new slot, which is not in use yet.
 struct Moved {
@@ -63,7 +65,8 @@ impl Inner {
         let (usable_bytes, is_writable) = (directory.usable_bytes(), directory.is_writable());
         let disk_bytes = directory.allocated_bytes() + packs.reclaimable_bytes();
         let is_short = disk_bytes >= directory.spec.watermarks.high.of(usable_bytes);
-        let is_behind = disk_bytes > usable_bytes + usable_bytes / OVERRUN_DIVISOR;
+        let overrun_bytes_min = OVERRUN_BYTES_MIN.min(directory.disk_bytes - usable_bytes);
+        let is_behind = disk_bytes > usable_bytes + overrun_bytes_min.max(usable_bytes / OVERRUN_DIVISOR);
         if !is_writable && !is_short {
             return Default::default();
         }
