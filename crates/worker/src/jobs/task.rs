@@ -64,10 +64,6 @@ impl Task<'_> {
         // The headers from an earlier load may be outdated.
         self.reads.fetcher.take_headers(block);
         self.cache(source).await?;
-        // A copy from a departing worker says nothing about the demand for its block.
-        if source.peers.is_empty() {
-            self.reads.store.record_load(block);
-        }
         let headers = self.reads.fetcher.take_headers(block);
         Ok(headers.map(|headers| ObjectHeaders { values: headers.into_iter().collect() }))
     }
@@ -77,6 +73,7 @@ impl Task<'_> {
         let file = self.reads.resolver.for_read(&self.caller, block.container()).await?;
         let length = block_length(&file, block);
         if store.resident_bytes(block) == Some(length) {
+            store.record_load(block);
             // The leader counts on this copy from now on.
             return store.set_extra(block, false).await;
         }
@@ -94,7 +91,6 @@ impl Task<'_> {
             BlockRead::open(Arc::clone(self.reads), self.caller.clone(), spec).await?.load().await?;
             offset += step;
         }
-        self.reads.fetcher.wait_for_fetches(block).await;
         if store.resident_bytes(block) != Some(length) {
             let why = format!("the worker has no space to keep {block}; see `goosefs fsadmin report capacity`");
             return Err(WorkerError::Refused(why));

@@ -98,12 +98,22 @@ impl Reads {
 
 impl BlockRead {
     /// Runs a load to its end. Pieces that the window has cached in the meantime are skipped instead of read back.
+    /// A load that a user has requested also waits until its pieces are stored.
     pub async fn load(mut self) -> Result<(), WorkerError> {
         while self.next().await?.is_some() && !self.is_finished() {
             let Some(lease) = &self.lease else { continue };
             let cached_end = u64::from(lease.present_until(piece_of(self.next_offset), self.end_piece())) * PIECE_BYTES;
             self.next_offset = cached_end.clamp(self.next_offset, self.end_offset);
             self.advance_window();
+        }
+        if !self.spec.is_hinted && !self.spec.is_warming {
+            // Until the block is ranked as loaded, only this lease keeps the load's other blocks from replacing it.
+            let _lease = self.lease.clone();
+            let reads = Arc::clone(&self.reads);
+            let block = self.spec.block;
+            drop(self);
+            reads.fetcher.wait_for_fetches(block).await;
+            reads.store.record_load(block);
         }
         Ok(())
     }

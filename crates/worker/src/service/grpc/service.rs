@@ -212,7 +212,6 @@ impl BlockWorker for Service {
         let caller = Principal::clone(rpc::caller(request.extensions())?);
         let block = block_of(request.get_ref().block_id).map_err(|error| status_of(&error))?;
         load(Arc::clone(&self.reads), caller, block, false).await.map_err(|error| super::read_status(&error))?;
-        self.reads.store.record_load(block);
         let is_whole = match self.reads.store.lease(block).await {
             Ok(lease) => lease.is_some_and(|lease| lease.is_whole()),
             Err(error) => return Err(super::read_status(&error)),
