@@ -3,6 +3,7 @@
 import contextlib
 import dataclasses
 import json
+import tempfile
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,8 @@ class Layout:
     file_bytes: int = PACKED
     files_per_worker: int = 100
     workers: int = 1
+    # Objects from a store have blocks of 64 MiB, so files with other blocks are written through the cluster.
+    block_bytes: int | None = None
     # The part of the quota that is in a second tier.
     lower_tier: float = 0
     settings: Mapping[str, object] = dataclasses.field(default_factory=dict)
@@ -66,9 +69,17 @@ class Cache:
         return [File(f"{directory}/{number:04}", self.layout.file_bytes) for number in range(count)]
 
     def upload(self, directory: str, size: float) -> list[File]:
-        """Creates a data set directly in the store."""
+        """Creates a data set in the store, without caching it."""
         files = self.name_files(directory, size)
-        self.bucket.put_many({file.key: file.content() for file in files})
+        if self.layout.block_bytes is None:
+            self.bucket.put_many({file.key: file.content() for file in files})
+            return files
+        with tempfile.TemporaryDirectory() as local:
+            for file in files:
+                Path(local, Path(file.key).name).write_bytes(file.content())
+            block_size = f"-Dgoosefs.user.block.size.bytes.default={self.layout.block_bytes}"
+            write_type = "-Dgoosefs.user.file.writetype.default=THROUGH"
+            self.cluster.cli("fs", "copyFromLocal", local, f"/data/{directory}", block_size, write_type)
         return files
 
     def store_bytes(self, files: list[File] | None = None) -> int:

@@ -14,11 +14,7 @@ LAYOUTS = {
     "three-workers": {"workers": 3},
     "two-tiers": {"file_bytes": UNPACKED, "lower_tier": 0.7},
     # A hundred blocks of the default size would be too much for a test.
-    "five-blocks": {
-        "file_bytes": 5 * MIB,
-        "files_per_worker": 20,
-        "settings": {"goosefs.user.block.size.bytes.default": "1MB"},
-    },
+    "five-blocks": {"file_bytes": 5 * MIB, "files_per_worker": 20, "block_bytes": MIB},
 }
 
 
