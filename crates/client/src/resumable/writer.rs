@@ -5,19 +5,19 @@
 mod base;
 mod commit;
 
-use super::policy::{STREAM_AFTER_BYTES, STREAM_RETRY_DELAY, commit_delay};
+use super::policy::{Cause, STREAM_AFTER_BYTES, STREAM_RETRY_DELAY, commit_delay};
 use super::{Pipeline, Spool, SpoolFile, cannot_continue};
 use crate::Freshness;
 use crate::files::{Begin, Condition, Entry, FileError, Files, Lookup, Result};
 use crate::units::length_of;
 use base::Base;
-use commit::{Attempt, Goal, is_refusal, may_recover};
+use commit::{Attempt, Goal};
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use types::GfsPath;
+use types::{FileId, GfsPath};
 
 /// A stream that takes this long to reach [`WriterConfig::copy_bytes`] is not slowed down by its copy, and keeps it.
 const SLOW_STREAM_AGE: Duration = Duration::from_secs(10);
@@ -53,6 +53,8 @@ pub struct Writer {
     options: Begin,
     /// The published part, which the next draft extends. `None` until the first commit of a created file.
     base: Option<Base>,
+    /// The generation that the latest draft was to extend.
+    target: Option<FileId>,
     unpublished: Unpublished,
     /// A draft that has all unpublished data. There is none while `attempt` is set.
     stream: Option<Pipeline>,
@@ -101,6 +103,7 @@ impl Writer {
             path,
             options,
             base: None,
+            target: None,
             unpublished: Unpublished::Nothing,
             stream: None,
             stream_failed: None,
@@ -125,7 +128,7 @@ impl Writer {
                 None => Ok(()),
             };
             let Err(error) = sent else { return Ok(()) };
-            if is_refusal(&error) || !self.is_resumable() {
+            if Cause::of(&error) == Cause::Refusal || !self.is_resumable() {
                 return Err(self.explain(error));
             }
             tracing::debug!(%error, "the stream has failed; its data stays in the spool");
@@ -172,7 +175,7 @@ impl Writer {
                 Err(error) => return Ok(Some(self.postpone(flushed, error))),
             };
             match published {
-                Err(error) if self.is_resumable() && (may_recover(&error) || error.is_login_refused()) => {
+                Err(error) if self.is_resumable() && (Cause::of(&error).may_recover() || error.is_login_refused()) => {
                     Ok(Some(self.postpone(flushed, error)))
                 }
                 outcome => outcome.map(|()| None),
@@ -255,7 +258,7 @@ impl Writer {
     /// Adds why the write cannot be resumed to an error that a copy would have overcome.
     fn explain(&self, error: FileError) -> FileError {
         match &self.unpublished {
-            Unpublished::Streamed { why_no_copy } if may_recover(&error) => {
+            Unpublished::Streamed { why_no_copy } if Cause::of(&error).may_recover() => {
                 let message = format!("it has no local copy ({why_no_copy}), and its stream failed: {error}");
                 cannot_continue(&self.path, error.reason(), error.kind(), message)
             }

@@ -6,7 +6,7 @@ use super::upload::Upload;
 use crate::budget::length_of;
 use crate::error::Result;
 use crate::node::Link;
-use client::resumable::policy::STREAM_RETRY_DELAY;
+use client::resumable::policy::{Cause, STREAM_RETRY_DELAY};
 use fuser::Errno;
 
 /// The largest object of S3.
@@ -106,7 +106,7 @@ impl<H: Host> Editor<'_, H> {
     pub async fn spool_from(&mut self, offset: u64) -> Result<()> {
         self.end_stream().await?;
         if offset < self.edit().data().start {
-            Box::pin(self.complete_copy()).await.map_err(Failure::errno)?;
+            Box::pin(self.complete_copy()).await.map_err(|failure| failure.errno)?;
         }
         Ok(())
     }
@@ -120,7 +120,7 @@ impl<H: Host> Editor<'_, H> {
         self.copy()?.resize(0..data.end)?;
         let mut copy = self.changes.copy.take().expect("the copy was just used");
         let mut copied = self.copy_base(data.start, &mut copy).await;
-        if copied.is_err_and(|failure| self.host.overcomes(failure.errno())) {
+        if copied.is_err_and(|failure| self.host.overcomes(failure.errno)) {
             copied = self.copy_base(data.start, &mut copy).await;
         }
         let copy = self.changes.copy.insert(copy);
@@ -173,7 +173,7 @@ impl<H: Host> Editor<'_, H> {
             }
             while let Some(memory) = self.host.try_reserve_stream() {
                 let begun = Box::pin(self.begin_stream(memory)).await;
-                if !begun.as_ref().is_err_and(|failure| self.host.overcomes(failure.errno())) {
+                if !begun.as_ref().is_err_and(|failure| self.host.overcomes(failure.errno)) {
                     self.keep_stream(begun).await?;
                     break;
                 }
@@ -211,8 +211,8 @@ impl<H: Host> Editor<'_, H> {
     async fn keep_stream(&mut self, stream: Uploaded<Option<Box<Upload<H::Stream>>>>) -> Result<()> {
         match stream {
             Ok(stream) => self.changes.stream = stream,
-            Err(failure) if self.edit().is_unspooled() || failure.is_refusal() => {
-                return Err(self.fail(failure.errno()).await);
+            Err(failure) if self.edit().is_unspooled() || is_lasting(failure) => {
+                return Err(self.fail(failure.errno).await);
             }
             Err(_) => self.changes.stream_failed = Some(self.host.now()),
         }
@@ -244,6 +244,11 @@ impl<H: Host> Editor<'_, H> {
         }
         Ok(self.changes.copy.as_mut().expect("the copy was just created"))
     }
+}
+
+/// Returns whether a later commit would fail too. By then a master may be back, or a conflict may be resolvable.
+fn is_lasting(failure: Failure) -> bool {
+    failure.cause == Cause::Refusal && ![Errno::EIO, Errno::ESTALE].contains(&failure.errno)
 }
 
 fn check_length(length: u64) -> Result<()> {

@@ -1,19 +1,17 @@
 //! Commits an edit, and resolves what gets in the way: failed workers, unknown outcomes and other writers.
 
 use super::editor::{Changes, Editor};
-use super::host::{Failure, Host, LocalCopy, Transition, Uploaded};
-use super::state::{Attempt, Outcome, Settlement, Step};
+use super::host::{Host, LocalCopy, Transition, Uploaded};
+use super::state::{Attempt, Settlement, Step};
 use super::upload::Upload;
 use crate::error::Result;
 use crate::node::Link;
-use client::resumable::policy::RETRY;
+use client::resumable::policy::{Cause, Outcome, Retries};
 use fuser::Errno;
 use std::time::Duration;
-use types::{Backoff, FileId};
 
-const CONFLICT_RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
-/// A conflict means that another writer has made progress. This many in a row with the same generation do not.
-const FUTILE_CONFLICTS_MAX: u32 = 5;
+/// A timeout that allows one retry.
+const RETRY_ONCE: Duration = Duration::from_millis(1);
 
 impl<H: Host> Editor<'_, H> {
     /// Makes the changes durable and visible to other clients. A failure discards them: see [`Editor::fail`].
@@ -24,34 +22,18 @@ impl<H: Host> Editor<'_, H> {
         }
     }
 
-    /// Like [`Editor::commit`], but keeps spooled changes after a failure. Retries transient ones until `timeout` has
-    /// passed since the first.
+    /// Like [`Editor::commit`], but keeps spooled changes after a failure.
     async fn try_commit(&mut self, timeout: Duration) -> Result<()> {
-        let mut first_failure = None;
-        let mut retries = 0;
-        let mut futile_conflicts = 0;
-        let mut last_replaced = None;
+        let mut retries = Retries::new(timeout);
         while self.is_dirty() && self.host.link() != Link::Unlinked {
-            let had_stream = self.changes.stream.is_some();
-            let mut replaced = None;
-            let Err(failure) = self.step(&mut replaced).await else { continue };
-            let is_futile =
-                matches!(failure, Failure::Conflict) && std::mem::replace(&mut last_replaced, replaced) == replaced;
-            futile_conflicts = if is_futile { futile_conflicts + 1 } else { 0 };
-            let now = self.host.now();
-            let failing_for = now - *first_failure.get_or_insert(now);
-            let delay = match failure {
-                _ if self.edit().is_unspooled() => None,
-                _ if self.host.overcomes(failure.errno()) => Some(Duration::ZERO),
-                Failure::Conflict if futile_conflicts >= FUTILE_CONFLICTS_MAX => None,
-                Failure::Conflict => Some(CONFLICT_RETRY.jittered(retries, self.host.random())),
-                // A stream may have broken long ago.
-                _ if had_stream && !failure.is_refusal() => Some(Duration::ZERO),
-                Failure::Transient(_) if failing_for < timeout => Some(RETRY.delay(retries)),
-                Failure::Transient(_) | Failure::Final(_) => None,
-            };
-            self.host.back_off(delay.ok_or(failure.errno())?).await;
-            retries += 1;
+            let Err(failure) = self.step(&mut retries).await else { continue };
+            if self.edit().is_unspooled() {
+                return Err(failure.errno);
+            }
+            if !self.host.overcomes(failure.errno) {
+                let delay = retries.next_delay(failure.cause, self.host.now(), self.host.random());
+                self.host.back_off(delay.ok_or(failure.errno)?).await;
+            }
         }
         Ok(())
     }
@@ -59,7 +41,9 @@ impl<H: Host> Editor<'_, H> {
     /// Commits a file that is still being written. The part so far never replaces what another client has committed.
     pub async fn commit_early(&mut self) -> Result<()> {
         self.is_early = true;
-        Box::pin(self.try_commit(Duration::ZERO)).await
+        // A stream may have broken long ago.
+        let timeout = if self.changes.stream.is_some() { RETRY_ONCE } else { Duration::ZERO };
+        Box::pin(self.try_commit(timeout)).await
     }
 
     /// Discards the changes, and makes the file's writers report `errno` until they are closed. Readers continue with
@@ -86,7 +70,7 @@ impl<H: Host> Editor<'_, H> {
                 self.adopt(merged);
             }
         } else if let Some(written) = self.edit().locked_ranges(self.host.has_range_locks()) {
-            Box::pin(self.rebase(current, written)).await.map_err(Failure::errno)?;
+            Box::pin(self.rebase(current, written)).await.map_err(|failure| failure.errno)?;
         } else if !self.edit().overwrites() {
             return Err(Errno::ESTALE);
         }
@@ -98,8 +82,8 @@ impl<H: Host> Editor<'_, H> {
         if self.edit().attempt().is_some() { Box::pin(self.try_commit(self.host.timeout())).await } else { Ok(()) }
     }
 
-    /// Makes one step towards a commit. `replaced` gets the generation that a draft was to replace.
-    async fn step(&mut self, replaced: &mut Option<FileId>) -> Uploaded<()> {
+    /// Makes one step towards a commit.
+    async fn step(&mut self, retries: &mut Retries) -> Uploaded<()> {
         let stream = self.changes.stream.take();
         let fence = self.host.check_locks().await?;
         let current = match self.host.locate().await {
@@ -111,7 +95,7 @@ impl<H: Host> Editor<'_, H> {
             located => located?,
         };
         let generation = H::generation(&current);
-        *replaced = Some(generation.id);
+        retries.target = Some(generation.id);
         let upload = match self.edit().next_step(generation, self.length(), self.host.has_range_locks()) {
             Step::Settle(attempt) => return self.settle_attempt(attempt, current).await,
             Step::Adopt => {
@@ -127,7 +111,7 @@ impl<H: Host> Editor<'_, H> {
             Step::Upload => Box::pin(self.upload(current.clone(), stream)).await?,
         };
         let committed = self.publish(*upload, fence).await;
-        if let Err(Failure::Conflict) = committed {
+        if committed.is_err_and(|failure| failure.cause == Cause::Conflict) {
             self.host.check_store(current).await;
         }
         committed
@@ -145,9 +129,9 @@ impl<H: Host> Editor<'_, H> {
             Ok(_) if is_merge => self.diverge(),
             Ok(entry) if is_moved => self.adopt(entry),
             Ok(entry) => self.finish(entry),
-            Err(Failure::Conflict) => {
+            Err(failure) if !failure.cause.may_have_committed() => {
                 self.changes.edit.reject_attempt();
-                return Err(Failure::Conflict);
+                return Err(failure);
             }
             Err(failure) => return Err(failure),
         }
@@ -161,13 +145,9 @@ impl<H: Host> Editor<'_, H> {
         let generation = H::generation(&current);
         let is_loaded =
             self.edit().may_be_loaded(attempt, generation) && self.is_stored_in(current.clone(), attempt).await?;
-        let outcome = match was_committed {
-            _ if is_loaded => Outcome::Current,
-            true if generation.id == attempt.draft => Outcome::Current,
-            true => Outcome::Overtaken,
-            false => Outcome::Rejected,
-        };
-        match self.edit().settlement(attempt, outcome, generation, self.length()) {
+        let outcome = Outcome::of(was_committed || is_loaded, attempt.end, self.length());
+        let own = (is_loaded || generation.id == attempt.draft).then_some(generation);
+        match self.edit().settlement(attempt, outcome, own, self.length()) {
             Settlement::Repeat => self.changes.edit.reject_attempt(),
             Settlement::Finish => self.finish(current),
             Settlement::Adopt => self.adopt(current),

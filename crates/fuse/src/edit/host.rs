@@ -5,6 +5,7 @@ use crate::error::Result;
 use crate::node::Link;
 use crate::recovery::record::EditRecord;
 use bytes::Bytes;
+use client::resumable::policy::Cause;
 use fuser::Errno;
 use futures::future::BoxFuture;
 use std::ops::Range;
@@ -126,11 +127,9 @@ pub(crate) enum Transition<E> {
 
 /// Why an upload failed.
 #[derive(Clone, Copy)]
-pub(crate) enum Failure {
-    /// The file is not the generation that the draft expected.
-    Conflict,
-    Transient(Errno),
-    Final(Errno),
+pub(crate) struct Failure {
+    pub cause: Cause,
+    pub errno: Errno,
 }
 
 pub(crate) type Uploaded<T> = std::result::Result<T, Failure>;
@@ -142,21 +141,12 @@ impl Guard {
 }
 
 impl Failure {
-    pub fn errno(self) -> Errno {
-        match self {
-            Failure::Conflict => Errno::ESTALE,
-            Failure::Transient(errno) | Failure::Final(errno) => errno,
-        }
-    }
-
-    /// Returns whether a new upload of the same data would be refused too.
-    pub fn is_refusal(self) -> bool {
-        matches!(self, Failure::Final(errno) if errno != Errno::EIO && errno != Errno::ESTALE)
-    }
+    pub const CONFLICT: Failure = Failure { cause: Cause::Conflict, errno: Errno::ESTALE };
 }
 
+/// The mount's own failures are final, as are those of calls that have had their retries.
 impl From<Errno> for Failure {
     fn from(errno: Errno) -> Failure {
-        Failure::Final(errno)
+        Failure { cause: Cause::Refusal, errno }
     }
 }

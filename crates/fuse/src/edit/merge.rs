@@ -71,7 +71,7 @@ impl<H: Host> Editor<'_, H> {
                             copy.write(offset, &Versions { ours: ours.split_to(base.len()), base, theirs }.merge())?;
                         }
                         // Without the base, the locks must be trusted to cover all that was written.
-                        Err(failure) if failure.errno() == Errno::ESTALE => compared_end = 0,
+                        Err(failure) if failure.errno == Errno::ESTALE => compared_end = 0,
                         Err(failure) => return Err(failure),
                     }
                 }
@@ -127,10 +127,10 @@ impl Versions {
 
 /// A base that is gone does not come back.
 fn failure_of_base(failure: Failure) -> Failure {
-    if failure.errno() == Errno::ESTALE { Failure::Final(Errno::ESTALE) } else { failure }
+    if failure.errno == Errno::ESTALE { Errno::ESTALE.into() } else { failure }
 }
 
 /// A generation that was replaced during its download has a successor to merge with.
 fn failure_of_current(failure: Failure) -> Failure {
-    if failure.errno() == Errno::ESTALE { Failure::Conflict } else { failure }
+    if failure.errno == Errno::ESTALE { Failure::CONFLICT } else { failure }
 }

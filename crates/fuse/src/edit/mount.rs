@@ -12,7 +12,7 @@ use crate::recovery::{Change, Kind, random_id};
 use crate::spool::SpoolFile;
 use crate::vfs::{Actor, Vfs};
 use bytes::Bytes;
-use client::files::{Begin, Commit, Condition, Draft, Entry, FileError, Lookup, Reason, SessionId};
+use client::files::{Begin, Commit, Condition, Draft, Entry, FileError, Lookup, SessionId};
 use client::resumable::{Pipeline, policy};
 use client::{FileSystem, Freshness, Reader, WriteOptions};
 use fuser::Errno;
@@ -346,7 +346,7 @@ impl LocalCopy for SpoolFile {
 
 impl Source for Box<Reader> {
     fn read_next(&mut self) -> BoxFuture<'_, Uploaded<Bytes>> {
-        Box::pin(async move { self.next_chunk().await?.ok_or(Failure::Final(Errno::ESTALE)) })
+        Box::pin(async move { self.next_chunk().await?.ok_or(Errno::ESTALE.into()) })
     }
 
     fn read_range(&self, range: Range<u64>) -> BoxFuture<'_, Uploaded<Bytes>> {
@@ -363,12 +363,9 @@ impl From<&Entry> for Generation {
 
 impl From<FileError> for Failure {
     fn from(error: FileError) -> Failure {
-        if error.reason() == Reason::ConditionFailed {
-            Failure::Conflict
-        } else if policy::is_transient(&error) {
-            Failure::Transient(upload_errno(error))
-        } else {
-            Failure::Final(upload_errno(error))
+        match policy::Cause::of(&error) {
+            policy::Cause::Conflict => Failure::CONFLICT,
+            cause => Failure { cause, errno: upload_errno(error) },
         }
     }
 }

@@ -4,7 +4,7 @@
 mod plan;
 mod record;
 
-pub(super) use plan::{Basis, DraftPlan, Outcome, Settlement, Step};
+pub(super) use plan::{Basis, DraftPlan, Settlement, Step};
 
 use super::header;
 use crate::budget::length_of;

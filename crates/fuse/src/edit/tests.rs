@@ -4,10 +4,13 @@ mod harness;
 mod model;
 
 use crate::budget::{length_of, to_usize};
+use client::resumable::policy::{Cause, Retries};
 use fuser::Errno;
 use harness::{FIRST_CONTENT, OpenFile, Request, explore};
 use model::{Version, write_at};
 use std::cell::Cell;
+use std::time::{Duration, Instant};
+use types::ContainerId;
 
 /// The pages of a mapping. The middle one has bytes of both halves of the file.
 const PAGE_BYTES: usize = 4;
@@ -77,6 +80,41 @@ fn appends_of_two_hosts_land_once_and_committed_ones_never_move() {
         }
         assert!(file.history().windows(2).all(|pair| pair[1].content.starts_with(&pair[0].content)));
     });
+}
+
+#[test]
+fn a_commit_outlasts_conflicts_timeouts_and_lost_replies_and_lands_once() {
+    explore(async |mut file| {
+        for round in 0..4 {
+            let value = own_value(&file, round);
+            if file.request(&Request::Append(vec![value])).await.is_err() {
+                return assert!(file.has_excuse());
+            }
+            if file.request(&Request::Commit).await.is_err() {
+                return assert!(file.host.state().has_final_fault);
+            }
+            assert_eq!(file.current().content.iter().filter(|byte| **byte == value).count(), 1);
+        }
+    });
+}
+
+#[test]
+fn retries_end_unless_other_writers_make_progress() {
+    let start = Instant::now();
+    for (cause, commits_per_second, expected) in [
+        (Cause::Refusal, 0, Some(0)),
+        (Cause::Unexplained, 0, Some(2)),
+        (Cause::Transient, 0, Some(60)),
+        (Cause::Conflict, 0, Some(5)),
+        (Cause::Conflict, 1, None),
+    ] {
+        let mut retries = Retries::new(Duration::from_secs(60));
+        let last_second = (0..100).find(|second| {
+            retries.target = Some(ContainerId(1 + second * commits_per_second).file());
+            retries.next_delay(cause, start + Duration::from_secs(*second), 0).is_none()
+        });
+        assert_eq!(last_second, expected, "{cause:?}");
+    }
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::recovery::{self, Kind};
 use client::WriteOptions;
 use client::files::{self, Begin, Change, Commit, Condition, Draft, Entry, Files, Reason, SessionId};
 use client::guard::Action;
-use client::resumable::policy::{RETRY, is_transient};
+use client::resumable::policy::{Cause, Retries};
 use fuser::{Errno, INodeNo};
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -41,20 +41,17 @@ impl Vfs {
         let fence = self.check_locks(Actor::of(caller)).await?;
         let source = Box::pin(self.committed_entry(caller, &node)).await?;
 
-        let mut first_failure = None;
-        let mut retries = 0;
+        let mut retries = Retries::new(self.config.timeout);
         let copy = loop {
             let error = match Box::pin(self.copy_once(caller, &source, &path, fence, &mut creation)).await {
                 Ok(copy) => break copy,
                 Err(error) => error,
             };
-            if !is_transient(&error) || first_failure.get_or_insert_with(Instant::now).elapsed() >= self.config.timeout
-            {
-                let exists = matches!(error.reason(), Reason::ConditionFailed | Reason::IsDirectory);
-                return Err(if exists { Errno::EEXIST } else { errno(error) });
+            if matches!(error.reason(), Reason::ConditionFailed | Reason::IsDirectory) {
+                return Err(Errno::EEXIST);
             }
-            tokio::time::sleep(RETRY.delay(retries)).await;
-            retries += 1;
+            let delay = retries.next_delay(Cause::of(&error), Instant::now(), recovery::random_id() as u64);
+            tokio::time::sleep(delay.ok_or_else(|| errno(error))?).await;
         };
         creation.is_linked = true;
         self.records.write([recovery::Change::put(Kind::Creation, node.inode.0, &creation)]);

@@ -4,7 +4,7 @@ use super::base::{Base, if_present};
 use super::{Unpublished, Writer};
 use crate::files::{Begin, Change, Commit, Draft, Entry, FileError, Files, Reason, Result};
 use crate::resumable::pipeline::CHUNK_BYTES;
-use crate::resumable::policy::{RETRY, is_transient};
+use crate::resumable::policy::{Cause, Outcome, Retries};
 use crate::resumable::{Pipeline, cannot_continue};
 use futures::future::BoxFuture;
 use rpc::SystemEntropy;
@@ -12,8 +12,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use types::{Entropy, ErrorKind, FileId, GfsPath, Mode};
 
-/// Retries after errors that are neither transient nor refusals. An old stream or connection can fail in many ways.
-const UNEXPLAINED_RETRIES_MAX: u32 = 2;
 const OWNER_READ: u16 = 0o400;
 
 /// Where the unpublished data is to go.
@@ -35,25 +33,16 @@ pub(super) struct Attempt {
 }
 
 impl Writer {
-    /// Retries until `timeout` has passed since the first failure.
+    /// Makes attempts for as long as [`Retries`] allows.
     pub(super) fn reach(&mut self, goal: Goal, timeout: Duration) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let mut first_failure = None;
-            let mut retries = 0;
-            let mut unexplained = 0;
+            let mut retries = Retries::new(timeout);
             while let Err(error) = self.try_reach(goal).await {
-                let may_retry = if may_recover(&error) {
-                    first_failure.get_or_insert_with(Instant::now).elapsed() < timeout
-                } else {
-                    unexplained += 1;
-                    !is_refusal(&error) && unexplained <= UNEXPLAINED_RETRIES_MAX
-                };
-                if !may_retry || !self.is_resumable() {
-                    return Err(self.explain(error));
-                }
-                tracing::debug!(%error, retries, "sending the data again from the spool");
-                sleep(RETRY.jittered(retries, SystemEntropy.next_u64())).await;
-                retries += 1;
+                retries.target = self.target;
+                let delay = retries.next_delay(Cause::of(&error), Instant::now().into_std(), SystemEntropy.next_u64());
+                let Some(delay) = delay.filter(|_| self.is_resumable()) else { return Err(self.explain(error)) };
+                tracing::debug!(%error, "sending the data again from the spool");
+                sleep(delay).await;
             }
             Ok(())
         })
@@ -63,7 +52,7 @@ impl Writer {
     pub(super) async fn try_reach(&mut self, goal: Goal) -> Result<()> {
         let outcome = Box::pin(self.advance(goal)).await;
         if let (Err(error), Some(base)) = (&outcome, &mut self.base) {
-            base.is_outdated |= error.reason() == Reason::ConditionFailed;
+            base.is_outdated |= Cause::of(error) == Cause::Conflict;
         }
         outcome
     }
@@ -94,6 +83,7 @@ impl Writer {
             Some(base) => {
                 let current = base.locate(&self.files, &self.path).await?;
                 self.path = current.status.path.clone();
+                self.target = Some(current.status.file);
                 Box::pin(begin_after(&self.files, &current, &self.options)).await?
             }
         };
@@ -121,7 +111,7 @@ impl Writer {
                 Ok(())
             }
             Err(error) => {
-                self.attempt = (error.reason() != Reason::ConditionFailed).then_some(attempt);
+                self.attempt = Cause::of(&error).may_have_committed().then_some(attempt);
                 Err(error)
             }
         }
@@ -130,13 +120,14 @@ impl Writer {
     /// Finds out whether the last attempt was committed, so that its data is not appended twice.
     async fn settle(&mut self) -> Result<()> {
         let Some(Attempt { draft, result, bytes }) = &self.attempt else { return Ok(()) };
-        if self.files.was_committed(&self.path, *draft).await? {
+        let outcome = Outcome::of(self.files.was_committed(&self.path, *draft).await?, *bytes, self.spooled_bytes());
+        if outcome != Outcome::Rejected {
             // If a worker died before it reported a finished upload, the master has loaded it as another program's object.
             let current = if_present(self.files.entry(&self.path).await)?;
             let loaded =
                 current.filter(|entry| entry.status.length == result.length && entry.status.crc32c().is_none());
             self.base = Some(loaded.as_ref().map_or_else(|| result.clone(), Base::of));
-            if *bytes == self.spooled_bytes() {
+            if outcome == Outcome::Complete {
                 self.unpublished = Unpublished::Nothing;
             } else if let Unpublished::Spooled { copy, .. } = &mut self.unpublished {
                 let held = copy.range();
@@ -162,17 +153,6 @@ async fn begin_after(files: &Files, current: &Entry, options: &Begin) -> Result<
     let begun = begin().await;
     set_mode(mode).await?;
     begun
-}
-
-/// Returns whether the error is transient, or a conflict that another draft can resolve.
-pub(super) fn may_recover(error: &FileError) -> bool {
-    is_transient(error) || error.reason() == Reason::ConditionFailed
-}
-
-/// Returns whether a new draft would be refused too.
-pub(super) fn is_refusal(error: &FileError) -> bool {
-    // A worker or an under store reports `NotFound` for an upload that has expired.
-    !may_recover(error) && !matches!(error.reason(), Reason::Other | Reason::NotFound)
 }
 
 fn spool_error(path: &GfsPath, error: &std::io::Error) -> FileError {

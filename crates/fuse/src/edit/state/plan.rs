@@ -1,6 +1,7 @@
 //! Decides how an edit is committed, given the file's current generation.
 
 use super::{Attempt, Edit, Generation, Kind};
+use client::resumable::policy::Outcome;
 use std::ops::Range;
 use types::FileId;
 
@@ -34,16 +35,6 @@ pub(crate) enum Basis {
     Patch,
     Replace,
     Overwrite,
-}
-
-/// What became of an attempt.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::edit) enum Outcome {
-    Rejected,
-    /// The current generation has the draft's data.
-    Current,
-    /// It was committed, and another generation has followed.
-    Overtaken,
 }
 
 /// How an edit continues after an attempt.
@@ -119,21 +110,21 @@ impl Edit {
         is_unrelated && current.patch_origin == current.id && (current.length == attempt.end || self.is_append())
     }
 
+    /// Decides how to continue. `own` is the current generation, if that has the data of the attempt.
     pub(in crate::edit) fn settlement(
         &self,
         attempt: Attempt,
         outcome: Outcome,
-        current: Generation,
+        own: Option<Generation>,
         length: u64,
     ) -> Settlement {
-        let is_exact = !attempt.is_merge && attempt.from == attempt.at && current.length == attempt.end;
-        let is_current = outcome == Outcome::Current && is_exact;
+        let exact = own.filter(|own| !attempt.is_merge && attempt.from == attempt.at && own.length == attempt.end);
         if outcome == Outcome::Rejected {
             Settlement::Repeat
-        } else if attempt.end < length {
+        } else if outcome == Outcome::Partial {
             // The base is never current again, so expecting it leaves only appends and overwrites.
-            Settlement::Continue { from: attempt.end, expected: if is_current { current.id } else { self.base.id } }
-        } else if is_current {
+            Settlement::Continue { from: attempt.end, expected: exact.unwrap_or(self.base).id }
+        } else if exact.is_some() {
             Settlement::Finish
         } else if self.is_in_place(length) {
             Settlement::Diverge
@@ -170,7 +161,7 @@ mod tests {
         let mut edit = Edit::new(base);
         edit.begin_truncation(4);
         let attempt = Attempt { draft: generation(2, 4).id, origin: base.id, from: 4, end: 4, at: 4, is_merge: false };
-        assert!(matches!(edit.settlement(attempt, Outcome::Overtaken, generation(3, 4), 4), Settlement::Revert));
+        assert!(matches!(edit.settlement(attempt, Outcome::Complete, None, 4), Settlement::Revert));
     }
 
     #[test]
@@ -180,7 +171,8 @@ mod tests {
         let mut edit = Edit::new(base);
         edit.set_data(4..6);
         let attempt = Attempt { draft: current.id, origin: base.id, from: 4, end: 5, at: 7, is_merge: false };
-        let Settlement::Continue { from, expected } = edit.settlement(attempt, Outcome::Current, current, 6) else {
+        let Settlement::Continue { from, expected } = edit.settlement(attempt, Outcome::Partial, Some(current), 6)
+        else {
             panic!("one byte is not committed");
         };
         edit.accept_attempt(from, expected);

@@ -17,7 +17,7 @@ use std::task::{Context, Waker};
 use types::SeededRng;
 
 pub const FIRST_CONTENT: &[u8] = &[1; 12];
-const FAULTS: [Fault; 4] = [Fault::Crash, Fault::Timeout, Fault::Refusal, Fault::LostReply];
+const FAULTS: [Fault; 5] = [Fault::Crash, Fault::Unexplained, Fault::Timeout, Fault::Refusal, Fault::LostReply];
 /// A second fault follows within this many steps, so that it often strikes the recovery from the first.
 const SECOND_FAULT_STEPS: u64 = 24;
 const TURNS_MAX: u32 = 10_000;

@@ -7,6 +7,7 @@ use crate::error::Result;
 use crate::node::Link;
 use crate::recovery::record::EditRecord;
 use bytes::Bytes;
+use client::resumable::policy::Cause;
 use fuser::Errno;
 use futures::future::BoxFuture;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -25,6 +26,7 @@ pub enum Fault {
     Crash,
     Timeout,
     Refusal,
+    Unexplained,
     /// The step takes effect, and its caller gets a timeout.
     LostReply,
 }
@@ -58,6 +60,8 @@ pub struct MountState {
     pub has_crashed: bool,
     /// A fault has struck that may fail a request.
     pub has_excuse: bool,
+    /// A fault has struck that a commit does not retry.
+    pub has_final_fault: bool,
     pub has_reported_loss: bool,
     /// The recovery log.
     pub recorded_entry: Version,
@@ -119,7 +123,7 @@ impl World {
 
     fn check_condition(&self, draft: &ModelDraft) -> Uploaded<()> {
         let holds = draft.basis == Basis::Overwrite || draft.replaces.id == self.current().generation.id;
-        if holds { Ok(()) } else { Err(Failure::Conflict) }
+        if holds { Ok(()) } else { Err(Failure::CONFLICT) }
     }
 
     fn publish(&mut self, draft: ModelDraft, author: usize) -> Uploaded<Version> {
@@ -143,6 +147,7 @@ impl MountState {
             has_range_locks: false,
             has_crashed: false,
             has_excuse: false,
+            has_final_fault: false,
             has_reported_loss: false,
             recorded_entry: entry.clone(),
             record: None,
@@ -192,18 +197,27 @@ impl ModelHost {
             yield_now().await;
             let fault = self.next_fault();
             self.state().has_excuse |= fault.is_some_and(|fault| fault != Fault::Crash);
+            self.state().has_final_fault |= fault == Some(Fault::Refusal);
             let outcome = match fault {
                 None => effect(&mut self.world.lock()),
-                Some(Fault::Crash | Fault::Refusal) => Err(Failure::Final(Errno::EDQUOT)),
-                Some(Fault::Timeout) => Err(Failure::Transient(Errno::EIO)),
+                Some(Fault::Crash | Fault::Refusal) => Err(Errno::EDQUOT.into()),
+                Some(Fault::Unexplained) => Err(Failure { cause: Cause::Unexplained, errno: Errno::EIO }),
+                Some(Fault::Timeout) => Err(Failure { cause: Cause::Transient, errno: Errno::EIO }),
                 Some(Fault::LostReply) => {
                     effect(&mut self.world.lock()).ok();
-                    Err(Failure::Transient(Errno::EIO))
+                    Err(Failure { cause: Cause::Transient, errno: Errno::EIO })
                 }
             };
             yield_now().await;
             outcome
         })
+    }
+
+    /// Fails a call that does its own retries.
+    fn give_up(&self, failure: Failure) -> Errno {
+        let mut state = self.state();
+        state.has_final_fault |= !state.has_crashed;
+        failure.errno
     }
 
     fn is_short_of_space(&self, once_in: u64) -> bool {
@@ -316,11 +330,11 @@ impl Host for ModelHost {
     }
 
     fn check_locks(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move { self.call(|_| Ok(())).await.map_err(Failure::errno) })
+        Box::pin(async move { self.call(|_| Ok(())).await.map_err(|failure| self.give_up(failure)) })
     }
 
     fn locate(&self) -> BoxFuture<'_, Result<Version>> {
-        Box::pin(async move { self.call(|world| Ok(world.current())).await.map_err(Failure::errno) })
+        Box::pin(async move { self.call(|world| Ok(world.current())).await.map_err(|failure| self.give_up(failure)) })
     }
 
     fn check_store(&self, _: Version) -> BoxFuture<'_, ()> {
