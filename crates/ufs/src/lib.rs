@@ -20,6 +20,7 @@ mod memory;
 mod name_order;
 mod object;
 mod open;
+mod percent;
 mod property;
 mod rates;
 mod read_only;
@@ -44,6 +45,8 @@ pub use layered::{
 };
 pub use local::LocalStore;
 pub use memory::MemoryStore;
+#[cfg(feature = "test-support")]
+pub use object::{Body, Chunks, Transport};
 pub use object::{
     BucketOptions, CopyDefects, CopyDirectives, CosOptions, Credential, ObjectStore, PART_BYTES_MIN, PartWriter,
     Preview, RelayedUpload, S3Options, STANDARD_CLASS, STORAGE_CLASS_HEADER, clock_problem, encryption_algorithm,

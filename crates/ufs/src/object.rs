@@ -1,10 +1,8 @@
 //! S3-compatible stores and COS. Directories are key prefixes, made visible by marker objects such as `dir/`.
 //! Metadata-accelerated COS buckets have real directories instead; see `accelerated`.
 //!
-//! Reads go through OpenDAL's raw services, which unlike its public API do not normalise keys.
-//! Listings, uploads, copies and deletes need features that OpenDAL lacks (upload ids, streamed bodies,
-//! conditional and part copies, stateless listing on COS), so `request` builds them. Both kinds pass through the same
-//! transports: `transport` validates responses, `sign` adds the credential and `network` sends.
+//! `request` builds every request, which then passes through a chain of transports: `transport` validates responses,
+//! `sign` adds the credential and `network` sends.
 
 mod accelerated;
 mod azure;
@@ -64,8 +62,8 @@ pub use cos::CosOptions;
 use fail::Redactor;
 use http::Method;
 pub use multipart::PART_BYTES_MIN;
-use opendal::raw::Servicer;
-use opendal::{HttpTransporter, Metadata, OperationContext, Operator};
+#[cfg(feature = "test-support")]
+pub use network::{Body, Chunks, Transport};
 pub use options::{BucketOptions, encryption_algorithm, new_object_class};
 pub use preview::Preview;
 pub use probe::CopyDefects;
@@ -106,10 +104,8 @@ struct Bucket {
     exclusive_creates: exclusive::ExclusiveCreates,
     part_etags: parking_lot::Mutex<relay::PartEtags>,
     options: BucketOptions,
-    transport: HttpTransporter,
+    transport: Arc<dyn network::Transport>,
     meter: metered::MeterSlot,
-    service: Servicer,
-    context: OperationContext,
     redactor: Redactor,
     classes: storage_class::StorageClasses,
 }
@@ -118,22 +114,20 @@ impl ObjectStore {
     fn new(
         uri: &StoreUri,
         url: String,
-        service: impl opendal::Builder,
         signed: sign::SigningTransport,
         redactor: Redactor,
         is_accelerated: Option<bool>,
-    ) -> Result<ObjectStore, UfsError> {
-        let operator = Operator::new(service).map_err(|error| bad_setting(uri, redactor.redact(error.message())))?;
+    ) -> ObjectStore {
         let options = signed.options.clone();
         let meter = metered::MeterSlot::default();
-        let network = HttpTransporter::new(metered::Metered { network: signed.network, meter: meter.clone() });
+        let network = Arc::new(metered::Metered { network: signed.network, meter: meter.clone() });
         let provider = Provider::of_bucket(uri.scheme, &url);
         let accepts_gzip = provider.decompresses_objects.into();
-        let network = HttpTransporter::new(encoding::StoredEncoding { network, accepts_gzip });
+        let network = Arc::new(encoding::StoredEncoding { network, accepts_gzip });
         let signed = sign::SigningTransport { network, ..signed };
-        let transport = match provider.protocol {
-            Protocol::S3 => HttpTransporter::new(transport::ValidatingTransport::new(signed)),
-            Protocol::Blob => HttpTransporter::new(transport::ValidatingTransport::new(azure::BlobTransport(signed))),
+        let transport: Arc<dyn network::Transport> = match provider.protocol {
+            Protocol::S3 => Arc::new(transport::ValidatingTransport::new(signed)),
+            Protocol::Blob => Arc::new(transport::ValidatingTransport::new(azure::BlobTransport(signed))),
         };
         let bucket = Bucket {
             uri: uri.to_string().into(),
@@ -145,16 +139,14 @@ impl ObjectStore {
             exclusive_creates: exclusive::ExclusiveCreates::default(),
             part_etags: parking_lot::Mutex::default(),
             url,
-            prefix: operator.info().root()[1..].to_owned(),
+            prefix: uri.base.split('/').filter(|name| !name.is_empty()).flat_map(|name| [name, "/"]).collect(),
             options,
-            context: operator.context().with_http_transport(transport.clone()),
             transport,
             meter,
-            service: operator.into_parts().1,
             redactor,
             classes: storage_class::StorageClasses::default(),
         };
-        Ok(ObjectStore { bucket: Arc::new(bucket), policy: RequestPolicy::default() })
+        ObjectStore { bucket: Arc::new(bucket), policy: RequestPolicy::default() }
     }
 }
 
@@ -162,18 +154,17 @@ fn bad_setting(uri: &StoreUri, message: String) -> UfsError {
     UfsError::new(Verb::Open, uri.to_string(), None, Failure::BadSetting { words: message })
 }
 
-/// Returns a key in the form that OpenDAL's raw service expects.
-fn raw_path(key: &Key) -> &str {
-    if key.is_root() { "/" } else { key.as_str() }
-}
-
 impl Bucket {
     fn error(&self, verb: Verb, key: &Key, failure: Failure) -> UfsError {
         UfsError::new(verb, self.uri.clone(), Some(key), failure)
     }
 
-    fn opendal_error(&self, verb: Verb, key: &Key, error: &opendal::Error) -> UfsError {
-        self.error(verb, key, fail::failure_of(error, &self.redactor))
+    /// Converts the failure of a transport, whose message may contain a credential.
+    fn transport_error(&self, verb: Verb, key: &Key, mut failure: Failure) -> UfsError {
+        if let Failure::Unreachable { words } | Failure::BadCredential { words } = &mut failure {
+            *words = self.redactor.redact(words);
+        }
+        self.error(verb, key, failure)
     }
 
     fn check_key_length(&self, verb: Verb, key: &Key) -> Result<(), UfsError> {
@@ -272,10 +263,6 @@ fn info(key: Key, version: &ObjectVersion) -> ObjectInfo {
     }
     let fingerprint = version.fingerprint.clone();
     ObjectInfo { key, kind: ObjectKind::File, length, mtime_ns, fingerprint, owner: None, group: None, mode: None }
-}
-
-fn fingerprint(metadata: &Metadata, length: u64) -> Option<Fingerprint> {
-    fingerprint_of(metadata.etag(), metadata.last_modified().map(|time| time.into_inner().as_nanosecond()), length)
 }
 
 /// Returns the ETag or, without one, time and length. Version ids are not used, because listings do not show them.
@@ -564,7 +551,7 @@ impl UnderStore for ObjectStore {
         Err(self.bucket.error(Verb::SetAttributes, key, Failure::Unsupported { words: message }))
     }
 
-    /// Does nothing, because OpenDAL cannot list the uploads that a crash interrupted. They are removed by
+    /// Does nothing, because an open upload may be another program's. Interrupted uploads are removed by
     /// [`UnderStore::abort_upload`] or by the bucket's lifecycle rule.
     async fn sweep(&self, _: UnixMs) -> Result<u64, UfsError> {
         Ok(0)

@@ -1,6 +1,6 @@
 //! Object tags. A write carries them among its headers, in the form of S3's `x-amz-tagging`.
 
-use opendal::raw::{percent_decode_path, percent_encode_path};
+use crate::percent;
 use std::collections::BTreeMap;
 
 /// Tag values by key.
@@ -13,13 +13,13 @@ pub(crate) const ENCODED_TAGS_BYTES_MAX: usize = 10 * ((128 + 256) * 12 + 2);
 
 /// Formats tags as a URL query.
 pub fn encode_tags(tags: &Tags) -> String {
-    let pair = |(key, value): (&String, &String)| [key, value].map(|text| percent_encode_path(text)).join("=");
+    let pair = |(key, value): (&String, &String)| [key, value].map(|text| percent::encode(text)).join("=");
     tags.iter().map(pair).collect::<Vec<_>>().join("&")
 }
 
 /// Parses a URL query.
 pub fn decode_tags(query: &str) -> Tags {
-    let decode = |text: &str| percent_decode_path(&text.replace('+', " "));
+    let decode = |text: &str| percent::decode(&text.replace('+', " "));
     let pairs = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     pairs.map(|(key, value)| (decode(key), decode(value))).collect()
 }

@@ -22,13 +22,9 @@ use super::sign::{Signer, SigningTransport};
 use super::{ObjectStore, credential, network};
 use crate::error::UfsError;
 use crate::property::{Properties, Setting};
-use opendal::services::S3;
 use reqsign_azure_storage::Credential;
 use reqsign_core::hash::base64_decode;
 use types::Secret;
-
-/// OpenDAL requires a region, which only its own signatures would use.
-const PLACEHOLDER_REGION: &str = "azure";
 
 impl ObjectStore {
     /// Opens a container without sending a request. Fails on unusable settings.
@@ -42,14 +38,10 @@ impl ObjectStore {
         let network = network::client(&url, options.proxy.as_ref()).map_err(|reason| properties.refuse(reason))?;
         let keys = credential::azure(credential::context(&network), mount_key(properties, account)?);
         let signer = Signer::Azure { keys, container: container.to_owned() };
-        // Get Blob is the same request as GetObject. The empty user name keeps OpenDAL from shortening the host of an
-        // account that is named like its container.
-        let service = S3::default().bucket(container).root(&uri.base).endpoint(&endpoint.replacen("//", "//@", 1));
-        let service = service.region(PLACEHOLDER_REGION).skip_signature().disable_config_load();
         let secrets = [properties.text(Setting::Key), properties.text(Setting::SasToken).and_then(signature_of)];
         let redactor = Redactor::new(secrets.into_iter().flatten().map(Secret::new));
         let is_hierarchical = properties.flag(Setting::Accelerated)?;
-        ObjectStore::new(uri, url, service, SigningTransport { network, signer, options }, redactor, is_hierarchical)
+        Ok(ObjectStore::new(uri, url, SigningTransport { network, signer, options }, redactor, is_hierarchical))
     }
 }
 

@@ -1,14 +1,16 @@
 //! Verifies downloaded data against the checksums in the store's responses.
 
 use super::multipart::Receipt;
+use super::network::Body;
 use super::transport::{crc64_of, text};
+use crate::error::Failure;
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt};
 use http::header::ETAG;
 use http::{HeaderMap, HeaderName};
 use md5::{Digest as _, Md5};
-use opendal::{Buffer, Error, ErrorKind, Result};
 use parking_lot::Mutex;
+use reqsign_core::hash::base64_encode;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use tokio::task::spawn_blocking;
@@ -16,8 +18,6 @@ use tokio::task::spawn_blocking;
 /// These S3 headers can indicate that an ETag is not an MD5 checksum, even though it looks like one.
 const ENCRYPTION: HeaderName = HeaderName::from_static("x-amz-server-side-encryption");
 const CUSTOMER_ENCRYPTION: HeaderName = HeaderName::from_static("x-amz-server-side-encryption-customer-algorithm");
-/// The error message for a checksum mismatch that is detected after most of the object was delivered.
-pub(super) const CHECKSUM_MISMATCH: &str = "checksum mismatch after most of the object was delivered";
 /// Up to this size, an MD5 takes about as long as the switch to a blocking thread and back.
 const INLINE_MD5_BYTES: usize = 64 << 10;
 /// Maximum number of ETag mismatches that are remembered.
@@ -100,8 +100,13 @@ pub(super) fn looks_like_md5(tag: &str) -> bool {
     tag.len() == 32 && tag.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
+/// Returns the MD5 of `bytes` in base 64.
+pub(super) fn content_md5(bytes: &[u8]) -> String {
+    base64_encode(&Md5::digest(bytes))
+}
+
 /// Returns the MD5 of `bytes` in hexadecimal.
-pub(super) async fn md5(bytes: Buffer) -> String {
+pub(super) async fn md5(bytes: Bytes) -> String {
     Hasher::Md5(Md5::new()).update(bytes).await.finish()
 }
 
@@ -109,7 +114,7 @@ pub(super) async fn md5(bytes: Buffer) -> String {
 pub(super) async fn md5_of_stream(mut content: impl Stream<Item = std::io::Result<Bytes>> + Unpin) -> Option<String> {
     let mut hasher = Hasher::Md5(Md5::new());
     while let Some(bytes) = content.next().await {
-        hasher = hasher.update(bytes.ok()?.into()).await;
+        hasher = hasher.update(bytes.ok()?).await;
     }
     Some(hasher.finish())
 }
@@ -130,16 +135,16 @@ enum Hasher {
 }
 
 impl Hasher {
-    async fn update(self, bytes: Buffer) -> Hasher {
+    async fn update(self, bytes: Bytes) -> Hasher {
         match self {
             Hasher::Crc64(mut digest) => {
-                Iterator::for_each(bytes, |bytes| digest.update(&bytes));
+                digest.update(&bytes);
                 Hasher::Crc64(digest)
             }
             Hasher::Md5(mut digest) => {
                 let is_small = bytes.len() <= INLINE_MD5_BYTES;
                 let update = move || {
-                    Iterator::for_each(bytes, |bytes| digest.update(&bytes));
+                    digest.update(&bytes);
                     Hasher::Md5(digest)
                 };
                 // MD5 is slow enough that a large buffer would stall the runtime.
@@ -157,24 +162,17 @@ impl Hasher {
 }
 
 /// The state of a stream that verifies a whole object.
-struct VerifyingStream<S> {
-    bytes: S,
+struct VerifyingStream {
+    bytes: Body,
     hasher: Hasher,
     checksum: Checksum,
     etags: Arc<EtagTracker>,
     /// The latest chunk, which is already hashed but not yet delivered.
-    withheld: Option<Buffer>,
+    withheld: Option<Bytes>,
 }
 
 /// Passes the `bytes` of a whole object through, but delivers the last chunk only if the object matches `checksum`.
-pub(super) fn verify_stream<S>(
-    bytes: S,
-    checksum: Checksum,
-    etags: Arc<EtagTracker>,
-) -> impl Stream<Item = Result<Buffer>>
-where
-    S: Stream<Item = Result<Buffer>> + Unpin,
-{
+pub(super) fn verify_stream(bytes: Body, checksum: Checksum, etags: Arc<EtagTracker>) -> Body {
     let hasher = match checksum {
         Checksum::Crc64(_) => Hasher::Crc64(Box::new(types::crc::digest(crc_fast::CrcAlgorithm::Crc64Xz))),
         Checksum::Md5(_) => Hasher::Md5(Md5::new()),
@@ -184,11 +182,12 @@ where
         Some(state) => state.next().await,
         None => Ok(None),
     })
+    .boxed()
 }
 
-impl<S: Stream<Item = Result<Buffer>> + Unpin> VerifyingStream<S> {
+impl VerifyingStream {
     /// Returns the next chunk and the remaining stream.
-    async fn next(mut self) -> Result<Option<(Buffer, Option<VerifyingStream<S>>)>> {
+    async fn next(mut self) -> Result<Option<(Bytes, Option<VerifyingStream>)>, Failure> {
         while let Some(received) = self.bytes.next().await.transpose()? {
             self.hasher = self.hasher.update(received.clone()).await;
             if let Some(previous) = self.withheld.replace(received) {
@@ -200,8 +199,7 @@ impl<S: Stream<Item = Result<Buffer>> + Unpin> VerifyingStream<S> {
             Checksum::Crc64(crc) => crc.to_string() == received,
             Checksum::Md5(tag) => self.etags.accepts_streamed(tag, received),
         };
-        let mismatch = || Error::new(ErrorKind::Unexpected, CHECKSUM_MISMATCH);
-        self.withheld.map(|withheld| if is_intact { Ok((withheld, None)) } else { Err(mismatch()) }).transpose()
+        self.withheld.map(|withheld| if is_intact { Ok((withheld, None)) } else { Err(Failure::Damaged) }).transpose()
     }
 }
 
@@ -228,12 +226,12 @@ mod tests {
 
     /// Streams an object byte by byte. Returns the delivered data, and whether the stream ended without an error.
     async fn read(object: &'static str, checksum: Checksum, etags: &Arc<EtagTracker>) -> (String, bool) {
-        let bytes = stream::iter(object.split_inclusive(|_| true).map(|byte| Ok(Buffer::from(byte))));
-        let mut verified = Box::pin(verify_stream(bytes, checksum, etags.clone()));
+        let bytes = stream::iter(object.split_inclusive(|_| true).map(|byte| Ok(Bytes::from(byte))));
+        let mut verified = verify_stream(bytes.boxed(), checksum, etags.clone());
         let mut delivered = String::new();
         while let Some(next) = verified.next().await {
             let Ok(next) = next else { return (delivered, false) };
-            delivered += std::str::from_utf8(&next.to_vec()).expect("text");
+            delivered += std::str::from_utf8(&next).expect("text");
         }
         (delivered, true)
     }

@@ -1,5 +1,6 @@
 //! Tencent Cloud Object Storage (COS), over its native protocol.
 
+use super::network::Transport;
 use super::options::BucketOptions;
 use super::provider::Provider;
 use super::s3::{Credential, endpoint_url, service_url, virtual_host};
@@ -8,11 +9,7 @@ use super::{ObjectStore, bad_setting, credential, network};
 use crate::error::UfsError;
 use crate::property::{Properties, Setting};
 use crate::uri::{Scheme, StoreUri};
-use opendal::HttpTransporter;
-use opendal::services::Cos;
-
-/// OpenDAL's COS service requires a key. [`SigningTransport`] replaces its signature.
-const PLACEHOLDER_KEY: &str = "placeholder";
+use std::sync::Arc;
 
 /// The address and credential of a COS bucket.
 #[derive(Clone, Debug)]
@@ -74,24 +71,22 @@ impl ObjectStore {
     #[cfg(feature = "test-support")]
     pub fn cos_with_transport(
         options: CosOptions,
-        transport: impl opendal::HttpTransport,
+        transport: impl Transport + 'static,
     ) -> Result<ObjectStore, UfsError> {
-        ObjectStore::open_cos(options, Some(HttpTransporter::new(transport)))
+        ObjectStore::open_cos(options, Some(Arc::new(transport)))
     }
 
-    fn open_cos(options: CosOptions, transport: Option<HttpTransporter>) -> Result<ObjectStore, UfsError> {
+    fn open_cos(options: CosOptions, transport: Option<Arc<dyn Transport>>) -> Result<ObjectStore, UfsError> {
         let CosOptions { bucket, prefix, endpoint, credential: key, is_accelerated, common } = options;
         let uri = StoreUri { scheme: Scheme::Cos, bucket, base: prefix };
         let endpoint = service_url(&endpoint, &uri.bucket).map_err(|reason| bad_setting(&uri, reason))?;
         let url = virtual_host(&endpoint, &uri.bucket);
-        let service = Cos::default().bucket(&uri.bucket).root(&uri.base).endpoint(&endpoint);
-        let service = service.secret_id(PLACEHOLDER_KEY).secret_key(PLACEHOLDER_KEY).disable_config_load();
         let network = match transport {
             Some(transport) => transport,
             None => network::client(&url, common.proxy.as_ref()).map_err(|reason| bad_setting(&uri, reason))?,
         };
         let signer = credential::tencent(credential::context(&network), &common.credential_sources, key.as_ref());
         let signed = SigningTransport { network, signer, options: common };
-        ObjectStore::new(&uri, url, service, signed, Credential::redactor(key.as_ref()), is_accelerated)
+        Ok(ObjectStore::new(&uri, url, signed, Credential::redactor(key.as_ref()), is_accelerated))
     }
 }

@@ -19,18 +19,22 @@ pub(super) use cache::KeyCache;
 pub(super) use chain::NoKey;
 pub(super) use google::google;
 
+use super::network::{Transport, buffer};
 use super::s3::Credential;
 use super::sign::{Region, Signer, Variant};
+use crate::error::Failure;
 use crate::property::CredentialSource::{self, Anonymous, DefaultChain, Environment, Instance, Mount, WebIdentity};
+use bytes::Bytes;
 use chain::{Chain, Provider, SigningKey};
 use cvm::CvmRole;
-use opendal::HttpTransporter;
+use http::{Request, Response};
 use reqsign_aws_v4 as aws;
 use reqsign_core::time::Timestamp;
-use reqsign_core::{Context, Env, OsEnv};
+use reqsign_core::{Context, Env, HttpSend, OsEnv};
 use reqsign_file_read_tokio::TokioFileRead;
 use reqsign_tencent_cos as tencent;
 use std::collections::HashMap;
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -40,8 +44,28 @@ const WEB_IDENTITY: &str = "web identity";
 const INSTANCE_ROLE: &str = "instance role";
 
 /// Returns the process environment, files and network that providers read from.
-pub(super) fn context(network: &HttpTransporter) -> Context {
-    Context::new().with_file_read(TokioFileRead).with_http_send(network.clone()).with_env(OsEnv)
+pub(super) fn context(network: &Arc<dyn Transport>) -> Context {
+    Context::new().with_file_read(TokioFileRead).with_http_send(ProviderClient(network.clone())).with_env(OsEnv)
+}
+
+/// Sends the requests of credential providers with the store's proxy and CA certificates.
+struct ProviderClient(Arc<dyn Transport>);
+
+impl fmt::Debug for ProviderClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ProviderClient")
+    }
+}
+
+impl HttpSend for ProviderClient {
+    async fn http_send(&self, request: Request<Bytes>) -> reqsign_core::Result<Response<Bytes>> {
+        let to_error = |failure| match failure {
+            Failure::Unreachable { words } => reqsign_core::Error::unexpected(words).set_retryable(true),
+            other => reqsign_core::Error::unexpected(other.to_string()),
+        };
+        let response = self.0.fetch(request.map(|body| vec![body])).await.map_err(to_error)?;
+        buffer(response).await.map_err(to_error)
+    }
 }
 
 /// A mount that names no providers uses its own key if it has one, and otherwise the cloud's default chain.

@@ -4,22 +4,26 @@
 //! cannot go on every request, because other servers and proxies would then compress objects that are stored plain. It
 //! is added after the signature, because Google's front end rewrites it.
 
-use super::transport::text;
-use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, RANGE};
+use super::network::{Body, Chunks, Transport};
+use super::transport::{content_length, text};
+use crate::error::Failure;
+use async_trait::async_trait;
+use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, RANGE};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
-use opendal::{Buffer, HttpBody, HttpTransport, HttpTransporter, Result};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const STORED_ENCODING: HeaderName = HeaderName::from_static("x-goog-stored-content-encoding");
 
 pub(super) struct StoredEncoding {
-    pub network: HttpTransporter,
+    pub network: Arc<dyn Transport>,
     /// The server decompresses objects but never compresses one, so every read accepts gzip.
     pub accepts_gzip: AtomicBool,
 }
 
-impl HttpTransport for StoredEncoding {
-    async fn fetch(&self, mut request: Request<Buffer>) -> Result<Response<HttpBody>> {
+#[async_trait]
+impl Transport for StoredEncoding {
+    async fn fetch(&self, mut request: Request<Chunks>) -> Result<Response<Body>, Failure> {
         if request.method() != Method::HEAD && !request.headers().contains_key(RANGE) {
             return self.network.fetch(request).await;
         }
@@ -37,7 +41,7 @@ impl HttpTransport for StoredEncoding {
     }
 }
 
-fn may_be_decompressed(request: &Request<Buffer>, response: &Response<HttpBody>) -> bool {
+fn may_be_decompressed(request: &Request<Chunks>, response: &Response<Body>) -> bool {
     let headers = response.headers();
     if response.status() != StatusCode::OK || headers.contains_key(CONTENT_ENCODING) {
         return false;
@@ -45,7 +49,7 @@ fn may_be_decompressed(request: &Request<Buffer>, response: &Response<HttpBody>)
     if let Some(stored) = text(headers, &STORED_ENCODING) {
         return stored == "gzip";
     }
-    let length: Option<u64> = text(headers, &CONTENT_LENGTH).and_then(|length| length.parse().ok());
+    let length = content_length(headers);
     match text(request.headers(), &RANGE) {
         Some(range) => length.is_none_or(|length| range != format!("bytes=0-{}", length.saturating_sub(1))),
         None => length.is_none() && !request.uri().path().ends_with('/'),

@@ -1,10 +1,8 @@
 //! Converts object-store responses to under-store errors, with credentials redacted.
 
-use super::sign::UNSIGNED;
 use super::xml::Refusal;
 use crate::error::Failure;
 use crate::reason::{ARCHIVED, LOCKED};
-use opendal::ErrorKind;
 use std::error::Error;
 use types::Secret;
 
@@ -109,24 +107,6 @@ const ARCHIVED_CODES: &[&str] = &[
     "BlobBeingRehydrated",
 ];
 
-/// Classifies an error of OpenDAL or of the transport.
-pub(super) fn failure_of(error: &opendal::Error, redactor: &Redactor) -> Failure {
-    let code = field(error.message(), "code: \"");
-    let message = field(error.message(), "message: \"").unwrap_or_else(|| with_causes(error.message(), error.source()));
-    let status = status_of(error);
-    if code.is_some() || status.is_some() {
-        let refusal = Refusal { code: code.unwrap_or_default(), message, ..Refusal::default() };
-        return classify_response(status.unwrap_or_default(), &refusal, redactor);
-    }
-    let detail = redactor.redact(&message);
-    match error.kind() {
-        _ if error.message() == UNSIGNED => Failure::BadCredential { words: detail },
-        ErrorKind::Unsupported => Failure::Unsupported { words: detail },
-        ErrorKind::ConfigInvalid => Failure::BadSetting { words: detail },
-        _ => Failure::Unreachable { words: detail },
-    }
-}
-
 /// Classifies an error response, by its code if that is known and otherwise by its status.
 pub(super) fn classify_response(status: u16, refusal: &Refusal, redactor: &Redactor) -> Failure {
     let detail = redactor.redact(&match (refusal.code.as_str(), refusal.message.as_str()) {
@@ -167,36 +147,15 @@ pub(super) fn classify_response(status: u16, refusal: &Refusal, redactor: &Redac
     }
 }
 
-/// Returns whether the requested range starts past the end of the object.
-pub(super) fn is_range_not_satisfiable(error: &opendal::Error) -> bool {
-    error.kind() == ErrorKind::RangeNotSatisfied || status_of(error) == Some(416)
+/// Describes a failure to exchange a request, which may be retried.
+pub(super) fn unreachable(message: &str, cause: &(dyn Error + 'static)) -> Failure {
+    Failure::Unreachable { words: with_causes(message, Some(cause)) }
 }
 
 /// Appends a chain of causes to `message`.
 pub(super) fn with_causes(message: &str, source: Option<&(dyn Error + 'static)>) -> String {
     let causes = std::iter::successors(source, |&cause| cause.source());
     causes.fold(message.to_owned(), |text, cause| format!("{text}: {cause}"))
-}
-
-/// Extracts the HTTP status, which OpenDAL exposes only in the error's text.
-fn status_of(error: &opendal::Error) -> Option<u16> {
-    let text = error.to_string();
-    let start = text.find("Parts { status: ")? + "Parts { status: ".len();
-    text.get(start..start + 3)?.parse().ok()
-}
-
-/// Extracts a field of the error document from OpenDAL's debug representation of it.
-fn field(message: &str, opening: &str) -> Option<String> {
-    let start = message.find(opening)? + opening.len();
-    let mut value = String::new();
-    let mut rest = message[start..].chars();
-    loop {
-        match rest.next()? {
-            '"' => return Some(value),
-            '\\' => value.push(rest.next()?),
-            other => value.push(other),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -206,22 +165,18 @@ mod tests {
     #[test]
     fn store_message_is_kept_and_credentials_are_redacted() {
         let redactor = Redactor::new([Secret::new("topsecret")]);
-        let error = opendal::Error::new(
-            ErrorKind::PermissionDenied,
-            "S3Error { code: \"InvalidAccessKeyId\", message: \"The key \\\"topsecret\\\" is unknown.\", resource: \"\" }",
-        );
+        let message = "The key \"topsecret\" is unknown.".into();
+        let refusal = Refusal { code: "InvalidAccessKeyId".into(), message, ..Refusal::default() };
         assert_eq!(
-            failure_of(&error, &redactor),
+            classify_response(403, &refusal, &redactor),
             Failure::BadCredential { words: "InvalidAccessKeyId: The key \"(hidden)\" is unknown.".into() }
         );
     }
 
     #[test]
     fn response_without_a_reason_reports_its_status() {
-        let error = opendal::Error::new(ErrorKind::PermissionDenied, "")
-            .with_context("response", "Parts { status: 403, version: HTTP/1.1, headers: {} }");
         assert_eq!(
-            failure_of(&error, &Redactor::default()),
+            classify_response(403, &Refusal::default(), &Redactor::default()),
             Failure::Refused { words: "HTTP status 403 without a reason".into() }
         );
     }

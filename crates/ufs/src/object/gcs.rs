@@ -37,7 +37,7 @@ impl ObjectStore {
             }
             (None, key_file) => credential::google(credential::context(&network), key_file),
         };
-        address.open(uri, SigningTransport { network, signer, options }, key.as_ref())
+        Ok(address.open(uri, SigningTransport { network, signer, options }, key.as_ref()))
     }
 }
 

@@ -2,12 +2,14 @@
 //!
 //! It wraps the network, so it sees retries and every request of an operation, but no requests for credentials.
 
-use super::transport::text;
-use futures::TryStreamExt;
-use http::header::{CONTENT_LENGTH, RANGE};
+use super::network::{Body, Chunks, Transport};
+use super::transport::content_length;
+use crate::error::Failure;
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt};
+use http::header::RANGE;
 use http::{Method, Request, Response};
-use opendal::raw::Operation;
-use opendal::{Buffer, HttpBody, HttpTransport, HttpTransporter, Result};
 use std::sync::{Arc, OnceLock};
 use types::{Usage, UsageMeter};
 
@@ -15,7 +17,7 @@ use types::{Usage, UsageMeter};
 pub(super) type MeterSlot = Arc<OnceLock<Arc<UsageMeter>>>;
 
 pub(super) struct Metered {
-    pub network: HttpTransporter,
+    pub network: Arc<dyn Transport>,
     pub meter: MeterSlot,
 }
 
@@ -31,25 +33,23 @@ impl Drop for UsageGuard<'_> {
     }
 }
 
-impl HttpTransport for Metered {
-    async fn fetch(&self, request: Request<Buffer>) -> Result<Response<HttpBody>> {
+#[async_trait]
+impl Transport for Metered {
+    async fn fetch(&self, request: Request<Chunks>) -> Result<Response<Body>, Failure> {
         let Some(meter) = self.meter.get() else { return self.network.fetch(request).await };
         let mut guard = UsageGuard { meter, usage: usage_of(&request) };
         // A request that fails without a response has most likely not reached the store.
         let response = self.network.fetch(request).await.inspect_err(|_| guard.usage = Usage::default())?;
         let meter = meter.clone();
-        let count = move |part: &Buffer| meter.add(Usage { store_read_bytes: part.len() as u64, ..Usage::default() });
-        Ok(response.map(|body| body.map_inner(|parts| Box::new(parts.inspect_ok(count)))))
+        let count = move |part: &Bytes| meter.add(Usage { store_read_bytes: part.len() as u64, ..Usage::default() });
+        Ok(response.map(|body| body.inspect_ok(count).boxed()))
     }
 }
 
-fn usage_of(request: &Request<Buffer>) -> Usage {
-    let is_read = request.headers().contains_key(RANGE) || request.extensions().get() == Some(&Operation::Read);
-    // The body of a part that was spilled to disk is not in the request.
-    let length = text(request.headers(), &CONTENT_LENGTH).and_then(|length| length.parse().ok());
-    let mut usage = Usage { store_write_bytes: length.unwrap_or(request.body().len() as u64), ..Usage::default() };
+fn usage_of(request: &Request<Chunks>) -> Usage {
+    let mut usage = Usage { store_write_bytes: content_length(request.headers()).unwrap_or(0), ..Usage::default() };
     match *request.method() {
-        Method::GET if is_read => usage.store_get_requests = 1,
+        Method::GET if request.headers().contains_key(RANGE) => usage.store_get_requests = 1,
         Method::GET => usage.store_list_requests = 1,
         Method::HEAD => usage.store_head_requests = 1,
         Method::DELETE => usage.store_delete_requests = 1,

@@ -3,18 +3,20 @@
 //! Each store has its own connection pools, so a slow store does not delay another. The client follows no redirects,
 //! because a signed request must not go to another host.
 
-use super::fail::with_causes;
+use super::fail::{unreachable, with_causes};
 use super::options::Proxy;
 use super::part::Part;
 use super::relay::LiveBody;
 use super::s3::host_of;
+use super::transport::content_length;
+use crate::error::Failure;
+use async_trait::async_trait;
 use bytes::Bytes;
-use futures::stream::{self, BoxStream};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use http::{Method, Request, Response};
-use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport, HttpTransporter, Result};
-use opendal_http_transport_reqwest::ReqwestTransport;
 use reqwest::{Certificate, ClientBuilder};
 use std::convert::identity;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Limit for establishing a TCP or TLS connection.
@@ -28,15 +30,39 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 #[cfg(target_os = "linux")]
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A body of this size fits the receive window of a store that is too busy to read it.
-const SMALL_BODY_BYTES_MAX: usize = 32 << 10;
+const SMALL_BODY_BYTES_MAX: u64 = 32 << 10;
+
+/// The body of a request, unless a [`Part`] or a [`LiveBody`] among its extensions replaces it.
+pub type Chunks = Vec<Bytes>;
+/// The body of a response.
+pub type Body = BoxStream<'static, Result<Bytes, Failure>>;
+
+/// The network, or a layer above it.
+#[async_trait]
+pub trait Transport: Send + Sync {
+    /// Sends a request, and returns its response whatever the status.
+    async fn fetch(&self, request: Request<Chunks>) -> Result<Response<Body>, Failure>;
+}
+
+pub(super) fn body_of(bytes: Bytes) -> Body {
+    stream::iter([Ok(bytes)]).boxed()
+}
+
+/// Receives the whole body of a response.
+pub(super) async fn buffer(response: Response<Body>) -> Result<Response<Bytes>, Failure> {
+    let (parts, body) = response.into_parts();
+    let mut chunks: Vec<Bytes> = body.try_collect().await?;
+    let bytes = if chunks.len() == 1 { chunks.remove(0) } else { chunks.concat().into() };
+    Ok(Response::from_parts(parts, bytes))
+}
 
 /// Creates the client for the bucket at `url`. Fails if `url` needs TLS and the host has no CA certificates.
-pub(super) fn client(url: &str, proxy: Option<&Proxy>) -> std::result::Result<HttpTransporter, String> {
+pub(super) fn client(url: &str, proxy: Option<&Proxy>) -> Result<Arc<dyn Transport>, String> {
     client_trusting(url, proxy, &[])
 }
 
 /// Reads the CA certificates in a PEM file.
-pub(super) fn read_ca_bundle(path: &str) -> std::result::Result<Vec<Certificate>, String> {
+pub(super) fn read_ca_bundle(path: &str) -> Result<Vec<Certificate>, String> {
     let pem = std::fs::read(path).map_err(|error| format!("cannot read the CA bundle {path}: {error}"))?;
     let certificates = Certificate::from_pem_bundle(&pem).ok().filter(|certificates| !certificates.is_empty());
     certificates.ok_or_else(|| format!("the CA bundle {path} has no valid PEM certificates"))
@@ -47,7 +73,7 @@ pub(super) fn client_trusting(
     url: &str,
     proxy: Option<&Proxy>,
     authorities: &[Certificate],
-) -> std::result::Result<HttpTransporter, String> {
+) -> Result<Arc<dyn Transport>, String> {
     // This fails only if the same provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let builder = || {
@@ -70,10 +96,11 @@ pub(super) fn client_trusting(
         built => built,
     };
     let network = build(identity).and_then(|transfers| Ok(Network { transfers, changes: build(limit_delivery)? }));
-    network.map(HttpTransporter::new).map_err(|error| {
+    let network = network.map_err(|error| {
         let cause = with_causes("cannot set up TLS", std::error::Error::source(&error));
         format!("{cause}; install the ca-certificates package or set SSL_CERT_FILE")
-    })
+    })?;
+    Ok(Arc::new(network))
 }
 
 fn limit_delivery(builder: ClientBuilder) -> ClientBuilder {
@@ -89,42 +116,28 @@ struct Network {
     changes: reqwest::Client,
 }
 
-impl Network {
-    fn client_for(&self, request: &Request<Buffer>) -> &reqwest::Client {
-        let is_large_upload = request.method() == Method::PUT && request.body().len() > SMALL_BODY_BYTES_MAX;
-        if request.method().is_safe() || is_large_upload { &self.transfers } else { &self.changes }
-    }
-
-    /// Streams a part that is spilled or still arriving. OpenDAL's transport sends only bodies that are in memory.
-    async fn upload(
-        &self,
-        request: Request<Buffer>,
-        part: BoxStream<'static, std::io::Result<Bytes>>,
-    ) -> reqwest::Result<Response<HttpBody>> {
-        let request = request.map(|_| reqwest::Body::wrap_stream(part));
-        let received = self.transfers.execute(request.try_into()?).await?;
-        let (status, headers) = (received.status(), received.headers().clone());
-        let body = Buffer::from(received.bytes().await?);
-        let mut response = Response::new(HttpBody::new(stream::iter([Ok(body)]), None));
-        (*response.status_mut(), *response.headers_mut()) = (status, headers);
-        Ok(response)
-    }
-}
-
-impl HttpTransport for Network {
-    async fn fetch(&self, mut request: Request<Buffer>) -> Result<Response<HttpBody>> {
-        let host = request.uri().authority().map(ToString::to_string).unwrap_or_default();
-        let spilled = request.extensions_mut().remove().map(Part::into_stream);
-        let response = match spilled.or_else(|| request.extensions_mut().remove().map(LiveBody::into_stream)) {
-            None => ReqwestTransport::new(self.client_for(&request).clone()).fetch(request).await,
-            Some(part) => self.upload(request, part).await.map_err(|error| {
-                Error::new(ErrorKind::Unexpected, "send a part").set_temporary().set_source(error.without_url())
-            }),
+#[async_trait]
+impl Transport for Network {
+    async fn fetch(&self, request: Request<Chunks>) -> Result<Response<Body>, Failure> {
+        let (mut parts, mut chunks) = request.into_parts();
+        let is_large_upload =
+            parts.method == Method::PUT && content_length(&parts.headers) > Some(SMALL_BODY_BYTES_MAX);
+        let client = if parts.method.is_safe() || is_large_upload { &self.transfers } else { &self.changes };
+        let spilled = parts.extensions.remove().map(Part::into_stream);
+        let body = match spilled.or_else(|| parts.extensions.remove().map(LiveBody::into_stream)) {
+            Some(part) => reqwest::Body::wrap_stream(part),
+            None if chunks.len() > 1 => reqwest::Body::wrap_stream(stream::iter(chunks).map(std::io::Result::Ok)),
+            None => chunks.pop().unwrap_or_default().into(),
         };
-        // The host is named so that a wrong endpoint is visible.
-        response.map_err(|error| {
-            let cause = with_causes(error.message(), std::error::Error::source(&error));
-            Error::new(error.kind(), format!("no answer from {host}: {cause}")).with_temporary(error.is_temporary())
-        })
+        let sent = client.request(parts.method, parts.uri.to_string()).headers(parts.headers).body(body).send().await;
+        // The host is named so that a wrong endpoint is visible. The rest of the URL may contain a token.
+        let host = parts.uri.authority().map_or("", |host| host.as_str());
+        let mut received =
+            sent.map_err(|error| unreachable(&format!("no answer from {host}"), &error.without_url()))?;
+        let mut response = Response::new(());
+        *response.status_mut() = received.status();
+        *response.headers_mut() = std::mem::take(received.headers_mut());
+        let body = received.bytes_stream().map_err(|error| unreachable("incomplete response", &error.without_url()));
+        Ok(response.map(|()| body.boxed()))
     }
 }

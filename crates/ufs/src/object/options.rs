@@ -1,14 +1,15 @@
 //! Mount options that S3 and COS share: encryption, storage class, part size, credential providers and proxy.
 
 use super::ObjectStore;
+use super::checksum::content_md5;
 use super::multipart::{PART_BYTES_MAX, PART_BYTES_MIN};
 use super::part::to_u64;
 use super::provider::Provider;
 use crate::error::UfsError;
+use crate::percent;
 use crate::property::{CredentialSource, Properties, Setting, credential_sources};
 use crate::uri::StoreUri;
 use http::{HeaderMap, HeaderValue};
-use opendal::raw::format_content_md5;
 use reqsign_core::hash::{base64_decode, base64_encode};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -150,7 +151,7 @@ fn customer_key(properties: &Properties<'_>, provider: &Provider, key: Option<&s
     let values = [
         ("server-side-encryption-customer-algorithm", Some("AES256".to_owned())),
         ("server-side-encryption-customer-key", Some(base64_encode(&raw))),
-        ("server-side-encryption-customer-key-md5", Some(format_content_md5(&raw))),
+        ("server-side-encryption-customer-key-md5", Some(content_md5(&raw))),
     ];
     headers(properties, provider, Setting::EncryptionKey, values)
 }
@@ -191,7 +192,7 @@ fn proxy(properties: &Properties<'_>) -> Result<Option<Proxy>, UfsError> {
     let port = properties.count(Setting::ProxyPort)?.unwrap_or(80);
     let url = reqwest::Url::parse(&format!("http://{host}:{port}"));
     let mut url = url.ok().filter(|url| url.path() == "/").ok_or_else(invalid)?;
-    let encoded = |setting| properties.text(setting).map(opendal::raw::percent_encode_path);
+    let encoded = |setting| properties.text(setting).map(percent::encode);
     if let Some(user) = encoded(Setting::ProxyUser) {
         let password = encoded(Setting::ProxyPassword);
         url.set_username(&user).and_then(|()| url.set_password(password.as_deref())).map_err(|()| invalid())?;

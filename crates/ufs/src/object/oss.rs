@@ -24,7 +24,7 @@ impl ObjectStore {
         let keys = credential::alibaba(credential::context(&network), key.as_ref());
         let signer = RequestSigner::new(&uri.bucket).with_region(address.region.as_str());
         let signer = Signer::Oss { keys, signer: signer.with_signing_version(SigningVersion::V4) };
-        address.open(uri, SigningTransport { network, signer, options }, key.as_ref())
+        Ok(address.open(uri, SigningTransport { network, signer, options }, key.as_ref()))
     }
 }
 

@@ -162,7 +162,7 @@ impl Part {
         if self.spill.is_some() {
             call.extensions.insert(self.clone());
         } else if self.length > 0 {
-            call.body = self.chunks.clone().into();
+            call.body = self.chunks.clone();
         }
         call.header(CONTENT_LENGTH, self.length.to_string())
     }

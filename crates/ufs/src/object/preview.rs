@@ -1,16 +1,15 @@
 //! Describes an object of unknown length and version, and fetches it if it is small, with one request.
 
 use super::headers::from_response;
-use super::transport::{capture_headers, text};
-use super::{Bucket, ObjectStore, info};
+use super::network::buffer;
+use super::{Bucket, ObjectStore, info, read};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::store::ObjectInfo;
 use crate::version::ObjectVersion;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::header::{CONTENT_RANGE, RANGE};
-use http::{HeaderMap, Method};
+use http::HeaderMap;
 use std::collections::BTreeMap;
 
 /// One response about one version of an object.
@@ -41,13 +40,11 @@ impl ObjectStore {
 
 impl Bucket {
     async fn get_start(&self, key: &Key, bytes_max: u64) -> Result<Preview, UfsError> {
-        let range = format!("bytes=0-{}", bytes_max - 1);
-        let call = self.call(Verb::Read, Method::GET, key).headers(&self.options.customer_key).header(RANGE, range);
-        let (response, headers) = capture_headers(call.send()).await;
-        let body = response?.into_body();
-        let headers = headers.unwrap_or_default();
-        let length = text(&headers, &CONTENT_RANGE).and_then(|range| range.rsplit_once('/')?.1.parse::<u64>().ok());
-        let length = length.ok_or_else(|| call.malformed("it has no Content-Range with a length"))?;
+        let response = buffer(read::get(self, key, &(0..bytes_max), None).await?).await;
+        let (parts, body) = response.map_err(|failure| self.transport_error(Verb::Read, key, failure))?.into_parts();
+        let headers = parts.headers;
+        let no_length = || Failure::Unreachable { words: "the response lacks the object's length".into() };
+        let length = read::object_length(&headers).ok_or_else(|| self.error(Verb::Read, key, no_length()))?;
         let version = self.version_in_response(key, length, &headers);
         // Azure omits the class from a GET, which must not erase the one that a listing reported.
         if headers.contains_key(self.provider.header("storage-class")) {

@@ -1,31 +1,19 @@
 //! Reads a range of an object.
 
-use super::checksum::CHECKSUM_MISMATCH;
-use super::fail::is_range_not_satisfiable;
 use super::headers::from_response;
-use super::transport::capture_headers;
-use super::{Bucket, fingerprint, header_tag, raw_path};
+use super::network::Body;
+use super::part::to_u64;
+use super::transport::{content_length, text};
+use super::{Bucket, header_tag};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::store::ReadStream;
-use bytes::Bytes;
-use futures::StreamExt;
-use futures::stream;
-use opendal::options::ReadOptions;
-use opendal::raw::{OpRead, OpReader, oio};
-use opendal::{BytesRange, ErrorKind};
+use futures::stream::{self, StreamExt, TryStreamExt};
+use http::header::{CONTENT_RANGE, IF_MATCH, RANGE};
+use http::{HeaderMap, Method, Response, StatusCode};
 use std::ops::Range;
 use std::sync::Arc;
 use types::Fingerprint;
-
-struct RangeReader {
-    bucket: Arc<Bucket>,
-    key: Key,
-    stream: Box<dyn oio::ReadStreamDyn>,
-    buffer: opendal::Buffer,
-    expected_bytes: u64,
-    got_bytes: u64,
-}
 
 pub(super) async fn open(
     bucket: &Arc<Bucket>,
@@ -36,93 +24,70 @@ pub(super) async fn open(
     if range.is_empty() {
         return Ok(ReadStream { fingerprint: None, headers: None, body: stream::empty().boxed() });
     }
-    let expected_bytes = range.end - range.start;
-    let if_match = condition.and_then(header_tag);
-    let options = ReadOptions { if_match, ..Default::default() };
-    let (_, args, _): (BytesRange, OpRead, OpReader) = options.into();
-    let (opened, raw_headers) = match bucket.service.read_dyn(&bucket.context, raw_path(key), args) {
-        Ok(reader) => capture_headers(reader.open_dyn(BytesRange::new(range.start, Some(expected_bytes)))).await,
-        Err(error) => (Err(error), None),
-    };
-    let (response, stream) = match opened {
-        Ok(opened) => opened,
-        Err(error) => return Err(open_error(bucket, key, expected_bytes, condition, &error).await),
-    };
+    let (parts, body) = get(bucket, key, &range, condition).await?.into_parts();
+    let length = object_length(&parts.headers);
     // The condition cannot always be sent, so verify the version in the response itself.
-    let metadata = response.metadata();
-    let found = metadata.and_then(|metadata| fingerprint(metadata, metadata.content_length()));
-    if let Some(condition) = condition.filter(|condition| found.as_ref() != Some(condition)) {
-        return Err(bucket.changed_error(Verb::Read, key, condition, found.as_ref()));
+    let fingerprint = bucket.version_in_response(key, length.unwrap_or(0), &parts.headers).fingerprint;
+    if let Some(condition) = condition.filter(|condition| fingerprint.as_ref() != Some(condition)) {
+        return Err(bucket.changed_error(Verb::Read, key, condition, fingerprint.as_ref()));
     }
     // A response gives only the number of tags.
-    let headers = raw_headers.filter(|raw| !bucket.has_tags(raw)).map(|raw| from_response(&raw, bucket.provider));
-    let range_reader = RangeReader {
-        bucket: bucket.clone(),
-        key: key.clone(),
-        stream,
-        buffer: opendal::Buffer::new(),
-        expected_bytes,
-        got_bytes: 0,
-    };
-    Ok(ReadStream { fingerprint: found, headers, body: stream::try_unfold(range_reader, RangeReader::next).boxed() })
+    let headers = (!bucket.has_tags(&parts.headers)).then(|| from_response(&parts.headers, bucket.provider));
+    let bucket = bucket.clone();
+    let key = key.clone();
+    let to_error = move |failure| bucket.transport_error(Verb::Read, &key, failure);
+    let body = with_length(body, range.end - range.start).map_err(to_error).boxed();
+    Ok(ReadStream { fingerprint, headers, body })
 }
 
-/// Converts the error of a read that failed to open.
-async fn open_error(
+/// Sends the GET for a non-empty range, and returns a successful response.
+pub(super) async fn get(
     bucket: &Bucket,
     key: &Key,
-    expected_bytes: u64,
+    range: &Range<u64>,
     condition: Option<&Fingerprint>,
-    error: &opendal::Error,
-) -> UfsError {
-    match condition {
-        Some(condition) if error.kind() == ErrorKind::ConditionNotMatch => {
-            return bucket.changed_error(Verb::Read, key, condition, None);
-        }
-        Some(condition) if is_range_not_satisfiable(error) => {
-            // Some stores check the range before the condition.
-            if let Err(changed) = bucket.head_expecting(Verb::Read, key, Some(condition)).await {
-                return changed;
-            }
-        }
-        Some(_) | None => {}
+) -> Result<Response<Body>, UfsError> {
+    let mut call = bucket.call(Verb::Read, Method::GET, key).headers(&bucket.options.customer_key);
+    call = call.header(RANGE, format!("bytes={}-{}", range.start, range.end - 1));
+    if let Some(tag) = condition.and_then(header_tag) {
+        call = call.header(IF_MATCH, tag);
     }
-    match is_range_not_satisfiable(error) {
-        true => bucket.error(Verb::Read, key, Failure::Short { expected_bytes, got_bytes: 0 }),
-        false => bucket.opendal_error(Verb::Read, key, error),
+    let response = call.open().await?;
+    let status = response.status();
+    if status.is_success() {
+        return Ok(response);
     }
+    let error = call.receive(response).await.expect_err("the status is no success");
+    if status == StatusCode::RANGE_NOT_SATISFIABLE {
+        // Some stores check the range before the condition.
+        if condition.is_some() {
+            Box::pin(bucket.head_expecting(Verb::Read, key, condition)).await?;
+        }
+        return Err(call.error(Failure::Short { expected_bytes: range.end - range.start, got_bytes: 0 }));
+    }
+    let refused = condition.filter(|_| error.is_changed());
+    Err(refused.map_or(error, |condition| bucket.changed_error(Verb::Read, key, condition, None)))
 }
 
-impl RangeReader {
-    async fn next(mut self) -> Result<Option<(Bytes, RangeReader)>, UfsError> {
-        loop {
-            if let Some(bytes) = Iterator::next(&mut self.buffer) {
-                self.got_bytes += u64::try_from(bytes.len()).expect("a usize fits in u64");
-                if self.got_bytes > self.expected_bytes {
-                    return Err(self.fail(Failure::Contradiction {
-                        words: format!("it sent more than the {} bytes requested", self.expected_bytes),
-                    }));
-                }
-                return Ok(Some((bytes, self)));
-            }
-            if self.got_bytes == self.expected_bytes {
-                return Ok(None);
-            }
-            match self.stream.read_dyn().await {
-                Ok(buffer) if buffer.is_empty() => return Err(self.short_read_error()),
-                Ok(buffer) => self.buffer = buffer,
-                Err(error) if error.message().contains("too little data") => return Err(self.short_read_error()),
-                Err(error) if error.message() == CHECKSUM_MISMATCH => return Err(self.fail(Failure::Damaged)),
-                Err(error) => return Err(self.bucket.opendal_error(Verb::Read, &self.key, &error)),
-            }
+/// Returns the length of the whole object from the response to a GET.
+pub(super) fn object_length(headers: &HeaderMap) -> Option<u64> {
+    let Some(range) = text(headers, &CONTENT_RANGE) else { return content_length(headers) };
+    range.rsplit_once('/')?.1.parse().ok()
+}
+
+/// Makes `body` fail unless it has exactly `expected_bytes`.
+fn with_length(body: Body, expected_bytes: u64) -> Body {
+    let next = move |(mut body, got_bytes): (Body, u64)| async move {
+        if got_bytes == expected_bytes {
+            return Ok(None);
         }
-    }
-
-    fn short_read_error(&self) -> UfsError {
-        self.fail(Failure::Short { expected_bytes: self.expected_bytes, got_bytes: self.got_bytes })
-    }
-
-    fn fail(&self, failure: Failure) -> UfsError {
-        self.bucket.error(Verb::Read, &self.key, failure)
-    }
+        let bytes = body.try_next().await?.ok_or(Failure::Short { expected_bytes, got_bytes })?;
+        let got_bytes = got_bytes + to_u64(bytes.len());
+        if got_bytes > expected_bytes {
+            let words = format!("it sent more than the {expected_bytes} bytes requested");
+            return Err(Failure::Contradiction { words });
+        }
+        Ok(Some((bytes, (body, got_bytes))))
+    };
+    stream::try_unfold((body, 0), next).boxed()
 }

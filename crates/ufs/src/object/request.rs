@@ -1,22 +1,23 @@
-//! Builds and sends the requests that OpenDAL cannot express.
+//! Builds and sends the requests to a bucket.
 
-use super::transport::text;
+use super::checksum::content_md5;
+use super::network::{Body, Chunks, buffer};
+use super::transport::{content_length, text};
 use super::{Bucket, fail, fingerprint_of, xml};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
+use crate::percent;
 use crate::version::ObjectVersion;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use http::{Extensions, HeaderMap, HeaderName, Method, Request, Response};
-use opendal::Buffer;
-use opendal::raw::{format_content_md5, percent_encode_path};
 use serde::de::DeserializeOwned;
 
 /// A request that can be sent any number of times.
 #[derive(Clone)]
 pub(super) struct Call<'a> {
     pub bucket: &'a Bucket,
-    pub body: Buffer,
+    pub body: Chunks,
     pub extensions: Extensions,
     pub verb: Verb,
     /// The key that errors name.
@@ -46,7 +47,7 @@ impl Bucket {
     }
 
     pub(super) fn encoded_path(&self, key: &Key) -> String {
-        percent_encode_path(&format!("{}{key}", self.prefix))
+        percent::encode(&format!("{}{key}", self.prefix))
     }
 
     /// Sends one HEAD request. A missing bucket also gives `None`.
@@ -56,8 +57,7 @@ impl Bucket {
             Err(error) if error.is_not_found() => return Ok(None),
             response => response?.into_parts().0.headers,
         };
-        let length = text(&headers, &CONTENT_LENGTH).and_then(|length| length.parse().ok());
-        let length = length.ok_or_else(|| call.malformed("it has no Content-Length"))?;
+        let length = content_length(&headers).ok_or_else(|| call.malformed("it has no Content-Length"))?;
         let version = self.version_in_response(key, length, &headers);
         self.record_class(&version, &headers);
         Ok(Some(Head { version, headers }))
@@ -88,7 +88,7 @@ impl Call<'_> {
         self.query.push_str(name);
         if !value.is_empty() {
             self.query.push('=');
-            self.query.push_str(&percent_encode_path(value));
+            self.query.push_str(&percent::encode(value));
         }
         self
     }
@@ -109,17 +109,28 @@ impl Call<'_> {
     }
 
     pub fn xml(mut self, document: String) -> Self {
-        let md5 = format_content_md5(document.as_bytes());
-        self.body = document.into();
+        let md5 = content_md5(document.as_bytes());
+        self.body = vec![document.into()];
         self.header(CONTENT_TYPE, "application/xml").header(HeaderName::from_static("content-md5"), md5)
     }
 
     /// Sends the request once and returns a successful response.
     pub async fn send(&self) -> Result<Response<Bytes>, UfsError> {
-        let response = Box::pin(self.bucket.transport.send(self.build()?)).await;
-        let response = response.map_err(|error| self.bucket.opendal_error(self.verb, self.key, &error))?;
-        let response = response.map(|body| body.to_bytes());
+        self.receive(self.open().await?).await
+    }
+
+    /// Sends the request once, and returns as soon as the response begins, whatever its status.
+    pub async fn open(&self) -> Result<Response<Body>, UfsError> {
+        let response = self.bucket.transport.fetch(self.build()?).await;
+        let response = response.map_err(|failure| self.bucket.transport_error(self.verb, self.key, failure))?;
         self.bucket.recognise_server(response.headers());
+        Ok(response)
+    }
+
+    /// Receives the rest of a response, and fails unless it reports success.
+    pub async fn receive(&self, response: Response<Body>) -> Result<Response<Bytes>, UfsError> {
+        let response = Box::pin(buffer(response)).await;
+        let response = response.map_err(|failure| self.bucket.transport_error(self.verb, self.key, failure))?;
         // A copy or a completion can fail after the store has sent status 200.
         let refusal = xml::parse::<xml::Refusal>("Error", response.body()).ok();
         if response.status().is_success() && refusal.is_none() {
@@ -158,7 +169,7 @@ impl Call<'_> {
         self.bucket.error(self.verb, self.key, failure)
     }
 
-    fn build(&self) -> Result<Request<Buffer>, UfsError> {
+    fn build(&self) -> Result<Request<Chunks>, UfsError> {
         let invalid = |message: String| self.error(Failure::BadRequest { words: message });
         if !is_addressable(&self.path) {
             return Err(invalid("the key contains a \".\" or \"..\" segment; rename it with another tool".into()));
@@ -168,7 +179,10 @@ impl Call<'_> {
         let builder = self.headers.iter().fold(builder, |builder, (name, value)| builder.header(name, &value[..]));
         let mut request = builder.body(self.body.clone()).map_err(|error| invalid(error.to_string()))?;
         if matches!(self.method, Method::PUT | Method::POST) {
-            request.headers_mut().entry(CONTENT_LENGTH).or_insert(self.body.len().into());
+            request
+                .headers_mut()
+                .entry(CONTENT_LENGTH)
+                .or_insert(self.body.iter().map(Bytes::len).sum::<usize>().into());
         }
         *request.extensions_mut() = self.extensions.clone();
         Ok(request)

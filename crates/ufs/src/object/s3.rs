@@ -9,7 +9,6 @@ use super::{ObjectStore, bad_setting, credential, network};
 use crate::error::UfsError;
 use crate::property::{Properties, Setting};
 use crate::uri::{Scheme, StoreUri};
-use opendal::services::S3;
 use reqsign_core::{Context, OsEnv};
 use std::net::IpAddr;
 use types::Secret;
@@ -115,8 +114,6 @@ impl S3Options {
 /// The location of a bucket whose objects are read as in S3.
 pub(super) struct Address {
     pub region: String,
-    endpoint: String,
-    pub is_path_style: bool,
     /// The endpoint combined with the bucket.
     pub url: String,
 }
@@ -124,25 +121,12 @@ pub(super) struct Address {
 impl Address {
     pub fn new(region: String, endpoint: String, bucket: &str, is_path_style: bool) -> Address {
         let url = if is_path_style { format!("{endpoint}/{bucket}") } else { virtual_host(&endpoint, bucket) };
-        Address { region, endpoint, is_path_style, url }
+        Address { region, url }
     }
 
     /// Opens the bucket. Its errors do not show `key`.
-    pub fn open(
-        self,
-        uri: &StoreUri,
-        signed: SigningTransport,
-        key: Option<&Credential>,
-    ) -> Result<ObjectStore, UfsError> {
-        // OpenDAL removes a leading bucket name from every host. An empty user name prevents that, and is dropped when
-        // OpenDAL parses the URL.
-        let endpoint = self.endpoint.replacen(&format!("//{}.", uri.bucket), &format!("//@{}.", uri.bucket), 1);
-        let service = S3::default().bucket(&uri.bucket).root(&uri.base).endpoint(&endpoint);
-        let mut service = service.region(&self.region).skip_signature().disable_config_load();
-        if !self.is_path_style {
-            service = service.enable_virtual_host_style();
-        }
-        ObjectStore::new(uri, self.url, service, signed, Credential::redactor(key), Some(false))
+    pub fn open(self, uri: &StoreUri, signed: SigningTransport, key: Option<&Credential>) -> ObjectStore {
+        ObjectStore::new(uri, self.url, signed, Credential::redactor(key), Some(false))
     }
 }
 
@@ -206,7 +190,7 @@ impl ObjectStore {
         let region = Region::new(&address.region, &address.url);
         let signer = credential::aws(credential::context(&network), &common.credential_sources, key, region);
         let signed = SigningTransport { network, signer, options: common };
-        address.open(&uri, signed, key)
+        Ok(address.open(&uri, signed, key))
     }
 }
 

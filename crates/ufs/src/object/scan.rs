@@ -9,11 +9,11 @@ use super::{Bucket, azure, fingerprint_of, xml};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::name_order::{self, Position, Response};
+use crate::percent;
 use crate::version::{ObjectVersion, VERSION_BATCH_MAX, VersionPage};
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use http::Method;
-use opendal::raw::percent_decode_path;
 
 /// The smallest page size to request. With `max-keys=1`, MinIO returns a directory's marker object and claims that
 /// nothing follows it.
@@ -228,7 +228,7 @@ fn merge(objects: &mut Vec<ObjectVersion>, entries: Vec<ObjectVersion>, after: O
 fn parse(body: &[u8], classes: &StorageClasses) -> Result<(Vec<ObjectVersion>, Option<String>), String> {
     let listing: xml::Listing = xml::parse("ListBucketResult", body)?;
     let is_encoded = listing.encoding_type == "url";
-    let decode = |key: String| if is_encoded { percent_decode_path(&key.replace('+', " ")) } else { key };
+    let decode = |key: String| if is_encoded { percent::decode(&key.replace('+', " ")) } else { key };
     let next = [listing.next_continuation_token, decode(listing.next_marker)].into_iter().find(|next| !next.is_empty());
     if listing.is_truncated == Some(true) && next.is_none() {
         return Err("the listing is truncated but has no continuation token".into());

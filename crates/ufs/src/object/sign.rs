@@ -1,4 +1,4 @@
-//! Signs every request to a bucket, so that OpenDAL's requests and ours share one credential and its refresh.
+//! Signs every request to a bucket.
 
 mod azure;
 mod recover;
@@ -12,18 +12,18 @@ pub(super) use v4::Variant;
 
 use super::clock::StoreClock;
 use super::credential::{KeyCache, NoKey};
+use super::fail::{unreachable, with_causes};
+use super::network::{Body, Chunks, Transport};
 use super::options::BucketOptions;
-use http::header::{AUTHORIZATION, DATE, HOST};
+use crate::error::Failure;
+use crate::percent::RESERVED;
+use async_trait::async_trait;
+use http::header::{AUTHORIZATION, HOST, RANGE};
 use http::{HeaderMap, HeaderValue, Request, Response, request};
-use opendal::raw::Operation;
-use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport, HttpTransporter, Result};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::utf8_percent_encode;
 use reqsign_core::SignRequest;
 use reqsign_core::time::Timestamp;
 use std::sync::Arc;
-
-/// The message of the error for a request that cannot be signed until the configuration changes.
-pub(super) const UNSIGNED: &str = "no usable credential";
 
 pub(super) enum Signer {
     Anonymous,
@@ -62,7 +62,7 @@ impl Signer {
         }
     }
 
-    pub async fn sign(&self, parts: &mut request::Parts, attempt: &Attempt) -> Result<()> {
+    pub async fn sign(&self, parts: &mut request::Parts, attempt: &Attempt) -> Result<(), Failure> {
         let signed = match self {
             Signer::Anonymous | Signer::V4 { keys: None, .. } => Ok(()),
             Signer::V4 { keys: Some(keys), variant, .. } => {
@@ -92,7 +92,7 @@ impl Signer {
                 })
             }
         };
-        signed.map_err(|error| Error::new(ErrorKind::PermissionDenied, UNSIGNED).set_source(error))
+        signed.map_err(|error| unusable(&error))
     }
 
     /// Returns whether signatures use the time of their [`Attempt`]. reqsign's other signers read the host's clock.
@@ -139,22 +139,24 @@ impl Signer {
     }
 }
 
-fn no_key(cause: NoKey) -> Error {
-    let error = match cause.is_transient {
-        true => Error::new(ErrorKind::Unexpected, "cannot obtain a credential").set_temporary(),
-        false => Error::new(ErrorKind::PermissionDenied, UNSIGNED),
-    };
-    error.set_source(cause)
+fn no_key(cause: NoKey) -> Failure {
+    if cause.is_transient { unreachable("cannot obtain a credential", &cause) } else { unusable(&cause) }
+}
+
+/// Describes a request that cannot be signed until the configuration changes.
+fn unusable(cause: &(dyn std::error::Error + 'static)) -> Failure {
+    Failure::BadCredential { words: with_causes("no usable credential", Some(cause)) }
 }
 
 pub(super) struct SigningTransport {
-    pub network: HttpTransporter,
+    pub network: Arc<dyn Transport>,
     pub signer: Signer,
     pub options: BucketOptions,
 }
 
-impl HttpTransport for SigningTransport {
-    async fn fetch(&self, request: Request<Buffer>) -> Result<Response<HttpBody>> {
+#[async_trait]
+impl Transport for SigningTransport {
+    async fn fetch(&self, request: Request<Chunks>) -> Result<Response<Body>, Failure> {
         let attempt = self.signer.first_attempt();
         let response = self.send_signed(request.clone(), &attempt).await?;
         if recover::is_refusal(response.status()) {
@@ -168,18 +170,12 @@ impl HttpTransport for SigningTransport {
 }
 
 impl SigningTransport {
-    async fn send_signed(&self, request: Request<Buffer>, attempt: &Attempt) -> Result<Response<HttpBody>> {
+    async fn send_signed(&self, request: Request<Chunks>, attempt: &Attempt) -> Result<Response<Body>, Failure> {
         let (mut parts, body) = request.into_parts();
-        // OpenDAL's COS service cannot skip signing, so it has signed with a placeholder.
-        parts.headers.remove(AUTHORIZATION);
-        parts.headers.remove(DATE);
         parts.headers.extend(self.options.request_payer.clone());
-        if parts.extensions.get() == Some(&Operation::Read) {
-            parts.headers.extend(self.options.customer_key.clone());
-            // By default, OSS responds to a range past the end with the whole object.
-            if matches!(self.signer, Signer::Oss { .. }) {
-                parts.headers.insert("x-oss-range-behavior", HeaderValue::from_static("standard"));
-            }
+        // By default, OSS responds to a range past the end with the whole object.
+        if matches!(self.signer, Signer::Oss { .. }) && parts.headers.contains_key(RANGE) {
+            parts.headers.insert("x-oss-range-behavior", HeaderValue::from_static("standard"));
         }
         if let Some(uri) = self.signer.s3_region().and_then(|region| region.relocate(&parts.uri, &attempt.region)) {
             parts.uri = uri;
@@ -200,7 +196,6 @@ impl SigningTransport {
 
 /// Percent-encodes all but the unreserved characters of RFC 3986.
 fn encode(text: &str) -> String {
-    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
     utf8_percent_encode(text, RESERVED).to_string()
 }
 

@@ -1,13 +1,13 @@
 //! Validates read responses: the range must be the one requested, and a whole object must match its checksum.
 
 use super::checksum::{self, Checksum, EtagTracker, verify_stream};
+use super::network::{Body, Chunks, Transport, body_of, buffer};
+use crate::error::Failure;
+use async_trait::async_trait;
 use bytes::Bytes;
-use futures::stream;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, RANGE};
 use http::uri::Scheme;
-use http::{HeaderMap, HeaderName, Request, Response, StatusCode, response};
-use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport, Result};
-use std::cell::Cell;
+use http::{HeaderMap, HeaderName, Request, Response, StatusCode};
 use std::sync::Arc;
 
 /// The CRC-64/XZ of the whole object, in decimal. COS and OSS include it in every response about an object, even over
@@ -16,19 +16,6 @@ const CRC64_HEADERS: [&str; 2] = ["x-cos-hash-crc64ecma", "x-oss-hash-crc64ecma"
 /// A whole object up to this size is buffered and verified before any of it is delivered. A larger one is hashed as it
 /// streams, and its last chunk is withheld until the checksum matches.
 const BUFFERED_BYTES_MAX: u64 = 1 << 20;
-
-tokio::task_local! {
-    static RESPONSE_HEADERS: Cell<Option<HeaderMap>>;
-}
-
-/// Opens a read, and also returns the headers of its response. OpenDAL passes on only some of them.
-pub(super) async fn capture_headers<F: Future>(open: F) -> (F::Output, Option<HeaderMap>) {
-    let capture = async move {
-        let opened = open.await;
-        (opened, RESPONSE_HEADERS.with(Cell::take))
-    };
-    RESPONSE_HEADERS.scope(Cell::new(None), capture).await
-}
 
 /// A transport that rejects responses with the wrong range or checksum.
 pub(super) struct ValidatingTransport<T> {
@@ -42,35 +29,35 @@ impl<T> ValidatingTransport<T> {
     }
 }
 
-impl<T: HttpTransport> ValidatingTransport<T> {
+impl<T: Transport> ValidatingTransport<T> {
     /// Buffers the response, and returns it if it matches `checksum`. `repeat_request` fetches the same bytes again.
     async fn verify_buffered(
         &self,
-        response: Response<HttpBody>,
+        response: Response<Body>,
         checksum: Checksum,
-        repeat_request: Request<Buffer>,
-    ) -> Result<Response<HttpBody>> {
-        let (parts, object) = read_body(response).await?;
+        repeat_request: Request<Chunks>,
+    ) -> Result<Response<Body>, Failure> {
+        let response = buffer(response).await?;
+        let object = response.body();
         let is_intact = match checksum {
-            Checksum::Crc64(crc) => crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Xz, &object) == crc,
-            Checksum::Md5(tag) => self.matches_etag(&object, &tag, repeat_request).await?,
+            Checksum::Crc64(crc) => crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Xz, object) == crc,
+            Checksum::Md5(tag) => self.matches_etag(object, &tag, repeat_request).await?,
         };
         if !is_intact {
             let message = "the object does not match its checksum: it was corrupted in transit";
-            return Err(Error::new(ErrorKind::Unexpected, message).set_temporary());
+            return Err(Failure::Unreachable { words: message.to_owned() });
         }
-        let size = u64::try_from(object.len()).ok();
-        Ok(Response::from_parts(parts, HttpBody::new(stream::iter([Ok(Buffer::from(object))]), size)))
+        Ok(response.map(body_of))
     }
 
     /// Returns whether `object` is the content that `tag` identifies. If the MD5 differs, fetches the object again. An
     /// ETag that is not an MD5 yields the same bytes twice, whereas corruption in transit does not.
-    async fn matches_etag(&self, object: &Bytes, tag: &str, repeat_request: Request<Buffer>) -> Result<bool> {
-        if self.etags.check_md5(tag, &checksum::md5(object.clone().into()).await) {
+    async fn matches_etag(&self, object: &Bytes, tag: &str, repeat_request: Request<Chunks>) -> Result<bool, Failure> {
+        if self.etags.check_md5(tag, &checksum::md5(object.clone()).await) {
             return Ok(true);
         }
-        let (parts, second) = read_body(self.inner.fetch(repeat_request).await?).await?;
-        let is_same = parts.status.is_success() && second == *object;
+        let second = buffer(self.inner.fetch(repeat_request).await?).await?;
+        let is_same = second.status().is_success() && second.body() == object;
         if is_same {
             self.etags.record_non_md5_tag(tag);
         }
@@ -78,47 +65,26 @@ impl<T: HttpTransport> ValidatingTransport<T> {
     }
 }
 
-impl<T: HttpTransport> HttpTransport for ValidatingTransport<T> {
-    async fn fetch(&self, request: Request<Buffer>) -> Result<Response<HttpBody>> {
+#[async_trait]
+impl<T: Transport> Transport for ValidatingTransport<T> {
+    async fn fetch(&self, request: Request<Chunks>) -> Result<Response<Body>, Failure> {
         let requested_range = text(request.headers(), &RANGE).and_then(|range| bounds(range.strip_prefix("bytes=")?));
         let is_tls = request.uri().scheme() == Some(&Scheme::HTTPS);
         let repeat_request =
             requested_range.filter(|(start, end)| *start == 0 && *end < BUFFERED_BYTES_MAX).map(|_| request.clone());
-        let mut response = self.inner.fetch(request).await?;
-        if !response.status().is_success() {
+        let response = self.inner.fetch(request).await?;
+        let Some((start, end)) = requested_range.filter(|_| response.status().is_success()) else {
             return Ok(response);
+        };
+        check_range(start, end, response.status(), response.headers())?;
+        let is_whole_object = is_whole_object(response.status(), response.headers());
+        match (self.etags.checksum_of(response.headers()).filter(|_| is_whole_object), repeat_request) {
+            (Some(checksum), Some(repeat_request)) => self.verify_buffered(response, checksum, repeat_request).await,
+            // Skip the MD5, which costs more than TLS. TLS already verifies all received data.
+            (Some(Checksum::Md5(_)), None) if is_tls => Ok(response),
+            (Some(checksum), None) => Ok(response.map(|body| verify_stream(body, checksum, self.etags.clone()))),
+            (None, _) => Ok(response),
         }
-        if let Some((start, end)) = requested_range {
-            RESPONSE_HEADERS.try_with(|captured| captured.set(Some(response.headers().clone()))).ok();
-            keep_ascii(response.headers_mut());
-            check_range(start, end, response.status(), response.headers())?;
-            let is_whole_object = is_whole_object(response.status(), response.headers());
-            match (self.etags.checksum_of(response.headers()).filter(|_| is_whole_object), repeat_request) {
-                (Some(checksum), Some(repeat_request)) => {
-                    return self.verify_buffered(response, checksum, repeat_request).await;
-                }
-                // Skip the MD5, which costs more than TLS. TLS already verifies all received data.
-                (Some(Checksum::Md5(_)), None) if is_tls => {}
-                (Some(checksum), None) => {
-                    let etags = self.etags.clone();
-                    let add_verification = |body: HttpBody| {
-                        body.map_inner(|bytes| Box::new(Box::pin(verify_stream(bytes, checksum, etags))))
-                    };
-                    return Ok(response.map(add_verification));
-                }
-                (None, _) => {}
-            }
-        }
-        Ok(response)
-    }
-}
-
-/// Removes headers that are not ASCII, such as a file name in Content-Disposition, because OpenDAL would fail the read.
-/// [`capture_headers`] and HEAD requests still return them.
-fn keep_ascii(headers: &mut HeaderMap) {
-    let non_ascii = headers.iter().filter(|(_, value)| value.to_str().is_err());
-    for name in non_ascii.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-        headers.remove(name);
     }
 }
 
@@ -132,19 +98,13 @@ fn is_whole_object(status: StatusCode, headers: &HeaderMap) -> bool {
     status != StatusCode::PARTIAL_CONTENT || text(headers, &CONTENT_RANGE).and_then(is_whole) == Some(true)
 }
 
-async fn read_body(response: Response<HttpBody>) -> Result<(response::Parts, Bytes)> {
-    let (parts, mut body) = response.into_parts();
-    Ok((parts, body.to_buffer().await.map_err(Error::set_temporary)?.to_bytes()))
-}
-
-fn check_range(start: u64, end: u64, status: StatusCode, headers: &HeaderMap) -> Result<()> {
+fn check_range(start: u64, end: u64, status: StatusCode, headers: &HeaderMap) -> Result<(), Failure> {
     let refuse = |found: String| {
-        Err(Error::new(ErrorKind::Unexpected, format!("requested bytes {start}-{end} but received {found}")))
+        Err(Failure::Unreachable { words: format!("requested bytes {start}-{end} but received {found}") })
     };
     if status != StatusCode::PARTIAL_CONTENT {
         // If the range covers the whole object, a full response has the same bytes.
-        let length = text(headers, &CONTENT_LENGTH).and_then(|length| length.parse::<u64>().ok());
-        let is_whole = start == 0 && length == Some(end + 1);
+        let is_whole = start == 0 && content_length(headers) == Some(end + 1);
         return if is_whole { Ok(()) } else { refuse(format!("the whole object (status {})", status.as_u16())) };
     }
     let range = text(headers, &CONTENT_RANGE).unwrap_or("");
@@ -170,6 +130,10 @@ pub(super) fn crc32c_of(headers: &HeaderMap) -> Option<&str> {
     }
     let hashes = headers.get_all("x-goog-hash").into_iter().filter_map(|value| value.to_str().ok());
     hashes.flat_map(|list| list.split(',')).find_map(|hash| hash.trim().strip_prefix("crc32c="))
+}
+
+pub(super) fn content_length(headers: &HeaderMap) -> Option<u64> {
+    text(headers, &CONTENT_LENGTH)?.parse().ok()
 }
 
 pub(super) fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
@@ -199,25 +163,25 @@ mod tests {
         }
     }
 
-    impl HttpTransport for MockTransport {
-        async fn fetch(&self, _: Request<Buffer>) -> Result<Response<HttpBody>> {
-            let body = Buffer::from(self.bodies.lock().remove(0));
+    #[async_trait]
+    impl Transport for MockTransport {
+        async fn fetch(&self, _: Request<Chunks>) -> Result<Response<Body>, Failure> {
+            let body = self.bodies.lock().remove(0);
             let (end, size) = (body.len() - 1, body.len());
             let response = Response::builder().status(StatusCode::PARTIAL_CONTENT).header(ETAG, self.tag);
             let response = response.header(CONTENT_RANGE, format!("bytes 0-{end}/{size}"));
-            let size = u64::try_from(size).expect("the size fits in u64");
-            Ok(response.body(HttpBody::new(stream::iter([Ok(body)]), Some(size))).expect("valid headers"))
+            Ok(response.body(body_of(body)).expect("valid headers"))
         }
     }
 
-    async fn read(transport: &ValidatingTransport<MockTransport>) -> Result<Bytes> {
+    async fn read(transport: &ValidatingTransport<MockTransport>) -> Result<Bytes, Failure> {
         read_from("http://store/o", transport).await
     }
 
-    async fn read_from(uri: &str, transport: &ValidatingTransport<MockTransport>) -> Result<Bytes> {
+    async fn read_from(uri: &str, transport: &ValidatingTransport<MockTransport>) -> Result<Bytes, Failure> {
         let end = transport.inner.bodies.lock()[0].len() - 1;
-        let request = Request::get(uri).header(RANGE, format!("bytes=0-{end}")).body(Buffer::new());
-        Ok(read_body(transport.fetch(request.expect("a request")).await?).await?.1)
+        let request = Request::get(uri).header(RANGE, format!("bytes=0-{end}")).body(Chunks::new());
+        Ok(buffer(transport.fetch(request.expect("a request")).await?).await?.into_body())
     }
 
     #[tokio::test]
@@ -225,7 +189,7 @@ mod tests {
         let tag = "\"900150983cd24fb0d6963f7d28e17f72\""; // the MD5 of "abc", from RFC 1321
         let transport = ValidatingTransport::new(MockTransport::new(tag, &[b"abc", b"abd", b"abc", b"abc"]));
         assert_eq!(read(&transport).await.expect("the body is intact"), "abc");
-        assert!(read(&transport).await.expect_err("the body is corrupt").is_temporary());
+        assert!(matches!(read(&transport).await, Err(Failure::Unreachable { .. })));
         assert_eq!(read(&transport).await.expect("the body is intact again"), "abc");
     }
 
@@ -245,13 +209,7 @@ mod tests {
         let long = Bytes::from(vec![0; 2 << 20]);
         *transport.inner.bodies.lock() = vec![long.clone(), long.clone()];
         assert_eq!(read_from("https://store/o", &transport).await.expect("the MD5 is not checked over TLS"), long);
-        assert!(
-            read(&transport)
-                .await
-                .expect_err("the body does not match its ETag")
-                .to_string()
-                .contains(checksum::CHECKSUM_MISMATCH)
-        );
+        assert_eq!(read(&transport).await, Err(Failure::Damaged));
     }
 
     #[test]

@@ -10,7 +10,6 @@ use crate::version::{ObjectVersion, first_key};
 use futures::future::try_join_all;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH};
 use http::{Method, Request};
-use opendal::Buffer;
 use std::collections::{HashMap, HashSet};
 
 /// Azure's limit for one batch.
@@ -23,7 +22,7 @@ const BOUNDARY: &str = "batch_6d1c7f0e-52b4-4a39-9c58-0e7a3b1d24f6";
 pub struct Subrequests(Vec<(usize, Request<()>)>);
 
 impl Subrequests {
-    pub(super) async fn encode(self, signer: &Signer) -> opendal::Result<Buffer> {
+    pub(super) async fn encode(self, signer: &Signer) -> Result<String, Failure> {
         let attempt = signer.first_attempt();
         let mut body = String::new();
         for (id, request) in self.0 {
@@ -40,7 +39,7 @@ impl Subrequests {
             }
             body += "\r\n";
         }
-        Ok(Buffer::from(format!("{body}--{BOUNDARY}--\r\n")))
+        Ok(format!("{body}--{BOUNDARY}--\r\n"))
     }
 }
 
@@ -66,20 +65,18 @@ async fn send(bucket: &Bucket, objects: &[ObjectVersion]) -> Result<Vec<String>,
     // Azure bills the batch on top of its parts.
     if requests.len() > 1 {
         call.extensions.insert(Subrequests(requests));
-        match call.send().await {
+        let response = call.open().await?;
+        // Azurite gives this response to every batch with an account SAS.
+        let is_unexplained = response.status() == 500 && !response.headers().contains_key("x-ms-error-code");
+        match call.receive(response).await {
             Ok(response) => deleted = accepted_ids(response.body()),
-            Err(error) if error.kind().is_transient() && !is_unexplained(error.failure()) => return Err(error),
+            Err(error) if error.kind().is_transient() && !is_unexplained => return Err(error),
             // Some SAS tokens allow deletes but no batches.
             Err(error) => tracing::debug!(%error, "deleting blobs one by one"),
         }
     }
     let remaining = objects.iter().enumerate().filter(|(id, _)| !deleted.contains(id));
     Ok(remaining.map(|(_, object)| object.key.clone()).collect())
-}
-
-/// Returns whether the response was status 500 without a code, which Azurite gives to every batch with an account SAS.
-fn is_unexplained(failure: &Failure) -> bool {
-    matches!(failure, Failure::Unreachable { words } if words.starts_with("HTTP status 500"))
 }
 
 fn subrequest(bucket: &Bucket, object: &ObjectVersion) -> Option<Request<()>> {

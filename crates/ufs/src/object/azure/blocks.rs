@@ -28,6 +28,6 @@ pub(in crate::object) fn put_block<'a>(put: Call<'a>, upload: &str, number: u64)
 pub(in crate::object) fn put_block_list<'a>(mut put: Call<'a>, upload: &str, parts: &[Receipt]) -> Call<'a> {
     let element = |part: &Receipt| format!("<Latest>{}</Latest>", block_id(upload, part.number));
     let blocks: String = parts.iter().map(element).collect();
-    put.body = format!("<?xml version=\"1.0\" encoding=\"utf-8\"?><BlockList>{blocks}</BlockList>").into();
+    put.body = vec![format!("<?xml version=\"1.0\" encoding=\"utf-8\"?><BlockList>{blocks}</BlockList>").into()];
     put.query("comp", "blocklist")
 }

@@ -6,8 +6,8 @@ use crate::error::{Failure, UfsError};
 use crate::name_order::{Position, Response};
 use crate::object::request::Call;
 use crate::object::{fingerprint_of, xml};
+use crate::percent;
 use crate::version::ObjectVersion;
-use opendal::raw::percent_decode_path;
 use serde::Deserialize;
 
 const ROOT: &str = "EnumerationResults";
@@ -69,7 +69,7 @@ struct Properties {
 
 impl Name {
     fn decode(self) -> String {
-        if self.is_encoded { percent_decode_path(&self.text) } else { self.text }
+        if self.is_encoded { percent::decode(&self.text) } else { self.text }
     }
 }
 

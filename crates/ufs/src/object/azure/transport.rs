@@ -2,14 +2,17 @@
 
 use super::batch::Subrequests;
 use super::headers::{from_azure, to_azure};
+use crate::error::Failure;
+use crate::object::fail::unreachable;
+use crate::object::network::{Body, Chunks, Transport, body_of, buffer};
 use crate::object::part::Part;
 use crate::object::sign::SigningTransport;
 use crate::object::transport::text;
 use crate::object::xml;
+use async_trait::async_trait;
 use futures::{StreamExt, stream};
 use http::header::CONTENT_LENGTH;
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, request};
-use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport, Result};
 use quick_xml::escape::escape;
 use reqsign_core::hash::base64_encode;
 use types::crc::{self, CrcAlgorithm};
@@ -23,14 +26,16 @@ pub struct DataLake;
 
 pub(in crate::object) struct BlobTransport(pub SigningTransport);
 
-impl HttpTransport for BlobTransport {
-    async fn fetch(&self, request: Request<Buffer>) -> Result<Response<HttpBody>> {
+#[async_trait]
+impl Transport for BlobTransport {
+    async fn fetch(&self, request: Request<Chunks>) -> Result<Response<Body>, Failure> {
         let (mut parts, mut body) = request.into_parts();
         parts.uri = locate(&parts)?;
         parts.headers.insert("x-ms-version", HeaderValue::from_static(API_VERSION));
         if let Some(subrequests) = parts.extensions.remove::<Subrequests>() {
-            body = Box::pin(subrequests.encode(&self.0.signer)).await?;
-            parts.headers.insert(CONTENT_LENGTH, body.len().into());
+            let encoded = Box::pin(subrequests.encode(&self.0.signer)).await?;
+            parts.headers.insert(CONTENT_LENGTH, encoded.len().into());
+            body = vec![encoded.into()];
         }
         if parts.method == Method::PUT && parts.uri.query().is_none_or(|query| query.starts_with("comp=block")) {
             Box::pin(adapt_write(&mut parts, &body)).await?;
@@ -49,17 +54,17 @@ impl HttpTransport for BlobTransport {
     }
 }
 
-fn locate(parts: &request::Parts) -> Result<Uri> {
+fn locate(parts: &request::Parts) -> Result<Uri, Failure> {
     // The URL of a container has no trailing slash.
     let mut url = parts.uri.to_string().replacen("/?restype=", "?restype=", 1);
     if parts.extensions.get::<DataLake>().is_some() && parts.uri.host().is_some_and(|host| host.contains(".blob.")) {
         url = url.replacen(".blob.", ".dfs.", 1);
     }
-    url.parse::<Uri>().map_err(|error| Error::new(ErrorKind::ConfigInvalid, "the URL is invalid").set_source(error))
+    url.parse::<Uri>().map_err(|error| Failure::BadSetting { words: format!("the URL is invalid: {error}") })
 }
 
 /// Adapts Put Blob, Copy Blob, Put Block or Put Block List.
-async fn adapt_write(parts: &mut request::Parts, body: &Buffer) -> Result<()> {
+async fn adapt_write(parts: &mut request::Parts, body: &Chunks) -> Result<(), Failure> {
     parts.headers = to_azure(&parts.headers);
     if parts.uri.query().is_none() && !parts.headers.contains_key("x-ms-copy-source") {
         parts.headers.insert("x-ms-blob-type", HeaderValue::from_static("BlockBlob"));
@@ -74,28 +79,28 @@ async fn adapt_write(parts: &mut request::Parts, body: &Buffer) -> Result<()> {
 }
 
 /// Returns the checksum with which Azure verifies the body of a request.
-async fn crc64(body: Buffer, spilled: Option<Part>) -> Result<HeaderValue> {
+async fn crc64(body: Chunks, spilled: Option<Part>) -> Result<HeaderValue, Failure> {
     let mut chunks = match spilled {
         Some(part) => part.into_stream(),
         None => stream::iter(body).map(Ok).boxed(),
     };
     let mut digest = crc::digest(CrcAlgorithm::Crc64Nvme);
     while let Some(chunk) = chunks.next().await {
-        digest.update(&chunk.map_err(|error| Error::new(ErrorKind::Unexpected, "read a part").set_source(error))?);
+        digest.update(&chunk.map_err(|error| unreachable("cannot read a part", &error))?);
     }
     Ok(HeaderValue::try_from(base64_encode(&digest.finalize().to_le_bytes())).expect("base 64 is a valid value"))
 }
 
 /// Rebuilds an error from its code header, because HEAD returns no document and the Data Lake endpoint returns JSON.
-async fn with_error_document(response: Response<HttpBody>) -> Result<Response<HttpBody>> {
+async fn with_error_document(response: Response<Body>) -> Result<Response<Body>, Failure> {
     let Some(code) = text(response.headers(), &HeaderName::from_static("x-ms-error-code")).map(str::to_owned) else {
         return Ok(response);
     };
-    let (parts, mut body) = response.into_parts();
-    let refusal: xml::Refusal = xml::parse("Error", &body.to_buffer().await?.to_bytes()).unwrap_or_default();
+    let response = buffer(response).await?;
+    let refusal: xml::Refusal = xml::parse("Error", response.body()).unwrap_or_default();
     let document =
         format!("<Error><Code>{}</Code><Message>{}</Message></Error>", escape(&code), escape(&refusal.message));
-    Ok(Response::from_parts(parts, HttpBody::new(stream::iter([Ok(Buffer::from(document))]), None)))
+    Ok(response.map(|_| body_of(document.into())))
 }
 
 #[cfg(test)]

@@ -5,15 +5,15 @@
 //! refusal names the difference between the clocks.
 
 use super::{Attempt, Region, SigningTransport};
+use crate::error::Failure;
 use crate::object::clock::ServerTime;
 use crate::object::fail::CREDENTIAL_CODES;
+use crate::object::network::{Body, Chunks, body_of, buffer};
 use crate::object::relay::LiveBody;
 use crate::object::xml;
 use bytes::Bytes;
-use futures::stream;
 use http::header::RANGE;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
-use opendal::{Buffer, Error, ErrorKind, HttpBody, Result};
 use quick_xml::escape::escape;
 use serde::Deserialize;
 
@@ -36,10 +36,10 @@ impl SigningTransport {
     /// Takes the refusal of `attempt`, and returns the final response.
     pub(super) async fn recover(
         &self,
-        request: &Request<Buffer>,
+        request: &Request<Chunks>,
         mut attempt: Attempt,
-        mut response: Response<HttpBody>,
-    ) -> Result<Response<HttpBody>> {
+        mut response: Response<Body>,
+    ) -> Result<Response<Body>, Failure> {
         let is_live = request.extensions().get::<LiveBody>().is_some();
         let mut server_time = None;
         let mut has_new_region = false;
@@ -86,7 +86,7 @@ impl SigningTransport {
             region.correct(&attempt.region);
         }
         if is_live {
-            return Err(Error::new(ErrorKind::Unexpected, "the part needs a new signature").set_temporary());
+            return Err(Failure::Unreachable { words: "the part needs a new signature".into() });
         }
         Ok(response)
     }
@@ -95,10 +95,10 @@ impl SigningTransport {
     /// reports an expired key.
     async fn read_refusal(
         &self,
-        request: &Request<Buffer>,
+        request: &Request<Chunks>,
         attempt: &Attempt,
-        mut response: Response<HttpBody>,
-    ) -> Result<Response<Bytes>> {
+        mut response: Response<Body>,
+    ) -> Result<Response<Bytes>, Failure> {
         if request.method() == Method::HEAD
             && response.status() == StatusCode::BAD_REQUEST
             && self.signer.s3_region().is_some()
@@ -111,8 +111,7 @@ impl SigningTransport {
                 response = explained;
             }
         }
-        let (parts, mut body) = response.into_parts();
-        Ok(Response::from_parts(parts, body.to_buffer().await?.to_bytes()))
+        buffer(response).await
     }
 
     /// Returns the bucket's region if the refusal is about the region.
@@ -128,7 +127,7 @@ impl SigningTransport {
         }
         let mut name = region_header(refusal.headers()).or_else(|| document.region.clone());
         if name.is_none() && refusal.status() == StatusCode::MOVED_PERMANENTLY {
-            let head_bucket = Request::head(format!("{}/", region.bucket_url)).body(Buffer::new()).ok()?;
+            let head_bucket = Request::head(format!("{}/", region.bucket_url)).body(Chunks::new()).ok()?;
             name = region_header(self.send_signed(head_bucket, attempt).await.ok()?.headers());
         }
         name.filter(|name| Region::is_valid(name))
@@ -136,10 +135,10 @@ impl SigningTransport {
 }
 
 /// Builds a HEAD request for the object that `request` addresses.
-fn head_object(request: &Request<Buffer>) -> Request<Buffer> {
+fn head_object(request: &Request<Chunks>) -> Request<Chunks> {
     let url = request.uri().to_string();
     let object = url.split_once('?').map_or(url.as_str(), |(object, _)| object);
-    Request::head(object).body(Buffer::new()).expect("a URL is valid without its query")
+    Request::head(object).body(Chunks::new()).expect("a URL is valid without its query")
 }
 
 fn region_header(headers: &HeaderMap) -> Option<String> {
@@ -147,12 +146,12 @@ fn region_header(headers: &HeaderMap) -> Option<String> {
 }
 
 /// Passes a refusal on. S3's message for a redirect omits the region, so it is replaced.
-fn final_response(mut refusal: Response<Bytes>, region: Option<String>) -> Response<HttpBody> {
+fn final_response(mut refusal: Response<Bytes>, region: Option<String>) -> Response<Body> {
     if let Some(region) = region.filter(|_| refusal.status().is_redirection()) {
         let message = format!("the bucket is in region {region}, which this endpoint does not serve");
         *refusal.body_mut() = error_document("PermanentRedirect", &message);
     }
-    refusal.map(|body| HttpBody::new(stream::iter([Ok(Buffer::from(body))]), None))
+    refusal.map(body_of)
 }
 
 fn error_document(code: &str, message: &str) -> Bytes {

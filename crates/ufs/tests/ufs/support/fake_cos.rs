@@ -3,14 +3,14 @@
 //!
 //! Testing against real COS needs real credentials. This fake checks the client side against the documented protocol.
 
+use async_trait::async_trait;
 use bytes::Bytes;
-use futures::stream;
+use futures::{StreamExt, stream};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
-use opendal::{Buffer, HttpBody, HttpTransport, Result};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use ufs::{CosOptions, ObjectStore};
+use ufs::{Body, Chunks, CosOptions, Failure, ObjectStore, Transport};
 
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
@@ -85,7 +85,7 @@ impl FakeCos {
     pub fn open_uploads(&self) -> usize {
         self.0.lock().expect("no panic").uploads.len()
     }
-    async fn respond(&self, request: Request<Buffer>) -> FakeResponse {
+    async fn respond(&self, request: Request<Chunks>) -> FakeResponse {
         let state = || self.0.lock().expect("no panic");
         let fault = state().record(&request);
         match fault {
@@ -117,8 +117,9 @@ impl FakeCos {
     }
 }
 
-impl HttpTransport for FakeCos {
-    async fn fetch(&self, request: Request<Buffer>) -> Result<Response<HttpBody>> {
+#[async_trait]
+impl Transport for FakeCos {
+    async fn fetch(&self, request: Request<Chunks>) -> Result<Response<Body>, Failure> {
         let is_head = request.method() == Method::HEAD;
         let metadata = self.0.lock().expect("no panic").exchange_metadata(&request);
         let mut fake_response = self.respond(request).await;
@@ -135,20 +136,19 @@ impl HttpTransport for FakeCos {
         if is_head {
             fake_response.body.clear();
         }
-        let size = (!is_head).then(|| u64::try_from(fake_response.body.len()).expect("the size fits in u64"));
         // Deliver the body in chunks, as a network would.
         let mut parts = Vec::new();
         while !fake_response.body.is_empty() {
             let next = fake_response.body.len().min(64 << 10);
-            parts.push(Ok(Buffer::from(fake_response.body.split_to(next))));
+            parts.push(Ok(fake_response.body.split_to(next)));
         }
-        let body = HttpBody::new(stream::iter(parts), size);
+        let body = stream::iter(parts).boxed();
         Ok(response.body(body).expect("valid headers"))
     }
 }
 
 impl State {
-    fn record(&mut self, request: &Request<Buffer>) -> Option<Fault> {
+    fn record(&mut self, request: &Request<Chunks>) -> Option<Fault> {
         let line = format!("{} {}", request.method(), request.uri().path_and_query().expect("a path"));
         self.log.push((line.clone(), request.headers().clone()));
         let (_, times, fault) =
@@ -163,7 +163,7 @@ impl State {
     }
 
     /// Records the metadata of a request that starts an object, or returns the metadata for a HEAD or GET request.
-    fn exchange_metadata(&mut self, request: &Request<Buffer>) -> HeaderMap {
+    fn exchange_metadata(&mut self, request: &Request<Chunks>) -> HeaderMap {
         let path = request.uri().path();
         if matches!((request.method().as_str(), request.uri().query()), ("PUT", None) | ("POST", Some("uploads"))) {
             let headers = request.headers().iter().map(|(name, value)| (name.clone(), value.clone()));
@@ -175,7 +175,7 @@ impl State {
     }
 
     /// Returns the bytes that a copy request names, or `None` for another request.
-    fn source(&self, headers: &HeaderMap) -> std::result::Result<Option<Bytes>, FakeResponse> {
+    fn source(&self, headers: &HeaderMap) -> Result<Option<Bytes>, FakeResponse> {
         let header = |name| headers.get(name).map(|value| value.to_str().expect("ascii"));
         let Some(source) = header("x-cos-copy-source").map(decode) else { return Ok(None) };
         let (_, key) = source.trim_start_matches('/').split_once('/').expect("bucket/key");
@@ -187,7 +187,7 @@ impl State {
         Ok(Some(range.map_or_else(|| content.clone(), |(start, end)| content.slice(start..=end))))
     }
 
-    fn handle(&mut self, request: Request<Buffer>) -> FakeResponse {
+    fn handle(&mut self, request: Request<Chunks>) -> FakeResponse {
         let (parts, body) = request.into_parts();
         assert_eq!(parts.uri.host(), Some("bucket-1250000000.cos.test.example"), "the bucket belongs in the host name");
         let signed = parts.headers.get("authorization").expect("every request is signed").to_str().expect("ascii");
@@ -214,7 +214,7 @@ impl State {
             ("HEAD", None) if key.is_empty() => plain(StatusCode::OK),
             ("HEAD" | "GET", None) => self.get(&key, &parts.headers),
             ("PUT", None) => {
-                let body = flipped(body.to_bytes(), &mut self.flip_written);
+                let body = flipped(body.concat().into(), &mut self.flip_written);
                 match self.store(&key, &parts.headers, source.clone().unwrap_or(body), "") {
                     Ok(tag) if source.is_some() => copied("CopyObjectResult", &tag),
                     Ok(tag) => FakeResponse { headers: vec![("etag", tag)], ..plain(StatusCode::OK) },
@@ -222,7 +222,7 @@ impl State {
                 }
             }
             ("POST", None) if query.contains_key("delete") => {
-                let document = String::from_utf8(body.to_vec()).expect("UTF-8");
+                let document = String::from_utf8(body.concat()).expect("UTF-8");
                 assert!(parts.headers.contains_key("content-md5") && !document.contains("<ETag>"), "{document}");
                 for (key, _) in document.split("<Key>").filter_map(|rest| rest.split_once("</Key>")) {
                     self.objects.remove(&*quick_xml::escape::unescape(key).expect("XML text"));
@@ -245,7 +245,7 @@ impl State {
                     upload.insert(number, part);
                     return copied("CopyPartResult", &format!("\"part{number}\""));
                 }
-                let part = flipped(body.to_bytes(), &mut self.flip_written);
+                let part = flipped(body.concat().into(), &mut self.flip_written);
                 let headers = vec![("etag", format!("\"part{number}\"")), crc_of(&part)];
                 upload.insert(number, part);
                 FakeResponse { status: StatusCode::OK, headers, body: Bytes::new() }
@@ -263,13 +263,7 @@ impl State {
         }
     }
 
-    fn store(
-        &mut self,
-        key: &str,
-        headers: &HeaderMap,
-        content: Bytes,
-        suffix: &str,
-    ) -> std::result::Result<String, FakeResponse> {
+    fn store(&mut self, key: &str, headers: &HeaderMap, content: Bytes, suffix: &str) -> Result<String, FakeResponse> {
         if headers.contains_key("x-cos-forbid-overwrite") && self.objects.contains_key(key) {
             return Err(refuse(StatusCode::CONFLICT, "FileAlreadyExists"));
         }
