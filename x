@@ -386,16 +386,7 @@ build_wheel() {
   realpath "$out"/*.whl
 }
 
-# Succeeds if the arguments of `./x bench`, from $2 on, select one of the benchmarks listed in $1.
-selects() {
-  names=$1
-  shift
-  case " $* " in *" --only"*) ;; *) return 0 ;; esac
-  for name in $names; do
-    case " $* " in *" --only"[\ =]"$name"[\ :]*) return 0 ;; esac
-  done
-  return 1
-}
+exec_bench() { exec env PYTHONPATH="$PWD/tests/python" PYTHONDONTWRITEBYTECODE=1 "$GOOSEFS_PYTHON" -m bench "$@"; }
 
 build_xtask() {
   # shellcheck disable=SC2086 # word splitting is intended
@@ -448,26 +439,32 @@ case $command in
   bench)
     profile=${BUILD_PROFILE:-dist}
     prepare_machine test
-    case " $* " in
-      *" --help "* | *" -h "*) build_programs bench ;;
-      *)
-        prepare_python
-        prepare_minio
-        export_tool rclone
-        (install_packages fuse && install_packages fio) || :
-        # Some benchmarks build examples of the master, even if GOOSEFS_BIN is set.
-        prepare_rocksdb static
-        if selects kubernetes "$@"; then
+    prepare_python
+    case " $* " in *" --help "* | *" -h "*) exec_bench --help ;; esac
+    # This also rejects bad arguments before anything is built.
+    needs=$(exec_bench "$@" --needs)
+    prepare_minio
+    export_tool rclone
+    (install_packages fuse && install_packages fio) || :
+    # The part `scale` builds an example of the master, even if GOOSEFS_BIN is set.
+    prepare_rocksdb static
+    for need in $needs; do
+      case $need in
+        dlio) prepare_dlio ;;
+        peers) prepare_peers ;;
+        python) build_programs python ;;
+        kubernetes)
           GOOSEFS_TEST_RIG=$(./x prepare kubernetes || :)
           export GOOSEFS_TEST_RIG
-        fi
-        if selects "peers dlio" "$@"; then prepare_peers; fi
-        if selects dlio "$@"; then prepare_dlio; fi
-        if selects python "$@"; then build_programs python; fi
-        if selects "peers spark hdfs soak checkpoints" "$@"; then build_programs goosefs hadoop bench; else build_programs goosefs bench; fi
-        ;;
+          ;;
+      esac
+    done
+    case $needs in
+      *hadoop*) build_programs goosefs hadoop bench ;;
+      *) build_programs goosefs bench ;;
     esac
-    exec "$output/bench" bench "$@"
+    export GOOSEFS_BENCH_TOOL="$output/bench"
+    exec_bench "$@"
     ;;
   package)
     profile=${BUILD_PROFILE:-dist}

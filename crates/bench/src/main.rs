@@ -1,13 +1,12 @@
-//! The benchmarks behind `./x bench`, and the helper processes that they start. Not shipped.
+//! The helper processes of the benchmark harness in `tests/python/bench`. Not shipped.
 
-mod bucket;
-mod command;
+mod driver;
 mod parts;
-mod report;
-mod selection;
+mod remote_store;
+mod spark_demo;
 
 use clap::Parser;
-use parts::{baseline, driver, script};
+use parts::baseline;
 use std::process::ExitCode;
 
 /// The same allocator as in `goosefs`, because read rates depend on how buffers are allocated.
@@ -15,22 +14,17 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[derive(Parser)]
-#[command(bin_name = "./x")]
 enum Command {
-    Bench(command::Bench),
-    #[command(hide = true)]
+    Measure(parts::Measure),
     LoadGenerator(driver::BenchClient),
-    #[command(hide = true)]
     Baseline(baseline::BaselineServer),
-    #[command(hide = true)]
-    RemoteStore(script::RemoteStore),
-    #[command(hide = true)]
-    SparkDemo(script::SparkDemo),
+    RemoteStore(remote_store::RemoteStore),
+    SparkDemo(spark_demo::SparkDemo),
 }
 
 fn main() -> ExitCode {
     xtask::exit_code(match Command::parse() {
-        Command::Bench(bench) => bench.run(),
+        Command::Measure(row) => row.run(),
         Command::LoadGenerator(generator) => generator.run(),
         Command::Baseline(server) => server.run(),
         Command::RemoteStore(store) => store.run(),

@@ -1,96 +1,120 @@
-//! The benchmarks of `./x bench`. Each runs real processes, and either compares them with a minimal baseline
-//! server or measures CPU time.
+//! `bench measure`: the rows that need the Rust clients or the internal protocols.
+//!
+//! One process measures one row and prints its figures. `tests/python/bench/rust_rows.py` starts it and reads them.
 
-pub mod advisor;
-pub mod audit_log;
+mod advisor;
 pub mod baseline;
-pub mod cold;
-pub mod cpu;
-pub mod driver;
-mod example;
-pub mod failover;
-pub mod fallback;
-pub mod group;
-pub mod load;
-pub mod metadata;
-pub mod native_reads;
-pub mod native_writes;
+mod cluster;
+mod cpu;
+mod failover;
+mod metadata;
 mod open_loop;
-pub mod overload;
-pub mod random_reads;
-pub mod rebuild;
-pub mod remote;
-pub mod scale;
-pub mod script;
-pub mod servers;
-pub mod slow_readers;
-pub mod start;
-pub mod warm;
-pub mod wire;
+mod overload;
+mod prober;
+mod rebuild;
+mod takeover;
+mod warm;
+mod wire;
 
 use anyhow::Result;
-use std::path::{Path, PathBuf};
+use clap::{Args, ValueEnum};
+use std::path::PathBuf;
 use std::time::Duration;
-use tempfile::TempDir;
+use testkit::cluster::Cluster;
+use tokio::runtime::Runtime;
 
-/// The options and the directory that every benchmark receives.
-pub struct Setup {
-    pub binary: PathBuf,
-    /// A directory on the disk to be measured, which belongs to this run.
-    pub dir: PathBuf,
-    /// The number of files in the largest tree.
-    pub files: u64,
-    /// The number of files in the `scale` benchmark.
-    pub scale_files: u64,
-    /// The number of times that the leader is killed.
-    pub failovers: usize,
+/// Measure one row, and print each figure as tab-separated fields: workload, result, target, and whether it is met
+#[derive(Args)]
+pub struct Measure {
+    row: Row,
+    #[command(flatten)]
+    setup: Setup,
 }
 
-impl Setup {
-    /// Creates a directory for one measurement.
-    pub fn directory(&self, name: &str) -> Result<PathBuf> {
-        let dir = self.dir.join(name);
-        std::fs::create_dir_all(&dir)?;
-        Ok(dir)
+#[derive(Clone, Copy, ValueEnum)]
+enum Row {
+    Advisor,
+    Group,
+    Killed,
+    Overload,
+    Rebuild,
+    Silent,
+    Stalled,
+    Takeover,
+    Warm,
+    Wire,
+}
+
+impl Measure {
+    pub fn run(self) -> Result<()> {
+        let runtime = Runtime::new()?;
+        let figures = runtime.block_on(measure(self.row, &self.setup));
+        // After an error, a client may still be waiting for its cluster.
+        runtime.shutdown_background();
+        for Figure { workload, measured, target, is_met } in figures? {
+            println!("{workload}\t{measured}\t{target}\t{is_met}");
+        }
+        Ok(())
     }
 }
 
-/// Creates a temporary directory in memory, for data that must not compete for the measured disk.
-fn in_memory() -> Result<TempDir> {
-    Ok(tempfile::Builder::new().prefix("goosefs-bench-").tempdir_in("/dev/shm")?)
+async fn measure(row: Row, setup: &Setup) -> Result<Vec<Figure>> {
+    match row {
+        Row::Killed | Row::Silent | Row::Stalled if setup.failovers == 0 => Ok(Vec::new()),
+        Row::Killed => Box::pin(failover::measure_kills(setup)).await,
+        Row::Silent => Box::pin(failover::measure_silences(setup)).await,
+        Row::Stalled => Box::pin(failover::measure_stalls(setup)).await,
+        Row::Advisor => Box::pin(advisor::measure(setup)).await,
+        Row::Group => Box::pin(wire::measure_group(setup)).await,
+        Row::Overload => overload::measure(setup),
+        Row::Rebuild => Box::pin(rebuild::measure(setup)).await,
+        Row::Takeover => Box::pin(takeover::measure(setup)).await,
+        Row::Warm => Box::pin(warm::measure(setup)).await,
+        Row::Wire => Box::pin(wire::measure(setup)).await,
+    }
+}
+
+#[derive(Args, Clone)]
+pub struct Setup {
+    /// The goosefs binary to run
+    #[arg(long, env = "GOOSEFS_BIN")]
+    binary: PathBuf,
+    /// An empty directory on the disk to be measured
+    #[arg(long)]
+    dir: PathBuf,
+    /// Files of the largest tree, or blocks for `takeover`
+    #[arg(long)]
+    files: u64,
+    /// Number of times to inject a fault
+    #[arg(long)]
+    failovers: usize,
+}
+
+impl Setup {
+    /// Describes a cluster with one worker in the subdirectory `name`, for [`cluster::start_masters`].
+    fn cluster(&self, name: &str, masters: usize) -> Result<Cluster> {
+        let dir = self.dir.join(name);
+        std::fs::create_dir_all(&dir)?;
+        Ok(Cluster::new(&self.binary, &dir, masters, 1)?)
+    }
 }
 
 /// One line of the result.
 pub struct Figure {
-    /// The area, shown in the first column.
-    pub area: String,
-    pub workload: String,
-    pub measured: String,
-    /// The target and whether it is met, or `None` if the figure is only informative.
-    pub target: Option<(String, bool)>,
-    /// Whether the workload ended with an error. `measured` is then the cause.
-    pub has_failed: bool,
+    workload: String,
+    measured: String,
+    /// Empty if the figure is only informative.
+    target: String,
+    is_met: bool,
 }
 
 impl Figure {
-    pub fn new(area: &str, workload: impl Into<String>, measured: impl Into<String>) -> Figure {
-        Figure {
-            area: area.into(),
-            workload: workload.into(),
-            measured: measured.into(),
-            target: None,
-            has_failed: false,
-        }
+    fn new(workload: impl Into<String>, measured: impl Into<String>) -> Figure {
+        Figure { workload: workload.into(), measured: measured.into(), target: String::new(), is_met: true }
     }
 
-    /// Records a workload that could not be measured, with the first line of the cause.
-    pub fn failure(area: &str, workload: impl Into<String>, cause: &str) -> Figure {
-        Figure { has_failed: true, ..Figure::new(area, workload, cause.lines().next().unwrap_or_default()) }
-    }
-
-    pub fn with_target(mut self, target: impl Into<String>, is_met: bool) -> Figure {
-        self.target = Some((target.into(), is_met));
-        self
+    fn with_target(self, target: impl Into<String>, is_met: bool) -> Figure {
+        Figure { target: target.into(), is_met, ..self }
     }
 }
 
@@ -126,25 +150,6 @@ pub fn us_each(total: Duration, count: u64) -> f64 {
 
 pub fn ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
-}
-
-/// Runs client code on a runtime thread, which also polls the sockets. On any other thread, each response would cost an
-/// extra wake-up.
-pub async fn as_task<T: Send + 'static>(work: impl Future<Output = Result<T>> + Send + 'static) -> Result<T> {
-    tokio::spawn(work).await?
-}
-
-/// Returns the total size of the files in `dir`, without the trailing zeros of preallocated space.
-pub fn used_bytes(dir: &Path) -> Result<u64> {
-    let mut bytes_used = 0;
-    for entry in std::fs::read_dir(dir)? {
-        let entry = entry?;
-        if entry.file_type()?.is_file() {
-            let bytes = std::fs::read(entry.path())?;
-            bytes_used += u64::try_from(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1))?;
-        }
-    }
-    Ok(bytes_used)
 }
 
 #[cfg(test)]

@@ -1,1 +1,1 @@
-"""Benchmarks that drive third-party clients. `./x bench --only NAME` runs the module of that name."""
+"""The benchmarks of `./x bench`. `catalog` lists the parts, and `__main__` runs them."""

@@ -69,8 +69,8 @@ def cached_cluster(run: Run, source: Path, length: int) -> Cluster:
     with open(source, "wb") as file:
         for offset in range(0, length, len(PATTERN)):
             file.write(PATTERN[: length - offset])
-    cluster = run.cleanup.enter_context(contextlib.closing(Cluster(run.directory / "cluster", CACHE)))
-    cluster.start().cli("ns", "create", "data", source.parent)
+    cluster = run.start(Cluster(run.directory / "cluster", CACHE))
+    cluster.cli("ns", "create", "data", source.parent)
     cluster.cli("fs", "load", "/data")
     return cluster
 

@@ -5,7 +5,6 @@ row lists computed keys without delay. The `warm` row reads cached files for fiv
 reads each file of many small directories once, after the default freshness has run out.
 """
 
-import contextlib
 import getpass
 import io
 import os
@@ -155,8 +154,9 @@ def memory(run: Run) -> Iterator[Figure]:
     """Lists computed keys without delay. The master's memory should level off while its database grows."""
     count, proxy = run.scaled(10_000_000), run.cleanup.enter_context(Proxy(run.bucket.server.port))
     serve(proxy, Computed(count, lambda number: f"{min(number * 10 // count, 1)}/{number // 500:05}/{number:08}"))
-    cluster = run.cleanup.enter_context(contextlib.closing(Cluster(run.directory / "cluster"))).start()
+    cluster = run.start(Cluster(run.directory / "cluster"))
     cluster.mount("data", f"s3://{run.bucket.name}/", proxy.endpoint)
+    assert cluster.process
     for top, listed in [("0", count // 10), ("1", count)]:
         command = cluster.spawn("fs", "loadMetadata", "-R", f"/data/{top}")
         seconds, (_, errors) = timed(command.communicate)

@@ -230,8 +230,8 @@ def memory(run: Run) -> Iterator[Figure]:
         os.mknod(f"{store}/{number // 10_000}/{number}")
     data = random.Random(0).randbytes(16 * MIB)
     (store / "large").write_bytes(data)
-    cluster = run.cleanup.enter_context(contextlib.closing(Cluster(run.directory / "cluster", CACHE)))
-    cluster.start().cli("ns", "create", "data", store)
+    cluster = run.start(Cluster(run.directory / "cluster", CACHE))
+    cluster.cli("ns", "create", "data", store)
     mounted = mount(run, cluster, "direct_io")
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     files = [run.cleanup.enter_context(open(mounted / "large", "rb", buffering=0)) for _ in range(handles)]

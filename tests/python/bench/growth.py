@@ -79,9 +79,7 @@ class Subject:
 
 
 def start_cluster(run: Run, name: str, settings: Mapping[str, object] | None = None) -> SplitCluster:
-    cluster = SplitCluster(run.directory / name, settings or {})
-    run.cleanup.callback(cluster.close)
-    return cluster.start()
+    return run.start(SplitCluster(run.directory / name, settings or {}))
 
 
 def connect(run: Run, cluster: SplitCluster, clients: int = 1) -> Driver:

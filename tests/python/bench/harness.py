@@ -22,6 +22,7 @@ from stores.cluster import Cluster
 from stores.s3 import Bucket, Server
 
 T = TypeVar("T")
+C = TypeVar("C", bound=Cluster)
 REPORTS = Path(os.environ.get("CARGO_TARGET_DIR") or Path(__file__).parents[3] / "target", "reports")
 
 
@@ -114,16 +115,24 @@ class Run:
 
     @functools.cached_property
     def remote(self) -> RemoteStore:
-        return self.cleanup.enter_context(contextlib.closing(RemoteStore(self.bucket.server.port)))
+        return self.remote_store(self.bucket.server.port)
+
+    def remote_store(self, upstream_port: int) -> RemoteStore:
+        return self.cleanup.enter_context(contextlib.closing(RemoteStore(upstream_port)))
+
+    def start(self, cluster: C) -> C:
+        """Starts a cluster that lives as long as the row."""
+        self.cleanup.callback(cluster.close)
+        cluster.start()
+        return cluster
 
     def cluster(
         self, settings: Mapping[str, object] | None = None, flags: Iterable[str] = (), **options: Any
     ) -> Cluster:
         """Starts a cluster that serves the remote bucket at /data. `flags` go to `ns create`."""
         endpoint = self.remote.endpoint
-        cluster = Cluster(self._temporary_directory(self.directory), settings or {}, **options)
-        self.cleanup.callback(cluster.close)
-        cluster.start().mount("data", f"s3://{self.bucket.name}/", endpoint, *flags)
+        cluster = self.start(Cluster(self._temporary_directory(self.directory), settings or {}, **options))
+        cluster.mount("data", f"s3://{self.bucket.name}/", endpoint, *flags)
         return cluster
 
     def _temporary_directory(self, parent: Path | None) -> Path:
@@ -143,12 +152,34 @@ def exit_on_signals() -> None:
         signal.signal(number, lambda received, _: sys.exit(128 + received))
 
 
+@contextlib.contextmanager
+def child(command: list[str], stdout: int | None = None) -> Iterator[subprocess.Popen[str]]:
+    """Starts a process. If the caller is interrupted, terminates it and its servers, and waits for its cleanup."""
+    with subprocess.Popen(command, stdout=stdout, text=True, start_new_session=True) as process:
+        try:
+            yield process
+        finally:
+            if process.poll() is None:
+                os.killpg(process.pid, signal.SIGTERM)
+
+
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError("must be at least 1")
+    return int(text)
+
+
+def add_shared_options(parser: argparse.ArgumentParser) -> None:
+    """Adds the options that `./x bench` passes on to a module."""
+    parser.add_argument("--shrink", type=positive, default=1, help="divide sizes and counts by this number")
+    parser.add_argument("--rounds", type=positive, default=3, help="runs of each timed workload (default: 3)")
+    parser.add_argument("--dir", type=lambda text: Path(text).absolute(), help="directory on the disk to be measured")
+
+
 def parse_options(rows: Iterable[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="./x bench", usage=argparse.SUPPRESS)
     parser.add_argument("--row", action="append", choices=list(rows), help="measure only this row")
-    parser.add_argument("--shrink", type=int, default=1, help="divide sizes and counts by this number")
-    parser.add_argument("--rounds", type=int, default=3, help="runs of each timed workload")
-    parser.add_argument("--dir", type=Path, help="directory on the disk to be measured")
+    add_shared_options(parser)
     parser.add_argument("--output", type=Path, help="file for the figures, as JSON")
     return parser.parse_args()
 

@@ -63,9 +63,7 @@ class System:
 
 def goosefs(run: Run, name: str = "goosefs") -> tuple[System, Path]:
     """Returns the system and the bucket's directory in its under store."""
-    cluster = Cluster(run.directory / name, {"goosefs.worker.tieredstore.level0.dirs.quota": "1536MB"})
-    run.cleanup.callback(cluster.close)
-    cluster.start()
+    cluster = run.start(Cluster(run.directory / name, {"goosefs.worker.tieredstore.level0.dirs.quota": "1536MB"}))
     process, port = run.cleanup.enter_context(proxy_process(cluster, cluster.address))
     endpoint = Endpoint.create_key(cluster.cli, port, getpass.getuser())
     store = run.directory / f"{name}-store"

@@ -3,7 +3,8 @@
 TLS reads cannot use `sendfile`, so they pay for extra copies as well as for encryption.
 
 The `acls` row compares status calls with and without ACLs, by an ordinary user on an unsecured cluster. If
-GOOSEFS_BENCH_BASELINE names another `goosefs` binary, it also compares the calls without ACLs to that binary's.
+GOOSEFS_BENCH_BASELINE names another `goosefs` binary, it also compares the calls without ACLs to that binary's. The
+`audit-log` row compares the same calls with and without the audit log.
 """
 
 import contextlib
@@ -14,6 +15,7 @@ from collections.abc import Callable, Iterator
 
 from bench.driver import MIB, Driver, cpu_seconds
 from bench.harness import Figure, Run, main
+from conftest import eventually
 from security.clusters import SecuredCluster
 from stores.cluster import Cluster
 
@@ -42,7 +44,7 @@ def start(run: Run, *, short_circuit: bool) -> list[Side]:
     for kind in (Cluster, SecuredCluster):
         directory = run.directory / kind.__name__
         directory.mkdir()
-        cluster = run.cleanup.enter_context(contextlib.closing(kind(directory, SETTINGS))).start()
+        cluster = run.start(kind(directory, SETTINGS))
         environment = {"GOOSEFS_USER_SHORT_CIRCUIT_ENABLED": str(short_circuit).lower()}
         if kind is SecuredCluster:
             environment["GOOSEFS_CONFIG_FILE"] = str(cluster.directory / "admin-site.properties")
@@ -98,11 +100,13 @@ def metadata(run: Run) -> Iterator[Figure]:
     yield from compare(run, sides, "status calls per second, 64 in flight", status(run.scaled(100_000), 64), 0.85)
 
 
-def start_reader(run: Run, name: str, files: int, binary: str | None = None) -> Side:
+def start_reader(
+    run: Run, name: str, files: int, binary: str | None = None, settings: dict[str, str] = SETTINGS
+) -> Side:
     """Returns a cluster with files in the deepest of `DIRECTORIES`, and a client that owns none of them."""
     directory = run.directory / name
     directory.mkdir()
-    cluster = run.cleanup.enter_context(contextlib.closing(Cluster(directory, SETTINGS, binary=binary))).start()
+    cluster = run.start(Cluster(directory, settings, binary=binary))
     target = f"gfs://{cluster.address}"
     with contextlib.closing(Driver.start(target, directory, "--write-type=MUST_CACHE")) as writer:
         cluster.cli("fs", "mkdir", DIRECTORIES[-1])
@@ -112,21 +116,25 @@ def start_reader(run: Run, name: str, files: int, binary: str | None = None) -> 
     return Side(cluster, reader)
 
 
-def acls(run: Run) -> Iterator[Figure]:
-    files = run.scaled(1000)
+def status_rates(run: Run, sides: dict[str, Side], files: int) -> dict[str, float]:
+    """Returns the median calls per second of each result of `start_reader`."""
     calls = run.scaled(100_000)
-    sides = {name: start_reader(run, name, files) for name in ("plain", "acls")}
-    if baseline := os.environ.get("GOOSEFS_BENCH_BASELINE"):
-        sides["baseline"] = start_reader(run, "baseline", files, baseline)
-    for directory in DIRECTORIES:
-        sides["acls"].cluster.cli("fs", "setfacl", "-m", NAMED_ENTRIES, directory)
-
     samples: dict[str, list[float]] = {name: [] for name in sides}
     for _ in range(run.rounds + 1):
         for name, side in sides.items():
             samples[name].append(calls / side.driver.run("stat", DIRECTORIES[-1], files, calls=calls, in_flight=64))
     # The first round warms up.
-    rates = {name: statistics.median(values[1:]) for name, values in samples.items()}
+    return {name: statistics.median(values[1:]) for name, values in samples.items()}
+
+
+def acls(run: Run) -> Iterator[Figure]:
+    files = run.scaled(1000)
+    sides = {name: start_reader(run, name, files) for name in ("plain", "acls")}
+    if baseline := os.environ.get("GOOSEFS_BENCH_BASELINE"):
+        sides["baseline"] = start_reader(run, "baseline", files, baseline)
+    for directory in DIRECTORIES:
+        sides["acls"].cluster.cli("fs", "setfacl", "-m", NAMED_ENTRIES, directory)
+    rates = status_rates(run, sides, files)
 
     def figure(what: str, name: str, reference: str, target: float) -> Figure:
         share = rates[name] / rates[reference]
@@ -138,6 +146,21 @@ def acls(run: Run) -> Iterator[Figure]:
         yield figure("without ACLs, against the baseline binary", "plain", "baseline", 1)
 
 
+def audit_log(run: Run) -> Iterator[Figure]:
+    files = run.scaled(1000)
+    log = run.directory / "audit.log"
+    settings = SETTINGS | {
+        "goosefs.master.audit.logging.enabled": "true",
+        "goosefs.master.audit.logging.file": str(log),
+    }
+    sides = {"off": start_reader(run, "off", files), "on": start_reader(run, "on", files, settings=settings)}
+    rates = status_rates(run, sides, files)
+    eventually(lambda: any("nobody" in file.read_text() for file in log.parent.glob("audit*")), what="audit records")
+    share = rates["on"] / rates["off"]
+    measured = f"{rates['on']:,.0f} against {rates['off']:,.0f}: {share:.0%}"
+    yield Figure("status calls per second, 64 in flight, with the audit log", measured, "≥ 90%", share >= 0.9)
+
+
 if __name__ == "__main__":
     main(
         {
@@ -145,5 +168,6 @@ if __name__ == "__main__":
             "short-circuit": lambda run: reads(run, short_circuit=True),
             "metadata": metadata,
             "acls": acls,
+            "audit-log": audit_log,
         }
     )

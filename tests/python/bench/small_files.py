@@ -65,9 +65,7 @@ def restart_seconds(cluster: SplitCluster, cache: list[Path], files: int) -> flo
 def million(run: Run) -> Iterator[Figure]:
     directories = run.scaled(1000)
     files = directories * FILES_PER_DIRECTORY
-    cluster = SplitCluster(run.directory, {"goosefs.worker.tieredstore.level0.dirs.quota": "8GB"})
-    run.cleanup.callback(cluster.close)
-    cluster.start()
+    cluster = run.start(SplitCluster(run.directory, {"goosefs.worker.tieredstore.level0.dirs.quota": "8GB"}))
     make_tree(cluster.store / "tree", directories)
     empty_bytes = settled_memory(cluster)
 
@@ -111,9 +109,9 @@ def eviction(run: Run) -> Iterator[Figure]:
     quota_bytes = files * FILE_BYTES * 100 // 94
     tier = "goosefs.worker.tieredstore.level0"
     # With this watermark, one eviction removes a quarter of the files.
-    cluster = SplitCluster(run.directory, {f"{tier}.dirs.quota": quota_bytes, f"{tier}.watermark.low.ratio": 0.7})
-    run.cleanup.callback(cluster.close)
-    cluster.start()
+    cluster = run.start(
+        SplitCluster(run.directory, {f"{tier}.dirs.quota": quota_bytes, f"{tier}.watermark.low.ratio": 0.7})
+    )
     worker = cluster.workers[0]
     make_tree(cluster.store / "tree", directories)
     (cluster.store / "extra").write_bytes(bytes(quota_bytes // 50))

@@ -106,8 +106,7 @@ def start_cluster(run: Run) -> SplitCluster:
     run.bucket.put_many(soak_workloads.shared_objects() | {"outside/": b""})
     cluster = SplitCluster(run.directory / "cluster", LOWERED_BOUNDS | SYNC_INTERVAL)
     run.cleanup.callback(keep_logs, cluster)
-    run.cleanup.callback(cluster.close)
-    cluster.start().mount("data", f"s3://{run.bucket.name}/", run.bucket.server.endpoint)
+    run.start(cluster).mount("data", f"s3://{run.bucket.name}/", run.bucket.server.endpoint)
     return cluster
 
 

@@ -4,13 +4,12 @@ Objects are created, overwritten and deleted directly in MinIO, and each change 
 master uses the standard remote store, but MinIO's notifications are not delayed.
 """
 
-import contextlib
 import statistics
 import time
 from collections.abc import Iterator
 
 from bench import harness
-from bench.harness import Figure, RemoteStore, Run
+from bench.harness import Figure, Run
 from conftest import eventually
 from freshness.support import INTERVAL, NO_USAGE_ENTRIES, WEBHOOK_ONLY, metric, notifying_bucket, start_sync, sync_point
 from stores.cluster import Cluster
@@ -23,9 +22,9 @@ TIMEOUT_SECONDS = 60
 
 
 def webhook(run: Run) -> Iterator[Figure]:
-    cluster = run.cleanup.enter_context(contextlib.closing(Cluster(run.directory / "cluster", WEBHOOK_ONLY))).start()
+    cluster = run.start(Cluster(run.directory / "cluster", WEBHOOK_ONLY))
     bucket = run.cleanup.enter_context(notifying_bucket(cluster, run.directory))
-    remote = run.cleanup.enter_context(contextlib.closing(RemoteStore(bucket.server.port)))
+    remote = run.remote_store(bucket.server.port)
     cluster.mount("data", f"s3://{bucket.name}/", remote.endpoint)
     start_sync(cluster, "/data")
     delays = list(visibility_delays(cluster, bucket, run.scaled(20) * run.rounds))

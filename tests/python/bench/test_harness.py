@@ -14,10 +14,7 @@ from stores.cluster import Cluster
 
 
 def start_cluster(run: Run) -> Cluster:
-    cluster = Cluster(run.directory / "cluster")
-    run.cleanup.callback(cluster.close)
-    cluster.start()
-    return cluster
+    return run.start(Cluster(run.directory / "cluster"))
 
 
 def test_a_server_that_died_is_reported(capsys: pytest.CaptureFixture[str]) -> None:

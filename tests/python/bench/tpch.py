@@ -13,7 +13,7 @@ from typing import Any
 from pyarrow import parquet
 
 import extras
-from bench.harness import RemoteStore, Run, Traffic, timed
+from bench.harness import Run, Traffic, timed
 from spark.connectors import BARE, accelerated, connector_settings, namespace_flags
 from spark.cos import CosFront
 from spark.gateway import counting
@@ -68,7 +68,7 @@ class Warehouse:
         port = run.bucket.server.port
         if scheme == "cosn":
             port = run.cleanup.enter_context(CosFront(port)).server_port
-        self._remote = run.cleanup.enter_context(contextlib.closing(RemoteStore(port)))
+        self._remote = run.remote_store(port)
         self._spark = run.cleanup.enter_context(spark_session(run.directory, {}))
         self.use(None)
         for table in FILES_PER_TABLE:

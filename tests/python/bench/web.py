@@ -4,7 +4,6 @@ After a restart of the master, the first, the last and random pages are requeste
 first listing of a directory from its store is not included.
 """
 
-import contextlib
 import os
 import random
 import statistics
@@ -29,7 +28,7 @@ def browser(run: Run) -> Iterator[Figure]:
     sizes = {"small": SMALL, "large": max(SMALL, run.scaled(LARGE))}
     store = Path(run.cleanup.enter_context(tempfile.TemporaryDirectory(prefix="goosefs-", dir="/dev/shm")))
     cluster = Cluster(run.directory / "cluster", arguments=["--root-ufs", store])
-    run.cleanup.enter_context(contextlib.closing(cluster)).start()
+    run.start(cluster)
     for directory, entries in sizes.items():
         fill(store / directory, entries)
         assert cluster.spawn("fs", "loadMetadata", f"/{directory}").wait(LOAD_SECONDS) == 0

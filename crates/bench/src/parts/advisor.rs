@@ -1,6 +1,6 @@
 //! CPU cost of the cache advisor, relative to a worker's read of a small file.
 
-use super::servers::Servers;
+use super::cluster::{client_config, start_masters};
 use super::{Figure, Setup, cpu, us_each};
 use anyhow::Result;
 use client::{FileStatus, FileSystem, WriteOptions};
@@ -16,11 +16,11 @@ const READS: u64 = 40_000;
 const WARM_UP_READS: u64 = 400_000;
 
 pub async fn measure(setup: &Setup) -> Result<Vec<Figure>> {
-    let dir = setup.directory("advisor")?;
-    let servers = Servers::start(&setup.binary, &dir, &[])?;
+    let mut cluster = start_masters(setup.cluster("advisor", 1)?)?;
+    cluster.start_worker(0)?;
+    let fs = FileSystem::connect(client_config(&cluster)).await?;
     // Short-circuit reads would bypass the worker.
-    servers.hide_socket()?;
-    let fs = FileSystem::connect(servers.config()).await?;
+    fs.set_short_circuit(false);
     let (content, mut files) = (vec![7; usize::try_from(FILE_BYTES)?], Vec::new());
     for number in 0..FILES {
         let path = GfsPath::parse(&format!("/advisor/{number}"))?;
@@ -33,7 +33,8 @@ pub async fn measure(setup: &Setup) -> Result<Vec<Figure>> {
     for file in &files {
         read(&fs, file).await?;
     }
-    let (worker, before) = (servers.worker().pid(), cpu::of(servers.worker().pid())?);
+    let worker = cluster.workers[0].process().pid();
+    let before = cpu::of(worker)?;
     for _ in 0..READS {
         read(&fs, rng.pick(&files)).await?;
     }
@@ -52,7 +53,7 @@ pub async fn measure(setup: &Setup) -> Result<Vec<Figure>> {
         let percent = 100.0 * advisor_us / read;
         let workload = format!("advisor CPU per read of {workload}, relative to worker CPU");
         let measured = format!("{percent:.2} %: {advisor_us:.2} against {read:.0} µs");
-        Figure::new("advisor", &workload, measured).with_target("≤ 1 %", percent <= 1.0)
+        Figure::new(&workload, measured).with_target("≤ 1 %", percent <= 1.0)
     };
     Ok(vec![
         figure("a file of 64 KiB", read, FILE_BYTES, FILE_BYTES),

@@ -1,8 +1,7 @@
 //! Minimal baseline servers.
 //!
-//! Two use tonic over hyper's HTTP/2. The worker baseline serves `ReadBlock` from the page cache with the same chunks,
-//! checksums and client. The master baseline returns a constant `GetStatus` response. A third server sends or receives
-//! a file over a plain socket.
+//! Both use tonic over hyper's HTTP/2. The worker baseline serves `ReadBlock` from the page cache with the same chunks,
+//! checksums and client. The master baseline returns a constant `GetStatus` response.
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
@@ -17,7 +16,6 @@ use proto::grpc::file::file_system_master_client_service_server::{
 };
 use proto::grpc::file::{FileInfo, GetStatusPRequest, GetStatusPResponse};
 use std::collections::VecDeque;
-use std::io::{Read, Write};
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -36,23 +34,14 @@ const READ_AHEAD_CHUNKS: usize = 2;
 /// The number of chunks in use at once: those read ahead, one being read and one being sent.
 const BUFFERS: usize = READ_AHEAD_CHUNKS + 2;
 /// The bytes covered by one checksum, as in the worker's block store.
-pub const PIECE_BYTES: usize = 64 << 10;
-/// The size of each transfer call on a plain socket.
-pub const SEND_BYTES: usize = 1 << 20;
+const PIECE_BYTES: usize = 64 << 10;
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Run a baseline server for a benchmark
 #[derive(Args, Debug)]
 pub struct BaselineServer {
     /// The file; block n begins at n × 64 MiB. Without it `GetStatus` is served
-    #[arg(long)]
     file: Option<PathBuf>,
-    /// Send these files to each client over a plain socket
-    #[arg(long, num_args = 1.., value_name = "FILE", conflicts_with = "file")]
-    bare: Vec<PathBuf>,
-    /// Write the data from each connection to a file in this directory
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["file", "bare"])]
-    receive: Option<PathBuf>,
     /// Listen address
     #[arg(long)]
     listen: SocketAddr,
@@ -156,12 +145,6 @@ fn read(file: &std::fs::File, offset: u64, bytes: usize, buffer: Bytes) -> std::
 
 impl BaselineServer {
     pub fn run(self) -> Result<()> {
-        if let Some(dir) = &self.receive {
-            return receive_files(dir, self.listen);
-        }
-        if !self.bare.is_empty() {
-            return send_files(&self.bare, self.listen);
-        }
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
         let http = || http2::Builder::new(TokioExecutor::new());
         let Some(path) = &self.file else {
@@ -187,79 +170,14 @@ async fn accept(listen: SocketAddr, serve: impl Fn(TokioIo<TcpStream>)) -> Resul
     }
 }
 
-/// Sends all files to each client with `sendfile`, serving one client at a time.
-fn send_files(files: &[PathBuf], listen: SocketAddr) -> Result<()> {
-    let files = files.iter().map(std::fs::File::open).collect::<std::io::Result<Vec<_>>>()?;
-    for stream in std::net::TcpListener::bind(listen)?.incoming() {
-        // The readiness check disconnects early, so errors are ignored.
-        let _ = send(&files, &stream?);
-    }
-    Ok(())
-}
-
-fn send(files: &[std::fs::File], stream: &std::net::TcpStream) -> std::io::Result<()> {
-    for file in files {
-        let mut offset = 0;
-        while rustix::fs::sendfile(stream, file, Some(&mut offset), SEND_BYTES)? > 0 {}
-    }
-    Ok(())
-}
-
-/// Checksums each client's data and writes it to block files. At the end of the stream, responds with the byte count
-/// and deletes the files.
-fn receive_files(dir: &Path, listen: SocketAddr) -> Result<()> {
-    let mut buffer = Vec::with_capacity(SEND_BYTES);
-    for stream in std::net::TcpListener::bind(listen)?.incoming() {
-        let (mut stream, mut total_bytes, mut blocks) = (stream?, 0, Vec::<(PathBuf, std::fs::File)>::new());
-        loop {
-            buffer.clear();
-            let received = Read::by_ref(&mut stream).take(SEND_BYTES as u64).read_to_end(&mut buffer)?;
-            if received == 0 {
-                break;
-            }
-            for piece in buffer.chunks(PIECE_BYTES) {
-                std::hint::black_box(rpc::crc32c(piece));
-            }
-            if total_bytes % BLOCK_BYTES == 0 {
-                let path = dir.join(format!("{}.data", blocks.len()));
-                blocks.push((path.clone(), std::fs::File::create(path)?));
-            }
-            let (_, block) = blocks.last_mut().context("the first byte created a block file")?;
-            block.write_all(&buffer)?;
-            total_bytes += u64::try_from(received)?;
-        }
-        // The readiness check has already disconnected, so errors are ignored.
-        let _ = stream.write_all(&total_bytes.to_le_bytes());
-        drop(stream);
-        blocks.iter().try_for_each(|(path, _)| std::fs::remove_file(path))?;
-    }
-    Ok(())
-}
-
-/// The service that a baseline server provides.
-pub enum Kind<'a> {
-    /// Responds to `GetStatus`.
-    Status,
-    /// Serves `ReadBlock` from this file.
-    Blocks(&'a Path),
-    /// Sends these files on each connection, without a request.
-    Socket(&'a [PathBuf]),
-    /// Writes the received data to this directory.
-    Sink(&'a Path),
-}
-
 /// Starts a baseline server in a child process, and returns the process and its address.
-pub fn start(kind: Kind<'_>, log_dir: &Path) -> Result<(Process, String)> {
+///
+/// It serves `ReadBlock` from `file`, or `GetStatus` if there is none.
+pub fn start(file: Option<&Path>, log_dir: &Path) -> Result<(Process, String)> {
     let address = format!("127.0.0.1:{}", testkit::ports::free_ports(1)?[0]);
     let program = std::env::current_exe()?;
-    let (options, files) = match kind {
-        Kind::Status => (Vec::new(), Vec::new()),
-        Kind::Blocks(file) => (vec!["--file".to_owned()], vec![file]),
-        Kind::Sink(dir) => (vec!["--receive".to_owned()], vec![dir]),
-        Kind::Socket(files) => (vec!["--bare".to_owned()], files.iter().map(PathBuf::as_path).collect()),
-    };
     let command = Builder::new(program, log_dir).args(["baseline", "--listen", &address]);
-    let process = command.args(options).args(files).spawn()?;
+    let process = command.args(file).spawn()?;
     testkit::try_eventually(START_TIMEOUT, || std::net::TcpStream::connect(&address).is_ok())?;
     Ok((process, address))
 }

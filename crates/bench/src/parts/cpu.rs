@@ -1,8 +1,7 @@
-//! Reads the CPU time, memory and disk writes of processes from `/proc`.
+//! Reads the CPU time and memory of processes from `/proc`.
 
 use anyhow::{Context, Result};
 use rustix::time::{ClockId, clock_gettime};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The unit of CPU times in `/proc`, which is a hundredth of a second on every architecture (USER_HZ).
@@ -16,23 +15,6 @@ pub fn of(pid: u32) -> Result<Duration> {
     let fields: Vec<&str> = stat.rsplit_once(')').context("no name in /proc/PID/stat")?.1.split_whitespace().collect();
     let ticks: u32 = fields[11].parse::<u32>()? + fields[12].parse::<u32>()?;
     Ok(TICK * ticks)
-}
-
-/// Returns the user and system time, by thread id, of the live threads whose names start with `name`.
-pub fn of_threads(pid: u32, name: &str) -> Result<BTreeMap<u32, Duration>> {
-    let mut times = BTreeMap::new();
-    for task in std::fs::read_dir(format!("/proc/{pid}/task")).with_context(|| format!("inspect process {pid}"))? {
-        let task = task?.path();
-        let thread = task.file_name().and_then(|name| name.to_str()).context("parse a thread id")?.parse()?;
-        // The thread may have exited since the listing.
-        let Ok(stat) = std::fs::read_to_string(task.join("stat")) else { continue };
-        let Some((head, fields)) = stat.rsplit_once(')') else { continue };
-        if head.contains(&format!("({name}")) {
-            let fields: Vec<&str> = fields.split_whitespace().collect();
-            times.insert(thread, TICK * (fields[11].parse::<u32>()? + fields[12].parse::<u32>()?));
-        }
-    }
-    Ok(times)
 }
 
 /// Returns the CPU time of this process.
@@ -49,12 +31,4 @@ pub fn memory(pid: u32) -> Result<u64> {
         status.lines().find_map(|line| line.strip_prefix("RssAnon:")).context("no RssAnon in /proc/PID/status")?;
     let kib: u64 = line.trim().trim_end_matches("kB").trim().parse()?;
     Ok(kib << 10)
-}
-
-/// Returns the bytes that a process has written to storage, including dirty pages.
-pub fn written(pid: u32) -> Result<u64> {
-    let io = std::fs::read_to_string(format!("/proc/{pid}/io")).with_context(|| format!("inspect process {pid}"))?;
-    let bytes =
-        io.lines().find_map(|line| line.strip_prefix("write_bytes:")).context("no write_bytes in /proc/PID/io")?;
-    Ok(bytes.trim().parse()?)
 }

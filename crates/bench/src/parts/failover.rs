@@ -1,94 +1,129 @@
-//! The interruption that a leader change causes for a writer and for a reader of cached data.
+//! The pause that a leader's death causes for a client that writes files through to a directory store and renames them.
 //!
-//! A write pause is the longest gap between responses to a native client that creates directories serially. Hangs and
-//! partitions last 4 s. For partitions, each master has its own network namespace.
+//! A silent leader has its link taken down. The longest pauses are waits for a rename that the former leader may have
+//! sent to the store. The official client gives up a call whose connection broke, and goes on with its next file.
+//!
+//! The targets apply to a further client, which creates directories and so never waits for an intent.
 
-pub mod fleet;
-mod write_through;
-
-use super::group::{MASTERS, client_config, settle, start_masters};
-use super::servers::TIMEOUT;
-use super::{Figure, Setup, median, ms, quantile};
-use anyhow::{Context, Result};
-use clap::ValueEnum;
+use super::cluster::{MASTERS, client_config, settle, start_masters};
+use super::prober::Prober;
+use super::{Figure, Setup, median, ms};
+use anyhow::{Context, Result, ensure};
 use client::{FileSystem, MakeDirectory, WriteOptions};
-use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use goosefs_sdk::config::GoosefsConfig;
+use goosefs_sdk::fs::options::CreateFileOptions;
+use goosefs_sdk::fs::{BaseFileSystem, FileSystem as _};
 use std::time::{Duration, Instant};
 use testkit::cluster::{Cluster, lan_node};
 use testkit::netns::{self, Lan};
-use tokio::runtime::Handle;
+use testkit::process::{STALLED_SYNC_SOURCE, compile_preload_library};
 use types::{GfsPath, Mode, WriteType};
 
-const TRANSFERS: usize = 10;
-const OUTAGES: usize = 10;
-/// How long the leader stays frozen or partitioned.
-const OUTAGE_DURATION: Duration = Duration::from_secs(4);
-/// The operations that a client completes before and after each leader change, so that the group has settled.
-const SETTLE_OPERATIONS: usize = 100;
-const SECOND: Duration = Duration::from_secs(1);
-/// The size of the cached file that is read during failovers.
-const CACHED_BYTES: usize = 1 << 20;
+const KILLED_LIMIT: Duration = Duration::from_secs(1);
+const SILENT_LIMIT: Duration = Duration::from_millis(2_500);
+const STALLED_LIMIT: Duration = Duration::from_secs(5);
+/// The files that a client writes before and after each fault.
+const SETTLE_FILES: usize = 20;
+/// How long a returning master gets to reconnect to the others and to the worker, whose retries are up to 5 s apart.
+const REJOIN_TIME: Duration = Duration::from_secs(6);
+/// The files that an official client may give up in a row, because it does not retry a call whose connection broke.
+const GIVEN_UP_MAX: usize = 100;
+/// The clients of a run, in the order of their pauses.
+const CLIENTS: [&str; 3] = [
+    "native client: pause of changes without an open intent",
+    "native client: pause of write-through files and renames",
+    "official client: pause of write-through files and renames",
+];
+const CONTENT: &[u8] = &[7; 50_000];
 
-/// The completion times of a client's operations, in ascending order.
-#[derive(Default)]
-struct Completions(Mutex<Vec<Instant>>);
-
-impl Completions {
-    fn all(&self) -> MutexGuard<'_, Vec<Instant>> {
-        self.0.lock().expect("the lock is not poisoned")
-    }
-
-    fn count(&self) -> usize {
-        self.all().len()
-    }
-
-    /// Returns the longest gap between completions, starting at the last completion before `since`.
-    fn longest_gap(&self, since: Instant) -> Duration {
-        let all = self.all();
-        let from = all.partition_point(|at| *at < since).saturating_sub(1);
-        all[from..].windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
-    }
-}
-
-/// A client that repeats one operation serially, and records each completion.
-struct Prober {
-    done: Arc<Completions>,
-    stop: Arc<AtomicBool>,
-    task: tokio::task::JoinHandle<Result<()>>,
-}
-
-impl Prober {
-    fn start(mut operation: impl AsyncFnMut() -> Result<()> + Send + 'static) -> Prober {
-        let (done, stop): (Arc<Completions>, Arc<AtomicBool>) = Default::default();
-        let (completions, stopped, runtime) = (done.clone(), stop.clone(), Handle::current());
-        let repeat = async move || {
-            while !stopped.load(Ordering::Relaxed) {
-                operation().await?;
-                completions.all().push(Instant::now());
+pub async fn measure_kills(setup: &Setup) -> Result<Vec<Figure>> {
+    let mut cluster = start_masters(setup.cluster("killed", MASTERS)?)?;
+    cluster.start_worker(0)?;
+    let fs = FileSystem::connect(client_config(&cluster)).await?;
+    let addresses = cluster.masters.iter().map(|master| master.rpc_addr().to_string()).collect();
+    let config = GoosefsConfig::new_ha(addresses).with_auth_username("root").with_metrics_enabled(false);
+    let official = BaseFileSystem::connect(config).await?;
+    let mut pauses = Vec::new();
+    for run in 0..setup.failovers {
+        let official = official.clone();
+        let mut files = 0_u64;
+        let write_official = async move || {
+            for attempt in 1.. {
+                files += 1;
+                match write_and_rename(&official, &format!("/official-{run}-{files}")).await {
+                    Ok(()) => break,
+                    Err(error) => ensure!(attempt < GIVEN_UP_MAX, error),
+                }
             }
             Ok(())
         };
-        // A dedicated thread keeps other tasks of this process from adding to the gaps.
-        let task = tokio::task::spawn_blocking(move || runtime.block_on({ repeat }()));
-        Prober { done, stop, task }
+        let probers = [start_writer(&fs, "killed", run), start_native(&fs, run), Prober::start(write_official)];
+        let leader = cluster.leader()?;
+        pauses.push(measure_pauses(probers, || Ok(cluster.masters[leader].kill9()?)).await?);
+        cluster.spawn_master(leader, &[])?;
+        rejoin(&cluster).await?;
     }
+    Ok(figures("killed leader", &pauses, KILLED_LIMIT))
+}
 
-    /// Waits for `count` further completions.
-    async fn wait_for_more(&self, count: usize) -> Result<()> {
-        let (target, began) = (self.done.count() + count, Instant::now());
-        while self.done.count() < target {
-            anyhow::ensure!(!self.task.is_finished() && began.elapsed() < TIMEOUT, "the client made no progress");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        Ok(())
+/// Takes the leader's link down. Each master has its own network namespace.
+pub async fn measure_silences(setup: &Setup) -> Result<Vec<Figure>> {
+    let fault = "silent leader";
+    if !netns::available() || !Lan::available() {
+        return Ok(vec![Figure::new(fault, "not measured: requires root and iproute2's `ip`")]);
     }
+    let setup = setup.clone();
+    let measured = move || {
+        netns::isolated(|| {
+            let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+            runtime.block_on(silence_pauses(&setup))
+        })
+    };
+    Ok(figures(fault, &tokio::task::spawn_blocking(measured).await???, SILENT_LIMIT))
+}
 
-    async fn finish(self) -> Result<()> {
-        self.stop.store(true, Ordering::Relaxed);
-        self.task.await?
+async fn silence_pauses(setup: &Setup) -> Result<Vec<Vec<Duration>>> {
+    let lan = Lan::new(u8::try_from(MASTERS)?)?;
+    let mut cluster = start_masters(setup.cluster("silent", MASTERS)?.on_lan(lan))?;
+    cluster.start_worker(0)?;
+    let fs = FileSystem::connect(client_config(&cluster)).await?;
+    let (lan, mut pauses) = (cluster.lan().context("the masters are on a LAN")?, Vec::new());
+    for run in 0..setup.failovers {
+        let leader = lan_node(cluster.leader()?);
+        let probers = [start_writer(&fs, "silent", run), start_native(&fs, run)];
+        pauses.push(measure_pauses(probers, || Ok(lan.cut(leader)?)).await?);
+        lan.repair(leader)?;
+        rejoin(&cluster).await?;
     }
+    Ok(pauses)
+}
+
+/// Blocks every sync in the leader's process.
+pub async fn measure_stalls(setup: &Setup) -> Result<Vec<Figure>> {
+    let stall_file = |n: usize| setup.dir.join(format!("master{n}.stall"));
+    let mut cluster = setup.cluster("stalled", MASTERS)?;
+    let library = compile_preload_library(&setup.dir, "stalled_sync", STALLED_SYNC_SOURCE);
+    for n in 0..MASTERS {
+        cluster.masters[n].set_env("LD_PRELOAD", &library);
+        cluster.masters[n].set_env("STALL_FILE", stall_file(n));
+    }
+    let mut cluster = start_masters(cluster)?;
+    cluster.start_worker(0)?;
+    let fs = FileSystem::connect(client_config(&cluster)).await?;
+    let mut pauses = Vec::new();
+    for run in 0..setup.failovers {
+        let file = stall_file(cluster.leader()?);
+        let probers = [start_writer(&fs, "stalled", run), start_native(&fs, run)];
+        pauses.push(measure_pauses(probers, || Ok(std::fs::write(&file, "")?)).await?);
+        std::fs::remove_file(file)?;
+        rejoin(&cluster).await?;
+    }
+    Ok(figures("stalled disk", &pauses, STALLED_LIMIT))
+}
+
+async fn rejoin(cluster: &Cluster) -> Result<()> {
+    tokio::time::sleep(REJOIN_TIME).await;
+    settle(cluster)
 }
 
 /// Starts a client that creates directories.
@@ -102,201 +137,64 @@ fn start_writer(fs: &FileSystem, prefix: &str, n: usize) -> Prober {
     })
 }
 
-/// Starts a client that reads one cached file repeatedly.
-async fn start_reader(fs: &FileSystem) -> Result<Prober> {
-    let path = GfsPath::parse("/cached")?;
-    let options = WriteOptions { write_type: Some(WriteType::MustCache), ..WriteOptions::default() };
-    let mut writer = fs.create(&path, options).await?;
-    writer.write(&vec![7; CACHED_BYTES]).await?;
-    writer.close().await?;
-    let (fs, status) = (fs.clone(), fs.status(&path).await?);
-    Ok(Prober::start(async move || {
-        let mut reader = fs.open_status(status.clone())?;
-        let mut bytes = 0;
-        while let Some(chunk) = reader.next_chunk().await? {
-            bytes += chunk.len();
-        }
-        anyhow::ensure!(bytes == CACHED_BYTES, "read {bytes} of {CACHED_BYTES} bytes");
-        Ok(())
-    }))
+fn start_native(fs: &FileSystem, run: usize) -> Prober {
+    let (fs, mut files) = (fs.clone(), 0_u64);
+    let options = WriteOptions { write_type: Some(WriteType::CacheThrough), ..WriteOptions::default() };
+    Prober::start(async move || {
+        files += 1;
+        let path = GfsPath::parse(&format!("/native-{run}-{files}"))?;
+        let mut writer = fs.create(&path, options).await?;
+        writer.write(CONTENT).await?;
+        writer.close().await?;
+        Ok(fs.rename(&path, &GfsPath::parse(&format!("{path}-renamed"))?).await?)
+    })
 }
 
-/// Measures the pauses caused by leadership transfers, killed leaders and frozen leaders.
-pub async fn measure(mut masters: Cluster, failovers: usize) -> Result<Vec<Figure>> {
-    masters.start_worker(0)?;
-    let fs = FileSystem::connect(client_config(&masters)).await?;
-    let (mut killed, mut transferred, mut hung) = (Vec::new(), Vec::new(), Vec::new());
-    for n in 0..TRANSFERS {
-        let prober = start_writer(&fs, "transferred", n);
-        prober.wait_for_more(SETTLE_OPERATIONS).await?;
-        let to = (masters.leader()? + 1) % MASTERS;
-        let began = Instant::now();
-        fs.elect(&masters.masters[to].journal_addr().to_string()).await?;
-        prober.wait_for_more(SETTLE_OPERATIONS).await?;
-        transferred.push(prober.done.longest_gap(began));
-        prober.finish().await?;
-        settle(&masters)?;
-    }
-    let reader = start_reader(&fs).await?;
-    reader.wait_for_more(SETTLE_OPERATIONS).await?;
-    let reading = Instant::now();
-    for n in 0..failovers {
-        let prober = start_writer(&fs, "killed", n);
-        prober.wait_for_more(SETTLE_OPERATIONS).await?;
-        let leader = masters.leader()?;
-        let began = Instant::now();
-        masters.masters[leader].kill9()?;
-        prober.wait_for_more(SETTLE_OPERATIONS).await?;
-        killed.push(prober.done.longest_gap(began));
-        prober.finish().await?;
-        masters.spawn_master(leader, &[])?;
-        settle(&masters)?;
-    }
-    let (read, longest_read) = (reader.done.count(), reader.done.longest_gap(reading));
-    reader.finish().await.context("read cached data during failovers")?;
-    for n in 0..OUTAGES {
-        let inject = |leader: usize| Ok(masters.masters[leader].process().pause()?);
-        let restore = |leader: usize| Ok(masters.masters[leader].process().resume()?);
-        hung.push(measure_outage(&masters, start_writer(&fs, "hung", n), inject, restore).await?);
-    }
-    Ok(vec![
-        summarize("kill −9 of the leader: longest write pause", &mut killed, SECOND, 48)
-            .into_figure(|longest| longest <= 3 * SECOND, "48 of 50 ≤ 1 s, none > 3 s"),
-        Figure::new(
-            "failover",
-            "kill −9 of the leader: longest pause between warm 1 MiB reads",
-            format!("{:.0} ms, of {read} reads; no error", ms(longest_read)),
-        ),
-        summarize("frozen leader: longest write pause, native client", &mut hung, 2 * SECOND, 50)
-            .into_figure(|_| true, "≤ 2 s"),
-        summarize("leadership transfer: longest write pause", &mut transferred, Duration::from_millis(100), 50)
-            .into_figure(|_| true, "≤ 100 ms"),
-    ])
+async fn write_and_rename(fs: &BaseFileSystem, path: &str) -> Result<()> {
+    let options = CreateFileOptions::with_write_type(goosefs_sdk::config::WriteType::CacheThrough);
+    fs.write_file(path, CONTENT, options).await?;
+    Ok(fs.rename(path, &format!("{path}-renamed")).await?)
 }
 
-/// What happens to the leader.
-#[derive(Clone, Copy, ValueEnum)]
-pub enum Fault {
-    Killed,
-    Silent,
-    Stalled,
-}
-
-/// Measures the pauses of write-through files and renames, for a leader that is killed, silent or stalled.
-pub async fn measure_writes(setup: &Setup, faults: Vec<Fault>) -> Result<Vec<Figure>> {
-    if setup.failovers == 0 {
-        return Ok(Vec::new());
+/// Injects a fault while the clients work, and returns each client's longest gap between two operations.
+async fn measure_pauses<const N: usize>(
+    probers: [Prober; N],
+    inject: impl FnOnce() -> Result<()>,
+) -> Result<Vec<Duration>> {
+    for prober in &probers {
+        prober.wait_for_more(SETTLE_FILES).await?;
     }
-    let mut figures = Vec::new();
-    for fault in faults {
-        figures.extend(match fault {
-            Fault::Killed => write_through::measure_kills(setup).await?,
-            Fault::Silent => write_through::measure_silences(setup).await?,
-            Fault::Stalled => write_through::measure_stalls(setup).await?,
-        });
-    }
-    Ok(figures)
-}
-
-/// Makes the leader unreachable for [`OUTAGE_DURATION`], and returns the client's longest write pause.
-async fn measure_outage(
-    masters: &Cluster,
-    prober: Prober,
-    inject: impl Fn(usize) -> Result<()>,
-    restore: impl Fn(usize) -> Result<()>,
-) -> Result<Duration> {
-    prober.wait_for_more(SETTLE_OPERATIONS).await?;
-    let leader = masters.leader()?;
+    // The fault must not always hit the same step of a file.
+    let jitter = Duration::from_micros(types::Entropy::next_u64(&rpc::SystemEntropy) % 100_000);
+    tokio::time::sleep(jitter).await;
     let began = Instant::now();
-    inject(leader)?;
-    let progress = prober.wait_for_more(SETTLE_OPERATIONS).await;
-    tokio::time::sleep(OUTAGE_DURATION.saturating_sub(began.elapsed())).await;
-    restore(leader)?;
-    progress?;
-    let longest = prober.done.longest_gap(began);
-    prober.finish().await?;
-    settle(masters)?;
-    Ok(longest)
-}
-
-/// Measures the pause caused by a partitioned leader. Each master has its own network namespace.
-pub async fn measure_partitions(setup: &Setup) -> Result<Figure> {
-    let workload = "partitioned leader: longest write pause, native client";
-    if !netns::available() || !Lan::available() {
-        return Ok(Figure::new("failover", workload, "not measured: requires root and iproute2's `ip`"));
+    inject()?;
+    let mut pauses = Vec::new();
+    for prober in probers {
+        let progress = prober.wait_for_more(SETTLE_FILES).await;
+        pauses.push(prober.done.longest_gap(began));
+        prober.finish().await?;
+        progress?;
     }
-    let (binary, dir) = (setup.binary.clone(), setup.directory("cut")?);
-    let measured = move || {
-        netns::isolated(|| {
-            let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-            runtime.block_on(partition_pauses(&binary, &dir))
-        })
-    };
-    let mut times = tokio::task::spawn_blocking(measured).await???;
-    Ok(summarize(workload, &mut times, 2 * SECOND, 50).into_figure(|_| true, "≤ 2 s"))
+    Ok(pauses)
 }
 
-async fn partition_pauses(binary: &Path, dir: &Path) -> Result<Vec<Duration>> {
-    let lan = Lan::new(u8::try_from(MASTERS)?)?;
-    let masters = start_masters(binary, dir, MASTERS, Some(lan))?;
-    let fs = FileSystem::connect(client_config(&masters)).await?;
-    let (lan, mut times) = (masters.lan().context("the masters are on a LAN")?, Vec::new());
-    for n in 0..OUTAGES {
-        let inject = |leader| Ok(lan.cut(lan_node(leader))?);
-        let restore = |leader| Ok(lan.repair(lan_node(leader))?);
-        times.push(measure_outage(&masters, start_writer(&fs, "cut", n), inject, restore).await?);
-    }
-    Ok(times)
+/// Returns one figure for each client. `by_run` must not be empty.
+fn figures(fault: &str, by_run: &[Vec<Duration>], limit: Duration) -> Vec<Figure> {
+    (0..by_run[0].len()).map(|client| figure(fault, client, by_run, limit)).collect()
 }
 
-/// A summary of the pauses for one kind of fault.
-struct Pauses {
-    workload: &'static str,
-    summary: String,
-    longest: Duration,
-    enough_within_limit: bool,
-}
-
-/// Summarises `times`, of which `required_of_50` in every 50 must not exceed `limit`.
-fn summarize(workload: &'static str, times: &mut [Duration], limit: Duration, required_of_50: usize) -> Pauses {
-    let (p50, p96, longest) = (median(times), quantile(times, 95), quantile(times, 100));
-    let in_time = times.iter().filter(|time| **time <= limit).count();
-    let summary = format!(
-        "{in_time} of {} within {:.1} s: p50 {:.0} ms, p96 {:.0} ms, longest {:.0} ms",
-        times.len(),
-        limit.as_secs_f64(),
-        ms(p50),
-        ms(p96),
-        ms(longest)
+fn figure(fault: &str, client: usize, by_run: &[Vec<Duration>], limit: Duration) -> Figure {
+    let mut pauses: Vec<Duration> = by_run.iter().map(|run| run[client]).collect();
+    let p50 = median(&mut pauses);
+    let (runs, in_time) = (pauses.len(), pauses.iter().filter(|pause| **pause < limit).count());
+    let [p50, second, longest] = [p50, pauses[runs.saturating_sub(2)], pauses[runs - 1]].map(ms);
+    let measured = format!(
+        "{in_time} of {runs} in time: median {p50:.0} ms, second longest {second:.0} ms, longest {longest:.0} ms"
     );
-    Pauses { workload, summary, longest, enough_within_limit: in_time * 50 >= required_of_50 * times.len() }
-}
-
-impl Pauses {
-    fn into_figure(self, holds: impl Fn(Duration) -> bool, target: &str) -> Figure {
-        let holds = self.enough_within_limit && holds(self.longest);
-        Figure::new("failover", self.workload, self.summary).with_target(target, holds)
+    let figure = Figure::new(format!("{fault}, {}", CLIENTS[client]), measured);
+    if client > 0 {
+        return figure;
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_target_allows_two_slow_failovers_of_fifty_but_none_over_three_seconds() {
-        let mut times = vec![Duration::from_millis(600); 48];
-        times.extend([Duration::from_millis(2_000); 2]);
-        let figure = |times: &mut [Duration]| {
-            summarize("kills", times, SECOND, 48).into_figure(|longest| longest <= 3 * SECOND, "48 of 50")
-        };
-        let met = figure(&mut times);
-        assert!(met.measured.starts_with("48 of 50 within 1.0 s: p50 600 ms"), "{}", met.measured);
-        assert!(met.target.is_some_and(|(_, holds)| holds));
-        times[0] = Duration::from_millis(1_001);
-        assert!(figure(&mut times).target.is_some_and(|(_, holds)| !holds), "three failovers exceed 1 s");
-        times[0] = SECOND;
-        times[1] = Duration::from_millis(3_001);
-        assert!(figure(&mut times).target.is_some_and(|(_, holds)| !holds), "one failover exceeds 3 s");
-    }
+    figure.with_target(format!("49 of 50 < {} s", limit.as_secs_f64()), in_time * 50 >= 49 * runs)
 }

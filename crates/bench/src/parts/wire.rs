@@ -1,9 +1,8 @@
-//! Requests per CPU-second: of the master for official clients over gRPC and in process, and of both ends for native
-//! clients.
+//! Requests per CPU-second: of the master for official clients over gRPC, and of both ends for native clients.
 
-use super::metadata::{IN_FLIGHT, create, path, run_concurrently};
-use super::servers::Servers;
-use super::{Figure, Setup, baseline, cpu, example, float};
+use super::cluster::{MASTERS, client_config, official_config, start_masters};
+use super::metadata::{IN_FLIGHT, PER_DIRECTORY, create, path, run_concurrently};
+use super::{Figure, Setup, baseline, cpu, float};
 use anyhow::{Context, Result, ensure};
 use client::{FileSystem, WriteOptions};
 use futures::stream::{self, StreamExt};
@@ -13,18 +12,16 @@ use proto::grpc::file::file_system_master_client_service_client::FileSystemMaste
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use testkit::cluster::Cluster;
 use tonic::transport::Endpoint;
 use types::{GfsPath, WriteType};
 
-const AREA: &str = "rpc";
 /// The benchmark creates, reads, renames and deletes this fraction of `--files`.
 const FILES_DIVISOR: u64 = 25;
 /// The serial client makes this fraction of the concurrent client's calls.
 const SERIAL_DIVISOR: u64 = 20;
 /// The number of `GetStatus` calls per file, and of listings per directory.
 const READS_PER_FILE: u64 = 5;
-/// The number of files per directory in the layout of [`path`].
-const PER_DIRECTORY: u64 = 1_000;
 
 /// An operation, and its target in calls per master CPU-second.
 struct Operation {
@@ -41,13 +38,28 @@ const RENAME: Operation = Operation { workload: "rename", target: 15_000.0 };
 const DELETE: Operation = Operation { workload: "delete", target: 15_000.0 };
 
 pub async fn measure(setup: &Setup) -> Result<Vec<Figure>> {
-    let dir = setup.directory("wire")?;
-    let mut servers = Servers::start(&setup.binary, &dir, &[])?;
-    servers.stop_worker()?;
-    let master = Arc::new(MasterClient::connect(&servers.official()).await?);
-    let pid = servers.master().pid();
-    create(&master, "warm-up", 2_000, IN_FLIGHT).await?;
+    let cluster = start_masters(setup.cluster("wire", 1)?)?;
     let count = files(setup);
+    let mut figures = official_calls(&cluster, count).await?;
+    figures.push(bare_status(&setup.dir, count * READS_PER_FILE).await?);
+    for (in_flight, reads) in [(IN_FLIGHT, count * READS_PER_FILE), (1, count)] {
+        figures.push(native_status(&cluster, in_flight, reads, count).await?);
+    }
+    Ok(figures)
+}
+
+/// Measures the official client's calls on the leader of a group. The targets of a single master do not apply.
+pub async fn measure_group(setup: &Setup) -> Result<Vec<Figure>> {
+    let cluster = start_masters(setup.cluster("group", MASTERS)?)?;
+    let figures = official_calls(&cluster, files(setup)).await?;
+    Ok(figures.into_iter().map(|figure| Figure::new(figure.workload, figure.measured)).collect())
+}
+
+async fn official_calls(cluster: &Cluster, count: u64) -> Result<Vec<Figure>> {
+    let leader = &cluster.masters[cluster.leader()?];
+    let master = Arc::new(MasterClient::connect(&official_config(leader)).await?);
+    let pid = leader.process().pid();
+    create(&master, "warm-up", 2_000, IN_FLIGHT).await?;
     let mut figures = Vec::new();
     for (tree, to, in_flight, count) in
         [("many", "moved", IN_FLIGHT, count), ("alone", "moved-alone", 1, (count / SERIAL_DIVISOR).max(100))]
@@ -61,7 +73,7 @@ pub async fn measure(setup: &Setup) -> Result<Vec<Figure>> {
                 master.create_directory(parent, true).await?;
             }
         }
-        let cost = cost_of(pid, async { create(&master, tree, count, in_flight).await.map(drop) }).await?;
+        let cost = cost_of(pid, create(&master, tree, count, in_flight)).await?;
         record(&CREATE, count, cost);
         let reads = count * READS_PER_FILE;
         let cost = cost_of(
@@ -100,10 +112,6 @@ pub async fn measure(setup: &Setup) -> Result<Vec<Figure>> {
         );
         record(&DELETE, count, cost.await?);
     }
-    figures.push(bare_status(&dir, count * READS_PER_FILE).await?);
-    for (in_flight, reads) in [(IN_FLIGHT, count * READS_PER_FILE), (1, count)] {
-        figures.push(native_status(&servers, in_flight, reads, count).await?);
-    }
     Ok(figures)
 }
 
@@ -131,13 +139,12 @@ async fn call_each<F: Future<Output = Result<()>> + Send + 'static>(
     call: impl Fn(Arc<MasterClient>, u64) -> F + Send + Sync + 'static,
 ) -> Result<()> {
     let master = master.clone();
-    run_concurrently(count, in_flight, move |n| call(master.clone(), n)).await.map(drop)
+    run_concurrently(count, in_flight, move |n| call(master.clone(), n)).await
 }
 
 fn figure(operation: &Operation, in_flight: u64, done: u64, cost: Cost) -> Figure {
     let per_cpu = float(done) / cost.cpu.as_secs_f64();
     let figure = Figure::new(
-        AREA,
         format!("{}, official client, {in_flight} in flight: per master CPU-second", operation.workload),
         format!("{per_cpu:.0} ({:.0}/s)", float(done) / cost.time.as_secs_f64()),
     );
@@ -151,7 +158,7 @@ fn figure(operation: &Operation, in_flight: u64, done: u64, cost: Cost) -> Figur
 
 /// Measures a server with a constant response, which shows the cost of gRPC alone.
 async fn bare_status(dir: &Path, reads: u64) -> Result<Figure> {
-    let (server, address) = baseline::start(baseline::Kind::Status, dir)?;
+    let (server, address) = baseline::start(None, dir)?;
     let client = FileSystemMasterClientServiceClient::new(Endpoint::new(format!("http://{address}"))?.connect().await?);
     let cost = cost_of(server.pid(), async {
         let call = move |n| {
@@ -159,19 +166,19 @@ async fn bare_status(dir: &Path, reads: u64) -> Result<Figure> {
             let request = GetStatusPRequest { path: Some(path("many", n)), ..GetStatusPRequest::default() };
             async move { Ok(client.get_status(request).await.map(drop)?) }
         };
-        run_concurrently(reads, IN_FLIGHT, call).await.map(drop)
+        run_concurrently(reads, IN_FLIGHT, call).await
     });
     let cost = cost.await?;
     Ok(Figure::new(
-        AREA,
         format!("GetStatus, a bare tonic server, {IN_FLIGHT} in flight: per server CPU-second"),
         format!("{:.0} ({:.0}/s)", float(reads) / cost.cpu.as_secs_f64(), float(reads) / cost.time.as_secs_f64()),
     ))
 }
 
 /// Measures `GetStatus` by a single-threaded native client, counting the CPU time of both ends.
-async fn native_status(servers: &Servers, in_flight: u64, reads: u64, files: u64) -> Result<Figure> {
-    let (config, pid) = (servers.config(), servers.master().pid());
+async fn native_status(cluster: &Cluster, in_flight: u64, reads: u64, files: u64) -> Result<Figure> {
+    let config = client_config(cluster);
+    let pid = cluster.masters[0].process().pid();
     let cost = tokio::task::spawn_blocking(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
@@ -200,7 +207,6 @@ async fn native_status(servers: &Servers, in_flight: u64, reads: u64, files: u64
     let cost = cost.await??;
     let per_cpu = float(reads) / cost.cpu.as_secs_f64();
     let figure = Figure::new(
-        AREA,
         format!("GetStatus, native client, {in_flight} in flight: per CPU-second of both ends"),
         format!("{per_cpu:.0} ({:.0}/s)", float(reads) / cost.time.as_secs_f64()),
     );
@@ -211,21 +217,6 @@ async fn native_status(servers: &Servers, in_flight: u64, reads: u64, files: u64
     })
 }
 
-/// Runs the master's example `in_process`, which makes the same calls without a network.
-pub async fn in_process(setup: &Setup) -> Result<Vec<Figure>> {
-    let count = files(setup);
-    let dir = setup.directory("in-process")?;
-    let arguments = ["--files".into(), count.to_string().into(), "--dir".into(), dir.into()];
-    example::lines("in_process", arguments.into()).await?.lines().map(in_process_figure).collect()
-}
-
-/// Parses a line of the example's output: a workload and its result, separated by a tab.
-fn in_process_figure(line: &str) -> Result<Figure> {
-    let (workload, measured) =
-        line.split_once('\t').with_context(|| format!("unexpected output from the example in_process: {line:?}"))?;
-    Ok(Figure::new(AREA, format!("{workload}, in process, {IN_FLIGHT} in flight: per CPU-second"), measured))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -234,10 +225,10 @@ mod tests {
     fn only_concurrent_workloads_have_a_target() {
         let cost = |ms| Cost { cpu: Duration::from_millis(ms), time: Duration::from_secs(2) };
         let met = figure(&STATUS, 64, 45_000, cost(1_000));
-        assert_eq!((met.measured.as_str(), met.target), ("45000 (22500/s)", Some(("≥ 45000".to_owned(), true))));
-        assert!(figure(&STATUS, 64, 45_000, cost(1_100)).target.is_some_and(|(_, holds)| !holds));
-        assert!(figure(&STATUS, 1, 45_000, cost(9_000)).target.is_none());
-        assert_eq!(in_process_figure("rename\t9").expect("a figure").measured, "9");
-        assert!(in_process_figure("rename").is_err());
+        assert_eq!(met.measured, "45000 (22500/s)");
+        assert_eq!(met.target, "≥ 45000");
+        assert!(met.is_met);
+        assert!(!figure(&STATUS, 64, 45_000, cost(1_100)).is_met);
+        assert!(figure(&STATUS, 1, 45_000, cost(9_000)).target.is_empty());
     }
 }

@@ -73,7 +73,6 @@ pub fn run() {
         "cached" => cached(&home, files),
         "start" => start(&home),
         "replay" => crate::replay::run(&home),
-        "registrations" => crate::blocks::run(&home),
         _ => panic!("unknown child task {task:?}"),
     }
 }

@@ -2,28 +2,21 @@
 
 use master::harness::{Dirs, INCOMING, Installer, Snapshot};
 use master::{Master, MasterConfig, Metastore, WalkConfig};
-use meta::{
-    Caller, CompleteFile, CreateDirectory, CreateFile, Done, Entry, Ids, LoadPage, MAX_FEATURE_LEVEL, Namespace, Op,
-    OpenLoad, RaiseRules, Store, UfsEntry,
-};
+use meta::{Caller, CompleteFile, CreateFile, Done, Entry, Ids, MAX_FEATURE_LEVEL, Namespace, Op, RaiseRules, Store};
 use rpc::{SystemClock, SystemEntropy};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use store::{CacheConfig, Published, RocksConfig, RocksStore};
 use types::{
-    AgeMs, ClusterId, ContainerId, Fingerprint, GfsPath, InodeId, LogIndex, Mode, Name, OperationId, Term, UnixMs,
-    WriteType,
+    AgeMs, ClusterId, ContainerId, GfsPath, InodeId, LogIndex, Mode, Name, OperationId, Term, UnixMs, WriteType,
 };
 
 pub const PER_DIRECTORY: u64 = 1_000;
 /// The number of entries that are applied together, as on a busy master.
 const BATCH: u64 = 256;
-/// The number of objects in one page of a store's listing.
-const PAGE: u64 = 1_000;
 /// The wall time of the first entry: 1 January 2026.
 const START_MS: i64 = 1_767_225_600_000;
-pub const LARGE: &str = "/bench/large";
 
 /// The directories and the identity of a formatted master.
 pub struct MasterHome {
@@ -121,14 +114,9 @@ pub fn name(n: u64) -> Name {
     Name::new(&format!("part-{n:08}-{:08x}.parquet", scramble(n) >> 32)).expect("a name")
 }
 
-/// Returns the path of file `n` in the tree of small directories.
+/// Returns the path of file `n` in the tree.
 pub fn file(n: u64) -> GfsPath {
     GfsPath::parse(&format!("/bench/tree/directory-{}/{}", n / PER_DIRECTORY, name(n).as_str())).expect("a path")
-}
-
-/// Returns the path of child `n` of the large directory.
-pub fn child_of_large(n: u64) -> GfsPath {
-    GfsPath::parse(&format!("{LARGE}/{}", name(n).as_str())).expect("a path")
 }
 
 /// Returns a pseudorandom number that depends only on `n`.
@@ -158,15 +146,8 @@ impl Database {
 
     fn stamp(&mut self, op: Op, operation: Option<OperationId>) -> (LogIndex, Entry) {
         self.last_index += 1;
-        // These are the only operations of this benchmark that allocate ids.
-        let count =
-            if let Op::CreateFile(CreateFile { path, .. }) | Op::CreateDirectory(CreateDirectory { path, .. }) = &op {
-                path.depth()
-            } else if let Op::LoadPage(page) = &op {
-                page.items.len()
-            } else {
-                0
-            };
+        // No other operation of this benchmark allocates ids.
+        let count = if let Op::CreateFile(create) = &op { create.path.depth() } else { 0 };
         let ids = Ids {
             inode: InodeId(self.next_id),
             container: ContainerId(self.next_id),
@@ -194,33 +175,6 @@ impl Database {
                 eprintln!("{first} of {to} files");
             }
         }
-    }
-
-    pub fn make_directory(&mut self, path: &str) {
-        let path = GfsPath::parse(path).expect("a path");
-        let mode = Mode::new(0o755);
-        self.apply([Op::CreateDirectory(CreateDirectory { path, recursive: true, allow_exists: true, mode })]);
-    }
-
-    /// Fills the large directory as a metadata load does, one page at a time.
-    pub fn load_large(&mut self, count: u64) {
-        self.make_directory(LARGE);
-        let large = self.inode(&GfsPath::parse(LARGE).expect("a path"));
-        let opened = self.apply([Op::OpenLoad(OpenLoad { directory: large, seen: LogIndex(self.last_index) })]);
-        let [Done::Load(load)] = opened[..] else { panic!("{opened:?}") };
-        for first in (0..count).step_by(usize::try_from(PAGE).expect("the value is small")) {
-            let items: Vec<UfsEntry> = (first..count.min(first + PAGE)).map(object).collect();
-            let last = first + PAGE >= count;
-            self.apply([Op::LoadPage(LoadPage { directory: large, load, items, last })]);
-            if first % (PAGE * 1_000) == 0 {
-                eprintln!("{first} of {count} objects");
-            }
-        }
-    }
-
-    pub fn inode(&self, path: &GfsPath) -> InodeId {
-        let found = self.state.read(|view| meta::status(view, &root(), path));
-        found.expect("the database is readable").expect("the path exists").spot.inode.id
     }
 
     /// Flushes the database, and waits for its compactions.
@@ -262,19 +216,4 @@ pub fn complete(path: GfsPath, length: u64) -> Op {
         persist_after_ms: None,
         force_persisted: false,
     })
-}
-
-/// Returns object `n` of a store's listing, with a unique ETag and length.
-fn object(n: u64) -> UfsEntry {
-    let tag = format!("{:016x}{:016x}", scramble(n), scramble(!n));
-    UfsEntry {
-        name: name(n),
-        directory: false,
-        length: scramble(n) >> 34,
-        modified: Some(UnixMs(START_MS - i64::try_from(scramble(n) >> 30).expect("34 bits"))),
-        fingerprint: Some(Fingerprint::Etag(tag)),
-        owner: None,
-        group: None,
-        mode: None,
-    }
 }

@@ -1,43 +1,36 @@
-//! Measures a master at scale: memory and disk per inode, startup and replay time, directories with millions of
-//! entries, and ten million block locations on a hundred workers.
+//! Measures a master at scale: memory and disk per inode, startup and replay time, and memory per block location.
 //!
 //! `./x bench --only scale` runs this example and parses its output.
 
 mod blocks;
 mod child;
 mod clients;
-mod directory;
 mod fixture;
 mod growth;
-mod latency;
 mod process;
 mod replay;
-mod serving;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// The command-line options.
 pub struct Options {
-    /// The number of files in the tree, and of children in the large directory.
+    /// The number of files in the tree.
     pub files: u64,
     pub dir: PathBuf,
-    /// The `goosefs` binary for the commands that walk the tree. Without it, they are skipped.
-    pub goosefs: Option<PathBuf>,
 }
 
 impl Options {
     fn from_arguments() -> Options {
         let dir = std::env::temp_dir();
-        let mut options = Options { files: 10_000_000, dir, goosefs: None };
+        let mut options = Options { files: 10_000_000, dir };
         let mut arguments = std::env::args().skip(1);
         while let Some(name) = arguments.next() {
             let mut value = || arguments.next().unwrap_or_else(|| panic!("{name} takes a value"));
             match name.as_str() {
                 "--files" => options.files = value().parse().expect("--files takes a whole number"),
                 "--dir" => options.dir = value().into(),
-                "--goosefs" => options.goosefs = Some(value().into()),
-                _ => panic!("unknown option {name}; the options are --files, --dir and --goosefs"),
+                _ => panic!("unknown option {name}; the options are --files and --dir"),
             }
         }
         options
@@ -47,13 +40,12 @@ impl Options {
     pub fn small_tree(&self) -> u64 {
         (self.files / 10).max(1)
     }
+}
 
-    /// Prints one figure as tab-separated fields: area, workload, result, target and verdict.
-    pub fn figure(&self, area: &str, workload: &str, measured: &str, target: Option<(&str, bool)>) {
-        let (target, holds) =
-            target.map_or(("", ""), |(target, holds)| (target, if holds { "holds" } else { "missed" }));
-        println!("{area}\t{workload}\t{measured}\t{target}\t{holds}");
-    }
+/// Prints one figure as tab-separated fields: workload, result, target, and whether it is met.
+pub fn figure(workload: &str, measured: &str, target: Option<(&str, bool)>) {
+    let (target, is_met) = target.unwrap_or(("", true));
+    println!("{workload}\t{measured}\t{target}\t{is_met}");
 }
 
 /// Returns the microseconds per operation.
@@ -75,12 +67,6 @@ pub fn growth_each(before: u64, now: u64, count: u64) -> f64 {
     (float(now) - float(before)) / float(count.max(1))
 }
 
-/// Returns the value that `per_mille` thousandths of the values do not exceed.
-pub fn quantile(values: &mut [Duration], per_mille: usize) -> Duration {
-    values.sort_unstable();
-    values[(values.len() * per_mille / 1000).min(values.len() - 1)]
-}
-
 fn main() {
     if std::env::args().nth(1).is_some_and(|first| first == child::NAME) {
         return child::run();
@@ -89,7 +75,6 @@ fn main() {
     let dir = tempfile::Builder::new().prefix("scale-").tempdir_in(&options.dir).expect("a directory");
     let home = fixture::MasterHome::format(&dir.path().join("master"));
     growth::measure(&options, &home);
-    directory::measure(&options, &home);
-    serving::measure(&options, &home);
+    blocks::measure(&options, &home);
     replay::measure(&options, &dir.path().join("replay"));
 }

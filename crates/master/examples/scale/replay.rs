@@ -3,7 +3,7 @@
 use crate::child::run_child;
 use crate::fixture::{MasterHome, config, create_only, file, root, runtime, scramble};
 use crate::process;
-use crate::{Options, float};
+use crate::{Options, figure, float};
 use journal::disk::RealDisk;
 use journal::{
     AppendBatch, BatchSeq, EntryKind, HardState, JournalLog, LogEntry, MemberId, SegmentLog, SegmentOptions,
@@ -41,7 +41,7 @@ pub fn measure(options: &Options, dir: &Path) {
         let workload =
             format!("replay of {} creates over {store}, per CPU-second of the whole start", options.small_tree());
         let text = format!("{rate:.0} ({:.1} s elapsed)", report.time("took").as_secs_f64());
-        options.figure("inodes", &workload, &text, Some((target, rate >= minimum)));
+        figure(&workload, &text, Some((target, rate >= minimum)));
         std::fs::remove_dir_all(&work_dir).expect("the directory exists");
     }
 }

@@ -132,7 +132,7 @@ fn expect(expected: u64, found: u64, unit: &str) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::parts::driver::posix::Directory;
+    use crate::driver::posix::Directory;
 
     #[tokio::test]
     async fn workloads_verify_contents_lengths_and_listings() {

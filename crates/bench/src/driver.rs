@@ -1,4 +1,4 @@
-//! `bench load-generator`: the load generator of the peer and growth benchmarks.
+//! `bench load-generator`: the load generator for rows in which a Python client would be the bottleneck.
 //!
 //! The process prints `ready`. It then runs each line of standard input as one [`Workload`] against a [`Target`], and
 //! prints `ok SECONDS` or `error MESSAGE`. The `workload` module defines the syntax of a line.

@@ -3,10 +3,8 @@
 //! The workers are simulated: they only register with all masters and send heartbeats, and share one connection to each
 //! master. The files are sparse, so they take no space.
 
-use super::SECOND;
-use crate::parts::group::{MASTERS, client_config, settle, start_masters};
-use crate::parts::servers::TIMEOUT;
-use crate::parts::{Figure, Setup, cpu, median, ms};
+use super::cluster::{MASTERS, TIMEOUT, client_config, settle, start_masters};
+use super::{Figure, Setup, cpu, median, ms};
 use anyhow::{Result, ensure};
 use client::{FileSystem, MakeDirectory};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -42,8 +40,8 @@ pub async fn measure(setup: &Setup) -> Result<Vec<Figure>> {
 
 /// Worker `n` holds block `n` of every file.
 async fn measure_restarts(setup: &Setup) -> Result<Vec<Figure>> {
-    let files = (setup.scale_files / WORKERS).max(1);
-    let mut cluster = start_masters(&setup.binary, &setup.directory("fleet")?, MASTERS, None)?;
+    let files = (setup.files / WORKERS).max(1);
+    let mut cluster = start_masters(setup.cluster("fleet", MASTERS)?)?;
     let fs = FileSystem::connect(client_config(&cluster)).await?;
     let containers = create_files(&cluster, &fs, &vec![WORKERS; usize::try_from(files)?]).await?;
     let blocks_of = |worker: u64| -> Vec<BlockId> { containers.iter().filter_map(|file| file.block(worker)).collect() };
@@ -72,7 +70,7 @@ fn failover_figure(fleet: &str, times: &mut [Duration]) -> Figure {
     let longest = times[RUNS - 1];
     let workload = format!("killed leader, {fleet}: until a change, all workers and a file's locations");
     let measured = format!("median {:.0} ms, longest {:.0} ms of {RUNS}", ms(p50), ms(longest));
-    Figure::new("failover", workload, measured).with_target("≤ 2 s", longest <= 2 * SECOND)
+    Figure::new(workload, measured).with_target("≤ 2 s", longest <= Duration::from_secs(2))
 }
 
 fn restart_figure(fleet: &str, blocks: u64, cost: RegistrationCost) -> Figure {
@@ -82,13 +80,13 @@ fn restart_figure(fleet: &str, blocks: u64, cost: RegistrationCost) -> Figure {
         cost.elapsed.as_secs_f64(),
         cost.memory_bytes / blocks
     );
-    Figure::new("failover", format!("restarted master, {fleet}: all registrations"), measured)
+    Figure::new(format!("restarted master, {fleet}: all registrations"), measured)
         .with_target("≤ 1 CPU-second per million blocks", cost.cpu <= Duration::from_micros(blocks))
 }
 
 /// Compares two files that one worker has cached. The calls alternate, so that noise affects both alike.
 async fn measure_status(setup: &Setup) -> Result<Figure> {
-    let cluster = start_masters(&setup.binary, &setup.directory("status")?, 1, None)?;
+    let cluster = start_masters(setup.cluster("status", 1)?)?;
     let fs = FileSystem::connect(client_config(&cluster)).await?;
     let files = create_files(&cluster, &fs, &STATUS_BLOCKS).await?.into_iter().zip(STATUS_BLOCKS);
     let blocks: Vec<BlockId> = files.flat_map(|(file, count)| (0..count).filter_map(move |n| file.block(n))).collect();
@@ -107,7 +105,7 @@ async fn measure_status(setup: &Setup) -> Result<Figure> {
     let [small, large] = times.map(|mut times| ms(median(&mut times)));
     let workload = format!("status of a cached file of {} and of {} blocks", STATUS_BLOCKS[0], STATUS_BLOCKS[1]);
     let measured = format!("median {small:.1} ms and {large:.1} ms: {:.1}×", large / small);
-    Ok(Figure::new("metadata", workload, measured).with_target("≤ 12×", large <= 12.0 * small))
+    Ok(Figure::new(workload, measured).with_target("≤ 12×", large <= 12.0 * small))
 }
 
 /// Creates and loads the files `/0`, `/1` and so on, with these numbers of blocks.
