@@ -1,4 +1,4 @@
-"""A server dies while its kernel still retransmits a change to the store."""
+"""A change must not reach the store after a partition, but must wait for a store that is merely slow."""
 
 import contextlib
 import ctypes
@@ -12,8 +12,10 @@ import pytest
 
 from conftest import eventually
 from stores.cluster import COMMAND_SECONDS
+from stores.proxy import Handler
 
-PARTITION_SECONDS = 5
+# Twice the time for which a small change may stay unacknowledged.
+SLOW_SECONDS = 4
 SO_ATTACH_FILTER = 26
 
 
@@ -53,15 +55,29 @@ def is_retransmitting(port):
 @pytest.mark.minio
 @pytest.mark.parametrize(
     ("method", "command"),
-    [("POST", "rm /data/k"), ("PUT", "mv /data/k /data/moved")],
-    ids=["delete", "copy"],
+    [("POST", "rm /data/k"), ("PUT", "mv /data/k /data/moved"), ("PUT", "copyFromLocal {file} /data/new")],
+    ids=["delete", "copy", "upload"],
 )
-def test_a_change_of_a_dead_server_does_not_outlast_a_partition(cluster, bucket, proxy, method, command):
+def test_a_change_of_a_dead_server_does_not_outlast_a_partition(cluster, bucket, proxy, tmp_path, method, command):
+    (tmp_path / "file").write_bytes(bytes(40_000))
     bucket.put("k", b"old")
     cluster.cli("fs", "ls", "/data/k")
     drop_requests(proxy.server_port, method)
-    cluster.spawn("fs", *command.split())
+    cluster.spawn("fs", *command.format(file=tmp_path / "file").split())
     eventually(lambda: is_retransmitting(proxy.server_port), COMMAND_SECONDS, "the request")
     cluster.kill()
-    time.sleep(PARTITION_SECONDS)
     assert not is_retransmitting(proxy.server_port)
+
+
+@pytest.mark.minio
+def test_a_bulk_delete_waits_for_a_store_that_is_slow_to_read_it(cluster, bucket, proxy, monkeypatch):
+    def read_late(handler):
+        time.sleep(SLOW_SECONDS)
+        handler.relay()
+
+    directory = "/".join(["n" * 200] * 4)
+    bucket.put_many({f"d/{directory}/{number}": b"x" for number in range(200)})
+    monkeypatch.setattr(Handler, "do_POST", read_late)
+    cluster.cli("fs", "rm", "-R", "/data/d")
+    assert bucket.keys() == []
+    assert sum(len(request.keys) for request in proxy.requests("DeleteObjects")) == 200

@@ -1,6 +1,8 @@
 //! Bulk deletion of recorded object versions.
 
 use super::condition::Mutation;
+use super::network::SMALL_BODY_BYTES_MAX;
+use super::part::to_u64;
 use super::provider::{BulkDelete, Protocol};
 use super::request::is_addressable;
 use super::{Bucket, azure, fail, header_tag, xml};
@@ -8,6 +10,7 @@ use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::store::{Condition, Removal};
 use crate::version::{ObjectVersion, VERSION_BATCH_MAX};
+use futures::future::join_all;
 use futures::{StreamExt, stream};
 use http::Method;
 use quick_xml::escape::escape;
@@ -16,6 +19,8 @@ use types::Quirk;
 
 /// Concurrent requests for objects that must be deleted one by one.
 const SINGLES_IN_FLIGHT: usize = 32;
+/// The size of a bulk request's list of objects. With its envelope, the request still gets the delivery timeout.
+const ELEMENTS_BYTES_MAX: u64 = SMALL_BODY_BYTES_MAX - 64;
 
 pub(super) async fn versions(
     bucket: &Bucket,
@@ -39,15 +44,35 @@ async fn bulk(bucket: &Bucket, objects: &[ObjectVersion]) -> Result<HashMap<Stri
     if bucket.provider.protocol == Protocol::Blob {
         return azure::batch::delete(bucket, objects).await;
     }
+    let mut requests = Vec::new();
     let mut elements = String::new();
-    for object in objects.iter().filter(|object| fits_bulk(bucket, object)) {
+    let mut start = 0;
+    for (index, object) in objects.iter().enumerate().filter(|(_, object)| fits_bulk(bucket, object)) {
         let tag = object.fingerprint.as_ref().and_then(header_tag).filter(|_| !bucket.has(Quirk::NoDeleteIfMatch));
         let tag = tag.map(|tag| format!("<ETag>{}</ETag>", escape(&tag))).unwrap_or_default();
-        elements += &format!("<Object><Key>{}{}</Key>{tag}</Object>", escape(&bucket.prefix), escape(&object.key));
+        let element = format!("<Object><Key>{}{}</Key>{tag}</Object>", escape(&bucket.prefix), escape(&object.key));
+        if !elements.is_empty() && to_u64(elements.len() + element.len()) > ELEMENTS_BYTES_MAX {
+            requests.push(send_bulk(bucket, &objects[start..index], std::mem::take(&mut elements)));
+            start = index;
+        }
+        elements += &element;
     }
-    if elements.is_empty() {
-        return Ok(HashMap::new());
+    if !elements.is_empty() {
+        requests.push(send_bulk(bucket, &objects[start..], elements));
     }
+    let mut failures = HashMap::new();
+    for response in join_all(requests).await {
+        failures.extend(response?);
+    }
+    Ok(failures)
+}
+
+/// Sends one DeleteObjects request, whose `elements` name `objects`.
+async fn send_bulk(
+    bucket: &Bucket,
+    objects: &[ObjectVersion],
+    elements: String,
+) -> Result<HashMap<String, Failure>, UfsError> {
     let first = Key::unchecked(&objects[0].key);
     let call = bucket.bucket_call(Verb::Delete, Method::POST, &first).query("delete", "");
     let is_quiet = bucket.provider.bulk_delete == BulkDelete::ListsFailures;

@@ -3,6 +3,8 @@
 //! Each store has its own connection pools, so a slow store does not delay another. The client follows no redirects,
 //! because a signed request must not go to another host.
 
+mod linger;
+
 use super::fail::{unreachable, with_causes};
 use super::options::Proxy;
 use super::part::Part;
@@ -13,11 +15,12 @@ use crate::error::Failure;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use http::{Method, Request, Response};
+use http::{Request, Response};
 use reqwest::{Certificate, ClientBuilder};
 use std::convert::identity;
 use std::sync::Arc;
 use std::time::Duration;
+use tower::util::MapResponseLayer;
 
 /// Limit for establishing a TCP or TLS connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,12 +28,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_CONNECTIONS_MAX: usize = 128;
 /// Idle connections are closed before servers close them, which most do after a minute.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long the kernel retransmits a change that the store's host has not acknowledged. It does so even after the
-/// process has died, so without this limit a change could outlast a partition and undo a later write.
+/// How long the kernel retransmits a change that the store's host has not acknowledged. Without this limit, the
+/// change of a deposed leader could outlast a partition and undo a later write. `linger` covers a process that has died.
 #[cfg(target_os = "linux")]
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A body of this size fits the receive window of a store that is too busy to read it.
-const SMALL_BODY_BYTES_MAX: u64 = 32 << 10;
+pub(super) const SMALL_BODY_BYTES_MAX: u64 = 32 << 10;
 
 /// The body of a request, unless a [`Part`] or a [`LiveBody`] among its extensions replaces it.
 pub type Chunks = Vec<Bytes>;
@@ -83,6 +86,7 @@ pub(super) fn client_trusting(
             .connect_timeout(CONNECT_TIMEOUT)
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
+            .connector_layer(MapResponseLayer::new(linger::abort_on_close))
             .tcp_nodelay(true);
         let Some(Proxy(proxy)) = proxy.cloned() else { return builder };
         // Requests to an instance's metadata service must not go through the proxy.
@@ -110,7 +114,7 @@ fn limit_delivery(builder: ClientBuilder) -> ClientBuilder {
 }
 
 struct Network {
-    /// Sends reads and large uploads. The delivery timeout would end an upload whenever a slow store pauses it.
+    /// Sends reads and large bodies. The delivery timeout would end such a request whenever a slow store pauses it.
     transfers: reqwest::Client,
     /// Sends all other requests, with the delivery timeout.
     changes: reqwest::Client,
@@ -120,9 +124,8 @@ struct Network {
 impl Transport for Network {
     async fn fetch(&self, request: Request<Chunks>) -> Result<Response<Body>, Failure> {
         let (mut parts, mut chunks) = request.into_parts();
-        let is_large_upload =
-            parts.method == Method::PUT && content_length(&parts.headers) > Some(SMALL_BODY_BYTES_MAX);
-        let client = if parts.method.is_safe() || is_large_upload { &self.transfers } else { &self.changes };
+        let is_large = content_length(&parts.headers) > Some(SMALL_BODY_BYTES_MAX);
+        let client = if parts.method.is_safe() || is_large { &self.transfers } else { &self.changes };
         let spilled = parts.extensions.remove().map(Part::into_stream);
         let body = match spilled.or_else(|| parts.extensions.remove().map(LiveBody::into_stream)) {
             Some(part) => reqwest::Body::wrap_stream(part),
