@@ -22,6 +22,7 @@ mod object;
 mod open;
 mod percent;
 mod property;
+mod range_checksums;
 mod rates;
 mod read_only;
 mod reason;
@@ -56,6 +57,7 @@ pub use open::open;
 pub use property::{
     Property, PropertyUse, allows_warming, classify_property, is_secret, known_properties, property_prefixes,
 };
+pub use range_checksums::{ObjectChecksum, RangeChecksums, RangeDigest};
 pub use rates::{RateCoordinator, RateKey, RateLimiter, RateLimits, RateUsage};
 pub use read_only::ReadOnly;
 pub use store::{

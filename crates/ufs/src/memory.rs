@@ -257,7 +257,12 @@ impl UnderStore for MemoryStore {
             let size = content.len().min(CHUNK_BYTES);
             (size > 0).then(|| Ok(content.split_to(size)))
         });
-        Ok(ReadStream { fingerprint: Some(object.fingerprint()), headers: None, body: stream::iter(chunks).boxed() })
+        Ok(ReadStream {
+            fingerprint: Some(object.fingerprint()),
+            headers: None,
+            checksum: None,
+            body: stream::iter(chunks).boxed(),
+        })
     }
 
     async fn write(&self, key: &Key, options: WriteOptions) -> Result<Box<dyn Writer>, UfsError> {

@@ -74,6 +74,7 @@ use scan::Depth;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 pub use storage_class::{STANDARD_CLASS, STORAGE_CLASS_HEADER};
 use tokio::sync::OnceCell;
 use types::{Fingerprint, Mode, Quirk, UnixMs, UsageMeter};
@@ -101,6 +102,8 @@ struct Bucket {
     known_order: order::KnownOrder,
     /// Empty until it is known whether a COS bucket or an Azure account has real directories.
     is_accelerated: OnceCell<bool>,
+    /// The credential suits GCS's JSON API, which has not yet refused to list folders.
+    may_list_folders: AtomicBool,
     exclusive_creates: exclusive::ExclusiveCreates,
     part_etags: parking_lot::Mutex<relay::PartEtags>,
     options: BucketOptions,
@@ -119,6 +122,7 @@ impl ObjectStore {
         is_accelerated: Option<bool>,
     ) -> ObjectStore {
         let options = signed.options.clone();
+        let may_list_folders = matches!(signed.signer, sign::Signer::Google(_)).into();
         let meter = metered::MeterSlot::default();
         let network = Arc::new(metered::Metered { network: signed.network, meter: meter.clone() });
         let provider = Provider::of_bucket(uri.scheme, &url);
@@ -138,13 +142,14 @@ impl ObjectStore {
             is_accelerated: OnceCell::new_with(is_accelerated),
             exclusive_creates: exclusive::ExclusiveCreates::default(),
             part_etags: parking_lot::Mutex::default(),
+            may_list_folders,
             url,
             prefix: uri.base.split('/').filter(|name| !name.is_empty()).flat_map(|name| [name, "/"]).collect(),
             options,
             transport,
             meter,
             redactor,
-            classes: storage_class::StorageClasses::default(),
+            classes: storage_class::StorageClasses::new(provider),
         };
         ObjectStore { bucket: Arc::new(bucket), policy: RequestPolicy::default() }
     }
@@ -167,13 +172,23 @@ impl Bucket {
         self.error(verb, key, failure)
     }
 
+    /// Returns whether the store may take `key` for the same key without the dots at the end of its names.
+    fn may_drop_dots(&self, key: &Key) -> bool {
+        self.has(Quirk::NoTrailingDots) && key.as_str().split('/').any(|name| name.ends_with('.'))
+    }
+
+    /// Refuses such a key. It is usable only where a listing has shown that it exists.
+    fn check_dots(&self, verb: Verb, key: &Key) -> Result<(), UfsError> {
+        if !self.may_drop_dots(key) {
+            return Ok(());
+        }
+        let words = "the store would drop the dot at the end of a name; choose another name".to_owned();
+        Err(self.error(verb, key, Failure::BadRequest { words }))
+    }
+
     fn check_key_length(&self, verb: Verb, key: &Key) -> Result<(), UfsError> {
         if self.has(Quirk::NoBackslashes) && key.as_str().contains('\\') {
             let words = "the store would turn the backslash into a slash; choose another name".to_owned();
-            return Err(self.error(verb, key, Failure::BadRequest { words }));
-        }
-        if self.has(Quirk::NoTrailingDots) && key.as_str().split('/').any(|name| name.ends_with('.')) {
-            let words = "the store would drop the dot at the end of a name; choose another name".to_owned();
             return Err(self.error(verb, key, Failure::BadRequest { words }));
         }
         let bytes = self.prefix.len() + key.as_str().len();
@@ -184,6 +199,9 @@ impl Bucket {
     }
 
     fn check_file_key(&self, verb: Verb, key: &Key) -> Result<(), UfsError> {
+        if verb.is_mutation() {
+            self.check_dots(verb, key)?;
+        }
         if key.is_dir() { Err(self.error(verb, key, Failure::IsDirectory)) } else { self.check_key_length(verb, key) }
     }
 
@@ -334,13 +352,21 @@ impl UnderStore for ObjectStore {
 
     async fn stat(&self, key: &Key) -> Result<Option<ObjectInfo>, UfsError> {
         self.bucket.check_key_length(Verb::Stat, key)?;
-        match self.bucket.hierarchy(Verb::Stat).await? {
-            Some(tree) => tree.stat(Verb::Stat, key).await,
-            None => list::stat(&self.bucket, key).await,
+        let found = match self.bucket.hierarchy(Verb::Stat).await? {
+            Some(tree) => tree.stat(Verb::Stat, key).await?,
+            None => list::stat(&self.bucket, key).await?,
+        };
+        // The lookup precedes a create, which thus fails before any data is written.
+        if found.is_none() {
+            self.bucket.check_dots(Verb::Stat, key)?;
         }
+        Ok(found)
     }
 
     async fn stat_unlisted(&self, key: &Key) -> Result<Option<ObjectInfo>, UfsError> {
+        if self.bucket.may_drop_dots(key) {
+            return self.stat(key).await;
+        }
         self.bucket.check_key_length(Verb::Stat, key)?;
         match self.bucket.hierarchy(Verb::Stat).await? {
             Some(tree) => tree.stat(Verb::Stat, key).await,
@@ -374,7 +400,7 @@ impl UnderStore for ObjectStore {
 
     fn splits_whole_read(&self, version: &Fingerprint) -> bool {
         let has_md5 = matches!(version, Fingerprint::Etag(tag) if checksum::looks_like_md5(tag));
-        !self.bucket.provider.reports_crc64 && (self.bucket.url.starts_with("https://") || !has_md5)
+        self.bucket.provider.reports_crc64 || self.bucket.url.starts_with("https://") || !has_md5
     }
 
     async fn write(&self, key: &Key, options: WriteOptions) -> Result<Box<dyn Writer>, UfsError> {
@@ -411,6 +437,7 @@ impl UnderStore for ObjectStore {
             return Ok(());
         }
         self.bucket.check_key_length(Verb::MakeDir, &dir)?;
+        self.bucket.check_dots(Verb::MakeDir, &dir)?;
         match self.bucket.hierarchy(Verb::MakeDir).await? {
             Some(_) => accelerated::make_dir(&self.bucket, &dir).await,
             None => self.bucket.put_marker(&dir).await,
@@ -451,7 +478,11 @@ impl UnderStore for ObjectStore {
         if let Some(tree) = self.bucket.hierarchy(Verb::List).await? {
             return tree.list_versions(dir, after, limit).await;
         }
-        self.bucket.scan(Verb::List, &dir.to_dir(), Depth::Tree, after, limit.clamp(1, VERSION_BATCH_MAX)).await
+        let dir = dir.to_dir();
+        let scan = || self.bucket.scan(Verb::List, &dir, Depth::Tree, after, limit.clamp(1, VERSION_BATCH_MAX));
+        let page = scan().await?;
+        let listing = scan::Listing { bucket: &self.bucket, verb: Verb::List, prefix: &dir, depth: Depth::Tree };
+        if listing.has_passed_keys(after, &page).await? { scan().await } else { Ok(page) }
     }
 
     async fn stat_version(&self, key: &str) -> Result<Option<ObjectVersion>, UfsError> {
@@ -531,6 +562,7 @@ impl UnderStore for ObjectStore {
             return self.make_dir(&dir, None).await;
         }
         self.bucket.check_key_length(Verb::MakeDir, &dir)?;
+        self.bucket.check_dots(Verb::MakeDir, &dir)?;
         let invalid = |words| self.bucket.error(Verb::MakeDir, &dir, Failure::BadRequest { words });
         self.bucket.put_marker_with(&dir, &headers::to_request(headers, self.bucket.provider).map_err(invalid)?).await
     }

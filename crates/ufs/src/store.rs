@@ -4,6 +4,7 @@ use crate::capability::Capabilities;
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::layered::RequestPolicy;
+use crate::range_checksums::ObjectChecksum;
 use crate::tags::Tags;
 use crate::upload::{UploadBuffers, UploadLog};
 use crate::version::{ObjectVersion, VersionPage};
@@ -194,6 +195,8 @@ pub struct ReadStream {
     pub fingerprint: Option<Fingerprint>,
     /// The result of [`UnderStore::headers`], if the response contains all of it.
     pub headers: Option<BTreeMap<String, String>>,
+    /// The checksum of the whole object, if [`crate::RangeChecksums`] can verify it.
+    pub checksum: Option<ObjectChecksum>,
     pub body: BoxStream<'static, Result<Bytes, UfsError>>,
 }
 
@@ -326,8 +329,8 @@ pub trait UnderStore: Send + Sync + 'static {
     async fn read(&self, key: &Key, range: Range<u64>, condition: Option<&Fingerprint>)
     -> Result<ReadStream, UfsError>;
 
-    /// Returns whether a large object may be fetched in ranges, because one read of all of it would not be verified
-    /// against a checksum either.
+    /// Returns whether a large object may be fetched in ranges. That holds if their checksums can be combined, or if
+    /// one read of all of it would not be verified either.
     fn splits_whole_read(&self, _version: &Fingerprint) -> bool {
         false
     }

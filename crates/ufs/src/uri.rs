@@ -97,6 +97,12 @@ impl StoreUri {
             }
         };
         let authority = rest.split('/').next().unwrap_or("");
+        if matches!(scheme, "wasb" | "wasbs") {
+            return Err(invalid_uri(
+                scheme,
+                "use abfss://CONTAINER@ACCOUNT.dfs.core.windows.net for the same container",
+            ));
+        }
         let is_azure = AZURE_SCHEMES.contains(&scheme);
         let has_credential = if is_azure {
             authority.contains(':') || rest.contains("?sig=") || rest.contains("&sig=")

@@ -228,6 +228,27 @@ def test_a_name_that_azure_would_alter_is_refused(container, s3, mount):
     assert container.contents() == {"a/b": b"kept"}
 
 
+def test_an_outside_blob_below_a_name_with_a_final_dot_is_usable(cluster, container, s3):
+    container.put_many({"Inc./a": b"1", "Inc./b.": b"2", "Inc/a": b"other"})
+    assert read(s3, "Inc./a") == b"1"
+    assert cluster.client().read_file("/data/Inc./b.") == b"2"
+    cluster.cli("fs", "rm", "/data/Inc./b.")
+    cluster.cli("fs", "mv", "/data/Inc.", "/data/moved")
+    assert container.contents() == {"Inc/a": b"other", "moved/a": b"1"}
+
+
+def test_a_blob_with_a_snapshot_keeps_its_one_name(cluster, container):
+    container.put_many({"d/a": b"1", "d/ab": b"2"})
+    snapshot = container.request("PUT", "d/ab", comp="snapshot").headers["x-ms-snapshot"]
+    for command in ["mv /data/d/ab /data/moved", "mv /data/d /data/e", "rm /data/d/ab"]:
+        assert "snapshots; delete them" in cluster.run("fs", *command.split()).stderr
+        assert container.contents() == {"d/a": b"1", "d/ab": b"2"}
+    cluster.cli("fs", "mv", "/data/d/a", "/data/a")
+    container.request("DELETE", "d/ab", snapshot=snapshot)
+    cluster.cli("fs", "mv", "/data/d", "/data/e")
+    assert container.contents() == {"a": b"1", "e/ab": b"2"}
+
+
 def test_an_unusable_mount_is_explained_without_its_secret(module_cluster, container, front):
     expired = sas_token(expiry="2020-01-01T00:00:00Z")
     for uri, flags, reason in [

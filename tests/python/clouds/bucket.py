@@ -1,4 +1,4 @@
-"""An in-memory bucket with the operations that S3, GCS and OSS share. `vendors` adds their differences."""
+"""An in-memory bucket with the operations that S3, COS, GCS and OSS share. `vendors` adds their differences."""
 
 import dataclasses
 import datetime
@@ -40,6 +40,8 @@ class Object:
     etag: str
     time: datetime.datetime
     generation: int
+    # Further elements of its entry in a listing.
+    listed: dict = dataclasses.field(default_factory=dict)
 
 
 class MockBucket(Proxy):
@@ -71,6 +73,9 @@ class MockBucket(Proxy):
         """Raises RefusalError unless the request is authentic and its conditions hold."""
         raise NotImplementedError
 
+    def in_order(self, keys, query):
+        return sorted(keys)
+
     def version_headers(self, found):
         return {"etag": found.etag}
 
@@ -91,7 +96,7 @@ class MockBucket(Proxy):
             case "ListObjects":
                 return self._list(request.query)
             case "GetObject" | "HeadObject":
-                return self._read(request)
+                return self._read(request, self._find(request.key, None))
             case "PutObject" | "CopyObject" if source := self._source(request):
                 replaces = request.headers[f"{self.prefix}metadata-directive"] == "REPLACE"
                 copy = self.put(request.key, source.data, self._metadata(request) if replaces else source.metadata)
@@ -101,6 +106,12 @@ class MockBucket(Proxy):
             case "DeleteObject":
                 self.objects.pop(request.key, None)
                 return 204, {}, b""
+            case "DeleteObjects":
+                for key in request.keys:
+                    self.objects.pop(key, None)
+                return document("DeleteResult")
+            case "HeadBucket":
+                return 200, {}, b""
             case "CreateMultipartUpload":
                 upload_id = str(next(self._numbers))
                 self.uploads[upload_id] = {"metadata": self._metadata(request)}
@@ -119,10 +130,10 @@ class MockBucket(Proxy):
     def _source(self, request):
         source = request.headers[f"{self.prefix}copy-source"]
         etag = request.headers[f"{self.prefix}copy-source-if-match"]
-        return source and self._find(urllib.parse.unquote(source).removeprefix(f"/{request.bucket}/"), etag)
+        return source and self._find(urllib.parse.unquote(source).lstrip("/").partition("/")[2], etag)
 
-    def _read(self, request):
-        found = self._find(request.key, request.headers["if-match"])
+    def _read(self, request, found):
+        require(request.headers["if-match"] in (None, found.etag), 412, "PreconditionFailed")
         length = len(found.data)
         headers = found.metadata | self.version_headers(found)
         headers |= {"last-modified": email.utils.format_datetime(found.time, True), "content-length": length}
@@ -157,13 +168,13 @@ class MockBucket(Proxy):
             or bytes.fromhex(query.get("continuation-token", "")).decode()
         )
         entries = {}
-        for key in sorted(key for key in self.objects if key.startswith(prefix)):
+        for key in self.in_order([key for key in self.objects if key.startswith(prefix)], query):
             found = self.objects[key]
             if "delimiter" in query and (end := key.find("/", len(prefix)) + 1):
                 entries[key[:end]] = element("CommonPrefixes", Prefix=urllib.parse.quote(key[:end]))
             else:
                 fields = {"Size": len(found.data), "ETag": found.etag, "LastModified": found.time.isoformat()}
-                entries[key] = element("Contents", Key=urllib.parse.quote(key), **fields)
+                entries[key] = element("Contents", Key=urllib.parse.quote(key), **fields, **found.listed)
         names = [name for name in entries if name > after]
         page = names[: int(query["max-keys"])]
         fields = {"EncodingType": "url", "IsTruncated": str(page != names).lower()}

@@ -69,3 +69,16 @@ class Signature:
         request.context["timestamp"] = self.timestamp
         credentials = botocore.credentials.Credentials(self.key_id, self.secret)
         return botocore.auth.S3SigV4Auth(credentials, service, self.region), request
+
+
+def cos_signature(request, fields):
+    """Computes the signature for the `fields` of a COS Authorization header. This one uses no SDK."""
+
+    def canonical(pairs):
+        return "&".join(f"{name.lower()}={urllib.parse.quote(value, safe='')}" for name, value in sorted(pairs))
+
+    headers = [(name, request.headers[name]) for name in fields["q-header-list"].split(";")]
+    text = f"{request.method.lower()}\n/{request.key}\n{canonical(request.query.items())}\n{canonical(headers)}\n"
+    summary = f"sha1\n{fields['q-sign-time']}\n{hashlib.sha1(text.encode()).hexdigest()}\n"
+    key = hmac.digest(f"secret-{fields['q-ak']}".encode(), fields["q-key-time"].encode(), "sha1").hex()
+    return hmac.digest(key.encode(), summary.encode(), "sha1").hex()

@@ -146,6 +146,23 @@ def test_gcs_takes_a_service_account_file(cluster, identity, tmp_path):
     assert callers(cluster, Gcs, *flags) == {"robot"}
 
 
+@pytest.mark.parametrize("is_hierarchical", [True, False])
+def test_an_identity_deletes_the_folders_of_a_gcs_bucket(cluster, identity, home, is_hierarchical):
+    (home / "application_default_credentials.json").write_text(json.dumps(identity.service_account()))
+    with Gcs() as store:
+        store.folders = {"a/", "a/b c/", "a/empty/", "d/", "kept/"} if is_hierarchical else None
+        store.put("a/b c/file", b"x")
+        store.put("d/file", b"x")
+        cluster.cli(*store.create_arguments("data", with_key=False))
+        cluster.cli("fs", "rm", "-R", "/data/a")
+        cluster.cli("fs", "mv", "/data/d", "/data/e")
+        assert store.contents() == {"e/file": b"x"}
+        if is_hierarchical:
+            assert store.folders == {"kept/"}
+        else:
+            assert len(store.requests(key="*/folders")) == 1
+
+
 def test_gcs_takes_a_federated_identity_and_replaces_a_revoked_token(cluster, identity, home, tmp_path):
     path = home / "application_default_credentials.json"
     path.write_text("{")

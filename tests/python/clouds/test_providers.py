@@ -1,4 +1,4 @@
-"""Namespaces over `gs://` and `oss://`, against mocks."""
+"""Namespaces over `cosn://`, `gs://` and `oss://`, against mocks."""
 
 import concurrent.futures
 import getpass
@@ -10,7 +10,7 @@ import pytest
 from botocore.exceptions import ClientError
 from goosefs import WriteType
 
-from clouds.vendors import Gcs, Oss
+from clouds.vendors import S3, Cos, Gcs, Oss
 from conftest import eventually
 from fuse.mount import Mount, why_unavailable
 from s3.gateway import Endpoint, local_port
@@ -41,7 +41,7 @@ def test_the_store_conforms(vendor):
         assert not store.objects
 
 
-@both
+@pytest.mark.parametrize("vendor", [Cos, Gcs, Oss])
 def test_files_are_written_read_renamed_and_deleted(cluster, store):
     name = "a b+é(1)%"
     store.put(f"dir/{name}", b"outside")
@@ -116,3 +116,55 @@ def test_an_object_that_a_bulk_delete_omits_fails_the_delete(cluster, store):
     store.locked = {"dir/locked"}
     assert "FileImmutable" in cluster.run("fs", "rm", "-R", "/data/dir").stderr
     assert list(store.contents()) == ["dir/locked"]
+
+
+@pytest.mark.parametrize("vendor", [Oss])
+def test_a_symbolic_link_reads_as_its_target_also_after_a_rename(cluster, store, s3):
+    store.put("dir/target", b"the target's content")
+    store.link("dir/link", "dir/target")
+    assert [entry["Size"] for entry in s3.list_objects_v2(Bucket="data")["Contents"]] == [20, 20]
+    assert cluster.client().read_file("/data/dir/link") == b"the target's content"
+    cluster.cli("fs", "mv", "/data/dir", "/data/moved")
+    assert store.contents() == dict.fromkeys(["moved/link", "moved/target"], b"the target's content")
+    store.link("moved/dangling", "missing")
+    cluster.cli("fs", "rm", "-R", "-U", "/data/moved")
+    assert not store.objects
+
+
+@pytest.mark.parametrize(
+    ("vendor", "classes"),
+    [
+        (Cos, {"MAZ_STANDARD": "STANDARD", "MAZ_STANDARD_IA": "STANDARD_IA", "ARCHIVE": "GLACIER"}),
+        (Oss, {"Standard": "STANDARD", "IA": "STANDARD_IA", "Archive": "GLACIER", "ColdArchive": "DEEP_ARCHIVE"}),
+        (Gcs, {"REGIONAL": "STANDARD", "NEARLINE": "STANDARD_IA", "COLDLINE": "GLACIER_IR", "ARCHIVE": "GLACIER_IR"}),
+    ],
+)
+def test_the_gateway_lists_the_storage_classes_of_s3(store, s3, classes):
+    for name in classes:
+        store.put(name, b"x").listed["StorageClass"] = name
+    assert {entry["Key"]: entry["StorageClass"] for entry in s3.list_objects_v2(Bucket="data")["Contents"]} == classes
+
+
+@pytest.mark.parametrize(("vendor", "option"), [(Gcs, "fs.gs.project.id=p"), (Cos, "fs.cosn.delete_thread_pool=8")])
+def test_a_connector_option_without_effect_is_accepted(cluster, vendor, option):
+    with vendor() as store:
+        store.put("key", b"content")
+        cluster.cli(*store.create_arguments("data"), "--attribute", option)
+        assert cluster.cli("fs", "cat", "/data/key") == "content"
+
+
+def test_cos_gets_a_signed_session_token(cluster):
+    with Cos() as store:
+        store.put("key", b"content")
+        cluster.cli(*store.create_arguments("data"), "--secret", "fs.cosn.userinfo.sessionToken=a+b/c=")
+        assert cluster.cli("fs", "cat", "/data/key") == "content"
+        assert {request.headers["x-cos-security-token"] for request in store.requests()} == {"a+b/c="}
+
+
+@pytest.mark.parametrize("vendor", [S3])
+def test_no_key_is_left_if_only_recursive_listings_are_out_of_order(cluster, store):
+    store.in_order = lambda keys, query: sorted(keys, key=str if "delimiter" in query else lambda key: key.split("/"))
+    for name in ["train-v2/0.jpg", "train.csv", *(f"train/{number:04}.jpg" for number in range(1001))]:
+        store.put(f"d/{name}", b"x")
+    cluster.cli("fs", "rm", "-R", "-U", "/data/d")
+    assert not store.objects

@@ -1,14 +1,16 @@
-"""Mocks of S3, GCS and OSS. Each checks signatures, and refuses the requests that its service does not implement."""
+"""Mocks of S3, COS, GCS and OSS. Each checks signatures, and refuses requests that its service does not implement."""
 
 import base64
+import dataclasses
 import datetime
 import functools
+import json
 
 import crcmod
 import crcmod.predefined
 
 from clouds.bucket import MockBucket, document, element, require
-from clouds.signatures import Signature
+from clouds.signatures import Signature, cos_signature
 
 # The ids of the keys that need no session token.
 PERMANENT_KEYS = {"user", "rotated"}
@@ -66,11 +68,40 @@ class S3(Vendor):
         self.authenticate(request, target, Signature.is_valid_for_aws)
 
 
+class Cos(Vendor):
+    """Has the strict signature rules `host` and `x-cos-*`. Clients reach it as their HTTP proxy."""
+
+    uri = "cosn://bucket-1250000000/"
+    prefix = "x-cos-"
+    key_properties = ("fs.cosn.userinfo.secretId", "fs.cosn.userinfo.secretKey")
+
+    def attributes(self):
+        proxy = {"fs.cosn.http.proxy.ip": "127.0.0.1", "fs.cosn.http.proxy.port": self.endpoint.rpartition(":")[2]}
+        return {"fs.cosn.bucket.endpoint_suffix": "http://cos.test"} | proxy
+
+    def exchange(self, method, target, headers, body):
+        return super().exchange(method, target.replace("http://bucket-1250000000.cos.test", "/bucket"), headers, body)
+
+    def check(self, request, target, body):
+        fields = dict(field.split("=") for field in request.headers["authorization"].split("&"))
+        required = {"host", *(name for name in request.headers if name.startswith(self.prefix))}
+        require(required <= set(fields["q-header-list"].split(";")), 403, "AccessDenied")
+        require(fields["q-signature"] == cos_signature(request, fields), 403, "SignatureDoesNotMatch")
+        refuse_s3_headers(request)
+        is_exclusive = request.headers["x-cos-forbid-overwrite"] == "true"
+        require(not (is_exclusive and request.key in self.objects), 409, "FileAlreadyExists")
+
+    def version_headers(self, found):
+        return {"etag": found.etag, "x-cos-hash-crc64ecma": crc64(found.data)}
+
+
 class Gcs(Vendor):
     uri = "gs://bucket/"
     prefix = "x-goog-"
     region = "auto"
     key_properties = ("fs.gcs.accessKeyId", "fs.gcs.secretAccessKey")
+    # A set of names if the bucket has a hierarchical namespace.
+    folders = None
 
     def attributes(self):
         return {"fs.gs.storage.root.url": self.endpoint}
@@ -89,8 +120,20 @@ class Gcs(Vendor):
         if {"uploads", "uploadId"} & request.query.keys():
             require(generation is None and "x-goog-copy-source" not in request.headers, 400, "NotImplemented")
         found = self.objects.get(request.key)
-        require(found or request.operation != "DeleteObject", 404, "NoSuchKey")
+        require(found or request.bucket == "storage" or request.operation != "DeleteObject", 404, "NoSuchKey")
         require(generation in (None, str(found.generation if found else 0)), 412, "PreconditionFailed")
+
+    def serve(self, request, body):
+        if request.bucket != "storage":
+            return super().serve(request, body)
+        require(self.folders is not None, 409, "conflict")
+        if request.method == "GET":
+            items = [{"name": name} for name in sorted(self.folders) if name.startswith(request.query["prefix"])]
+            return 200, {}, json.dumps({"items": items}).encode()
+        folder = request.key.removeprefix("v1/b/bucket/folders/")
+        require([it for it in [*self.folders, *self.objects] if it.startswith(folder)] == [folder], 409, "conflict")
+        self.folders.remove(folder)
+        return 204, {}, b""
 
     def version_headers(self, found):
         return {"etag": found.etag, "x-goog-generation": found.generation, "x-goog-hash": self._hash(found.data)}
@@ -132,6 +175,15 @@ class Oss(Vendor):
         if b"<Quiet>true" in body:
             return 200, {}, b""
         return document("DeleteResult", *(element("Deleted", Key=key) for key in deleted))
+
+    def link(self, key, target):
+        self.put(key, target.encode(), {"x-oss-object-type": "Symlink"}).listed["Type"] = "Symlink"
+
+    def _read(self, request, found):
+        if found.listed.get("Type") == "Symlink":
+            target = self._find(found.data.decode(), None)
+            found = dataclasses.replace(target, metadata=found.metadata, time=max(found.time, target.time))
+        return super()._read(request, found)
 
     def md5(self, data):
         return super().md5(data).upper()

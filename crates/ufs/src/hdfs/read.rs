@@ -27,7 +27,7 @@ pub(super) async fn open(
     condition: Option<&Fingerprint>,
 ) -> Result<ReadStream, Failure> {
     if range.is_empty() {
-        return Ok(ReadStream { fingerprint: None, headers: None, body: stream::empty().boxed() });
+        return Ok(ReadStream { fingerprint: None, headers: None, checksum: None, body: stream::empty().boxed() });
     }
     if key.is_dir() {
         return Err(Failure::IsDirectory);
@@ -59,7 +59,12 @@ pub(super) async fn open(
     }
     let packets = reader.read_range_stream(start, end - start).boxed();
     let reading = RangeReader { hdfs: hdfs.clone(), key: key.clone(), packets, expected_bytes, got_bytes: 0 };
-    Ok(ReadStream { fingerprint: version, headers: None, body: stream::try_unfold(reading, RangeReader::next).boxed() })
+    Ok(ReadStream {
+        fingerprint: version,
+        headers: None,
+        checksum: None,
+        body: stream::try_unfold(reading, RangeReader::next).boxed(),
+    })
 }
 
 impl RangeReader {

@@ -47,6 +47,7 @@ pub(super) async fn open(
     Ok(ReadStream {
         fingerprint,
         headers: opened.headers,
+        checksum: opened.checksum,
         body: stream::try_unfold(state, ResumableRead::next).boxed(),
     })
 }

@@ -34,7 +34,7 @@ pub(super) async fn open(
     condition: Option<&Fingerprint>,
 ) -> Result<ReadStream, UfsError> {
     if range.is_empty() {
-        return Ok(ReadStream { fingerprint: None, headers: None, body: stream::empty().boxed() });
+        return Ok(ReadStream { fingerprint: None, headers: None, checksum: None, body: stream::empty().boxed() });
     }
     let (shared_dir, key, condition) = (dir.clone(), key.clone(), condition.cloned());
     let reader = run_blocking(dir, Verb::Read, move |dir| {
@@ -55,7 +55,7 @@ pub(super) async fn open(
         let dir = reader.dir.clone();
         run_blocking(&dir, Verb::Read, move |_| reader.next_chunk()).await.map(Some)
     });
-    Ok(ReadStream { fingerprint, headers: None, body: body.boxed() })
+    Ok(ReadStream { fingerprint, headers: None, checksum: None, body: body.boxed() })
 }
 
 /// Opens the file at `key`, following links within the base. Never blocks on a FIFO.

@@ -117,6 +117,7 @@ pub(super) async fn rename(store: &ObjectStore, from: &Key, to: &Key, replace: b
     }
     check_rename(from, to).map_err(|failure| fail(from, failure))?;
     bucket.check_key_length(Verb::Rename, to)?;
+    bucket.check_dots(Verb::Rename, to)?;
     let source = bucket.entry(Verb::Rename, from).await?.ok_or_else(|| fail(from, Failure::NotFound))?;
     let Some(target) = bucket.entry(Verb::Rename, to).await? else {
         store.make_dir(&to.parent().unwrap_or_else(Key::root), None).await?;

@@ -126,6 +126,7 @@ mod tests {
             ("az://box", "fs.azure.account.key", "hush", "azure.account is missing"),
             ("az://box/p?sv=1&sig=hush", "fs.azure.account.key", "aGk=", "secret property"),
             ("az://box:hush@lake.dfs.test", "fs.azure.account.key", "aGk=", "secret property"),
+            ("wasbs://box@lake.blob.test/?sig=hush", "fs.azure.account.key", "aGk=", "use abfss://"),
             (ADDRESS, "fs.azure.account.key", "hush!", "base 64"),
             (ADDRESS, "fs.azure.sas.fixed.token", "hush", "the query of a SAS URL"),
             (ADDRESS, "fs.azure.sas.fixed.token", "", "is empty"),

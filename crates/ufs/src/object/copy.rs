@@ -56,7 +56,7 @@ pub(super) async fn copy(
 ) -> Result<ObjectVersion, UfsError> {
     let bucket = &store.bucket;
     check_keys(bucket, from, to)?;
-    let source = head(store, from).await?.ok_or_else(|| bucket.error(Verb::Copy, from, Failure::NotFound))?;
+    let source = rename_source(store, from).await?.ok_or_else(|| bucket.error(Verb::Copy, from, Failure::NotFound))?;
     check(&source.version).map_err(|failure| bucket.error(Verb::Copy, from, failure))?;
     CopyJob { store, from, source, to, condition }.run().await
 }
@@ -71,7 +71,7 @@ pub(super) async fn copy_over(
     let bucket = &store.bucket;
     let from = &Key::unchecked(&version.key);
     check_keys(bucket, from, to)?;
-    let (source, target) = tokio::join!(Box::pin(head(store, from)), Box::pin(head(store, to)));
+    let (source, target) = tokio::join!(Box::pin(rename_source(store, from)), Box::pin(head(store, to)));
     let target = target?.map(|head| head.version);
     let condition = match replaced {
         Some(replaced) => replaced.overwrite_condition(target.as_ref()),
@@ -85,6 +85,7 @@ pub(super) async fn copy_over(
 }
 
 fn check_keys(bucket: &Bucket, from: &Key, to: &Key) -> Result<(), UfsError> {
+    bucket.check_dots(Verb::Copy, to)?;
     for key in [from, to] {
         bucket.check_key_length(Verb::Copy, key)?;
         if key.is_root() {
@@ -96,6 +97,15 @@ fn check_keys(bucket: &Bucket, from: &Key, to: &Key) -> Result<(), UfsError> {
 
 pub(super) async fn head(store: &ObjectStore, key: &Key) -> Result<Option<Head>, UfsError> {
     store.policy.run(Verb::Copy, key, RequestCost::Metadata, || store.bucket.head(Verb::Copy, key)).await
+}
+
+/// Looks up an object that is to be deleted once it has been copied.
+async fn rename_source(store: &ObjectStore, key: &Key) -> Result<Option<Head>, UfsError> {
+    let bucket = &store.bucket;
+    if bucket.provider.protocol != Protocol::Blob || bucket.is_accelerated.get() != Some(&false) {
+        return head(store, key).await;
+    }
+    store.policy.run(Verb::Copy, key, RequestCost::Metadata, || azure::list::rename_source(bucket, key)).await
 }
 
 /// Looks up the source of a copy. Fails with `Changed` if it is missing or another version.

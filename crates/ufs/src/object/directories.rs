@@ -5,7 +5,7 @@
 
 use super::request::Head;
 use super::scan::{Depth, Listing};
-use super::{Bucket, ObjectStore, copy, headers};
+use super::{Bucket, ObjectStore, copy, gcs, headers};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::layered::RequestCost;
@@ -16,7 +16,7 @@ use types::{Quirk, Reason};
 
 const REQUESTS_IN_FLIGHT: usize = 16;
 /// A tree with more empty directories is left to the store's own cleanup.
-const REMOVED_DIRECTORIES_MAX: usize = 10_000;
+pub(super) const REMOVED_DIRECTORIES_MAX: usize = 10_000;
 
 impl Bucket {
     pub(super) fn is_real_directory(&self, key: &str) -> bool {
@@ -26,7 +26,7 @@ impl Bucket {
     /// Returns the object at exactly this key. A missing bucket, and a directory without a marker, also give `None`.
     pub(super) async fn head(&self, verb: Verb, key: &Key) -> Result<Option<Head>, UfsError> {
         let head = self.send_head(verb, key).await?;
-        if head.is_none() || !self.is_real_directory(key.as_str()) {
+        if head.is_none() || !(self.is_real_directory(key.as_str()) || self.may_drop_dots(key)) {
             return Ok(head);
         }
         let listing = Listing { bucket: self, verb, prefix: key, depth: Depth::Level };
@@ -69,6 +69,7 @@ impl ObjectStore {
         let ObjectStore { bucket, policy } = self;
         let from = Key::unchecked(&source.key);
         bucket.check_key_length(Verb::Copy, to)?;
+        bucket.check_dots(Verb::Copy, to)?;
         if !bucket.has(Quirk::RealDirectories) {
             match Box::pin(copy::copy(self, &from, |found| source.check(found), to, &Condition::Absent)).await {
                 Err(error) if may_be_about_a_directory(&error) => {}
@@ -113,6 +114,9 @@ impl ObjectStore {
 
     /// Returns the directories of a tree by depth, or none if it has a key.
     async fn empty_directories(&self, top: &Key) -> Result<Vec<Vec<Key>>, UfsError> {
+        if self.bucket.provider.has_folders {
+            return gcs::folders::empty_tree(self, top).await;
+        }
         let mut levels = Vec::new();
         let mut level = Vec::from_iter(self.bucket.is_real_directory(top.as_str()).then(|| top.clone()));
         let mut count = 0;
@@ -139,6 +143,9 @@ impl ObjectStore {
     }
 
     async fn remove_directory(&self, dir: &Key) -> Result<(), UfsError> {
+        if self.bucket.provider.has_folders {
+            return gcs::folders::delete(self, dir).await;
+        }
         self.policy.publish(Verb::Delete, dir, RequestCost::Metadata, || self.bucket.delete(dir, None)).await
     }
 }

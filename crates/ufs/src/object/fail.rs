@@ -130,6 +130,7 @@ pub(super) fn classify_response(status: u16, refusal: &Refusal, redactor: &Redac
         ("LeaseIdMissing", _) => {
             Failure::BadRequest { words: format!("{LOCKED} ({detail}); wait until its lease ends, or break it") }
         }
+        ("SnapshotsPresent", _) => has_snapshots(),
         ("DirectoryIsNotEmpty", _) => Failure::NotEmpty,
         ("FeatureNotYetSupportedForHierarchicalNamespaceAccounts", _) => Failure::Unsupported { words: detail },
         ("ObjectLocked" | "FileImmutable" | "BlobImmutableDueToPolicy" | "RetentionPolicyNotMet", _) => {
@@ -144,6 +145,13 @@ pub(super) fn classify_response(status: u16, refusal: &Refusal, redactor: &Redac
         (_, 400..=407 | 409..=498) => Failure::BadRequest { words: detail },
         // Server errors, timeouts, and errors that follow status 200.
         _ => Failure::Unreachable { words: detail },
+    }
+}
+
+/// Azure deletes a blob only together with its snapshots, which may be backups.
+pub(super) fn has_snapshots() -> Failure {
+    Failure::BadRequest {
+        words: format!("{LOCKED} by its snapshots; delete them in the store first, or copy the file"),
     }
 }
 

@@ -1,5 +1,7 @@
 //! Google Cloud Storage (GCS), over its XML API.
 
+pub(super) mod folders;
+
 use super::options::BucketOptions;
 use super::provider::Provider;
 use super::request::Call;

@@ -9,7 +9,7 @@ use super::scan::{Depth, Listing};
 use crate::error::{Failure, UfsError};
 use crate::key::Key;
 use crate::name_order::{Position, Response, between_orders, child, compare};
-use crate::version::ObjectVersion;
+use crate::version::{ObjectVersion, VersionPage};
 use std::sync::atomic::{AtomicBool, Ordering};
 use types::Quirk;
 
@@ -18,12 +18,19 @@ use types::Quirk;
 pub(super) struct KnownOrder {
     /// The order needs no test.
     is_trusted: AtomicBool,
+    /// The server is one whose listings are all in byte order.
+    is_known_server: AtomicBool,
     /// A response was in neither byte order nor name order.
     is_arbitrary: AtomicBool,
 }
 
 impl KnownOrder {
-    pub fn trust(&self) {
+    pub fn trust_server(&self) {
+        self.is_known_server.store(true, Ordering::Relaxed);
+        self.trust();
+    }
+
+    fn trust(&self) {
         self.is_trusted.store(true, Ordering::Relaxed);
     }
 }
@@ -100,6 +107,42 @@ impl Listing<'_> {
         let contents = Listing { prefix: &dir, depth: Depth::Level, ..*self };
         let first = contents.first_entries().await?;
         self.test_order(&first).await
+    }
+
+    /// Returns whether a recursive `page` has entered a directory `a/` without listing a key such as `a.csv`, and
+    /// adapts if so. The next page would start after that key. Such a server can pass [`Listing::test_order`].
+    ///
+    /// Cost: on an unknown server, one request for each new directory that a partial page ends in.
+    pub(super) async fn has_passed_keys(&self, after: Option<&str>, page: &VersionPage) -> Result<bool, UfsError> {
+        let bucket = self.bucket;
+        let is_known =
+            bucket.provider.lists_in_byte_order || bucket.known_order.is_known_server.load(Ordering::Relaxed);
+        let needs_test = page.more && !is_known && bucket.order() == Order::Bytes;
+        let Some(last) = page.objects.last().filter(|_| needs_test) else { return Ok(false) };
+        for (end, _) in last.key.match_indices('/') {
+            let dir = &last.key[..=end];
+            if end < self.prefix.as_str().len() || after.is_some_and(|after| after.starts_with(dir)) {
+                continue;
+            }
+            let name = Key::unchecked(&last.key[..end]);
+            let siblings = Listing { prefix: &name, depth: Depth::Level, ..*self }.first_entries().await?;
+            let is_missing = |sibling: &ObjectVersion| {
+                let key = sibling.key.as_str();
+                after < Some(key) && key < dir && !page.objects.iter().any(|object| object.key.starts_with(key))
+            };
+            if !siblings.iter().any(is_missing) {
+                continue;
+            }
+            // The key may also have been written after the page was listed.
+            let first = Listing { prefix: &name, ..*self }.first_entries().await?;
+            if first.iter().find(|entry| entry.key != name.as_str()).is_some_and(|entry| entry.key.starts_with(dir)) {
+                bucket.learn(Quirk::UnorderedListings);
+            }
+            if bucket.order() != Order::Bytes {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Tests the order with one of the directories in a partial listing, unless it is known.

@@ -2,12 +2,20 @@
 
 use super::options::BucketOptions;
 use super::provider::Provider;
+use super::request::{Call, Head};
 use super::s3::{Address, Credential, endpoint_url, host_of, is_local, service_url};
 use super::sign::{Signer, SigningTransport};
 use super::{ObjectStore, credential, network};
 use crate::error::UfsError;
+use crate::key::Key;
 use crate::property::{Properties, Setting};
+use crate::version::ObjectVersion;
+use futures::future::try_join_all;
 use reqsign_aliyun_oss::{RequestSigner, SigningVersion};
+
+/// The object type of a symbolic link.
+pub(super) const LINK_TYPE: &str = "Symlink";
+const LINK_LOOKUPS_IN_FLIGHT: usize = 32;
 
 impl ObjectStore {
     /// Opens an OSS bucket without sending a request. Fails on unusable settings.
@@ -25,6 +33,36 @@ impl ObjectStore {
         let signer = RequestSigner::new(&uri.bucket).with_region(address.region.as_str());
         let signer = Signer::Oss { keys, signer: signer.with_signing_version(SigningVersion::V4) };
         Ok(address.open(uri, SigningTransport { network, signer, options }, key.as_ref()))
+    }
+}
+
+pub(super) fn is_link(head: &Head) -> bool {
+    head.headers.get("x-oss-object-type").is_some_and(|kind| kind == LINK_TYPE)
+}
+
+/// Gives the `links` among the entries of a listing the length and version of their targets, as HEAD and GET do.
+pub(super) async fn resolve_links(
+    listing: &Call<'_>,
+    entries: &mut [ObjectVersion],
+    links: &[usize],
+) -> Result<(), UfsError> {
+    for batch in links.chunks(LINK_LOOKUPS_IN_FLIGHT) {
+        let lookups: Vec<_> = batch.iter().map(|index| resolve_link(listing, entries[*index].clone())).collect();
+        let targets = try_join_all(lookups).await?;
+        for (index, target) in batch.iter().zip(targets) {
+            entries[*index] = target;
+        }
+    }
+    Ok(())
+}
+
+async fn resolve_link(listing: &Call<'_>, link: ObjectVersion) -> Result<ObjectVersion, UfsError> {
+    let Some(key) = link.key.strip_prefix(&listing.bucket.prefix).map(Key::unchecked) else { return Ok(link) };
+    match listing.bucket.send_head(listing.verb, &key).await {
+        Ok(Some(head)) => Ok(ObjectVersion { key: link.key, ..head.version }),
+        Err(error) if error.kind().is_transient() => Err(error),
+        // A link without a readable target stays listed, so that the delete of its directory removes it.
+        Ok(None) | Err(_) => Ok(link),
     }
 }
 

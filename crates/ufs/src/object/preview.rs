@@ -28,7 +28,7 @@ impl ObjectStore {
         Box::pin(async move {
             let bucket = &self.bucket;
             bucket.check_file_key(Verb::Read, key)?;
-            if bytes_max > 0 {
+            if bytes_max > 0 && !bucket.may_drop_dots(key) {
                 return bucket.get_start(key, bytes_max).await;
             }
             let head = bucket.head(Verb::Stat, key).await?;

@@ -30,6 +30,10 @@ pub(super) struct Provider {
     pub has_list_v2: bool,
     /// Some buckets have real directories, and cannot be listed recursively.
     pub has_accelerated_buckets: bool,
+    /// Some buckets keep folders beside their objects; see [`super::gcs::folders`].
+    pub has_folders: bool,
+    /// Objects of the class `ARCHIVE` can be read without a restore.
+    pub has_online_archive: bool,
     /// Uploads may carry `x-amz-checksum-crc32c`.
     pub accepts_crc32c: bool,
     /// Uploads and their responses carry a CRC32C in the vendor's `hash` header.
@@ -106,6 +110,8 @@ impl Provider {
         lists_in_byte_order: false,
         has_list_v2: true,
         has_accelerated_buckets: false,
+        has_folders: false,
+        has_online_archive: false,
         accepts_crc32c: true,
         has_hash_header: false,
         has_tags: true,
@@ -162,6 +168,8 @@ impl Provider {
         guards_by_generation: true,
         accepts_crc32c: false,
         has_hash_header: true,
+        has_folders: true,
+        has_online_archive: true,
         has_tags: false,
         bulk_delete: BulkDelete::Unsupported,
         decompresses_objects: true,
@@ -262,7 +270,7 @@ impl Bucket {
         if server.starts_with("SeaweedFS") || headers.keys().any(|name| name.as_str().starts_with("seaweed-")) {
             SEAWEEDFS.into_iter().for_each(|quirk| self.learn(quirk));
         } else if matches!(server, "MinIO" | "AmazonS3") {
-            self.known_order.trust();
+            self.known_order.trust_server();
         }
     }
 

@@ -3,10 +3,11 @@
 use super::headers::from_response;
 use super::network::Body;
 use super::part::to_u64;
-use super::transport::{content_length, text};
+use super::transport::{content_length, crc64_of, text};
 use super::{Bucket, header_tag};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
+use crate::range_checksums::ObjectChecksum;
 use crate::store::ReadStream;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use http::header::{CONTENT_RANGE, IF_MATCH, RANGE};
@@ -22,7 +23,7 @@ pub(super) async fn open(
     condition: Option<&Fingerprint>,
 ) -> Result<ReadStream, UfsError> {
     if range.is_empty() {
-        return Ok(ReadStream { fingerprint: None, headers: None, body: stream::empty().boxed() });
+        return Ok(ReadStream { fingerprint: None, headers: None, checksum: None, body: stream::empty().boxed() });
     }
     let (parts, body) = get(bucket, key, &range, condition).await?.into_parts();
     let length = object_length(&parts.headers);
@@ -33,11 +34,12 @@ pub(super) async fn open(
     }
     // A response gives only the number of tags.
     let headers = (!bucket.has_tags(&parts.headers)).then(|| from_response(&parts.headers, bucket.provider));
+    let checksum = length.zip(crc64_of(&parts.headers)).map(|(length, crc64)| ObjectChecksum { length, crc64 });
     let bucket = bucket.clone();
     let key = key.clone();
     let to_error = move |failure| bucket.transport_error(Verb::Read, &key, failure);
     let body = with_length(body, range.end - range.start).map_err(to_error).boxed();
-    Ok(ReadStream { fingerprint, headers, body })
+    Ok(ReadStream { fingerprint, headers, checksum, body })
 }
 
 /// Sends the GET for a non-empty range, and returns a successful response.

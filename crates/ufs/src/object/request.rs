@@ -23,7 +23,9 @@ pub(super) struct Call<'a> {
     /// The key that errors name.
     pub key: &'a Key,
     method: Method,
-    path: String,
+    /// The URL that `path` is relative to.
+    pub base: &'a str,
+    pub path: String,
     query: String,
     headers: Vec<(HeaderName, Vec<u8>)>,
 }
@@ -43,7 +45,7 @@ impl Bucket {
     /// Starts a request on the bucket, on behalf of `key`.
     pub(super) fn bucket_call<'a>(&'a self, verb: Verb, method: Method, key: &'a Key) -> Call<'a> {
         let (body, extensions, path, query, headers) = Default::default();
-        Call { bucket: self, body, extensions, verb, key, method, path, query, headers }
+        Call { bucket: self, body, extensions, verb, key, method, base: &self.url, path, query, headers }
     }
 
     pub(super) fn encoded_path(&self, key: &Key) -> String {
@@ -174,7 +176,7 @@ impl Call<'_> {
         if !is_addressable(&self.path) {
             return Err(invalid("the key contains a \".\" or \"..\" segment; rename it with another tool".into()));
         }
-        let url = format!("{}/{}{}", self.bucket.url, self.path, self.query);
+        let url = format!("{}/{}{}", self.base, self.path, self.query);
         let builder = Request::builder().method(&self.method).uri(url);
         let builder = self.headers.iter().fold(builder, |builder, (name, value)| builder.header(name, &value[..]));
         let mut request = builder.body(self.body.clone()).map_err(|error| invalid(error.to_string()))?;

@@ -5,7 +5,7 @@ use super::order::Order;
 use super::provider::Protocol;
 use super::request::Call;
 use super::storage_class::StorageClasses;
-use super::{Bucket, azure, fingerprint_of, xml};
+use super::{Bucket, azure, fingerprint_of, oss, xml};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::name_order::{self, Position, Response};
@@ -211,8 +211,9 @@ async fn list_objects(base: &Call<'_>, position: &Position, max_keys: usize) -> 
         Position::After(key) => call.query(name("start-after"), &format!("{}{key}", bucket.prefix)),
         Position::Token(token) => call.query(name("continuation-token"), token),
     };
-    let (entries, next) =
+    let Parsed { mut entries, links, next } =
         parse(call.send().await?.body(), &bucket.classes).map_err(|reason| call.malformed(&reason))?;
+    Box::pin(oss::resolve_links(&call, &mut entries, &links)).await?;
     Ok(Response { entries, next: next.map(Position::Token) })
 }
 
@@ -223,9 +224,18 @@ fn merge(objects: &mut Vec<ObjectVersion>, entries: Vec<ObjectVersion>, after: O
     objects.dedup_by(|a, b| a.key == b.key);
 }
 
-/// Returns the entries of one response, with full keys, and the position at which the listing continues. Records
-/// their storage classes in `classes`.
-fn parse(body: &[u8], classes: &StorageClasses) -> Result<(Vec<ObjectVersion>, Option<String>), String> {
+/// The response to ListObjects.
+struct Parsed {
+    /// The keys include the mount's prefix.
+    entries: Vec<ObjectVersion>,
+    /// The indexes of the entries that are symbolic links.
+    links: Vec<usize>,
+    /// The position at which the listing continues.
+    next: Option<String>,
+}
+
+/// Parses one response, and records the storage classes of its objects in `classes`.
+fn parse(body: &[u8], classes: &StorageClasses) -> Result<Parsed, String> {
     let listing: xml::Listing = xml::parse("ListBucketResult", body)?;
     let is_encoded = listing.encoding_type == "url";
     let decode = |key: String| if is_encoded { percent::decode(&key.replace('+', " ")) } else { key };
@@ -237,6 +247,8 @@ fn parse(body: &[u8], classes: &StorageClasses) -> Result<(Vec<ObjectVersion>, O
         let fingerprint = fingerprint_of(tag, mtime_ns, length);
         ObjectVersion { key: decode(key), length, mtime_ns, fingerprint, version_id: None }
     };
+    let is_link = |index: &usize| listing.contents[*index].kind.as_deref() == Some(oss::LINK_TYPE);
+    let links = (0..listing.contents.len()).filter(is_link).collect();
     let objects = listing.contents.into_iter().map(|object| {
         let version =
             entry(object.key, object.size, xml::time_ns(object.last_modified.as_deref()), object.e_tag.as_deref());
@@ -244,7 +256,8 @@ fn parse(body: &[u8], classes: &StorageClasses) -> Result<(Vec<ObjectVersion>, O
         version
     });
     let prefixes = listing.common_prefixes.into_iter().map(|common| entry(common.prefix, 0, None, None));
-    Ok((objects.chain(prefixes).collect(), next.filter(|_| listing.is_truncated != Some(false))))
+    let next = next.filter(|_| listing.is_truncated != Some(false));
+    Ok(Parsed { entries: objects.chain(prefixes).collect(), links, next })
 }
 
 #[cfg(test)]
@@ -253,7 +266,7 @@ mod tests {
 
     const OBJECT: &str = "<Contents><Key> a+b%2B&amp; </Key><Size>1</Size><ETag>\"t\"</ETag></Contents>";
 
-    fn parse(body: &[u8]) -> Result<(Vec<ObjectVersion>, Option<String>), String> {
+    fn parse(body: &[u8]) -> Result<Parsed, String> {
         super::parse(body, &StorageClasses::default())
     }
 
@@ -279,7 +292,7 @@ mod tests {
 
     #[test]
     fn keys_are_decoded_only_if_the_store_encoded_them() {
-        let key = |content: &str| parse(&listing(content)).expect("a listing").0.remove(0).key;
+        let key = |content: &str| parse(&listing(content)).expect("a listing").entries.remove(0).key;
         assert_eq!(key(OBJECT), " a+b%2B& ");
         assert_eq!(key(&format!("{OBJECT}<EncodingType>url</EncodingType>")), " a b+& ");
     }

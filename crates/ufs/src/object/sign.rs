@@ -71,8 +71,11 @@ impl Signer {
             }
             Signer::Tencent(keys) => {
                 let key = keys.get().await.map_err(no_key)?;
-                // Buckets in strict signature mode require a signed Host.
+                // Buckets in strict signature mode require a signed Host and token. reqsign adds the token too late.
                 insert_host(parts);
+                if let Some(token) = &key.security_token {
+                    parts.headers.insert("x-cos-security-token", sensitive(token).map_err(|error| unusable(&error))?);
+                }
                 reqsign_tencent_cos::RequestSigner::new().sign_request(keys.context(), parts, Some(&key), None).await
             }
             Signer::Oss { keys, signer } => {

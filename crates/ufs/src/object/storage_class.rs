@@ -3,6 +3,7 @@
 //! A lifecycle rule changes an object's class but not its version, so the class is not part of the metadata that the
 //! master journals. Only objects outside the standard class take memory.
 
+use super::provider::Provider;
 use super::transport::text;
 use super::{Bucket, ObjectStore};
 use crate::version::ObjectVersion;
@@ -22,6 +23,7 @@ const GENERATION_CAPACITY: usize = 50_000;
 
 #[derive(Default)]
 pub(super) struct StorageClasses {
+    has_online_archive: bool,
     hasher: RandomState,
     records: Mutex<Generations>,
 }
@@ -49,6 +51,25 @@ enum Source<'a> {
 }
 
 impl StorageClasses {
+    pub fn new(provider: &Provider) -> StorageClasses {
+        StorageClasses { has_online_archive: provider.has_online_archive, ..StorageClasses::default() }
+    }
+
+    /// Returns the S3 class that resembles a class of COS, OSS or GCS. Other names, such as Ceph's own, are kept.
+    fn s3_name(&self, class: &str) -> String {
+        let class = class.to_ascii_uppercase();
+        let name = match class.trim_start_matches("MAZ_") {
+            "" | "REGIONAL" | "MULTI_REGIONAL" | "DURABLE_REDUCED_AVAILABILITY" => STANDARD_CLASS,
+            "IA" | "NEARLINE" => "STANDARD_IA",
+            "COLDLINE" => "GLACIER_IR",
+            "ARCHIVE" if self.has_online_archive => "GLACIER_IR",
+            "ARCHIVE" => "GLACIER",
+            "COLDARCHIVE" | "DEEPCOLDARCHIVE" => "DEEP_ARCHIVE",
+            other => other,
+        };
+        name.to_owned()
+    }
+
     /// Records an object of a listing. Its key includes the mount's prefix.
     pub fn record_listed(&self, object: &ObjectVersion, class: Option<&str>) {
         self.record(&object.key, object.fingerprint.as_ref(), class, Source::Listing);
@@ -59,7 +80,7 @@ impl StorageClasses {
         let mut records = self.records.lock();
         let Generations { current, previous } = &mut *records;
         let known = current.remove(&id).or_else(|| previous.remove(&id));
-        let Some(class) = class.filter(|it| !it.is_empty() && !it.eq_ignore_ascii_case(STANDARD_CLASS)) else { return };
+        let Some(class) = class.map(|it| self.s3_name(it)).filter(|it| it != STANDARD_CLASS) else { return };
         let restore = match source {
             Source::Listing => known.and_then(|known| known.restore),
             Source::Head { restore } => restore.map(str::to_owned),
@@ -67,7 +88,7 @@ impl StorageClasses {
         if current.len() >= GENERATION_CAPACITY {
             *previous = std::mem::take(current);
         }
-        current.insert(id, Record { class: class.to_ascii_uppercase(), restore });
+        current.insert(id, Record { class, restore });
     }
 
     fn headers(&self, key: &str, version: &Fingerprint) -> Option<BTreeMap<String, String>> {

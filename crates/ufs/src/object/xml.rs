@@ -50,6 +50,9 @@ pub(super) struct Listing {
 pub(super) struct Listed {
     pub key: String,
     pub size: u64,
+    /// Only OSS reports a type.
+    #[serde(rename = "Type")]
+    pub kind: Option<String>,
     pub storage_class: Option<String>,
     pub e_tag: Option<String>,
     pub last_modified: Option<String>,

@@ -42,7 +42,9 @@ const TUNING: &str = "admin. attempts. audit. block bucket.probe buffer. bulk ch
     committer. connection. copy crc create. default.mode directory. downgrade. etag. executor. experimental. fast. \
     filestatus. flush impl input. intermediate. io_thread_pool list. max metadatastore. metrics. multiobjectdelete. \
     multipart. paging. performance. posix prefetch. read rename. request. retry. s3guard. select. short. socket. streaming. \
-    support threads. tmp. traffic. trsf. upload use. user.agent vectored.";
+    support threads. tmp. traffic. trsf. upload use. user.agent vectored. \
+    application.name. batch. delete_thread_pool glob. http.connect-timeout http.max. http.read-timeout implicit.dir. \
+    outputstream.buffer. outputstream.pipe. outputstream.sync. project.id rewrite. status.parallel. working.dir";
 /// Prefixes of options that have no effect and belong to no single connector.
 const GENERAL: [&str; 4] = ["fs.AbstractFileSystem.", "fs.ofs.", "fs.emr.", "goosefs.underfs."];
 

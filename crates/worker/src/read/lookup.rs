@@ -81,6 +81,11 @@ impl BlockRead {
         if should_cache && !self.has_matching_lease() {
             self.lease = self.lease_for_filling(&origin).await?;
         }
+        if let Some(flag) = self.reads.fetcher.checks().watch(&self.file, self.spec.block, piece)
+            && !self.used_copies.iter().any(|used| used.is_same(&flag))
+        {
+            self.used_copies.push(flag);
+        }
         self.open_window().await?;
         if let Some(subscription) = self.prefetch.window.as_ref().and_then(|window| window.subscribe(piece)) {
             return self.switch_to_fetch(subscription);

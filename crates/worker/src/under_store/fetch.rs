@@ -11,6 +11,7 @@ mod pattern;
 mod shared;
 #[cfg(test)]
 mod tests;
+mod verify;
 mod window;
 
 pub use history::AccessHistory;
@@ -36,6 +37,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 use types::{BlockId, Fingerprint, MountId};
+use verify::ObjectChecks;
 use window::Reservation;
 
 /// Maximum concurrent prefetches of predicted reads. The limit leaves most connections for demand reads.
@@ -88,6 +90,7 @@ struct Inner {
     windows: Arc<Windows>,
     store: BlockStore,
     predicted_slots: Arc<Semaphore>,
+    checks: ObjectChecks,
     /// The headers of recently loaded objects, by their first block.
     loaded_headers: Mutex<Recent<BlockId, BTreeMap<String, String>>>,
 }
@@ -140,6 +143,7 @@ impl Fetcher {
             windows: Arc::new(windows),
             store: store.clone(),
             predicted_slots: Arc::new(Semaphore::new(PREDICTED_FETCHES_MAX)),
+            checks: ObjectChecks::new(),
             loaded_headers: Mutex::new(Recent::new(REMEMBERED_HEADERS)),
         };
         Fetcher { inner: Arc::new(inner) }
@@ -238,6 +242,10 @@ impl Fetcher {
     /// prefetch then leaves half of every shared pool to the others.
     fn is_throttled(&self, file: &ResolvedFile) -> bool {
         self.inner.mounts.rates.has_own(file.mount, &types::RateKind::ALL)
+    }
+
+    pub fn checks(&self) -> &ObjectChecks {
+        &self.inner.checks
     }
 
     pub fn windows(&self) -> &Arc<Windows> {

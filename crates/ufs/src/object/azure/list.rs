@@ -2,12 +2,14 @@
 
 use super::headers::storage_class;
 use super::time_ns;
-use crate::error::{Failure, UfsError};
+use crate::error::{Failure, UfsError, Verb};
+use crate::key::Key;
 use crate::name_order::{Position, Response};
-use crate::object::request::Call;
-use crate::object::{fingerprint_of, xml};
+use crate::object::request::{Call, Head};
+use crate::object::{Bucket, STORAGE_CLASS_HEADER, fail, fingerprint_of, xml};
 use crate::percent;
 use crate::version::ObjectVersion;
+use http::{HeaderMap, HeaderValue, Method};
 use serde::Deserialize;
 
 const ROOT: &str = "EnumerationResults";
@@ -32,6 +34,8 @@ struct Entries {
 #[serde(rename_all = "PascalCase")]
 struct Blob {
     name: Name,
+    #[serde(default)]
+    snapshot: String,
     properties: Properties,
 }
 
@@ -65,6 +69,14 @@ struct Properties {
     /// Empty without a hierarchical namespace.
     #[serde(default)]
     resource_type: String,
+    #[serde(default)]
+    tag_count: u32,
+}
+
+impl Properties {
+    fn storage_class(&self) -> Option<&'static str> {
+        storage_class(&self.access_tier).filter(|_| self.access_tier_inferred != "true")
+    }
 }
 
 impl Name {
@@ -101,11 +113,10 @@ pub(in crate::object) async fn request(
         Err(error) => return Err(error),
     };
     let mut entries = Vec::new();
-    for Blob { name, properties } in listed.blobs {
+    for Blob { name, properties, .. } in listed.blobs {
         if properties.resource_type != "directory" {
             let version = version_of(name.decode(), &properties);
-            let class = storage_class(&properties.access_tier).filter(|_| properties.access_tier_inferred != "true");
-            bucket.classes.record_listed(&version, class);
+            bucket.classes.record_listed(&version, properties.storage_class());
             entries.push(version);
         } else if bucket.is_accelerated.get() == Some(&false) {
             let words = "the account has a hierarchical namespace; set fs.azure.account.hns.enabled=true".to_owned();
@@ -117,6 +128,33 @@ pub(in crate::object) async fn request(
     entries.extend(listed.prefixes.into_iter().map(|prefix| directory(prefix.name.decode())));
     entries.retain(|entry| Some(&entry.key) != after.as_ref());
     Ok(Response { entries, next: Some(next_marker).filter(|marker| !marker.is_empty()).map(Position::Token) })
+}
+
+/// Looks up the source of a rename, with the headers that Copy Blob needs. Fails if snapshots would prevent its delete,
+/// which a HEAD does not reveal.
+pub(in crate::object) async fn rename_source(bucket: &Bucket, key: &Key) -> Result<Option<Head>, UfsError> {
+    let full_key = format!("{}{key}", bucket.prefix);
+    let call = bucket.bucket_call(Verb::Copy, Method::GET, key).query("restype", "container").query("comp", "list");
+    let call = call.query("prefix", &full_key).query("include", "snapshots").query("maxresults", "2");
+    let listed: Enumeration = call.document(ROOT).await?;
+    let mut found = None;
+    for Blob { name, snapshot, properties } in listed.blobs.blobs {
+        if name.decode() != full_key {
+            continue;
+        }
+        if !snapshot.is_empty() {
+            return Err(call.error(fail::has_snapshots()));
+        }
+        found = Some(properties);
+    }
+    // A page may end before its first entry.
+    let Some(properties) = found else { return bucket.head(Verb::Copy, key).await };
+    let mut headers = HeaderMap::new();
+    headers.insert("x-amz-tagging-count", properties.tag_count.into());
+    if let Some(class) = properties.storage_class() {
+        headers.insert(STORAGE_CLASS_HEADER, HeaderValue::from_static(class));
+    }
+    Ok(Some(Head { version: version_of(key.to_string(), &properties), headers }))
 }
 
 /// Returns the name to start from. A position that ends in the highest code point skips all keys with its prefix. Azure

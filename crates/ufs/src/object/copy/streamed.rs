@@ -1,7 +1,8 @@
 //! Copies the objects that the store's own copy would damage, by reading and writing them.
 //!
 //! SeaweedFS compresses objects with a textual content type. Its copy holds the plain bytes but is marked as compressed,
-//! which makes it unreadable if those bytes are a gzip file.
+//! which makes it unreadable if those bytes are a gzip file. OSS copies only a symbolic link, whose target may be about
+//! to be renamed too.
 
 use super::CopyJob;
 use crate::error::{Failure, UfsError, Verb};
@@ -10,7 +11,7 @@ use crate::layered::RequestCost;
 use crate::object::request::Head;
 use crate::object::transport::text;
 use crate::object::write::ObjectWriter;
-use crate::object::{ObjectStore, read};
+use crate::object::{ObjectStore, oss, read};
 use crate::store::{WriteOptions, Writer};
 use crate::version::ObjectVersion;
 use bytes::Bytes;
@@ -23,6 +24,13 @@ const RANGE_BYTES: u64 = 8 << 20;
 
 /// Fails with `Unsupported` if the store would damage a copy of `source`.
 pub(super) async fn check_copyable(store: &ObjectStore, source: &Head) -> Result<(), UfsError> {
+    let refuse = |reason: &str| {
+        let failure = Failure::Unsupported { words: reason.to_owned() };
+        Err(store.bucket.error(Verb::Copy, &Key::unchecked(&source.version.key), failure))
+    };
+    if oss::is_link(source) {
+        return refuse("it copies a symbolic link instead of its content");
+    }
     let content_type = text(&source.headers, &CONTENT_TYPE).unwrap_or_default();
     let may_be_compressed = ["text", "xml", "script", "wav"].into_iter().any(|word| content_type.contains(word));
     if !store.bucket.is_seaweedfs() || !may_be_compressed || source.version.length < 2 {
@@ -31,8 +39,7 @@ pub(super) async fn check_copyable(store: &ObjectStore, source: &Head) -> Result
     if !Box::pin(read_range(store, &source.version, 0..2)).await?.starts_with(GZIP_MAGIC) {
         return Ok(());
     }
-    let words = "it damages the copy of a gzip file with a textual content type".to_owned();
-    Err(store.bucket.error(Verb::Copy, &Key::unchecked(&source.version.key), Failure::Unsupported { words }))
+    refuse("it damages the copy of a gzip file with a textual content type")
 }
 
 async fn read_range(store: &ObjectStore, source: &ObjectVersion, range: Range<u64>) -> Result<Bytes, UfsError> {

@@ -215,7 +215,7 @@ impl Window {
             self.ranges.pop_front();
         }
         if let Some(range) = self.current() {
-            // The only error is a checksum mismatch of a whole object, and a range is never one.
+            // The only error is a checksum mismatch, which reaches the reader through its corruption flags.
             let _ = range.subscription.advance_to(self.unread_pieces(range).start);
         }
     }

@@ -4,6 +4,7 @@ use super::{CHUNK_PIECES_MAX, CacheMode, SharedFetch, State};
 use crate::block_store::{Lease, Origin};
 use crate::error::WorkerError;
 use crate::under_store::fetch::Inner;
+use crate::under_store::fetch::verify::RangeCheck;
 use bytes::{Buf, Bytes};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
@@ -87,6 +88,8 @@ impl Drop for FetchGuard<'_> {
                 lease.corruption().set(error);
             }
             self.inner.store.remove(self.plan.block);
+            // The other fetches may still hold that piece, so a new reader must not join them.
+            table.0.remove(&self.plan.block);
         }
         let mut state = self.fetch.state.lock();
         if corruption.is_some() {
@@ -117,6 +120,10 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
     namespace_stats.record_store_request();
     let range = plan.object_offset(pieces.start)..plan.object_offset(pieces.end);
     let mut body = open_body(inner, &*mounted.store, plan, range).await?;
+    let to_error = |failure| {
+        let source = UfsError::new(Verb::Read, mounted.store.uri(), Some(&plan.key), failure);
+        WorkerError::Store { block: plan.block, source }
+    };
     let mut cache_writer = CacheWriter::new(fetch, plan);
     let mut chunk_pieces = 1;
     let mut allowed_bytes = 0;
@@ -153,14 +160,15 @@ async fn download(inner: &Inner, fetch: &SharedFetch, plan: &FetchPlan) -> Resul
         };
         let got_bytes = u64::try_from(filled).expect("a chunk is at most a MiB");
         if got_bytes < chunk_bytes {
-            let failure = Failure::Short { expected_bytes: chunk_bytes, got_bytes };
-            let source = UfsError::new(Verb::Read, mounted.store.uri(), Some(&plan.key), failure);
-            return Err(WorkerError::Store { block: plan.block, source });
+            return Err(to_error(Failure::Short { expected_bytes: chunk_bytes, got_bytes }));
         }
         inner.metrics.fetch_bytes.inc_by(chunk_bytes);
         namespace_stats.record_store_bytes(chunk_bytes);
         inner.store.count_fetched(plan.block, chunk_bytes);
         let data = buffer.freeze(filled);
+        if let Some(check) = &mut body.check {
+            check.record(&data, to_error)?;
+        }
         let cache_mode = fetch.push_chunk(pending.start, data.clone());
         let is_being_cached = cache_mode == CacheMode::Fill && cache_writer.start_write(pending.start, data).await;
         if !is_being_cached {
@@ -185,10 +193,10 @@ async fn open_body(
     range: Range<u64>,
 ) -> Result<ResponseBody, WorkerError> {
     if let Some(content) = inner.resolver.take_preview(plan.block.container(), &range) {
-        return Ok(ResponseBody { stream: stream::empty().boxed(), leftover: content });
+        return Ok(ResponseBody { stream: stream::empty().boxed(), leftover: content, check: None });
     }
     let started = Instant::now();
-    let response = store.read(&plan.key, range, plan.origin.fingerprint.as_ref()).await;
+    let response = store.read(&plan.key, range.clone(), plan.origin.fingerprint.as_ref()).await;
     inner.metrics.fetch_seconds.record(started.elapsed());
     let response = match response {
         Ok(response) => response,
@@ -197,7 +205,8 @@ async fn open_body(
     if let Some(headers) = response.headers.filter(|_| plan.is_load && plan.block.index() == 0) {
         inner.loaded_headers.lock().insert(plan.block, headers);
     }
-    Ok(ResponseBody { stream: response.body, leftover: Bytes::new() })
+    let check = response.checksum.and_then(|checksum| inner.checks.join(plan.block, checksum, range.start));
+    Ok(ResponseBody { stream: response.body, leftover: Bytes::new(), check })
 }
 
 /// Merges the fetch with its neighbours if the plan allows that, and returns the pieces to request.
@@ -229,6 +238,7 @@ struct ResponseBody {
     stream: BoxStream<'static, Result<Bytes, UfsError>>,
     /// Received bytes that did not fit the previous buffer.
     leftover: Bytes,
+    check: Option<RangeCheck>,
 }
 
 impl ResponseBody {
