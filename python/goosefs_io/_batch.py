@@ -7,13 +7,13 @@ from typing import Literal, NamedTuple, TypeVar
 
 from ._cluster import Cluster
 from ._links import Resolver, may_be_link
-from ._retry import Retry
 
 T = TypeVar("T")
 R = TypeVar("R")
 OnError = Literal["raise", "return", "omit"]
 # A call holds its data twice, and copies it with the GIL.
 FILES_PER_CALL = 256
+REOPENS_MAX = 8
 
 
 class Request(NamedTuple):
@@ -65,14 +65,13 @@ def _read_files(
 ) -> Iterable[tuple[int, bytes | OSError]]:
     """Takes the indexes of each file's requests, and yields each index with its result."""
     session = cluster.session()
-    retry = Retry(session.retry_seconds())
     paths = [requests[indexes[0]].path for indexes in files]
     slices = [[_bounds(requests[index]) for index in indexes] for indexes in files]
     results: Sequence[bytes | list[bytes] | OSError]
     if all(bounds == (0, sys.maxsize) for file in slices for bounds in file):
-        results = _with_retries(session.read_files, paths, retry)
+        results = _reopening(session.read_files, paths)
     else:
-        results = _with_retries(session.read_slices, list(zip(paths, slices, strict=True)), retry)
+        results = _reopening(session.read_slices, list(zip(paths, slices, strict=True)))
     for indexes, result in zip(files, results, strict=True):
         for position, index in enumerate(indexes):
             yield index, result[position] if isinstance(result, list) else result
@@ -82,14 +81,17 @@ def _bounds(request: Request) -> tuple[int, int]:
     return request.start or 0, sys.maxsize if request.end is None else request.end
 
 
-def _with_retries(call: Callable[[list[T]], list[R]], files: list[T], retry: Retry) -> list[R]:
+def _reopening(call: Callable[[list[T]], list[R]], files: list[T]) -> list[R]:
+    """Repeats the call for files that were replaced during it, which opens their current versions."""
     results = call(files)
-    while (failed := [index for index, result in enumerate(results) if _may_recover(result)]) and retry.wait():
-        for index, result in zip(failed, call([files[index] for index in failed]), strict=True):
+    for _ in range(REOPENS_MAX):
+        replaced = [index for index, result in enumerate(results) if _is_stale(result)]
+        if not replaced:
+            break
+        for index, result in zip(replaced, call([files[index] for index in replaced]), strict=True):
             results[index] = result
     return results
 
 
-def _may_recover(result: object) -> bool:
-    # Another attempt opens the file again, and so finds its current version.
-    return isinstance(result, OSError) and result.errno in (errno.ECONNABORTED, errno.ESTALE)
+def _is_stale(result: object) -> bool:
+    return isinstance(result, OSError) and result.errno == errno.ESTALE

@@ -16,7 +16,6 @@ from fsspec.spec import AbstractBufferedFile
 
 from ._cluster import Cluster
 from ._process import PerProcess
-from ._retry import Retry
 
 if TYPE_CHECKING:
     from _typeshed import WriteableBuffer
@@ -153,7 +152,6 @@ class ReadableFile(io.BufferedIOBase):
 
     def _call(self, read: Callable[[Reader], T]) -> T:
         session = self._cluster.session()
-        retry = Retry(session.retry_seconds())
         while True:
             reader = self._readers.get(os.getpid())
             if reader is None:
@@ -161,9 +159,6 @@ class ReadableFile(io.BufferedIOBase):
                 self._use(reader)
             try:
                 result = read(reader)
-            except ConnectionError:
-                if not retry.wait():
-                    raise
             except OSError as error:
                 if error.errno != errno.ESTALE or not self._switch_version():
                     raise

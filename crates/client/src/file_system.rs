@@ -12,6 +12,7 @@ use crate::read::hints::Hints;
 use crate::{ClientConfig, MasterTransport, Result, Security};
 use election::ZooKeeper;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A connection to a cluster. Cheap to clone; clones share connections and the worker list.
 ///
@@ -19,6 +20,8 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct FileSystem {
     pub(crate) shared: Arc<Shared>,
+    /// See [`FileSystem::with_read_retries`].
+    pub(crate) read_retry_time: Duration,
 }
 
 pub(crate) struct Shared {
@@ -54,6 +57,10 @@ impl Shared {
 }
 
 impl FileSystem {
+    pub(crate) fn of(shared: Arc<Shared>) -> FileSystem {
+        FileSystem { shared, read_retry_time: Duration::ZERO }
+    }
+
     /// Connects to the leader. Workers are discovered at the first read or write.
     ///
     /// Errors: [`crate::Error::NoMaster`] if no master responds within about 3 s.
@@ -93,7 +100,7 @@ impl FileSystem {
     pub fn lazy_secured(config: ClientConfig, zookeeper: Option<ZooKeeper>, security: &Security) -> FileSystem {
         let config = Arc::new(config);
         let master = Master::secured(config.clone(), security).with_zookeeper(zookeeper);
-        FileSystem { shared: Shared::new(config, master) }
+        FileSystem::of(Shared::new(config, master))
     }
 
     /// Creates a client that reaches masters over a custom transport. The leader is discovered at the first call. Only
@@ -101,7 +108,7 @@ impl FileSystem {
     pub fn with_transport(config: ClientConfig, transport: Arc<dyn MasterTransport>) -> FileSystem {
         let config = Arc::new(config);
         let master = Master::with_transport(config.clone(), transport);
-        FileSystem { shared: Shared::new(config, master) }
+        FileSystem::of(Shared::new(config, master))
     }
 
     /// Makes a client that has not connected yet wait for a leader as long as one that has. Otherwise it gives up after

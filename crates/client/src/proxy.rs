@@ -52,7 +52,7 @@ impl FileSystem {
         let mut users = self.shared.proxied.0.lock();
         if let Some((client, used)) = users.iter_mut().find(|(client, _)| client.acts_as(user, groups)) {
             *used = Instant::now();
-            return client.clone();
+            return FileSystem { shared: client.shared.clone(), ..*self };
         }
         if users.len() >= CACHED_USERS_MAX {
             let oldest = users.iter().map(|(_, used)| *used).min();
@@ -62,7 +62,7 @@ impl FileSystem {
             ClientConfig { user: user.to_owned(), auth: Auth::Simple, stores: Vec::new(), ..self.config().clone() };
         let config = Arc::new(config);
         let master = Master::proxied(config.clone(), groups, &self.shared.master);
-        let client = FileSystem { shared: Shared::new(config, master) };
+        let client = FileSystem { shared: Shared::new(config, master), ..*self };
         client.set_short_circuit(self.shared.workers.native_pool.allows_short_circuit());
         client.set_passive_cache(self.caches_passively());
         client.set_node(self.shared.workers.node.get().map(|node| node.name.clone()));

@@ -17,12 +17,14 @@ mod many;
 mod plan;
 mod positioned;
 mod reader;
+mod retry;
 mod selector;
 mod sequential;
 mod throughput;
 
 pub(crate) use hedge::Hedges;
 pub use reader::Reader;
+pub use retry::ReadRetry;
 
 use crate::error::tag;
 use crate::transport::{BATCHED_BYTES_MAX, FdLease, ReadSpec};

@@ -64,7 +64,7 @@ pub async fn open(fs: &FileSystem, guard: &Arc<Guard>, request: &mut Request, re
     response.bytes(version_tag(&status).unwrap_or_default()).number(status.length);
     handle.fill(match is_pinned {
         true => Reader::new(fs, fs.open_pinned(status)?),
-        false => Reader::with_retries(fs, fs.open_status(status)?, fs.config().polling_timeout).with_guard(guard),
+        false => Reader::new(fs, fs.with_read_retries().open_status(status)?).with_guard(guard),
     });
     Ok(())
 }

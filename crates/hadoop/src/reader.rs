@@ -15,8 +15,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, sleep, timeout};
-use types::{BlockId, ErrorKind, FileId};
+use tokio::time::{sleep, timeout};
+use types::{BlockId, FileId};
 
 const READ_AHEAD: ChunkPolicy = ChunkPolicy {
     // A worker fetches this much for a miss, so each chunk is one request to the store.
@@ -29,7 +29,6 @@ const READ_AHEAD: ChunkPolicy = ChunkPolicy {
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a worker may take to report how much of a block it holds.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Bytes of the reads in progress. Further reads wait.
 static READ_BUDGET: Semaphore = Semaphore::const_new(64 << 20);
@@ -57,18 +56,12 @@ pub struct Data {
 }
 
 impl Reader {
-    /// Creates a reader that fails at once if no worker is available, for a stream that can fall back to the store.
     pub fn new(fs: &FileSystem, file: client::Reader) -> Reader {
-        Reader::with_retries(fs, file, Duration::ZERO)
-    }
-
-    /// Creates a reader whose reads wait up to `retry_time` for an available worker.
-    pub fn with_retries(fs: &FileSystem, file: client::Reader, retry_time: Duration) -> Reader {
         let file = Arc::new(file.with_own_read_ahead());
         let source = file.clone();
         let chunks = ChunkReadAhead::new(READ_AHEAD, file.status().length, &AHEAD_BUDGET, move |range| {
             let file = source.clone();
-            runtime::spawn(move || read_with_retries(file, range, retry_time))
+            runtime::spawn(move || async move { Ok(file.read_at(range.start, range.end - range.start).await?) })
         });
         let opened = file.status().file;
         Reader { fs: fs.clone(), file, chunks, unread_cached_bytes: Mutex::default(), opened, guard: Mutex::default() }
@@ -132,18 +125,6 @@ impl Reader {
         let fs = self.fs.clone();
         runtime::spawn(move || async move { Ok(timeout(QUERY_TIMEOUT, fs.cached_bytes(&block)).await.unwrap_or(0)) })
             .await
-    }
-}
-
-async fn read_with_retries(file: Arc<client::Reader>, range: Range<u64>, retry_time: Duration) -> Result<Bytes> {
-    let started = Instant::now();
-    loop {
-        match file.read_at(range.start, range.end - range.start).await {
-            Err(error) if error.kind() == ErrorKind::Unavailable && started.elapsed() < retry_time => {
-                sleep(RETRY_INTERVAL).await;
-            }
-            read => return Ok(read?),
-        }
     }
 }
 

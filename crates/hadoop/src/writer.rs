@@ -92,8 +92,7 @@ pub async fn append(session: &Session, request: &mut Request, response: &mut Res
         return Err(client::Error::Incomplete { verb: "append to", path: path.to_string() }.into());
     }
     response.number(status.length).number(status.mode.bits()).number(status.block_bytes);
-    // The old headers may hold a checksum of the old content.
-    let options = Begin { headers: Some(Default::default()), ..Begin::default() };
+    let options = Begin::default();
     handle.fill(Writer::new(path, resumable::Writer::append(fs.files(), &entry, options, session.writers.clone())));
     Ok(())
 }

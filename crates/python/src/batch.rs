@@ -5,7 +5,7 @@ use crate::runtime::wait;
 use crate::session::State;
 use bytes::Bytes;
 use client::files::{FileError, Result};
-use client::{Error, FileSystem, Freshness};
+use client::{Error, FileSystem, Freshness, ReadRetry};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use pyo3::prelude::*;
@@ -26,7 +26,8 @@ pub fn read_files<'py>(py: Python<'py>, session: &State, paths: &[String]) -> Py
     let State { fs, guard, .. } = session;
     let parsed: Vec<_> = paths.iter().map(|path| GfsPath::parse(path)).collect();
     let valid: Vec<GfsPath> = parsed.iter().flatten().cloned().collect();
-    let reads = fs.read_many_guarded(stream::iter(valid), Some(guard.clone())).collect::<Vec<_>>().boxed();
+    let reads = fs.with_read_retries().read_many_guarded(stream::iter(valid), Some(guard.clone()));
+    let reads = reads.collect::<Vec<_>>().boxed();
     let mut contents = wait(py, while_masters_respond(fs, reads))?.into_iter();
     let results = parsed.into_iter().map(|path| {
         match path.map_err(Error::from).and_then(|_| contents.next().expect("each valid path has a result").1) {
@@ -42,7 +43,8 @@ pub fn read_slices<'py>(
     session: &State,
     files: Vec<(String, Vec<Slice>)>,
 ) -> PyResult<Vec<Bound<'py, PyAny>>> {
-    let reads = files.into_iter().map(|(path, slices)| read_file_slices(session, path, slices));
+    let retry = session.fs.with_read_retries().read_retry();
+    let reads = files.into_iter().map(|(path, slices)| read_file_slices(session, &retry, path, slices));
     let reads = stream::iter(reads).buffered(PARALLEL_FILES).collect::<Vec<_>>().boxed();
     let results = wait(py, while_masters_respond(&session.fs, reads))?.into_iter().map(|result| match result {
         Ok(parts) => PyList::new(py, parts.iter().map(|part| PyBytes::new(py, part))).map(Bound::into_any),
@@ -51,11 +53,16 @@ pub fn read_slices<'py>(
     results.collect()
 }
 
-fn read_file_slices(session: &State, path: String, slices: Vec<Slice>) -> BoxFuture<'_, Result<Vec<Bytes>>> {
+fn read_file_slices<'a>(
+    session: &'a State,
+    retry: &'a ReadRetry,
+    path: String,
+    slices: Vec<Slice>,
+) -> BoxFuture<'a, Result<Vec<Bytes>>> {
     Box::pin(async move {
         let reader = session.fs.open(&GfsPath::parse(&path)?).await?;
         let ranges = resolve(&slices, reader.status().length);
-        let parts = reader.read_ranges(&ranges).await?;
+        let parts = retry.run(|| reader.read_ranges(&ranges)).await?;
         session.guard.record_read(reader.status());
         Ok(parts)
     })

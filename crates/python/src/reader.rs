@@ -78,7 +78,12 @@ impl Reader {
 
 impl File {
     /// Fills all of `target`, which does not reach past the end of the file.
-    async fn fill(&self, offset: u64, mut target: Target) -> Result<()> {
+    async fn fill(&self, offset: u64, target: Target) -> Result<()> {
+        // A stream cannot continue after it has found its earlier chunks corrupt, but `target` can be filled again.
+        Ok(self.fs.read_retry().run(move || self.fill_once(offset, target)).await?)
+    }
+
+    async fn fill_once(&self, offset: u64, mut target: Target) -> client::Result<()> {
         let length = u64::try_from(target.remaining_bytes).expect("a length fits in 64 bits");
         let range = offset..offset + length;
         let open = || self.fs.open_pinned(self.reader.status().clone());
@@ -100,6 +105,7 @@ impl File {
 }
 
 /// The unfilled part of a buffer. It cannot be a slice, because it may be uninitialised or shared with Python threads.
+#[derive(Clone, Copy)]
 struct Target {
     next: *mut u8,
     remaining_bytes: usize,

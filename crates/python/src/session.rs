@@ -46,10 +46,6 @@ impl Session {
         self.state.warnings.clone()
     }
 
-    fn retry_seconds(&self) -> f64 {
-        self.state.fs.config().polling_timeout.as_secs_f64()
-    }
-
     fn master_hosts(&self) -> Vec<String> {
         self.state.fs.config().masters.iter().map(|(host, _)| host.clone()).collect()
     }
@@ -147,14 +143,14 @@ impl Session {
             let freshness = current.then_some(Freshness::CURRENT);
             let lookup = Lookup { freshness, access: Some(Right::READ), ..Lookup::default() };
             let entry = fs.files().for_reading().entry_with(&GfsPath::parse(path)?, lookup).await?;
-            let reader = Reader::new(fs, &entry)?;
+            let reader = Reader::new(&fs.with_read_retries(), &entry)?;
             guard.record_open(None, &entry);
             Ok(reader)
         })
     }
 
     fn reopen(&self, py: Python<'_>, record: &[u8]) -> PyResult<Reader> {
-        wait(py, async { Reader::new(&self.state.fs, &Entry::from_bytes(record)?) })
+        wait(py, async { Reader::new(&self.state.fs.with_read_retries(), &Entry::from_bytes(record)?) })
     }
 
     fn create(

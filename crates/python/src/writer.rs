@@ -70,12 +70,11 @@ pub async fn create(session: &State, path: &str, umask: u16, options: Begin) -> 
 /// Continues a file, and adds `headers` to those that it has.
 pub async fn append(session: &State, path: &str, freshness: Option<Freshness>, headers: Headers) -> Result<Writer> {
     let files = session.fs.files();
-    let lookup = Lookup { freshness, access: Some(Right::WRITE), headers: true };
+    let lookup = Lookup { freshness, access: Some(Right::WRITE), headers: false };
     let entry = files.entry_with(&GfsPath::parse(path)?, lookup).await?;
     if entry.status.folder {
         return Err(Error::IsDirectory { verb: "append to", path: path.to_owned() }.into());
     }
-    let headers = entry.headers.clone().into_iter().flatten().chain(headers).collect();
     let options = Begin { headers: Some(headers), ..Begin::default() };
     let file = resumable::Writer::append(files, &entry, options, session.writers.clone());
     Ok(Writer::new(path, entry.status.length, file))

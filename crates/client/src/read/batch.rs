@@ -10,7 +10,7 @@ use super::plan::{self, BlockRange};
 use super::selector::Selector;
 use crate::cluster::workers::PROBE_TIMEOUT;
 use crate::transport::{BATCHED_BYTES_MAX, BatchedPart, ReadSpec};
-use crate::{FileSystem, Result, WorkerStatus};
+use crate::{FileSystem, ReadRetry, Result, WorkerStatus};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
@@ -53,7 +53,8 @@ pub(super) async fn read_parts(fs: &FileSystem, parts: &[Part<'_>]) -> Vec<Resul
         }
         requests.push(batch.send_hedged(request, activity));
     }
-    let reads: Vec<_> = parts.iter().zip(pending_parts).map(|(part, pending)| part.read(pending)).collect();
+    let retry = fs.read_retry();
+    let reads: Vec<_> = parts.iter().zip(pending_parts).map(|(part, pending)| part.read(pending, &retry)).collect();
     tokio::select! {
         results = stream::iter(reads).buffered(PARALLEL_READS).collect() => results,
         // The requests deliver their results through the channels, so this branch only drives them.
@@ -232,15 +233,15 @@ impl Part<'_> {
         (first.length == length && length <= BATCHED_BYTES_MAX).then_some(first)
     }
 
-    async fn read(&self, pending: Option<PendingPart>) -> Result<Bytes> {
-        let Some(mut pending) = pending else { return self.read_individually().await };
+    async fn read(&self, pending: Option<PendingPart>, retry: &ReadRetry) -> Result<Bytes> {
+        let Some(mut pending) = pending else { return self.read_individually(retry).await };
         let part = match pending.receive().await {
             Ok(Some(part)) => part,
-            Ok(None) => return self.read_individually().await,
+            Ok(None) => return self.read_individually(retry).await,
             Err(Silent) => tokio::select! {
                 biased;
                 Ok(part) = &mut pending.data => part,
-                result = self.read_individually() => return result,
+                result = self.read_individually(retry) => return result,
             },
         };
         if let Some(lease) = &part.lease {
@@ -249,7 +250,7 @@ impl Part<'_> {
         Ok(part.data)
     }
 
-    async fn read_individually(&self) -> Result<Bytes> {
-        Box::pin(self.file.read_at(self.range.start, self.range.end - self.range.start)).await
+    async fn read_individually(&self, retry: &ReadRetry) -> Result<Bytes> {
+        Box::pin(retry.run(|| self.file.read_at(self.range.start, self.range.end - self.range.start))).await
     }
 }

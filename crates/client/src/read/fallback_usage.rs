@@ -56,7 +56,7 @@ async fn report_periodically(client: Weak<Shared>) {
     loop {
         tokio::time::sleep(REPORT_INTERVAL).await;
         let Some(shared) = client.upgrade() else { return };
-        FileSystem { shared }.report_fallback_reads().await;
+        FileSystem::of(shared).report_fallback_reads().await;
     }
 }
 

@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use std::ops::Range;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use types::GfsPath;
 
 /// An open file. All bytes that it returns belong to one version of the file.
@@ -108,9 +109,10 @@ impl Reader {
     /// Reads up to `length` bytes at `offset`, fewer only at the end of the file. Does not move the sequential
     /// position, and may be called concurrently. Cost: one stream per block touched, memory for the whole result.
     pub async fn read_at(&self, offset: u64, length: u64) -> Result<Bytes> {
+        let retry = self.current().fs.read_retry();
         loop {
             let is_settled = self.replacement.get().is_some();
-            let outcome = self.current().read_at(offset, length).await;
+            let outcome = retry.run(|| self.current().read_at(offset, length)).await;
             if let Some(data) = self.settle(is_settled, outcome).await? {
                 return Ok(data);
             }
@@ -155,6 +157,11 @@ impl Reader {
             }
             if matches!(self.replacement.get(), Some(Some(_))) { Ok(()) } else { Err(error) }
         })
+    }
+
+    pub(crate) fn without_retries(mut self) -> Reader {
+        self.current_mut().fs.read_retry_time = Duration::ZERO;
+        self
     }
 
     pub(crate) fn copies(&self) -> Copies {

@@ -7,6 +7,8 @@
 //! 3. If it fails, continue at the same offset with the next worker.
 //! 4. If all workers fail, read from the under store, if this client has credentials for it.
 //! 5. If that is impossible, and the workers were skipped or timed out, try all workers once more.
+//!
+//! After that, `retry` decides whether the read starts over.
 
 mod open;
 mod race;
@@ -70,6 +72,8 @@ pub(super) struct WorkerChunk {
 pub(super) struct Progress {
     /// Whether the call has collected data that it has not returned yet.
     pub holds_data: bool,
+    /// Whether a worker has reported that chunks which it sent before were corrupt.
+    pub is_invalidated: bool,
     has_retried_workers: bool,
 }
 
@@ -125,6 +129,7 @@ impl<'a> Selector<'a> {
             };
             // The data as a whole did not match the under store's checksum, so the earlier chunks are invalid too.
             if rpc::invalidates_sent_data(&status) && (progress.holds_data || !starts_stream) {
+                progress.is_invalidated = true;
                 return Err(error);
             }
             self.file.fs.shared.workers.record_failure(&source.worker, source.stream.connection(), &status);

@@ -11,6 +11,7 @@ use crate::{Result, WorkerStatus};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Distance from the end of a leased block at which the next block's lease is requested. The worker grants a lease in
 /// less time than the reader needs for this many bytes.
@@ -61,6 +62,9 @@ impl Generation {
     /// See [`crate::Reader::next_chunk`].
     pub(super) fn next_chunk(&mut self) -> BoxFuture<'_, Result<Option<Bytes>>> {
         Box::pin(async move {
+            let retry = self.fs.read_retry();
+            let started = Instant::now();
+            let mut retries = 0;
             let mut progress = Progress::default();
             while self.cursor.position < self.stream_end() {
                 let part = self.rest_of_block().expect("the blocks cover the file");
@@ -79,9 +83,16 @@ impl Generation {
                     Some(source) => Ok(source),
                     None => self.open_block(part).await,
                 };
-                match Selector::sequential(self).next_chunk(source, part, &mut progress).await? {
-                    Delivery::Worker(chunk) => return Ok(Some(self.advance(chunk, part))),
-                    Delivery::Store(store) => self.cursor.store = Some(store),
+                match Selector::sequential(self).next_chunk(source, part, &mut progress).await {
+                    Ok(Delivery::Worker(chunk)) => return Ok(Some(self.advance(chunk, part))),
+                    Ok(Delivery::Store(store)) => self.cursor.store = Some(store),
+                    // Continuing would hide that the caller holds corrupt data.
+                    Err(error) if progress.is_invalidated => return Err(error),
+                    Err(error) => {
+                        retry.wait(error, started, retries).await?;
+                        retries += 1;
+                        progress = Progress::default();
+                    }
                 }
             }
             Ok(None)

@@ -107,7 +107,9 @@ impl StreamReadAhead {
         } else if policy.starts_stream(&mut self.run, range, self.file_bytes) {
             // The old stream returns its memory to the budget first.
             self.window = None;
-            self.window = self.start(open()?.with_copies(self.copies.clone()), range.start);
+            // The positioned read that follows a failure does the waiting.
+            let reader = open()?.without_retries().with_copies(self.copies.clone());
+            self.window = self.start(reader, range.start);
         }
         let Some(window) = self.window.as_mut().filter(|window| covers(window)) else { return Ok(None) };
         let parts = window.read(range, slack_bytes).await;

@@ -14,11 +14,8 @@ use client::read_ahead::{StreamPolicy, StreamReadAhead};
 use fuser::FileHandle;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 use tokio::sync::RwLockReadGuard;
-use types::Backoff;
 
-const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 const READ_AHEAD: StreamPolicy =
     StreamPolicy { chunk_bytes: CHUNK_BYTES, queued_chunks: 2, run_bytes: 4 << 20, first_run_bytes: 256 << 10 };
 
@@ -95,11 +92,10 @@ impl Vfs {
     }
 
     async fn read_committed(&self, handle: &Handle, entry: &Entry, range: Range<u64>) -> Result<Vec<Bytes>> {
-        let started = Instant::now();
         if let Some(data) = take_preread(handle, entry.status.file, &range) {
             return Ok(vec![data]);
         }
-        let open = || handle.fs.open_pinned(entry.status.clone());
+        let open = || handle.fs.with_read_retries().open_pinned(entry.status.clone());
         let mut slot = handle.reading.lock().await;
         let reading = match slot.take().filter(|reading| reading.reader.status().file == entry.status.file) {
             Some(reading) => reading,
@@ -120,26 +116,9 @@ impl Vfs {
         }
         let reader = reading.reader.clone();
         drop(slot);
-        let data = Box::pin(self.read_with_retries(&reader, range, started)).await;
+        let data = Box::pin(reader.read_at(range.start, range.end - range.start)).await.map_err(inode_errno);
         // Even with nocto, the next open must look for a newer version.
         data.map(|data| vec![data]).inspect_err(|_| handle.node.invalidate())
-    }
-
-    /// Retries until the timeout, to outlast an election or the restart of the only worker.
-    async fn read_with_retries(&self, reader: &Reader, range: Range<u64>, started: Instant) -> Result<Bytes> {
-        let mut retries = 0;
-        loop {
-            match reader.read_at(range.start, range.end - range.start).await {
-                Err(error)
-                    if error.kind().is_transient() && !error.is_stale() && started.elapsed() < self.config.timeout =>
-                {
-                    tracing::debug!(%error, "retrying a read");
-                }
-                outcome => return outcome.map_err(inode_errno),
-            }
-            tokio::time::sleep(RETRY.delay(retries)).await;
-            retries += 1;
-        }
     }
 }
 

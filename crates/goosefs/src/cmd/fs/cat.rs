@@ -13,7 +13,7 @@ pub struct Args {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let fs = context.connect_at(&args.paths.iter().collect::<Vec<_>>()).await?;
+    let fs = context.connect_at(&args.paths.iter().collect::<Vec<_>>()).await?.with_read_retries();
     for path in &args.paths {
         print_rest(&mut fs.open(&path.path).await?).await?;
     }

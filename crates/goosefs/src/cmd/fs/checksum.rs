@@ -35,7 +35,7 @@ pub fn corruption_message(stored: u32, computed: u32) -> String {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let mut reader = context.connect_at(&[&args.path]).await?.open(&args.path.path).await?;
+    let mut reader = context.connect_at(&[&args.path]).await?.with_read_retries().open(&args.path.path).await?;
     // The status is final only after the first read, which may switch to a newer version.
     let mut next = reader.next_chunk().await?;
     let (stored, bar) = (reader.status().crc32c(), progress::bytes(reader.status().length, "read"));

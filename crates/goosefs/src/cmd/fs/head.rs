@@ -21,7 +21,7 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let reader = context.connect_at(&[&args.path]).await?.open(&args.path.path).await?;
+    let reader = context.connect_at(&[&args.path]).await?.with_read_retries().open(&args.path.path).await?;
     let mut reader = reader.with_end(args.bytes);
     let mut out = std::io::stdout().lock();
     while let Some(chunk) = reader.next_chunk().await? {

@@ -19,7 +19,7 @@ pub struct Args {
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
     let fs = context.connect_at(&[&args.path]).await?;
     let open = async || {
-        let mut reader = fs.open(&args.path.path).await?;
+        let mut reader = fs.with_read_retries().open(&args.path.path).await?;
         reader.seek(reader.status().length.saturating_sub(args.bytes));
         reader.next_chunk().await.map(|first| (reader, first))
     };
