@@ -97,32 +97,14 @@ fn a_killed_copy_resumes_when_it_is_run_again() {
             .expect("the program starts");
         let before = eventually_async(TIMEOUT, || async {
             let files = list_copied(&fixture.fs).await;
-            let incomplete = files.iter().filter(|file| !file.completed).count();
-            (incomplete == THREADS && fixture.bucket.proxy.hits(stall) >= 2).then_some(files)
+            let is_stalled = fixture.bucket.proxy.hits(stall) >= 2 && files.len() as u64 >= UPLOADS_BEFORE_STALL;
+            is_stalled.then_some(files)
         })
         .await;
         copy.kill9().expect("the process is killed");
         fixture.bucket.proxy.clear();
-        let complete: Vec<&FileStatus> = before.iter().filter(|file| file.completed).collect();
-        assert_eq!(complete.len() as u64, UPLOADS_BEFORE_STALL, "{before:?}");
-
-        let records = || -> Vec<std::path::PathBuf> {
-            let directory = std::fs::read_dir(fixture.home().join(".goosefs/copies")).expect("a directory");
-            directory.map(|entry| entry.expect("an entry").path()).collect()
-        };
-        let [record] = records().try_into().expect("one record");
-        let saved_record = std::fs::read(&record).expect("readable");
-
-        // A different command must not take over the incomplete files of the killed one.
-        let leftover = before.iter().find(|file| !file.completed).expect("a file is incomplete");
-        let relative = leftover.path.as_str().strip_prefix("/ns/tree/").expect("the file is in the tree");
-        let single_source = source.join(relative);
-        let message = run_err(
-            &fixture.local,
-            fixture.home(),
-            &["fs", "copyFromLocal", single_source.to_str().expect("valid UTF-8"), leftover.path.as_str()],
-        );
-        assert!(message.contains("incomplete file") && message.contains("goosefs fs rm"), "{message}");
+        assert_eq!(before.len() as u64, UPLOADS_BEFORE_STALL, "{before:?}");
+        assert!(list_copied(&fixture.fs).await.iter().all(|file| file.completed), "no incomplete file is left");
 
         let output = run_ok(&fixture.local, fixture.home(), &command);
         // A stalled upload may have landed since. Its object is then compared and skipped like a complete file.
@@ -134,17 +116,12 @@ fn a_killed_copy_resumes_when_it_is_run_again() {
             assert!(read_all(&fixture.fs, &target).await.expect("read") == content(number), "{target}");
             assert!(fixture.bucket.object(&format!("tree/{}", name(number))).expect("an object") == content(number));
         }
-        for file in complete {
+        for file in before {
             let current = fixture.fs.status(&file.path).await.expect("the file exists");
             assert_eq!(current.file, file.file, "{} must not be written again", file.path);
         }
-        assert_eq!(records(), [] as [&Path; 0], "a finished copy leaves no record");
-
-        // Simulate a kill after the last byte was written but before the record was removed.
-        std::fs::write(&record, saved_record).expect("written");
         let output = run_ok(&fixture.local, fixture.home(), &command);
         assert_eq!((json_number(&output, "copied"), json_number(&output, "skipped")), (0, FILES), "{output}");
-        assert_eq!(records(), [] as [&Path; 0], "the record is removed again");
     });
 }
 

@@ -2,29 +2,33 @@
 //!
 //! Plans the copy first, then copies files concurrently. If the destination is an existing directory, the source is
 //! placed inside it; a resumable copy places the source directory's contents there instead. Never overwrites a file or
-//! leaves a partial one under its final name.
+//! leaves a partial one.
 
+mod drafts;
 mod modes;
 mod record;
 mod resume;
 
 use super::cp::TransferOptions;
 use super::{walk, wildcard};
+use crate::cmd::role::StopSignals;
 use crate::cmd::{Context, PathArg};
 use crate::progress;
 use crate::settings::roles;
 use anyhow::{Context as _, bail};
-use client::{FileSystem, Freshness, MakeDirectory, WriteOptions};
+use client::files::Draft;
+use client::{FileSystem, Freshness, MakeDirectory};
+use drafts::Drafts;
 use futures::TryStreamExt;
 use futures::stream::{self, StreamExt};
 use indicatif::ProgressBar;
-use resume::{DestinationState, Resume};
+use record::Record;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use types::{ErrorKind, GfsPath, Mode, Name};
+use types::{GfsPath, Mode, Name};
 
 /// The source or destination of a copy.
 #[derive(Clone, Debug)]
@@ -89,8 +93,7 @@ struct Plan {
 pub struct CopyOptions {
     /// Whether directories may be copied.
     pub recursive: bool,
-    /// Whether to skip files that were already copied, and to rewrite the partial files of an interrupted run. Applies
-    /// only to uploads of local files.
+    /// Whether to skip files that were already copied. Applies only to uploads of local files.
     pub resumable: bool,
     pub transfer: TransferOptions,
 }
@@ -143,7 +146,7 @@ pub async fn run(from: Location, to: Location, options: CopyOptions, context: &C
     if goosefs_paths.is_empty() {
         bail!("both {from} and {to} are local; copy them with cp");
     }
-    let fs = context.connect_at(&goosefs_paths).await?;
+    let fs = context.connect_at(&goosefs_paths).await?.with_read_retries();
     let mut sources: Vec<Location> = match &from {
         Location::Goose(path) => {
             wildcard::existing(&fs, path).await?.into_iter().map(|path| Location::Goose(path.into())).collect()
@@ -158,18 +161,25 @@ pub async fn run(from: Location, to: Location, options: CopyOptions, context: &C
         }
         Location::Local(_) => to,
     };
-    let mut stats = CopyStats::default();
-    for source in sources {
-        // Directories that a wildcard matched keep their names, or their contents would be mixed.
-        let merges = options.resumable && source.to_string() == from.to_string();
-        stats += Box::pin(copy_source(fs.clone(), source, to.clone(), options, merges, context)).await?;
-    }
-    Ok(stats)
+    let drafts = Drafts::new(&fs);
+    let copies = async {
+        let mut stats = CopyStats::default();
+        for source in sources {
+            // Directories that a wildcard matched keep their names, or their contents would be mixed.
+            let merges = options.resumable && source.to_string() == from.to_string();
+            stats += Box::pin(copy_source(fs.clone(), &drafts, source, to.clone(), options, merges, context)).await?;
+        }
+        anyhow::Ok(stats)
+    };
+    let outcome = StopSignals::listen()?.run_until_signal(copies).await;
+    drafts.abort_all().await;
+    outcome.context("the copy was interrupted; only complete files were kept")?
 }
 
 /// Copies one file or tree. If `merges` is set, a directory's contents go directly into `to`.
 async fn copy_source(
     fs: FileSystem,
+    drafts: &Drafts,
     from: Location,
     to: Location,
     options: CopyOptions,
@@ -186,17 +196,16 @@ async fn copy_source(
         bail!("cannot copy {} into itself", from.path);
     }
     make_directories(&fs, &root, &plan.directories, umask).await?;
-    let resume = match options.resumable {
-        true => Some(Resume::open(&context.settings.path("goosefs.home"), &copy_key(&fs, &from, &root))?),
-        false => None,
-    };
+    let find_record = || Record::find(&context.settings.path("goosefs.home"), &copy_key(&fs, &from, &root));
+    let record = options.resumable.then(find_record).flatten();
     let bar = progress::bytes(plan.files.iter().map(|file| file.bytes).sum(), "copy");
-    let copier = Copier { fs, umask, buffer_bytes: usize::try_from(options.transfer.buffer_bytes)?, bar, resume };
+    let copier = Copier { fs, drafts, umask, options, bar, record };
     let outcome = copier.copy_all(plan.files, &root, options.transfer.threads).await;
     copier.bar.finish_and_clear();
-    let closed = copier.resume.map_or(Ok(()), Resume::close);
     let stats = outcome?;
-    closed?;
+    if let Some(record) = copier.record {
+        record.remove();
+    }
     Ok(stats)
 }
 
@@ -339,16 +348,16 @@ async fn make_directories(
     Ok(())
 }
 
-struct Copier {
+struct Copier<'a> {
     fs: FileSystem,
+    drafts: &'a Drafts,
     umask: u16,
-    buffer_bytes: usize,
+    options: CopyOptions,
     bar: ProgressBar,
-    /// The resume state. Only resumable uploads have one.
-    resume: Option<Resume>,
+    record: Option<Record>,
 }
 
-impl Copier {
+impl Copier<'_> {
     async fn copy_all(&self, files: Vec<PlannedFile>, root: &Location, threads: u16) -> anyhow::Result<CopyStats> {
         let is_marker = |file: &PlannedFile| {
             file.relative_path.last().is_some_and(|name| wildcard::is_published_last(name.as_str()))
@@ -393,62 +402,28 @@ impl Copier {
         Ok(CopyOutcome::Copied)
     }
 
-    fn options(&self, mode: u16) -> WriteOptions {
-        WriteOptions { mode: Mode::new(mode & !self.umask), ..WriteOptions::default() }
-    }
-
     async fn upload(&self, from: &Path, to: &GfsPath, mode: u16) -> anyhow::Result<CopyOutcome> {
-        let read_error = || format!("cannot read {}", from.display());
-        let file = tokio::fs::File::open(from).await.with_context(read_error)?;
-        let Some(resume) = &self.resume else {
-            let writer = self.fs.create(to, self.options(mode)).await?;
-            self.write_from_local(from, file, writer).await?;
-            return Ok(CopyOutcome::Copied);
-        };
-        if resume.check_destination(&self.fs, from, to).await? == DestinationState::Identical {
+        if self.options.resumable && resume::is_copied(&self.fs, self.record.as_ref(), from, to).await? {
             return Ok(CopyOutcome::Skipped);
         }
-        resume.begin(to, None)?;
-        let writer = match self.fs.create(to, self.options(mode)).await {
-            Ok(writer) => writer,
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                resume.recheck_destination(&self.fs, from, to, error).await?;
-                return Ok(CopyOutcome::Skipped);
+        let fill = async |draft: &mut Draft| self.write_from_local(from, draft).await;
+        match self.drafts.create(to, Mode::new(mode & !self.umask), fill).await {
+            Err(error) if self.options.resumable => {
+                resume::accept_existing(&self.fs, from, to, error).await.map(|()| CopyOutcome::Skipped)
             }
-            Err(error) => {
-                if !error.kind().is_transient() {
-                    resume.end(to)?;
-                }
-                return Err(error.into());
-            }
-        };
-        resume.begin(to, Some(writer.file()))?;
-        self.write_from_local(from, file, writer).await?;
-        resume.end(to)?;
-        Ok(CopyOutcome::Copied)
+            outcome => outcome.map(|()| CopyOutcome::Copied),
+        }
     }
 
-    async fn write_from_local(
-        &self,
-        from: &Path,
-        mut file: tokio::fs::File,
-        mut writer: client::Writer,
-    ) -> anyhow::Result<()> {
-        let mut buffer = vec![0; self.buffer_bytes];
-        loop {
-            let outcome = match file.read(&mut buffer).await {
-                Ok(0) => break,
-                Ok(length) => {
-                    self.bar.inc(u64::try_from(length)?);
-                    writer.write(&buffer[..length]).await.map_err(anyhow::Error::from)
-                }
-                Err(error) => Err(error).with_context(|| format!("cannot read {}", from.display())),
-            };
-            if let Err(error) = outcome {
-                return Err(abort_write(writer, error).await);
-            }
+    async fn write_from_local(&self, from: &Path, draft: &mut Draft) -> anyhow::Result<()> {
+        let read_error = || format!("cannot read {}", from.display());
+        let mut file = tokio::fs::File::open(from).await.with_context(read_error)?;
+        let mut buffer = vec![0; usize::try_from(self.options.transfer.buffer_bytes)?];
+        while let length @ 1.. = file.read(&mut buffer).await.with_context(read_error)? {
+            self.bar.inc(u64::try_from(length)?);
+            draft.write(&buffer[..length]).await?;
         }
-        Ok(writer.close().await?)
+        Ok(())
     }
 
     /// Downloads to a temporary name next to `to` and then renames the file, so that a failure leaves no partial file
@@ -459,15 +434,9 @@ impl Copier {
         }
         let mut partial = to.as_os_str().to_owned();
         partial.push(".goosefs-part");
-        let partial = PathBuf::from(partial);
-        let outcome = self.download_to(from, &partial, mode).await;
-        if outcome.is_err() {
-            // The download error is the one to report. If the removal fails, the next attempt overwrites the partial
-            // file.
-            let _ = tokio::fs::remove_file(&partial).await;
-            return outcome;
-        }
-        tokio::fs::rename(&partial, to).await.with_context(|| format!("cannot write {}", to.display()))
+        let partial = PartialFile(partial.into());
+        self.download_to(from, &partial.0, mode).await?;
+        tokio::fs::rename(&partial.0, to).await.with_context(|| format!("cannot write {}", to.display()))
     }
 
     async fn download_to(&self, from: &GfsPath, partial: &Path, mode: u16) -> anyhow::Result<()> {
@@ -485,30 +454,24 @@ impl Copier {
     }
 
     async fn copy_within_goosefs(&self, from: &GfsPath, to: &GfsPath, mode: u16) -> anyhow::Result<()> {
-        let mut reader = self.fs.open(from).await?;
-        let mut writer = self.fs.create(to, self.options(mode)).await?;
-        loop {
-            let outcome = match reader.next_chunk().await {
-                Ok(None) => break,
-                Ok(Some(chunk)) => {
-                    self.bar.inc(u64::try_from(chunk.len())?);
-                    writer.write(&chunk).await
-                }
-                Err(error) => Err(error),
-            };
-            if let Err(error) = outcome {
-                return Err(abort_write(writer, error.into()).await);
+        let fill = async |draft: &mut Draft| {
+            let mut reader = self.fs.open(from).await?;
+            while let Some(chunk) = reader.next_chunk().await? {
+                self.bar.inc(u64::try_from(chunk.len())?);
+                draft.write(&chunk).await?;
             }
-        }
-        Ok(writer.close().await?)
+            anyhow::Ok(())
+        };
+        self.drafts.create(to, Mode::new(mode & !self.umask), fill).await
     }
 }
 
-/// Removes a partially written file and returns `error`, the reason for the abort.
-async fn abort_write(writer: client::Writer, error: anyhow::Error) -> anyhow::Error {
-    match writer.cancel().await {
-        Ok(()) => error,
-        Err(cancel_error) => error.context(format!("the partial file could not be removed ({cancel_error})")),
+/// The temporary name of a download. Dropping it removes a file that has not been renamed.
+struct PartialFile(PathBuf);
+
+impl Drop for PartialFile {
+    fn drop(&mut self) {
+        std::fs::remove_file(&self.0).ok();
     }
 }
 

@@ -26,7 +26,7 @@ pub struct Args {
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  goosefs fs copyFromLocal ./model.bin /models/model.bin\n  goosefs fs copyFromLocal --thread 8 ./dataset /data/dataset\n\nA directory's contents are copied into DESTINATION. To resume an interrupted copy, run it again:\nidentical files are skipped and its partial files are rewritten. Any other existing file stops\nthe copy with an error."
+    after_help = "Examples:\n  goosefs fs copyFromLocal ./model.bin /models/model.bin\n  goosefs fs copyFromLocal --thread 8 ./dataset /data/dataset\n\nA directory's contents are copied into DESTINATION. To resume an interrupted copy, run it again:\nidentical files are skipped. Any other existing file stops the copy with an error."
 )]
 pub struct FromLocalArgs {
     #[command(flatten)]
