@@ -1,0 +1,53 @@
+"""Interrupted copies of the command line."""
+
+import signal
+
+import pytest
+
+from launcher import eventually
+
+pytestmark = pytest.mark.shared_cluster
+DATA = b"content" * 1000
+
+
+@pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGKILL])
+def test_an_interrupted_copy_leaves_nothing(cluster, bucket, proxy, fs, stop):
+    bucket.put("source", DATA)
+    command = ["fs", "cp", "/data/source", "/data/target"]
+    with proxy.hold("GetObject") as held:
+        copy = cluster.spawn(*command)
+        held.wait()
+        copy.send_signal(stop)
+        assert copy.wait(60) != 0
+    assert [entry.path for entry in fs.list_status("/data")] == ["/data/source"]
+    assert bucket.keys() == ["source"]
+    cluster.cli(*command)
+    assert bucket.get("target") == DATA
+
+
+def test_an_interrupted_download_leaves_nothing(cluster, bucket, proxy, tmp_path):
+    bucket.put("source", DATA)
+    with proxy.hold("GetObject") as held:
+        copy = cluster.spawn("fs", "copyToLocal", "/data/source", tmp_path / "target")
+        held.wait()
+        eventually(lambda: list(tmp_path.glob("target*")), what="the partial file")
+        copy.send_signal(signal.SIGINT)
+        assert copy.wait(60) != 0
+    assert list(tmp_path.glob("target*")) == []
+
+
+def test_a_copy_replaces_the_leftover_of_the_previous_release(cluster, bucket, proxy, tmp_path, old_binary):
+    source = tmp_path / "source"
+    source.write_bytes(DATA)
+    command = ["fs", "copyFromLocal", f"-Dgoosefs.home={tmp_path}", source, "/data/target"]
+    with proxy.hold("PutObject") as held, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(cluster, "binary", old_binary)
+        copy = cluster.spawn(*command)
+        held.wait()
+        copy.kill()
+        copy.wait()
+    other_copy = cluster.run("fs", "copyFromLocal", f"-Dgoosefs.home={tmp_path}", __file__, "/data/target")
+    assert "incomplete file" in other_copy.stderr
+    cluster.cli(*command)
+    assert bucket.get("target") == DATA
+    assert list((tmp_path / "copies").iterdir()) == []
