@@ -7,7 +7,7 @@ use types::{BlockId, DirIndex};
 
 /// A namespace replaces its own blocks once it is within 1/N of its maximum share.
 const NEAR_LIMIT_DIVISOR: u64 = 16;
-/// Maximum number of victims that one decision about warming visits in a directory.
+/// A decision about warming visits this many of a directory's victims, and takes them as a sample of the rest.
 const WARMING_VICTIMS_MAX: usize = 256;
 /// A warming job starts soon after 128 misses, so this many of the latest first reads may belong to its data set.
 const TRIGGER_READS: u64 = 160;
@@ -85,7 +85,7 @@ impl Tiers {
 
     fn can_free(&self, namespace: NamespaceIndex, bytes: u64, cold: Cold) -> bool {
         let mut missing_bytes = bytes.saturating_sub(self.spare_bytes(namespace));
-        if self.is_adaptive(namespace) {
+        if missing_bytes > 0 && self.is_adaptive(namespace) {
             for dir in self.active_directories().filter(|dir| dir.is_writable()) {
                 missing_bytes -= self.cold_bytes(dir.spec.index, namespace, missing_bytes, cold);
             }
@@ -105,7 +105,10 @@ impl Tiers {
             None => self.victims_by(dir, rules),
         };
         let mut cold_bytes = 0;
-        for (urgency, block) in victims.take(WARMING_VICTIMS_MAX) {
+        for (visited, (urgency, block)) in victims.enumerate() {
+            if visited == WARMING_VICTIMS_MAX {
+                return if cold_bytes > 0 { wanted_bytes } else { 0 };
+            }
             let entry = &self.blocks[&block];
             let is_one_off = match cold {
                 Cold::Idle => false,

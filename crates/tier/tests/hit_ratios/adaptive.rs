@@ -305,6 +305,15 @@ fn warming_replaces_reused_data_only_after_an_idle_hour() {
 }
 
 #[test]
+fn warming_replaces_cold_blocks_that_are_far_smaller_than_its_own() {
+    let mut cache = Cache::with_directories(Eviction::Adaptive, &[0], 2_000 * BLOCK_BYTES, Watermarks::NARROW);
+    for number in 0..2_400 {
+        cache.read(block(number), BLOCK_BYTES);
+    }
+    assert!(cache.tiers.may_warm(cache.namespace, 500 * BLOCK_BYTES));
+}
+
+#[test]
 fn restored_order_continues_a_training() {
     let mut full = FullCache::new(Filler::Scanned);
     let data = full.data_set(200);

@@ -25,14 +25,14 @@ impl BlockStore {
         self.inner.blocks.take_unread(block, bytes)
     }
 
-    /// Records that a user's load includes a block, if it is cached.
-    pub fn record_load(&self, block: BlockId) {
+    /// Records that a user's load includes `bytes` of a block, if it is cached. A slow load takes several steps.
+    pub fn record_load(&self, block: BlockId, bytes: u64) {
         if let Some(summary) = self.inner.blocks.summary(block).filter(|summary| summary.class == Class::Evictable) {
             let event = AccessEvent::whole(block, AccessKind::Loaded, summary.resident_bytes);
             let mut state = self.inner.state.lock();
             // The fixed policies count opens.
             state.tiers.open(block);
-            state.tiers.record(&event);
+            state.tiers.record(&AccessEvent { bytes: bytes.min(event.bytes), ..event });
             state.tiers.record_client_access(block);
             state.tiers.close(block);
             drop(state);

@@ -73,7 +73,7 @@ impl Task<'_> {
         let file = self.reads.resolver.for_read(&self.caller, block.container()).await?;
         let length = block_length(&file, block);
         if store.resident_bytes(block) == Some(length) {
-            store.record_load(block);
+            store.record_load(block, length);
             // The leader counts on this copy from now on.
             return store.set_extra(block, false).await;
         }

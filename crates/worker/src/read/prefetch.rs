@@ -111,9 +111,10 @@ impl BlockRead {
             let _lease = self.lease.clone();
             let reads = Arc::clone(&self.reads);
             let block = self.spec.block;
+            let bytes = self.end_offset.saturating_sub(self.spec.offset);
             drop(self);
             reads.fetcher.wait_for_fetches(block).await;
-            reads.store.record_load(block);
+            reads.store.record_load(block, bytes);
         }
         Ok(())
     }
