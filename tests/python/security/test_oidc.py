@@ -111,6 +111,9 @@ def test_each_bad_oidc_token_has_its_own_error_and_audit_record(secured, issuer)
         ({"nbf": time.time() + 3000}, "not valid yet"),
         ({"iss": f"{issuer.url}other"}, "is not trusted"),
         ({"sub": ""}, 'no usable claim "sub"'),
+        ({"_claim_names": {"groups": "src1"}}, "left out its groups"),
+        ({"hasgroups": True}, "left out its groups"),
+        ({"groups": [{"name": "team"}]}, 'no usable claim "groups"'),
         ({"key": key_with(alg="none")}, "not supported"),
         ({"key": key_with(alg="HS256")}, "not supported"),
         ({"key": key_with(kid=issuer.keys[1].header["kid"])}, "not signed by a current key"),
@@ -119,6 +122,24 @@ def test_each_bad_oidc_token_has_its_own_error_and_audit_record(secured, issuer)
         assert_refused(secured, holder(secured, token), cause)
         assert web_status(secured, token) == 401
         assert token.split(".")[2] not in secured.output() + json.dumps(secured.audit())
+
+
+def test_a_name_with_colons_is_never_cut_short(secured, issuer):
+    account = holder(secured, issuer.token("system:serviceaccount:a:b"))
+    name = "idp_system:serviceaccount:a:b"
+    escaped = name.replace(":", r"\:")
+    path = open_directory(secured, "/owned")
+    assert escaped in secured.admin.run("fs", "chown", name, path).stderr
+    secured.admin.cli("fs", "chown", f"{escaped}:team", path)
+    account.cli("fs", "chmod", "700", path)
+    secured.admin.cli("group", "add", "accounts", name)
+    secured.admin.cli("fs", "setfacl", "-m", "group:accounts:---", open_directory(secured, "/denied"))
+    assert "may not" in account.fails("fs", "ls", "/denied")
+
+
+def test_a_numeric_group_can_be_denied(secured, issuer):
+    secured.admin.cli("fs", "setfacl", "-m", "group:1001:---", open_directory(secured, "/numeric"))
+    assert "may not" in holder(secured, issuer.token("ann", groups=[1001])).fails("fs", "ls", "/numeric")
 
 
 def test_only_a_listed_oidc_user_is_a_superuser(secured, issuer):

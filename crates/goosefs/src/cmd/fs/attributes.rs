@@ -22,7 +22,7 @@ pub struct ChmodArgs {
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:\n  goosefs fs chown alice /data\n  goosefs fs chown -R alice:team /data")]
 pub struct ChownArgs {
-    /// A user, or user:group
+    /// A user, or user:group. Write a colon within a name as `\:`
     #[arg(value_name = "OWNER[:GROUP]", value_parser = parse_owner)]
     owner: (String, Option<String>),
     #[arg(value_name = "PATH")]
@@ -48,15 +48,16 @@ fn parse_mode(text: &str) -> Result<Mode, String> {
     bits.map(Mode::new).ok_or_else(|| "expected an octal mode from 000 to 7777, such as 644".into())
 }
 
+/// Splits `OWNER[:GROUP]`. Names from an OIDC issuer may contain colons, so a second separator is ambiguous.
 fn parse_owner(text: &str) -> Result<(String, Option<String>), String> {
-    let (owner, group) = match text.split_once(':') {
-        Some((owner, group)) => (owner, Some(group)),
-        None => (text, None),
-    };
-    if owner.is_empty() || group.is_some_and(str::is_empty) {
-        return Err("expected owner or owner:group".into());
+    // An argument cannot contain NUL.
+    let names: Vec<String> = text.replace(r"\:", "\0").split(':').map(|name| name.replace('\0', ":")).collect();
+    match names.as_slice() {
+        _ if names.iter().any(String::is_empty) && names.len() <= 2 => Err("expected owner or owner:group".into()),
+        [owner] => Ok((owner.clone(), None)),
+        [owner, group] => Ok((owner.clone(), Some(group.clone()))),
+        _ => Err(format!(r"write each colon within a name as \:, as in '{}'", names.join(r"\:"))),
     }
-    Ok((owner.to_owned(), group.map(str::to_owned)))
 }
 
 impl ChmodArgs {
