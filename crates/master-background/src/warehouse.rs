@@ -30,6 +30,8 @@ pub struct Tables {
     jobs: Arc<Jobs>,
     resolutions: Semaphore,
     followers: Mutex<BTreeMap<FollowId, Arc<follow::Progress>>>,
+    /// By database name.
+    logins: Mutex<BTreeMap<String, databases::Login>>,
 }
 
 struct Resolved {
@@ -39,7 +41,13 @@ struct Resolved {
 
 impl Tables {
     pub fn new(fs: FileSystem, jobs: Arc<Jobs>) -> Tables {
-        Tables { fs, jobs, resolutions: Semaphore::new(PARALLEL_RESOLUTIONS), followers: Mutex::default() }
+        Tables {
+            fs,
+            jobs,
+            resolutions: Semaphore::new(PARALLEL_RESOLUTIONS),
+            followers: Mutex::default(),
+            logins: Mutex::default(),
+        }
     }
 
     /// Fails unless the caller may read the table's directory. `known` is an earlier result of the same query.

@@ -29,6 +29,10 @@ impl Budget {
         Budget::new(FILE_BYTES_MAX)
     }
 
+    pub fn used_bytes(&self) -> usize {
+        self.used_bytes
+    }
+
     pub fn charge(&mut self, bytes: usize) -> Result<()> {
         self.used_bytes = self.used_bytes.saturating_add(bytes);
         if self.used_bytes > self.limit_bytes { Err(too_large(self.limit_bytes as u64)) } else { Ok(()) }

@@ -1,7 +1,7 @@
 //! One database of a Hive metastore or an Iceberg REST catalog.
 
 use crate::hive::Metastore;
-use crate::rest::RestCatalog;
+use crate::rest::{AccessToken, RestCatalog};
 use crate::storage::blocking;
 use crate::{Error, Result, Table};
 use futures::future::BoxFuture;
@@ -15,6 +15,7 @@ pub struct CatalogConfig {
     pub address: String,
     pub database: String,
     pub options: BTreeMap<String, String>,
+    pub access_token: AccessToken,
 }
 
 pub struct Catalog(Backend);

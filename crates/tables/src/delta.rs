@@ -8,14 +8,14 @@ mod packed_lengths;
 mod segment;
 
 use crate::budget::Budget;
-use crate::selection::{Cell, PartitionKey};
+use crate::partition::{Column, Partitioning};
 use crate::snapshot::{FilesByPartition, check_file_count};
-use crate::storage::{blocking, decode_all};
-use crate::{Error, Result, Selection, Snapshot, Storage};
-use action::{Action, Add, TableMetadata, absolute};
+use crate::storage::{blocking, decode, decode_all};
+use crate::{Entry, Error, Result, Selection, Snapshot, Storage};
+use action::{Action, Add, Protocol, TableMetadata, absolute};
 use bytes::Bytes;
 use futures::StreamExt;
-use segment::Segment;
+use segment::{LAST_CHECKPOINT, Segment};
 use std::collections::BTreeMap;
 
 const PARQUET_MAGIC: &[u8] = b"PAR1";
@@ -24,6 +24,7 @@ const PARQUET_MAGIC: &[u8] = b"PAR1";
 struct Replay {
     root: String,
     table: Option<TableMetadata>,
+    protocol: Protocol,
     /// By absolute location.
     files: BTreeMap<String, Add>,
     /// The files that hold the actions of a V2 checkpoint.
@@ -31,15 +32,33 @@ struct Replay {
     budget: Budget,
 }
 
-/// Cost: one listing of the log and, unless `known` is current, one read of each file from the checkpoint on.
+/// Lists the log from the checkpoint that `_last_checkpoint` names, or all of it if that hint is unusable.
+pub(crate) async fn list_log(storage: &dyn Storage, root: &str) -> Result<Vec<Entry>> {
+    let log = format!("{root}/_delta_log");
+    // The hint sorts after all commits. Unlike a lookup, a listing also notices that it was replaced.
+    let has_hint = storage.list(&log, "_l").await?.iter().any(|entry| entry.name == LAST_CHECKPOINT);
+    if has_hint && let Ok(start) = decode(storage, format!("{log}/{LAST_CHECKPOINT}"), segment::hinted_start).await {
+        let entries = storage.list(&log, &start).await?;
+        if let Ok(entries) = blocking(move || Segment::find("", &entries).map(|_| entries)).await {
+            return Ok(entries);
+        }
+    }
+    storage.list(&log, "").await
+}
+
+/// `listed` is a result of [`list_log`]. Cost: one read of each file from the checkpoint on, unless `known` is current.
 pub(crate) async fn resolve(
     storage: &dyn Storage,
     root: &str,
+    listed: Option<Vec<Entry>>,
     selection: &Selection,
     known: Option<&Snapshot>,
 ) -> Result<Snapshot> {
     let log = format!("{root}/_delta_log");
-    let entries = storage.list(&log).await?;
+    let entries = match listed {
+        Some(entries) => entries,
+        None => list_log(storage, root).await?,
+    };
     let segment = blocking(move || Segment::find(&log, &entries)).await?;
     let version = Some(segment.version);
     if let Some(known) = known.filter(|known| known.version == version) {
@@ -87,6 +106,7 @@ impl Replay {
                 self.sidecars.push(absolute(&format!("{}/_delta_log/_sidecars", self.root), &sidecar.path));
             }
             self.table = action.meta_data.or(self.table);
+            self.protocol = action.protocol.unwrap_or(self.protocol);
         }
         check_file_count(self.files.len())?;
         Ok(self)
@@ -94,20 +114,21 @@ impl Replay {
 
     fn select(self, selection: &Selection) -> Result<Snapshot> {
         let table = self.table.ok_or_else(|| Error::failed(format!("the log of {} has no schema", self.root)))?;
-        let physical_names = table.physical_partition_columns()?;
+        self.protocol.check()?;
+        let fields = table.partition_fields()?;
+        let columns = Partitioning::new(fields.iter().map(|field| Column::identity(field.name, field.kind)).collect());
         let mut partitions = FilesByPartition::new();
         let mut names = Budget::default();
         for (location, mut file) in self.files {
-            table.partition_columns.iter().try_for_each(|name| names.charge_text(name))?;
-            let columns = table.partition_columns.iter().zip(&physical_names);
-            let cells = columns.map(|(name, stored)| Cell::new(name, file.partition_values.remove(stored).flatten()));
-            let locations = partitions.entry(PartitionKey(cells.collect())).or_default();
+            fields.iter().try_for_each(|field| names.charge_text(field.name))?;
+            let values = fields.iter().map(|field| file.take_value(field));
+            let locations = partitions.entry(columns.key(values)).or_default();
             locations.push(location);
             if let Some(vector) = file.deletion_vector {
                 locations.extend(vector.location(&self.root)?);
             }
         }
-        Snapshot::select(partitions, &table.partition_columns, selection)
+        Snapshot::select(partitions, &columns, selection)
     }
 }
 

@@ -31,6 +31,10 @@ impl Error {
         Error::new(ErrorKind::Precondition, message)
     }
 
+    pub(crate) fn unsupported(layout: impl Display) -> Error {
+        Error::failed(format!("{layout} is not supported; load the table's files with `goosefs fs distributedLoad`"))
+    }
+
     pub(crate) fn context(self, context: impl Display) -> Error {
         Error::new(self.kind, format!("{context}: {self}"))
     }

@@ -1,17 +1,22 @@
 //! A blocking client for the few calls that resolve a table in a Hive metastore.
 
+mod layout;
 mod wire;
 
-use crate::selection::{Cell, PartitionKey};
+use crate::partition::{Column, PartitionKey, Partitioning};
 use crate::snapshot::FilesByPartition;
 use crate::table::Format;
+use crate::value::Kind;
 use crate::{CatalogConfig, Error, Result, Selection, Snapshot, Table};
+use layout::{Layout, symlink_format};
 use types::{ErrorKind, Principal};
 use wire::{Argument, Connection, KERBEROS_REFUSAL, Value};
 
 const PARTITIONS_PER_CALL: usize = 300;
 /// Without this capability, a metastore refuses to describe insert-only transactional tables.
 const INSERT_ONLY_TABLES: i32 = 2;
+/// Ends the location that Spark records for a table that Hive cannot read.
+const SPARK_PLACEHOLDER: &str = "__PLACEHOLDER__";
 
 // Field numbers in hive_metastore.thrift.
 const RESULT_TABLE: i16 = 1;
@@ -19,7 +24,9 @@ const TABLE_STORAGE: i16 = 7;
 const TABLE_PARTITION_COLUMNS: i16 = 8;
 const TABLE_PARAMETERS: i16 = 9;
 const COLUMN_NAME: i16 = 1;
+const COLUMN_TYPE: i16 = 2;
 const STORAGE_LOCATION: i16 = 2;
+const STORAGE_INPUT_FORMAT: i16 = 3;
 const STORAGE_SERDE: i16 = 7;
 const SERDE_PARAMETERS: i16 = 3;
 const PARTITION_VALUES: i16 = 1;
@@ -37,7 +44,8 @@ pub(crate) struct Metastore {
 pub(crate) struct HiveTable {
     metastore: Metastore,
     name: String,
-    columns: Vec<String>,
+    columns: Partitioning,
+    layout: Layout,
 }
 
 impl Metastore {
@@ -71,21 +79,21 @@ impl Metastore {
         let storage = table.field(TABLE_STORAGE);
         let is_delta = parameters.get("spark.sql.sources.provider").eq_ignore_ascii_case("delta");
         let mut location = storage.field(STORAGE_LOCATION).text();
-        // Spark records a placeholder for a table that Hive cannot read.
         let spark_path = storage.field(STORAGE_SERDE).field(SERDE_PARAMETERS).get("path");
-        if !spark_path.is_empty() && (is_delta || location.is_empty() || location.ends_with("__PLACEHOLDER__")) {
+        if !spark_path.is_empty() && (is_delta || location.is_empty() || location.ends_with(SPARK_PLACEHOLDER)) {
             location = spark_path;
         }
-        let format = if location.is_empty() {
-            Format::View
-        } else if parameters.get("table_type").eq_ignore_ascii_case("iceberg") {
-            Format::Iceberg { metadata_file: parameters.get("metadata_location").to_owned() }
-        } else if is_delta {
-            Format::Delta
-        } else {
-            let columns = table.field(TABLE_PARTITION_COLUMNS).items().iter();
-            let columns = columns.map(|column| column.field(COLUMN_NAME).text().to_owned()).collect();
-            Format::Hive(HiveTable { metastore: self, name, columns })
+        let format = match Layout::of(&table, location) {
+            _ if location.is_empty() => Format::View,
+            Layout::Iceberg => Format::Iceberg { metadata_file: parameters.get("metadata_location").to_owned() },
+            Layout::Delta => Format::Delta { log: None },
+            layout @ (Layout::Plain | Layout::Versioned(_) | Layout::Foreign(_)) => {
+                let column =
+                    |it: &Value| Column::identity(it.field(COLUMN_NAME).text(), Kind::of(it.field(COLUMN_TYPE).text()));
+                let columns =
+                    Partitioning::new(table.field(TABLE_PARTITION_COLUMNS).items().iter().map(column).collect());
+                Format::Hive(HiveTable { metastore: self, name, columns, layout })
+            }
         };
         Ok(Table::new(location, format))
     }
@@ -115,27 +123,37 @@ impl Metastore {
 }
 
 impl HiveTable {
+    pub(crate) fn warning(&self) -> Option<String> {
+        let Layout::Versioned(format) = self.layout else { return None };
+        Some(format!("this {format} table is treated as plain directories, including its obsolete files"))
+    }
+
     /// Cost: the names of all partitions in one call, and the records of only the selected ones.
     pub(crate) fn resolve(&self, location: String, selection: &Selection) -> Result<Snapshot> {
+        if let Layout::Foreign(reader) = &self.layout {
+            return Err(Error::unsupported(reader));
+        }
         let mut directories = FilesByPartition::new();
-        if self.columns.is_empty() {
+        if self.columns.current.is_empty() {
             directories.insert(PartitionKey(Vec::new()), vec![location]);
-            return Snapshot::select(directories, &[], selection);
+            return Snapshot::select(directories, &self.columns, selection);
         }
         let mut connection = self.metastore.connect()?;
         let database = Argument::Text(&self.metastore.database);
         let table = Argument::Text(&self.name);
         let names = connection.call("get_partition_names", &[database, table, Argument::Short(-1)])?.texts();
         let partition_count = names.len();
-        let keyed = names.into_iter().map(|name| (PartitionKey::parse(&name), name)).collect();
+        let keyed = names.into_iter().map(|name| (self.columns.parse_key(&name), name)).collect();
         let selected: Vec<String> = selection.apply(&self.columns, keyed)?.into_iter().map(|(_, name)| name).collect();
         for batch in selected.chunks(PARTITIONS_PER_CALL) {
             let partitions = connection.call("get_partitions_by_names", &[database, table, Argument::Texts(batch)])?;
             for partition in partitions.items() {
-                let values = self.columns.iter().zip(partition.field(PARTITION_VALUES).texts());
-                let key = PartitionKey(values.map(|(column, value)| Cell::new(column, Some(value))).collect());
-                let directory = partition.field(PARTITION_STORAGE).field(STORAGE_LOCATION).text();
-                directories.insert(key, vec![directory.to_owned()]);
+                let storage = partition.field(PARTITION_STORAGE);
+                if let Some(class) = symlink_format(storage) {
+                    return Err(Error::unsupported(class));
+                }
+                let key = self.columns.key(partition.field(PARTITION_VALUES).texts());
+                directories.insert(key, vec![storage.field(STORAGE_LOCATION).text().to_owned()]);
             }
         }
         Ok(Snapshot { partition_count, ..Snapshot::select(directories, &self.columns, &Selection::default())? })

@@ -10,14 +10,17 @@ mod delta;
 mod error;
 mod hive;
 mod iceberg;
+mod partition;
 mod rest;
 mod selection;
 mod snapshot;
 mod storage;
 mod table;
+mod value;
 
 pub use catalog::{Catalog, CatalogConfig, is_secret};
 pub use error::{Error, Result};
+pub use rest::AccessToken;
 pub use selection::Selection;
 pub use snapshot::{Partition, Snapshot};
 pub use storage::{Entry, METADATA_BYTES_MAX, Storage};

@@ -1,28 +1,38 @@
 //! A client for one namespace of an Iceberg REST catalog.
 
+mod http;
+
+use crate::partition::unescape;
 use crate::storage::blocking;
 use crate::table::Format;
-use crate::{CatalogConfig, Error, METADATA_BYTES_MAX, Result, Table, is_secret};
+use crate::{CatalogConfig, Error, Result, Table, is_secret};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::header::CONTENT_TYPE;
-use reqwest::{Client, RequestBuilder};
+use reqwest::{Client, RequestBuilder, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::Arc;
+use tokio::sync::Mutex;
 
-const PLAIN_OPTIONS: [&str; 4] = ["warehouse", "prefix", "oauth2-server-uri", "scope"];
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const PLAIN_OPTIONS: [&str; 7] =
+    ["warehouse", "prefix", "namespace-separator", "oauth2-server-uri", "scope", "audience", "resource"];
 const PAGES_MAX: usize = 1_000;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'_').remove(b'-');
-/// Separates the levels of a namespace in a URL.
+/// Separates the levels of a namespace in a URL, by default.
 const LEVEL_SEPARATOR: &str = "\u{1f}";
+
+/// Holds the last OAuth token. Clones share it, so they must be used with the same address and options.
+#[derive(Clone, Default)]
+pub struct AccessToken(Arc<Mutex<Option<String>>>);
 
 pub(crate) struct RestCatalog {
     client: Client,
     options: BTreeMap<String, String>,
     tables_url: String,
+    /// The configured address. The client secret never goes to one that the catalog names.
+    address: String,
+    access_token: AccessToken,
 }
 
 #[derive(Deserialize)]
@@ -38,7 +48,10 @@ struct ServerConfig {
 }
 
 #[derive(Default, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 struct Properties {
+    uri: Option<String>,
+    namespace_separator: Option<String>,
     prefix: Option<String>,
 }
 
@@ -71,20 +84,29 @@ impl RestCatalog {
     pub(crate) async fn open(config: CatalogConfig) -> Result<RestCatalog> {
         check(&config)?;
         let is_plain = config.address.starts_with("http://");
-        let client = blocking(move || client(is_plain)).await?;
-        let mut base = format!("{}/v1", config.address.trim_end_matches('/'));
-        let mut catalog = RestCatalog { client, options: config.options, tables_url: String::new() };
-        if let Some(request) = catalog.token_request(&base) {
-            let token: Token = send(request).await.map_err(|error| error.context("cannot obtain an OAuth token"))?;
-            catalog.options.insert("token".to_owned(), token.access_token);
-        }
+        let mut catalog = RestCatalog {
+            client: blocking(move || http::client(is_plain)).await?,
+            options: config.options,
+            tables_url: String::new(),
+            address: config.address.trim_end_matches('/').to_owned(),
+            access_token: config.access_token,
+        };
         let query = catalog.options.get("warehouse").map(|name| format!("?warehouse={}", escape(name)));
-        let server: ServerConfig = send(catalog.get(format!("{base}/config{}", query.unwrap_or_default()))).await?;
-        let prefix = server.overrides.prefix.or(catalog.options.remove("prefix")).or(server.defaults.prefix);
+        let url = format!("{}/v1/config{}", catalog.address, query.unwrap_or_default());
+        let ServerConfig { defaults, overrides } = catalog.get(&url).await?;
+        let address = overrides.uri.unwrap_or(config.address);
+        if !is_plain && !address.starts_with("https://") {
+            return Err(Error::failed("the catalog overrides its uri with one that does not use HTTPS"));
+        }
+        let mut base = format!("{}/v1", address.trim_end_matches('/'));
+        let prefix = overrides.prefix.or(catalog.options.remove("prefix")).or(defaults.prefix);
         if let Some(prefix) = prefix.filter(|prefix| !prefix.is_empty()) {
             base = format!("{base}/{}", prefix.trim_matches('/'));
         }
-        let namespace = escape(&config.database.replace('.', LEVEL_SEPARATOR));
+        let configured = catalog.options.remove("namespace-separator");
+        let separator = overrides.namespace_separator.or(configured).or(defaults.namespace_separator);
+        let separator = unescape(separator.as_deref().unwrap_or(LEVEL_SEPARATOR));
+        let namespace = escape(&config.database.replace('.', &separator));
         Ok(RestCatalog { tables_url: format!("{base}/namespaces/{namespace}/tables"), ..catalog })
     }
 
@@ -92,7 +114,7 @@ impl RestCatalog {
         let mut names = Vec::new();
         let mut url = self.tables_url.clone();
         for _ in 0..PAGES_MAX {
-            let page: TablePage = send(self.get(url)).await?;
+            let page: TablePage = self.get(&url).await?;
             names.extend(page.identifiers.into_iter().map(|identifier| identifier.name));
             let Some(token) = page.next_page_token.filter(|token| !token.is_empty()) else { return Ok(names) };
             url = format!("{}?pageToken={}", self.tables_url, escape(&token));
@@ -106,30 +128,62 @@ impl RestCatalog {
             return Err(Error::invalid(format!("{name:?} is not a table name")));
         }
         let url = format!("{}/{}", self.tables_url, escape(&name));
-        let table: LoadedTable = send(self.get(url)).await?;
+        let table: LoadedTable = self.get(&url).await?;
         Ok(Table::new(&table.metadata.location, Format::Iceberg { metadata_file: table.metadata_location }))
     }
 
-    /// Returns the request of OAuth's client credentials flow, if a credential is configured.
-    fn token_request(&self, base: &str) -> Option<RequestBuilder> {
-        let credential = self.options.get("credential")?;
+    async fn get<T: DeserializeOwned + Send + 'static>(&self, url: &str) -> Result<T> {
+        let mut token = self.token(None).await?;
+        let mut response = http::send(|| self.request(url, token.as_deref())).await?;
+        // Catalogs report an expired token with various statuses.
+        let has_accepted = response.status.is_success()
+            || matches!(response.status, StatusCode::NOT_FOUND | StatusCode::TOO_MANY_REQUESTS);
+        if !has_accepted && self.options.contains_key("credential") {
+            token = self.token(token).await?;
+            response = http::send(|| self.request(url, token.as_deref())).await?;
+        }
+        let mut secrets = self.secrets();
+        secrets.extend(token);
+        response.decode(&secrets).await
+    }
+
+    /// Returns the bearer token. With a credential, obtains a new one if there is none or the last one was `refused`.
+    async fn token(&self, refused: Option<String>) -> Result<Option<String>> {
+        let Some(credential) = self.options.get("credential") else { return Ok(self.options.get("token").cloned()) };
+        let last = self.access_token.0.lock().await.clone();
+        if last.is_some() && last != refused {
+            return Ok(last);
+        }
+        let obtain = async { http::send(|| self.token_request(credential)).await?.decode(&self.secrets()).await };
+        let token: Token = obtain.await.map_err(|error| error.context("cannot obtain an OAuth token"))?;
+        *self.access_token.0.lock().await = Some(token.access_token.clone());
+        Ok(Some(token.access_token))
+    }
+
+    fn secrets(&self) -> Vec<String> {
+        self.options.iter().filter(|(option, _)| is_secret(option)).map(|(_, value)| value.clone()).collect()
+    }
+
+    /// Returns the request of OAuth's client credentials flow.
+    fn token_request(&self, credential: &str) -> RequestBuilder {
         let mut form = form_urlencoded::Serializer::new(String::new());
         form.append_pair("grant_type", "client_credentials");
         form.append_pair("scope", self.options.get("scope").map_or("catalog", String::as_str));
+        form.extend_pairs(["audience", "resource"].into_iter().filter_map(|name| self.options.get_key_value(name)));
         match credential.split_once(':') {
             Some((id, secret)) => form.append_pair("client_id", id).append_pair("client_secret", secret),
             None => form.append_pair("client_secret", credential),
         };
         let request = match self.options.get("oauth2-server-uri") {
             Some(url) => self.client.post(url),
-            None => self.with_headers(self.client.post(format!("{base}/oauth/tokens"))),
+            None => self.with_headers(self.client.post(format!("{}/v1/oauth/tokens", self.address))),
         };
-        Some(request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form.finish()))
+        request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form.finish())
     }
 
-    fn get(&self, url: String) -> RequestBuilder {
+    fn request(&self, url: &str, token: Option<&str>) -> RequestBuilder {
         let request = self.with_headers(self.client.get(url));
-        match self.options.get("token") {
+        match token {
             Some(token) => request.bearer_auth(token),
             None => request,
         }
@@ -157,46 +211,6 @@ fn check(config: &CatalogConfig) -> Result<()> {
         ))),
         None => Ok(()),
     }
-}
-
-fn client(is_plain: bool) -> Result<Client> {
-    // Another component may have installed the provider.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    // A redirect would take the credentials elsewhere.
-    let builder = || {
-        let builder = Client::builder().redirect(reqwest::redirect::Policy::none());
-        builder.connect_timeout(CONNECT_TIMEOUT).timeout(REQUEST_TIMEOUT)
-    };
-    match builder().build() {
-        // The host has no root certificates.
-        Err(_) if is_plain => builder().tls_certs_only([]).build().map_err(unreachable_catalog),
-        built => built.map_err(unreachable_catalog),
-    }
-}
-
-async fn send<T: DeserializeOwned + Send + 'static>(request: RequestBuilder) -> Result<T> {
-    let mut response = request.send().await.map_err(unreachable_catalog)?;
-    let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(unreachable_catalog)? {
-        body.extend_from_slice(&chunk);
-        if body.len() as u64 > METADATA_BYTES_MAX {
-            return Err(Error::failed(format!("the catalog's response exceeds {METADATA_BYTES_MAX} bytes")));
-        }
-    }
-    let status = response.status();
-    if status.is_success() {
-        let decoded = blocking(move || serde_json::from_slice::<T>(&body).map_err(Error::failed)).await;
-        return decoded.map_err(|error| error.context("cannot decode the catalog's response"));
-    }
-    let document: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-    // Other messages may quote the credential.
-    let message = document["error"]["message"].as_str().filter(|_| status == reqwest::StatusCode::NOT_FOUND);
-    let message = message.unwrap_or("check the catalog's log, and the attachment's address and credentials");
-    Err(Error::failed(format!("the catalog responds with {status}: {message}")))
-}
-
-fn unreachable_catalog(error: reqwest::Error) -> Error {
-    Error::failed(format!("cannot reach the catalog: {}", types::sentence(&error.without_url())))
 }
 
 fn escape(text: &str) -> String {

@@ -1,14 +1,14 @@
 //! Chooses partitions by comparisons and by rank.
 
+use crate::partition::{Cell, Column, NULL, PartitionKey, Partitioning, unescape};
+use crate::value::Value;
 use crate::{Error, Result};
-use percent_encoding::percent_decode_str;
 use std::cmp::Ordering::{self, Equal, Greater, Less};
 use std::collections::BTreeSet;
-use std::fmt;
+use std::mem::discriminant;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 
-/// Hive's spelling of a null partition value, which is used for all formats.
-const NULL: &str = "__HIVE_DEFAULT_PARTITION__";
-const FRACTION_DIGITS: usize = 18;
 /// An operator comes before those that are a prefix of it.
 const OPERATORS: [(&str, &[Ordering]); 8] = [
     (">=", &[Greater, Equal]),
@@ -34,25 +34,18 @@ pub struct Selection {
 struct Condition {
     column: String,
     accepted: &'static [Ordering],
-    operand: Value,
+    operand: String,
+    is_quoted: bool,
 }
 
-/// The column values of one partition.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct PartitionKey(pub Vec<Cell>);
-
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Cell {
-    column: String,
-    value: Value,
-}
-
-/// Numbers sort after text, so that a stray partition such as `day=tmp` is not later than `day=20261201`.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Value {
-    Null,
-    Text(String),
-    Number { scaled: i128, text: String },
+/// A condition on a column of one table.
+struct Predicate {
+    column: Arc<Column>,
+    accepted: &'static [Ordering],
+    /// The values of the source column that the operand stands for.
+    operand: RangeInclusive<Value>,
+    /// As in Spark and Hive, a number without quotes is compared by value with the numbers in a string column.
+    number: Option<Value>,
 }
 
 impl Selection {
@@ -70,37 +63,48 @@ impl Selection {
         })
     }
 
-    /// Returns the selected partitions in ascending order. `columns` are the table's current partition columns.
+    /// Returns the selected partitions in ascending order.
     pub(crate) fn apply<T>(
         &self,
-        columns: &[String],
+        partitioning: &Partitioning,
         mut partitions: Vec<(PartitionKey, T)>,
     ) -> Result<Vec<(PartitionKey, T)>> {
-        self.check_columns(columns)?;
-        partitions.retain(|(key, _)| self.matches(key));
+        let mut filters: Vec<Vec<Predicate>> = Vec::new();
+        for filter in &self.filters {
+            filters.push(filter.iter().map(|it| it.bind(partitioning, &partitions)).collect::<Result<_>>()?);
+        }
+        if !filters.is_empty() {
+            partitions.retain(|(key, _)| filters.iter().any(|filter| filter.iter().all(|it| it.matches(key))));
+        }
+        let named = self.rank_columns.iter().map(|name| find(partitioning, name)).collect::<Result<Vec<_>>>()?;
         if let Some(count) = self.latest {
-            let ranked = if self.rank_columns.is_empty() { columns } else { self.rank_columns.as_slice() };
-            let ranks: BTreeSet<_> = partitions.iter().map(|(key, _)| key.rank(ranked)).collect();
+            let ranked = if named.is_empty() { &partitioning.current } else { &named };
+            let ranks: BTreeSet<_> =
+                partitions.iter().map(|(key, _)| rank(key, ranked, RangeInclusive::start)).collect();
             if let Some(lowest) = ranks.iter().nth_back(count - 1) {
-                partitions.retain(|(key, _)| key.rank(ranked) >= *lowest);
+                // A coarser partition that starts earlier may also hold rows of the latest ones.
+                partitions.retain(|(key, _)| rank(key, ranked, RangeInclusive::end) >= *lowest);
             }
         }
-        partitions.sort_by(|a, b| a.0.cmp(&b.0));
+        partitions.sort_by_cached_key(|(key, _)| rank(key, &partitioning.current, RangeInclusive::start));
         Ok(partitions)
     }
+}
 
-    fn matches(&self, key: &PartitionKey) -> bool {
-        self.filters.is_empty() || self.filters.iter().any(|filter| filter.iter().all(|it| it.matches(key)))
-    }
+fn rank(
+    key: &PartitionKey,
+    columns: &[Arc<Column>],
+    bound: fn(&RangeInclusive<Value>) -> &Value,
+) -> Vec<Option<Value>> {
+    columns.iter().map(|column| key.ranks(column).map(|ranks| bound(&ranks).clone())).collect()
+}
 
-    fn check_columns(&self, columns: &[String]) -> Result<()> {
-        let mut named = self.filters.iter().flatten().map(|condition| &condition.column).chain(&self.rank_columns);
-        let Some(unknown) = named.find(|name| !columns.iter().any(|column| column.eq_ignore_ascii_case(name))) else {
-            return Ok(());
-        };
-        let known = if columns.is_empty() { "none".to_owned() } else { columns.join(", ") };
-        Err(Error::invalid(format!("{unknown} is not a partition column; the table has {known}")))
-    }
+fn find(partitioning: &Partitioning, name: &str) -> Result<Arc<Column>> {
+    partitioning.find(name).ok_or_else(|| {
+        let names: Vec<&str> = partitioning.current.iter().map(|column| column.name.as_str()).collect();
+        let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        Error::invalid(format!("{name} is not a partition column; the table has {known}"))
+    })
 }
 
 impl Condition {
@@ -112,99 +116,83 @@ impl Condition {
         if column.trim().is_empty() || operand.is_empty() || operand.contains(['=', '<', '>']) {
             return Err(malformed());
         }
-        let operand = operand.strip_prefix('\'').and_then(|it| it.strip_suffix('\'')).unwrap_or(operand);
-        Ok(Condition { column: unescape(column.trim()), accepted, operand: Value::new(Some(unescape(operand))) })
+        let quoted = operand.strip_prefix('\'').and_then(|it| it.strip_suffix('\''));
+        let operand = unescape(quoted.unwrap_or(operand));
+        Ok(Condition { column: unescape(column.trim()), accepted, operand, is_quoted: quoted.is_some() })
     }
 
-    fn matches(&self, key: &PartitionKey) -> bool {
-        // Files from before the column was added to an Iceberg table's partitioning may hold any value.
-        let Some(value) = key.value(&self.column) else { return true };
-        let ordering = match (value, &self.operand) {
-            (Value::Null, Value::Null) => Equal,
-            (Value::Null, _) => return false,
-            (_, Value::Null) => Greater,
-            (Value::Number { scaled: left, .. }, Value::Number { scaled: right, .. }) => left.cmp(right),
-            (left, right) => left.text().cmp(right.text()),
+    /// Refuses an operand that does not have the column's type, unless a stray partition has that value.
+    fn bind<T>(&self, partitioning: &Partitioning, partitions: &[(PartitionKey, T)]) -> Result<Predicate> {
+        let column = find(partitioning, &self.column)?;
+        let text = &self.operand;
+        let is_present =
+            || partitions.iter().any(|(key, _)| key.cells(&column).any(|it| it.text.as_ref() == Some(text)));
+        let value = match column.kind.parse(text) {
+            _ if text == NULL => Value::Null,
+            Some(value) => value,
+            None if is_present() => Value::Text(text.clone()),
+            None => {
+                return Err(Error::invalid(format!(
+                    "{} takes {}, not {text:?}",
+                    column.name,
+                    column.kind.description()
+                )));
+            }
         };
-        self.accepted.contains(&ordering)
+        let number = number_in_text(&value).filter(|_| !self.is_quoted);
+        Ok(Predicate { operand: column.range(value), column, accepted: self.accepted, number })
     }
 }
 
-impl PartitionKey {
-    /// Parses a Hive partition name, such as `day=2026-12-01/time=10%3A00`.
-    pub(crate) fn parse(name: &str) -> PartitionKey {
-        let pairs = name.split('/').filter_map(|pair| pair.split_once('='));
-        PartitionKey(pairs.map(|(column, value)| Cell::new(&unescape(column), Some(unescape(value)))).collect())
+impl Predicate {
+    /// Returns whether the partition may hold a matching row. One without a cell for the column may hold any value.
+    fn matches(&self, key: &PartitionKey) -> bool {
+        key.cells(&self.column).all(|cell| self.matches_cell(cell))
     }
 
-    fn value(&self, column: &str) -> Option<&Value> {
-        self.0.iter().find(|cell| cell.column.eq_ignore_ascii_case(column)).map(|cell| &cell.value)
-    }
-
-    fn rank(&self, columns: &[String]) -> Vec<Option<Value>> {
-        columns.iter().map(|column| self.value(column).cloned()).collect()
-    }
-}
-
-/// The text is a filter that selects the partition.
-impl fmt::Display for PartitionKey {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let pair = |cell: &Cell| format!("{}={}", escape(&cell.column), escape(cell.value.text()));
-        out.write_str(&self.0.iter().map(pair).collect::<Vec<_>>().join("/"))
-    }
-}
-
-impl Cell {
-    pub(crate) fn new(column: &str, value: Option<String>) -> Cell {
-        Cell { column: column.to_owned(), value: Value::new(value) }
-    }
-}
-
-impl Value {
-    fn new(text: Option<String>) -> Value {
-        let Some(text) = text.filter(|text| !text.is_empty() && text != NULL) else { return Value::Null };
-        let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
-        let is_decimal = whole.ends_with(|it: char| it.is_ascii_digit()) && fraction.len() <= FRACTION_DIGITS;
-        match format!("{whole}{fraction:0<FRACTION_DIGITS$}").parse() {
-            Ok(scaled) if is_decimal => Value::Number { scaled, text },
-            _ => Value::Text(text),
+    fn matches_cell(&self, cell: &Cell) -> bool {
+        let value = cell.value();
+        if let Some(operand) = self.number.as_ref().filter(|_| cell.column.transform == self.column.transform)
+            && let Some(number) = number_in_text(&value)
+        {
+            return self.accepted.contains(&number.cmp(operand));
         }
-    }
-
-    fn text(&self) -> &str {
-        match self {
-            Value::Null => NULL,
-            Value::Text(text) | Value::Number { text, .. } => text,
+        let first = self.operand.start();
+        let last = self.operand.end();
+        // Engines read a stray value as null, which satisfies no comparison with a regular value.
+        if value < *first && discriminant(&value) != discriminant(first) {
+            return false;
         }
+        let range = cell.column.range(value);
+        self.accepted.iter().any(|ordering| match ordering {
+            Less => range.start() < first,
+            Equal => range.start() <= last && range.end() >= first,
+            Greater => range.end() > last,
+        })
     }
 }
 
-pub(crate) fn unescape(text: &str) -> String {
-    percent_decode_str(text).decode_utf8_lossy().into_owned()
-}
-
-fn escape(text: &str) -> String {
-    let mut escaped = String::new();
-    for letter in text.chars() {
-        if letter.is_ascii_control() || "%/=<>!'".contains(letter) {
-            escaped += &format!("%{:02X}", u32::from(letter));
-        } else {
-            escaped.push(letter);
-        }
-    }
-    escaped
+fn number_in_text(value: &Value) -> Option<Value> {
+    let rank = matches!(value, Value::Text(_)).then(|| value.clone().into_rank());
+    rank.filter(|rank| matches!(rank, Value::Number(_)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::value::Kind;
 
     const PARTITIONS: &str = "d=10/r=eu d=9/r=eu d=10/r=us d=-1.5/r=a%2Fb d=__HIVE_DEFAULT_PARTITION__/r=x";
 
     fn select(partitions: &str, filters: &str, latest: Option<u32>, by: &str) -> Result<String> {
+        select_typed(Kind::Text, partitions, filters, latest, by)
+    }
+
+    fn select_typed(kind: Kind, partitions: &str, filters: &str, latest: Option<u32>, by: &str) -> Result<String> {
+        let columns = Partitioning::new(vec![Column::identity("d", kind), Column::identity("r", Kind::Text)]);
         let words = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
-        let keys = partitions.split(' ').map(|name| (PartitionKey::parse(name), ())).collect();
-        let selected = Selection::parse(&words(filters), latest, &words(by))?.apply(&words("d r"), keys)?;
+        let keys = partitions.split(' ').map(|name| (columns.parse_key(name), ())).collect();
+        let selected = Selection::parse(&words(filters), latest, &words(by))?.apply(&columns, keys)?;
         Ok(selected.iter().map(|(key, ())| key.to_string()).collect::<Vec<_>>().join(" "))
     }
 
@@ -222,7 +210,7 @@ mod tests {
         for name in PARTITIONS.split(' ') {
             assert_eq!(select(PARTITIONS, name, None, "").unwrap(), name);
         }
-        assert_eq!(select("d=2025-12-31 d=2026-01-01 r=x", "d>=2026", None, "").unwrap(), "d=2026-01-01 r=x");
+        assert_eq!(select("d=2025-12-31 d=2026-01-01", "d>=2026", None, "").unwrap(), "d=2026-01-01");
     }
 
     #[test]
@@ -230,6 +218,28 @@ mod tests {
         assert_eq!(select(PARTITIONS, "", Some(1), "").unwrap(), "d=10/r=us");
         assert_eq!(select(PARTITIONS, "", Some(1), "d").unwrap(), "d=10/r=eu d=10/r=us");
         assert_eq!(select(PARTITIONS, "r=eu", Some(7), "").unwrap(), "d=9/r=eu d=10/r=eu");
+    }
+
+    #[test]
+    fn values_are_compared_by_type() {
+        for (kind, partitions, filter, expected) in [
+            (Kind::Text, "d=01 d=1", "d='1'", "d=1"),
+            (Kind::Number, "d=9 d=1.0E10 d=-Infinity d=NaN", "d>10", "d=1.0E10 d=NaN"),
+            (Kind::Boolean, "d=false d=true", "d=TRUE", "d=true"),
+            (Kind::Date, "d=tmp d=2026-9-1 d=2026-10-01", "d<2026-10", "d=2026-9-1"),
+            (Kind::Date, "d=tmp d=2026-10-01", "d!=tmp", "d=2026-10-01"),
+            (Kind::Timestamp, "d=2026-12-01T09:00:00.0", "d=2026-12-01T17:00+08:00", "d=2026-12-01T09:00:00.0"),
+        ] {
+            assert_eq!(select_typed(kind, partitions, filter, None, "").unwrap(), expected);
+        }
+        assert!(select_typed(Kind::Date, "d=2026-10-01", "d<today", None, "").is_err());
+    }
+
+    #[test]
+    fn a_stray_partition_is_never_the_latest() {
+        for kind in [Kind::Text, Kind::Date] {
+            assert_eq!(select_typed(kind, "d=2026-12-02 d=tmp d=2026-12-01", "", Some(1), "").unwrap(), "d=2026-12-02");
+        }
     }
 
     #[test]
@@ -244,8 +254,10 @@ mod tests {
     #[test]
     fn fuzz_partition_filter() {
         testkit::fuzz::fuzz("partition_filter", &[b"d>=-1.5/r!='a%2F' d<3".to_vec()], |bytes| {
-            let selected = select(PARTITIONS, &String::from_utf8_lossy(bytes), Some(2), "");
-            assert!(selected.unwrap_or_default().split(' ').count() <= 2);
+            for kind in [Kind::Text, Kind::Number, Kind::Timestamp] {
+                let selected = select_typed(kind, PARTITIONS, &String::from_utf8_lossy(bytes), Some(2), "");
+                assert!(selected.unwrap_or_default().split(' ').count() <= 2);
+            }
         });
     }
 }

@@ -1,6 +1,7 @@
 //! The result of resolving a table.
 
-use crate::selection::PartitionKey;
+use crate::iceberg::Manifests;
+use crate::partition::{PartitionKey, Partitioning};
 use crate::{Error, Result, Selection};
 use std::collections::BTreeMap;
 
@@ -18,6 +19,7 @@ pub struct Snapshot {
     pub partitions: Vec<Partition>,
     /// Includes the partitions that were not selected.
     pub partition_count: usize,
+    pub(crate) manifests: Manifests,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,7 +33,7 @@ pub struct Partition {
 pub(crate) type FilesByPartition = BTreeMap<PartitionKey, Vec<String>>;
 
 impl Snapshot {
-    pub(crate) fn select(files: FilesByPartition, columns: &[String], selection: &Selection) -> Result<Snapshot> {
+    pub(crate) fn select(files: FilesByPartition, columns: &Partitioning, selection: &Selection) -> Result<Snapshot> {
         let mut snapshot = Snapshot { partition_count: files.len(), ..Snapshot::default() };
         for (key, mut locations) in selection.apply(columns, files.into_iter().collect())? {
             // One file can hold the deletion vectors of many data files.

@@ -11,8 +11,8 @@ const PARALLEL_READS: usize = 8;
 /// Access to files by the URIs that catalogs and table formats record.
 #[async_trait::async_trait]
 pub trait Storage: Send + Sync {
-    /// Returns the current files of a directory, or none if it does not exist.
-    async fn list(&self, location: &str) -> Result<Vec<Entry>>;
+    /// Returns the current files of a directory whose names sort after `after`, or none if it does not exist.
+    async fn list(&self, location: &str, after: &str) -> Result<Vec<Entry>>;
 
     /// Returns a whole file of at most [`METADATA_BYTES_MAX`].
     async fn read(&self, location: &str) -> Result<Bytes>;

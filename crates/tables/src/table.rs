@@ -1,8 +1,9 @@
 //! A table of any format.
 
 use crate::hive::HiveTable;
+use crate::iceberg::discovery;
 use crate::storage::blocking;
-use crate::{Error, Result, Selection, Snapshot, Storage, delta, iceberg};
+use crate::{Entry, Error, Result, Selection, Snapshot, Storage, delta, iceberg};
 use futures::future::BoxFuture;
 
 pub struct Table {
@@ -16,7 +17,14 @@ pub(crate) enum Format {
     Iceberg {
         metadata_file: String,
     },
-    Delta,
+    /// An Iceberg table without a catalog.
+    IcebergDirectory {
+        candidates: Vec<String>,
+    },
+    /// `log` is the listing by which the table was found.
+    Delta {
+        log: Option<Vec<Entry>>,
+    },
     /// A view, or a table whose data is in another system.
     View,
 }
@@ -29,21 +37,29 @@ impl Table {
     /// Finds the Iceberg or Delta table in a directory.
     pub async fn at(storage: &dyn Storage, location: &str) -> Result<Table> {
         let location = location.trim_end_matches('/');
-        if !storage.list(&format!("{location}/_delta_log")).await?.is_empty() {
-            return Ok(Table::new(location, Format::Delta));
+        let log = delta::list_log(storage, location).await?;
+        if !log.is_empty() {
+            return Ok(Table::new(location, Format::Delta { log: Some(log) }));
         }
-        let entries = storage.list(&format!("{location}/metadata")).await?;
-        let name = iceberg::latest_metadata_file(&entries).ok_or_else(|| {
-            Error::failed(format!("{location} holds no Iceberg or Delta table; for a Hive table, name its database"))
-        })?;
-        Ok(Table::new(location, Format::Iceberg { metadata_file: format!("{location}/metadata/{name}") }))
+        let candidates = discovery::candidates(&storage.list(&format!("{location}/metadata"), "").await?);
+        if candidates.is_empty() {
+            let message = format!("{location} holds no Iceberg or Delta table; for a Hive table, name its database");
+            return Err(Error::failed(message));
+        }
+        Ok(Table::new(location, Format::IcebergDirectory { candidates }))
+    }
+
+    /// Returns a warning if the table resolves to other files than its queries read.
+    pub fn warning(&self) -> Option<String> {
+        let Format::Hive(table) = &self.format else { return None };
+        table.warning()
     }
 
     pub fn format(&self) -> &'static str {
         match self.format {
             Format::Hive(_) => "hive",
-            Format::Iceberg { .. } => "iceberg",
-            Format::Delta => "delta",
+            Format::Iceberg { .. } | Format::IcebergDirectory { .. } => "iceberg",
+            Format::Delta { .. } => "delta",
             Format::View => "view",
         }
     }
@@ -65,7 +81,12 @@ impl Table {
                     blocking(move || table.resolve(location, &selection)).await
                 }
                 Format::Iceberg { metadata_file } => iceberg::resolve(storage, metadata_file, selection, known).await,
-                Format::Delta => delta::resolve(storage, &self.location, selection, known).await,
+                Format::IcebergDirectory { candidates } => {
+                    let directory = format!("{}/metadata", self.location);
+                    let metadata_file = discovery::latest_metadata_file(storage, &directory, candidates).await?;
+                    iceberg::resolve(storage, &metadata_file, selection, known).await
+                }
+                Format::Delta { log } => delta::resolve(storage, &self.location, log.clone(), selection, known).await,
                 Format::View => Err(Error::failed("a view has no files; name the tables that it reads")),
             }
         })

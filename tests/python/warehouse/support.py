@@ -58,12 +58,23 @@ def secured_catalog(locations):
             self.end_headers()
             self.wfile.write(json.dumps(document if is_allowed else {}).encode())
 
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+    with serving(Handler) as port:
+        yield f"http://127.0.0.1:{port}"
+
+
+@contextlib.contextmanager
+def serving(handler):
+    """Yields the port of a server on loopback."""
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         try:
-            yield f"http://127.0.0.1:{server.server_port}"
+            yield server.server_port
         finally:
             server.shutdown()
+
+
+def partition_names(cli, *table):
+    return json.loads(cli("table", "ls", *table, "--json"))["partitions"]
 
 
 def cached_partitions(cli, *table):

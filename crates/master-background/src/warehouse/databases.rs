@@ -8,11 +8,17 @@ use master_shared::error::Error;
 use meta::{Attachment, Feature, Op, TableOp};
 use proto::admin::{AttachDatabaseRequest, AttachedDatabase, TableSummary};
 use proto::convert::operation_id;
-use tables::{Catalog, CatalogConfig, Table};
+use tables::{AccessToken, Catalog, CatalogConfig, Table};
 use types::{ErrorKind, OperationId, Principal};
 
 const PARALLEL_TABLES: usize = 8;
 const NAME_BYTES_MAX: usize = 256;
+
+/// Keeps the OAuth token of an attachment between commands.
+pub(super) struct Login {
+    attachment: Attachment,
+    token: AccessToken,
+}
 
 impl Tables {
     /// Checks the tables of a database, and then journals its attachment.
@@ -36,7 +42,7 @@ impl Tables {
                     attachment.options.insert(option, value);
                 }
             }
-            let catalog = self.open(principal, &attachment).await?;
+            let catalog = self.open(principal, &attachment, AccessToken::default()).await?;
             let summaries = self.summaries(principal, &catalog).await?;
             if !request.ignore_problems {
                 check_problems(&summaries)?;
@@ -67,10 +73,22 @@ impl Tables {
 
     pub(super) async fn catalog(&self, principal: &Principal, name: &str) -> Result<Catalog, Error> {
         let state = self.fs.handle.read(meta::warehouse).await?;
-        self.open(principal, state.attachment(name)?).await
+        let attachment = state.attachment(name)?;
+        let token = {
+            let mut logins = self.logins.lock();
+            logins.retain(|name, login| state.attachment(name).is_ok_and(|current| *current == login.attachment));
+            let new_login = || Login { attachment: attachment.clone(), token: AccessToken::default() };
+            logins.entry(name.to_owned()).or_insert_with(new_login).token.clone()
+        };
+        self.open(principal, attachment, token).await
     }
 
-    async fn open(&self, principal: &Principal, attachment: &Attachment) -> Result<Catalog, Error> {
+    async fn open(
+        &self,
+        principal: &Principal,
+        attachment: &Attachment,
+        access_token: AccessToken,
+    ) -> Result<Catalog, Error> {
         let Attachment { kind, address, database, mut options, secrets } = attachment.clone();
         for (option, sealed) in secrets {
             let secret = self.fs.key.open(&sealed, &seal_context(attachment, &option)).map_err(|_| {
@@ -78,7 +96,9 @@ impl Tables {
             })?;
             options.insert(option, secret.expose_str().unwrap_or_default().to_owned());
         }
-        Catalog::open(CatalogConfig { kind, address, database, options }, principal).await.map_err(from_tables)
+        Catalog::open(CatalogConfig { kind, address, database, options, access_token }, principal)
+            .await
+            .map_err(from_tables)
     }
 
     async fn summaries(&self, principal: &Principal, catalog: &Catalog) -> Result<Vec<TableSummary>, Error> {
@@ -96,7 +116,7 @@ impl Tables {
 
 pub(super) fn summary(files: &Files<'_>, name: String, table: &Table) -> TableSummary {
     let path = files.path(&table.location).map(|path| path.to_string()).unwrap_or_default();
-    TableSummary { name, format: table.format().to_owned(), path, problem: String::new() }
+    TableSummary { name, format: table.format().to_owned(), path, problem: table.warning().unwrap_or_default() }
 }
 
 /// Returns `None` for a table that the caller may not see.

@@ -4,14 +4,15 @@ use super::Resolved;
 use super::location::{self, MountedStore};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use master_fs::{FileSystem, Freshness, Listing};
+use master_fs::{FileSystem, Freshness, Order, PageQuery};
 use master_shared::error::Error;
 use master_shared::timers::yield_now;
 use meta::{Reject, Status};
-use std::sync::Arc;
 use tables::{Entry, METADATA_BYTES_MAX, Storage, Table};
 use types::{GfsPath, PersistenceState, Principal, Right};
 use ufs::{Key, StoreUri};
+
+const PAGE_ENTRIES: usize = 10_000;
 
 pub struct Files<'a> {
     pub fs: &'a FileSystem,
@@ -24,7 +25,11 @@ impl<'a> Files<'a> {
     pub async fn new(fs: &'a FileSystem, principal: &'a Principal) -> Result<Files<'a>, Error> {
         let mut stores = Vec::new();
         for mount in fs.mounts().await? {
-            stores.extend(StoreUri::parse(&mount.uri).ok().map(|uri| MountedStore { uri, path: mount.path }));
+            stores.extend(StoreUri::parse(&mount.uri).ok().map(|uri| MountedStore {
+                uri,
+                path: mount.path,
+                properties: mount.properties,
+            }));
         }
         Ok(Files { fs, principal, stores, may_list_neighbours: true })
     }
@@ -72,16 +77,28 @@ impl<'a> Files<'a> {
         })
     }
 
-    async fn entries(&self, location: &str) -> Result<Vec<Entry>, Error> {
+    async fn entries(&self, location: &str, after: &str) -> Result<Vec<Entry>, Error> {
         let path = self.path(location)?;
         let mut entries = Vec::new();
-        match self.fs.list(self.principal, &path, Freshness::Always).await {
-            Err(Error::Rejected(Reject::NotFound(_))) => return Ok(entries),
-            result => result?,
-        }
-        let mut listing = Listing::new(self.fs.clone(), Arc::new(self.principal.clone()), path, Freshness::Once);
-        while !listing.is_finished() {
-            for Status { spot, .. } in listing.next_page().await?.entries {
+        let mut next = Some(after.to_owned());
+        while let Some(after) = &next {
+            // In name order, a page that starts after a name may come from an earlier listing.
+            let query = PageQuery {
+                order: Order::Keys,
+                prefix: "",
+                after,
+                limit: PAGE_ENTRIES,
+                fresh: Freshness::Always,
+                is_exact: false,
+                skips_unreadable: false,
+            };
+            let page = match Box::pin(self.fs.page(self.principal, &path, &query)).await {
+                Err(Error::Rejected(Reject::NotFound(_) | Reject::ParentIsFile(_))) => return Ok(Vec::new()),
+                result => result?,
+            };
+            next = page.next;
+            for entry in page.entries {
+                let spot = entry.status.spot;
                 if spot.inode.file().is_some_and(|file| file.complete) {
                     entries.push(Entry {
                         name: spot.path.file_name().to_owned(),
@@ -115,8 +132,8 @@ impl<'a> Files<'a> {
 
 #[async_trait::async_trait]
 impl Storage for Files<'_> {
-    async fn list(&self, location: &str) -> tables::Result<Vec<Entry>> {
-        Box::pin(self.entries(location)).await.map_err(to_tables)
+    async fn list(&self, location: &str, after: &str) -> tables::Result<Vec<Entry>> {
+        Box::pin(self.entries(location, after)).await.map_err(to_tables)
     }
 
     async fn read(&self, location: &str) -> tables::Result<Bytes> {

@@ -1,13 +1,17 @@
 //! Maps the URIs in catalogs and table metadata to paths in namespaces.
 
+use std::collections::BTreeMap;
 use types::GfsPath;
 use ufs::{Scheme, StoreUri};
 
 const HDFS_DEFAULT_PORT: &str = ":8020";
+const APP_ID_DIGITS_MIN: usize = 7;
 
 pub struct MountedStore {
+    /// In the form that the opened store reports, by which mounts are also checked for overlaps.
     pub uri: StoreUri,
     pub path: GfsPath,
+    pub properties: BTreeMap<String, String>,
 }
 
 /// Returns the path in the namespace with the longest matching prefix, or a message for the user.
@@ -17,37 +21,80 @@ pub fn to_path(stores: &[MountedStore], location: &str) -> Result<GfsPath, Strin
     let (scheme, rest) = location.split_once(':').filter(|_| !location.starts_with('/')).unwrap_or(("file", location));
     let (authority, path) = rest.strip_prefix("//").map_or(("", rest), |it| it.split_once('/').unwrap_or((it, "")));
     let path = path.split('/').filter(|name| !name.is_empty()).collect::<Vec<_>>().join("/");
-    let scheme = match scheme {
+    let scheme = scheme.to_ascii_lowercase();
+    let scheme = match scheme.as_str() {
         "gfs" | "goosefs" => return parse(&format!("/{path}")),
         "s3n" => "s3",
+        "wasb" | "wasbs" => "abfss",
         other => other,
     };
-    let uri = StoreUri::parse(&format!("{scheme}://{authority}/{path}")).map_err(|error| types::sentence(&error))?;
-    let matches = stores.iter().filter_map(|store| Some((store, key_in(&store.uri, &uri)?)));
-    match matches.min_by_key(|(_, key)| key.len()) {
+    let mut uri =
+        StoreUri::parse(&format!("{scheme}://{authority}/{path}")).map_err(|error| types::sentence(&error))?;
+    uri.bucket = without_endpoint(stores, &uri).to_owned();
+    let stores: Vec<&MountedStore> = stores.iter().filter(|store| may_name(&uri, &store.uri)).collect();
+    let matches: Vec<_> = stores.iter().filter_map(|store| Some((store, key_in(&store.uri, &uri)?))).collect();
+    if let [(one, _), (other, _), ..] = matches[..]
+        && !may_name(&one.uri, &other.uri)
+    {
+        return Err(format!("{location} may be in {} or in {}; add its account to the URI", one.path, other.path));
+    }
+    match matches.into_iter().min_by_key(|(_, key)| key.len()) {
         Some((store, key)) => parse(&format!("{}/{key}", store.path.as_str().trim_end_matches('/'))),
         None => Err(format!(
             "{location} is outside every namespace; mount it with `goosefs ns create NAME {}`",
-            store_to_mount(stores, &uri)
+            store_to_mount(&stores, &uri)
         )),
     }
 }
 
-fn key_in<'a>(store: &StoreUri, uri: &'a StoreUri) -> Option<&'a str> {
-    let is_same_bucket = match uri.scheme {
-        Scheme::Hdfs => {
-            store.bucket.trim_end_matches(HDFS_DEFAULT_PORT) == uri.bucket.trim_end_matches(HDFS_DEFAULT_PORT)
-        }
-        // An Azure namespace may leave out the account.
-        _ => store.bucket == uri.bucket || store.bucket == uri.bucket_name(),
+/// Returns the bucket of `BUCKET.ENDPOINT`, if the endpoint is the provider's own or that of a namespace on the bucket.
+fn without_endpoint<'a>(stores: &[MountedStore], uri: &'a StoreUri) -> &'a str {
+    let Some((bucket, host)) = uri.bucket.split_once('.') else { return &uri.bucket };
+    let is_official = match uri.scheme {
+        // `REGION.oss-dls.aliyuncs.com` serves another file system.
+        Scheme::Oss => host.starts_with("oss-") && host.ends_with(".aliyuncs.com"),
+        Scheme::Cos => host.ends_with(".myqcloud.com") || host.ends_with(".tencentcos.cn"),
+        _ => return &uri.bucket,
     };
+    let on_bucket = stores.iter().filter(|store| store.uri.scheme == uri.scheme && store.uri.bucket == bucket);
+    let mut endpoints = on_bucket.flat_map(|store| &store.properties).filter(|(name, _)| name.contains("endpoint"));
+    let is_configured = endpoints.any(|(_, url)| url.split(['/', ':']).any(|part| part == host));
+    if is_official || is_configured { bucket } else { &uri.bucket }
+}
+
+/// Returns whether `uri` can refer to the bucket of `store`. An address without an account may be in any.
+fn may_name(uri: &StoreUri, store: &StoreUri) -> bool {
+    match uri.scheme {
+        scheme if scheme != store.scheme => false,
+        _ if uri.bucket == store.bucket => true,
+        Scheme::Hdfs => {
+            let host = uri.bucket.trim_end_matches(HDFS_DEFAULT_PORT);
+            host.eq_ignore_ascii_case(store.bucket.trim_end_matches(HDFS_DEFAULT_PORT))
+        }
+        Scheme::Azure => {
+            let accounts = azure_account(uri).zip(azure_account(store));
+            uri.bucket_name() == store.bucket_name() && accounts.is_none_or(|(one, other)| one == other)
+        }
+        Scheme::Cos => store.bucket.rsplit_once('-').is_some_and(|(name, app_id)| {
+            name == uri.bucket && app_id.len() >= APP_ID_DIGITS_MIN && app_id.parse::<u64>().is_ok()
+        }),
+        Scheme::Local | Scheme::S3 | Scheme::Gcs | Scheme::Oss | Scheme::Ofs | Scheme::Memory => false,
+    }
+}
+
+fn azure_account(uri: &StoreUri) -> Option<&str> {
+    uri.bucket.split_once('@')?.1.split('.').next()
+}
+
+/// Returns the path of `uri` below `store`, which is in the same bucket.
+fn key_in<'a>(store: &StoreUri, uri: &'a StoreUri) -> Option<&'a str> {
     let base = store.base.trim_end_matches('/');
-    let key = uri.base.strip_prefix(base).filter(|_| store.scheme == uri.scheme && is_same_bucket)?;
+    let key = uri.base.strip_prefix(base)?;
     if base.is_empty() || key.is_empty() { Some(key) } else { key.strip_prefix('/') }
 }
 
 /// Returns the highest directory above `uri` that contains no mounted store, or `uri` itself if it is local.
-fn store_to_mount(stores: &[MountedStore], uri: &StoreUri) -> StoreUri {
+fn store_to_mount(stores: &[&MountedStore], uri: &StoreUri) -> StoreUri {
     let ends = std::iter::once(0).chain(uri.base.match_indices('/').map(|(index, _)| index));
     let mut ancestors = ends.map(|end| StoreUri { base: uri.base[..end].to_owned(), ..uri.clone() });
     let free = ancestors.find(|ancestor| stores.iter().all(|store| key_in(ancestor, &store.uri).is_none()));
@@ -59,9 +106,20 @@ mod tests {
     use super::*;
 
     fn mapped(location: &str) -> Result<String, String> {
-        let mounts = [("/srv", "/"), ("s3://b/lake", "/lake"), ("hdfs://nn:8020", "/hdfs")];
-        let store =
-            |(uri, path)| MountedStore { uri: StoreUri::parse(uri).unwrap(), path: GfsPath::parse(path).unwrap() };
+        let mounts = [
+            ("/srv", "/"),
+            ("s3://b/lake", "/lake"),
+            ("hdfs://nn:8020", "/hdfs"),
+            ("cosn://lake-1250000000", "/cos"),
+            ("cosn://lake-1250000001/both", "/other"),
+            ("oss://lake", "/oss"),
+            ("abfss://box@corp.dfs.core.windows.net", "/azure"),
+        ];
+        let store = |(uri, path)| MountedStore {
+            uri: StoreUri::parse(uri).unwrap(),
+            path: GfsPath::parse(path).unwrap(),
+            properties: BTreeMap::new(),
+        };
         to_path(&mounts.map(store), location).map(|path| path.to_string())
     }
 
@@ -71,6 +129,11 @@ mod tests {
             ("s3a://b/lake//t/h=10%3A00/", "/lake/t/h=10%3A00"),
             ("s3n://b/lake", "/lake"),
             ("hdfs://nn/t", "/hdfs/t"),
+            ("cosn://lake/t", "/cos/t"),
+            ("cos://lake-1250000001.cos.ap-guangzhou.myqcloud.com/both/t", "/other/t"),
+            ("oss://lake.oss-cn-hangzhou-internal.aliyuncs.com/t", "/oss/t"),
+            ("wasbs://box@corp.blob.core.windows.net/t", "/azure/t"),
+            ("az://box/t", "/azure/t"),
             ("file:/srv/t", "/t"),
             ("/srv/a:b", "/a:b"),
             ("gfs://m1:9200,m2:9200/lake/t", "/lake/t"),
@@ -78,6 +141,18 @@ mod tests {
         ] {
             assert_eq!(mapped(location).unwrap(), path);
         }
+    }
+
+    #[test]
+    fn a_bucket_of_another_account_or_service_is_not_matched() {
+        for bucket in [
+            "cosn://lake-1250000002",
+            "oss://lake.cn-hangzhou.oss-dls.aliyuncs.com",
+            "abfss://box@other.dfs.core.windows.net",
+        ] {
+            assert!(mapped(&format!("{bucket}/t")).unwrap_err().contains("outside every namespace"), "{bucket}");
+        }
+        assert!(mapped("cosn://lake/both/t").unwrap_err().contains("may be in /cos or in /other"));
     }
 
     #[test]

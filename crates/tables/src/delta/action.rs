@@ -1,8 +1,9 @@
 //! The parts of Delta's log actions that locate files.
 
 use crate::budget::Budget;
-use crate::selection::unescape;
+use crate::partition::unescape;
 use crate::snapshot::check_file_count;
+use crate::value::Kind;
 use crate::{Error, Result};
 use serde::Deserialize;
 use std::collections::HashMap;
@@ -10,6 +11,22 @@ use uuid::Uuid;
 
 const Z85_DIGITS: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ.-:+=^!/*?&<>()[]{}@%$#";
 const Z85_UUID_BYTES: usize = 20;
+const READER_VERSION_MAX: u32 = 3;
+/// The reader features whose effect on a table's files is known.
+const READER_FEATURES: [&str; 12] = [
+    "catalogManaged",
+    "catalogOwned",
+    "columnMapping",
+    "deletionVectors",
+    "geospatial",
+    "timestampNanos",
+    "timestampNtz",
+    "typeWidening",
+    "v2Checkpoint",
+    "vacuumProtocolCheck",
+    "variantShredding",
+    "variantType",
+];
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -18,6 +35,14 @@ pub(super) struct Action {
     pub remove: Option<FileReference>,
     pub sidecar: Option<FileReference>,
     pub meta_data: Option<TableMetadata>,
+    pub protocol: Option<Protocol>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Protocol {
+    min_reader_version: Option<u32>,
+    reader_features: Option<Vec<String>>,
 }
 
 #[derive(Deserialize)]
@@ -25,7 +50,7 @@ pub(super) struct Action {
 pub(super) struct Add {
     pub path: String,
     /// By physical column name.
-    pub partition_values: HashMap<String, Option<String>>,
+    partition_values: HashMap<String, Option<String>>,
     pub deletion_vector: Option<DeletionVector>,
 }
 
@@ -37,8 +62,16 @@ pub(super) struct FileReference {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct TableMetadata {
-    schema_string: String,
-    pub partition_columns: Vec<String>,
+    /// The first commit of a Delta Live Table has none.
+    schema_string: Option<String>,
+    partition_columns: Vec<String>,
+}
+
+pub(super) struct PartitionField<'a> {
+    pub name: &'a str,
+    pub kind: Kind,
+    /// The name under which values are stored if the table uses column mapping.
+    physical_name: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -64,6 +97,12 @@ pub(super) fn absolute(directory: &str, uri: &str) -> String {
 }
 
 impl Add {
+    /// Removes a partition value. It is empty for null.
+    pub(super) fn take_value(&mut self, field: &PartitionField<'_>) -> String {
+        let mapped = field.physical_name.as_ref().and_then(|name| self.partition_values.remove(name));
+        mapped.or_else(|| self.partition_values.remove(field.name)).flatten().unwrap_or_default()
+    }
+
     /// Charges everything but the path.
     pub(super) fn charge_to(&self, budget: &mut Budget) -> Result<()> {
         for (name, value) in &self.partition_values {
@@ -75,16 +114,33 @@ impl Add {
     }
 }
 
+impl Protocol {
+    /// Refuses a table whose readers may need files that the replay does not find.
+    pub(super) fn check(&self) -> Result<()> {
+        if let Some(version) = self.min_reader_version.filter(|version| *version > READER_VERSION_MAX) {
+            return Err(Error::unsupported(format!("Delta's reader version {version}")));
+        }
+        let mut features = self.reader_features.iter().flatten();
+        let unknown = features.find(|name| !READER_FEATURES.contains(&name.trim_end_matches("-preview")));
+        unknown.map_or(Ok(()), |name| Err(Error::unsupported(format!("Delta's reader feature {name}"))))
+    }
+}
+
 impl TableMetadata {
-    /// Returns the names under which partition values are stored. They differ under column mapping.
-    pub(super) fn physical_partition_columns(&self) -> Result<Vec<String>> {
-        let schema: serde_json::Value = serde_json::from_str(&self.schema_string).map_err(Error::failed)?;
-        let physical = |column: &String| {
-            let field = schema["fields"].as_array().into_iter().flatten().find(|field| field["name"] == *column);
-            let mapped = field.and_then(|field| field["metadata"]["delta.columnMapping.physicalName"].as_str());
-            mapped.unwrap_or(column).to_owned()
-        };
-        Ok(self.partition_columns.iter().map(physical).collect())
+    pub(super) fn partition_fields(&self) -> Result<Vec<PartitionField<'_>>> {
+        let text = self.schema_string.as_deref().unwrap_or("{}");
+        let schema: serde_json::Value = serde_json::from_str(text).map_err(Error::failed)?;
+        let fields = self.partition_columns.iter().map(|name| {
+            let mut all = schema["fields"].as_array().into_iter().flatten();
+            let field = all.find(|field| field["name"].as_str().is_some_and(|it| it.eq_ignore_ascii_case(name)));
+            let field = field.unwrap_or(&serde_json::Value::Null);
+            PartitionField {
+                name,
+                kind: Kind::of(field["type"].as_str().unwrap_or_default()),
+                physical_name: field["metadata"]["delta.columnMapping.physicalName"].as_str().map(str::to_owned),
+            }
+        });
+        Ok(fields.collect())
     }
 }
 

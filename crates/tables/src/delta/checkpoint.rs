@@ -6,14 +6,17 @@ use crate::budget::Budget;
 use crate::snapshot::check_file_count;
 use crate::{Error, Result};
 use bytes::Bytes;
+use parquet::file::properties::ReaderProperties;
 use parquet::file::reader::{FileReader, SerializedFileReader};
+use parquet::file::serialized_reader::ReadOptionsBuilder;
 use parquet::schema::types::Type;
 use std::sync::Arc;
 
 /// The other columns, such as the files' statistics, are much larger.
-const COLUMNS: [(&str, &[&str]); 3] = [
+const COLUMNS: [(&str, &[&str]); 4] = [
     ("add", &["path", "partitionValues", "deletionVector"]),
     ("metaData", &["schemaString", "partitionColumns"]),
+    ("protocol", &["minReaderVersion", "readerFeatures"]),
     ("sidecar", &["path"]),
 ];
 /// The maximum number of leaves below [`COLUMNS`].
@@ -25,7 +28,10 @@ pub(super) fn parse(bytes: Bytes) -> Result<Vec<Action>> {
 
 fn parse_within(bytes: Bytes, budget: Budget) -> Result<Vec<Action>> {
     super::footer::check(&bytes)?;
-    let reader = SerializedFileReader::new(bytes.clone()).map_err(Error::failed)?;
+    // The fallback for obsolete LZ4 frames would not stop at a page's declared size.
+    let properties = ReaderProperties::builder().set_backward_compatible_lz4(false).build();
+    let options = ReadOptionsBuilder::new().with_reader_properties(properties).build();
+    let reader = SerializedFileReader::new_with_options(bytes.clone(), options).map_err(Error::failed)?;
     check_size(&bytes, &reader, budget)?;
     let columns = projection(reader.metadata().file_metadata().schema());
     let mut actions = Vec::new();
@@ -94,8 +100,13 @@ mod tests {
 
     #[test]
     fn checkpoints_are_refused_beyond_their_budget_in_every_codec_and_encoding() {
-        for codec in [Compression::SNAPPY, Compression::GZIP(Default::default()), Compression::ZSTD(Default::default())]
-        {
+        for codec in [
+            Compression::SNAPPY,
+            Compression::LZ4,
+            Compression::LZ4_RAW,
+            Compression::GZIP(Default::default()),
+            Compression::ZSTD(Default::default()),
+        ] {
             for version in [WriterVersion::PARQUET_1_0, WriterVersion::PARQUET_2_0] {
                 for has_dictionary in [false, true] {
                     let properties = WriterProperties::builder().set_compression(codec).set_writer_version(version);

@@ -1,10 +1,13 @@
 //! Chooses the files of a Delta log that make up its latest version.
 //!
-//! `_last_checkpoint` is not consulted, because it may be stale or name an incomplete checkpoint.
+//! `_last_checkpoint` only shortens the listing, because it may be stale or name an incomplete checkpoint.
 
 use crate::{Entry, Error, Result};
+use bytes::Bytes;
+use serde::Deserialize;
 use std::collections::BTreeMap;
 
+pub(super) const LAST_CHECKPOINT: &str = "_last_checkpoint";
 const VERSION_DIGITS: usize = 20;
 
 pub(super) struct Segment {
@@ -25,10 +28,22 @@ struct CheckpointId {
     part_count: usize,
 }
 
+#[derive(Deserialize)]
+struct Hint {
+    version: u64,
+}
+
+/// Decodes `_last_checkpoint`, and returns the name that sorts directly before the files of its version.
+pub(super) fn hinted_start(bytes: Bytes) -> Result<String> {
+    let Hint { version } = serde_json::from_slice(&bytes).map_err(Error::failed)?;
+    Ok(format!("{version:0VERSION_DIGITS$}"))
+}
+
 impl Segment {
     pub(super) fn find(log: &str, entries: &[Entry]) -> Result<Segment> {
         let locate = |entry: &Entry| format!("{log}/{}", entry.name);
         let mut commits = BTreeMap::new();
+        let mut compacted: BTreeMap<u64, Vec<String>> = BTreeMap::new();
         let mut checkpoints: BTreeMap<CheckpointId, Vec<String>> = BTreeMap::new();
         for entry in entries {
             let words: Vec<&str> = entry.name.split('.').collect();
@@ -46,6 +61,7 @@ impl Segment {
                     let id = CheckpointId { version, part_count: count.parse().unwrap_or(0) };
                     checkpoints.entry(id).or_default().push(locate(entry));
                 }
+                [_, "compacted", "json"] => compacted.entry(version).or_default().push(locate(entry)),
                 _ => {}
             }
         }
@@ -56,13 +72,14 @@ impl Segment {
         if let Some(missing) = (first..end.max(1)).find(|version| !commits.contains_key(version)) {
             return Err(Error::failed(format!("{log} lacks the commit {missing}, and has no later checkpoint")));
         }
-        let hints = ["_last_checkpoint".to_owned(), format!("{:0VERSION_DIGITS$}.crc", end - 1)];
+        let hints = [LAST_CHECKPOINT.to_owned(), format!("{:0VERSION_DIGITS$}.crc", end - 1)];
+        let hints = entries.iter().filter(|entry| hints.contains(&entry.name)).map(locate);
         let modified = entries.iter().map(|entry| entry.modified_unix_ms).max().unwrap_or(0);
         Ok(Segment {
             version: format!("{log}#{first}-{end}@{modified}"),
             checkpoint: complete.map(|(_, parts)| parts).unwrap_or_default(),
             commits: commits.into_values().collect(),
-            hints: entries.iter().filter(|entry| hints.contains(&entry.name)).map(locate).collect(),
+            hints: hints.chain(compacted.split_off(&first).into_values().flatten()).collect(),
         })
     }
 }

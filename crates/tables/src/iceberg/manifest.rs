@@ -5,7 +5,8 @@ use crate::budget::Budget;
 use crate::snapshot::check_file_count;
 use crate::{Error, Result};
 use apache_avro::types::Value;
-use apache_avro::{Reader, Schema};
+use apache_avro::validator::{RecordFieldNameValidator, set_record_field_name_validator};
+use apache_avro::{AvroResult, Reader, Schema};
 use bytes::Bytes;
 
 const STATUS_DELETED: i32 = 2;
@@ -15,9 +16,17 @@ const BLOCK_BYTES_MAX: usize = 64 << 20;
 
 pub(super) struct Manifest {
     pub location: String,
-    pub spec_id: i32,
+    /// From the manifest list, if the snapshot has one.
+    pub spec_id: Option<i32>,
 }
 
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct Contents {
+    pub(super) spec_id: i32,
+    pub(super) live_files: Vec<File>,
+}
+
+#[derive(PartialEq, Eq, Debug)]
 pub(super) struct File {
     pub location: String,
     pub is_delete: bool,
@@ -33,7 +42,7 @@ fn list_within(bytes: Bytes, mut budget: Budget) -> Result<Vec<Manifest>> {
     let mut manifests = Vec::new();
     for record in open(&bytes)? {
         let record = record.map_err(Error::failed)?;
-        let spec_id = integer(&record, "partition_spec_id")?;
+        let spec_id = Some(integer(&record, "partition_spec_id")?);
         let location = string(&record, "manifest_path")?;
         budget.charge_text(&location)?;
         manifests.push(Manifest { location, spec_id });
@@ -42,8 +51,9 @@ fn list_within(bytes: Bytes, mut budget: Budget) -> Result<Vec<Manifest>> {
     Ok(manifests)
 }
 
-pub(super) fn live_files(bytes: Bytes) -> Result<Vec<File>> {
+pub(super) fn contents(bytes: Bytes) -> Result<Contents> {
     let reader = open(&bytes)?;
+    let spec_id = reader.user_metadata().get("partition-spec-id").and_then(|id| str::from_utf8(id).ok()?.parse().ok());
     let schema = field_schema(reader.writer_schema(), "data_file").and_then(|file| field_schema(file, "partition"));
     let schema = schema.ok_or_else(|| missing("partition"))?.clone();
     let mut budget = Budget::for_file();
@@ -65,7 +75,7 @@ pub(super) fn live_files(bytes: Bytes) -> Result<Vec<File>> {
         file.charge_to(&mut budget)?;
         files.push(file);
     }
-    Ok(files)
+    Ok(Contents { spec_id: spec_id.unwrap_or(0), live_files: files })
 }
 
 impl File {
@@ -75,8 +85,18 @@ impl File {
     }
 }
 
+/// Iceberg's writers put letters of any script in field names, although Avro allows only ASCII.
+struct AnyFieldName;
+
+impl RecordFieldNameValidator for AnyFieldName {
+    fn validate(&self, _name: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
 fn open(bytes: &[u8]) -> Result<Reader<'static, &[u8]>> {
-    // The library keeps the first limit that it is given.
+    // The library keeps the first validator and limit that it is given.
+    let _ = set_record_field_name_validator(Box::new(AnyFieldName));
     apache_avro::util::max_allocation_bytes(BLOCK_BYTES_MAX);
     Reader::new(bytes).map_err(Error::failed)
 }

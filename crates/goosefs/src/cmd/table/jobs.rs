@@ -7,7 +7,7 @@ use crate::cmd::job::submit::{FollowOptions, Options};
 use crate::settings::value;
 use client::FileSystem;
 use client::jobs::{JobKind, NewJob};
-use proto::admin::{FollowTableRequest, TableSelector};
+use proto::admin::{DescribeTableRequest, FollowTableRequest, TableSelector};
 use std::process::ExitCode;
 
 /// The options that a rule does not keep.
@@ -53,6 +53,7 @@ pub struct FreeArgs {
 
 pub async fn load(args: LoadArgs, fs: &FileSystem) -> CommandResult {
     let selector = args.name.select(args.partitions);
+    warn_of_layout(fs, &selector).await?;
     let kind = JobKind::Load.into();
     let job = NewJob { kind, replicas: Some(args.replication), force: args.ignore_cap, ..NewJob::default() };
     let job = args.options.apply(job);
@@ -75,6 +76,20 @@ pub async fn load(args: LoadArgs, fs: &FileSystem) -> CommandResult {
 pub async fn free(args: FreeArgs, fs: &FileSystem) -> CommandResult {
     let job = NewJob { kind: JobKind::Free.into(), ..NewJob::default() };
     submit(fs, args.name.select(args.partitions), job, &args.options).await
+}
+
+/// Warns if a load includes obsolete files. Only a Hive metastore has such tables.
+async fn warn_of_layout(fs: &FileSystem, selector: &TableSelector) -> anyhow::Result<()> {
+    let Some(name) = &selector.database else { return Ok(()) };
+    if fs.databases().await?.databases.iter().any(|database| database.name == *name && database.kind == "hive") {
+        let selector = Some(TableSelector { latest: Some(1), ..selector.clone() });
+        // The load itself reports a table that cannot be resolved.
+        let described = fs.describe_table(DescribeTableRequest { selector, measure: false }).await.unwrap_or_default();
+        if let Some(table) = described.table.filter(|table| !table.problem.is_empty()) {
+            eprintln!("goosefs: warning: {}", table.problem);
+        }
+    }
+    Ok(())
 }
 
 async fn submit(fs: &FileSystem, selector: TableSelector, job: NewJob, options: &FollowOptions) -> CommandResult {

@@ -42,8 +42,10 @@ pub async fn run(args: Args, fs: &FileSystem) -> CommandResult {
 }
 
 pub fn heading(table: &DescribeTableResponse) -> String {
-    let TableSummary { name, format, path, .. } = table.table.clone().unwrap_or_default();
-    format!("{name}: {format} table at {path}, {} of {} partitions", table.partitions.len(), table.partition_count)
+    let TableSummary { name, format, path, problem } = table.table.clone().unwrap_or_default();
+    let heading =
+        format!("{name}: {format} table at {path}, {} of {} partitions", table.partitions.len(), table.partition_count);
+    if problem.is_empty() { heading } else { format!("{heading}\nWarning: {problem}") }
 }
 
 pub fn document(table: &DescribeTableResponse, partitions: Value) -> Value {
