@@ -243,6 +243,8 @@ impl Workers {
             let mut state = self.state.lock();
             match &mut state.live {
                 Some((live, refresh_at)) if Instant::now() < *refresh_at => return Ok(live.clone()),
+                // The client was idle. A drain may have finished since the list expired, so every caller needs a new one.
+                Some((live, refresh_at)) if refresh_at.elapsed() > REFRESH_TIMEOUT => Some(live.clone()),
                 Some((live, refresh_at)) => {
                     // This caller refreshes the list, while the others keep using the cached one.
                     *refresh_at = Instant::now() + REFRESH_RETRY_INTERVAL;
@@ -258,6 +260,9 @@ impl Workers {
             Ok(Ok(live)) => Ok(live),
             Ok(Err(_)) | Err(_) => {
                 tracing::debug!(verb, subject, "cannot refresh the worker list; using the cached list");
+                if let Some((_, refresh_at)) = &mut self.state.lock().live {
+                    *refresh_at = (*refresh_at).max(Instant::now() + REFRESH_RETRY_INTERVAL);
+                }
                 Ok(cached)
             }
         }

@@ -3,7 +3,7 @@
 use super::WorkerService;
 use master_shared::error::Error;
 use master_shared::workers::registry::Worker;
-use meta::{Op, OrderChange, Shutdown, WorkerOp};
+use meta::{Op, OrderChange, Reject, Shutdown, WorkerOp};
 use proto::internal::{StopWorkerRequest, StopWorkerResponse};
 use types::WorkerId;
 
@@ -16,7 +16,9 @@ impl WorkerService {
         match draining
             .filter(|it| it.list_expiry(shared.clock.monotonic(), shared.config.worker_list_lifetime).is_zero())
         {
-            Some(worker) => Err(Error::Refused(format!("{} has been drained; write the file again", worker.address()))),
+            Some(worker) => {
+                Err(Reject::WriteExpired(format!("{} has been drained; write the file again", worker.address())).into())
+            }
             None => Ok(()),
         }
     }
