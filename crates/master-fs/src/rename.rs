@@ -19,6 +19,15 @@ struct PreparedRename {
     _lookups: Option<Arc<RenameLookups>>,
 }
 
+/// The failed uploads that make a rename fail.
+#[derive(Clone, Copy)]
+enum FatalFailures {
+    None,
+    /// A parked file may be renamed, because that resolves its conflict with another writer's object.
+    ExceptParked,
+    All,
+}
+
 impl FileSystem {
     /// Renames a path. With `persist`, also uploads the renamed files that exist only in the cache.
     pub async fn rename_path(
@@ -63,7 +72,7 @@ impl FileSystem {
         let system = Principal::system();
         self.submit(&system, None, Op::SchedulePersist(SchedulePersist { path: path.clone(), after_ms: 0 })).await?;
         let container = self.status(&system, &path, Freshness::Never).await?.spot.inode.container;
-        self.wait_for_persist(&path, container, true, 0).await
+        self.wait_for_persist(&path, container, FatalFailures::All, 0).await
     }
 
     async fn prepare_rename(
@@ -141,13 +150,17 @@ impl FileSystem {
         if !writes_through && !self.is_job_output(&status.spot).await? {
             return Ok(());
         }
-        let must_persist = is_directory && writes_through;
+        let fatal = match (writes_through, is_directory) {
+            (false, _) => FatalFailures::None,
+            (true, false) => FatalFailures::ExceptParked,
+            (true, true) => FatalFailures::All,
+        };
         let due_within_ms = if writes_through { 0 } else { JOB_OUTPUT_DUE_MS };
         let mut walk = Walk::new(&self.handle, status.spot);
         while let Some((path, inode)) = walk.next().await? {
             walk.enter(&path, &inode);
             if inode.file().is_some_and(|file| file.persistence == PersistenceState::ToBePersisted) {
-                self.wait_for_persist(&path, inode.container, must_persist, due_within_ms).await?;
+                self.wait_for_persist(&path, inode.container, fatal, due_within_ms).await?;
             }
         }
         Ok(())
@@ -168,13 +181,12 @@ impl FileSystem {
         Ok(false)
     }
 
-    /// Waits for one persist. Returns immediately unless it is due within `due_within_ms`. A failing persist is an
-    /// error if `must_persist` is set.
+    /// Waits for one persist. Returns immediately unless it is due within `due_within_ms`.
     async fn wait_for_persist(
         &self,
         path: &GfsPath,
         container: ContainerId,
-        must_persist: bool,
+        fatal: FatalFailures,
         due_within_ms: u64,
     ) -> Result<(), Error> {
         let shared = self.shared();
@@ -182,6 +194,11 @@ impl FileSystem {
         while let Some(persist) = self.handle.read(|read| meta::persist(read, container)).await? {
             let is_delayed = shared.counters().is_some_and(|counters| persist.due.0 > counters.age.0 + due_within_ms);
             let is_failing = persist.failures > 0;
+            let must_persist = match fatal {
+                FatalFailures::None => false,
+                FatalFailures::ExceptParked => !persist.is_parked(),
+                FatalFailures::All => true,
+            };
             if (is_delayed && !is_failing) || (is_failing && !must_persist) {
                 break;
             }

@@ -32,6 +32,8 @@ def test_output_that_cannot_be_uploaded_is_not_published(bucket, proxy, start_cl
         fs.write_file(f"/data/tmp/{name}", b"data", recursive=True)
     with pytest.raises(Exception, match="/data/tmp/a cannot be uploaded"):
         fs.rename("/data/tmp", "/data/out")
+    with pytest.raises(Exception, match="/data/tmp/a cannot be uploaded"):
+        fs.rename("/data/tmp/a", "/data/out")
     assert bucket.keys("out") == []
 
 
