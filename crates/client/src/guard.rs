@@ -1,5 +1,5 @@
 //! Keeps a client that was served an outdated version of a file from destroying the current one. Mounts, the Hadoop
-//! client and the Python package share this module. It is not part of the stable API.
+//! client, the Python package and the S3 gateway share this module. It is not part of the stable API.
 //!
 //! `cp f x && rm f` and `FileUtil.copy` read and delete in separate calls. The guard therefore remembers the version
 //! that each name had when it was opened, and compares it with the current one before the name is changed. That costs
@@ -14,6 +14,7 @@ use crate::{Error, FileStatus, FileSystem, Freshness};
 use parking_lot::Mutex;
 use rpc::SystemClock;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::time::Duration;
 use types::{Clock, ErrorKind, GfsPath, InodeId, PersistenceState};
 use versions::{ServedVersions, Version};
 
@@ -47,7 +48,9 @@ impl Guard {
 
     /// Records a successful rename, which must follow [`Guard::check_rename`].
     pub fn record_rename(&self, from: &GfsPath, to: &GfsPath) {
-        self.versions.lock().record_rename(from, to);
+        let mut versions = self.versions.lock();
+        versions.record_rename(from, to);
+        versions.move_entries(from, to, SystemClock.unix());
     }
 
     /// Checks that the client may change `path`. The `freshness` is [`Freshness::CURRENT`], unless the caller has just
@@ -59,13 +62,9 @@ impl Guard {
             return Ok(());
         }
         let began = SystemClock.monotonic();
-        let files = fs.files();
-        let lookup = Lookup { freshness: Some(freshness), ..Lookup::default() };
-        let current = match Box::pin(files.entry_with(path, lookup)).await {
-            Ok(entry) => Some(version_of(&entry)),
-            Err(error) if error.reason() == Reason::NotFound => None,
-            // The change itself reports a denial or an invalid path.
-            Err(error) if matches!(error.reason(), Reason::Denied | Reason::NotDirectory) => return Ok(()),
+        let current = match current_version(fs, path, freshness).await {
+            Ok(current) => current,
+            Err(error) if is_reported_by_change(&error) => return Ok(()),
             Err(error) => return Err(error),
         };
         let is_allowed = self.versions.lock().allows(path, action, current, began..SystemClock.monotonic());
@@ -87,6 +86,49 @@ impl Guard {
         }
         self.check(fs, to, action, freshness).await
     }
+}
+
+/// A gateway serves unrelated clients, so only the reads of the same user count there, and only for deletes.
+impl Guard {
+    pub fn record_user_read(&self, user: &str, entry: &Entry) {
+        if entry.status.persistence == PersistenceState::Persisted && !entry.status.folder {
+            self.versions.lock().record_user_open(user, &entry.status.path, version_of(entry), SystemClock.unix());
+        }
+    }
+
+    /// Stops guarding a name whose current version the user has copied, replaced or deleted.
+    pub fn forget_user_read(&self, user: &str, path: &GfsPath) {
+        self.versions.lock().forget_user_open(user, path);
+    }
+
+    /// Returns the time since the user's last recorded read of `path`.
+    pub fn user_read_age(&self, user: &str, path: &GfsPath) -> Option<Duration> {
+        let time = self.versions.lock().user_open_time(user, path)?;
+        Some(Duration::from_millis(u64::try_from(SystemClock.unix().0 - time.0).unwrap_or(0)))
+    }
+
+    /// Like [`Guard::check`], for a delete by `user`. Always costs a lookup in the store.
+    pub async fn check_user_delete(&self, fs: &FileSystem, user: &str, path: &GfsPath) -> Result<()> {
+        match current_version(fs, path, Freshness::CURRENT).await {
+            Ok(Some(current)) if self.versions.lock().has_user_missed(user, path, current) => Err(refusal(path)),
+            Err(error) if !is_reported_by_change(&error) => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+}
+
+async fn current_version(fs: &FileSystem, path: &GfsPath, freshness: Freshness) -> Result<Option<Version>> {
+    let lookup = Lookup { freshness: Some(freshness), ..Lookup::default() };
+    match Box::pin(fs.files().entry_with(path, lookup)).await {
+        Ok(entry) => Ok(Some(version_of(&entry))),
+        Err(error) if error.reason() == Reason::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Recognises a denial or an invalid path, which the guarded change reports by itself.
+fn is_reported_by_change(error: &FileError) -> bool {
+    matches!(error.reason(), Reason::Denied | Reason::NotDirectory)
 }
 
 fn version_of(entry: &Entry) -> Version {

@@ -63,6 +63,15 @@ def test_a_file_that_is_renamed_away_stays_guarded(bucket, mount, outdate):
     assert bucket.contents() == {"f": b"current\n"}
 
 
+def test_a_file_stays_guarded_when_its_ancestors_are_renamed(bucket, mount, outdate):
+    bucket.put("a/b/unchanged", b"same")
+    outdate("a/b/f")
+    mount.sh("cat a/b/f a/b/unchanged; mv a/b a/c; mv a d; rm d/c/unchanged")
+    assert "Stale file handle" in run(mount, "rm d/c/f").stderr
+    assert bucket.get("d/c/f") == b"current\n"
+    mount.sh("cat d/c/f; rm d/c/f")
+
+
 @pytest.mark.skipif(not shutil.which("vim"), reason="needs vim")
 def test_vim_does_not_save_over_the_current_version(bucket, mount, outdate):
     script = 'vim -Nnes -u NONE -i NONE -c "set backupskip= backupcopy=$1" -c s/old/edited/ -c w -c q! $1'

@@ -3,6 +3,7 @@
 //! - A client that opened an already replaced version may not delete or replace that name until it opens the file
 //!   again, or until [`REFUSAL_PERIOD`] after its first refusal.
 //! - The process that opened it may not unlink the file or rename over it until that process opens it again.
+//! - The second rule also holds for each user of an S3 gateway.
 
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
@@ -41,13 +42,23 @@ pub(super) struct Version {
     pub written_outside: Option<UnixMs>,
 }
 
-/// The state of a guard. The keys are hashes of a path, and for `process_opens` also of a process id.
+/// The state of a guard. The keys are hashes of a path, and for `process_opens` also of a process id or user.
 pub(super) struct ServedVersions {
     hasher: RandomState,
     /// The last open of each name, until it has been checked.
     opens: RecentMap<u64, Open>,
     process_opens: RecentMap<u64, Open>,
     unseen: RecentMap<u64, Unseen>,
+    /// The names that this client has renamed from or to.
+    directories: RecentMap<u64, Directory>,
+}
+
+/// The seed of the keys of a directory's entries. It moves with the directory, so a rename changes none of those keys.
+#[derive(Clone, Copy)]
+struct Directory {
+    seed: u64,
+    /// The last rename of the directory or an ancestor.
+    moved: UnixMs,
 }
 
 #[derive(Clone, Copy)]
@@ -80,17 +91,45 @@ impl ServedVersions {
             opens: RecentMap::new(capacity),
             process_opens: RecentMap::new(capacity),
             unseen: RecentMap::new(capacity),
+            directories: RecentMap::new(capacity),
         }
     }
 
     pub fn record_open(&mut self, process: Option<u32>, path: &GfsPath, version: Version, time: UnixMs) {
         let key = self.key(path);
-        let open = Open { inode: version.inode, file: version.file, fingerprint: version.fingerprint, time };
+        let open = Open::new(version, time);
         self.unseen.remove(&key);
         self.opens.insert(key, open);
         if let Some(key) = self.process_key(process, path) {
             self.process_opens.insert(key, open);
         }
+    }
+
+    pub fn record_user_open(&mut self, user: &str, path: &GfsPath, version: Version, time: UnixMs) {
+        self.process_opens.insert(self.user_key(user, path), Open::new(version, time));
+    }
+
+    pub fn forget_user_open(&mut self, user: &str, path: &GfsPath) {
+        self.process_opens.remove(&self.user_key(user, path));
+    }
+
+    pub fn user_open_time(&self, user: &str, path: &GfsPath) -> Option<UnixMs> {
+        self.process_opens.peek(&self.user_key(user, path)).map(|open| open.time)
+    }
+
+    pub fn has_user_missed(&self, user: &str, path: &GfsPath, current: Version) -> bool {
+        self.process_opens.peek(&self.user_key(user, path)).is_some_and(|open| open.has_missed(current, CLOCK_SKEW_MS))
+    }
+
+    /// Moves the records below `from`, if it has any, to `to`.
+    pub fn move_entries(&mut self, from: &GfsPath, to: &GfsPath, time: UnixMs) {
+        if from == to {
+            return;
+        }
+        let seed = self.directory(from.as_str()).seed;
+        let unused = self.hasher.hash_one((seed, from.as_str(), time.0));
+        self.directories.insert(self.key(to), Directory { seed, moved: time });
+        self.directories.insert(self.key(from), Directory { seed: unused, moved: UnixMs(0) });
     }
 
     /// Stops guarding a name, except against other processes that have opened it.
@@ -139,7 +178,8 @@ impl ServedVersions {
         lookup: Range<Monotonic>,
     ) -> bool {
         let key = self.key(path);
-        self.observe(key, current);
+        let moved = self.parent(path).moved;
+        self.observe(key, current, moved);
         if action == Action::Move || (action == Action::Create && current.is_some()) {
             return true;
         }
@@ -152,7 +192,7 @@ impl ServedVersions {
             }
         }
         if let (Some(open), Some(current)) = (self.process_open(path, action), current)
-            && open.has_missed(current, CLOCK_SKEW_MS)
+            && open.after_move(moved).has_missed(current, CLOCK_SKEW_MS)
         {
             return false;
         }
@@ -161,9 +201,9 @@ impl ServedVersions {
     }
 
     /// Compares the last open of a name with its current version, and drops a finding that no longer applies.
-    fn observe(&mut self, key: u64, current: Option<Version>) {
+    fn observe(&mut self, key: u64, current: Option<Version>, moved: UnixMs) {
         if let (Some(open), Some(current)) = (self.opens.remove(&key), current)
-            && open.has_missed(current, 0)
+            && open.after_move(moved).has_missed(current, 0)
         {
             self.unseen.insert(key, Unseen { file: current.file, first_refusal: None, moved_to: None });
         }
@@ -181,11 +221,29 @@ impl ServedVersions {
     }
 
     fn key(&self, path: &GfsPath) -> u64 {
-        self.hasher.hash_one(path.as_str())
+        self.hasher.hash_one((self.parent(path).seed, path.file_name()))
+    }
+
+    fn parent(&self, path: &GfsPath) -> Directory {
+        self.directory(path.as_str().rsplit_once('/').map_or("", |(parent, _)| parent))
+    }
+
+    fn directory(&self, path: &str) -> Directory {
+        path.split('/').skip(1).fold(Directory { seed: 0, moved: UnixMs(0) }, |parent, name| {
+            let key = self.hasher.hash_one((parent.seed, name));
+            match self.directories.peek(&key) {
+                Some(renamed) => Directory { seed: renamed.seed, moved: renamed.moved.max(parent.moved) },
+                None => Directory { seed: key, ..parent },
+            }
+        })
+    }
+
+    fn user_key(&self, user: &str, path: &GfsPath) -> u64 {
+        self.hasher.hash_one((user, path.as_str()))
     }
 
     fn process_key(&self, process: Option<u32>, path: &GfsPath) -> Option<u64> {
-        process.map(|process| self.hasher.hash_one((process, path.as_str())))
+        process.map(|process| self.hasher.hash_one((process, self.key(path))))
     }
 }
 
@@ -199,6 +257,15 @@ impl Action {
 }
 
 impl Open {
+    fn new(version: Version, time: UnixMs) -> Open {
+        Open { inode: version.inode, file: version.file, fingerprint: version.fingerprint, time }
+    }
+
+    /// A rename gives each object a new time in a bucket, so any version from before it may be one that the open missed.
+    fn after_move(self, moved: UnixMs) -> Open {
+        Open { time: self.time.max(moved), ..self }
+    }
+
     /// Returns whether `current` had replaced the opened version by then. An older inode was renamed to this name. A
     /// newer one may be the same key, which the master has forgotten and loaded again.
     fn has_missed(self, current: Version, skew_ms: i64) -> bool {
