@@ -152,6 +152,7 @@ fn creates_name(op: &Op) -> bool {
     matches!(op, Op::CreateFile(_) | Op::CreateOfficialFile(_) | Op::CreateDirectory(_) | Op::Rename(_))
         || matches!(op, Op::Native(NativeOp::Begin(_) | NativeOp::Replace(_) | NativeOp::Symlink { .. }))
         || matches!(op, Op::Native(NativeOp::BeginWith(..) | NativeOp::CreateDirectoryWith(..)))
+        || matches!(op, Op::Native(NativeOp::CreatePrefix(..)))
 }
 
 fn busy_error(id: IntentId) -> Error {

@@ -32,6 +32,7 @@ pub(super) struct Cursor<'a> {
     since_yield: usize,
     may_load: bool,
     has_paused: bool,
+    skips_unreadable: bool,
     /// The keys without an inode that the walk has passed. `None` unless the caller collects them.
     omitted: Option<Vec<PassedKey>>,
 }
@@ -89,6 +90,7 @@ impl<'a> Cursor<'a> {
             since_yield,
             may_load,
             has_paused,
+            skips_unreadable: false,
             omitted: None,
         }
     }
@@ -96,6 +98,11 @@ impl<'a> Cursor<'a> {
     /// Makes a walk in key order collect the keys that have no inode, for [`Cursor::take_omitted`].
     pub fn collect_omitted(&mut self) {
         self.omitted = Some(Vec::new());
+    }
+
+    /// Makes a recursive walk return the directories that the caller may not read, without entering them.
+    pub fn skip_unreadable(&mut self) {
+        self.skips_unreadable = true;
     }
 
     /// Returns the keys without an inode that precede the last result of [`Cursor::next`], in order.
@@ -186,7 +193,11 @@ impl<'a> Cursor<'a> {
             if resolved.inode.extension().hidden {
                 continue;
             }
-            let descends = self.order == Order::KeysRecursive && resolved.inode.is_directory();
+            let is_readable =
+                || resolved.inode.allows(&self.fs.caller(self.principal), Right::READ.and(Right::EXECUTE));
+            let descends = self.order == Order::KeysRecursive
+                && resolved.inode.is_directory()
+                && (!self.skips_unreadable || is_readable());
             if (!descends || self.try_enter(&resolved.path, &entry.key).await?) && entry.key.as_str() > self.after {
                 return Ok(Some(entry));
             }

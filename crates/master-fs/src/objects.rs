@@ -35,6 +35,10 @@ impl FileSystem {
         Ok(if_present(found)?.filter(is_named))
     }
 
+    pub(super) fn has_prefix_rights(&self) -> bool {
+        self.shared().feature_level() >= meta::LEVEL_PREFIX_RIGHTS
+    }
+
     /// Fails below [`meta::LEVEL_OBJECTS`]. Only a leader that has applied its log knows the level.
     async fn check_objects(&self) -> Result<(), Error> {
         self.handle.read(|_| Ok(())).await?;

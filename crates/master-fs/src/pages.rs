@@ -25,6 +25,8 @@ pub struct PageQuery<'a> {
     pub fresh: Freshness,
     /// In key order, list the store's markers too, and fail instead of omitting a key that has no inode.
     pub is_exact: bool,
+    /// Omit the entries of subdirectories that the caller may not read, instead of failing.
+    pub skips_unreadable: bool,
 }
 
 #[derive(Default)]
@@ -94,6 +96,9 @@ impl FileSystem {
         let mut page = EntryPage::default();
         if query.is_exact {
             cursor.collect_omitted();
+        }
+        if query.skips_unreadable {
+            cursor.skip_unreadable();
         }
         match query.prefix.rfind('/').filter(|_| query.order != Order::Names) {
             Some(slash) => {

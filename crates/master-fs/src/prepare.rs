@@ -20,6 +20,8 @@ pub struct MutationKind {
     overwrites: bool,
     /// The mutation may take the name of a failed write.
     reclaims: bool,
+    /// The name gets its remembered rights back, as missing parents do.
+    restores_name: bool,
 }
 
 impl MutationKind {
@@ -30,6 +32,7 @@ impl MutationKind {
         absence: Absence::Verified,
         overwrites: false,
         reclaims: false,
+        restores_name: false,
     };
     /// Removing or replacing a name. The operation itself finds the current versions in the store.
     pub const REMOVE: MutationKind = MutationKind { changes_entry: true, ..MutationKind::FIND };
@@ -38,6 +41,10 @@ impl MutationKind {
 
     pub fn of_directory(op: &CreateDirectory) -> MutationKind {
         MutationKind { changes_entry: !op.allow_exists, absence: Absence::Presumed, ..MutationKind::CREATE }
+    }
+
+    pub(super) fn of_marker(op: &CreateDirectory) -> MutationKind {
+        MutationKind { restores_name: true, ..MutationKind::of_directory(op) }
     }
 
     pub fn of_file(op: &CreateFile) -> MutationKind {
@@ -118,7 +125,7 @@ impl FileSystem {
                 return if is_listed { Ok(ExpiryGuard::none()) } else { Err(denied) };
             }
             if !is_known {
-                self.load_missing(kind, operation, path, &resolved, demand).await?;
+                self.load_missing(kind, &caller, operation, path, &resolved, demand).await?;
             }
             let guard = match self.shared().expiry_guards.is_enabled() {
                 true => self.guard_path(&caller, path, is_known).await?,
@@ -177,6 +184,7 @@ impl FileSystem {
     async fn load_missing(
         &self,
         kind: MutationKind,
+        caller: &Caller,
         operation: Option<OperationId>,
         path: &GfsPath,
         resolved: &Resolved,
@@ -198,7 +206,13 @@ impl FileSystem {
         let mut absence = if writes_through || kind.needs_existence { kind.absence } else { Absence::Verified };
         // Creating a name ends its remembered rights, which would leave an existing object unprotected.
         if absence != Absence::Verified && self.handle.read(|read| meta::is_remembered(read, resolved)).await? {
-            absence = Absence::Verified;
+            let parents = if kind.restores_name { &resolved.missing[..] } else { resolved.missing_parents() };
+            let restores_rights = pending.is_none()
+                && self.has_prefix_rights()
+                && self.handle.read(|read| resolved.restores_rights(read, caller, parents)).await?;
+            if !restores_rights {
+                absence = Absence::Verified;
+            }
         }
         let load_name = self.find_missing(path, resolved, demand, absence);
         futures::try_join!(load_name, self.load_ancestors(path, demand, absence))?;

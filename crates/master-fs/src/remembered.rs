@@ -5,7 +5,7 @@ use master_shared::error::Error;
 use master_shared::expiry_guards::ExpiryGuard;
 use master_shared::timers::yield_now;
 use master_shared::yielding::ENTRIES_PER_STEP;
-use meta::{AccessChange, Caller, RightsOp, TableId};
+use meta::{AccessChange, Caller, Condition, RightsOp, TableId};
 use types::{ContainerId, GfsPath, Principal};
 
 impl FileSystem {
@@ -16,7 +16,9 @@ impl FileSystem {
         principal: &Principal,
         container: ContainerId,
     ) -> Result<ExpiryGuard, Error> {
-        match self.handle.read(|read| remembered_target(read, container)).await? {
+        let caller = self.caller(principal);
+        let has_prefix_rights = self.has_prefix_rights();
+        match self.handle.read(|read| remembered_target(read, container, &caller, has_prefix_rights)).await? {
             Some(path) => Box::pin(self.prepare(principal, None, &path)).await,
             None => Ok(ExpiryGuard::none()),
         }
@@ -77,8 +79,13 @@ impl FileSystem {
     }
 }
 
-/// Returns the path of an unsealed draft, if remembered rights apply to it.
-fn remembered_target(read: &dyn meta::Read, container: ContainerId) -> Result<Option<GfsPath>, meta::StoreError> {
+/// Returns the path of an unsealed draft, if remembered rights apply to it that its commit would not restore.
+fn remembered_target(
+    read: &dyn meta::Read,
+    container: ContainerId,
+    caller: &Caller,
+    has_prefix_rights: bool,
+) -> Result<Option<GfsPath>, meta::StoreError> {
     let usage = meta::rights_usage(read)?;
     if usage.entries == 0 && usage.owner_only_tables == 0 {
         return Ok(None);
@@ -89,5 +96,13 @@ fn remembered_target(read: &dyn meta::Read, container: ContainerId) -> Result<Op
     };
     let path = &draft.placement.path;
     let Ok(resolved) = meta::resolve(read, &Caller::system(), path)? else { return Ok(None) };
+    let needs_old_file = draft.owner != caller.user || matches!(draft.condition, Condition::Generation(_));
+    if has_prefix_rights
+        && !needs_old_file
+        && meta::pending_lookup(read, &resolved)?.is_none()
+        && resolved.restores_rights(read, caller, resolved.missing_parents())?
+    {
+        return Ok(None);
+    }
     Ok(meta::is_remembered(read, &resolved)?.then(|| path.clone()))
 }

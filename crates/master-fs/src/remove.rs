@@ -38,9 +38,10 @@ impl FileSystem {
         unchecked: bool,
     ) -> Result<ExpiryGuard, Error> {
         let guard = self.load_for_remove(principal, operation, op, unchecked).await?;
-        if op.recursive && self.is_restricted(principal) {
+        let checks_tree = op.recursive && !self.caller(principal).superuser;
+        if checks_tree && (self.shared().config.strict_recursive_delete || self.is_restricted(principal)) {
             Box::pin(self.check_tree_removable(principal, op)).await?;
-        } else if op.recursive && !self.caller(principal).superuser {
+        } else if checks_tree {
             Box::pin(self.check_sticky_tree(principal, op)).await?;
         }
         if op.recursive && op.goosefs_only {

@@ -20,6 +20,8 @@ use std::sync::Arc;
 use tonic::{Code, Status};
 use types::UnixMs;
 
+const SUSPENDED: &str = "is suspended after a restore; a superuser must run `goosefs fsadmin restored confirm`";
+
 pub struct Authenticator {
     handle: Handle,
     key: Arc<ClusterKey>,
@@ -67,6 +69,24 @@ impl Authenticator {
         Err(Error::Unauthenticated(why))
     }
 
+    /// Fails for ordinary users and shared mounts until a restore is confirmed. Tokens are suspended one by one.
+    async fn check_restored(&self, credential: &Credential) -> Result<(), Error> {
+        let shared = &self.handle.shared;
+        if matches!(credential.kind, CredentialKind::Token | CredentialKind::DelegationToken)
+            || !matches!(credential.role, Role::User | Role::Mount)
+            || !shared.read_any(meta::are_logins_suspended)?
+        {
+            return Ok(());
+        }
+        let groups = shared.groups.lookup(&credential.name).await;
+        if credential.role == Role::User && shared.authority.superusers.contains(&credential.name, &groups) {
+            return Ok(());
+        }
+        // A standby may not know yet of the confirmation.
+        shared.must_lead()?;
+        Err(Error::Unauthenticated(format!("the {credential} {SUSPENDED}")))
+    }
+
     /// Reads only the local state, because masters must admit each other before they can elect a leader.
     fn check_certificate(&self, credential: &Credential) -> Result<(), Error> {
         let shared = &self.handle.shared;
@@ -94,11 +114,12 @@ impl Verifier for Authenticator {
     async fn check(&self, credential: &Credential) -> Result<(), Status> {
         self.check_holder(credential)?;
         match credential.kind {
-            CredentialKind::Certificate => Ok(self.check_certificate(credential)?),
-            CredentialKind::Token | CredentialKind::DelegationToken => Ok(self.check_token(credential).await?),
-            CredentialKind::Kerberos => Ok(()),
-            CredentialKind::Oidc => oidc_tokens::check(&self.handle.shared, credential).await,
+            CredentialKind::Certificate => self.check_certificate(credential)?,
+            CredentialKind::Token | CredentialKind::DelegationToken => self.check_token(credential).await?,
+            CredentialKind::Kerberos => {}
+            CredentialKind::Oidc => oidc_tokens::check(&self.handle.shared, credential).await?,
         }
+        Ok(self.check_restored(credential).await?)
     }
 
     fn audit(&self, refusal: Refusal) {

@@ -383,6 +383,7 @@ fn page_query(request: &ListEntriesRequest) -> Result<PageQuery<'_>, Error> {
         limit: limit.unwrap_or(PAGE_ENTRIES_MAX),
         fresh: freshness(request.freshness)?,
         is_exact: request.exact && order != Order::Names,
+        skips_unreadable: request.skip_unreadable,
     })
 }
 

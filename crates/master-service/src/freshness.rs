@@ -64,7 +64,10 @@ impl DataFreshness for Services {
     ) -> RpcResult<wire::ListSuspendedRulesResponse> {
         self.require_superuser(&*require_principal(&request)?, "list the suspended rules")?;
         let last = InodeId(request.get_ref().cursor);
-        Ok(Response::new(self.handle.read(|read| suspended_page(read, last, self.shared().clock.unix())).await?))
+        let mut page = self.handle.read(|read| suspended_page(read, last, self.shared().clock.unix())).await?;
+        let has_tls = self.shared().config.security.mode() != rpc::security::TlsMode::Off;
+        page.logins = has_tls && self.handle.read(meta::are_logins_suspended).await?;
+        Ok(Response::new(page))
     }
 
     async fn resume_rules(&self, request: Request<wire::ResumeRulesRequest>) -> RpcResult<wire::ResumeRulesResponse> {

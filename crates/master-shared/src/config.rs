@@ -142,6 +142,8 @@ pub struct MasterConfig {
     pub kerberos_token_lifetime: Duration,
     pub supergroup: String,
     pub permission_enabled: bool,
+    /// A recursive delete checks every directory even if TLS is not required.
+    pub strict_recursive_delete: bool,
     /// Whether users have their groups in the operating system. Those lookups run on threads, so a simulation has none.
     pub system_groups: bool,
     /// `goosefs.security.authentication.type` = NOSASL
@@ -298,6 +300,7 @@ impl MasterConfig {
             kerberos_token_lifetime: Duration::from_secs(7 * 86_400),
             supergroup: "supergroup".into(),
             permission_enabled: true,
+            strict_recursive_delete: false,
             system_groups: true,
             nosasl: false,
             nosasl_user: "nobody".into(),

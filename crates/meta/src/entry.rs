@@ -19,7 +19,7 @@ use types::{
 };
 
 /// The highest feature level that this release supports. A feature level is a version of the apply logic.
-pub const MAX_FEATURE_LEVEL: u32 = 23;
+pub const MAX_FEATURE_LEVEL: u32 = 24;
 /// The feature level of a new journal, regardless of the release that created it. [`RaiseRules`] raises it.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;
 /// From this level, requesting a persist that is waiting for a retry cancels the retry delay.
@@ -87,6 +87,10 @@ pub const LEVEL_WARMING: u32 = 23;
 pub const LEVEL_TOKEN_INDEX: u32 = 23;
 /// From this level, a directory records that only an unfinished upload or rename has marked it as persisted.
 pub const LEVEL_PRESUMED_DIRECTORIES: u32 = 23;
+/// From this level, a directory keeps its rights when its keys are deleted, and those rights decide who may recreate it.
+pub const LEVEL_PREFIX_RIGHTS: u32 = 24;
+/// From this level, a restore suspends the logins of ordinary users.
+pub const LEVEL_SUSPENDED_LOGINS: u32 = 24;
 
 /// The ids that the leader reserves for the inodes that an entry may create: `count` inode ids starting at `inode`, and
 /// `count` containers starting at `container`. A rejected entry consumes them too.

@@ -122,8 +122,8 @@ pub use session::{Session, SessionId, SessionOp, session, sessions_of};
 pub use store::{Change, Changes, Family, FamilyUsage, MemoryStore, Read, Store, StoreError, Usage};
 pub use store_time::StoreTime;
 pub use suspended::{
-    count_suspended, is_access_key_suspended, is_token_suspended, is_ttl_suspended, suspended_access_keys,
-    suspended_tokens,
+    are_logins_suspended, count_suspended, is_access_key_suspended, is_token_suspended, is_ttl_suspended,
+    suspended_access_keys, suspended_tokens,
 };
 pub use system::{SystemDirectory, is_reserved_name};
 pub use tables::{Attachment, FollowId, FollowRule, FollowSpec, TableName, TableOp, TableQuery, Warehouse, warehouse};

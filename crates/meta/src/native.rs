@@ -60,6 +60,9 @@ pub enum NativeOp {
     /// Like `Begin`, for a draft that changes the generation in its condition in place. Proposed only from
     /// [`crate::LEVEL_OPEN_FILES`] on.
     BeginPatch(BeginGeneration),
+    /// Like `CreateDirectoryWith`, for a marker. S3 requests no rights, so remembered ones apply again. Proposed only
+    /// from [`crate::LEVEL_PREFIX_RIGHTS`] on.
+    CreatePrefix(CreateDirectory, Creation),
 }
 
 /// The headers of one generation, as read from the under store.

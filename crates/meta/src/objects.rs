@@ -29,6 +29,9 @@ pub enum ObjectChange {
     /// The directory has lost its last known key. If the store has nothing there (`is_gone`), it is removed unless it
     /// is in use again. Otherwise it stays until a listing finds that the store lacks it.
     Emptied { directory: InodeId, is_gone: bool },
+    /// Like `Emptied` with `is_gone`, but the directory's rights are remembered. Proposed only from
+    /// [`crate::LEVEL_PREFIX_RIGHTS`] on.
+    Forgotten { directory: InodeId },
 }
 
 impl Resolved {

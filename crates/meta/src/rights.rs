@@ -11,6 +11,7 @@ pub(crate) mod check;
 mod forget;
 mod grant;
 pub(crate) mod inherit;
+mod parents;
 mod priority;
 pub(crate) mod table;
 

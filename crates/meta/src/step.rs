@@ -250,11 +250,8 @@ impl<'r> Step<'_, 'r> {
         node: Node,
     ) -> Result<ResolvedInode, OpError> {
         let (last, parents) = resolved.missing.split_last().expect("the caller checked that the path does not exist");
-        let mut parent = resolved.last().clone();
-        for name in parents {
-            parent = self.create_parent(&parent, name, requested.for_parents(parent_mode))?;
-        }
-        self.create_child(&parent, last, requested, node)
+        let parents = self.create_parents(resolved, parents, requested.for_parents(parent_mode))?;
+        self.create_child(parents.last().unwrap_or(resolved.last()), last, requested, node)
     }
 
     pub fn create_child(
@@ -283,6 +280,17 @@ impl<'r> Step<'_, 'r> {
 
     /// Fails unless `path` does not exist and the caller may create its missing components.
     pub fn check_new(&self, resolved: &Resolved, path: &GfsPath, recursive: bool) -> Result<(), OpError> {
+        self.check_new_below(resolved, resolved.missing_parents(), path, recursive)
+    }
+
+    /// Like [`Step::check_new`]. The leading missing names in `parents` may return with their remembered rights.
+    pub fn check_new_below(
+        &self,
+        resolved: &Resolved,
+        parents: &[Name],
+        path: &GfsPath,
+        recursive: bool,
+    ) -> Result<(), OpError> {
         self.check_settled(resolved, path)?;
         if resolved.missing.is_empty() {
             return Err(Reject::AlreadyExists(path.clone()).into());
@@ -293,7 +301,9 @@ impl<'r> Step<'_, 'r> {
         let parent = resolved.last();
         self.check_unreserved(parent.inode.id, &resolved.missing[0])?;
         resolved.check_writable()?;
-        self.caller.check(Right::WRITE.and(Right::EXECUTE), &parent.inode, &parent.path)?;
+        let is_returning = self.returning(resolved, parents)?.count > 0;
+        let needed = if is_returning { Right::EXECUTE } else { Right::WRITE.and(Right::EXECUTE) };
+        self.caller.check(needed, &parent.inode, &parent.path)?;
         self.check_looked_up(resolved)?;
         Ok(self.check_covered(parent.mount, &resolved.missing_key(), path)?)
     }

@@ -2,6 +2,7 @@
 //!
 //! A backup may hold TTL rules, access keys and tokens that were withdrawn afterwards. They would delete objects or
 //! grant access again, so they have no effect until an operator confirms them. Each has a marker beside its record.
+//! Certificates and external logins have no records, so one marker beside the user table stands for them all.
 
 use crate::access_keys::{AccessKey, access_keys, record_key};
 use crate::credentials::{Token, TokenId, all_tokens, token_key};
@@ -44,14 +45,25 @@ pub fn suspended_tokens(read: &dyn Read) -> Result<Vec<Token>, StoreError> {
     all_tokens(read)?.into_iter().filter_map(if_suspended).collect()
 }
 
-/// Returns the number of suspended rules, up to `limit`.
+/// Returns whether the logins of ordinary users are suspended, because the users may have been disabled since.
+pub fn are_logins_suspended(read: &dyn Read) -> Result<bool, StoreError> {
+    is_suspended(read, StateKey::Users.bytes())
+}
+
+/// Returns the number of suspended TTL rules, access keys and tokens, up to `limit`.
 pub fn count_suspended(read: &dyn Read, limit: usize) -> Result<usize, StoreError> {
-    Ok(read.scan(Family::State, StateKey::Suspended.bytes(), &StateKey::Suspended.end(), limit)?.len())
+    let logins = usize::from(are_logins_suspended(read)?);
+    let start = StateKey::Suspended.bytes();
+    let markers = read.scan(Family::State, start, &StateKey::Suspended.end(), limit.saturating_add(logins))?;
+    Ok(markers.len().saturating_sub(logins))
 }
 
 pub(crate) fn suspend_all(step: &mut Step<'_, '_>) -> Outcome {
     let mut records: Vec<Vec<u8>> = access_keys(step.read())?.iter().map(|key| record_key(&key.id)).collect();
     records.extend(all_tokens(step.read())?.iter().filter(|it| it.revoked.is_none()).map(|it| token_key(it.id)));
+    if step.counters.rules >= crate::LEVEL_SUSPENDED_LOGINS {
+        records.push(StateKey::Users.bytes().to_vec());
+    }
     let mut last = Some(InodeId(0));
     while let Some(after) = last {
         let rules = ttl_rules(step.read(), after, PAGE_RECORDS)?;

@@ -105,6 +105,11 @@ pub struct Resolved {
 }
 
 impl Resolved {
+    /// Returns the missing names without the last one.
+    pub fn missing_parents(&self) -> &[Name] {
+        self.missing.split_last().map_or(&[], |(_, parents)| parents)
+    }
+
     /// Returns the deepest inode that exists.
     pub fn last(&self) -> &ResolvedInode {
         self.spots.last().expect("a resolved path starts at the root")

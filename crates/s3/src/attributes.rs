@@ -1,12 +1,16 @@
 //! The content headers, user metadata and tags of an object.
 
 use crate::call::{Call, header};
+use crate::copy_rights::OWNER_ONLY;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use client::WriteOptions;
 use client::files::Entry;
 use http::HeaderMap;
+use meta::Access;
 use s3s::{S3Result, dto, s3_error};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use types::Mode;
 use ufs::TAGS_HEADER;
 
 pub(crate) const CONTENT_HEADERS: [&str; 6] =
@@ -23,12 +27,15 @@ const RESERVED_TAG_PREFIX: &str = "aws:";
 pub(crate) struct Attributes {
     pub headers: BTreeMap<String, String>,
     pub tags: Tags,
+    /// The rights of the private source of a copy.
+    #[serde(skip)]
+    pub rights: Option<Access>,
 }
 
 impl Attributes {
     pub fn of_request(call: &Call) -> S3Result<Attributes> {
         let tags = form_urlencoded::parse(call.header(TAGS_HEADER).unwrap_or_default().as_bytes());
-        Ok(Attributes { headers: stored_headers(&call.headers)?, tags: Tags::new(tags.into_owned())? })
+        Ok(Attributes { headers: stored_headers(&call.headers)?, tags: Tags::new(tags.into_owned())?, rights: None })
     }
 
     /// Returns the known attributes. The store may have other tags by now; see [`Call::tags_to_copy`].
@@ -38,7 +45,7 @@ impl Attributes {
         headers.retain(|name, _| is_stored(name));
         let own = entry.status.xattr.get(Tags::XATTR).and_then(|json| serde_json::from_slice::<Tags>(json).ok());
         tags.extend(own.unwrap_or_default().0);
-        Attributes { headers, tags: Tags(tags) }
+        Attributes { headers, tags: Tags(tags), rights: None }
     }
 
     /// Returns the headers of a write, which include its tags.
@@ -46,6 +53,11 @@ impl Attributes {
         let mut headers = self.headers.clone();
         ufs::set_tags_header(&mut headers, &self.tags.0);
         headers
+    }
+
+    pub fn write_options(&self) -> WriteOptions {
+        let mode = if self.rights.is_some() { OWNER_ONLY } else { Mode::new(0o666) };
+        WriteOptions { mode, ..WriteOptions::default() }
     }
 
     pub fn has_metadata_or_tags(&self) -> bool {

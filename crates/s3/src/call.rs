@@ -8,7 +8,8 @@ use crate::exchange::{Budget, Exchange};
 use crate::keys::Keys;
 use crate::metrics::Metrics;
 use client::files::{Entry, Files, List};
-use client::{FileSystem, MakeDirectory, WriteOptions};
+use client::guard::Guard;
+use client::{FileSystem, MakeDirectory};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use http::{HeaderMap, Uri};
@@ -26,6 +27,7 @@ pub(crate) struct Shared {
     pub buckets: Buckets,
     pub budget: Budget,
     pub metrics: Metrics,
+    pub guard: Guard,
     /// Private, so that no operation can run with the gateway's own permissions.
     fs: FileSystem,
 }
@@ -40,6 +42,7 @@ impl Shared {
             buckets: Buckets::new(fs.clone()),
             budget: Budget::new(config.memory_bytes),
             metrics: Metrics::new(),
+            guard: Guard::default(),
             config,
             fs,
         }
@@ -130,10 +133,6 @@ impl Call {
 
     pub fn directory_options(&self) -> MakeDirectory {
         MakeDirectory { mode: Mode::new(0o777), ..MakeDirectory::default() }
-    }
-
-    pub fn write_options(&self) -> WriteOptions {
-        WriteOptions { mode: Mode::new(0o666), ..WriteOptions::default() }
     }
 }
 

@@ -72,7 +72,7 @@ impl Call {
         }
         let at_once = READ_AHEAD.is_single_read(&range, entry.status.length);
         self.exchange.reserve(if at_once { 2 * length } else { STREAM_BYTES }).await?;
-        let file = self.fs.open_pinned(entry.status.clone()).map_err(to_s3)?;
+        let file = self.fs.with_read_retries().open_pinned(entry.status.clone()).map_err(to_s3)?;
         let mut reader = Box::new(RangeReader::new(file, range, &READ_AHEAD));
         let first = match reader.next_chunk().await.map_err(FileError::from) {
             Err(error) if matches!(error.reason(), Reason::Stale | Reason::NotFound) => return Ok(None),
@@ -85,6 +85,16 @@ impl Call {
             Ok(reader.next_chunk().await.map_err(to_s3)?.map(|chunk| (chunk, reader)))
         });
         Ok(Some(first.chain(rest).boxed()))
+    }
+
+    /// Follows the commit of an object. `rights` is the result of [`Call::close_target`].
+    pub async fn finish_write(&self, object: &Entry, rights: Option<meta::Access>) {
+        self.shared.guard.forget_user_read(&self.user, &object.status.path);
+        if let Some(rights) = rights
+            && let Err(error) = Box::pin(self.give_rights(object, rights)).await
+        {
+            tracing::debug!(path = %object.status.path, %error, "a private copy stays closed to all but its owner");
+        }
     }
 
     /// Starts to replace an object.
@@ -111,7 +121,7 @@ impl Call {
         }
         let begun = self.begin_tagged(&target.path, &attributes, condition, write_type).await;
         let draft = begun.map_err(|error| write_error(self, error))?;
-        Ok(Sink::new(draft, attributes.tags))
+        Ok(Sink { rights: attributes.rights, ..Sink::new(draft, attributes.tags) })
     }
 }
 
@@ -119,11 +129,13 @@ impl Call {
 pub(crate) struct Sink {
     draft: Box<Draft>,
     tags: Tags,
+    /// As [`Attributes::rights`].
+    rights: Option<meta::Access>,
 }
 
 impl Sink {
     pub fn new(draft: Draft, tags: Tags) -> Sink {
-        Sink { draft: Box::new(draft), tags }
+        Sink { draft: Box::new(draft), tags, rights: None }
     }
 
     pub fn draft(&mut self) -> &mut Draft {
@@ -146,7 +158,10 @@ impl Sink {
 
     pub async fn commit(self, call: &Call, receipt: Receipt) -> S3Result<Entry> {
         let options = commit_options(Some(receipt), &self.tags);
-        Box::pin(self.draft.commit(options)).await.map_err(|error| write_error(call, error))
+        let rights = call.close_target(&self.draft.entry().status.path, self.rights).await?;
+        let entry = Box::pin(self.draft.commit(options)).await.map_err(|error| write_error(call, error))?;
+        call.finish_write(&entry, rights).await;
+        Ok(entry)
     }
 }
 

@@ -12,6 +12,8 @@ mod checksum;
 mod compat;
 mod conditions;
 mod content;
+mod copy_rights;
+mod copy_source;
 mod credentials;
 mod error;
 mod exchange;
@@ -78,6 +80,8 @@ pub struct GatewayConfig {
     pub region: String,
     /// The handling of CreateBucket.
     pub bucket_creation: BucketCreation,
+    /// Recursive listings omit the contents of unreadable directories, instead of failing.
+    pub skips_unreadable: bool,
     /// The user of unsigned requests. `None` refuses them.
     pub anonymous_user: Option<String>,
     /// The origins of web pages that may send signed requests. `*` stands for all.

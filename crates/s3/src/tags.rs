@@ -40,7 +40,7 @@ impl Call {
         write_type: Option<WriteType>,
     ) -> files::Result<Draft> {
         let begin = |headers| {
-            let write = WriteOptions { write_type, ..self.write_options() };
+            let write = WriteOptions { write_type, ..attributes.write_options() };
             Box::pin(self.files.begin(path, Begin { write, condition, headers: Some(headers) }))
         };
         match begin(attributes.write_headers()).await {

@@ -13,6 +13,7 @@
 use crate::attributes::{Attributes, to_json};
 use crate::call::Call;
 use crate::checksum::{Algorithm, md5_hex};
+use crate::copy_rights::OWNER_ONLY;
 use crate::error::{if_present, to_s3};
 use crate::full_checksum;
 use crate::part::Part;
@@ -21,6 +22,7 @@ use client::{MakeDirectory, Remove};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
+use meta::Access;
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 use types::{Clock, Entropy, ErrorKind, GfsPath, Mode, Name, UnixMs};
@@ -32,6 +34,8 @@ const MANIFEST_XATTR: &str = "s3.upload";
 const RELAYED_MANIFEST_XATTR: &str = "s3.relayed-upload";
 /// Marks a relayed upload that the store may have completed.
 const COMPLETING_XATTR: &str = "s3.completing";
+/// Holds [`Attributes::rights`] once a part is copied from a private file.
+const RIGHTS_XATTR: &str = "s3.rights";
 const PART_PREFIX: &str = "part-";
 const ID_CHARS: usize = 32;
 const PARALLEL_LOOKUPS: usize = 16;
@@ -119,7 +123,9 @@ impl Upload {
         let holder = if_present(call.files.entry(&child(&directory, MANIFEST)).await)?;
         Ok(holder.and_then(|Entry { status, .. }| {
             let relayed = status.xattr.get(RELAYED_MANIFEST_XATTR);
-            let manifest = serde_json::from_slice(relayed.or(status.xattr.get(MANIFEST_XATTR))?).ok()?;
+            let mut manifest: Manifest = serde_json::from_slice(relayed.or(status.xattr.get(MANIFEST_XATTR))?).ok()?;
+            manifest.attributes.rights =
+                status.xattr.get(RIGHTS_XATTR).map(|json| serde_json::from_slice(json)).transpose().ok()?;
             let is_relayed = relayed.is_some();
             let id = directory.file_name().rsplit('-').next()?.to_owned();
             Some(Upload { id, manifest, owner: status.owner, initiated: status.created, is_relayed, directory })
@@ -139,6 +145,25 @@ impl Upload {
             futures::future::ok(number.map(|number| Part::of(number, entry)))
         };
         call.entries(self.directory.clone(), options).map_err(map_missing_upload).try_filter_map(numbered).boxed()
+    }
+
+    /// Records the rights of a private source. If two sources differ in them, only the upload's owner gets access.
+    pub async fn restrict(&self, call: &Call, rights: Access) -> S3Result<()> {
+        if self.manifest.attributes.rights.as_ref() == Some(&rights) {
+            return Ok(());
+        }
+        let holder = child(&self.directory, MANIFEST);
+        let to_error = |error| map_missing_upload(to_s3(error));
+        match call.files.set_xattr(&holder, RIGHTS_XATTR, &to_json(&rights), XattrMode::Create).await {
+            Err(error) if error.reason() == Reason::AlreadyExists => {}
+            recorded => return recorded.map_err(to_error),
+        }
+        let current = Upload::load(call, self.directory.clone()).await?.ok_or_else(no_such_upload)?;
+        if current.manifest.attributes.rights.as_ref() == Some(&rights) {
+            return Ok(());
+        }
+        let closed = Access { owner: self.owner.as_str().into(), mode: OWNER_ONLY, ..rights };
+        call.files.set_xattr(&holder, RIGHTS_XATTR, &to_json(&closed), XattrMode::Any).await.map_err(to_error)
     }
 
     /// Records that the store is about to be asked for the completion. Returns whether this is the first attempt.

@@ -45,7 +45,7 @@ pub struct Summary {
 impl Files {
     /// Lists one page of a directory in byte order of names. Errors: `NotDirectory` for a file.
     pub async fn list(&self, directory: &GfsPath, options: &List) -> Result<Page> {
-        self.page(directory, options, Order::Names, false).await
+        self.page(directory, self.list_request(directory, options, Order::Names)).await
     }
 
     /// Lists one page in S3's key order. Keys are paths relative to `root`, and a directory's key ends in `/`.
@@ -56,14 +56,22 @@ impl Files {
     ///
     /// Errors: `Denied` if the listing has to enter a directory that the caller may not read.
     pub async fn list_keys(&self, root: &GfsPath, options: &List, recursive: bool) -> Result<Page> {
-        self.page(root, options, if recursive { Order::KeysRecursive } else { Order::Keys }, false).await
+        self.page(root, self.list_request(root, options, key_order(recursive))).await
     }
 
     /// Like [`Files::list_keys`], but omits no key of a bucket. Directories with a marker are listed even if they have
     /// entries, and so are the empty objects that other tools use as markers. Any other key that cannot be a path fails
     /// the page that reaches it, with an error that names the key. Older masters answer as for [`Files::list_keys`].
     pub async fn list_objects(&self, root: &GfsPath, options: &List, recursive: bool) -> Result<Page> {
-        self.page(root, options, if recursive { Order::KeysRecursive } else { Order::Keys }, true).await
+        let request = self.list_request(root, options, key_order(recursive));
+        self.page(root, ListEntriesRequest { exact: true, ..request }).await
+    }
+
+    /// Like a recursive [`Files::list_objects`], but omits the entries of subdirectories that the caller may not read.
+    /// Masters up to release 0.4.0 fail at such a directory.
+    pub async fn list_readable_objects(&self, root: &GfsPath, options: &List) -> Result<Page> {
+        let request = self.list_request(root, options, Order::KeysRecursive);
+        self.page(root, ListEntriesRequest { exact: true, skip_unreadable: true, ..request }).await
     }
 
     /// Counts everything at and below `path`, loading it from the under store where needed.
@@ -83,8 +91,8 @@ impl Files {
         Ok(total)
     }
 
-    async fn page(&self, path: &GfsPath, options: &List, order: Order, exact: bool) -> Result<Page> {
-        let request = ListEntriesRequest {
+    fn list_request(&self, path: &GfsPath, options: &List, order: Order) -> ListEntriesRequest {
+        ListEntriesRequest {
             path: path.to_string(),
             freshness: self.freshness(options.freshness),
             order: order.into(),
@@ -92,10 +100,17 @@ impl Files {
             after: options.after.clone().unwrap_or_default(),
             limit: u32::try_from(options.limit).unwrap_or(u32::MAX),
             locations: options.locations,
-            exact,
-        };
+            ..ListEntriesRequest::default()
+        }
+    }
+
+    async fn page(&self, path: &GfsPath, request: ListEntriesRequest) -> Result<Page> {
         let page = self.fs.shared.master.call("list", path.as_str(), request).await?;
         FileError::check("list", path.as_str(), page.failure)?;
         Ok(Page { entries: page.entries.into_iter().map(Entry::from_wire).collect::<Result<_>>()?, next: page.next })
     }
+}
+
+fn key_order(recursive: bool) -> Order {
+    if recursive { Order::KeysRecursive } else { Order::Keys }
 }

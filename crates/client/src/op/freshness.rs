@@ -34,6 +34,8 @@ pub struct SuspendedRules {
     /// The first 1,000 tokens, ordered by id. [`FileSystem::tokens`] lists all.
     pub tokens: Vec<TokenInfo>,
     pub token_count: u64,
+    /// Only superusers can log in with a certificate, Kerberos or OIDC.
+    pub logins: bool,
 }
 
 impl FileSystem {
@@ -62,6 +64,7 @@ impl FileSystem {
             rules.access_keys.extend(page.access_keys);
             rules.tokens.extend(page.tokens.into_iter().map(token_info));
             rules.token_count += page.token_count;
+            rules.logins |= page.logins;
             next = page.next;
         }
         rules.ttls.sort_by(|a, b| a.path.cmp(&b.path));

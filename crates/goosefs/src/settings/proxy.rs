@@ -38,6 +38,7 @@ pub fn config(settings: &Settings) -> Result<GatewayConfig, Error> {
             "refuse" => BucketCreation::Refuse,
             _ => BucketCreation::Warn,
         },
+        skips_unreadable: settings.switch("goosefs.proxy.s3.list.skip.unreadable"),
         anonymous_user: settings.word_if_set("goosefs.proxy.s3.anonymous.user"),
         cors_origins: origins(settings, "goosefs.proxy.s3.cors.origins")?,
         anonymous_origins: origins(settings, "goosefs.proxy.s3.anonymous.origins")?,

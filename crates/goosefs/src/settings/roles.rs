@@ -99,6 +99,7 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         delegation_renew_interval: settings.duration("goosefs.security.delegation.token.renew.interval.ms")?,
         supergroup: settings.word("goosefs.security.authorization.permission.supergroup"),
         permission_enabled: settings.switch("goosefs.security.authorization.permission.enabled"),
+        strict_recursive_delete: settings.switch("goosefs.security.authorization.recursive.delete.strict"),
         system_groups: true,
         nosasl: is_nosasl(settings)?,
         nosasl_user: settings.word_if_set(LOGIN).unwrap_or_else(|| DEFAULT_NOSASL_USER.into()),

@@ -79,7 +79,7 @@ impl FileSystem {
         for (numbers, concurrency) in [(files, CONCURRENT_REMOVALS), (markers, 1)] {
             let step = |number: usize| operation.of_item(u32::try_from(number + 1).expect("a request has few keys"));
             let removals: Vec<_> =
-                numbers.iter().map(|it| self.delete_single(principal, step(*it), &keys[*it])).collect();
+                numbers.iter().map(|it| self.delete_single(principal, step(*it), &keys[*it], directory_mode)).collect();
             let results: Vec<_> = stream::iter(removals).buffered(concurrency).collect().await;
             numbers.into_iter().zip(results).for_each(|(number, result)| outcomes[number] = result);
         }
@@ -189,7 +189,13 @@ impl FileSystem {
         Ok(())
     }
 
-    async fn delete_single(&self, principal: &Principal, operation: OperationId, key: &ObjectKey) -> Result<(), Error> {
+    async fn delete_single(
+        &self,
+        principal: &Principal,
+        operation: OperationId,
+        key: &ObjectKey,
+        directory_mode: Mode,
+    ) -> Result<(), Error> {
         // Cached metadata is trusted only if it shows that there is something to delete. The removal then finds the
         // current version itself.
         let found = match self.object(principal, key, Freshness::Never).await? {
@@ -205,7 +211,7 @@ impl FileSystem {
             return Ok(());
         }
         if key.is_marker && self.marker_store(&status).await?.is_none() {
-            return if_present(self.unmark(principal, operation, key, &status).await).map(drop);
+            return if_present(self.unmark(principal, operation, key, &status, directory_mode).await).map(drop);
         }
         // The key is in a bucket, so the plan has most likely found that the caller may not delete it.
         let caller = self.caller(principal);

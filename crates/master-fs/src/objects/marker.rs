@@ -1,11 +1,12 @@
 //! Writes directory markers, and presents them as objects.
 
+use super::prune::must_stay;
 use super::{ObjectKey, store_key};
 use crate::{FileSystem, Freshness, MutationKind};
 use master_shared::error::Error;
 use master_ufs::stores::store_error;
-use meta::{Caller, CreateDirectory, Creation, Headers, ObjectChange, Reject, Status, TAGS_XATTR};
-use types::{OperationId, Principal};
+use meta::{Caller, CreateDirectory, Creation, Headers, NativeOp, ObjectChange, Op, Reject, Status, TAGS_XATTR};
+use types::{Mode, OperationId, Principal};
 use ufs::{TAGS_HEADER, Tags};
 
 impl FileSystem {
@@ -41,9 +42,14 @@ impl FileSystem {
         let tags = ufs::decode_tags(headers.get(TAGS_HEADER).map_or("", String::as_str));
         let path = op.path.clone();
         let resolve = async || self.handle.read(|read| meta::resolve(read, &Caller::system(), &path)).await;
-        let prepared = self.prepare_for(MutationKind::of_directory(&op), principal, operation, &path).await;
+        let prepared = self.prepare_for(MutationKind::of_marker(&op), principal, operation, &path).await;
         let missing = resolve().await?.map_or(0, |resolved| resolved.missing.len());
-        self.submit_after(prepared, principal, operation, self.directory_creation(op, creation)).await?;
+        let entry = if self.has_prefix_rights() {
+            Op::Native(NativeOp::CreatePrefix(op, creation))
+        } else {
+            self.directory_creation(op, creation)
+        };
+        self.submit_after(prepared, principal, operation, entry).await?;
         let resolved = resolve().await??;
         resolved.found(&path)?;
         let parents = resolved.spots.iter().rev().take(missing).skip(1);
@@ -92,21 +98,29 @@ impl FileSystem {
         self.set_tags_attribute(directory, tags).await
     }
 
-    /// Deletes the marker of a directory that is not in a bucket. A directory with entries becomes implicit.
+    /// Deletes the marker of a directory that is not in a bucket. A directory that stays becomes implicit.
     pub(super) async fn unmark(
         &self,
         principal: &Principal,
         operation: OperationId,
         key: &ObjectKey,
         directory: &Status,
+        directory_mode: Mode,
     ) -> Result<(), Error> {
+        let change = ObjectChange::Unmarked { directory: directory.spot.inode.id, is_implicit: true };
+        let caller = self.caller(principal);
+        let resolved = self.handle.read(|read| meta::resolve(read, &caller, &key.path)).await??;
+        resolved.found(&key.path)?;
+        if self.handle.read(|read| resolved.may_remove_object(read, &caller, false)).await?
+            && must_stay(&resolved, directory_mode)
+        {
+            self.check_unprotected(&caller, &resolved.mount, &key.path)?;
+            return self.change_objects(None, vec![change]).await;
+        }
         let remove = meta::Remove { path: key.path.clone(), recursive: false, goosefs_only: false };
         match self.remove_path(principal, Some(operation), remove, false).await {
             // The removal has checked the permissions.
-            Err(Error::Rejected(reject)) if is_not_empty(&reject) => {
-                let change = ObjectChange::Unmarked { directory: directory.spot.inode.id, is_implicit: true };
-                self.change_objects(None, vec![change]).await
-            }
+            Err(Error::Rejected(reject)) if is_not_empty(&reject) => self.change_objects(None, vec![change]).await,
             removed => removed,
         }
     }

@@ -14,13 +14,19 @@ const LISTINGS_MAX: usize = 6;
 /// A listing is this many times longer than the list of deleted keys, up to one page.
 const LISTED_PER_DELETED: usize = 10;
 
+/// A directory that may disappear.
+struct Emptied {
+    directory: Status,
+    has_own_rights: bool,
+}
+
 impl FileSystem {
     /// Removes the emptied directories above the deleted keys, children first.
     pub(super) async fn prune(&self, principal: &Principal, deleted: &[&ObjectKey], mode: Mode) -> Result<(), Error> {
         let (mut changes, mut real) = (Vec::new(), Vec::new());
         let mut in_buckets = BTreeMap::<MountId, BTreeMap<String, InodeId>>::new();
         let emptied = self.emptied_directories(&self.caller(principal), deleted, mode).await?;
-        for directory in &emptied {
+        for Emptied { directory, .. } in &emptied {
             let Status { spot, .. } = directory;
             if self.marker_store(directory).await?.is_some() {
                 // Only a listing that can lag could say otherwise.
@@ -38,9 +44,16 @@ impl FileSystem {
                 Err(error) => tracing::debug!(%mount, %error, "leaving emptied directories to the next listing"),
             }
         }
-        for Status { spot, .. } in emptied.iter().filter(|it| !real.contains(&it.spot.path)) {
+        for Emptied { directory, has_own_rights } in emptied.iter().filter(|it| !real.contains(&it.directory.spot.path))
+        {
+            let Status { spot, .. } = directory;
             let is_gone = !spot.inode.is_in_store() || gone.contains(&spot.inode.id);
-            if is_gone || spot.inode.extension().emptied || spot.inode.directory().is_some_and(|it| it.children > 0) {
+            if is_gone && *has_own_rights && self.has_prefix_rights() {
+                changes.push(ObjectChange::Forgotten { directory: spot.inode.id });
+            } else if is_gone
+                || spot.inode.extension().emptied
+                || spot.inode.directory().is_some_and(|it| it.children > 0)
+            {
                 changes.push(ObjectChange::Emptied { directory: spot.inode.id, is_gone });
             }
         }
@@ -60,7 +73,7 @@ impl FileSystem {
         caller: &Caller,
         deleted: &[&ObjectKey],
         mode: Mode,
-    ) -> Result<Vec<Status>, Error> {
+    ) -> Result<Vec<Emptied>, Error> {
         let named: BTreeSet<&GfsPath> = deleted.iter().filter(|key| key.is_marker).map(|key| &key.path).collect();
         let parents = deleted.iter().filter(|key| !key.is_marker).filter_map(|key| key.path.parent());
         // Holds the number of emptied subdirectories of each directory.
@@ -75,8 +88,12 @@ impl FileSystem {
                 continue;
             }
             let is_empty = last.inode.directory().is_some_and(|it| it.children == subdirectories && it.mount.is_none());
+            if !is_empty || must_stay(&resolved, mode) {
+                continue;
+            }
+            let has_own_rights = !is_ordinary(caller, &resolved, mode);
             // Top-level directories are buckets.
-            if !is_empty || !(named.contains(&path) || (depth > 1 && is_ordinary(caller, &resolved, mode))) {
+            if !named.contains(&path) && (depth <= 1 || has_own_rights) {
                 continue;
             }
             let parent = resolved.parent().path.clone();
@@ -88,7 +105,7 @@ impl FileSystem {
                 && (extension.implicit || self.marker_store(&directory).await?.is_some())
             {
                 *pending.entry((depth - 1, parent)).or_default() += 1;
-                emptied.push(directory);
+                emptied.push(Emptied { directory, has_own_rights });
             }
         }
         Ok(emptied)
@@ -131,7 +148,18 @@ impl FileSystem {
 /// Returns whether a directory has no rights of its own, on which the permissions of later objects would depend.
 fn is_ordinary(caller: &Caller, directory: &Resolved, mode: Mode) -> bool {
     let (own, above) = (&directory.last().inode, &directory.parent().inode);
+    let has_usual_group = own.group == above.group || caller.groups.first() == Some(&own.group);
     own.access().has_inherited_permissions(&above.access(), mode)
         && ((&own.owner, &own.group) == (&above.owner, &above.group)
-            || (own.extension().implicit && own.owner == caller.user))
+            || (own.extension().implicit && own.owner == caller.user && has_usual_group))
+}
+
+/// Returns whether a directory of a file system is private or has an ACL of its own. Removing it would end those
+/// rights, so it only loses its marker.
+pub(super) fn must_stay(directory: &Resolved, mode: Mode) -> bool {
+    let own = directory.last().inode.access();
+    let above = directory.parent().inode.access();
+    directory.mount.has_modes()
+        && !own.has_inherited_permissions(&above, mode)
+        && (!own.acl.is_empty() || own.is_more_private_than(&above.of_loaded_child(true)))
 }

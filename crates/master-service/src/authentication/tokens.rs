@@ -4,7 +4,7 @@
 //! would reverse; a standby fails with `NotLeader`, and the client tries another master.
 
 use super::token_text::TokenText;
-use super::{Authenticator, revoked};
+use super::{Authenticator, SUSPENDED, revoked};
 use master_shared::error::Error;
 use meta::{Read, StoreError, Token, TokenId};
 use rpc::security::{Credential, CredentialKind, Role, format_time};
@@ -73,9 +73,7 @@ impl Authenticator {
             }
             // The gate enforces the final expiry, and lets calls in progress finish.
             TokenState::Expired(_) => return Ok(()),
-            TokenState::Suspended => {
-                "is suspended after a restore; a superuser must run `goosefs fsadmin restored confirm`".to_owned()
-            }
+            TokenState::Suspended => SUSPENDED.to_owned(),
         };
         Err(Error::Unauthenticated(format!("the {credential} {why}")))
     }

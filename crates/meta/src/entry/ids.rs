@@ -88,7 +88,7 @@ impl NativeOp {
                 SYSTEM_INODES + usize::from(completion.depth)
             }
             NativeOp::BeginWith(..) | NativeOp::BeginPatch(_) => SYSTEM_INODES + 1,
-            NativeOp::CreateDirectoryWith(op, _) => op.path.depth(),
+            NativeOp::CreateDirectoryWith(op, _) | NativeOp::CreatePrefix(op, _) => op.path.depth(),
             NativeOp::Symlink { .. } => 1,
             NativeOp::Abort(_)
             | NativeOp::ChangeObjects(_)

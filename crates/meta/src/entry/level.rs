@@ -156,6 +156,7 @@ fn native(op: &NativeOp) -> Feature {
         NativeOp::SettleInDoubt(_, _) => Feature::UPLOADS_IN_DOUBT,
         NativeOp::RemovePlaceholder(_, _) => Feature::PLACEHOLDERS,
         NativeOp::SetAcl(_) | NativeOp::BeginWith(_, _) | NativeOp::CreateDirectoryWith(_, _) => Feature::TEAMS,
+        NativeOp::CreatePrefix(_, _) => Feature::PREFIX_RIGHTS,
         NativeOp::LoadHeaders(_) => Feature::LOADED_HEADERS,
         NativeOp::ChangeObjects(changes) => changes.iter().map(object_change).fold(Feature::OBJECTS, Feature::newer),
     }
@@ -167,6 +168,7 @@ fn object_change(change: &ObjectChange) -> Feature {
         | ObjectChange::MarkerDeleted { .. }
         | ObjectChange::Unmarked { .. }
         | ObjectChange::Emptied { .. } => Feature::OBJECTS,
+        ObjectChange::Forgotten { .. } => Feature::PREFIX_RIGHTS,
     }
 }
 

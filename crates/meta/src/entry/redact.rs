@@ -163,6 +163,7 @@ fn native(op: &mut NativeOp) {
         | NativeOp::SetAcl(_)
         | NativeOp::BeginWith(_, _)
         | NativeOp::CreateDirectoryWith(_, _)
+        | NativeOp::CreatePrefix(_, _)
         | NativeOp::SetTimes { .. }
         | NativeOp::SetXattr(_, _)
         | NativeOp::LoadHeaders(_)

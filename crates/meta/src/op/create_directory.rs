@@ -8,6 +8,7 @@ use crate::op::close_stream::reaches_store;
 use crate::record::{IntentKind, Node};
 use crate::step::{Outcome, Removal, Step};
 use crate::store::StoreError;
+use crate::walk::{Resolved, ResolvedInode};
 use types::InodeId;
 
 pub(crate) fn apply(step: &mut Step<'_, '_>, op: &CreateDirectory) -> Outcome {
@@ -28,6 +29,22 @@ pub(super) fn apply_with(step: &mut Step<'_, '_>, op: &CreateDirectory, creation
     let directory = step.new_directory(&resolved.last().inode);
     let created =
         step.create_path(&resolved, op.mode, Requested::new(op.mode, creation), Node::Directory(directory))?;
+    create_in_store(step, &resolved, &created)
+}
+
+/// Like [`apply_with`], but treats the directory itself as a missing parent, whose remembered rights apply again.
+pub(super) fn apply_prefix(step: &mut Step<'_, '_>, op: &CreateDirectory, creation: Creation) -> Outcome {
+    let resolved = step.walk(&op.path)?;
+    let returning = step.returning(&resolved, &resolved.missing)?;
+    if returning.count == 0 || returning.count < resolved.missing.len() {
+        return apply_with(step, op, creation);
+    }
+    step.check_new_below(&resolved, &resolved.missing, &op.path, op.recursive)?;
+    let created = step.create_parents(&resolved, &resolved.missing, Requested::new(op.mode, creation))?;
+    create_in_store(step, &resolved, created.last().expect("a name was missing"))
+}
+
+fn create_in_store(step: &mut Step<'_, '_>, resolved: &Resolved, created: &ResolvedInode) -> Outcome {
     if step.has_ufs_safety() && resolved.effective_write_type().is_some_and(reaches_store) {
         let kind = IntentKind::MakeDirectory { key: created.key.to_string(), inode: created.inode.id };
         return Ok(Done::Pending(step.open_intent(created.mount, kind, true)));

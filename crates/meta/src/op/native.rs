@@ -26,6 +26,7 @@ pub(crate) fn apply(step: &mut Step<'_, '_>, op: &NativeOp) -> Outcome {
         NativeOp::Begin(op) => begin::apply(step, op, Creation::default()),
         NativeOp::BeginWith(op, creation) => begin::apply(step, op, *creation),
         NativeOp::CreateDirectoryWith(op, creation) => create_directory::apply_with(step, op, *creation),
+        NativeOp::CreatePrefix(op, creation) => create_directory::apply_prefix(step, op, *creation),
         NativeOp::SetAcl(op) => set_attribute::set_acl(step, op),
         NativeOp::Seal(container, completion) => commit::seal(step, *container, completion),
         NativeOp::Commit(container, completion) => commit::apply(step, *container, completion),

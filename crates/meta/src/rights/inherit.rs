@@ -2,16 +2,15 @@
 
 use super::table::record;
 use super::{Priority, Remembered, TableId, pending_lookup, rights_table};
-use crate::access::{Access, Requested};
+use crate::access::Access;
 use crate::entry::UfsEntry;
 use crate::op::sync::attributes_after;
-use crate::record::{Inode, Node};
+use crate::record::Inode;
 use crate::reject::Reject;
 use crate::step::Step;
 use crate::store::{Read, StoreError};
-use crate::walk::{OpError, Resolved, ResolvedInode, locate};
-use std::sync::Arc;
-use types::{Name, Right};
+use crate::walk::{OpError, Resolved, locate};
+use types::Name;
 
 /// The rights of an entry that need not be loaded, and the source of its own entries' rights.
 pub(crate) struct Inheritance {
@@ -49,7 +48,7 @@ impl Inheritance {
         }
     }
 
-    fn is_private(&self, rights: &Remembered) -> bool {
+    pub fn is_private(&self, rights: &Remembered) -> bool {
         let loaded = self.access.of_loaded_child(rights.is_directory);
         Priority::of(&rights.access, &loaded, rights.is_directory, &self.access) == Priority::Private
     }
@@ -96,26 +95,6 @@ impl Step<'_, '_> {
             inode.extend(|extension| extension.follows_store = false);
         }
         Ok(())
-    }
-
-    /// Creates a missing parent directory. Nobody has asked for its rights, so remembered ones apply again, provided
-    /// that they let the caller create entries.
-    pub fn create_parent(
-        &mut self,
-        parent: &ResolvedInode,
-        name: &Name,
-        requested: Requested,
-    ) -> Result<ResolvedInode, OpError> {
-        let change = Right::WRITE.and(Right::EXECUTE);
-        let rights = record(self.read(), parent.inode.rights_table(), name)?
-            .filter(|rights| rights.is_directory && rights.access.allows(self.caller, change));
-        let directory = self.new_directory(&parent.inode);
-        let mut created = self.create_child(parent, name, requested, Node::Directory(directory))?;
-        if let Some(rights) = rights {
-            Arc::make_mut(&mut created.inode).set_access(rights.access.clone());
-            self.edit(&created, |inode| inode.set_access(rights.access))?;
-        }
-        Ok(created)
     }
 
     /// Fails if the first missing name was forgotten after the request had looked it up. The retry looks again.

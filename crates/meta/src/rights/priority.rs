@@ -45,6 +45,13 @@ impl Priority {
     }
 }
 
+impl Access {
+    /// Returns whether `other` has a reader, besides its owner, whom these rights exclude.
+    pub fn is_more_private_than(&self, other: &Access) -> bool {
+        admits_more(self, other, Right::READ)
+    }
+}
+
 /// Returns whether `loaded` gives `right` to somebody who lacks it in `own`. The owner of `loaded` does not count,
 /// because an owner-only load would admit that user too.
 fn admits_more(own: &Access, loaded: &Access, right: Right) -> bool {

@@ -5,11 +5,12 @@ use crate::attributes::{Attributes, Tags};
 use crate::buckets::Location;
 use crate::call::Call;
 use crate::checksum::{Algorithm, with_checksum};
+use crate::conditions;
 use crate::content::{OPEN_ATTEMPTS, commit_options, keeps_changing, write_error};
+use crate::copy_source::CopySource;
 use crate::object::{self, Receipt};
 use crate::part::StoreCopy;
 use crate::upload::Upload;
-use crate::{conditions, unsupported};
 use client::Freshness;
 use client::files::{Begin, Condition, CopyDirectives, Entry, Lookup, Reason};
 use s3s::{S3Result, dto, s3_error};
@@ -37,7 +38,9 @@ pub(super) async fn copy_object(call: &Call, input: dto::CopyObjectInput) -> S3R
     let target = call.locate_target(&input.bucket, &input.key).await?;
     let condition = conditions::for_write(call, &target).await?;
     let copy = ObjectCopy { call, target, condition, new: Attributes::of_request(call)?, new_headers, new_tags };
-    let entry = copy.run(&input.copy_source).await?;
+    let source = CopySource::of_request(call)?;
+    let entry = copy.run(&source).await?;
+    forget_read(call, &source).await;
     let (e_tag, last_modified) = validators(&entry);
     let result = dto::CopyObjectResult { e_tag, last_modified, ..Default::default() };
     let copy_object_result = Some(with_checksum!(Receipt::checksum_of(&entry), result));
@@ -45,9 +48,9 @@ pub(super) async fn copy_object(call: &Call, input: dto::CopyObjectInput) -> S3R
 }
 
 impl ObjectCopy<'_> {
-    async fn run(&self, source: &dto::CopySource) -> S3Result<Entry> {
+    async fn run(&self, source: &CopySource) -> S3Result<Entry> {
         let ObjectCopy { call, target, new_headers, new_tags, .. } = self;
-        let (bucket, key) = source_name(source)?;
+        let CopySource { bucket, key } = source;
         for _ in 0..OPEN_ATTEMPTS {
             let source = find_source(call, bucket, key, Lookup { headers: true, ..CURRENT }, None).await?;
             let is_in_place = source.status.path == target.path;
@@ -77,6 +80,7 @@ impl ObjectCopy<'_> {
     /// Returns the attributes of the copy. Tags that it keeps are requested from the store only if it `reads_tags`.
     async fn attributes(&self, source: &Entry, reads_tags: bool) -> S3Result<Attributes> {
         let mut attributes = Attributes::of(source);
+        attributes.rights = self.call.private_rights(source).await?;
         if self.new_headers {
             attributes.headers.clone_from(&self.new.headers);
         }
@@ -108,17 +112,24 @@ impl ObjectCopy<'_> {
         // The store copies the tags that it has, but the source may have more.
         let has_own_tags = source.status.xattr.contains_key(Tags::XATTR);
         let attributes = self.attributes(source, has_own_tags).await?;
-        let options = Begin { write: call.write_options(), condition, headers: Some(attributes.write_headers()) };
+        let options = Begin { write: attributes.write_options(), condition, headers: Some(attributes.write_headers()) };
         let tagging = (self.new_tags || has_own_tags).then(|| attributes.tags.to_query());
         let directives = CopyDirectives { replaces_headers: self.new_headers, tagging };
         let commit = commit_options(receipt, &attributes.tags);
+        let mut rights = None;
         let copied = match call.files.begin_copy(&target.path, source, options, directives).await {
-            Ok(Some(draft)) => Box::pin(draft.commit(commit)).await,
+            Ok(Some(draft)) => {
+                rights = call.close_target(&target.path, attributes.rights).await?;
+                Box::pin(draft.commit(commit)).await
+            }
             Ok(None) => return Ok(StoreCopy::Unsupported),
             Err(error) => Err(error),
         };
         let error = match copied {
-            Ok(entry) => return Ok(StoreCopy::Done(Box::new(entry))),
+            Ok(entry) => {
+                call.finish_write(&entry, rights).await;
+                return Ok(StoreCopy::Done(Box::new(entry)));
+            }
             Err(error) => error,
         };
         match error.reason() {
@@ -143,21 +154,27 @@ pub(super) async fn upload_part_copy(
     call: &Call,
     input: dto::UploadPartCopyInput,
 ) -> S3Result<dto::UploadPartCopyOutput> {
-    let part = copy_part(call, &input).await?;
+    let source = CopySource::of_request(call)?;
+    let part = copy_part(call, &source, &input).await?;
+    forget_read(call, &source).await;
     let (e_tag, last_modified) = validators(&part);
     let result = dto::CopyPartResult { e_tag, last_modified, ..Default::default() };
     let copy_part_result = Some(with_checksum!(Receipt::checksum_of(&part), result));
     Ok(dto::UploadPartCopyOutput { copy_part_result, ..Default::default() })
 }
 
-async fn copy_part(call: &Call, input: &dto::UploadPartCopyInput) -> S3Result<Entry> {
+async fn copy_part(call: &Call, source: &CopySource, input: &dto::UploadPartCopyInput) -> S3Result<Entry> {
     let upload = Upload::open(call, &input.bucket, &input.key, &input.upload_id).await?;
-    let ((bucket, key), header) = (source_name(&input.copy_source)?, input.copy_source_range.as_deref());
+    let CopySource { bucket, key } = source;
+    let header = input.copy_source_range.as_deref();
     // A client derives its ranges from the length that it was given, so they may not cover another version.
     let known = if header.is_some() { Some(call.object(bucket, key).await?.status.file) } else { None };
     for _ in 0..OPEN_ATTEMPTS {
         let source = find_source(call, bucket, key, CURRENT, known).await?;
         let range = source_range(header, object::length(&source))?;
+        if let Some(rights) = call.private_rights(&source).await? {
+            Box::pin(upload.restrict(call, rights)).await?;
+        }
         match Box::pin(upload.copy_part(call, input.part_number, &source, range.clone())).await? {
             StoreCopy::Done(part) => return Ok(*part),
             StoreCopy::SourceChanged => continue,
@@ -170,13 +187,11 @@ async fn copy_part(call: &Call, input: &dto::UploadPartCopyInput) -> S3Result<En
     Err(keeps_changing(key))
 }
 
-/// Returns the bucket and the key of a source.
-fn source_name(source: &dto::CopySource) -> S3Result<(&str, &str)> {
-    let dto::CopySource::Bucket { bucket, key, version_id } = source else {
-        return Err(unsupported::refusal("an ARN as the source of a copy"));
-    };
-    unsupported::check_version(version_id.as_deref())?;
-    Ok((bucket, key))
+/// Lets the user delete a source whose current version has been copied, whatever was read before.
+async fn forget_read(call: &Call, source: &CopySource) {
+    if let Ok(location) = call.locate(&source.bucket, &source.key).await {
+        call.shared.guard.forget_user_read(&call.user, &location.path);
+    }
 }
 
 /// Finds the source, which must meet the request's conditions, and be `known` if that is set.

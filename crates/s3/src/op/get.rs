@@ -35,6 +35,7 @@ pub(super) async fn get_object(call: &Call, input: dto::GetObjectInput) -> S3Res
             None => call.read(&entry, selection.range.clone()).await?,
         };
         if let Some(content) = content {
+            call.shared.guard.record_user_read(&call.user, &entry);
             selection.set_headers(call, &entry);
             return Ok(dto::GetObjectOutput { body: Some(response_body(call, content)), ..Default::default() });
         }
@@ -91,7 +92,7 @@ impl Selection {
 
     fn set_headers(self, call: &Call, entry: &Entry) {
         let set = |name: &str, value: &str| call.exchange.set_header(name, value);
-        let (Range { start, end }, Attributes { headers, tags }) = (self.range, Attributes::of(entry));
+        let (Range { start, end }, Attributes { headers, tags, .. }) = (self.range, Attributes::of(entry));
         set_validators(call, entry);
         set("accept-ranges", "bytes");
         set("content-length", &(end - start).to_string());

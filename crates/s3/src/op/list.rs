@@ -7,7 +7,7 @@ use crate::call::Call;
 use crate::error::if_present;
 use crate::{object, storage};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use client::files::{Entry, List};
+use client::files::{self, Entry, List, Reason};
 use s3s::{S3Result, dto, s3_error};
 
 pub(super) async fn list_objects(call: &Call, input: dto::ListObjectsInput) -> S3Result<dto::ListObjectsOutput> {
@@ -61,6 +61,23 @@ fn decode_token(token: &str) -> S3Result<String> {
     key.ok_or_else(|| s3_error!(InvalidArgument, "the continuation token is not from a previous page"))
 }
 
+async fn request_page(call: &Call, scope: &Scope, options: &List, recursive: bool) -> S3Result<files::Page> {
+    let skips_unreadable = recursive && call.shared.config.skips_unreadable;
+    let page = if skips_unreadable {
+        call.files.list_readable_objects(&scope.root, options).await
+    } else {
+        call.files.list_objects(&scope.root, options, recursive).await
+    };
+    match page {
+        Err(error) if recursive && !skips_unreadable && error.reason() == Reason::Denied => Err(s3_error!(
+            AccessDenied,
+            "{error}. To list past an unreadable subdirectory, use the delimiter `/` or a narrower prefix, or set \
+             goosefs.proxy.s3.list.skip.unreadable=true on the gateway"
+        )),
+        page => Ok(if_present(page)?.unwrap_or_default()),
+    }
+}
+
 #[derive(Default)]
 struct Page {
     objects: Vec<dto::Object>,
@@ -99,8 +116,7 @@ impl Page {
         while !is_exhausted && !self.is_truncated {
             // Request one more entry than fits, to learn whether this page is the last.
             options.limit = query.limit - self.len() + 1;
-            let found =
-                if_present(call.files.list_objects(&scope.root, &options, recursive).await)?.unwrap_or_default();
+            let found = request_page(call, scope, &options, recursive).await?;
             found.entries.iter().for_each(|entry| self.add(scope, query, entry));
             options.after = found.next.map(|next| self.skip_hidden(scope, query, next));
             is_exhausted = options.after.is_none();

@@ -5,7 +5,7 @@
 
 use crate::call::{header, parameter, parameters};
 use crate::checksum::Hasher;
-use crate::{attributes, checksum, storage, unsupported};
+use crate::{attributes, checksum, copy_source, storage, unsupported};
 use http::header::Entry;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use s3s::{S3Result, dto, s3_error};
@@ -73,6 +73,10 @@ pub(super) fn withhold_headers(headers: &mut HeaderMap) -> S3Result<HeaderMap> {
     }
     for name in withheld.keys() {
         headers.remove(name);
+    }
+    if let Some(source) = headers.get_mut(copy_source::HEADER) {
+        let placeholder = HeaderValue::from_static(copy_source::PLACEHOLDER);
+        withheld.insert(copy_source::HEADER, std::mem::replace(source, placeholder));
     }
     Ok(withheld)
 }

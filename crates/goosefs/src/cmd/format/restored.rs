@@ -41,5 +41,6 @@ pub fn print(restored: &Restored, from: &str) {
     println!("Every change to the metadata after {written} is lost. The under stores keep their objects.");
     println!("Later revocations are lost too: repeat them with `goosefs cert revoke` and `goosefs token revoke`.");
     println!("Also repeat any later `goosefs user disable` and `goosefs group remove`.");
+    println!("With TLS, then run `goosefs fsadmin restored confirm` to admit ordinary users.");
     println!("Workers keep the blocks of later files: see `goosefs fsadmin quarantine ls`.");
 }

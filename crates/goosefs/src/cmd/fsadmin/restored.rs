@@ -24,15 +24,21 @@ impl Command {
         let fs = context.connect().await?;
         let suspended = fs.suspended_rules().await?;
         let (ttls, keys, tokens) = (suspended.ttls.len(), suspended.access_keys.len(), suspended.token_count);
+        if matches!(self, Command::Confirm) {
+            // Without TLS, suspended logins are not listed, but they would take effect with it.
+            fs.resume_rules().await?;
+        }
         match self {
             Command::Ls { json: true } => println!("{}", finding(suspended).document),
-            Command::Ls { json: false } | Command::Confirm if ttls + keys == 0 && tokens == 0 => {
+            Command::Ls { json: false } | Command::Confirm if ttls + keys == 0 && tokens == 0 && !suspended.logins => {
                 println!("No rule is suspended")
             }
             Command::Ls { json: false } => print!("{}", finding(suspended).text),
             Command::Confirm => {
-                fs.resume_rules().await?;
                 println!("{ttls} TTL rule(s) and {keys} access key(s) are in force again");
+                if suspended.logins {
+                    println!("All enabled users can log in again");
+                }
                 if tokens > 0 {
                     println!("{tokens} token(s) are in force again");
                 }

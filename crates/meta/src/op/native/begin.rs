@@ -33,7 +33,11 @@ pub(super) fn apply(step: &mut Step<'_, '_>, op: &BeginGeneration, creation: Cre
     let file = File::incomplete(new.block_bytes, write_type(&target, old_file, new.write_type), step.age);
 
     let drafts = step.system_directory(SystemDirectory::Drafts)?;
-    let mut inode = step.new_inode(&target.last().inode, Requested::new(new.mode, creation), Node::File(file))?;
+    let requested = Requested::new(new.mode, creation);
+    let mut inode = step.new_inode(&target.last().inode, requested, Node::File(file))?;
+    if let Some(directory) = step.returning(&target, target.missing_parents())?.access {
+        inode.set_access(directory.of_created_child(step.caller, requested, false));
+    }
     if let Some(old) = existing {
         inode.set_access(Access { owner: step.caller.user.clone(), mode: mode_after_write(step, old), ..old.access() });
     }

@@ -91,11 +91,10 @@ fn prepare_target(step: &mut Step<'_, '_>, open: &OpenDraft, completion: &Comple
     merged_xattrs(target.found(path).map_or(draft, |old| &old.inode), &open.draft.placement, completion)?;
 
     let [parents @ .., _] = &target.missing[..] else { return Ok(target) };
-    let mut parent = target.last().clone();
+    let nearest = step.returning(&target, parents)?.access.unwrap_or_else(|| target.last().inode.access());
     // If the draft took the group of its nearest directory, so do the directories in between.
-    let requested = Requested::parent(PARENT_MODE, draft.group == parent.inode.group);
-    for name in parents {
-        parent = step.create_parent(&parent, name, requested)?;
+    let requested = Requested::parent(PARENT_MODE, draft.group == nearest.group);
+    for parent in step.create_parents(&target, parents, requested)? {
         step.edit(&parent, |inode| inode.extend(|extension| extension.implicit = true))?;
     }
     if parents.is_empty() { Ok(target) } else { step.walk_unchecked(path) }

@@ -15,7 +15,8 @@ pub(super) fn apply(step: &mut Step<'_, '_>, changes: &[ObjectChange]) -> Outcom
             ObjectChange::Deleted { path, generation } => remove_file(step, path, *generation)?,
             ObjectChange::MarkerDeleted { path } => record_delete(step, path, "/").map(drop)?,
             ObjectChange::Unmarked { directory, is_implicit } => unmark(step, *directory, *is_implicit)?,
-            ObjectChange::Emptied { directory, is_gone } => prune(step, *directory, *is_gone)?,
+            ObjectChange::Emptied { directory, is_gone } => prune(step, *directory, *is_gone, false)?,
+            ObjectChange::Forgotten { directory } => prune(step, *directory, true, true)?,
         }
     }
     Ok(Done::Nothing)
@@ -68,7 +69,7 @@ fn unmark(step: &mut Step<'_, '_>, directory: InodeId, is_implicit: bool) -> Res
     })?)
 }
 
-fn prune(step: &mut Step<'_, '_>, directory: InodeId, is_gone: bool) -> Result<(), OpError> {
+fn prune(step: &mut Step<'_, '_>, directory: InodeId, is_gone: bool, keeps_rights: bool) -> Result<(), OpError> {
     let Some(resolved) = step.locate(directory)?.filter(|it| !it.last().is_mount_root()) else { return Ok(()) };
     let entry = resolved.last();
     let is_unused = entry.inode.directory().is_some_and(|directory| directory.children == 0)
@@ -83,7 +84,7 @@ fn prune(step: &mut Step<'_, '_>, directory: InodeId, is_gone: bool) -> Result<(
         step.effects.push(Effect::StoreChanged { mount: entry.mount, key, is_vacated: true });
     }
     // Nobody has deleted the entries that the directory remembers.
-    if held_table(step.read(), &entry.inode)?.is_some() {
+    if keeps_rights || held_table(step.read(), &entry.inode)?.is_some() {
         step.remember_tree(&resolved.parent().inode, entry, Removal::External)?;
     }
     Ok(step.unlink(resolved.parent(), entry, Removal::Everywhere)?)

@@ -25,6 +25,10 @@ pub fn finding(suspended: SuspendedRules) -> Finding {
     if let unlisted @ 1.. = suspended.token_count.saturating_sub(tokens.len() as u64) {
         text.push_str(&format!("    and {unlisted} more tokens; see goosefs token ls\n"));
     }
+    if suspended.logins {
+        text.push_str("    logins with a certificate, Kerberos or OIDC, except those of superusers;\n");
+        text.push_str("        repeat any later goosefs user disable and goosefs cert revoke\n");
+    }
     if !text.is_empty() {
         text.insert_str(0, "Suspended by a restore, because they may have been withdrawn after the backup:\n");
         text.push_str(
@@ -35,6 +39,6 @@ pub fn finding(suspended: SuspendedRules) -> Finding {
     Finding::new(
         "no restored rule awaits confirmation",
         text,
-        json!({ "ttls": ttls, "accessKeys": keys, "tokens": tokens }),
+        json!({ "ttls": ttls, "accessKeys": keys, "tokens": tokens, "logins": suspended.logins }),
     )
 }
