@@ -2,6 +2,7 @@
 
 import errno
 import os
+import shutil
 import subprocess
 from typing import Any
 
@@ -43,3 +44,35 @@ def survey(paths: list[str]) -> dict[str, list[str]]:
         elif "x" in found[path]:
             found[path].append(outcome("listdir", path))
     return found
+
+
+def readers(path: str, uids: list[int], gids: list[int]) -> list[list[int]]:
+    """Returns the pairs of a user and a group that a file's own rights let read. The last user stands in for root."""
+    status = os.stat(path)
+    shutil.copy2(path, "probe")
+    os.chown("probe", status.st_uid or uids[-1], status.st_gid)
+    os.setgroups([])
+    found = []
+    for uid in uids:
+        for gid in gids:
+            os.setegid(gid)
+            os.seteuid(uid)
+            if outcome("open_and_close", "probe", os.O_RDONLY) == "ok":
+                found.append([uid, gid])
+            os.seteuid(0)
+    os.setegid(0)
+    os.unlink("probe")
+    return found
+
+
+def copy_file(source: str, target: str, mode: int) -> None:
+    with open(source, "rb") as reader, open(os.open(target, os.O_WRONLY | os.O_CREAT, mode), "wb") as writer:
+        writer.write(reader.read())
+
+
+def copy_rights(source: str, target: str) -> None:
+    """Copies the owner if the caller is root, then the group, and then the ACL."""
+    status = os.stat(source)
+    os.chown(target, status.st_uid if os.geteuid() == 0 else -1, status.st_gid)
+    acl = subprocess.check_output(["getfacl", "-n", source])
+    subprocess.run(["setfacl", "--set-file=-", target], input=acl, check=True)

@@ -1,19 +1,21 @@
-"""Applies random changes of rights to a mount and to a local file system, whose kernel is the judge."""
+"""Applies random changes of rights through a mount and the S3 gateway, and to a local file system as the judge."""
 
 import dataclasses
 import errno
 import os
 import random
+import re
 import subprocess
 from pathlib import Path
 
 import pytest
 
-from conftest import eventually, rounds
+from conftest import eventually, free_ports, get, rounds
 from freshness.support import metric
 from fuse.conftest import NO_TIMEOUTS, fuse_device, needs_root, start_mount, start_process  # noqa: F401
 from fuse.process import Process
 from fuse.tools import program
+from s3.gateway import Endpoint, local_port
 
 pytestmark = needs_root
 
@@ -24,6 +26,10 @@ GIDS = [46001, 46002, 46003]
 CLUSTER_GID = 46004
 CLUSTER_MEMBERS = [45002, 45003]
 DEPTH_MAX = 3
+# Besides the users: a stranger, and a stand-in for root that has no privileges.
+PROBED_UIDS = [*GROUPS, 45008, 45009]
+PROBED_GIDS = [0, *GIDS, CLUSTER_GID, 46009]
+SMALL_CACHE_BYTES = 512 << 10
 EXPIRY = {"goosefs.master.metadata.walk.interval": "50ms", "goosefs.master.metadata.expiry.unused.time": "1s"}
 
 
@@ -31,12 +37,13 @@ EXPIRY = {"goosefs.master.metadata.walk.interval": "50ms", "goosefs.master.metad
 class User:
     local: Process
     mounted: Process
+    gateway: Endpoint
     # A process in the user's own mount, where the kernel checks nothing and the master decides.
     direct: Process | None = None
 
 
 class Judge:
-    def __init__(self, cluster, bucket, mount, own_mounts, local, users):
+    def __init__(self, cluster, bucket, mount, own_mounts, local, users, is_evicting):
         self.cluster = cluster
         self.bucket = bucket
         self.mount = mount
@@ -44,6 +51,7 @@ class Judge:
         self.local = local
         self.users = users
         self.random = random.Random()
+        self.is_evicting = is_evicting
         self.names = 0
         self.outcomes = set()
 
@@ -60,9 +68,14 @@ class Judge:
             for forget in self.random.sample(losses, len(losses)):
                 for change in self.random.choices(changes, [3, 2, 6, 4, 3, 1, 1, 1], k=steps):
                     self.compare(change())
+                for change in [self.s3_copy, self.s3_move, self.s3_delete, self.s3_refill]:
+                    self.compare(change())
                 print(forget.__name__)
                 self.compare(forget())
         self.compare("d")
+        if self.is_evicting:
+            metrics = get(self.cluster.ports["worker_web"], "/metrics")
+            assert re.search(r"namespace_left_blocks_total.*evict.* [1-9]", metrics), re.findall(".*left_bl.*", metrics)
         assert self.outcomes > {"ok"}, "some calls must succeed, and some must be refused"
 
     def paths(self, top="d"):
@@ -92,7 +105,25 @@ class Judge:
         assert user.mounted.outcome(*call) == expected
         self.outcomes.add(expected)
 
+    def apply_s3(self, uid, call, method, key, **options):
+        """Makes a local call and the equivalent S3 request. Returns whether they succeeded."""
+        expected = self.users[uid].local.outcome(*call)
+        print(uid, method, *call, "->", expected)
+        response = self.users[uid].gateway.request(method, f"/data/{key}", **options)
+        assert response.code == (None if expected == "ok" else "AccessDenied"), response.body
+        return expected == "ok"
+
+    def force_eviction(self):
+        """Writes a new file that takes half of the cache."""
+        self.names += 1
+        response = self.users[0].gateway.request("PUT", f"/data/ballast{self.names}", bytes(SMALL_CACHE_BYTES // 2))
+        assert response.status == 200, response.body
+
     def compare(self, top):
+        # The gateway starts last after a restart.
+        local_port(self.cluster)
+        if self.is_evicting:
+            self.force_eviction()
         for mount in [self.mount, *self.own_mounts]:
             mount.note_progress()
         paths = self.paths(top)
@@ -167,10 +198,68 @@ class Judge:
         print("put", path)
         self.bucket.put(path, b"data")
         self.cluster.cli("fs", "ls", "-f", f"/data/{os.path.dirname(path)}")
+        self.make_loaded_file(path)
+        return path
+
+    def make_loaded_file(self, path):
         self.apply(0, "umask", 0o022)
         self.users[0].local.make_file(path, 0o666)
         directory = (self.local / path).parent.stat()
         os.chown(self.local / path, directory.st_uid, directory.st_gid)
+
+    def is_private(self, path):
+        """Returns whether a new object beside this file would have a further reader, other than its owner."""
+        sibling = f"{path}-sibling"
+        self.make_loaded_file(sibling)
+        owner = (self.local / sibling).stat().st_uid or PROBED_UIDS[-1]
+        usual = self.users[0].local.readers(sibling, PROBED_UIDS, PROBED_GIDS)
+        (self.local / sibling).unlink()
+        own = self.users[0].local.readers(path, PROBED_UIDS, PROBED_GIDS)
+        return any(uid != owner and [uid, gid] not in own for uid, gid in usual)
+
+    def s3_copy(self, moves=False):
+        source = self.pick("f")
+        target = self.new_path("f")
+        uid = self.actor(source)
+        is_private = self.is_private(source)
+        self.apply(uid, "umask", 0o022)
+        call = ["copy_file", source, target, 0o600 if is_private else 0o666]
+        if self.apply_s3(uid, call, "PUT", target, headers={"x-amz-copy-source": f"data/{source}"}):
+            assert self.bucket.get(target) == (self.local / target).read_bytes()
+            if is_private:
+                self.users[uid].local.outcome("copy_rights", source, target)
+            if moves:
+                self.apply_s3(uid, ["unlink", source], "DELETE", source)
+                self.compare(source)
+        return target
+
+    def s3_move(self):
+        return self.s3_copy(moves=True)
+
+    def s3_delete(self):
+        path = self.pick("f")
+        self.apply_s3(self.actor(path), ["unlink", path], "DELETE", path)
+        return os.path.dirname(path)
+
+    def s3_refill(self):
+        """A job deletes all keys of a directory that has rights of its own, and writes there again."""
+        leaves = [it for it in self.paths() if (self.local / it).is_dir() and not any((self.local / it).glob("d*"))]
+        path = self.random.choice(leaves)
+        root = self.users[0].gateway
+        # No directory inherits the sticky bit.
+        self.apply(0, "chmod", path, (self.local / path).stat().st_mode & 0o7777 | 0o1000)
+        for file in self.paths(path)[1:]:
+            self.apply_s3(0, ["unlink", file], "DELETE", file)
+        assert root.request("DELETE", f"/data/{path}/").status == 204
+        assert self.bucket.keys(f"{path}/") == []
+        writers = [uid for uid, user in self.users.items() if user.local.access(path, os.W_OK | os.X_OK)]
+        uid = self.random.choice(writers)
+        self.apply(uid, "umask", 0o022)
+        for is_marker in self.random.sample([True, False], 2):
+            if is_marker:
+                assert root.request("PUT", f"/data/{path}/").status == 200
+            else:
+                self.apply_s3(uid, ["make_file", f"{path}/f", 0o666], "PUT", f"{path}/f", body=b"data")
         return path
 
     def drop_entry(self):
@@ -199,10 +288,11 @@ class Judge:
     def expire(self):
         # Only loaded entries expire.
         self.put()
-        self.cluster.overrides = EXPIRY
+        settings = self.cluster.overrides
+        self.cluster.overrides = settings | EXPIRY
         self.cluster.restart()
         eventually(lambda: metric(self.cluster, "MetadataExpired") > 0, 60, "metadata to expire")
-        self.cluster.overrides = {}
+        self.cluster.overrides = settings
         self.cluster.restart()
         return "d"
 
@@ -221,7 +311,15 @@ def local(tmp_path):
 
 
 @pytest.fixture
-def judge(local, cluster, bucket, start_mount, start_process):  # noqa: F811
+def judge(local, cache, start_cluster, bucket, start_mount, start_process):  # noqa: F811
+    settings = {"goosefs.proxy.web.port": free_ports(1)[0]}
+    if cache == "evicting":
+        settings["goosefs.worker.tieredstore.level0.dirs.quota"] = SMALL_CACHE_BYTES
+    cluster = start_cluster(settings)
+
+    def connect(user):
+        return Endpoint.create_key(cluster.cli, local_port(cluster), user)
+
     def start(directory, uid=0, gids=(0,)):
         process = start_process()
         process.load(str(Path(__file__).with_name("judge_calls.py")))
@@ -231,7 +329,7 @@ def judge(local, cluster, bucket, start_mount, start_process):  # noqa: F811
         return process
 
     mount = start_mount(cluster, options=f"allow_other,{NO_TIMEOUTS}")
-    users = {0: User(start(local), start(mount.path))}
+    users = {0: User(start(local), start(mount.path), connect("root"))}
     own_mounts = []
     for uid, gids in GROUPS.items():
         all_gids = [*gids, CLUSTER_GID] if uid in CLUSTER_MEMBERS else gids
@@ -239,15 +337,18 @@ def judge(local, cluster, bucket, start_mount, start_process):  # noqa: F811
             cluster.cli("group", "add", gid, uid)
         own = start_mount(cluster, options=f"goosefs.security.login.username={uid},{NO_TIMEOUTS}")
         own_mounts.append(own)
-        users[uid] = User(start(local, uid, all_gids), start(mount.path, uid, gids), start(own.path))
-    return Judge(cluster, bucket, mount, own_mounts, local, users)
+        users[uid] = User(start(local, uid, all_gids), start(mount.path, uid, gids), connect(uid), start(own.path))
+    return Judge(cluster, bucket, mount, own_mounts, local, users, is_evicting=cache == "evicting")
 
 
+@pytest.mark.parametrize("cache", ["default", pytest.param("evicting", marks=pytest.mark.full)])
 def test_rights_match_a_local_file_system_whatever_the_cache_forgets(judge):
     judge.run(seed=0, cycles=1, steps=8)
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("seed", range(1, 1 + min(rounds(4), 20)))
+@pytest.mark.parametrize(
+    ("seed", "cache"), [(seed, "evicting" if seed % 2 else "default") for seed in range(1, 1 + min(rounds(4), 20))]
+)
 def test_rights_match_a_local_file_system_in_longer_runs(judge, seed):
     judge.run(seed, cycles=2, steps=25)

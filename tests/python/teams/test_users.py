@@ -241,11 +241,24 @@ def test_a_restore_keeps_disabled_users_and_warns_of_later_ones(start_secured, t
     late = cluster.token_user("late")
     cluster.cli("group", "add", "risk", "ann")
     cluster.cli("user", "disable", "early")
+    certified = cluster.certificate_user("late")
     backup = back_up(cluster, tmp_path)
     cluster.cli("user", "disable", "late")
     summary = restore(cluster, backup)
     assert "Disabled users: 1\n" in summary and "goosefs user disable" in summary
     assert "suspended" in late.fails(*WHOAMI)
+    assert "suspended" in certified.fails(*WHOAMI)
     cluster.cli("fsadmin", "restored", "confirm")
     assert "is disabled" in early.fails(*WHOAMI)
     assert whoami(cluster.certificate_user("ann"))["groups"] == ["risk"]
+
+
+def test_a_restore_without_tokens_still_suspends_certificates(start_secured, tmp_path):
+    cluster = start_secured()
+    amir = cluster.certificate_user("amir")
+    restore(cluster, back_up(cluster, tmp_path))
+    assert "restored confirm" in amir.fails(*WHOAMI)
+    assert "logins with a certificate" in cluster.cli("fsadmin", "restored", "ls")
+    cluster.cli("fsadmin", "restored", "confirm")
+    assert whoami(amir)["user"] == "amir"
+    assert "No rule is suspended" in cluster.cli("fsadmin", "restored", "ls")
