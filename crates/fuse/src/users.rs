@@ -1,6 +1,6 @@
 //! Translates between GooseFS's user and group names and this host's numeric ids.
 //!
-//! An id without a name is stored as a decimal number. An owner without an id appears as `nobody`.
+//! An id without a name is stored as a decimal number. An owner without an id gets a placeholder id.
 
 mod acl;
 
@@ -27,11 +27,21 @@ pub(crate) struct Users {
     user_names: Cache<u32, String>,
     group_names: Cache<u32, String>,
     placeholders: acl::Placeholders,
+    /// Whether the mount's user namespace has the placeholder ids. If not, an owner without an id appears as `nobody`.
+    has_all_ids: bool,
 }
 
 impl Users {
     pub fn new(own: Identity) -> Users {
-        Users { own_uid: geteuid().as_raw(), own_gid: getegid().as_raw(), own: own.into(), ..Users::default() }
+        let ids = std::fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
+        let has_all_ids = ids.split_whitespace().eq(["0", "0", "4294967295"]);
+        Users {
+            has_all_ids,
+            own_uid: geteuid().as_raw(),
+            own_gid: getegid().as_raw(),
+            own: own.into(),
+            ..Users::default()
+        }
     }
 
     pub fn uid(&self, name: &str) -> u32 {
@@ -56,12 +66,6 @@ impl Users {
 
     pub fn group_name(&self, gid: u32) -> String {
         self.group_names.get(&gid, || Some(Group::from_gid(gid.into()).ok()??.name)).unwrap_or_else(|| gid.to_string())
-    }
-
-    /// Returns the group that a `chown` to `gid` stores. `sed -i` and `cp -a` pass back the id that they saw, which
-    /// must not replace a group that this host lacks.
-    pub fn changed_group(&self, current: &str, gid: u32) -> String {
-        if gid == NOBODY && self.gid(current) == NOBODY { current.to_owned() } else { self.group_name(gid) }
     }
 }
 

@@ -83,6 +83,37 @@ def test_names_without_accounts_survive_setfacl_copies_and_a_new_daemon(shared, 
     assert "No space" in mount.sh("! setfacl -m $(seq -s, -f u:%g:r 50000 50040) f 2>&1")
 
 
+@pytest.mark.not_about_open
+def test_a_superusers_edits_and_copies_keep_an_owner_without_an_account(shared, root, start_mount):
+    program("rsync")
+    mount = start_mount(shared, root, f"allow_other,{NO_TIMEOUTS}")
+    mount.sh("umask 077; echo old >f; mkdir -m 755 unpacked")
+    shared.cli("fs", "chown", "no-alice:no-team", f"{root}/f")
+    mount.sh("sed -i s/old/new/ f; cp -a f copied; rsync -a f synced; tar -c f | tar -C unpacked -x")
+    for name in ["f", "copied", "synced", "unpacked/f"]:
+        assert shared.cli("fs", "cat", f"{root}/{name}", user="no-alice") == "new\n"
+        assert "no-team" in shared.cli("fs", "ls", f"{root}/{name}")
+    assert "Invalid argument" in mount.sh("! chown 4000000001 f 2>&1")
+
+
+@pytest.mark.parametrize("grant", ["chgrp {}", "setfacl -m group:{}:rw-"], ids=["owning", "named"])
+@pytest.mark.not_about_open
+def test_a_member_who_has_edited_a_file_loses_it_with_the_group(shared, root, start_mount, grant):
+    group = f"team-{root[1:]}"
+    as_ann = {"user": ANN, "group": ANN, "extra_groups": []}
+    mount = start_mount(shared, root, f"allow_other,{NO_TIMEOUTS}")
+    mount.sh("umask 007; echo old >f")
+    shared.cli("group", "add", group, ANN)
+    shared.cli("fs", *grant.format(group).split(), f"{root}/f")
+    stored = mount.sh("getfacl -cn f")
+    mount.sh("cp --preserve=mode f copied; sed -i s/old/new/ f", **as_ann)
+    shared.cli("group", "remove", group, ANN)
+    shared.cli("fs", "chown", "-R", f"{BOB}:{BOB}", root)
+    for name in ["f", "copied"]:
+        assert mount.sh(f"getfacl -cn {name}") == stored
+        assert "Permission denied" in mount.sh(f"! cat {name} 2>&1", **as_ann)
+
+
 def test_another_hosts_change_applies_to_the_next_open_of_a_cached_file(start_scratch, start_as):
     mount = start_scratch(f"allow_other,{LONG_TIMEOUTS}")
     other = start_scratch()

@@ -64,7 +64,7 @@ impl Vfs {
         }
         let entry = self.locate_entry(&fs, &node).await?;
         let status = &entry.status;
-        let entries = self.users.decode_acl(value, scope, &entry.acl).map_err(acl_errno)?;
+        let entries = self.users.decode_acl(caller.uid, value, scope, &entry.acl).map_err(acl_errno)?;
         let action = match scope {
             _ if !entries.is_empty() => AclAction::Set,
             _ if !entry.acl.has(scope) => return Ok(()),

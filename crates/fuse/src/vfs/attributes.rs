@@ -94,10 +94,13 @@ impl Vfs {
         let (uid, gid) = (set.uid.filter(|_| set.uid != options.uid), set.gid.filter(|_| set.gid != options.gid));
         let gid = gid.filter(|gid| !self.is_personal() || *gid != self.shown_gid(&node.entry()));
         if set.mode.is_some() || uid.or(gid).is_some() || set.atime.or(mtime).is_some() {
+            let entry = node.entry();
+            let owner = uid.map(|uid| self.users.changed_owner(&entry.status.owner, uid).ok_or(Errno::EINVAL));
+            let group = gid.map(|gid| self.users.changed_group(&entry.status.group, gid).ok_or(Errno::EINVAL));
             let change = Change {
-                mode: set.mode.map(|mode| self.keep_setgid(caller, &node.entry(), mode)),
-                owner: uid.map(|uid| self.users.user_name(uid)),
-                group: gid.map(|gid| self.users.changed_group(&node.entry().status.group, gid)),
+                mode: set.mode.map(|mode| self.keep_setgid(caller, &entry, mode)),
+                owner: owner.transpose()?,
+                group: group.transpose()?,
                 modified: mtime.map(time_to_set),
                 accessed: set.atime.map(time_to_set),
             };
@@ -252,7 +255,7 @@ impl Vfs {
             perm: status.mode.bits() & !hidden_bits,
             // For a directory, 1 tells programs such as find that subdirectories are not counted.
             nlink: u32::from(matches!(link, Link::Current | Link::Superseded)),
-            uid: options.uid.unwrap_or_else(|| self.users.uid(&status.owner)),
+            uid: options.uid.unwrap_or_else(|| self.users.shown_uid(&status.owner)),
             gid: options.gid.unwrap_or_else(|| self.shown_gid(&entry)),
             rdev: 0,
             blksize: PREFERRED_IO_BYTES,

@@ -65,7 +65,8 @@ impl Vfs {
         let (gid, is_personal) = (self.users.gid(&status.group), self.is_personal());
         let own = self.users.own.read();
         let is_own = is_personal && status.owner == own.user && (gid == NOBODY || !own.groups.contains(&status.group));
-        if is_own { self.users.own_gid } else { gid }
+        drop(own);
+        if is_own { self.users.own_gid } else { self.users.shown_gid(&status.group) }
     }
 
     /// Returns the client that finishes the work of a writer who has lost access since `open`. A mount certificate

@@ -2,7 +2,7 @@
 //!
 //! The kernel knows only the groups of a process, while the cluster adds its own. If that changes a caller's
 //! permissions, the caller's ACL gets an entry with the right ones, and the kernel may not cache the node's ACL. Owners
-//! and root never see such an entry, so `setfacl` cannot store it.
+//! and root never see such an entry, and a marker beside it keeps `sed -i` and `cp -a` from storing it in a copy.
 
 use super::Vfs;
 use super::attributes::OPEN_FILE_WAIT;
@@ -51,7 +51,7 @@ impl Default for Memberships {
 }
 
 impl Vfs {
-    /// Returns whether the kernel's permission check is enough. It takes `nobody` for any owner that this host lacks,
+    /// Returns whether the kernel's permission check is enough. It may take `nobody` for an owner that this host lacks,
     /// and grants root everything, which a credential need not.
     pub(super) fn kernel_checks_access(&self, caller: Caller, entry: &Entry) -> bool {
         let status = &entry.status;
@@ -71,7 +71,7 @@ impl Vfs {
         }
         let mode = entry.status.mode;
         let gid = options.gid.unwrap_or_else(|| self.shown_gid(entry));
-        let bits = if caller.uid == options.uid.unwrap_or_else(|| self.users.uid(&entry.status.owner)) {
+        let bits = if caller.uid == options.uid.unwrap_or_else(|| self.users.shown_uid(&entry.status.owner)) {
             mode.owner()
         } else if entry.acl.has(AclScope::Access) {
             0
@@ -141,6 +141,7 @@ impl Vfs {
             entries.push(AclEntry::new(AclScope::Access, AclTag::Mask, Right::truncate(status.mode.group())));
         }
         entries.push(correction);
+        entries.extend(self.users.marker(caller.uid));
         Ok(Some(entries))
     }
 
