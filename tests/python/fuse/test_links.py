@@ -90,6 +90,31 @@ def test_a_link_does_not_replace_another_programs_object(mount, bucket, proxy, s
     assert process.read_file("final") == bucket.get("final") == b"outside"
 
 
+@pytest.mark.parametrize("way", ["link", "O_EXCL"])
+def test_a_table_commit_has_one_winner_under_async_through(cluster, mount, bucket, proxy, start_process, way):
+    cluster.cli("ns", "setPolicy", "--wPolicy", "ASYNC_THROUGH", "data")
+    bucket.put("_delta_log/0.json", b"first")
+    process = start_process(mount)
+    process.write_file("staged", b"mine")
+
+    def start_commit(name):
+        if way == "link":
+            process.start("link", "staged", name)
+        else:
+            process.start("write_file", name, b"mine", "xb")
+
+    start_commit("_delta_log/1.json")
+    process.result()
+    assert bucket.get("_delta_log/1.json") == b"mine"
+    with proxy.hold("PutObject", "*2.json") as held:
+        start_commit("_delta_log/2.json")
+        held.wait()
+        bucket.put("_delta_log/2.json", b"outside", IfNoneMatch="*")
+    with fails(errno.EEXIST, errno.ESTALE):
+        process.result()
+    assert process.read_file("_delta_log/2.json") == bucket.get("_delta_log/2.json") == b"outside"
+
+
 def test_a_refused_link_leaves_no_name(mount, proxy, start_process):
     process = start_process(mount)
     process.write_file("staged", b"data")

@@ -3,10 +3,10 @@
 use super::append::Base;
 use super::entry::blocks_without_locations;
 use super::operation::Request;
-use super::{Entry, FileError, Files, Reason, Result, SessionId};
+use super::{Entry, FileError, Files, Lookup, Reason, Result, SessionId};
 use crate::transport::Destination;
 use crate::write::DataWriter;
-use crate::{Error, WriteOptions};
+use crate::{Error, Freshness, WriteOptions};
 use futures::future::BoxFuture;
 use proto::admin::{
     self as wire, AbortGenerationRequest, BeginGenerationRequest, CommitGenerationRequest, RenewGenerationRequest,
@@ -27,7 +27,8 @@ const ABORT_WAIT: Duration = Duration::from_secs(2);
 /// Options for [`Files::begin`].
 #[derive(Clone, Default, Debug)]
 pub struct Begin {
-    /// The mode applies only to a new file. Replacing a file that is in the under store always writes through.
+    /// The mode applies only to a new file. Replacing a file that is in the under store always writes through. So does
+    /// a conditional ASYNC_THROUGH write in the log of a table.
     pub write: WriteOptions,
     /// Checked at the start, and atomically at the commit.
     pub condition: Condition,
@@ -72,6 +73,7 @@ pub struct Draft {
     pub(super) files: Files,
     pub(crate) entry: Entry,
     condition: Condition,
+    write_type: WriteType,
     /// The id of the begin. The commit has the next one, by which a master recognises a repeated begin after it.
     operation: OperationId,
     pub(crate) data: DataWriter,
@@ -91,7 +93,29 @@ impl Files {
     /// Errors: `AlreadyExists`, `ConditionFailed`, `IsDirectory`, `ReadOnly`, and `Incomplete` while a
     /// [`crate::Writer`] has the file open.
     pub async fn begin(&self, path: &GfsPath, options: Begin) -> Result<Draft> {
-        self.begin_draft(path, options, Content::New).await
+        self.begin_new(path, options).await
+    }
+
+    fn begin_new<'a>(&'a self, path: &'a GfsPath, mut options: Begin) -> BoxFuture<'a, Result<Draft>> {
+        Box::pin(async move {
+            let draft = self.begin_draft(path, options.clone(), Content::New).await?;
+            let defers_condition = draft.write_type == WriteType::AsyncThrough && draft.condition != Condition::Any;
+            if !defers_condition || draft.entry.status.completed || !self.is_in_table_log(path).await? {
+                return Ok(draft);
+            }
+            // Only the store can choose between this commit and one that an outside writer makes under the same name.
+            draft.abort().await?;
+            options.write.write_type = Some(WriteType::CacheThrough);
+            self.begin_draft(path, options, Content::New).await
+        })
+    }
+
+    async fn is_in_table_log(&self, path: &GfsPath) -> Result<bool> {
+        let Some(parent) = path.parent() else { return Ok(false) };
+        match self.entry_with(&parent, Lookup { freshness: Some(Freshness::KNOWN), ..Lookup::default() }).await {
+            Err(error) if error.kind().is_transient() => Err(error),
+            found => Ok(found.is_ok_and(|directory| directory.is_in_table_log)),
+        }
     }
 
     /// Starts a generation of `path` that changes `base` in place. The caller writes all of the content. If the length
@@ -138,7 +162,18 @@ impl Files {
         let destination = Destination::Draft(entry.status.file.container());
         let data = DataWriter::new(self.fs.clone(), entry.status.clone(), write_type, destination);
         let (files, allows_transfers) = (self.clone(), response.allows_transfers);
-        Ok(Draft { files, entry, condition, operation, data, base: None, fence: None, allows_transfers, lease })
+        Ok(Draft {
+            files,
+            entry,
+            condition,
+            write_type,
+            operation,
+            data,
+            base: None,
+            fence: None,
+            allows_transfers,
+            lease,
+        })
     }
 
     fn hold_lease(self, path: GfsPath, file: FileId, mut ended: oneshot::Receiver<()>) -> BoxFuture<'static, ()> {
