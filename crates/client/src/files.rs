@@ -12,6 +12,7 @@ mod creation;
 mod draft;
 mod entry;
 mod error;
+mod kept_headers;
 mod list;
 mod lock;
 mod names;

@@ -56,6 +56,8 @@ pub(crate) struct State {
     pub follower_commit_failed: Option<Instant>,
     /// Pages of a mapping were refused since the last commit, and that has been reported.
     pub has_lost_pages: bool,
+    /// The generation whose headers and tags the latest `open` for writing has read from the store.
+    pub headers_read_at_open: Option<FileId>,
     pub handles: u32,
     /// The number of handles that are open for writing.
     pub writers: u32,
@@ -134,6 +136,7 @@ impl Node {
             is_shared: false,
             follower_commit_failed: None,
             has_lost_pages: false,
+            headers_read_at_open: None,
             handles: 0,
             writers: 0,
             overwriters: 0,

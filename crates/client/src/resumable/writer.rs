@@ -92,6 +92,7 @@ impl Writer {
     }
 
     /// Continues `file`. Each commit goes to the end that the file has by then, and fails if it has been replaced.
+    /// The headers in `options` are added to those that the file keeps.
     pub fn append(files: Files, file: &Entry, options: Begin, config: WriterConfig) -> Writer {
         Writer { base: Some(Base::of(file)), ..Writer::new(files, file.status.path.clone(), options, config) }
     }

@@ -40,6 +40,9 @@ impl<H: Host> Editor<'_, H> {
         if !is_in_order {
             self.spool_from(offset).await?;
         }
+        if offset < self.length() && end <= self.length() {
+            self.keep_base().await;
+        }
         let was_clean = !self.is_dirty();
         self.changes.edit.begin_write(offset, data, is_in_order);
         self.mark_dirty(self.length());
@@ -100,13 +103,17 @@ impl<H: Host> Editor<'_, H> {
     pub fn empty(&mut self) {
         self.host.mark_dirty(0);
         self.restart_with(self.edit().emptied());
+        self.release_base();
     }
 
     /// Ends any stream, and copies the committed content to the spool if `offset` lies in it. Errors: `ENOSPC`.
     pub async fn spool_from(&mut self, offset: u64) -> Result<()> {
         self.end_stream().await?;
-        if offset < self.edit().data().start {
-            Box::pin(self.complete_copy()).await.map_err(|failure| failure.errno)?;
+        while offset < self.edit().data().start {
+            match Box::pin(self.complete_copy()).await {
+                Err(failure) if failure.errno == Errno::ENOSPC && self.release_base() => {}
+                copied => copied.map_err(|failure| failure.errno)?,
+            }
         }
         Ok(())
     }
@@ -224,10 +231,12 @@ impl<H: Host> Editor<'_, H> {
         self.host.gives_up_copy(data.end - data.start, self.edit().needs_copy())
     }
 
-    fn spool(&mut self, offset: u64, data: &[u8]) -> Result<()> {
-        let copy = self.copy()?;
-        copy.write(offset, data)?;
-        let end = copy.end();
+    pub(super) fn spool(&mut self, offset: u64, data: &[u8]) -> Result<()> {
+        match self.copy()?.write(offset, data) {
+            Err(Errno::ENOSPC) if self.release_base() => self.copy()?.write(offset, data)?,
+            written => written?,
+        }
+        let end = self.copy()?.end();
         self.set_data_end(end);
         Ok(())
     }

@@ -168,7 +168,15 @@ impl<H: Host> Editor<'_, H> {
     fn finish(&mut self, entry: H::Entry) {
         let generation = H::generation(&entry);
         let drops_copy = self.edit().is_append() || (self.edit().is_in_order() && self.gives_up_copy());
+        // A file that was only given its length is about to be mapped. A sparse copy of its zeros is the next base.
+        let is_all_zeros = self.edit().data().end == 0 && generation.length > 0 && !self.edit().is_unspooled();
+        if is_all_zeros && !drops_copy && self.host.has_spare_space(generation.length) {
+            self.spool(generation.length - 1, &[0]).ok();
+        }
         let mut next = Changes::new(self.edit().committed(generation));
+        if !self.changes.is_diverged && self.edit().has_base_content(generation.length) {
+            next.base_copy = self.changes.base_copy.take();
+        }
         next.copy = self.changes.copy.take_if(|copy| !drops_copy && copy.end() == generation.length);
         if next.copy.is_some() {
             next.edit.set_data(self.edit().data());
@@ -189,6 +197,6 @@ impl<H: Host> Editor<'_, H> {
     fn diverge(&mut self) {
         let base_copy = self.changes.copy.take();
         self.host.advance(Transition::Diverged);
-        self.replace(Changes { base_copy, ..Changes::new(self.edit().committed(self.base())) });
+        self.replace(Changes { base_copy, is_diverged: true, ..Changes::new(self.edit().committed(self.base())) });
     }
 }

@@ -19,8 +19,10 @@ use std::time::Instant;
 pub(crate) struct Changes<C, S> {
     pub edit: Edit,
     pub(super) copy: Option<C>,
-    /// Stands in for the content of the base, after a commit that has left the node diverged.
+    /// The content before the changes. A merge needs it even after the cache has evicted the base.
     pub(super) base_copy: Option<C>,
+    /// The base copy has committed changes that the node's generation lacks, so it cannot be given up.
+    pub(super) is_diverged: bool,
     /// A draft that has all content up to the end of the data.
     pub(super) stream: Option<Box<Upload<S>>>,
     pub(super) unspooled: Option<Guard>,
@@ -37,7 +39,15 @@ pub(crate) struct Editor<'a, H: Host> {
 
 impl<C: LocalCopy, S> Changes<C, S> {
     pub(super) fn new(edit: Edit) -> Self {
-        Changes { edit, copy: None, base_copy: None, stream: None, unspooled: None, stream_failed: None }
+        Changes {
+            edit,
+            copy: None,
+            base_copy: None,
+            is_diverged: false,
+            stream: None,
+            unspooled: None,
+            stream_failed: None,
+        }
     }
 
     /// Rebuilds the changes of the previous daemon. Returns `None` if their data is lost or their base was replaced.
@@ -46,7 +56,8 @@ impl<C: LocalCopy, S> Changes<C, S> {
             return None;
         }
         let edit = Edit::from_record(base, record, copy.as_ref().map_or(record.start, C::end))?;
-        Some(Changes { copy, base_copy, ..Changes::new(edit) })
+        let is_diverged = base_copy.is_some() && !record.is_base_exact;
+        Some(Changes { copy, base_copy, is_diverged, ..Changes::new(edit) })
     }
 
     /// Returns the length of a file whose changes were just restored from `record`, unless they are all committed.
@@ -56,12 +67,12 @@ impl<C: LocalCopy, S> Changes<C, S> {
 
     /// Returns whether the node's generation lacks committed changes that the node shows.
     pub fn is_diverged(&self) -> bool {
-        self.base_copy.is_some()
+        self.is_diverged
     }
 
     /// Returns the offset up to which the content must be read from the node's generation.
     pub fn local_start(&self) -> u64 {
-        if self.is_diverged() { 0 } else { self.edit.data().start }
+        if self.base_copy.is_some() { 0 } else { self.edit.data().start }
     }
 
     /// Reads a readable range that lies at or after [`Changes::local_start`].
@@ -102,6 +113,7 @@ impl<H: Host> Editor<'_, H> {
         self.host.save(EditRecord {
             spool_file: self.changes.copy.as_ref().map(LocalCopy::name),
             base_file: self.changes.base_copy.as_ref().map(LocalCopy::name),
+            is_base_exact: self.changes.base_copy.is_some() && !self.changes.is_diverged,
             ..self.edit().to_record(self.host.dirty_length(), self.host.has_range_locks())
         });
     }
@@ -115,7 +127,7 @@ impl<H: Host> Editor<'_, H> {
     /// Drops the data, and continues with another edit of the same base.
     pub(super) fn restart_with(&mut self, edit: Edit) {
         let base_copy = self.changes.base_copy.take();
-        self.replace(Changes { base_copy, ..Changes::new(edit) });
+        self.replace(Changes { base_copy, is_diverged: self.changes.is_diverged, ..Changes::new(edit) });
     }
 
     /// Drops the uncommitted changes.

@@ -49,6 +49,8 @@ pub(crate) trait Host {
     /// Creates a spool file for the data from `start` on.
     fn create_copy(&self, start: u64) -> Result<Self::Copy>;
     fn has_spool_space(&self, bytes: u64) -> bool;
+    /// Returns whether the spool can afford an optional copy of this length.
+    fn has_spare_space(&self, bytes: u64) -> bool;
     /// Returns whether this much sequential data is better streamed than only spooled.
     fn prefers_stream(&self, bytes: u64) -> bool;
     /// Returns whether a stream should give up its copy of this length. A needed one stays for as long as it fits.

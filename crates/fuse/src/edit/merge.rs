@@ -7,6 +7,7 @@ use super::host::{Failure, Host, LocalCopy, Source, Transition, Uploaded};
 use super::state::Basis;
 use super::upload::Upload;
 use crate::budget::{CHUNK_BYTES, length_of, to_usize};
+use crate::node::Link;
 use bytes::Bytes;
 use fuser::Errno;
 use std::ops::Range;
@@ -22,6 +23,31 @@ struct Versions {
 }
 
 impl<H: Host> Editor<'_, H> {
+    /// Copies the base to the spool, if it is still unchanged and fits. Without that copy, a merge depends on the cache.
+    /// Cancel-safe.
+    pub async fn keep_base(&mut self) {
+        let length = self.length();
+        let is_wanted = length > 0 && self.edit().has_base_content(length) && self.host.link() != Link::Unlinked;
+        if is_wanted
+            && self.changes.base_copy.is_none()
+            && self.host.has_spare_space(length)
+            && let Ok(mut copy) = self.host.create_copy(0)
+            && Box::pin(self.copy_base(length, &mut copy)).await.is_ok()
+        {
+            self.changes.base_copy = Some(copy);
+            self.save();
+        }
+    }
+
+    /// Frees the copy that [`Editor::keep_base`] has made. Returns whether there was one.
+    pub(super) fn release_base(&mut self) -> bool {
+        let released = self.changes.base_copy.take_if(|_| !self.changes.is_diverged);
+        if released.is_some() {
+            self.save();
+        }
+        released.is_some()
+    }
+
     /// Returns a draft of `current` with this edit's changes. Errors: `ESTALE` if both sides have changed one byte, or
     /// if the base can no longer be read.
     pub(super) async fn upload_merged(&mut self, current: H::Entry) -> Uploaded<Box<Upload<H::Stream>>> {

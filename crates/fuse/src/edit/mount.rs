@@ -191,6 +191,10 @@ impl Host for MountHost<'_> {
         self.vfs.spool.has_space_for(bytes)
     }
 
+    fn has_spare_space(&self, bytes: u64) -> bool {
+        !self.vfs.spool.is_half_full() && self.has_spool_space(2 * bytes)
+    }
+
     fn prefers_stream(&self, bytes: u64) -> bool {
         bytes >= policy::STREAM_AFTER_BYTES || self.vfs.spool.is_half_full()
     }
@@ -247,11 +251,16 @@ impl Host for MountHost<'_> {
             let is_unconditional = basis == Basis::Overwrite && !self.is_substitute && status.mode.bits() & 0o200 != 0;
             let condition = if is_unconditional { Condition::Any } else { Condition::Generation(status.file) };
             let write = WriteOptions { mode: status.mode, recursive: false, ..WriteOptions::default() };
-            // The old object's headers are dropped, because they describe the old content: tools such as rclone keep a
-            // checksum and a time there.
-            let begin = Begin { write, condition, headers: Some(Default::default()) };
-            self.vfs.hold_if_write_only(&self.fs, &current).await;
             let files = self.fs.files();
+            let has_tags = self.node.state.lock().headers_read_at_open == Some(status.file);
+            let tags = if has_tags { Freshness::KNOWN } else { Freshness::CURRENT };
+            let headers = match basis {
+                Basis::Append => files.headers_for_append(&current).await?,
+                Basis::Patch | Basis::Replace => files.headers_for_change(&current, tags).await?,
+                Basis::Overwrite => Default::default(),
+            };
+            let begin = Begin { write, condition, headers: Some(headers) };
+            self.vfs.hold_if_write_only(&self.fs, &current).await;
             let draft = match basis {
                 Basis::Append => files.begin_append(&status.path, &current, begin).await?,
                 Basis::Patch => files.begin_patch(&status.path, status.file, begin).await?,

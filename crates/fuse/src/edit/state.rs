@@ -170,6 +170,11 @@ impl Edit {
         self.is_rewrite() || self.pattern == Pattern::HeaderPending
     }
 
+    /// Returns whether a file of this length still has exactly the content of the base.
+    pub(super) fn has_base_content(&self, length: u64) -> bool {
+        length == self.base.length && self.extends_from() == Some(length) && self.expected == self.base.id
+    }
+
     pub(super) fn is_placeholder(&self) -> bool {
         self.is_placeholder
     }

@@ -137,6 +137,29 @@ fn halves_that_share_a_page_are_merged() {
 }
 
 #[test]
+fn halves_are_merged_after_the_cache_has_evicted_their_base() {
+    explore(async |mut file| {
+        file.host.world.lock().evicts = true;
+        // An `open` that another commit overtakes may not get its copy.
+        loop {
+            let known_count = file.history().len();
+            file.reopen();
+            file.request(&Request::OpenForMapping).await.unwrap();
+            if file.history().len() == known_count {
+                break;
+            }
+        }
+        let mut pages = file.read();
+        for _ in 0..3 {
+            if !change_own_half(&mut file, &mut pages).await || !commit_own_half(&mut file, &pages).await {
+                break;
+            }
+        }
+        check_halves(&file.history());
+    });
+}
+
+#[test]
 fn locked_halves_are_merged_and_a_lock_shows_the_other_half() {
     explore(async |mut file| {
         file.host.state().has_range_locks = true;
@@ -225,13 +248,14 @@ fn a_writer_that_never_truncates_keeps_the_appends_of_another_host() {
 
 fn any_request(file: &OpenFile, length: u64, value: u8) -> Request {
     let data = vec![value; to_usize(1 + file.host.below(4))];
-    match file.host.below(13) {
+    match file.host.below(14) {
         0..=3 => Request::Write { offset: length, data },
         4 | 5 => Request::Write { offset: file.host.below(length + 3), data },
         6 | 7 => Request::Append(data),
         8 => Request::Truncate(file.host.below(length + 5)),
         9 => Request::Truncate(0),
         10 => Request::CommitEarly,
+        11 => Request::OpenForMapping,
         _ => Request::Commit,
     }
 }
@@ -241,7 +265,7 @@ fn apply(request: &Request, content: &mut Vec<u8>) {
         Request::Write { offset, data } => write_at(content, *offset, data),
         Request::Append(data) => content.extend(data),
         Request::Truncate(length) => content.resize(to_usize(*length), 0),
-        Request::Commit | Request::CommitEarly | Request::Lock => {}
+        Request::Commit | Request::CommitEarly | Request::Lock | Request::OpenForMapping => {}
     }
 }
 

@@ -137,6 +137,9 @@ pub(crate) struct EditRecord {
     /// The spool file that stands in for the content of `base`.
     #[prost(string, optional, tag = "18")]
     pub base_file: Option<String>,
+    /// `base_file` has exactly the content of `base`. A daemon of 0.4.0 takes the node for diverged, which is harmless.
+    #[prost(bool, tag = "19")]
+    pub is_base_exact: bool,
 }
 
 /// The changes that the mount has accepted and then lost.

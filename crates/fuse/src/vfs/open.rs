@@ -21,6 +21,9 @@ use types::Right;
 const FMODE_EXEC: i32 = 0x20;
 /// How old a lookup may be for an `open` to count as the same system call. Some calls send nothing but a lookup.
 const SAME_CALL_WITHIN: Duration = Duration::from_millis(500);
+/// An `open` that allows a shared mapping copies a file of up to this length to the spool, and waits this long for it.
+const BASE_AT_OPEN_BYTES_MAX: u64 = 64 << 20;
+const BASE_AT_OPEN_WAIT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Opened {
     pub handle: FileHandle,
@@ -127,6 +130,12 @@ impl Vfs {
             editor.add_process(handle.open.process);
             editor.empty();
         }
+        // The daemon sees neither `mmap` nor a change of a page. By the writeback, the base may be replaced and evicted.
+        let may_map = flags.acc_mode() == OpenAccMode::O_RDWR && flags.0 & libc::O_APPEND == 0;
+        if may_map && !truncates && (1..=BASE_AT_OPEN_BYTES_MAX).contains(&node.entry().status.length) {
+            let mut editor = Editor::of(self, &handle, &mut content);
+            tokio::time::timeout(BASE_AT_OPEN_WAIT, editor.keep_base()).await.ok();
+        }
         Ok(self.opened(&handle, flags))
     }
 
@@ -218,7 +227,7 @@ impl Vfs {
         let requested = Instant::now();
         let lookup = Lookup { access: Some(right), ..Lookup::default() };
         let is_permitted = |entry: &Entry| {
-            let owner = self.config.options.uid.unwrap_or_else(|| self.users.uid(&entry.status.owner));
+            let owner = self.config.options.uid.unwrap_or_else(|| self.users.shown_uid(&entry.status.owner));
             // See fs.protected_regular in proc_sys_fs(5).
             let is_protected = directory.entry().status.mode.is_sticky() && owner != caller.uid;
             is_regular(entry) && !is_protected && !self.kernel_may_deny(caller, entry, right)

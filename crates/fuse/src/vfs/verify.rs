@@ -16,12 +16,15 @@ use fuser::Errno;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
-use types::{ErrorKind, GfsPath, PersistenceState};
+use types::{ErrorKind, Fingerprint, GfsPath, PersistenceState};
 
 /// A file up to this length is checked by reading it, which saves the store a request.
 const SMALL_FILE_BYTES: u64 = 1 << 20;
 /// How long `open` waits for the store. After that `open` succeeds, and a later read or commit detects any change.
 const STORE_WAIT: Duration = Duration::from_secs(2);
+const CHECK: Lookup = Lookup { freshness: Some(Freshness::CURRENT), headers: false, access: None };
+/// The request for an object's unknown headers also checks its version.
+const CHECK_BY_HEADERS: Lookup = Lookup { freshness: Some(Freshness::KNOWN), headers: true, access: None };
 
 /// The content of a small file, which its handle holds until it has been read.
 pub(crate) struct Preread {
@@ -61,29 +64,29 @@ impl Vfs {
                 Ok(Err(_)) | Err(_) => return Ok(None),
             }
         }
-        self.verify_in_store(caller, node, attempt).await.map(|()| None)
+        self.verify_in_store(caller, node, attempt, CHECK).await.map(|()| None)
     }
 
     /// Checks a file whose content is about to be changed in part. Errors: `ESTALE`.
     pub(super) async fn verify_for_writing(&self, caller: Caller, node: &Node, attempt: Attempt) -> Result<()> {
-        if is_stored(node) && node.dirty().is_none() {
-            self.verify_in_store(caller, node, attempt).await
-        } else {
-            Ok(())
+        if !is_stored(node) || node.dirty().is_some() {
+            return Ok(());
         }
+        let entry = node.entry();
+        let is_object = matches!(Fingerprint::parse(&entry.status.fingerprint), Some(Fingerprint::Etag(_)));
+        let lacks_headers = is_object && entry.headers.is_none();
+        node.state.lock().headers_read_at_open = lacks_headers.then_some(entry.status.file);
+        self.verify_in_store(caller, node, attempt, if lacks_headers { CHECK_BY_HEADERS } else { CHECK }).await
     }
 
     /// Makes the master compare a path with the store.
     pub(super) async fn current_entry(&self, caller: Caller, path: &GfsPath) -> client::files::Result<Entry> {
-        self.client(caller)
-            .files()
-            .entry_with(path, Lookup { freshness: Some(Freshness::CURRENT), ..Lookup::default() })
-            .await
+        self.client(caller).files().entry_with(path, CHECK).await
     }
 
-    async fn verify_in_store(&self, caller: Caller, node: &Node, attempt: Attempt) -> Result<()> {
+    async fn verify_in_store(&self, caller: Caller, node: &Node, attempt: Attempt, lookup: Lookup) -> Result<()> {
         let (path, requested) = (self.settled_path(node).await, Instant::now());
-        let is_current = match timeout(STORE_WAIT, self.current_entry(caller, &path)).await {
+        let is_current = match timeout(STORE_WAIT, self.entry_at(caller, &path, lookup, false)).await {
             Ok(Ok(entry)) => {
                 let entry = Arc::new(entry);
                 node.update(&entry, requested) || (attempt != Attempt::First && node.move_if_closed(&entry, requested))

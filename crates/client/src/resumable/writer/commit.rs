@@ -143,6 +143,9 @@ impl Writer {
 async fn begin_after(files: &Files, current: &Entry, options: &Begin) -> Result<Draft> {
     let path = &current.status.path;
     let mode = current.status.mode;
+    let mut headers = files.headers_for_append(current).await?;
+    headers.extend(options.headers.clone().unwrap_or_default());
+    let options = Begin { headers: Some(headers), ..options.clone() };
     let begin = || Box::pin(files.begin_append(path, current, options.clone()));
     let set_mode = |mode| files.change(path, Change { mode: Some(mode), ..Change::default() });
     let denial = match begin().await {

@@ -32,6 +32,7 @@ pub enum Request {
     Commit,
     CommitEarly,
     Lock,
+    OpenForMapping,
 }
 
 /// A descriptor of the file on one mount.
@@ -158,6 +159,10 @@ impl OpenFile {
             Request::Commit => editor.commit().await,
             Request::CommitEarly if is_due => editor.commit_early().await,
             Request::Lock if current.generation.id != editor.base().id => editor.move_to(current).await,
+            Request::OpenForMapping => {
+                editor.keep_base().await;
+                Ok(())
+            }
             Request::CommitEarly | Request::Lock => Ok(()),
         }
     }

@@ -309,6 +309,10 @@ impl Host for ModelHost {
         !self.is_short_of_space(8)
     }
 
+    fn has_spare_space(&self, _: u64) -> bool {
+        !self.is_short_of_space(2)
+    }
+
     fn prefers_stream(&self, bytes: u64) -> bool {
         bytes >= 3 || self.is_short_of_space(2)
     }
