@@ -16,6 +16,7 @@ import goosefs
 from py4j.protocol import Py4JJavaError
 
 from freshness.support import documents, read
+from package.staging import stage
 
 HEADERS = ["ContentType", "CacheControl", "Metadata"]
 
@@ -84,6 +85,7 @@ class Gateway(AccessPath):
     def write(self, key, content):
         return self.s3.put_object(Bucket="data", Key=key, Body=content, ContentType="text/csv", Metadata={"by": "us"})
 
+    @unless(botocore.exceptions.ClientError, "(PreconditionFailed)")
     def delete(self, key):
         return self.s3.delete_object(Bucket="data", Key=key)
 
@@ -200,6 +202,66 @@ class Native(AccessPath):
 
     def _convert(self, entry):
         return Status(entry["length"], entry["lastModificationTimeMs"] // 1000, is_directory=entry["folder"])
+
+
+class Downloads(Native):
+    """The command line, which reads with `copyToLocal`."""
+
+    def read(self, key):
+        download = self.cluster.directory / "download"
+        download.unlink(missing_ok=True)
+        return None if self._query("copyToLocal", f"/data/{key}", download) is None else download.read_bytes()
+
+
+class Package(AccessPath):
+    """The fsspec file system of `goosefs_io`."""
+
+    guarded_changes = ("delete", "move", "write")
+
+    def __init__(self, cluster):
+        stage()
+        from goosefs_io import GooseFileSystem
+
+        self.fs = GooseFileSystem(cluster.address, skip_instance_cache=True)
+
+    @unless(FileNotFoundError)
+    def read(self, key):
+        return self.fs.cat_file(f"/data/{key}")
+
+    @unless(FileNotFoundError)
+    def status(self, key):
+        return self._convert(self.fs.info(f"/data/{key}"))
+
+    def list(self, directory):
+        return {os.path.basename(it["name"]): self._convert(it) for it in self.fs.ls(f"/data/{directory}", detail=True)}
+
+    @unless(OSError)
+    def write(self, key, content):
+        self.fs.pipe_file(f"/data/{key}", content)
+        return True
+
+    @unless(OSError)
+    def append(self, key, content):
+        with self.fs.open(f"/data/{key}", "ab") as file:
+            return file.write(content)
+
+    @unless(OSError)
+    def delete(self, key):
+        self.fs.rm_file(f"/data/{key}")
+        return True
+
+    @unless(OSError)
+    def copy(self, source, target):
+        self.fs.cp_file(f"/data/{source}", f"/data/{target}")
+        return True
+
+    @unless(OSError)
+    def move(self, source, target):
+        self.fs.mv(f"/data/{source}", f"/data/{target}")
+        return True
+
+    def _convert(self, entry):
+        return Status(entry["size"], int(entry["mtime"]), is_directory=entry["type"] == "directory")
 
 
 class Official(AccessPath):

@@ -14,7 +14,8 @@ import pytest
 from conftest import rounds
 from freshness.checker import Rule
 from freshness.lake import Lake
-from freshness.paths import CachingMount, Gfs, Mounted, Native
+from freshness.paths import CachingMount, Downloads, Gfs, Mounted, Native, Package
+from full_cache.churn import SMALL_CACHE, Churn
 from spark.connectors import accelerated
 from spark.gateway import Job, Jvm
 
@@ -37,7 +38,8 @@ class Workload:
         self.rng = random.Random(seed)
         self.mounts = [start_mount(lake.cluster), start_mount(lake.cluster, "")]
         self.mount = Mounted(self.mounts[0])
-        self.paths = [lake.gateway, self.mount, Native(lake.cluster), lake.official, *extra_paths]
+        commands = Downloads(lake.cluster) if seed % 2 else Native(lake.cluster)
+        self.paths = [lake.gateway, self.mount, commands, Package(lake.cluster), lake.official, *extra_paths]
         self.listers = [*self.paths, CachingMount(self.mounts[1])]
         self.guarded = [(path, action) for path in self.paths for action in path.guarded_changes]
         self.effects = 0
@@ -146,6 +148,11 @@ class Workload:
             assert self.checker.exercised[case] > 0, f"the run did not exercise {case}"
 
 
+def seeds(default):
+    """Leaves all but one seed to the shard."""
+    return [pytest.param(seed, marks=[] if seed == default else pytest.mark.full) for seed in range(rounds(3))]
+
+
 @pytest.fixture
 def lake(cluster, bucket, s3):
     return Lake(cluster, bucket, s3)
@@ -157,9 +164,17 @@ def jvm(tmp_path_factory):
         yield jvm
 
 
-@pytest.mark.parametrize("seed", range(rounds(2)))
+@pytest.mark.parametrize("seed", seeds(default=0))
 def test_no_version_is_lost_and_no_read_is_too_old(lake, start_mount, seed):
     Workload(lake, start_mount, seed).run(["default", "1s"], steps=50)
+
+
+@pytest.mark.parametrize("seed", seeds(default=1))
+def test_a_cache_that_is_always_evicting_keeps_the_same_rules(start_cluster, bucket, connect, start_mount, seed):
+    cluster = start_cluster(SMALL_CACHE)
+    lake = Lake(cluster, bucket, connect(cluster).client())
+    with Churn(cluster).running():
+        Workload(lake, start_mount, seed).run(["default", "1s"], steps=50)
 
 
 @pytest.mark.full
