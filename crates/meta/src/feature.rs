@@ -49,6 +49,7 @@ impl Feature {
     pub const TABLES: Feature = Feature::new(LEVEL_TABLES, "attached databases and followed tables");
     pub const TOKEN_INDEX: Feature = Feature::new(LEVEL_TOKEN_INDEX, "indexed tokens");
     pub const PREFIX_RIGHTS: Feature = Feature::new(LEVEL_PREFIX_RIGHTS, "remembered rights of emptied prefixes");
+    pub const COLONS_IN_ACLS: Feature = Feature::new(LEVEL_PREFIX_RIGHTS, "ACL names with colons");
 
     const fn new(level: u32, name: &'static str) -> Feature {
         Feature { level, name }

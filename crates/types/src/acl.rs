@@ -24,7 +24,7 @@ pub enum AclError {
     Syntax(String),
     #[error("{0:?} does not name an ACL entry to remove; write it like user:ann or default:group:staff")]
     RemovalSyntax(String),
-    #[error("{0:?} cannot be a name in an ACL; use 1 to 128 bytes without colons, commas or control characters")]
+    #[error("{0:?} cannot be a name in an ACL; use 1 to 128 bytes without commas or control characters")]
     Name(String),
     #[error("an ACL needs the entries user::, group:: and other::")]
     MissingEntry,

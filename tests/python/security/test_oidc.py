@@ -132,9 +132,12 @@ def test_a_name_with_colons_is_never_cut_short(secured, issuer):
     assert escaped in secured.admin.run("fs", "chown", name, path).stderr
     secured.admin.cli("fs", "chown", f"{escaped}:team", path)
     account.cli("fs", "chmod", "700", path)
-    secured.admin.cli("group", "add", "accounts", name)
-    secured.admin.cli("fs", "setfacl", "-m", "group:accounts:---", open_directory(secured, "/denied"))
+    secured.admin.cli("fs", "setfacl", "-m", f"user:{escaped}:---", open_directory(secured, "/denied"))
     assert "may not" in account.fails("fs", "ls", "/denied")
+    secured.admin.cli("fs", "grant", "alice:team", "/granted", "--reader", f"user:{name}")
+    account.cli("fs", "ls", "/granted")
+    secured.admin.cli("fs", "grant", f"{escaped}:team", "/granted")
+    account.cli("fs", "chmod", "700", "/granted")
 
 
 def test_a_numeric_group_can_be_denied(secured, issuer):

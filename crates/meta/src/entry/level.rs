@@ -10,6 +10,7 @@ use crate::{
     AccessKeyOp, ActiveSyncOp, AfterListing, CredentialOp, FailureCause, Feature, FreshnessOp, JobOp, JobWork,
     NativeOp, ObjectChange, OrderChange, SessionOp, TreeFailure, TreeStep, TtlOp, WorkerOp,
 };
+use types::AclChange;
 
 impl Op {
     /// Returns the lowest feature level at which the operation may be proposed.
@@ -155,11 +156,17 @@ fn native(op: &NativeOp) -> Feature {
         NativeOp::BeginPatch(_) => Feature::PATCHES,
         NativeOp::SettleInDoubt(_, _) => Feature::UPLOADS_IN_DOUBT,
         NativeOp::RemovePlaceholder(_, _) => Feature::PLACEHOLDERS,
-        NativeOp::SetAcl(_) | NativeOp::BeginWith(_, _) | NativeOp::CreateDirectoryWith(_, _) => Feature::TEAMS,
+        NativeOp::SetAcl(op) => acl_change(&op.change),
+        NativeOp::BeginWith(_, _) | NativeOp::CreateDirectoryWith(_, _) => Feature::TEAMS,
         NativeOp::CreatePrefix(_, _) => Feature::PREFIX_RIGHTS,
         NativeOp::LoadHeaders(_) => Feature::LOADED_HEADERS,
         NativeOp::ChangeObjects(changes) => changes.iter().map(object_change).fold(Feature::OBJECTS, Feature::newer),
     }
+}
+
+fn acl_change(change: &AclChange) -> Feature {
+    let has_colon = change.entries.iter().filter_map(|entry| entry.tag.name()).any(|name| name.contains(':'));
+    if has_colon { Feature::COLONS_IN_ACLS } else { Feature::TEAMS }
 }
 
 fn object_change(change: &ObjectChange) -> Feature {
@@ -174,7 +181,7 @@ fn object_change(change: &ObjectChange) -> Feature {
 
 fn job(op: &JobOp) -> Feature {
     match op {
-        JobOp::Submit { token: _, spec, paths: _ } => match spec.work {
+        JobOp::Submit { token: _, spec, paths: _ } => match &spec.work {
             JobWork::Load { .. }
             | JobWork::Free { .. }
             | JobWork::Persist
@@ -182,7 +189,7 @@ fn job(op: &JobOp) -> Feature {
             | JobWork::Move(_)
             | JobWork::Replicate
             | JobWork::SetAttributes(_) => Feature::JOBS,
-            JobWork::SetAcl(_) => Feature::TEAMS,
+            JobWork::SetAcl(change) => acl_change(change),
         },
         JobOp::SetAcl { .. } => Feature::TEAMS,
         JobOp::Checkpoint { .. }

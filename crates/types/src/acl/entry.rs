@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 const NAME_BYTES_MAX: usize = 128;
+/// A colon within a name. Parsers that do not know the escape pass it on as a part of the name.
+const ESCAPED_COLON: &str = r"\x3a";
 
 /// The access ACL decides permission checks. A directory's default ACL is inherited by its new entries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -41,8 +43,9 @@ impl AclTag {
 
     pub(super) fn check_name(&self) -> Result<(), AclError> {
         let Some(name) = self.name() else { return Ok(()) };
-        let is_reserved = |letter: char| letter.is_control() || matches!(letter, ':' | ',');
-        if !(1..=NAME_BYTES_MAX).contains(&name.len()) || name.contains(is_reserved) || name.trim() != name {
+        let is_reserved = |letter: char| letter.is_control() || letter == ',';
+        let bytes = name.replace(':', ESCAPED_COLON).len();
+        if !(1..=NAME_BYTES_MAX).contains(&bytes) || name.contains(is_reserved) || name.trim() != name {
             return Err(AclError::Name(name.chars().take(NAME_BYTES_MAX + 1).collect()));
         }
         Ok(())
@@ -118,9 +121,9 @@ fn split(text: &str) -> Option<(AclEntry, &str)> {
     };
     let (tag, rest) = match fields {
         ["u" | "user", "", rest @ ..] => (AclTag::Owner, rest),
-        ["u" | "user", name, rest @ ..] => (AclTag::User((*name).to_owned()), rest),
+        ["u" | "user", name, rest @ ..] => (AclTag::User(name.replace(ESCAPED_COLON, ":")), rest),
         ["g" | "group", "", rest @ ..] => (AclTag::OwningGroup, rest),
-        ["g" | "group", name, rest @ ..] => (AclTag::Group((*name).to_owned()), rest),
+        ["g" | "group", name, rest @ ..] => (AclTag::Group(name.replace(ESCAPED_COLON, ":")), rest),
         ["m" | "mask", "", rest @ ..] | ["m" | "mask", rest @ ..] => (AclTag::Mask, rest),
         ["o" | "other", "", rest @ ..] | ["o" | "other", rest @ ..] => (AclTag::Other, rest),
         _ => return None,
@@ -138,7 +141,7 @@ impl fmt::Display for AclEntry {
             AclTag::Mask => "mask",
             AclTag::Other => "other",
         };
-        let name = self.tag.name().unwrap_or_default();
+        let name = self.tag.name().unwrap_or_default().replace(':', ESCAPED_COLON);
         let letters = self.right.letters();
         if self.conditional_execute {
             return write!(f, "{scope}{kind}:{name}:{}X", letters.strip_suffix('-').unwrap_or(letters));

@@ -86,7 +86,7 @@ fn attributes_have_the_encoding_of_linux() {
 
 #[test]
 fn fuzz_acl_spec() {
-    fuzz("acl_spec", &[MASKED, "d:g:hr:rX,o:5", "u:ann,d:m"].map(|spec| spec.as_bytes().to_vec()), |bytes| {
+    fuzz("acl_spec", &[MASKED, r"d:g:h\x3ar:rX,o:5", "u:ann,d:m"].map(|spec| spec.as_bytes().to_vec()), |bytes| {
         let spec = String::from_utf8_lossy(bytes);
         let Ok(entries) = AclEntry::parse_list(&spec).or_else(|_| AclEntry::parse_removals(&spec)) else { return };
         assert_eq!(AclEntry::parse_list(&text(&entries)).as_ref(), Ok(&entries));

@@ -49,7 +49,7 @@ fn parse_mode(text: &str) -> Result<Mode, String> {
 }
 
 /// Splits `OWNER[:GROUP]`. Names from an OIDC issuer may contain colons, so a second separator is ambiguous.
-fn parse_owner(text: &str) -> Result<(String, Option<String>), String> {
+pub(super) fn parse_owner(text: &str) -> Result<(String, Option<String>), String> {
     // An argument cannot contain NUL.
     let names: Vec<String> = text.replace(r"\:", "\0").split(':').map(|name| name.replace('\0', ":")).collect();
     match names.as_slice() {

@@ -1,5 +1,6 @@
 //! `goosefs fs grant`
 
+use super::attributes::parse_owner;
 use crate::cmd::{CommandResult, Context, PathArg};
 use client::Team;
 use std::process::ExitCode;
@@ -27,14 +28,14 @@ enum Reader {
 }
 
 fn parse_team(text: &str) -> Result<Team, String> {
-    let names = text.split_once(':').filter(|(owner, group)| !owner.is_empty() && !group.is_empty());
-    names.map(|(owner, group)| Team::new(owner, group)).ok_or_else(|| "expected owner:group".into())
+    let (owner, group) = parse_owner(text)?;
+    Ok(Team::new(&owner, &group.ok_or("expected owner:group")?))
 }
 
 fn parse_reader(text: &str) -> Result<Reader, String> {
     match text.split_once(':').filter(|(_, name)| !name.is_empty()) {
-        Some(("user", name)) => Ok(Reader::User(name.to_owned())),
-        Some(("group", name)) => Ok(Reader::Group(name.to_owned())),
+        Some(("user", name)) => Ok(Reader::User(name.replace(r"\:", ":"))),
+        Some(("group", name)) => Ok(Reader::Group(name.replace(r"\:", ":"))),
         _ => Err("expected user:NAME or group:NAME".into()),
     }
 }

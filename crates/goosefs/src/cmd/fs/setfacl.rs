@@ -42,11 +42,16 @@ pub struct Args {
 struct Spec(Vec<AclEntry>);
 
 fn parse_entries(text: &str) -> Result<Spec, AclError> {
-    AclEntry::parse_list(text).map(Spec)
+    AclEntry::parse_list(&escape_colons(text)).map(Spec)
+}
+
+/// Accepts the same spelling as `fs chown` for a colon within a name.
+fn escape_colons(text: &str) -> String {
+    text.replace(r"\:", r"\x3a")
 }
 
 fn parse_removals(text: &str) -> Result<Spec, AclError> {
-    AclEntry::parse_removals(text).map(Spec)
+    AclEntry::parse_removals(&escape_colons(text)).map(Spec)
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {

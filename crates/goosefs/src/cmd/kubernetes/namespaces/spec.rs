@@ -54,7 +54,9 @@ impl Entry {
 
     /// Returns the permissions and policies that are set. As with `fs chown`, the owner may include a group.
     pub fn fields(&self) -> Fields {
-        let (owner, owners_group) = self.owner.split_once(':').unwrap_or((self.owner.as_str(), ""));
+        // With several colons, it is one name, such as that of a service account.
+        let with_group = self.owner.split_once(':').filter(|(_, group)| !group.contains(':'));
+        let (owner, owners_group) = with_group.unwrap_or((self.owner.as_str(), ""));
         let fields = [
             (Field::Owner, owner),
             (Field::Group, if self.group.is_empty() { owners_group } else { self.group.as_str() }),

@@ -19,6 +19,8 @@ final class Acls {
   /** The crate's {@code acls.rs} matches these names. */
   enum Action { SET, MODIFY, REMOVE, REMOVE_DEFAULT, REMOVE_ALL }
 
+  private static final String ESCAPED_COLON = "\\x3a";
+
   private Acls() {}
 
   static AclStatus status(Session session, String path) throws IOException {
@@ -29,7 +31,7 @@ final class Acls {
       throw new FileNotFoundException(e.getMessage());
     }
     AclStatus.Builder status = describe(new FsPermission((short) response.count()), response.text(), response.text());
-    response.texts().forEach(entry -> status.addEntry(AclEntry.parseAclEntry(entry, true)));
+    response.texts().forEach(entry -> status.addEntry(parse(entry)));
     return status.build();
   }
 
@@ -52,14 +54,21 @@ final class Acls {
     session.request("changeAcl").add(path).add(action.name()).add(spec.toString()).call();
   }
 
+  private static AclEntry parse(String text) {
+    AclEntry entry = AclEntry.parseAclEntry(text, true);
+    String name = entry.getName() == null ? null : entry.getName().replace(ESCAPED_COLON, ":");
+    return new AclEntry.Builder()
+        .setScope(entry.getScope()).setType(entry.getType()).setName(name).setPermission(entry.getPermission()).build();
+  }
+
   /** Formats an entry without its permissions. */
   private static String subject(AclEntry entry) throws IOException {
     String name = entry.getName() == null ? "" : entry.getName();
-    if (name.contains(",") || name.contains(":") || !name.equals(name.trim())) {
-      throw new IOException("\"" + name + "\" cannot be a name in an ACL; remove colons, commas and outer spaces");
+    if (name.contains(",") || !name.equals(name.trim())) {
+      throw new IOException("\"" + name + "\" cannot be a name in an ACL; remove commas and outer spaces");
     }
     String scope = entry.getScope() == AclEntryScope.DEFAULT ? "default:" : "";
-    return scope + entry.getType().name().toLowerCase(Locale.ROOT) + ":" + name;
+    return scope + entry.getType().name().toLowerCase(Locale.ROOT) + ":" + name.replace(":", ESCAPED_COLON);
   }
 
   /** The permission of an entry that has an ACL, for programs that predate {@code FileStatus.hasAcl}. */
