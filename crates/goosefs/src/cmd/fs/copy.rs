@@ -24,6 +24,8 @@ use futures::stream::{self, StreamExt};
 use indicatif::ProgressBar;
 use record::Record;
 use std::fmt;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Instant;
@@ -432,25 +434,27 @@ impl Copier<'_> {
         if tokio::fs::try_exists(to).await.unwrap_or(false) {
             bail!("cannot copy {from}: {} already exists; remove it or choose another name", to.display());
         }
-        let mut partial = to.as_os_str().to_owned();
-        partial.push(".goosefs-part");
-        let partial = PartialFile(partial.into());
-        self.download_to(from, &partial.0, mode).await?;
-        tokio::fs::rename(&partial.0, to).await.with_context(|| format!("cannot write {}", to.display()))
-    }
-
-    async fn download_to(&self, from: &GfsPath, partial: &Path, mode: u16) -> anyhow::Result<()> {
-        let write_error = || format!("cannot write {}", partial.display());
+        let write_error = || format!("cannot write {}", to.display());
         let mut reader = self.fs.open(from).await?;
-        // The partial file of an earlier attempt may have a wider mode. If it cannot be removed, the open fails.
-        let _ = tokio::fs::remove_file(partial).await;
-        let created = tokio::fs::File::options().write(true).create_new(true).mode(mode.into()).open(partial).await;
-        let mut file = created.with_context(write_error)?;
+        let partial = tempfile::Builder::new()
+            .prefix(".")
+            .suffix(".goosefs-part")
+            .permissions(Permissions::from_mode(mode.into()))
+            .tempfile_in(to.parent().with_context(write_error)?);
+        let (file, partial_path) = partial.with_context(write_error)?.into_parts();
+        let mut file = tokio::fs::File::from_std(file);
         while let Some(chunk) = reader.next_chunk().await? {
             file.write_all(&chunk).await.with_context(write_error)?;
             self.bar.inc(u64::try_from(chunk.len())?);
         }
-        file.flush().await.with_context(write_error)
+        file.flush().await.with_context(write_error)?;
+        drop(file.into_std().await);
+        let renamed = match partial_path.persist_noclobber(to) {
+            // Some file systems have neither exclusive renames nor hard links.
+            Err(failure) if !to.exists() => failure.path.persist(to),
+            renamed => renamed,
+        };
+        renamed.map_err(|failure| failure.error).with_context(write_error)
     }
 
     async fn copy_within_goosefs(&self, from: &GfsPath, to: &GfsPath, mode: u16) -> anyhow::Result<()> {
@@ -463,15 +467,6 @@ impl Copier<'_> {
             anyhow::Ok(())
         };
         self.drafts.create(to, Mode::new(mode & !self.umask), fill).await
-    }
-}
-
-/// The temporary name of a download. Dropping it removes a file that has not been renamed.
-struct PartialFile(PathBuf);
-
-impl Drop for PartialFile {
-    fn drop(&mut self) {
-        std::fs::remove_file(&self.0).ok();
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{OpenDraft, commit};
 use crate::effect::{Done, Effect};
-use crate::entry::UfsEntry;
+use crate::entry::{LEVEL_PREFIX_RIGHTS, UfsEntry};
 use crate::key::intent_key;
 use crate::native::Condition;
 use crate::op::{close_intent, sync};
@@ -11,7 +11,7 @@ use crate::reject::Reject;
 use crate::step::{Outcome, Removal, Step};
 use crate::store::Family;
 use crate::walk::OpError;
-use types::{Attempt, ContainerId, Fingerprint, IntentId};
+use types::{Attempt, ContainerId, Fingerprint, IntentId, Right};
 
 pub(super) fn apply(step: &mut Step<'_, '_>, container: ContainerId) -> Outcome {
     let Some(open) = OpenDraft::find(step, container)? else { return Ok(Done::Nothing) };
@@ -36,14 +36,24 @@ fn settle_with(step: &mut Step<'_, '_>, id: IntentId, found: Option<&UfsEntry>, 
         return Err(Reject::Invalid(format!("{id} does not belong to a draft")).into());
     };
     let target = step.walk_unchecked(path)?;
-    match OpenDraft::find(step, *container)? {
-        Some(open) if open.is_uploaded() && target.missing.len() <= 1 => return commit::publish_sealed(step, &open),
+    let draft = OpenDraft::find(step, *container)?;
+    match &draft {
+        Some(open) if open.is_uploaded() && target.missing.len() <= 1 => return commit::publish_sealed(step, open),
         Some(open) => step.unlink(open.hidden.parent(), open.resolved(), Removal::Everywhere)?,
         None => {}
     }
     if let Some(name) = target.missing.first() {
         // Loads skipped the reserved name.
         step.record_removal(target.last(), name, Removal::MetadataOnly)?;
+        // The object may have the draft's content, so it must not get more readers than the draft.
+        if step.counters.rules >= LEVEL_PREFIX_RIGHTS
+            && target.missing.len() == 1
+            && found.is_some_and(|found| !found.directory)
+            && let Some(open) = &draft
+            && (is_committed || !open.resolved().inode.access().is_public(Right::READ))
+        {
+            step.remember_copy(&target.last().inode, name, &open.resolved().inode)?;
+        }
     } else if let Some(file) = target.last().inode.file()
         && let Some(found) = found
     {

@@ -22,7 +22,12 @@ const CACHED_METADATA_ONLY: Freshness = Freshness { load: LoadMetadata::Never, s
 ///
 /// Errors: a different file exists at `to`, or an incomplete file that belongs to another writer.
 pub async fn is_copied(fs: &FileSystem, record: Option<&Record>, from: &Path, to: &GfsPath) -> anyhow::Result<bool> {
-    let existing = match fs.status_with(to, CACHED_METADATA_ONLY).await {
+    let mut found = fs.status_with(to, CACHED_METADATA_ONLY).await;
+    if found.as_ref().is_ok_and(|known| known.completed && known.persistence == PersistenceState::Persisted) {
+        // The user may delete the source next, so only the store can prove that the copy exists.
+        found = fs.status_with(to, Freshness::CURRENT).await;
+    }
+    let existing = match found {
         Ok(existing) => existing,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
         Err(error) => return Err(error.into()),
