@@ -96,6 +96,11 @@ impl Guard {
         }
     }
 
+    /// Records that a read is still going on.
+    pub fn record_user_progress(&self, user: &str, path: &GfsPath) {
+        self.versions.lock().record_user_progress(user, path, SystemClock.unix());
+    }
+
     /// Stops guarding a name whose current version the user has copied, replaced or deleted.
     pub fn forget_user_read(&self, user: &str, path: &GfsPath) {
         self.versions.lock().forget_user_open(user, path);
@@ -103,7 +108,7 @@ impl Guard {
 
     /// Returns the time since the user's last recorded read of `path`.
     pub fn user_read_age(&self, user: &str, path: &GfsPath) -> Option<Duration> {
-        let time = self.versions.lock().user_open_time(user, path)?;
+        let time = self.versions.lock().user_read_time(user, path)?;
         Some(Duration::from_millis(u64::try_from(SystemClock.unix().0 - time.0).unwrap_or(0)))
     }
 

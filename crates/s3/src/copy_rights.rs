@@ -11,16 +11,19 @@ use s3s::{S3Result, s3_error};
 use types::{AclAction, AclChange, AclScope, ErrorKind, GfsPath, Mode};
 
 pub(crate) const OWNER_ONLY: Mode = Mode::new(0o600);
+const KNOWN: Lookup = Lookup { freshness: Some(Freshness::KNOWN), headers: false, access: None };
 
 impl Call {
-    /// Returns the rights of a file that has fewer readers than its directory gives by default.
+    /// Returns the rights of a file that is for its owner only, or has fewer readers than its directory gives by default.
     pub async fn private_rights(&self, source: &Entry) -> S3Result<Option<Access>> {
         let own = access_of(source);
         if source.status.folder || own.is_public(types::Right::READ) {
             return Ok(None);
         }
         let directory = self.known_rights(&source.status.path.parent().unwrap_or_else(GfsPath::root)).await?;
-        let is_private = directory.is_none_or(|directory| own.is_more_private_than(&directory.of_loaded_child(false)));
+        let default = directory.map(|directory| directory.of_loaded_child(false));
+        let is_owner_only = own.mode.bits() & 0o077 == 0;
+        let is_private = is_owner_only || default.is_none_or(|default| own.is_more_private_than(&default));
         Ok(is_private.then_some(own))
     }
 
@@ -48,10 +51,17 @@ impl Call {
         let path = &copy.status.path;
         if own.owner != source.owner
             && let Err(error) =
-                self.files.change(path, Change { owner: Some(source.owner.into()), ..Change::default() }).await
+                self.files.change(path, Change { owner: Some(source.owner.to_string()), ..Change::default() }).await
             && error.kind() != ErrorKind::Denied
         {
             return Err(error);
+        }
+        // The source's ACL would replace a default ACL that excludes some of its readers.
+        let directory = self.files.entry_with(&path.parent().unwrap_or_else(GfsPath::root), KNOWN).await?;
+        let has_default_acl = !directory.acl.extended_in(AclScope::Default).is_empty();
+        let default = Access { owner: own.owner.clone(), ..access_of(&directory).of_loaded_child(false) };
+        if has_default_acl && default.is_more_private_than(&source) {
+            return Ok(());
         }
         // With another group, the same mode would admit other users.
         if own.group != source.group {
@@ -65,8 +75,7 @@ impl Call {
     }
 
     async fn known_rights(&self, path: &GfsPath) -> S3Result<Option<Access>> {
-        let lookup = Lookup { freshness: Some(Freshness::KNOWN), ..Lookup::default() };
-        Ok(if_present(Box::pin(self.files.entry_with(path, lookup)).await)?.as_ref().map(access_of))
+        Ok(if_present(Box::pin(self.files.entry_with(path, KNOWN)).await)?.as_ref().map(access_of))
     }
 }
 

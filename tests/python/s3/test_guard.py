@@ -2,6 +2,7 @@
 
 import pytest
 
+from launcher import eventually
 from s3.gateway import fails, read
 from s3.test_deletes import delete
 
@@ -30,6 +31,19 @@ def test_a_download_and_delete_keeps_a_newer_object(start_cluster, connect, buck
     assert read(s3, "f") == b"newer"
     assert delete(s3, ["f"]) == {}
     assert bucket.keys() == []
+
+
+@pytest.mark.full
+def test_a_download_that_outlasts_the_freshness_period_is_guarded(start_cluster, connect, bucket):
+    s3 = connect(start_cluster(flags=["--freshness", "5s"])).client()
+    old = bytes(32 << 20)
+    s3.put_object(Bucket="data", Key="f", Body=old)
+    bucket.put("f", b"newer")
+    body = s3.get_object(Bucket="data", Key="f")["Body"]
+    eventually(lambda: s3.head_object(Bucket="data", Key="f")["ContentLength"] != len(old), what="the recheck")
+    assert body.read() == old
+    with fails("PreconditionFailed"):
+        s3.delete_object(Bucket="data", Key="f")
 
 
 def test_writes_moves_and_other_users_are_not_refused(cluster, connect, s3, bucket):

@@ -172,3 +172,17 @@ def test_every_bucket_can_be_the_source_of_a_copy_but_no_hidden_directory(cluste
     for source in [".goosefs.system/f", "../hr/f", "hr"]:
         with fails("InvalidArgument"):
             s3.copy_object(Bucket="data", Key="f", CopySource=source)
+
+
+def test_a_default_acl_on_either_side_opens_no_private_copy(teams):
+    teams.fs("mkdir", "/data/risk/closed")
+    teams.fs("setfacl", "-m", "default:user:guest:---,default:group::---", "/data/risk/closed")
+    put(teams.alice, "risk/closed/leaving")
+    teams.fs("chmod", "600", "/data/risk/closed/leaving")
+    copy_in_store(teams.alice, "risk/closed/leaving", "risk/leaving")
+    put(teams.alice, "risk/entering")
+    teams.fs("setfacl", "-x", "user:guest", "/data/risk/entering")
+    copy_in_store(teams.alice, "risk/entering", "risk/closed/entering")
+    for key in ["risk/leaving", "risk/closed/entering"]:
+        with fails("AccessDenied"):
+            read(teams.amir, key)

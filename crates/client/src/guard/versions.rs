@@ -67,6 +67,7 @@ struct Open {
     file: FileId,
     fingerprint: u64,
     time: UnixMs,
+    last_served: UnixMs,
 }
 
 /// A version that an open has missed.
@@ -113,8 +114,15 @@ impl ServedVersions {
         self.process_opens.remove(&self.user_key(user, path));
     }
 
-    pub fn user_open_time(&self, user: &str, path: &GfsPath) -> Option<UnixMs> {
-        self.process_opens.peek(&self.user_key(user, path)).map(|open| open.time)
+    pub fn record_user_progress(&mut self, user: &str, path: &GfsPath, last_served: UnixMs) {
+        let key = self.user_key(user, path);
+        if let Some(open) = self.process_opens.remove(&key) {
+            self.process_opens.insert(key, Open { last_served, ..open });
+        }
+    }
+
+    pub fn user_read_time(&self, user: &str, path: &GfsPath) -> Option<UnixMs> {
+        self.process_opens.peek(&self.user_key(user, path)).map(|open| open.last_served)
     }
 
     pub fn has_user_missed(&self, user: &str, path: &GfsPath, current: Version) -> bool {
@@ -258,7 +266,7 @@ impl Action {
 
 impl Open {
     fn new(version: Version, time: UnixMs) -> Open {
-        Open { inode: version.inode, file: version.file, fingerprint: version.fingerprint, time }
+        Open { inode: version.inode, file: version.file, fingerprint: version.fingerprint, time, last_served: time }
     }
 
     /// A rename gives each object a new time in a bucket, so any version from before it may be one that the open missed.

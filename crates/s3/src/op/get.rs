@@ -37,7 +37,7 @@ pub(super) async fn get_object(call: &Call, input: dto::GetObjectInput) -> S3Res
         if let Some(content) = content {
             call.shared.guard.record_user_read(&call.user, &entry);
             selection.set_headers(call, &entry);
-            return Ok(dto::GetObjectOutput { body: Some(response_body(call, content)), ..Default::default() });
+            return Ok(dto::GetObjectOutput { body: Some(response_body(call, entry, content)), ..Default::default() });
         }
     }
     Err(keeps_changing(&input.key))
@@ -151,10 +151,13 @@ fn set_validators(call: &Call, entry: &Entry) {
 }
 
 /// An error in `content` closes the connection, so the client sees a short body.
-fn response_body(call: &Call, content: Content) -> dto::StreamingBlob {
+fn response_body(call: &Call, entry: Entry, content: Content) -> dto::StreamingBlob {
     let (exchange, sent) = (call.exchange.clone(), call.shared.metrics.sent_bytes.clone());
     let content = content.inspect_err(|error| tracing::warn!(error = ?error.message(), "an S3 download failed"));
+    let shared = call.shared.clone();
+    let user = call.user.clone();
     let frames = content.map_ok(move |chunk| {
+        shared.guard.record_user_progress(&user, &entry.status.path);
         sent.inc_by(chunk.len() as u64);
         Frame::data(exchange.attach(chunk))
     });
