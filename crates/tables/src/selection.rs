@@ -238,7 +238,8 @@ mod tests {
     #[test]
     fn a_stray_partition_is_never_the_latest() {
         for kind in [Kind::Text, Kind::Date] {
-            assert_eq!(select_typed(kind, "d=2026-12-02 d=tmp d=2026-12-01", "", Some(1), "").unwrap(), "d=2026-12-02");
+            let partitions = "d=2026-12-02 d=tmp d=2026-12-01 d=2026-12-02_tmp d=0";
+            assert_eq!(select_typed(kind, partitions, "", Some(1), "").unwrap(), "d=2026-12-02");
         }
     }
 

@@ -71,6 +71,9 @@ impl Value {
         if is_decimal && let Some(number) = number(&text) {
             return Value::Number(number);
         }
+        if let Ok(time) = text.parse() {
+            return Value::Time(time);
+        }
         let has_year = text.bytes().take_while(u8::is_ascii_digit).count() >= "YYYY".len();
         if has_year { Value::Dated(text) } else { Value::Text(text) }
     }
