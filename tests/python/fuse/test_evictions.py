@@ -13,6 +13,8 @@ from fuse.conftest import MIB, REWRITE, UPDATE
 from stores.cluster import Cluster
 
 MODULES = ["links", "locks", "logs", "merges", "restarts", "writes"]
+# A reader keeps a replaced version only until it is evicted (FUSE-4).
+NEEDS_CACHE = ["test_descriptors_and_mappings_keep_their_files"]
 HALF_BYTES = MIB // 2 + 100
 
 
@@ -25,7 +27,7 @@ def repeated(test):
 
 for module in MODULES:
     for name, function in vars(importlib.import_module(f"fuse.test_{module}")).items():
-        if name.startswith("test_") and "hosts" in inspect.signature(function).parameters:
+        if name.startswith("test_") and name not in NEEDS_CACHE and "hosts" in inspect.signature(function).parameters:
             globals()[name] = repeated(function)
 
 
