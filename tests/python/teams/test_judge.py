@@ -70,12 +70,12 @@ class Judge:
                     self.compare(change())
                 for change in [self.s3_copy, self.s3_move, self.s3_delete, self.s3_refill]:
                     self.compare(change())
+                if self.is_evicting:
+                    metrics = get(self.cluster.ports["worker_web"], "/metrics")
+                    assert re.search(r'left_blocks_total.*reason="room"} [1-9]', metrics), "the cache must evict"
                 print(forget.__name__)
                 self.compare(forget())
         self.compare("d")
-        if self.is_evicting:
-            metrics = get(self.cluster.ports["worker_web"], "/metrics")
-            assert re.search(r"namespace_left_blocks_total.*evict.* [1-9]", metrics), re.findall(".*left_bl.*", metrics)
         assert self.outcomes > {"ok"}, "some calls must succeed, and some must be refused"
 
     def paths(self, top="d"):
