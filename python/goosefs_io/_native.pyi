@@ -1,4 +1,4 @@
-"""The library in crates/python. Its objects must not be called in a forked child."""
+"""The library in crates/access/python. Its objects must not be called in a forked child."""
 
 from typing import Any, final
 

@@ -53,7 +53,7 @@ def pytest_sessionfinish(session, exitstatus):
 
 
 class Ports:
-    """Numbers that no connection is given and no other test process has: claimed in runs, as crates/testkit/src/ports.rs does."""
+    """Numbers that no connection is given and no other test process has: claimed in runs, as crates/tools/testkit/src/ports.rs does."""
 
     FIRST, END, RUN = 10_240, 32_768, 32
 

@@ -72,7 +72,7 @@ impl Shards {
 
 /// Returns the directory of a workspace crate if `file` is its manifest.
 pub fn crate_directory(file: &str) -> Option<&str> {
-    file.strip_suffix("/Cargo.toml").filter(|dir| !dir.trim_start_matches("crates/").contains('/'))
+    file.strip_suffix("/Cargo.toml")
 }
 
 /// Returns whether pytest collects `file`, according to `python_files` in `pytest.ini`.

@@ -36,7 +36,7 @@ def pattern_file(directory: Path) -> Path:
 
 
 class Driver:
-    """A running load generator. `crates/bench/src/driver/workload.rs` defines the operations."""
+    """A running load generator. `crates/tools/bench/src/driver/workload.rs` defines the operations."""
 
     def __init__(self, command: Sequence[str | Path], environment: Mapping[str, str] | None = None) -> None:
         environment = clean_environment() | {"GOOSEFS_AUTH_USERNAME": getpass.getuser()} | dict(environment or {})

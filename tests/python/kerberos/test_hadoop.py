@@ -14,7 +14,7 @@ from stores.hdfs import write_site_file
 
 pytestmark = pytest.mark.full
 
-RULE_CASES = Path(__file__).parents[3] / "crates/kerberos/src/rules/cases.txt"
+RULE_CASES = Path(__file__).parents[3] / "crates/common/kerberos/src/rules/cases.txt"
 
 
 @pytest.mark.parametrize(("java", "hadoop"), [(None, "hadoop"), ("8.0.412", "hadoop-oldest"), ("21.0.6", "hadoop")])

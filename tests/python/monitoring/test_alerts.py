@@ -30,7 +30,7 @@ STAGED = {"CertificateExpiring", "SecurityReloadFailed", "AuthenticationFailures
 # The long election timeout lets a commit take seconds, and the short queueing limit lets one client overload a master.
 SETTINGS = {"goosefs.master.embedded.journal.election.timeout": "4s", "goosefs.master.overload.wait": "20ms"}
 MUST_CACHE = {"goosefs.user.file.writetype.default": "MUST_CACHE"}
-STALLED_SYNC = Path(__file__).parents[3] / "crates/testkit/src/stalled_sync.c"
+STALLED_SYNC = Path(__file__).parents[3] / "crates/tools/testkit/src/stalled_sync.c"
 
 
 def stages(*alerts):

@@ -1,4 +1,4 @@
-"""Saves the log that a mount's daemon leaves for its successor. `crates/fuse/src/recovery/tests.rs` reads it."""
+"""Saves the log that a mount's daemon leaves for its successor. `crates/access/fuse/src/recovery/tests.rs` reads it."""
 
 import os
 import tempfile

@@ -136,7 +136,7 @@ async fn snapshot(root: &FileSystem) -> Vec<String> {
 /// Returns `/package.Service/Method` for every RPC in the proto files.
 fn declared_rpcs() -> BTreeSet<String> {
     let mut rpcs = BTreeSet::new();
-    for file in crate::support::files(&testkit::checkout().join("crates/proto/proto"), "proto") {
+    for file in crate::support::files(&testkit::checkout().join("crates/common/proto/proto"), "proto") {
         let text = std::fs::read_to_string(file).expect("readable");
         let (mut package, mut service) = ("", "");
         for line in text.lines() {

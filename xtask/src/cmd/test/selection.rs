@@ -39,7 +39,7 @@ impl Selection {
 }
 
 fn all_tests(tree: &Tree) -> Selection {
-    let packages = tree.files().filter_map(crate_directory).map(|dir| dir.trim_start_matches("crates/"));
+    let packages = tree.files().filter_map(crate_directory).filter_map(|dir| dir.rsplit('/').next());
     Selection {
         // Without --tests, cargo would also link the examples.
         targets: ["--workspace".into(), "--tests".into()].into(),
@@ -123,8 +123,11 @@ struct Binary<'a> {
 impl Binary<'_> {
     /// Returns the binary that contains the tests in `file`.
     fn of<'a>(tree: &Tree, file: &'a str) -> Option<Binary<'a>> {
-        let (package, path) = file.strip_prefix("crates/").unwrap_or(file).split_once('/')?;
-        let has = |other: &str| tree.has(&format!("{}{other}", &file[..file.len() - path.len()]));
+        let directory_end = ["/src/", "/tests/"].into_iter().filter_map(|folder| file.find(folder)).min()?;
+        let directory = &file[..directory_end];
+        let path = &file[directory_end + 1..];
+        let package = directory.rsplit('/').next()?;
+        let has = |other: &str| tree.has(&format!("{directory}/{other}"));
         let (id, flag) = match path.strip_suffix(".rs")?.split_once('/')? {
             // The extension module cannot be linked without an interpreter.
             _ if package == "python" => return None,
@@ -169,9 +172,9 @@ mod tests {
             ("crates/a/tests/two/main.rs", "mod support;"),
             ("crates/a/tests/two/support.rs", "fn writes() {}"),
             ("crates/a/tests/common/mod.rs", "fn writes() {}"),
-            ("crates/b/src/main.rs", "mod flags; mod tests { use a::three::evicts; }"),
-            ("crates/b/src/flags.rs", "fn parses() {}"),
-            ("crates/b/tests/data.json", "reads"),
+            ("crates/group/b/src/main.rs", "mod flags; mod tests { use a::three::evicts; }"),
+            ("crates/group/b/src/flags.rs", "fn parses() {}"),
+            ("crates/group/b/tests/data.json", "reads"),
             ("crates/c/src/lib.rs", "//! ```text\n//! ```"),
             ("crates/d/src/lib.rs", "//! ```text\n//! ```\n/// ```\n/// ```"),
             ("crates/c/tests/main.rs", "mod group;"),

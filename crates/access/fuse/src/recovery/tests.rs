@@ -7,8 +7,8 @@ use crate::edit::Edit;
 use crate::node::Link;
 use std::fs::File;
 
-const LOG: &str = "../goosefs/tests/fixtures/0.3.0/mount-records.bin";
-const LOG_OF_EDITS: &str = "../goosefs/tests/fixtures/0.3.0/mount-edits.bin";
+const LOG: &str = "../../goosefs/tests/fixtures/0.3.0/mount-records.bin";
+const LOG_OF_EDITS: &str = "../../goosefs/tests/fixtures/0.3.0/mount-edits.bin";
 
 struct OpenFile {
     node_id: u64,
