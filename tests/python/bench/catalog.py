@@ -38,7 +38,6 @@ PARTS = {
     "s3": Part("The S3 gateway beside MinIO: reads, listings and uploads"),
     "cos": Part("Cold reads of a single-block object from the COS mock, against the S3 mock"),
     "hdfs": Part("Cold reads from HDFS against Hadoop's own client; 2 minutes", needs=["hadoop"]),
-    "cos": Part("A cold read from the COS mock, against the S3 mock"),
     "freshness": Part("Listings of cold trees, the cost of rechecks, and memory on ten million keys; 15 minutes"),
     "shares": Part("A namespace with a bandwidth limit, and another one beside it; 2 minutes"),
     "sync": Part("Delay until active sync shows an outside change; 2 minutes"),
