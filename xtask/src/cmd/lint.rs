@@ -1,5 +1,6 @@
-//! `cargo xtask lint`: rustfmt, clippy, Checkstyle, ShellCheck, the shipped feature set, ruff, mypy, the shards and tidy.
+//! `cargo xtask lint`: rustfmt, clippy, Checkstyle, ShellCheck, the feature sets, ruff, mypy, the shards and tidy.
 
+mod shared_build;
 mod shipped;
 
 use crate::cmd::tidy::Tidy;
@@ -58,6 +59,13 @@ pub fn other_checks(report: &mut Report, root: &Path) -> Result<()> {
         let problems = shipped::test_code(root)?;
         problems.iter().for_each(|problem| println!("{problem}"));
         Ok(problems.is_empty())
+    })?;
+    report.check("shared build", || {
+        let rebuilt = shared_build::rebuilt_crates(root)?;
+        for name in &rebuilt {
+            println!("{name} would be compiled twice; enable its other features in the dev-dependencies of bench");
+        }
+        Ok(rebuilt.is_empty())
     })?;
     report.check("checkstyle", || {
         let mut command = Command::new(root.join("hadoop/build"));
