@@ -68,7 +68,7 @@ mod tests {
         let mut count = 0;
         let failing = || {
             count += 1;
-            ready(Err::<(), _>(Error::refused("read", "/f", &rpc::status(kind, "no"))))
+            ready(Err::<(), _>(Error::Refused { verb: "read", subject: "/f".into(), kind, message: "no".into() }))
         };
         assert_eq!(retry.run(failing).await.expect_err("every attempt fails").kind(), kind);
         count
