@@ -1,6 +1,6 @@
 //! Memory allocation: mimalloc for Rust code, and the C library for RocksDB.
 //!
-//! Rationale and measurements: `docs/design/0013-rocksdb-settings.md`.
+//! Rationale and measurements: `docs/design/metastore.md`.
 
 #[cfg(not(test))]
 #[global_allocator]

@@ -1,4 +1,4 @@
-//! Verifies OpenID Connect tokens, and maps their claims to a user and groups. See `docs/design/0061-oidc.md`.
+//! Verifies OpenID Connect tokens, and maps their claims to a user and groups. See `docs/design/security.md`.
 
 mod error;
 mod issuers;

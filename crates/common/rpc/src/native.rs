@@ -1,8 +1,7 @@
-//! The native protocol: multiplexed calls and one-way messages in binary frames (`docs/design/0015-native-protocol.md`).
+//! The native protocol: multiplexed calls and one-way messages in binary frames (`docs/design/protocols.md`).
 //!
-//! Separate connections carry block reads and file descriptor leases (`docs/design/0018-native-read-path.md`), and writes
-//! (`docs/design/0023-native-write-path.md`). This module handles framing, caller identity and concurrency limits.
-//! Services implement and authorise the methods.
+//! Separate connections carry block reads, writes and file descriptor leases. This module handles framing, caller
+//! identity and concurrency limits. Services implement and authorise the methods.
 
 mod bulk;
 mod checksums;

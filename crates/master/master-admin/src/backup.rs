@@ -1,4 +1,4 @@
-//! Online metadata backups, and restoring them into a new cluster (docs/design/0010-backup.md).
+//! Online metadata backups, and restoring them into a new cluster (docs/design/recovery.md).
 
 pub mod archive;
 mod inventory;
