@@ -36,7 +36,13 @@ impl Guard {
     pub fn record_read(&self, status: &FileStatus) {
         if status.persistence == PersistenceState::Persisted {
             let fingerprint = fingerprint_of(status);
-            let version = Version { inode: InodeId(0), file: status.file, fingerprint, written_outside: None };
+            let version = Version {
+                mount: status.mount_id,
+                inode: InodeId(0),
+                file: status.file,
+                fingerprint,
+                written_outside: None,
+            };
             self.versions.lock().record_open(None, &status.path, version, SystemClock.unix());
         }
     }
@@ -62,8 +68,8 @@ impl Guard {
             return Ok(());
         }
         let began = SystemClock.monotonic();
-        let current = match current_version(fs, path, freshness).await {
-            Ok(current) => current,
+        let current = match current_entry(fs, path, freshness).await {
+            Ok(current) => current.as_ref().map(version_of),
             Err(error) if is_reported_by_change(&error) => return Ok(()),
             Err(error) => return Err(error),
         };
@@ -114,18 +120,20 @@ impl Guard {
 
     /// Like [`Guard::check`], for a delete by `user`. Always costs a lookup in the store.
     pub async fn check_user_delete(&self, fs: &FileSystem, user: &str, path: &GfsPath) -> Result<()> {
-        match current_version(fs, path, Freshness::CURRENT).await {
-            Ok(Some(current)) if self.versions.lock().has_user_missed(user, path, current) => Err(refusal(path)),
+        let has_missed = |current: &Entry| self.versions.lock().has_user_missed(user, path, version_of(current));
+        match current_entry(fs, path, Freshness::CURRENT).await {
+            // The key of a directory is an empty marker.
+            Ok(Some(current)) if !current.status.folder && has_missed(&current) => Err(refusal(path)),
             Err(error) if !is_reported_by_change(&error) => Err(error),
             Ok(_) | Err(_) => Ok(()),
         }
     }
 }
 
-async fn current_version(fs: &FileSystem, path: &GfsPath, freshness: Freshness) -> Result<Option<Version>> {
+async fn current_entry(fs: &FileSystem, path: &GfsPath, freshness: Freshness) -> Result<Option<Entry>> {
     let lookup = Lookup { freshness: Some(freshness), ..Lookup::default() };
     match Box::pin(fs.files().entry_with(path, lookup)).await {
-        Ok(entry) => Ok(Some(version_of(&entry))),
+        Ok(entry) => Ok(Some(entry)),
         Err(error) if error.reason() == Reason::NotFound => Ok(None),
         Err(error) => Err(error),
     }
@@ -142,7 +150,13 @@ fn version_of(entry: &Entry) -> Version {
     let is_loaded =
         status.persistence == PersistenceState::Persisted && status.crc32c().is_none() && entry.origin == status.file;
     let written_outside = is_loaded.then_some(entry.stored.unwrap_or(status.modified));
-    Version { inode: entry.inode, file: status.file, fingerprint: fingerprint_of(status), written_outside }
+    Version {
+        mount: status.mount_id,
+        inode: entry.inode,
+        file: status.file,
+        fingerprint: fingerprint_of(status),
+        written_outside,
+    }
 }
 
 fn fingerprint_of(status: &FileStatus) -> u64 {

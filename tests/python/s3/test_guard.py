@@ -64,3 +64,12 @@ def test_the_guard_costs_one_lookup_for_a_recently_read_key(start_cluster, conne
     proxy.clear()
     assert delete(s3, ["read", "unread"]) == {}
     assert [it.operation for it in proxy.requests()] == ["HeadObject"] * lookups + ["DeleteObjects"]
+
+
+def test_a_read_does_not_guard_the_same_key_of_a_later_namespace(cluster, s3, bucket, proxy):
+    bucket.put_many({"f": b"first", "later/f": b"second"})
+    read(s3, "f")
+    cluster.cli("ns", "delete", "data")
+    cluster.mount("data", f"s3://{bucket.name}/later/", proxy.endpoint)
+    assert delete(s3, ["f"]) == {}
+    assert bucket.keys() == ["f"]

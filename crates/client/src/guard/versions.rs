@@ -34,6 +34,7 @@ pub enum Action {
 /// One generation of a file.
 #[derive(Clone, Copy)]
 pub(super) struct Version {
+    pub mount: i64,
     pub inode: InodeId,
     pub file: FileId,
     /// A hash of the object's fingerprint.
@@ -63,6 +64,7 @@ struct Directory {
 
 #[derive(Clone, Copy)]
 struct Open {
+    mount: i64,
     inode: InodeId,
     file: FileId,
     fingerprint: u64,
@@ -266,7 +268,14 @@ impl Action {
 
 impl Open {
     fn new(version: Version, time: UnixMs) -> Open {
-        Open { inode: version.inode, file: version.file, fingerprint: version.fingerprint, time, last_served: time }
+        Open {
+            mount: version.mount,
+            inode: version.inode,
+            file: version.file,
+            fingerprint: version.fingerprint,
+            time,
+            last_served: time,
+        }
     }
 
     /// A rename gives each object a new time in a bucket, so any version from before it may be one that the open missed.
@@ -279,6 +288,7 @@ impl Open {
     fn has_missed(self, current: Version, skew_ms: i64) -> bool {
         let is_reloaded_with_changes = current.inode.0 > self.inode.0 && current.fingerprint != self.fingerprint;
         (current.inode == self.inode || is_reloaded_with_changes)
+            && current.mount == self.mount
             && current.file != self.file
             && current.written_outside.is_some_and(|written| written.0 <= self.time.0 + skew_ms)
     }
