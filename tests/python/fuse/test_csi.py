@@ -288,7 +288,8 @@ def test_a_stopping_supervisor_lets_one_daemon_finish_a_slow_read(cluster, bucke
         reader = start_process(node.publish("v", {"user": getpass.getuser()}, path="/data"))
         observer = start_process(reader.mount)
         with proxy.hold("GetObject") as fetch:
-            reader.start("read_all", reader.create("f", UPDATE))
+            # Without O_APPEND, the open itself would fetch the file.
+            reader.start("read_all", reader.create("f", UPDATE | os.O_APPEND))
             fetch.wait()
             first = daemon(observer)
             os.kill(first, SIGKILL)

@@ -115,10 +115,14 @@ def test_lost_files_are_exported_and_dropped_while_the_cache_keeps_serving(site,
     assert site.quarantined() == []
 
     assert site.read("/kept") == kept and site.read("/stored") == stored
-    for worker in WORKERS:
+
+    def store_requests(worker):
         page = get(site.ports_of[worker][1], "/metrics/prometheus")
-        requests = re.findall(r"^\w*store_?requests\S* (\d+)$", page, re.MULTILINE | re.IGNORECASE)
-        assert requests and set(requests) == {"0"}
+        return re.findall(r"^\w*store_?requests\S* (\d+)$", page, re.MULTILINE | re.IGNORECASE)
+
+    # A restarted worker shows a namespace's counters only after its next heartbeat.
+    eventually(lambda: all(map(store_requests, WORKERS)), what="the counters")
+    assert {count for worker in WORKERS for count in store_requests(worker)} == {"0"}
 
     def audited_drops():
         lines = [json.loads(line) for line in (site.directory / "master0.audit").read_text().splitlines()]

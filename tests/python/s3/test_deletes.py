@@ -25,14 +25,18 @@ def delete(s3, keys):
 
 @pytest.mark.parametrize("is_loaded", [False, True])
 @pytest.mark.parametrize("layout", LAYOUTS)
-def test_a_thousand_keys_take_two_store_requests(s3, cluster, bucket, proxy, layout, is_loaded):
+def test_a_thousand_keys_take_two_round_trips(s3, cluster, bucket, proxy, layout, is_loaded):
     keys = [LAYOUTS[layout](n) for n in range(1000)]
     bucket.put_many(dict.fromkeys([*keys, "kept"], b"1"))
     if is_loaded:
         assert len(listed(s3)[0]) == 1001
     proxy.clear()
-    assert delete(s3, keys) == {}
-    assert [it.operation for it in proxy.requests()] == ["DeleteObjects", "ListObjects"][: 1 + is_loaded]
+    # These keys fill two requests of 32 KiB.
+    with concurrent.futures.ThreadPoolExecutor(1) as pool, proxy.hold("DeleteObjects") as held:
+        deleting = pool.submit(delete, s3, keys)
+        held.wait(2)
+    assert deleting.result() == {}
+    assert [it.operation for it in proxy.requests()] == ["DeleteObjects"] * 2 + ["ListObjects"] * is_loaded
     assert "/data/t" not in cluster.cli("fs", "ls", "/data")
     assert (listed(s3, Delimiter="/"), bucket.keys()) == ((["kept"], []), ["kept"])
 
