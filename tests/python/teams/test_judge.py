@@ -208,7 +208,9 @@ class Judge:
         os.chown(self.local / path, directory.st_uid, directory.st_gid)
 
     def is_private(self, path):
-        """Returns whether a new object beside this file would have a further reader, other than its owner."""
+        """Returns whether the file is owner-only, or a new object beside it would have a further reader."""
+        if (self.local / path).stat().st_mode & 0o077 == 0:
+            return True
         sibling = f"{path}-sibling"
         self.make_loaded_file(sibling)
         owner = (self.local / sibling).stat().st_uid or PROBED_UIDS[-1]
@@ -216,6 +218,19 @@ class Judge:
         (self.local / sibling).unlink()
         own = self.users[0].local.readers(path, PROBED_UIDS, PROBED_GIDS)
         return any(uid != owner and [uid, gid] not in own for uid, gid in usual)
+
+    def excludes_a_reader(self, target, source):
+        """Returns whether the default ACL above `target` excludes a reader of `source`, other than their owners."""
+        if "system.posix_acl_default" not in os.listxattr((self.local / target).parent):
+            return False
+        sibling = f"{target}-sibling"
+        self.make_loaded_file(sibling)
+        os.chown(self.local / sibling, (self.local / target).stat().st_uid, -1)
+        usual = self.users[0].local.readers(sibling, PROBED_UIDS, PROBED_GIDS)
+        (self.local / sibling).unlink()
+        owner = (self.local / source).stat().st_uid or PROBED_UIDS[-1]
+        own = self.users[0].local.readers(source, PROBED_UIDS, PROBED_GIDS)
+        return any(uid != owner and [uid, gid] not in usual for uid, gid in own)
 
     def s3_copy(self, moves=False):
         source = self.pick("f")
@@ -226,8 +241,10 @@ class Judge:
         call = ["copy_file", source, target, 0o600 if is_private else 0o666]
         if self.apply_s3(uid, call, "PUT", target, headers={"x-amz-copy-source": f"data/{source}"}):
             assert self.bucket.get(target) == (self.local / target).read_bytes()
-            if is_private:
+            if is_private and not self.excludes_a_reader(target, source):
                 self.users[uid].local.outcome("copy_rights", source, target)
+            elif is_private and uid == 0:
+                os.chown(self.local / target, (self.local / source).stat().st_uid, -1)
             if moves:
                 self.apply_s3(uid, ["unlink", source], "DELETE", source)
                 self.compare(source)
@@ -352,3 +369,10 @@ def test_rights_match_a_local_file_system_whatever_the_cache_forgets(judge):
 )
 def test_rights_match_a_local_file_system_in_longer_runs(judge, seed):
     judge.run(seed, cycles=2, steps=25)
+
+
+@pytest.mark.parametrize("cache", ["default"])
+def test_a_cluster_group_grants_what_two_local_groups_grant_only_in_parts(judge):
+    judge.apply(0, "make_file", "f", 0o600)
+    judge.apply(0, "setfacl", "-m", f"g:46001:w,g:46002:r,g:{CLUSTER_GID}:rw", "f")
+    judge.compare("f")

@@ -173,7 +173,11 @@ impl Vfs {
         let is_in_cluster = |name: &str| groups.iter().any(|group| group == name);
         let is_in_kernel = |name: &str| gids.contains(&self.users.acl_gid(name));
         let bits = member_bits(entry, is_in_cluster);
-        if bits == member_bits(entry, is_in_kernel) {
+        // An open for reading and writing needs both permissions from one group.
+        let full_grants = || group_grants(entry).filter(|grant| grant.bits == bits);
+        let lacks_full_grant =
+            full_grants().any(|it| is_in_cluster(it.name)) && !full_grants().any(|it| is_in_kernel(it.name));
+        if bits == member_bits(entry, is_in_kernel) && !lacks_full_grant {
             return Ok(None);
         }
         for grant in group_grants(entry).filter(|grant| is_in_cluster(grant.name) && !is_in_kernel(grant.name)) {
