@@ -287,9 +287,11 @@ def test_a_stopping_supervisor_lets_one_daemon_finish_a_slow_read(cluster, bucke
         node.start("plugin", "mounts")
         reader = start_process(node.publish("v", {"user": getpass.getuser()}, path="/data"))
         observer = start_process(reader.mount)
+        # The open would otherwise cache the file.
+        with proxy.refuse("GetObject"):
+            fd = reader.create("f", UPDATE)
         with proxy.hold("GetObject") as fetch:
-            # Without O_APPEND, the open itself would fetch the file.
-            reader.start("read_all", reader.create("f", UPDATE | os.O_APPEND))
+            reader.start("read_all", fd)
             fetch.wait()
             first = daemon(observer)
             os.kill(first, SIGKILL)
