@@ -13,7 +13,7 @@ pub enum Auth {
     Nosasl,
 }
 
-/// The configuration of a [`crate::FileSystem`]. Defaults are listed in `docs/settings.md`.
+/// The configuration of a [`crate::FileSystem`]. Defaults are listed in `docs/reference/settings.md`.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
     /// The host and port of every master. Must not be empty.

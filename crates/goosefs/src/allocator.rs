@@ -1,6 +1,6 @@
 //! Memory allocation: mimalloc for Rust code, and the C library for RocksDB.
 //!
-//! Rationale and measurements: `docs/design/metastore.md`.
+//! Rationale and measurements: `design/metastore.md`.
 
 #[cfg(not(test))]
 #[global_allocator]

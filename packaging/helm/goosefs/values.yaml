@@ -1,4 +1,4 @@
-# The manual is docs/kubernetes.md. GooseFS sizes, such as 10GB, are in powers of 1024.
+# The manual is docs/operate/kubernetes.md. GooseFS sizes, such as 10GB, are in powers of 1024.
 
 image:
   # `./x image` builds it. Push it to your registry, or load it into every node.
@@ -11,7 +11,7 @@ image:
 fullnameOverride: ""
 clusterDomain: cluster.local
 
-# Settings of all servers, from docs/settings.md. They are stored in a ConfigMap, so put no credentials here.
+# Settings of all servers, from docs/reference/settings.md. They are stored in a ConfigMap, so put no credentials here.
 properties: {}
 
 security:

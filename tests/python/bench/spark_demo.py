@@ -29,7 +29,7 @@ def show(run: Run, scale: float) -> None:
             traffic = f"{store.total_requests:>10}{store.requests.get('GET', 0):>6}{store.down_bytes / 1e6:>15.1f}"
             print(f"{name:<7}{mode:<8}{sample.seconds:>8.2f}{traffic}", flush=True)
     print("\nAll results are equal. Warm runs still send HEAD requests, to check each object's version.")
-    print("See docs/hadoop.md to set up your own jobs.")
+    print("See docs/use/spark.md to set up your own jobs.")
 
 
 if __name__ == "__main__":

@@ -13,7 +13,7 @@ from fuse import tools
 from fuse.conftest import NOBODY, content, needs_root
 from prerequisites import prepare
 
-# pjdfstest cases that must fail, by reason. SEMANTICS.md publishes the counts.
+# pjdfstest cases that must fail, by reason. docs/reference/test-coverage.md publishes the counts.
 UNSUPPORTED = {
     "special files": r"::(fifo|block|char|socket)$|^(mkfifo|mknod)::|^open::(fifo_|socket_)",
     "hard links": r"^link::|^rename::(to_multiply_linked|preserve_metadata)::|^unlink::\w+_ctime_\w+::",

@@ -32,7 +32,9 @@ class Claim:
     """The manual's StorageClass and claim, with this release's names."""
 
     def __init__(self, release, name, **parameters):
-        blocks = re.findall(r"```yaml\n(.*?)```", (REPOSITORY / "docs/kubernetes-claims.md").read_text(), re.DOTALL)
+        blocks = re.findall(
+            r"```yaml\n(.*?)```", (REPOSITORY / "docs/reference/kubernetes-claims.md").read_text(), re.DOTALL
+        )
         storage_class, claim = yaml.safe_load_all(blocks[1])
         storage_class["metadata"] = {"name": f"{release.name}-{name}", "labels": {"site": release.name}}
         storage_class["provisioner"] = release.driver

@@ -1,4 +1,4 @@
-"""The values of docs/kubernetes-claims.md over MinIO, which stores neither owners nor grants."""
+"""The values of docs/reference/kubernetes-claims.md over MinIO, which stores neither owners nor grants."""
 
 import re
 import sys
@@ -25,7 +25,7 @@ class WithKeys(Release):
 
 @pytest.fixture(scope="module")
 def release(rig, tmp_path_factory):
-    page = (REPOSITORY / "docs/kubernetes-claims.md").read_text()
+    page = (REPOSITORY / "docs/reference/kubernetes-claims.md").read_text()
     values = yaml.safe_load(re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1])
     local = {
         "csi": {"provisioner": {"image": csi_tools.image(rig, "csi-provisioner")}},

@@ -1,4 +1,4 @@
-"""The recipes of docs/kubernetes-clients.md. The host's Python and Java stand in for the applications' images."""
+"""The recipes of docs/reference/kubernetes-clients.md. The host's Python and Java stand in for users' images."""
 
 import re
 import shutil
@@ -16,7 +16,7 @@ from launcher import eventually
 
 pytestmark = pytest.mark.full
 
-PAGE = (REPOSITORY / "docs/kubernetes-clients.md").read_text()
+PAGE = (REPOSITORY / "docs/reference/kubernetes-clients.md").read_text()
 COPY, PYTHON, RELAY, SPARK_POD, SPARK_SETTINGS = re.findall(r"```\w+\n(.*?)```", PAGE, re.DOTALL)
 SAMPLE = "a training sample"
 

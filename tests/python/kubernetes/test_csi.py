@@ -29,7 +29,9 @@ def nothing_is_left(rig, release):
 
 def example(release, number):
     """Returns a manifest of the manual, with this release's names."""
-    text = re.findall(r"```yaml\n(.*?)```", (REPOSITORY / "docs/kubernetes-volumes.md").read_text(), re.DOTALL)[number]
+    text = re.findall(
+        r"```yaml\n(.*?)```", (REPOSITORY / "docs/reference/kubernetes-volumes.md").read_text(), re.DOTALL
+    )[number]
     text = re.sub(r"namespace: \w+", f"namespace: {release.namespace}", text)
     return text.replace("csi.goosefs.io", release.driver).replace("busybox", "localhost/busybox:test")
 

@@ -32,7 +32,7 @@ def test_a_slow_mounts_pod_is_not_killed():
 
 
 def test_the_manuals_values_give_probed_pods_and_only_the_controller_is_a_superuser():
-    page = (REPOSITORY / "docs/kubernetes-claims.md").read_text()
+    page = (REPOSITORY / "docs/reference/kubernetes-claims.md").read_text()
     objects = render(yaml.safe_load(re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1]))
     specs = dict(pod_specs(objects))
     for role in ("plugin", "mounts", "controller"):

@@ -1,4 +1,4 @@
-"""The chart's default values, and the commands of docs/kubernetes.md over MinIO."""
+"""The chart's default values, and the commands of docs/operate/kubernetes.md over MinIO."""
 
 import hashlib
 import re
@@ -42,7 +42,7 @@ def test_default_values_give_a_working_cluster(rig):
 
 
 def test_the_commands_of_the_manual(rig, bucket, tmp_path):
-    page = (REPOSITORY / "docs/kubernetes.md").read_text()
+    page = (REPOSITORY / "docs/operate/kubernetes.md").read_text()
     keys, *blocks = re.findall(r"```(?:sh|properties)\n(.*?)```", page, re.DOTALL)
     install, train, upgrade, recover, uninstall, discard = blocks
     (tmp_path / "lake.keys").write_text(keys.replace("ACCESS_KEY", ACCESS_KEY).replace("SECRET_KEY", SECRET_KEY))

@@ -1,4 +1,4 @@
-"""Pods that log in with the tokens of a real API server, as docs/oidc.md describes."""
+"""Pods that log in with the tokens of a real API server, as docs/reference/oidc.md describes."""
 
 import json
 import re
@@ -30,7 +30,7 @@ def test_a_volume_without_a_secret_acts_as_the_pods_service_account(release):
 
 
 def test_the_manuals_pod_logs_in_with_a_projected_token(rig, release):
-    text = re.search(r"```yaml\n(apiVersion.*?)```", (REPOSITORY / "docs/oidc.md").read_text(), re.DOTALL)[1]
+    text = re.search(r"```yaml\n(apiVersion.*?)```", (REPOSITORY / "docs/reference/oidc.md").read_text(), re.DOTALL)[1]
     text = text.replace("name: goosefs-", f"name: {release.name}-").replace("IMAGE", rig.goosefs_image())
     release.kubectl("apply", "-f-", stdin=text)
     release.kubectl("wait", "pod/whoami", "--for=jsonpath={.status.phase}=Succeeded", TIMEOUT)

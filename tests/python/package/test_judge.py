@@ -26,4 +26,4 @@ def test_random_calls_have_the_results_of_s3fs(s3_python, s3_variables, cluster,
 
 
 def test_the_manual_lists_the_differences():
-    assert "".join(f"- {line}\n" for line in DIFFERENCES) in (CHECKOUT / "docs/python.md").read_text()
+    assert "".join(f"- {line}\n" for line in DIFFERENCES) in (CHECKOUT / "docs/reference/python.md").read_text()

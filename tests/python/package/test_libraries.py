@@ -48,7 +48,7 @@ def test_libraries_keep_their_s3_paths_and_outlive_the_cache(
 
 
 def test_the_examples_in_the_manual_run(data_python, s3_variables, cluster, bucket, tmp_path):
-    blocks = re.findall(r"^```python\n(.*?)^```", (CHECKOUT / "docs/python.md").read_text(), re.M | re.S)
+    blocks = re.findall(r"^```python\n(.*?)^```", (CHECKOUT / "docs/use/python.md").read_text(), re.M | re.S)
     gateway = Endpoint.create_key(cluster.cli, local_port(cluster), getpass.getuser())
     values = {
         "m1:9200": cluster.address,

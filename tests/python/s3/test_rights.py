@@ -12,7 +12,7 @@ pytestmark = pytest.mark.shared_cluster
 
 @pytest.fixture
 def start_teams(start_cluster, connect):
-    """Starts the teams of docs/sharing.md. The result has an S3 client for each user."""
+    """Starts the teams of docs/operate/teams.md. The result has an S3 client for each user."""
 
     def start(*arguments, **options):
         cluster = start_cluster(*arguments, **options)

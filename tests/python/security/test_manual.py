@@ -1,4 +1,4 @@
-"""Runs the commands of docs/security.md. Each host is a directory."""
+"""Runs the commands of docs/operate/security.md. Each host is a directory."""
 
 import contextlib
 import os
@@ -17,12 +17,14 @@ from security.clusters import KEY_FILE, SecuredGroup
 from security.credentials import CA_FILE
 from stores.s3 import clean_environment
 
-PAGE = Path(__file__).parents[3] / "docs/security.md"
+PAGE = Path(__file__).parents[3] / "docs/operate/security.md"
+REFERENCE = Path(__file__).parents[3] / "docs/reference/security.md"
 
 
 def documented(heading, language="sh"):
     """Returns the first code block in this language below `heading`."""
-    return re.search(rf"^#+ {re.escape(heading)}\n.*?^```{language}\n(.*?)^```", PAGE.read_text(), re.M | re.S)[1]
+    text = PAGE.read_text() + REFERENCE.read_text()
+    return re.search(rf"^#+ {re.escape(heading)}\n.*?^```{language}\n(.*?)^```", text, re.M | re.S)[1]
 
 
 class Host:

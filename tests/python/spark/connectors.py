@@ -15,7 +15,7 @@ BARE = {
 
 
 def accelerated(master: str) -> dict[str, str]:
-    """Returns the settings in docs/hadoop.md."""
+    """Returns the settings in docs/use/spark.md."""
     return {
         MASTERS: master,
         "fs.cosn.impl": f"{PACKAGE}.CosNFileSystem",

@@ -92,7 +92,7 @@ def test_the_site_file_can_name_the_masters(jvm, uri, settings, mount, bucket):
 def test_the_lines_in_the_manual_are_sufficient(pattern, scheme, jvm, uri, servers, mount, bucket, direct):
     mount()
     bucket.put("file", DATA)
-    pasted = dict(re.findall(pattern, (Path(__file__).parents[3] / "docs/hadoop.md").read_text()))
+    pasted = dict(re.findall(pattern, (Path(__file__).parents[3] / "docs/use/spark.md").read_text()))
     assert pasted.pop(MASTERS)
     settings = connector_settings(scheme, direct.server_port) | BARE | pasted | {MASTERS: servers.address}
     with contextlib.closing(Job(jvm, uri, settings)) as job:

@@ -1,4 +1,4 @@
-"""What works while the store fails, as listed in docs/troubleshooting.md."""
+"""What works while the store fails, as listed in docs/operate/errors.md."""
 
 import pytest
 from goosefs import WriteType, exceptions

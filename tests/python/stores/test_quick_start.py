@@ -1,4 +1,4 @@
-"""The main job on real input: the README's quick start, then a Parquet table on MinIO that is read and extended."""
+"""The main job on real input: the manual's first cluster, then a Parquet table on MinIO that is read and extended."""
 
 import contextlib
 import os
@@ -17,7 +17,7 @@ import pytest
 from conftest import START_SECONDS, eventually, get
 from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY, clean_environment
 
-README = pathlib.Path(__file__).parents[3] / "README.md"
+PAGE = pathlib.Path(__file__).parents[3] / "docs/start/concepts.md"
 ISOLATED = "QUICK_START_TEST_IS_ISOLATED"
 ROWS_PER_DAY = 200_000
 
@@ -84,19 +84,17 @@ def read_events(fs):
 
 @contextlib.contextmanager
 def quick_start(bucket, proxy, home):
-    """Runs the code blocks of the README's quick start, checks their results, and yields the official client."""
-    section = README.read_text().split("\n## Quick start\n")[1].split("\n## ")[0]
-    exports, start, commands, python = re.findall(r"^```\w+\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
+    """Runs the code blocks of the page, checks their results, and yields the official client."""
+    start, commands, python = re.findall(r"^```\w+\n(.*?)^```", PAGE.read_text(), re.MULTILINE | re.DOTALL)
     content = b"An object that was in the bucket before.\n"
     variables = {
-        "S3_ENDPOINT": proxy.endpoint,
+        "AWS_ENDPOINT_URL": proxy.endpoint,
         "AWS_REGION": REGION,
         "AWS_ACCESS_KEY_ID": ACCESS_KEY,
         "AWS_SECRET_ACCESS_KEY": SECRET_KEY,
         "BUCKET": bucket.name,
         "OBJECT": "notes/about.txt",
     }
-    assert set(re.findall(r"(\w+)=", exports)) == set(variables), "the README asks the user for other variables"
     bucket.put(variables["OBJECT"], content)
     (home / "bin").mkdir()
     (home / "bin" / "goosefs").symlink_to(os.path.abspath(os.environ["GOOSEFS_BIN"]))
@@ -124,7 +122,7 @@ def quick_start(bucket, proxy, home):
 
 
 def run_in_network_namespace(test, tmp_path):
-    """Runs the test again with a private loopback interface, because the README uses the standard ports."""
+    """Runs the test again with a private loopback interface, because the page uses the standard ports."""
     if not os.environ.get("GOOSEFS_TEST_MINIO"):
         pytest.skip("MinIO is not installed: put micromamba or minio on PATH")
     unshare = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]

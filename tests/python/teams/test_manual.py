@@ -1,4 +1,4 @@
-"""Runs the commands of docs/sharing.md, and checks what each user can do afterwards."""
+"""Runs the commands of docs/operate/teams.md, and checks what each user can do afterwards."""
 
 import os
 import re
@@ -10,7 +10,7 @@ from conftest import eventually
 from security.credentials import TOKEN_FILE
 from stores.s3 import ACCESS_KEY, SECRET_KEY
 
-PAGE = Path(__file__).parents[3] / "docs/sharing.md"
+PAGE = Path(__file__).parents[3] / "docs/operate/teams.md"
 
 
 def test_the_manual_gives_two_teams_and_a_guest_their_prefixes(start_secured, bucket, tmp_path):

@@ -1,4 +1,4 @@
-"""Moves the savings history of a backup to the present. See docs/formats/backup.md and docs/formats/namespace.md.
+"""Moves the savings history of a backup to the present. See design/formats/backup.md and design/formats/namespace.md.
 
 A report covers at most the last 366 days, and the servers' clock cannot be set. Only the times in the keys change, so
 the master still decodes the values that the earlier release stored.

@@ -20,7 +20,7 @@ from warehouse.support import FOLLOW, cached_partitions, is_pinned, rules
 
 pytestmark = pytest.mark.full
 
-MANUAL = Path(__file__).parents[3] / "docs/tables.md"
+MANUAL = Path(__file__).parents[3] / "docs/use/tables.md"
 # Two rows for each of nine days.
 ROWS = "SELECT id AS amount, date_add(DATE '2026-12-01', int(id / 2)) AS day FROM range(0, 18, 1, 1)"
 

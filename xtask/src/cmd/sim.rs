@@ -1,4 +1,4 @@
-//! `cargo xtask sim`: deterministic cluster simulation (docs/design/simulation.md).
+//! `cargo xtask sim`: deterministic cluster simulation (design/simulation.md).
 
 use crate::cmd::test::BUILD;
 use crate::suite::{self, Report};

@@ -3,7 +3,7 @@
 //!
 //! The privileged `plugin` serves the kubelet: it checks a request (`volume`, `credential`), mounts, and describes the
 //! volume in the `state` directory. The unprivileged `mounts` process runs a daemon for each volume that it finds
-//! there. The binary supplies the FUSE side of both. `docs/design/kubernetes.md` explains the design.
+//! there. The binary supplies the FUSE side of both. `design/kubernetes.md` explains the design.
 
 mod controller;
 mod credential;

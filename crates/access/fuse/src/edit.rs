@@ -5,7 +5,7 @@
 //! immutable version of the content.
 //!
 //! `state` is the state machine. The `editor` carries out its decisions in `change`, `commit`, `merge` and `upload`,
-//! and leaves all I/O to a `host`: the `mount`, or the model in `tests`. See `docs/design/fuse.md`.
+//! and leaves all I/O to a `host`: the `mount`, or the model in `tests`. See `design/fuse.md`.
 
 mod change;
 mod commit;

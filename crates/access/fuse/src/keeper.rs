@@ -1,7 +1,7 @@
 //! The keeper: a privileged process that mounts for an unprivileged supervisor in another container.
 //!
 //! Both hold all descriptors of the mount, so either can be replaced while the other runs. A supervisor that connects
-//! deposits its descriptors, or receives them if it has none. `docs/design/kubernetes.md` has the protocol.
+//! deposits its descriptors, or receives them if it has none. `design/kubernetes.md` has the protocol.
 
 use crate::channel::{AsyncChannel, DEVICE, Descriptors, Message, Protocol, RECORDS};
 use crate::supervisor::device::{is_connected, mount_directly};

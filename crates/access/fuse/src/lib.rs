@@ -4,7 +4,7 @@
 //! from the records in `recovery`. In the daemon, `kernel` decodes requests and `vfs` serves them through
 //! [`client::files`]. `nodes` mirrors the kernel's inode cache, and `edit` turns writes into new generations.
 //! In Kubernetes a third process, the `keeper`, mounts and outlives the supervisor.
-//! `docs/design/fuse.md` explains the design.
+//! `design/fuse.md` explains the design.
 
 mod budget;
 mod channel;

@@ -1,4 +1,4 @@
-//! `goosefs_io._native`, the blocking calls below the Python package (`docs/design/hadoop-and-python.md`).
+//! `goosefs_io._native`, the blocking calls below the Python package (`design/hadoop-and-python.md`).
 //!
 //! `python/goosefs_io/_native.pyi` declares them. A forked child loads its own copy of this library, and uses the
 //! inherited one only to release objects.

@@ -57,7 +57,7 @@ pub enum BucketCreation {
     Refuse,
 }
 
-/// The configuration of a [`Gateway`]. Defaults are listed in `docs/settings.md`.
+/// The configuration of a [`Gateway`]. Defaults are listed in `docs/reference/settings.md`.
 #[derive(Clone, Debug)]
 pub struct GatewayConfig {
     /// The address for S3 requests, health checks and metrics.

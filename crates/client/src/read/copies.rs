@@ -1,4 +1,4 @@
-//! Chooses among the copies of an open file's blocks. See `docs/design/workers.md`.
+//! Chooses among the copies of an open file's blocks. See `design/workers.md`.
 //!
 //! The master rotates the locations in each status, which spreads readers over the copies. This module moves a local
 //! copy to the front, finds copies that were made after the file was opened, and requests passive copies.

@@ -1,4 +1,4 @@
-//! Kerberos logins (`docs/design/security.md`).
+//! Kerberos logins (`design/security.md`).
 //!
 //! A login is one message inside TLS: a GSS-API context token, and a MIC that binds it to the connection. MIT's library
 //! is loaded at the first use, so only hosts that use Kerberos need it. The process's environment is never changed.

@@ -1,4 +1,4 @@
-//! Verifies OpenID Connect tokens, and maps their claims to a user and groups. See `docs/design/security.md`.
+//! Verifies OpenID Connect tokens, and maps their claims to a user and groups. See `design/security.md`.
 
 mod error;
 mod issuers;

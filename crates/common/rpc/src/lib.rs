@@ -3,7 +3,7 @@
 //! `server` accepts connections and serves two protocols on one port: `grpc` for official clients and `native` for
 //! ours. `security` adds TLS and credentials below both.
 //! `auth` identifies callers and manages the cluster key. Masters and workers supply the services, and receive a
-//! principal with each request. See `docs/design/protocols.md` and `docs/design/security.md`.
+//! principal with each request. See `design/protocols.md` and `design/security.md`.
 
 mod auth;
 mod clock;

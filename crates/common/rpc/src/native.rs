@@ -1,4 +1,4 @@
-//! The native protocol: multiplexed calls and one-way messages in binary frames (`docs/design/protocols.md`).
+//! The native protocol: multiplexed calls and one-way messages in binary frames (`design/protocols.md`).
 //!
 //! Separate connections carry block reads, writes and file descriptor leases. This module handles framing, caller
 //! identity and concurrency limits. Services implement and authorise the methods.

@@ -1,4 +1,4 @@
-//! TLS and authentication of connections (`docs/design/security.md`).
+//! TLS and authentication of connections (`design/security.md`).
 //!
 //! A [`Security`] holds one role's settings and keys, and reloads them. Clients open connections through a [`Dialer`],
 //! and servers admit them through a [`Gate`]. The gate fixes a connection's identity before gRPC or the native protocol

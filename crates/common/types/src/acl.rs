@@ -1,4 +1,4 @@
-//! POSIX access control lists, with the semantics of Linux. See `docs/design/sharing.md`.
+//! POSIX access control lists, with the semantics of Linux. See `design/sharing.md`.
 //!
 //! The mode holds three entries of the access ACL: the owner's, the mask and the others'. An [`Acl`] holds the rest, so
 //! a change of the mode changes the mask, and the two cannot disagree.

@@ -1,4 +1,4 @@
-//! The reasons of errors, and their numbers on the wire and in the journal (`docs/design/protocols.md`).
+//! The reasons of errors, and their numbers on the wire and in the journal (`design/protocols.md`).
 
 mod phrases;
 

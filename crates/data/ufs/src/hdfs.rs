@@ -1,7 +1,7 @@
 //! HDFS as an under store, over its native protocol.
 //!
 //! A file is written under a temporary name in the base directory, closed, and then renamed into place. Versions are
-//! identified by modification time and length. `docs/design/under-stores.md` explains how open files are
+//! identified by modification time and length. `design/under-stores.md` explains how open files are
 //! handled.
 
 mod fail;

@@ -1,4 +1,4 @@
-//! Finds the blocks whose readers queue on this worker. See `docs/design/workers.md`.
+//! Finds the blocks whose readers queue on this worker. See `design/workers.md`.
 //!
 //! Reads add to a table of demand, which is evaluated once per [`WINDOW`]. Heartbeats carry the result to the leader,
 //! which tells other workers to make an [`extra`] copy.

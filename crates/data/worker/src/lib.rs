@@ -5,7 +5,7 @@
 //! control loop above all of these, and `worker` assembles the process.
 //!
 //! The worker takes under-store paths, lengths and write types from the master, never from a client. Data that fails
-//! its checksum is never treated as valid. See `docs/design/block-store.md` and `docs/formats/blocks.md`.
+//! its checksum is never treated as valid. See `design/block-store.md` and `design/formats/blocks.md`.
 
 mod block_store;
 mod budget;

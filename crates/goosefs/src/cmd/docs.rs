@@ -26,7 +26,7 @@ pub fn run(args: &Args) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the full text of `docs/cli.md`.
+/// Returns the full text of `docs/reference/cli.md`.
 fn cli_reference() -> String {
     let mut out = String::from(include_str!("docs/cli_head.md"));
     let mut root = Cli::command().term_width(100);
@@ -54,8 +54,8 @@ fn write_sections(out: &mut String, command: &mut clap::Command) {
 mod tests {
     #[test]
     fn cli_reference_is_up_to_date() {
-        let file = "../../docs/cli.md";
+        let file = "../../docs/reference/cli.md";
         let committed = std::fs::read_to_string(file).unwrap_or_default();
-        assert!(committed == super::cli_reference(), "run: cargo run -p goosefs -- docs cli > docs/cli.md");
+        assert!(committed == super::cli_reference(), "run: cargo run -p goosefs -- docs cli > docs/reference/cli.md");
     }
 }

@@ -18,7 +18,7 @@ use types::Clock as _;
 #[derive(clap::Args, Debug)]
 #[command(after_help = "A member of a group is checked but not repaired, because it would diverge from the other \
                         masters. Repair a running group with `goosefs fsadmin doctor metadata --repair`. To replace one \
-                        damaged master, see docs/losing-a-master.md.\n\n\
+                        damaged master, see docs/operate/losing-a-master.md.\n\n\
                         Examples:\n  goosefs fsck --offline\n  goosefs fsck --offline --json | grep orphans\n  \
                         goosefs fsck --offline --repair\n\n\
                         Exits with 0 if no problems remain, otherwise 1.")]

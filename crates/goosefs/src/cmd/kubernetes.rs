@@ -1,4 +1,4 @@
-//! `goosefs kubernetes`: the steps of the Helm chart that use the Kubernetes API. See docs/design/kubernetes.md.
+//! `goosefs kubernetes`: the steps of the Helm chart that use the Kubernetes API. See design/kubernetes.md.
 
 mod api;
 mod certificates;

@@ -19,7 +19,7 @@ pub struct Args {
     #[command(flatten)]
     server: ServerArgs,
     /// Continue as the only master after a majority of the group is permanently lost. Read
-    /// docs/losing-a-master.md first: changes that only the lost masters had are gone, and those masters must never restart
+    /// docs/operate/losing-a-master.md first: changes that only the lost masters had are gone, and those masters must never restart
     #[arg(long = "recover-from-quorum-loss")]
     recover_from_quorum_loss: bool,
 }

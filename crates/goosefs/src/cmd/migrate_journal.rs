@@ -9,7 +9,7 @@ use std::sync::Arc;
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "Stop all masters, give them their Raft settings, and run this on each. It seals the shared journal \
-                  permanently, and can be repeated after an interruption. See docs/zookeeper.md.\n\n\
+                  permanently, and can be repeated after an interruption. See docs/reference/zookeeper.md.\n\n\
                   Example:\n  goosefs migrateJournal --from hdfs://namenode:8020/goosefs/journal && goosefs master"
 )]
 pub struct Args {

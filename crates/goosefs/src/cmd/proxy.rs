@@ -7,7 +7,7 @@ use s3::Gateway;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Example:\n  goosefs proxy -Dgoosefs.master.hostname=m1\n\nServes S3 on port 9211. On a secured cluster it needs a gateway certificate. Otherwise it needs the cluster key file, and must run as the superuser or a proxy user; see docs/s3.md."
+    after_help = "Example:\n  goosefs proxy -Dgoosefs.master.hostname=m1\n\nServes S3 on port 9211. On a secured cluster it needs a gateway certificate. Otherwise it needs the cluster key file, and must run as the superuser or a proxy user; see docs/use/s3.md."
 )]
 pub struct Args {
     #[command(flatten)]

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Example:\n  GOOSEFS_CONFIG_FILE=ann-site.properties goosefs relay\n  GOOSEFS_MASTER_ADDR=127.0.0.1:9230 python train.py\n\nListens only on loopback. Every client acts as the holder of the relay's certificate or token; see docs/security.md."
+    after_help = "Example:\n  GOOSEFS_CONFIG_FILE=ann-site.properties goosefs relay\n  GOOSEFS_MASTER_ADDR=127.0.0.1:9230 python train.py\n\nListens only on loopback. Every client acts as the holder of the relay's certificate or token; see docs/operate/security.md."
 )]
 pub struct Args {
     /// Port on 127.0.0.1 that clients use as their master's

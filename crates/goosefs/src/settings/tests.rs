@@ -152,7 +152,7 @@ fn unsupported_tencent_key_is_known_and_reported_as_ineffective() {
 
 #[test]
 fn settings_reference_is_up_to_date() {
-    let file = "../../docs/settings.md";
+    let file = "../../docs/reference/settings.md";
     let committed = std::fs::read_to_string(file).unwrap_or_default();
-    assert!(committed == markdown(), "run: cargo run -p goosefs -- docs settings > docs/settings.md");
+    assert!(committed == markdown(), "run: cargo run -p goosefs -- docs settings > docs/reference/settings.md");
 }

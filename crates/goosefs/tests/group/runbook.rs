@@ -1,4 +1,4 @@
-//! Executes docs/losing-a-master.md as written, with hosts named `m1` to `m4` and standard ports. Every command runs
+//! Executes docs/operate/losing-a-master.md as written, with hosts named `m1` to `m4` and standard ports. Every command runs
 //! verbatim, and every message that the page quotes must appear in some output.
 
 use crate::group::support::TIMEOUT;
@@ -9,7 +9,7 @@ use testkit::process::{Builder, Process};
 use testkit::{eventually, mounts};
 use types::{GfsPath, Mode, WriteType};
 
-const PAGE: &str = include_str!("../../../../docs/losing-a-master.md");
+const PAGE: &str = include_str!("../../../../docs/operate/losing-a-master.md");
 const HOSTS: [(&str, &str); 5] =
     [("m1", "127.0.1.1"), ("m2", "127.0.1.2"), ("m3", "127.0.1.3"), ("m4", "127.0.1.4"), ("w1", "127.0.1.9")];
 /// The host that runs the worker, and the commands that can run on any host.

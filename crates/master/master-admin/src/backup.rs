@@ -1,4 +1,4 @@
-//! Online metadata backups, and restoring them into a new cluster (docs/design/recovery.md).
+//! Online metadata backups, and restoring them into a new cluster (design/recovery.md).
 
 pub mod archive;
 mod inventory;

@@ -1,4 +1,4 @@
-//! Checks and repairs the metastore of a stopped master (docs/design/namespace.md).
+//! Checks and repairs the metastore of a stopped master (design/namespace.md).
 //!
 //! The check holds the metastore's lock and only reads the journal. Each repair is reported before it is committed. A
 //! member of a group is never repaired offline, because its state would diverge from the other members'.

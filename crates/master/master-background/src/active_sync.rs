@@ -2,7 +2,7 @@
 //!
 //! The leader runs three loops per sync point. One polls the store with a recursive listing, one looks up the paths
 //! that event notifications name, and one prefetches new files. Only the sync points are journaled: a new leader starts
-//! with a poll, which makes up for lost notifications. See `docs/design/freshness.md`.
+//! with a poll, which makes up for lost notifications. See `design/freshness.md`.
 
 mod check;
 mod events;

@@ -2,7 +2,7 @@
 //!
 //! The scheduler in this file picks the jobs to run. A [`runner`] walks one job's paths and journals its cursor. The
 //! [`Dispatcher`] hands block and file transfers to workers. Work after the cursor is repeated after a failover, so all
-//! of it is idempotent. See `docs/design/workers.md`.
+//! of it is idempotent. See `design/workers.md`.
 
 mod attributes;
 mod capacity;

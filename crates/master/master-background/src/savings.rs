@@ -2,7 +2,7 @@
 //!
 //! Workers, clients and the leader's own store requests add to the [`Ledger`]. The leader saves it to the replicated
 //! history at an interval. A report is that history plus the part of the ledger that is not saved yet. See
-//! `docs/design/observability.md`.
+//! `design/observability.md`.
 
 pub use types::Usage;
 

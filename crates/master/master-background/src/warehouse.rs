@@ -1,7 +1,7 @@
 //! Turns tables into paths for the job service, with the caller's permissions.
 //!
 //! The `tables` crate reads the catalogs and formats. It needs a Tokio runtime, so the simulator follows no table.
-//! See `docs/design/prefetching.md`.
+//! See `design/prefetching.md`.
 
 mod databases;
 mod files;

@@ -2,7 +2,7 @@
 //!
 //! The leader remembers when it last listed each range of keys and when it last looked up single names. A call that
 //! needs something newer compares one page of the store, or one name, with the namespace, and journals only the
-//! differences. See `docs/design/freshness.md`.
+//! differences. See `design/freshness.md`.
 
 mod bound;
 mod compare;

@@ -1,4 +1,4 @@
-//! The namespace as S3 keys: objects, directory markers and tags. See `docs/design/s3-gateway.md`.
+//! The namespace as S3 keys: objects, directory markers and tags. See `design/s3-gateway.md`.
 
 mod delete;
 mod marker;

@@ -2,7 +2,7 @@
 //!
 //! Once the whole snapshot is durable in `incoming`, an `install` file in the journal directory records the progress of
 //! each step. Startup resumes from that file, so a crash at any point is safe. IO goes through [`Files`]. Layout:
-//! `docs/formats/journal.md`.
+//! `design/formats/journal.md`.
 
 use crate::record_file;
 use journal::disk::{Disk, RealDisk};

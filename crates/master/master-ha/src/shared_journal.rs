@@ -1,7 +1,7 @@
 //! ZooKeeper mode: `election` chooses the leader, and `sharedlog` stores the journal and fences former leaders.
 //!
 //! A process starts as a standby, may become the leader once, and restarts if it loses that role. Its metastore is only
-//! a cache of the journal. See `docs/design/journal.md`.
+//! a cache of the journal. See `design/journal.md`.
 
 mod checkpoints;
 mod join;

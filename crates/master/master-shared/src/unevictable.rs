@@ -1,4 +1,4 @@
-//! Counts the bytes that workers cannot evict (`docs/design/sharing.md`).
+//! Counts the bytes that workers cannot evict (`design/sharing.md`).
 //!
 //! Block reports and writers only name files. Each file's charge is derived from its metadata and replaces the previous
 //! one. All files are recounted in rotation, so a missed change or a race corrects itself.

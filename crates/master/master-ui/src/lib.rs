@@ -1,7 +1,7 @@
 //! The web UI: pages rendered on the server, without scripts or external assets.
 //!
 //! Pages that name files, and all actions, call the same services as RPC clients do, so they pass the same checks and
-//! appear in the audit log. `maud` escapes all text. See `docs/design/observability.md`.
+//! appear in the audit log. `maud` escapes all text. See `design/observability.md`.
 
 mod actions;
 mod cached_share;

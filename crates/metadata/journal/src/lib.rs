@@ -11,7 +11,7 @@
 //!                └─▶ Output: committed, reads, messages, role
 //! ```
 //!
-//! Design: `docs/design/journal.md`. Byte layouts: `docs/formats/journal.md`.
+//! Design: `design/journal.md`. Byte layouts: `design/formats/journal.md`.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 

@@ -1,7 +1,7 @@
 //! Group membership, changed one step at a time.
 //!
 //! Every member derives the same value from the log entries of kind [`crate::EntryKind::Change`]. Member ids are never
-//! reused. The encoding is in `docs/formats/journal.md`.
+//! reused. The encoding is in `design/formats/journal.md`.
 
 use crate::{Error, MAX_VOTERS, MemberId};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! The capabilities of a store, as recorded with its mount. See `docs/design/under-stores.md`.
+//! The capabilities of a store, as recorded with its mount. See `design/under-stores.md`.
 
 use crate::effect::Done;
 use crate::entry::LEVEL_STORES;

@@ -1,4 +1,4 @@
-//! Log entries that keep the namespace up to date with its under stores. See `docs/design/freshness.md`.
+//! Log entries that keep the namespace up to date with its under stores. See `design/freshness.md`.
 
 use crate::entry::UfsEntry;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The record of the limits of users, namespaces and the cluster (`docs/shares.md`).
+//! The record of the limits of users, namespaces and the cluster (`docs/reference/fair-shares.md`).
 
 use crate::job::{job, job_table};
 use crate::key::StateKey;

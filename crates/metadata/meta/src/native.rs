@@ -1,4 +1,4 @@
-//! Log entries and records of the native file-system service. See `docs/design/generations.md`.
+//! Log entries and records of the native file-system service. See `design/generations.md`.
 
 use crate::access::{Creation, SetAcl};
 use crate::entry::{CreateDirectory, CreateFile, Rename, SetXattr, UfsEntry};

@@ -1,4 +1,4 @@
-//! Records and checks for clients that see the namespace as S3 keys. See `docs/design/s3-gateway.md`.
+//! Records and checks for clients that see the namespace as S3 keys. See `design/s3-gateway.md`.
 
 use crate::entry::UfsEntry;
 use crate::op::load_page::loaded_file;

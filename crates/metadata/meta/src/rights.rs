@@ -1,4 +1,4 @@
-//! Rights that outlive their inodes. See `docs/design/sharing.md`.
+//! Rights that outlive their inodes. See `design/sharing.md`.
 //!
 //! A directory can have a table with the rights of its forgotten entries, by name. A forgotten directory's own record
 //! points to its table, so the tables form a tree that hangs off the loaded inodes, and moves with them.

@@ -1,4 +1,4 @@
-//! Client sessions: their records, log entries and in-memory index. See `docs/design/generations.md`.
+//! Client sessions: their records, log entries and in-memory index. See `design/generations.md`.
 
 use crate::fence::{Fence, parse_fence_key};
 use crate::key::{StateKey, malformed, parse_u64};

@@ -2,7 +2,7 @@
 //!
 //! An operation first journals a manifest of object versions, then works through it page by page, and touches no
 //! other object. The namespace changes only after the store has done the work. The phases and their failure handling
-//! are described in `docs/design/store-changes.md`.
+//! are described in `design/store-changes.md`.
 
 use crate::index::trim_slash;
 use crate::key::{StateKey, manifest_key};

@@ -12,7 +12,7 @@
 //! This crate has no clocks, timers or tasks. Callers set deadlines and retry: every call may be cancelled and
 //! repeated.
 //!
-//! Design: `docs/design/journal.md`. Byte layouts: `docs/formats/shared-journal.md`.
+//! Design: `design/journal.md`. Byte layouts: `design/formats/shared-journal.md`.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 

@@ -11,7 +11,7 @@ use types::{ClusterId, ErrorKind};
 
 /// Name of the file.
 pub(crate) const NAME: &str = "FORMAT";
-/// The format version that this code reads and writes (docs/formats/database.md).
+/// The format version that this code reads and writes (design/formats/database.md).
 const VERSION: u32 = 1;
 const TITLE: &str = "goosefs metadata database";
 

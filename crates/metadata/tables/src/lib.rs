@@ -2,7 +2,7 @@
 //!
 //! A [`Catalog`] or [`Table::at`] finds a table, and [`Table::resolve`] lists the partitions that a [`Selection`]
 //! chooses. The crate keeps no state, and reads files only through the caller's [`Storage`].
-//! See `docs/design/prefetching.md`.
+//! See `design/prefetching.md`.
 
 mod budget;
 mod catalog;

@@ -1,7 +1,7 @@
 //! Injected bugs, which prove that the checkers detect them.
 //!
 //! Each bug is a faulty adapter between two components, so the product needs no test switches. The variant names are
-//! also the values of `--bug`. See `docs/design/simulation.md`.
+//! also the values of `--bug`. See `design/simulation.md`.
 
 /// A bug that can be injected into the simulated cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]

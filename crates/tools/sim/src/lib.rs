@@ -2,7 +2,7 @@
 //!
 //! An event queue ([`run`]) drives the real master and worker code over simulated clocks, network, disks and under
 //! store. A seed determines the workload and faults, and checkers verify the guarantees given to clients. This crate is
-//! not shipped. See `docs/design/simulation.md`.
+//! not shipped. See `design/simulation.md`.
 
 #![deny(clippy::disallowed_methods)]
 

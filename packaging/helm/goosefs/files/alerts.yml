@@ -1,4 +1,4 @@
-# Prometheus alert rules for GooseFS. See monitoring.md in the manual.
+# Prometheus alert rules for GooseFS. See operate/monitoring.md in the manual.
 #
 # Job names must start with "goosefs". If one Prometheus scrapes several clusters, give each a `cluster` label.
 # GooseFSDoctorFindsProblem needs a second job that scrapes /metrics/doctor on the masters.
@@ -10,7 +10,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No master leads, so metadata calls fail. See losing-a-master.md."
+          summary: "No master leads, so metadata calls fail. See operate/losing-a-master.md."
       - alert: GooseFSServerDown
         expr: up{job=~"goosefs.*"} == 0
         for: 2m
@@ -47,7 +47,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Master {{ $labels.instance }} is rejecting calls. See sizing.md."
+          summary: "Master {{ $labels.instance }} is rejecting calls. See operate/sizing.md."
       - alert: GooseFSCommitsSlow
         expr: histogram_quantile(0.99, rate(goosefs_master_commit_seconds_bucket[5m])) > 1
         for: 10m
@@ -157,7 +157,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} or its CA expires at {{ $value | humanizeTimestamp }}. See security.md."
+          summary: "The certificate of {{ $labels.instance }} or its CA expires at {{ $value | humanizeTimestamp }}. See operate/security.md."
       - alert: GooseFSSecurityReloadFailed
         expr: '{__name__=~"goosefs_.+_tls_reload_failed"} > 0'
         for: 5m

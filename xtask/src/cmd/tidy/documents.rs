@@ -7,7 +7,7 @@ use anyhow::Result;
 use std::collections::BTreeMap;
 
 /// Prefixes that mark a code span as a path in this repository.
-const OUR_DIRS: [&str; 7] = ["crates/", "docs/", "packaging/", "tests/", "tools/", "xtask/", ".ci/"];
+const OUR_DIRS: [&str; 8] = ["crates/", "design/", "docs/", "packaging/", "tests/", "tools/", "xtask/", ".ci/"];
 /// Keywords that declare the name after them, in Rust and in proto files.
 const DECLARES: [&str; 15] = [
     "fn",
@@ -50,7 +50,7 @@ pub(super) fn check(tree: &Tree, crates: &[Crate], xtasks: &[String]) -> Result<
 }
 
 fn is_document(file: &str) -> bool {
-    file.ends_with(".md") && (!file.contains('/') || file.starts_with("docs/"))
+    file.ends_with(".md") && (!file.contains('/') || file.starts_with("docs/") || file.starts_with("design/"))
 }
 
 /// Returns the concatenated sources of each crate, by crate name.
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn accepts_existing_paths_items_and_commands() {
         let document = "See `crates/placement/src/ring.rs:3`, `crates/placement/`, \
-            `docs/design/NNNN-name.md`, `crates/*/src`.\n\
+            `design/NNNN-name.md`, `crates/*/src`.\n\
             `placement::ring::Ring`, `Ring::candidates()`, `Kind::Busy`, `Kind::Full`, `Can::rename`, `placement::WorkerId`, \
             `std::time::Duration`, `crates/placement/src/ring.rs::candidates`, `a::b`, `GET /x::y`.\n\
             `./x test`, `./x COMMAND`, `cargo xtask tidy --write`.\n```sh\n./x bench --fast\n```\n";

@@ -6,7 +6,7 @@ use anyhow::Result;
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use std::collections::BTreeSet;
 
-/// The start of `docs/cli.md`. Its links are relative to that page, and are checked there.
+/// The start of `docs/reference/cli.md`. Its links are relative to that page, and are checked there.
 const CLI_FRAGMENT: &str = "crates/goosefs/src/cmd/docs/cli_head.md";
 
 pub(super) fn check(tree: &Tree) -> Result<Vec<Problem>> {

@@ -33,7 +33,7 @@ const SKIP_BYTES: usize = 192;
 
 /// Reserves space for `bytes` more bytes in `buffer`. An empty buffer is positioned so that the kernel copies file
 /// pages into it at full speed. On x86 the copy is five times slower if the destination's page offset is slightly above
-/// the source's, which is where many allocators place large buffers (`docs/design/protocols.md`).
+/// the source's, which is where many allocators place large buffers (`design/protocols.md`).
 pub fn reserve_for_read(buffer: &mut BytesMut, bytes: usize) {
     if !buffer.is_empty() || bytes < PAGE_BYTES {
         return buffer.reserve(bytes);

@@ -521,7 +521,7 @@ fn start_fake_server<T: Send + 'static>(
     (address, server)
 }
 
-/// Encodes a frame as specified in `docs/design/protocols.md`.
+/// Encodes a frame as specified in `design/protocols.md`.
 fn frame(kind: u8, number: u16, call: u32, body: &[u8]) -> Vec<u8> {
     let mut out = BytesMut::new();
     out.put_u32_le(u32::try_from(body.len()).expect("the length is small"));

@@ -4,7 +4,7 @@
 //! between tiers. Each directory keeps its blocks in [`Queues`], and takes victims from them by the current [`Rules`].
 //!
 //! Time is the number of bytes that clients have read, written and loaded. A *gap* is the time between two reads of a
-//! block. See `docs/design/eviction.md`.
+//! block. See `design/eviction.md`.
 
 mod history;
 mod queues;

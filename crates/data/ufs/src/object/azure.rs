@@ -1,4 +1,4 @@
-//! Azure Blob Storage. See `docs/design/under-stores.md`.
+//! Azure Blob Storage. See `design/under-stores.md`.
 //!
 //! A container is a [`super::Bucket`], with the same writers, readers and transports as any other. Where Azure's request
 //! differs from S3's only in its headers, `transport` translates it. The other modules build the remaining requests.

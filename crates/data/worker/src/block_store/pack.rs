@@ -2,7 +2,7 @@
 //!
 //! A block in its own files costs two inodes and two partly used disk blocks, and a start-up must read its sidecar. A
 //! packed block has a [`Slot`] instead, which holds the same data and sidecar, and an entry in the pack's index. Slots
-//! are never reused, so a late read or write cannot reach another block. See `docs/design/block-store.md`.
+//! are never reused, so a late read or write cannot reach another block. See `design/block-store.md`.
 //!
 //! - `space` accounts for the slots, without IO.
 //! - `files` allocates, reads and writes slots.

@@ -1,7 +1,7 @@
 //! Saves the eviction order to one storage directory, and restores it at start-up.
 //!
 //! The file is only a hint: if it is missing, outdated or corrupt, the worker starts with a worse order and all blocks.
-//! `docs/formats/blocks.md` has the format.
+//! `design/formats/blocks.md` has the format.
 
 use super::batches::BLOCKS_PER_HOLD;
 use super::disk::DISK_TIMEOUT;

@@ -1,7 +1,7 @@
 //! Records the worker's directory list in each directory, so that a directory removed from the settings is drained even
 //! across a restart.
 //!
-//! The list is `<dir>/directories.json`; see `docs/formats/blocks.md`. An unreadable list is rewritten, which at worst
+//! The list is `<dir>/directories.json`; see `design/formats/blocks.md`. An unreadable list is rewritten, which at worst
 //! forgets a directory that was being drained.
 
 use super::Inner;

@@ -1,7 +1,7 @@
 //! The sidecar of a block: which pieces are present, and their checksums.
 //!
 //! Little endian: magic, version, flags, block, length, origin, presence words, checksums, and a CRC32C over all of
-//! them. `docs/formats/blocks.md` specifies the layout, and a test pins its bytes.
+//! them. `design/formats/blocks.md` specifies the layout, and a test pins its bytes.
 
 use super::pack::PACKED_BYTES_MAX;
 use rpc::Checksums;

@@ -173,7 +173,7 @@ fn check_same_cluster(
     }
     if identity.incarnation > incarnation {
         return Err(WorkerError::Refused(format!(
-            "master {address} belongs to {incarnation}, which was superseded by {}; stop that master and see docs/losing-a-master.md",
+            "master {address} belongs to {incarnation}, which was superseded by {}; stop that master and see docs/operate/losing-a-master.md",
             identity.incarnation
         )));
     }

@@ -1,6 +1,6 @@
 //! Collects the small files that clients read whole after a miss, or after a warming job has loaded them.
 //!
-//! The leader starts and paces warming jobs by these reads. See `docs/design/prefetching.md`.
+//! The leader starts and paces warming jobs by these reads. See `design/prefetching.md`.
 
 use super::Reads;
 use crate::block_store::pieces_of;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  goosefs fsadmin backup\n  goosefs fsadmin backup /mnt/backups --local\n\nRestore with `goosefs formatMaster --from-backup FILE`; see docs/backup.md. Ctrl-C cancels the backup."
+    after_help = "Examples:\n  goosefs fsadmin backup\n  goosefs fsadmin backup /mnt/backups --local\n\nRestore with `goosefs formatMaster --from-backup FILE`; see docs/operate/backup.md. Ctrl-C cancels the backup."
 )]
 pub struct Args {
     /// Directory in the root under store, or on the leader's machine with --local

@@ -30,7 +30,7 @@ pub struct Compact {
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Example:\n  goosefs fsadmin metastore repair && goosefs master\n\nRun it on the master's machine, as its user, while it is stopped. The old files are kept in the metastore's `damaged` subdirectory. Prefer restoring a backup or, in a group, replacing the master: see docs/losing-a-master.md. Exits with 0 if all records are readable and consistent, otherwise 1."
+    after_help = "Example:\n  goosefs fsadmin metastore repair && goosefs master\n\nRun it on the master's machine, as its user, while it is stopped. The old files are kept in the metastore's `damaged` subdirectory. Prefer restoring a backup or, in a group, replacing the master: see docs/operate/losing-a-master.md. Exits with 0 if all records are readable and consistent, otherwise 1."
 )]
 pub struct Repair {
     /// Print one JSON document
@@ -102,7 +102,7 @@ fn repair(args: &Repair, context: &Context) -> CommandResult {
         if !is_healthy {
             println!(
                 "Some records are missing or inconsistent. If you have a backup, restore it instead with \
-                 `goosefs formatMaster --from-backup`; see docs/backup.md."
+                 `goosefs formatMaster --from-backup`; see docs/operate/backup.md."
             );
         }
     }

@@ -12,7 +12,7 @@ use std::process::ExitCode;
     group = ArgGroup::new("limits").required(true).multiple(true),
     after_help = "Examples:\n  goosefs limit set --default-user --unevictable 100GB --jobs 16\n  \
         goosefs limit set --ns lake --bandwidth 500MB --unevictable none\n\n\
-        The value `none` lifts a limit. Omitted limits are unchanged. See docs/shares.md."
+        The value `none` lifts a limit. Omitted limits are unchanged. See docs/reference/fair-shares.md."
 )]
 pub struct Args {
     /// Limit one user

@@ -1,4 +1,4 @@
-//! The backup format: a text header, blocks of records, and a trailer that counts them (docs/formats/backup.md).
+//! The backup format: a text header, blocks of records, and a trailer that counts them (design/formats/backup.md).
 //!
 //! [`Encoder`] and [`Decoder`] do no IO and buffer one block. Records are returned only after their block's checksum is
 //! verified, and an archive without its trailer is rejected.

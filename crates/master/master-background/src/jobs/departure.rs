@@ -1,7 +1,7 @@
 //! Prepares draining and stopping workers for their departure.
 //!
 //! For each such worker, the leader repeatedly checks the files of which it holds blocks. Only the orders are
-//! journaled, so a new leader starts with a new check. See `docs/design/workers.md`.
+//! journaled, so a new leader starts with a new check. See `design/workers.md`.
 
 mod evacuation;
 

@@ -1,4 +1,4 @@
-//! Gives extra copies to the blocks that workers report as hot. See `docs/design/workers.md`.
+//! Gives extra copies to the blocks that workers report as hot. See `design/workers.md`.
 //!
 //! Nothing here is journaled or retried: a worker reports a block again for as long as it stays hot.
 

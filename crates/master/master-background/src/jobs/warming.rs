@@ -1,4 +1,4 @@
-//! Starts a load job for a tree in which a user keeps missing small files. See `docs/design/prefetching.md`.
+//! Starts a load job for a tree in which a user keeps missing small files. See `design/prefetching.md`.
 //!
 //! Only the job is journaled. A new leader ends it, and the readers' next misses start another.
 

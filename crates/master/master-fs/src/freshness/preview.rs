@@ -1,4 +1,4 @@
-//! Requests an object's headers and content together with its lookup. See `docs/design/prefetching.md`.
+//! Requests an object's headers and content together with its lookup. See `design/prefetching.md`.
 //!
 //! Only the lookup decides which version the file has. A preview that fails or shows another version is discarded.
 

@@ -1,7 +1,7 @@
 //! The `group` file in the journal directory: this member's id, the founders, and each known peer's disk id.
 //!
 //! A known member that presents a different disk is rejected. Current membership is in the replicated state. Layout:
-//! docs/formats/journal.md.
+//! design/formats/journal.md.
 
 use crate::record_file;
 use journal::{MAX_VOTERS, MemberId, Membership};

@@ -2,7 +2,7 @@
 //!
 //! A step that changes the store first lists the keys of its page again. That makes it safe to repeat, and keeps it
 //! away from objects that another program has written since the manifest was recorded. The first attempt on a single
-//! file needs fewer requests; see `docs/design/store-changes.md`.
+//! file needs fewer requests; see `design/store-changes.md`.
 
 mod copy;
 mod delete;

@@ -1,4 +1,4 @@
-//! Encoding of messages between members: versioned and little endian (`docs/formats/journal.md`).
+//! Encoding of messages between members: versioned and little endian (`design/formats/journal.md`).
 //!
 //! Message types that raft-rs uses only within one member have no encoding. The indexes of entries are not encoded, so
 //! the entries of a message must be consecutive.

@@ -1,4 +1,4 @@
-//! Encoding of segment headers and batches, as specified in `docs/formats/journal.md`.
+//! Encoding of segment headers and batches, as specified in `design/formats/journal.md`.
 
 use crate::disk::SECTOR;
 use crate::{EntryKind, HardState, LogEntry, MemberId};

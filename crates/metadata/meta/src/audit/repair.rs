@@ -1,7 +1,7 @@
 //! Repairs of audit findings. Each finding is checked again first, because it may be stale.
 //!
 //! A repair never drops unpersisted data. Orphans move to `/lost+found-inode-N`. See
-//! docs/design/namespace.md.
+//! design/namespace.md.
 
 use super::fault::{Fault, Place};
 use super::lookup::{

@@ -1,4 +1,4 @@
-//! Random eviction, the benchmark baseline defined in docs/design/metastore.md.
+//! Random eviction, the benchmark baseline defined in design/metastore.md.
 //!
 //! This policy is not meant for production: each eviction walks half of the segment's chained hash table on average.
 

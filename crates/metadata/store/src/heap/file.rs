@@ -1,6 +1,6 @@
 //! The files of a [`super::HeapStore`]: a full snapshot, or the changes since the previous file.
 //!
-//! Layout (docs/formats/database.md), integers big endian: `GFSHEAP1 ‖ whole (1) ‖ from (8) ‖ applied (8) ‖ count (8) ‖
+//! Layout (design/formats/database.md), integers big endian: `GFSHEAP1 ‖ whole (1) ‖ from (8) ‖ applied (8) ‖ count (8) ‖
 //! records ‖ crc32c (4)`; a record: `family (1) ‖ key length (4) ‖ key ‖ present (1) [‖ value length (4) ‖ value]`.
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};

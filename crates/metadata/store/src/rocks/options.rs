@@ -1,4 +1,4 @@
-//! RocksDB options and memory budget. Rationale and measurements: `docs/design/metastore.md`.
+//! RocksDB options and memory budget. Rationale and measurements: `design/metastore.md`.
 //!
 //! Source: <https://github.com/facebook/rocksdb/wiki/Setup-Options-and-Basic-Tuning>
 

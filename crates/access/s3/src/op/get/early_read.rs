@@ -1,4 +1,4 @@
-//! Reads a range while its lookup waits for the object's headers. See `docs/design/prefetching.md`.
+//! Reads a range while its lookup waits for the object's headers. See `design/prefetching.md`.
 //!
 //! A listing has no headers, so the first GET of a listed object needs a HEAD too. Only the lookup decides which version
 //! is served.

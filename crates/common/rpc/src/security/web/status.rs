@@ -54,7 +54,7 @@ impl SecurityStatus {
     /// Logs a warning if other hosts can use one of `addresses` without TLS and authentication.
     pub fn warn_if_exposed(&self, addresses: &[SocketAddr]) {
         if let Some(address) = self.exposed(addresses) {
-            tracing::warn!(%address, "listening beyond loopback without required TLS and authentication; see docs/security.md");
+            tracing::warn!(%address, "listening beyond loopback without required TLS and authentication; see docs/operate/security.md");
         }
     }
 

@@ -1,4 +1,4 @@
-//! The index of a pack: one entry of fixed size per slot. `docs/formats/blocks.md` specifies the layout.
+//! The index of a pack: one entry of fixed size per slot. `design/formats/blocks.md` specifies the layout.
 //!
 //! Entries are overwritten in place. Each lies within one disk sector and has its own checksum, so neither a crash nor
 //! a flipped bit affects its neighbours.

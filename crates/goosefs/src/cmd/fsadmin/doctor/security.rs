@@ -35,7 +35,7 @@ pub fn finding(servers: &[Server], now: UnixMs) -> Finding {
             affected.entry(condition).or_default().push(format!("{} {}", server.role, server.address));
         }
     }
-    let mut text = String::from(if affected.is_empty() { "" } else { "Security (see docs/security.md):\n" });
+    let mut text = String::from(if affected.is_empty() { "" } else { "Security (see docs/operate/security.md):\n" });
     for (condition, servers) in &affected {
         let (named, rest) = servers.split_at(servers.len().min(NAMED_MAX));
         let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };

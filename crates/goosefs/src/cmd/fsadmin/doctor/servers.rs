@@ -15,7 +15,7 @@ pub fn finding(info: &MasterInfo, servers: &[Server]) -> Finding {
     let mut text = String::new();
     if !masters.is_empty() {
         text.push_str(&format!("Unavailable masters: {}\n", masters.join(", ")));
-        text.push_str("Restart or replace them; see docs/losing-a-master.md.\n");
+        text.push_str("Restart or replace them; see docs/operate/losing-a-master.md.\n");
     }
     if !workers.is_empty() {
         text.push_str(&format!("Lost workers: {}\n", workers.join(", ")));

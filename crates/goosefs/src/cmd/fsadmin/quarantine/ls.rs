@@ -15,7 +15,7 @@ const ROOT_MOUNT: u64 = 1;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Only a superuser may list them. See docs/backup.md.\n\nExample:\n  goosefs fsadmin quarantine ls"
+    after_help = "Only a superuser may list them. See docs/reference/backup.md.\n\nExample:\n  goosefs fsadmin quarantine ls"
 )]
 pub struct Args {
     /// Print one JSON document
