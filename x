@@ -16,7 +16,7 @@ usage: ./x COMMAND [ARGUMENT...]
   bench    run the benchmarks; `./x bench --help` lists them
   jar      build the Hadoop client, and print the path of its JAR
   wheel    build the Python package, and print the path of its wheel
-  package  build a tarball, a .deb, the wheel and the Helm chart's archive, and print their paths
+  package  build a tarball, a .deb, the wheels and the Helm chart's archive, and print their paths
   image    build the container image as an OCI archive, and print its path
   lint     run rustfmt, clippy, Checkstyle, ShellCheck, ruff, mypy and tidy, and check the shards and the shipped features
   cargo    run cargo with the same RocksDB and target directory as `./x test`
@@ -69,7 +69,7 @@ missing_packages() {
     command -v javac >/dev/null || echo default-jdk-headless
     command -v mvn >/dev/null || echo maven
   fi
-  case $1 in test | wheel) python3 -c 'import ensurepip, venv' 2>/dev/null || echo python3-venv ;; esac
+  case $1 in package | test | wheel) python3 -c 'import ensurepip, venv' 2>/dev/null || echo python3-venv ;; esac
   if [ "$1" = test ]; then
     command -v curl >/dev/null || echo curl
     command -v openssl >/dev/null || echo openssl
@@ -156,6 +156,26 @@ prepare_machine() {
 }
 given_toolchain=${RUSTUP_TOOLCHAIN:-}
 
+# Prints the prefix of the names of a gcc and a g++ whose programs need only glibc 2.28. Fails if it cannot install them.
+portable_compiler() (
+  platform=linux-$(uname -m | sed s/x86_64/64/)
+  prefix=$(conda_prefix "gxx_impl_$platform" 12 "sysroot_$platform=2.28") || exit 1
+  # Packaged programs must not search the build cache for libraries.
+  sed -i 's/%{!static:-rpath [^}]*}//' "$prefix"/lib/gcc/*/*/specs
+  printf '%s\n' "$prefix/bin/$(uname -m)-conda-linux-gnu-"
+)
+
+# Makes cargo use that compiler for the profile $profile, unless the tests share the profile.
+prefer_portable_compiler() {
+  [ "$profile" != dev ] || return 0
+  if compiler=$(portable_compiler); then
+    export CC="${compiler}gcc" CXX="${compiler}g++"
+    export "CARGO_TARGET_$(uname -m | LC_ALL=C tr '[:lower:]' '[:upper:]')_UNKNOWN_LINUX_GNU_LINKER=$CC"
+  else
+    say "the programs will need this machine's glibc; put micromamba on PATH to build for glibc 2.28"
+  fi
+}
+
 # --- RocksDB ----------------------------------------------------------------------------------------------------------
 
 locked_version() { sed -n "/^name = \"$1\"\$/{n;s/^version = \"\\(.*\\)\"/\\1/p;}" Cargo.lock; }
@@ -167,8 +187,10 @@ crate_source() {
   return 1
 }
 
-# Builds the static library from the crate's sources, unless it exists.
+# Builds the static library from the crate's sources, unless it exists. Sets $static to its directory.
 build_rocksdb() {
+  compiler=$(portable_compiler || :)
+  static=$cache/rocksdb-$rocksdb_version-$("${compiler}g++" -dumpfullversion)${compiler:+-portable}
   if [ ! -f "$static/librocksdb.a" ]; then
     case $static$source in *" "*) die "make cannot build RocksDB in a path with a space; set XDG_CACHE_HOME and CARGO_HOME to paths without one" ;; esac
     mkdir -p "$static"
@@ -177,7 +199,9 @@ build_rocksdb() {
       flock -n 9 || { say "waiting for another ./x to finish building RocksDB"; flock 9; }
       if [ ! -f "$static/librocksdb.a" ]; then
         say "building RocksDB $rocksdb_version once, into $static (about 10 minutes on two cores)"
-        make -s -j"$(nproc)" -f tools/rocksdb.mk SRC="$source" OUT="$static" \
+        # The linker searches this directory first, so programs do not depend on the host's C++ runtime.
+        [ -z "$compiler" ] || cp "$("${compiler}g++" -print-file-name=libstdc++.a)" "$static"
+        make -s -j"$(nproc)" -f tools/rocksdb.mk CXX="${compiler}g++" SRC="$source" OUT="$static" \
           LZ4="$(crate_source lz4-sys)/liblz4/lib" ZSTD="$(crate_source zstd-sys)/zstd/lib" </dev/null >&2 2>"$static/build.log" ||
           { tail -n 30 "$static/build.log" >&2; die "the RocksDB build failed; the full error output is in $static/build.log"; }
         rm -rf "$static/obj"
@@ -215,7 +239,6 @@ prepare_rocksdb() {
   fi
   source=$(crate_source librocksdb-sys) || die "the crate librocksdb-sys is not under $cargo_home/registry/src; check CARGO_HOME"
   rocksdb_version=$(locked_version librocksdb-sys | cut -d+ -f2)
-  static=$cache/rocksdb-$rocksdb_version-$(g++ -dumpfullversion)
   export ROCKSDB_INCLUDE_DIR="$source/rocksdb/include"
   if [ "$1" = any ]; then
     if ROCKSDB_LIB_DIR=$(prebuilt_rocksdb); then
@@ -223,7 +246,7 @@ prepare_rocksdb() {
       unset ROCKSDB_STATIC
       return 0
     fi
-    [ -f "$static/librocksdb.a" ] ||
+    ls "$cache/rocksdb-$rocksdb_version"-*/librocksdb.a >/dev/null 2>&1 ||
       say "conda-forge's RocksDB could not be installed or loaded (installing it needs micromamba, mamba or conda on PATH)"
   fi
   build_rocksdb
@@ -363,6 +386,7 @@ build_programs() {
     esac
   done
   [ -n "$targets$libraries" ] || return 0
+  [ "$command" = demo ] || prefer_portable_compiler
   say "building with the $profile profile"
   # shellcheck disable=SC2086 # word splitting is intended
   cargo build --profile "$profile" --locked $packages $targets $libraries </dev/null
@@ -371,18 +395,13 @@ build_programs() {
 # Builds the wheel with the cargo profile $profile, and prints its path. maturin configures PyO3 in its own way, so it gets
 # a separate target directory, where it cannot replace the library of running tests.
 build_wheel() {
-  version=1.17.1
-  tools=$cache/maturin-$version out=$CARGO_TARGET_DIR/wheel/wheels-$profile
+  tools=$(wheel_tools)
+  out=$CARGO_TARGET_DIR/wheel/wheels-$profile
+  prefer_portable_compiler
   exec 9>"$cache/wheel.lock"
   flock 9
-  if [ ! -f "$tools/complete" ]; then
-    say "installing maturin $version into $tools"
-    python3 -m venv --clear "$tools"
-    "$tools/bin/python" -m pip install --quiet --disable-pip-version-check --no-input "maturin==$version" </dev/null >&2
-    touch "$tools/complete"
-  fi
   rm -rf "$out"
-  "$tools/bin/maturin" build --profile "$profile" --target-dir "$CARGO_TARGET_DIR/wheel" --out "$out" </dev/null >&2
+  "$tools/maturin" build --profile "$profile" --target-dir "$CARGO_TARGET_DIR/wheel" --out "$out" </dev/null >&2
   realpath "$out"/*.whl
 }
 

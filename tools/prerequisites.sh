@@ -7,6 +7,7 @@ set -eu
 
 # The columns are the tool's name, its program, its package and its version.
 conda_tools='
+actionlint  actionlint    actionlint       1.7.12
 helm        helm          kubernetes-helm  4.2.0
 java11      java          openjdk          11
 minio       minio         minio-server     2025.01.20
@@ -37,6 +38,23 @@ prepare_shellcheck() {
   conda_tool shellcheck >/dev/null || install_packages shellcheck
   export_tool shellcheck
 }
+
+# --- Programs from PyPI -----------------------------------------------------------------------------------------------
+
+# Installs the programs that build wheels, and prints their directory.
+wheel_tools() (
+  set -- auditwheel==6.8.2 maturin==1.17.1 patchelf==0.19.3.0 wheel==0.48.0
+  venv=$cache/wheel-tools-$(echo "$@" | cksum | cut -d' ' -f1)
+  exec 9>"$cache/wheel-tools.lock"
+  flock 9
+  if [ ! -f "$venv/complete" ]; then
+    say "installing $* into $venv"
+    python3 -m venv --clear "$venv" || exit
+    "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-input "$@" </dev/null >&2 || exit
+    touch "$venv/complete"
+  fi
+  printf '%s\n' "$venv/bin"
+)
 
 # --- Prerequisites of single tests ------------------------------------------------------------------------------------
 
@@ -119,7 +137,8 @@ prepare_tool() {
       install_packages "$1"
       command -v "$1"
       ;;
-    helm | rclone | seaweedfs)
+    wheel-tools) wheel_tools ;;
+    actionlint | helm | rclone | seaweedfs)
       command -v "$(conda_tool "$1")" || unavailable "$1 is not installed; put micromamba on PATH, or set $(tool_variable "$1")"
       ;;
     prometheus | promtool)
@@ -150,7 +169,7 @@ prepare_tool() {
       unknown=$1
       shift
       die "there is no prerequisite named '$unknown'; choose azurite, chromium, fio, helm, kubernetes, prometheus, promtool," \
-        "rclone, ceph, seaweedfs, csi-provisioner, csi-sanity," "$@"
+        "actionlint, wheel-tools, rclone, ceph, seaweedfs, csi-provisioner, csi-sanity," "$@"
       ;;
   esac
 }

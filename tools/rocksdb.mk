@@ -1,5 +1,5 @@
 # Builds librocksdb.a from the sources inside the librocksdb-sys crate, once per machine.
-# Called by ./x with: SRC (the crate), OUT (where objects and the library go), LZ4 and ZSTD (header directories).
+# Called by ./x with: CXX, SRC (the crate), OUT (where objects and the library go), LZ4 and ZSTD (header directories).
 # -O2 without debug information: a third of the time and a thirtieth of the size of cargo's own dev build of it.
 # x86-64: SSE 4.2 and PCLMUL (2010 and later), which RocksDB's CRC32C needs to be fast.
 
@@ -22,9 +22,9 @@ $(OUT)/librocksdb.a: $(OBJS)
 
 # Order-only prerequisite: every run rewrites the group files, which must not restart an interrupted build.
 $(OUT)/obj/group%.o: | $(OUT)/obj/group%.cc
-	@g++ $(CXXFLAGS) -c $| -o $@.new && mv $@.new $@
+	@$(CXX) $(CXXFLAGS) -c $| -o $@.new && mv $@.new $@
 	@$(PROGRESS)
 
 $(OUT)/obj/build_version.o: $(SRC)/build_version.cc
-	@g++ $(CXXFLAGS) -c $< -o $@.new && mv $@.new $@
+	@$(CXX) $(CXXFLAGS) -c $< -o $@.new && mv $@.new $@
 	@$(PROGRESS)

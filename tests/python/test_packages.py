@@ -1,10 +1,12 @@
 """Installs GooseFS in each supported way, without access to the checkout, and uses it as an unprivileged user."""
 
 import configparser
+import ensurepip
 import os
 import pathlib
 import shutil
 import subprocess
+import sysconfig
 import tempfile
 import uuid
 import venv
@@ -16,7 +18,7 @@ from conftest import START_SECONDS, eventually
 from kubernetes.test_chart import EVERYTHING, helm
 from prerequisites import prepare
 from private_root import PrivateRoot
-from stores.s3 import clean_environment
+from stores.s3 import ACCESS_KEY, SECRET_KEY, clean_environment
 
 pytestmark = pytest.mark.full
 
@@ -104,6 +106,42 @@ def test_cargo_install_builds_a_binary_that_serves_a_file(host, repository):
 def test_the_wheel_installs_and_works_after_a_fork(packages, own_local, tmp_path):
     assert "-cp310-abi3-" in packages[".whl"].name
     check_python_package(packages[".whl"], own_local, tmp_path)
+
+
+def test_an_ordinary_user_installs_the_binarys_wheel_and_mounts_a_bucket(host, packages):
+    if not os.environ.get("GOOSEFS_TEST_MINIO") or not host.succeeds("test -c /dev/fuse && python3 -V"):
+        pytest.skip("needs MinIO, FUSE and the system's Python")
+    assert "-py3-none-manylinux" in packages["bin"].name
+    host.copy_in(packages["bin"], f"/tmp/{packages['bin'].name}")
+    [pip] = pathlib.Path(pip_wheels()).glob("pip-*.whl")
+    host.copy_in(pip, "/tmp/pip.whl")
+    host.copy_in(os.environ["GOOSEFS_TEST_MINIO"], "/tmp/minio")
+    host.run("useradd --create-home analyst; mknod -m 666 /tmp/fuse c 10 229; mount --bind /tmp/fuse /dev/fuse")
+    minio = f"MINIO_ROOT_USER={ACCESS_KEY} MINIO_ROOT_PASSWORD={SECRET_KEY} MINIO_UPDATE=off MINIO_BROWSER=off"
+    host.spawn(f"{minio} HOME=/tmp /tmp/minio server --quiet --address 127.0.0.1:9000 /tmp/objects")
+    s3 = f"curl -sf --aws-sigv4 aws:amz:us-east-1:s3 -u {ACCESS_KEY}:{SECRET_KEY}"
+    s3 += " -H x-amz-content-sha256:UNSIGNED-PAYLOAD http://127.0.0.1:9000/lake"
+    eventually(lambda: host.succeeds(f"{s3} -X PUT"), START_SECONDS, "the bucket")
+    host.run(f"{s3}/in -X PUT -d stored")
+
+    script = f"""export HOME=/home/analyst AWS_ACCESS_KEY_ID={ACCESS_KEY} AWS_SECRET_ACCESS_KEY={SECRET_KEY}
+        cd; python3 -m venv --without-pip env; . env/bin/activate
+        python /tmp/pip.whl/pip install --no-index --disable-pip-version-check /tmp/goosefs_bin-*.whl
+        goosefs mount s3://lake data --endpoint-url http://127.0.0.1:9000
+        cp data/in data/out
+        goosefs umount data"""
+    host.run(script, "analyst")
+    assert host.run(f"{s3}/out") == "stored"
+    assert "PATH" not in host.run("readelf --dynamic /home/analyst/env/bin/goosefs")
+
+
+def pip_wheels():
+    """Returns the directory from which `ensurepip` installs."""
+    return sysconfig.get_config_var("WHEEL_PKG_DIR") or pathlib.Path(ensurepip.__file__).with_name("_bundled")
+
+
+def test_actionlint_accepts_the_workflows():
+    subprocess.run([prepare("actionlint"), CHECKOUT / ".github/workflows/release.yml"], check=True)
 
 
 def test_pip_builds_the_python_package_from_git_without_rocksdb(repository, own_local, tmp_path, monkeypatch):

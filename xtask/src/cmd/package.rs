@@ -1,4 +1,4 @@
-//! `./x package`: builds a tarball, a Debian package and the chart archive from a binary and the files in `packaging/`.
+//! `./x package`: builds a tarball, a Debian package, a wheel and the chart archive from a binary and `packaging/`.
 
 use crate::suite::output;
 use crate::tree::{self, Tree};
@@ -16,7 +16,7 @@ const DASHBOARD: &str = "monitoring/dashboard.json";
 const DATA: u32 = 0o644;
 const EXECUTABLE: u32 = 0o755;
 
-/// Build a tarball, a .deb and the Helm chart's archive, and print their paths and that of the Python wheel
+/// Build a tarball, a .deb, the binary's wheel and the Helm chart's archive, and print their paths and the Python wheel's
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  ./x package\n  GOOSEFS_BIN=/path/to/goosefs ./x package --out /tmp/packages")]
 pub struct Package {
@@ -62,6 +62,7 @@ impl Package {
             );
         }
         names.push(builder.chart()?);
+        names.push(builder.binary_wheel()?);
         names.push(builder.wheel);
         for name in names {
             let path = out.join(&name);
@@ -118,6 +119,12 @@ impl Builder<'_> {
         let name = format!("goosefs-{}.tgz", self.version);
         self.archive(&name, "packaging/helm", "goosefs")?;
         Ok(name)
+    }
+
+    /// Builds the wheel that installs the binary in the staging directory, and returns its file name.
+    fn binary_wheel(&self) -> Result<String> {
+        let mut script = Command::new(self.tree.root().join("packaging/binary-wheel"));
+        Ok(output(script.arg(&self.binary).arg(&self.version).arg(self.staging))?.trim().to_owned())
     }
 
     /// Packs the directory `top` of `parent` as `name`. Both `parent` and `name` are in the staging directory.
@@ -177,7 +184,10 @@ impl Builder<'_> {
         ] {
             write(&dir.join(path), output(Command::new(&self.binary).args(["completions", shell]))?, DATA)?;
         }
-        let is_manual = |file: &&str| file.starts_with("docs/") || (file.ends_with(".md") && !file.contains('/'));
+        let is_manual = |file: &&str| match file.split_once('/') {
+            Some((directory, _)) => matches!(directory, "docs" | "design"),
+            None => file.ends_with(".md"),
+        };
         for file in self.tree.files().filter(is_manual).chain(["LICENSE"]) {
             write(&dir.join("share/doc/goosefs").join(file), read(&self.tree.root().join(file))?, DATA)?;
         }
