@@ -18,9 +18,10 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use http::{Request, Response};
 use reqwest::{Certificate, ClientBuilder};
 use std::convert::identity;
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
-use tower::util::MapResponseLayer;
+use tower::util::MapFutureLayer;
 
 /// Limit for establishing a TCP or TLS connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -86,7 +87,7 @@ pub(super) fn client_trusting(
             .connect_timeout(CONNECT_TIMEOUT)
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
-            .connector_layer(MapResponseLayer::new(linger::abort_on_close))
+            .connector_layer(MapFutureLayer::new(linger::abort_on_close))
             .tcp_nodelay(true);
         let Some(Proxy(proxy)) = proxy.cloned() else { return builder };
         // Requests to an instance's metadata service must not go through the proxy.
@@ -101,7 +102,7 @@ pub(super) fn client_trusting(
     };
     let network = build(identity).and_then(|transfers| Ok(Network { transfers, changes: build(limit_delivery)? }));
     let network = network.map_err(|error| {
-        let cause = with_causes("cannot set up TLS", std::error::Error::source(&error));
+        let cause = with_causes("cannot set up TLS", error.source());
         format!("{cause}; install the ca-certificates package or set SSL_CERT_FILE")
     })?;
     Ok(Arc::new(network))
@@ -135,12 +136,35 @@ impl Transport for Network {
         let sent = client.request(parts.method, parts.uri.to_string()).headers(parts.headers).body(body).send().await;
         // The host is named so that a wrong endpoint is visible. The rest of the URL may contain a token.
         let host = parts.uri.authority().map_or("", |host| host.as_str());
-        let mut received =
-            sent.map_err(|error| unreachable(&format!("no answer from {host}"), &error.without_url()))?;
+        let mut received = sent.map_err(|error| no_answer(host, &error.without_url()))?;
         let mut response = Response::new(());
         *response.status_mut() = received.status();
         *response.headers_mut() = std::mem::take(received.headers_mut());
         let body = received.bytes_stream().map_err(|error| unreachable("incomplete response", &error.without_url()));
         Ok(response.map(|()| body.boxed()))
     }
+}
+
+/// Describes a request without a response, and explains the errors of TLS and DNS.
+fn no_answer(host: &str, error: &reqwest::Error) -> Failure {
+    let remedy = match tls_error(error) {
+        Some(rustls::Error::InvalidMessage(_)) => "; this port does not use TLS, so start the endpoint with http://",
+        Some(rustls::Error::InvalidCertificate(_)) => {
+            "; use the host name in the certificate, and name its CA in SSL_CERT_FILE or, for S3, AWS_CA_BUNDLE"
+        }
+        None if error.is_dns() => "; this host name is unknown",
+        Some(_) | None => "",
+    };
+    Failure::Unreachable { words: with_causes(&format!("no answer from {host}"), Some(error)) + remedy }
+}
+
+fn tls_error<'a>(mut error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
+    while !error.is::<rustls::Error>() {
+        // The source of an I/O error skips the error that it wraps.
+        match error.downcast_ref::<std::io::Error>() {
+            Some(wrapper) => error = wrapper.get_ref()?,
+            None => error = error.source()?,
+        }
+    }
+    error.downcast_ref()
 }

@@ -2,31 +2,60 @@
 //!
 //! After an ordinary close, the kernel keeps retransmitting. A write could then outlast a partition, and replace a
 //! later one. reqwest has no option for `SO_LINGER` and hides its sockets, so each is found by its addresses.
+//!
+//! A new socket gets the lowest free descriptor. The search starts at the descriptors that were next in turn while the
+//! connection was made, so its cost does not grow with the number of the server's clients.
 
 use hyper_util::client::legacy::connect::{Connection, HttpInfo};
 use rustix::io::Errno;
 use rustix::net::{getpeername, getsockname, sockopt};
-use std::os::fd::{BorrowedFd, RawFd};
+use std::future::poll_fn;
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::os::unix::net::UnixDatagram;
+use std::pin::pin;
 use std::time::Duration;
 
-/// Linux's default for `fs.nr_open`. A new socket has the lowest free descriptor, so the search ends much earlier.
+/// Linux's default for `fs.nr_open`.
 const DESCRIPTORS_MAX: RawFd = 1 << 20;
+/// How far to look around an expected descriptor, because other threads open and close files meanwhile.
+const NEIGHBOURS: RawFd = 32;
 
-/// Sets a linger time of zero on a new connection. Cost: one system call for each lower descriptor.
-pub(super) fn abort_on_close<C: Connection>(connection: C) -> C {
+/// Makes a connection, and sets its linger time to zero.
+pub(super) async fn abort_on_close<C: Connection, E>(connecting: impl Future<Output = Result<C, E>>) -> Result<C, E> {
+    let mut expected = Vec::new();
+    let connection = noting_free_descriptors(connecting, &mut expected).await?;
     let mut extras = http::Extensions::new();
     connection.connected().get_extras(&mut extras);
     // A connection that the peer has already reset has no addresses.
     if let Some(addresses) = extras.get::<HttpInfo>()
-        && let Err(error) = set_linger(addresses)
+        && let Err(error) = set_linger(addresses, &expected)
     {
         tracing::warn!(%error, "cannot set SO_LINGER on a connection to an under store");
     }
-    connection
+    Ok(connection)
 }
 
-fn set_linger(addresses: &HttpInfo) -> Result<(), Errno> {
-    for number in 0..DESCRIPTORS_MAX {
+/// Runs `work`, and adds the lowest free descriptor to `free` before each of its steps.
+async fn noting_free_descriptors<T>(work: impl Future<Output = T>, free: &mut Vec<RawFd>) -> T {
+    let mut work = pin!(work);
+    poll_fn(|context| {
+        let lowest = UnixDatagram::unbound().ok().map(|socket| socket.as_raw_fd());
+        if let Some(number) = lowest.filter(|number| !free.contains(number)) {
+            free.push(number);
+        }
+        work.as_mut().poll(context)
+    })
+    .await
+}
+
+/// Returns the expected descriptors, then their neighbours, and then all.
+fn search_order(expected: &[RawFd]) -> impl Iterator<Item = RawFd> {
+    let neighbours = expected.iter().flat_map(|number| (number - NEIGHBOURS).max(0)..number + NEIGHBOURS);
+    expected.iter().copied().chain(neighbours).chain(0..DESCRIPTORS_MAX)
+}
+
+fn set_linger(addresses: &HttpInfo, expected: &[RawFd]) -> Result<(), Errno> {
+    for number in search_order(expected) {
         // SAFETY: the number is not -1. A descriptor that is closed or belongs to other code is only asked for its
         // addresses, which changes nothing. The one that matches is kept open by the caller's connection.
         let socket = unsafe { BorrowedFd::borrow_raw(number) };
@@ -38,4 +67,20 @@ fn set_linger(addresses: &HttpInfo) -> Result<(), Errno> {
         }
     }
     Err(Errno::NOTCONN)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::net::{TcpListener, TcpStream};
+
+    #[tokio::test]
+    async fn a_new_socket_is_found_without_examining_those_of_clients() {
+        let clients: Vec<_> = (0..500).map(|_| UnixDatagram::unbound().expect("a socket")).collect();
+        let store = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let connecting = TcpStream::connect(store.local_addr().expect("an address"));
+        let mut expected = Vec::new();
+        let socket = noting_free_descriptors(connecting, &mut expected).await.expect("a connection");
+        assert!(search_order(&expected).take(clients.len() / 2).any(|number| number == socket.as_raw_fd()));
+    }
 }
