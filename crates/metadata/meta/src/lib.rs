@@ -48,6 +48,7 @@ mod seek;
 mod session;
 mod step;
 mod store;
+mod store_overlap;
 mod store_time;
 mod stored_directories;
 mod suspended;
@@ -120,6 +121,7 @@ pub use savings::{RecordUsage, Resolution, USAGE_NAMESPACES_MAX, UsageBucket, us
 pub use seek::entries_from;
 pub use session::{Session, SessionId, SessionOp, session, sessions_of};
 pub use store::{Change, Changes, Family, FamilyUsage, MemoryStore, Read, Store, StoreError, Usage};
+pub use store_overlap::{may_be_same_bucket, path_below};
 pub use store_time::StoreTime;
 pub use suspended::{
     are_logins_suspended, count_suspended, is_access_key_suspended, is_token_suspended, is_ttl_suspended,

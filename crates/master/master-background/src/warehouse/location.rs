@@ -62,35 +62,25 @@ fn without_endpoint<'a>(stores: &[MountedStore], uri: &'a StoreUri) -> &'a str {
     if is_official || is_configured { bucket } else { &uri.bucket }
 }
 
-/// Returns whether `uri` can refer to the bucket of `store`. An address without an account may be in any.
+/// Returns whether `uri` can refer to the bucket of `store`. Catalogs may also omit a port or an account number.
 fn may_name(uri: &StoreUri, store: &StoreUri) -> bool {
     match uri.scheme {
         scheme if scheme != store.scheme => false,
-        _ if uri.bucket == store.bucket => true,
+        _ if meta::may_be_same_bucket(&uri.bucket, &store.bucket) => true,
         Scheme::Hdfs => {
             let host = uri.bucket.trim_end_matches(HDFS_DEFAULT_PORT);
             host.eq_ignore_ascii_case(store.bucket.trim_end_matches(HDFS_DEFAULT_PORT))
         }
-        Scheme::Azure => {
-            let accounts = azure_account(uri).zip(azure_account(store));
-            uri.bucket_name() == store.bucket_name() && accounts.is_none_or(|(one, other)| one == other)
-        }
         Scheme::Cos => store.bucket.rsplit_once('-').is_some_and(|(name, app_id)| {
             name == uri.bucket && app_id.len() >= APP_ID_DIGITS_MIN && app_id.parse::<u64>().is_ok()
         }),
-        Scheme::Local | Scheme::S3 | Scheme::Gcs | Scheme::Oss | Scheme::Ofs | Scheme::Memory => false,
+        Scheme::Local | Scheme::S3 | Scheme::Azure | Scheme::Gcs | Scheme::Oss | Scheme::Ofs | Scheme::Memory => false,
     }
-}
-
-fn azure_account(uri: &StoreUri) -> Option<&str> {
-    uri.bucket.split_once('@')?.1.split('.').next()
 }
 
 /// Returns the path of `uri` below `store`, which is in the same bucket.
 fn key_in<'a>(store: &StoreUri, uri: &'a StoreUri) -> Option<&'a str> {
-    let base = store.base.trim_end_matches('/');
-    let key = uri.base.strip_prefix(base)?;
-    if base.is_empty() || key.is_empty() { Some(key) } else { key.strip_prefix('/') }
+    if store.base.is_empty() { Some(&uri.base) } else { meta::path_below(&store.base, &uri.base) }
 }
 
 /// Returns the highest directory above `uri` that contains no mounted store, or `uri` itself if it is local.
