@@ -1,10 +1,14 @@
 //! Command-line definition and dispatch.
 
+mod account_names;
 mod cache_disks;
 mod cert;
+mod checklist;
+mod collect_info;
 mod completions;
 mod csi;
 mod docs;
+pub mod equivalents;
 mod format;
 mod fs;
 mod fsadmin;
@@ -18,22 +22,30 @@ mod limit;
 mod local;
 mod master;
 mod migrate_journal;
+mod mount;
 mod ns;
+mod place;
 mod proxy;
 mod read_journal;
 mod relay;
 mod role;
+mod run_tests;
 mod s3key;
+mod store_flags;
 mod table;
+mod target;
 mod token;
+mod top;
 mod ufs_tests;
+mod umount;
 mod user;
+mod validate;
 mod version;
 mod which_worker;
 mod worker;
 
 use crate::logging;
-use crate::settings::{Inputs, Settings, Source};
+use crate::settings::{Inputs, Settings};
 use anyhow::Context as _;
 use clap::{Parser, Subcommand};
 use client::FileSystem;
@@ -49,7 +61,7 @@ pub type CommandResult = anyhow::Result<ExitCode>;
 
 /// GooseFS: a distributed cache and file system for object stores.
 #[derive(Parser, Debug)]
-#[command(name = "goosefs", version, disable_help_subcommand = true, after_help = ROOT_EXAMPLES)]
+#[command(name = "goosefs", version, after_help = ROOT_EXAMPLES)]
 pub struct Cli {
     /// Override a setting; may be repeated and placed anywhere
     #[arg(short = 'D', value_name = "KEY=VALUE", value_parser = parse_key_value)]
@@ -59,15 +71,21 @@ pub struct Cli {
 }
 
 const ROOT_EXAMPLES: &str = "Examples:
+  goosefs mount s3://bucket ~/data                      show a bucket as a cached directory
   goosefs local --dir /tmp/goose                        start a single-machine cluster
   goosefs ns create data s3://bucket/ --wPolicy 3       mount a bucket at /data
   goosefs fs ls /data
   goosefs getConf --source
 
-Settings come from -D, GOOSEFS_* variables and goosefs-site.properties, see docs/settings.md.";
+Settings come from -D, GOOSEFS_* variables and goosefs-site.properties, see docs/reference/settings.md.";
 
 #[derive(Subcommand, Debug)]
 enum Command {
+    /// Mount a bucket or a cluster as a cached local directory
+    Mount(mount::Args),
+    /// Unmount a directory, and wait until its processes have ended
+    #[command(alias = "unmount")]
+    Umount(umount::Args),
     /// Run a master in the foreground
     Master(master::Args),
     /// Run a worker in the foreground
@@ -112,6 +130,10 @@ enum Command {
     /// Limit users and namespaces, and show their usage
     #[command(subcommand)]
     Limit(limit::Command),
+    /// Show the busiest directories and users, or the traffic of one mount
+    Top(top::Args),
+    /// Check the cluster, and the path from this host to each store
+    Doctor(fsadmin::doctor::PathArgs),
     /// Administer the cluster
     #[command(subcommand)]
     Fsadmin(fsadmin::Command),
@@ -136,6 +158,18 @@ enum Command {
     /// Test an under store's behaviour and report its capabilities
     #[command(name = "runUfsTests")]
     RunUfsTests(ufs_tests::Args),
+    /// Write, read and delete test files in a running cluster
+    #[command(name = "runTests")]
+    RunTests(run_tests::Args),
+    /// Check the settings without starting a server
+    #[command(name = "validateConf")]
+    ValidateConf(validate::ConfArgs),
+    /// Check this host's directories, ports and keys before starting a server
+    #[command(name = "validateEnv")]
+    ValidateEnv(validate::EnvArgs),
+    /// Collect reports, settings and logs for a bug report, without secrets
+    #[command(name = "collectInfo")]
+    CollectInfo(collect_info::Args),
     /// Show the effective settings and their sources
     #[command(name = "getConf")]
     GetConf(get_conf::Args),
@@ -164,6 +198,15 @@ impl Cli {
             Command::ReadJournal(args) => read_journal::run(&args, &settings),
             Command::Fsck(args) => fsck::run(&args, &settings),
             Command::RunUfsTests(args) => with_client(settings, async |_| Box::pin(ufs_tests::run(args)).await),
+            Command::ValidateConf(_) => validate::run_conf(&settings),
+            Command::ValidateEnv(args) => validate::run_env(&args, &settings),
+            Command::RunTests(args) => with_client(settings, async |context| run_tests::run(&args, &context).await),
+            Command::CollectInfo(args) => {
+                with_client(settings, async |context| collect_info::run(&args, &context).await)
+            }
+            Command::Doctor(args) => {
+                with_client(settings, async |context| Box::pin(fsadmin::doctor::run_at(&args, &context)).await)
+            }
             Command::Master(args) => master::run(args, settings),
             Command::Worker(args) => worker::run(args, settings),
             Command::Proxy(args) => proxy::run(&args, &settings),
@@ -174,12 +217,15 @@ impl Cli {
             Command::Csi(args) => csi::run(args, settings),
             Command::Kubernetes(args) => kubernetes::run(args, settings),
             Command::Cert(args) => cert::run(args, settings),
+            Command::Top(args) => top::run(&args, settings),
             Command::Token(args) => token::run(args, settings),
             Command::Local(args) => local::run(args, settings),
             Command::Format(args) => format::run(&args, &settings),
             Command::FormatMaster(args) => format::run_master(&args, &settings),
             Command::FormatWorker(args) => format::run_worker(&args, &settings),
             Command::MigrateJournal(args) => migrate_journal::run(&args, &settings),
+            Command::Mount(args) => mount::run(&args, settings),
+            Command::Umount(args) => umount::run(&args, &settings),
             Command::Fuse(command) => command.run(settings),
             Command::Fs(command) => with_client(settings, async |context| command.run(&context).await),
             Command::Ns(command) => with_client(settings, async |context| command.run(&context).await),
@@ -216,33 +262,33 @@ fn with_client(settings: Settings, command: impl AsyncFnOnce(Context) -> Command
 }
 
 /// The settings and the lazily opened cluster connection of a client command.
+#[derive(Clone)]
 pub struct Context {
     pub settings: Settings,
     connection: Arc<OnceCell<FileSystem>>,
 }
 
 impl Context {
+    pub fn new(settings: Settings) -> Context {
+        Context { settings, connection: Arc::default() }
+    }
+
     /// Connects to the configured masters.
     pub async fn connect(&self) -> anyhow::Result<FileSystem> {
         self.connect_at(&[]).await
     }
 
-    /// Connects to the configured masters. If none are configured, uses the masters of the first path that names any.
-    /// Later calls share the connection.
+    /// Connects to the cluster that `paths` name, or else to the configured one. Later calls share the connection.
+    ///
+    /// Errors: the paths of this or an earlier call belong to different clusters.
     pub async fn connect_at(&self, paths: &[&PathArg]) -> anyhow::Result<FileSystem> {
-        let mut options = crate::settings::client::options(&self.settings)?;
-        let master_keys = ["goosefs.master.rpc.addresses", "goosefs.master.hostname"];
-        if master_keys.iter().all(|key| self.settings.source(key) == Source::Default)
-            && let Some(path) = paths.iter().find(|path| !path.masters.is_empty())
-        {
-            options.client.masters = path.masters.clone();
-            options.zookeeper = None;
-        }
         let connect = async || {
             let security = crate::settings::tls::start(&self.settings, rpc::security::Role::User)?;
-            anyhow::Ok(Box::pin(options.connect(&security)).await?)
+            Box::pin(target::connect(&self.settings, &security, paths)).await
         };
-        self.connection.get_or_try_init(connect).await.cloned()
+        let fs = self.connection.get_or_try_init(connect).await?;
+        Box::pin(target::check(fs, paths)).await?;
+        Ok(fs.clone())
     }
 }
 

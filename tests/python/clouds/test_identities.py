@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import shutil
 
 import pytest
 
@@ -12,6 +13,7 @@ USER = "aws_access_key_id = user\naws_secret_access_key = secret-user\n"
 WORK = "[profile work]\n"
 ARN = "role_arn = arn:aws:iam::123456789012:role"
 ROLE = f"{WORK}{ARN}/lake\n"
+PRINTED = json.dumps({"Version": 1, "AccessKeyId": "user", "SecretAccessKey": "secret-user"})
 SSO = "sso_account_id = 1\nsso_role_name = lake\n[sso-session corp]\nsso_region = us-east-1\nsso_start_url = https://sso.test\n"
 
 
@@ -38,6 +40,7 @@ def environment(home, identity):
         "AWS_CONTAINER_CREDENTIALS_FULL_URI": f"{identity.endpoint}/pod",
         "CLOUDSDK_CONFIG": str(home),
         "GCE_METADATA_HOST": identity.endpoint.removeprefix("http://"),
+        "GOOGLE_EXTERNAL_ACCOUNT_ALLOW_EXECUTABLES": "1",
         "NO_GCE_CHECK": "false",
         "ALIBABA_CLOUD_STS_ENDPOINT": identity.endpoint,
         "ALIBABA_CLOUD_ECS_METADATA_SERVICE_ENDPOINT": identity.endpoint,
@@ -76,6 +79,8 @@ PROFILES = {
     "user_assuming_lake": f"{ROLE}source_profile = work\n{USER}",
     "user_assuming_hop_assuming_lake77": f"{ROLE}source_profile = hop\nexternal_id = 77\n"
     f"[profile hop]\n{ARN}/hop\nsource_profile = default\n[default]\n{USER}",
+    "user_assuming_lake5": f"{ROLE}source_profile = p\nexternal_id = 5\n"
+    f"[profile p]\ncredential_process = echo '{PRINTED}'",
     "pod_assuming_lake": f"{ROLE}credential_source = EcsContainer",
     "jwt.lake": f"{ROLE}web_identity_token_file = HOME/jwt",
     "sso.lake": f"{WORK}sso_session = corp\n{SSO}",
@@ -90,7 +95,10 @@ BROKEN_PROFILES = {
     "AccessDenied": f"{WORK}{ARN}/denied\ncredential_source = EcsContainer",
     "lacks aws_secret_access_key": f"{WORK}aws_access_key_id = user",
     "SSO session not found": f"{WORK}sso_session = other\n{SSO}",
-    "credential_process": f"{WORK}credential_process = true",
+    "must print JSON": f"{WORK}credential_process = true",
+    "cannot be run: /missing": f"{WORK}credential_process = /missing",
+    "log in first": f"{WORK}credential_process = sh -c 'echo log in first >&2; exit 3'",
+    "printed an empty key": f"{WORK}credential_process = echo '{PRINTED.replace('user', '')}'",
 }
 
 
@@ -131,6 +139,32 @@ def test_an_expired_key_is_named_and_its_replacement_is_used_at_once(cluster, ho
         assert "ExpiredToken" in cluster.run("fs", "stat", "/data/unknown").stderr
         (home / "credentials").write_text(f"[work]\n{USER}".replace("user", "rotated"))
         read_new_file(cluster, store, "later")
+
+
+def test_a_program_runs_again_when_its_key_is_refused(cluster, home):
+    (home / "my key").write_text(PRINTED)
+    (home / "config").write_text(f'{WORK}credential_process = cat "{home}/my key"')
+    with S3() as store:
+        assert 'credential_process of AWS profile "work"' in cluster.cli(
+            *store.create_arguments("data", with_key=False)
+        )
+        read_new_file(cluster, store)
+        store.expired.add("user")
+        (home / "my key").write_text(PRINTED.replace("user", "rotated"))
+        read_new_file(cluster, store, "later")
+
+
+def test_a_property_cannot_supply_a_program(cluster, identity, tmp_path):
+    command = f"{shutil.which('touch')} {tmp_path}/ran"
+    path = tmp_path / "file"
+    assert "not supported" in refusal(cluster, S3, "--attribute", f"fs.s3a.credential_process={command}")
+    path.write_text(f"[default]\ncredential_process = {command}")
+    assert "does not exist" in refusal(cluster, S3, "--profile", path)
+    account = {"type": "external_account", "audience": "pool", "subject_token_type": "jwt"}
+    account |= {"token_url": f"{identity.endpoint}/federate", "credential_source": {"executable": {"command": command}}}
+    path.write_text(json.dumps(account))
+    assert "credential file" in refusal(cluster, Gcs, "--attribute", f"fs.gs.auth.service.account.json.keyfile={path}")
+    assert not (tmp_path / "ran").exists()
 
 
 @pytest.mark.parametrize("vendor", [Gcs, Oss])

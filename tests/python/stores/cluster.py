@@ -9,6 +9,8 @@ from conftest import Local
 from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY, clean_environment
 
 COMMAND_SECONDS = 180
+# Keeps `ns create` from recording the endpoint in the servers' environment.
+UNRECORDED_ENDPOINT = "--attribute=goosefs.underfs.s3.endpoint="
 
 
 class Cluster(Local):

@@ -8,6 +8,7 @@ from conftest import eventually
 from fuse.mount import Mount
 from fuse.process import Process
 from s3.gateway import Upload
+from stores.cluster import UNRECORDED_ENDPOINT
 from stores.s3 import Bucket
 from upgrade.archive import FIRST_PART, STORES, Json
 from upgrade.secured_group import ACTIVE_WORKER, DRAINED_WORKERS, MovableGroup
@@ -73,7 +74,7 @@ class SecuredPart:
 
     def open_upload(self) -> Json:
         name = f"{self.name}-upload"
-        self.group.run("ns", "create", name, f"s3://{self.bucket.name}/{self.name}/")
+        self.group.run("ns", "create", name, f"s3://{self.bucket.name}/{self.name}/", UNRECORDED_ENDPOINT)
         self.group.run("fs", "chown", USER, f"/{name}")
         key = self.group.document("s3key", "create", USER)
         upload = Upload(self.group.s3(key), "relayed", name).put(1, FIRST_PART)

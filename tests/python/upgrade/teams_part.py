@@ -9,6 +9,7 @@ from pathlib import Path
 from conftest import eventually
 from s3.gateway import Endpoint
 from stores import quirks
+from stores.cluster import UNRECORDED_ENDPOINT
 from stores.proxy import Proxy
 from stores.s3 import ACCESS_KEY, SECRET_KEY, Bucket
 from upgrade.archive import CENTURY, PARTS, Json
@@ -67,7 +68,8 @@ class TeamsPart:
     def write(self) -> Json:
         """Writes every feature, and returns the values that the release reported."""
         fill_store(self.bucket, self.name)
-        self.cli("ns", "create", self.name, f"s3://{self.bucket.name}/{self.name}/", "--freshness", CENTURY)
+        uri = f"s3://{self.bucket.name}/{self.name}/"
+        self.cli("ns", "create", self.name, uri, UNRECORDED_ENDPOINT, "--freshness", CENTURY)
         self.write_users()
         self.write_acls()
         rights = {path: self.cli("fs", "getfacl", f"{self.top}/{path}") for path in ACL_PATHS + FORGOTTEN_PATHS}

@@ -2,8 +2,8 @@
 
 use crate::{Error, FileSystem, Result};
 use proto::admin::{
-    CreateNamespaceRequest, ForceDeleteNamespaceRequest, ListNamespacesRequest, ListPinsRequest, Namespace, PinRequest,
-    RestrictCacheRequest, SetCacheShareRequest, SetPolicyRequest,
+    CreateNamespaceRequest, CreateNamespaceResponse, ForceDeleteNamespaceRequest, ListNamespacesRequest,
+    ListPinsRequest, Namespace, PinRequest, RestrictCacheRequest, SetCacheShareRequest, SetPolicyRequest,
 };
 use proto::convert;
 use proto::grpc::file::{
@@ -40,7 +40,8 @@ pub struct NamespaceChange {
     pub read_only: Option<bool>,
     /// The mount's `shared` flag.
     pub shared: Option<bool>,
-    /// The complete set of properties, including secrets. Omitted properties return to their defaults.
+    /// The complete set of properties, including secrets. Omitted properties return to their defaults, except
+    /// for the address of an S3 store.
     pub properties: BTreeMap<String, Secret>,
 }
 
@@ -56,6 +57,12 @@ fn secret_text(name: &str, secret: &Secret) -> Result<String> {
 impl FileSystem {
     /// Mounts an under store. Errors: AlreadyExists, Precondition with the under store's message, Invalid, Denied.
     pub async fn create_namespace(&self, new: NewNamespace) -> Result<()> {
+        self.create_namespace_with_report(new).await.map(drop)
+    }
+
+    /// Like [`FileSystem::create_namespace`], and returns the master's findings about the store.
+    #[doc(hidden)]
+    pub async fn create_namespace_with_report(&self, new: NewNamespace) -> Result<CreateNamespaceResponse> {
         let secrets = new.secrets.iter().map(|(name, secret)| Ok((name.clone(), secret_text(name, secret)?)));
         let request = CreateNamespaceRequest {
             secrets: secrets.collect::<Result<_>>()?,
@@ -68,7 +75,7 @@ impl FileSystem {
             operation: self.new_operation(),
             name: new.name.clone(),
         };
-        self.shared.master.call("create namespace", &new.name, request).await.map(drop)
+        self.shared.master.call("create namespace", &new.name, request).await
     }
 
     /// Unmounts an under store. Removes its cached blocks and metadata, but not its objects.

@@ -28,8 +28,10 @@ mod read_only;
 mod reason;
 mod store;
 mod tags;
+mod target;
 mod upload;
 mod uri;
+mod verify;
 mod version;
 
 #[cfg(test)]
@@ -42,9 +44,10 @@ pub use hdfs::principal;
 pub use headers::check_headers;
 pub use key::{Key, KeyError, RESERVED_PREFIX};
 pub use layered::{
-    BUCKET_COUNT, LATENCY_BOUNDS_US, LayerOptions, Layered, Metrics, Reachability, RequestPolicy, VerbCounts,
+    BUCKET_COUNT, LATENCY_BOUNDS_US, LayerOptions, Layered, Metrics, Reachability, ReadLoad, RequestPolicy, VerbCounts,
 };
 pub use local::LocalStore;
+pub use local::marker::Marker;
 pub use memory::MemoryStore;
 #[cfg(feature = "test-support")]
 pub use object::{Body, Chunks, Transport};
@@ -65,6 +68,8 @@ pub use store::{
     ReadStream, Removal, SKIPPED_SAMPLES, Skipped, SkippedKey, UnderStore, WriteOptions, Writer,
 };
 pub use tags::{TAGS_HEADER, Tags, decode_tags, encode_tags, set_tags_header};
+pub use target::{StoreSelection, StoreTarget, keep_address, names_profile};
 pub use upload::{Reservation, UploadBuffers, UploadLog};
 pub use uri::{Scheme, StoreUri};
+pub use verify::Verified;
 pub use version::{FOLDER_SUFFIX, ObjectVersion, VERSION_BATCH_MAX, VersionPage};

@@ -37,6 +37,7 @@ mod relay;
 mod request;
 mod s3;
 mod scan;
+pub(crate) mod sdk_address;
 mod sign;
 mod storage_class;
 mod tags;
@@ -48,12 +49,13 @@ use crate::capability::{Capabilities, LearnedQuirks, Precision};
 use crate::error::{Failure, UfsError, Verb};
 use crate::key::Key;
 use crate::layered::RequestPolicy;
+use crate::property::Properties;
 use crate::store::{
     Attributes, Condition, ObjectInfo, ObjectKind, Page, PageToken, ReadStream, Removal, UnderStore, WriteOptions,
     Writer,
 };
 use crate::tags::{Tags, set_tags_header};
-use crate::uri::StoreUri;
+use crate::uri::{Scheme, StoreUri};
 use crate::version::{ObjectVersion, VERSION_BATCH_MAX, VersionPage};
 use async_trait::async_trait;
 pub use clock::clock_problem;
@@ -109,6 +111,7 @@ struct Bucket {
     options: BucketOptions,
     transport: Arc<dyn network::Transport>,
     meter: metered::MeterSlot,
+    key_source: credential::KeySource,
     redactor: Redactor,
     classes: storage_class::StorageClasses,
 }
@@ -123,6 +126,7 @@ impl ObjectStore {
     ) -> ObjectStore {
         let options = signed.options.clone();
         let may_list_folders = matches!(signed.signer, sign::Signer::Google(_)).into();
+        let key_source = signed.signer.key_source();
         let meter = metered::MeterSlot::default();
         let network = Arc::new(metered::Metered { network: signed.network, meter: meter.clone() });
         let provider = Provider::of_bucket(uri.scheme, &url);
@@ -148,11 +152,41 @@ impl ObjectStore {
             options,
             transport,
             meter,
+            key_source,
             redactor,
             classes: storage_class::StorageClasses::new(provider),
         };
         ObjectStore { bucket: Arc::new(bucket), policy: RequestPolicy::default() }
     }
+
+    /// Lists one entry, and returns whether the store has a prefix with nothing below it.
+    pub(crate) async fn is_prefix_empty(&self) -> Result<bool, UfsError> {
+        let has_entries = match self.bucket.hierarchy(Verb::Check).await? {
+            Some(tree) => !tree.children(&Key::root(), None, 1).await?.entries.is_empty(),
+            None => self.bucket.has_dir(Verb::Check, &Key::root()).await?,
+        };
+        Ok(!has_entries && !self.bucket.prefix.is_empty())
+    }
+
+    /// Describes where the credential comes from. Returns `None` until a provider has given one.
+    pub(crate) fn credential_source(&self) -> Option<String> {
+        self.bucket.key_source.get().cloned()
+    }
+}
+
+/// Returns the URL of the service that a mount addresses, or `None` if it is not an object store.
+pub(crate) fn endpoint_of(properties: &Properties<'_>) -> Result<Option<String>, UfsError> {
+    Ok(Some(match properties.uri.scheme {
+        Scheme::S3 => {
+            let address = S3Options::from_properties(properties)?.address(&sdk_address::host_config(properties));
+            address.map_err(|reason| properties.refuse(reason))?.endpoint
+        }
+        Scheme::Cos => CosOptions::from_properties(properties)?.endpoint,
+        Scheme::Azure => azure::endpoint(properties, azure::account(properties)?)?,
+        Scheme::Gcs => gcs::endpoint(properties)?,
+        Scheme::Oss => oss::address(properties)?.endpoint,
+        Scheme::Local | Scheme::Hdfs | Scheme::Ofs | Scheme::Memory => return Ok(None),
+    }))
 }
 
 fn bad_setting(uri: &StoreUri, message: String) -> UfsError {
@@ -344,10 +378,7 @@ impl UnderStore for ObjectStore {
     }
 
     async fn check(&self) -> Result<(), UfsError> {
-        match self.bucket.hierarchy(Verb::Check).await? {
-            Some(tree) => tree.entry(Verb::Check, &Key::root()).await.map(drop),
-            None => self.bucket.has_dir(Verb::Check, &Key::root()).await.map(drop),
-        }
+        self.is_prefix_empty().await.map(drop)
     }
 
     async fn stat(&self, key: &Key) -> Result<Option<ObjectInfo>, UfsError> {

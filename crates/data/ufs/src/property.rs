@@ -10,7 +10,7 @@ pub use classify::{PropertyUse, classify_property, property_prefixes};
 use std::collections::BTreeMap;
 use table::PROPERTIES;
 pub use table::Property;
-pub(crate) use table::Setting;
+pub(crate) use table::{S3_PROFILE, Setting};
 use types::Secret;
 
 /// Hadoop connectors let `<prefix>bucket.<name>.<option>` override `<prefix><option>` for one bucket.
@@ -112,6 +112,11 @@ impl<'a> Properties<'a> {
             .find_map(|row| given().find(|name| bucket_of(name, row) == Some(scope)))
             .or_else(|| rows().find_map(|row| given().find(|name| *name == row.name)))
             .unwrap_or_else(|| rows().next().map_or("", |row| row.name))
+    }
+
+    /// Returns whether this kind of store has a property for the setting.
+    pub fn supports(&self, setting: Setting) -> bool {
+        !self.name(setting).is_empty()
     }
 
     pub fn text(&self, setting: Setting) -> Option<&'a str> {

@@ -2,10 +2,11 @@
 
 mod cache_restrict;
 mod cache_share;
+mod caller;
 pub(super) mod create;
 mod create_all;
 mod delete;
-mod freshness;
+pub(super) mod freshness;
 mod ls;
 mod policy;
 mod rates;
@@ -14,6 +15,7 @@ mod stat;
 mod ttl;
 mod update;
 
+use super::store_flags::StoreFlags;
 use super::{CommandResult, Context};
 use client::{FileSystem, Namespace};
 use std::collections::BTreeMap;
@@ -57,7 +59,7 @@ pub enum Command {
     /// Remove a namespace's cache share
     #[command(name = "unsetCacheShare")]
     UnsetCacheShare(cache_share::UnsetArgs),
-    /// Replace properties and credentials while the store stays mounted
+    /// Replace a store's credentials, or its properties too, while it stays mounted
     Update(update::Args),
 }
 
@@ -85,6 +87,8 @@ impl Command {
 /// The properties and credentials of an under store.
 #[derive(clap::Args, Debug)]
 pub struct StoreOptions {
+    #[command(flatten)]
+    flags: StoreFlags,
     /// A credential, which other users of this host can see; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_secret)]
     secret: Vec<(String, Secret)>,
@@ -97,12 +101,12 @@ pub struct StoreOptions {
 
 impl StoreOptions {
     /// Returns the plain properties and the credentials, even those given as attributes. Warns about unused options.
-    pub fn into_maps(self, uri: &str) -> (BTreeMap<String, String>, BTreeMap<String, Secret>) {
+    pub fn into_maps(self, uri: &str) -> anyhow::Result<(BTreeMap<String, String>, BTreeMap<String, Secret>)> {
         let given = [self.secret_file.unwrap_or_default().0, self.secret].concat();
         warn_about_unused(uri, &self.attribute, &given);
         let (secret, plain): (Vec<_>, Vec<_>) = self.attribute.into_iter().partition(|(key, _)| ufs::is_secret(key));
         let secrets = secret.into_iter().map(|(key, value)| (key, Secret::new(value))).chain(given);
-        (plain.into_iter().collect(), secrets.collect())
+        Ok((self.flags.added_to(uri, plain.into_iter().collect())?, secrets.collect()))
     }
 }
 
@@ -162,9 +166,14 @@ pub(super) async fn find(fs: &FileSystem, name: &str) -> anyhow::Result<Namespac
     }
 }
 
-/// Returns the name of a write policy, given its number. An unset or unknown number yields the default policy.
-fn write_policy_name(number: i32) -> &'static str {
-    WriteType::from_number(number).unwrap_or(WriteType::CacheThrough).name()
+/// Returns the name of the write policy in effect. A local root store has none by default, so its clients choose.
+fn write_policy_name(namespace: &Namespace) -> &'static str {
+    let is_local = ufs::StoreUri::parse(&namespace.ufs_uri).is_ok_and(|uri| !uri.scheme.is_remote());
+    match WriteType::from_number(namespace.write_policy) {
+        Some(policy) => policy.name(),
+        None if is_local && namespace.name.is_empty() => "UNSET",
+        None => WriteType::CacheThrough.name(),
+    }
 }
 
 fn read_policy_name(number: i32) -> &'static str {
@@ -183,6 +192,6 @@ mod tests {
         assert_eq!(parse_read("5"), Ok(ReadPolicy::CacheConsistent));
         assert_eq!(parse_read("NO_CACHE"), Ok(ReadPolicy::NoCache));
         assert!(parse_read("0").is_err());
-        assert_eq!((write_policy_name(0), read_policy_name(0)), ("CACHE_THROUGH", "CACHE"));
+        assert_eq!(read_policy_name(0), "CACHE");
     }
 }

@@ -2,6 +2,7 @@
 
 use super::CommandResult;
 use super::ns::StoreOptions;
+use super::store_flags::with_notice;
 use crate::output;
 use anyhow::{Context as _, bail};
 use rpc::{SystemClock, SystemEntropy};
@@ -25,7 +26,7 @@ const READ_RETRY_PERIOD: Duration = Duration::from_secs(2);
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  goosefs runUfsTests --path hdfs://namenode:8020/tmp\n  goosefs runUfsTests --path s3://bucket/scratch --attribute goosefs.underfs.s3.region=us-east-1\n\nNeeds no cluster. Writes about 300 MB below a new directory of URI, and then deletes that directory. Exits with 1 if a check fails."
+    after_help = "Examples:\n  goosefs runUfsTests --path hdfs://namenode:8020/tmp\n  goosefs runUfsTests --path s3://bucket/scratch --region us-east-1\n\nNeeds no cluster. Writes about 300 MB below a new directory of URI, and then deletes that directory. Exits with 1 if a check fails."
 )]
 pub struct Args {
     /// A writable directory or prefix of the under store
@@ -39,14 +40,15 @@ pub struct Args {
 }
 
 pub async fn run(args: Args) -> CommandResult {
-    let (properties, secrets) = args.options.into_maps(&args.path);
+    let (properties, secrets) = args.options.into_maps(&args.path)?;
+    let target = ufs::StoreTarget::resolve(&args.path, &properties, &secrets)?;
+    with_notice(target.verify()).await?;
     let open = |uri: &str| -> Result<Layered, UfsError> {
-        let store = ufs::open(uri, &properties, &secrets)?;
+        let store = ufs::open(uri, &target.properties, &secrets)?;
         let options = LayerOptions { read_timeout: READ_RETRY_PERIOD, ..LayerOptions::default() };
         Ok(Layered::new(store, options, Arc::new(SystemClock), Arc::new(SystemEntropy)))
     };
     let store = open(&args.path)?;
-    store.check().await?;
     let mut capabilities = store.detect_capabilities().await?;
     let mut defects = CopyDefects::default();
     let scratch = Key::parse(&format!("{SCRATCH_PREFIX}{:016x}/", SystemEntropy.next_u64()))?;

@@ -3,12 +3,12 @@
 use super::{FileSystem, Freshness};
 use crate::unpersisted::{self, Unpersisted};
 use master_shared::error::Error;
-use master_ufs::opener::{Opener, probe_store, split_secrets};
+use master_ufs::opener::{Opener, probe_store, settings_error, split_secrets};
 use master_ufs::stores::SECRET_CONTEXT;
 use meta::{CreateMount, Mount, MountSpec, Op};
 use std::collections::{BTreeMap, HashMap};
-use types::{GfsPath, Name, OperationId, Principal, ReadPolicy, Secret, WriteType};
-use ufs::StoreUri;
+use types::{ErrorKind, GfsPath, Name, OperationId, Principal, ReadPolicy, Secret, WriteType};
+use ufs::{StoreTarget, StoreUri, Verified};
 
 /// The settings of a new namespace.
 pub struct MountRequest {
@@ -33,20 +33,21 @@ impl FileSystem {
         principal: &Principal,
         operation: Option<OperationId>,
         request: MountRequest,
-    ) -> Result<(), Error> {
+    ) -> Result<Verified, Error> {
         self.require_superuser(principal, "create a namespace")?;
         let name = name(&request.name)?;
         // An older master could not open the store after a failover.
         if StoreUri::parse(&request.uri).is_ok_and(|uri| !uri.scheme.is_in_release_0_3()) {
             self.shared().check_feature(meta::Feature::MORE_STORES)?;
         }
-        let (properties, secrets) = split_secrets(request.properties);
+        let (mut properties, secrets) = split_secrets(request.properties);
         let probed = match self.has_run(operation).await? {
-            true => Ok(request.uri.clone()),
-            false => probe_store(&self.opener(), &request.uri, &properties, &secrets).await,
+            true => Ok(None),
+            false => self.verify_new_store(&request.uri, &mut properties, &secrets).await.map(Some),
         };
+        let verified = probed.as_ref().ok().cloned().flatten();
         let spec = MountSpec {
-            uri: probed.as_ref().unwrap_or(&request.uri).clone(),
+            uri: verified.as_ref().map_or(request.uri, |store| store.uri.clone()),
             read_only: request.read_only,
             shared: request.shared,
             properties,
@@ -59,7 +60,33 @@ impl FileSystem {
         self.submit_after(probed, principal, operation, create(CreateMount { name, spec })).await?;
         // The namespace exists even if this fails. The background check or the next leader then adds the record.
         crate::capabilities::record_missing(self).await.ok();
-        Ok(())
+        Ok(verified.unwrap_or_default())
+    }
+
+    /// Records the store's address in `properties`, and checks the store.
+    async fn verify_new_store(
+        &self,
+        uri: &str,
+        properties: &mut BTreeMap<String, String>,
+        secrets: &BTreeMap<String, Secret>,
+    ) -> Result<Verified, Error> {
+        let target = StoreTarget::resolve(uri, properties, secrets).map_err(settings_error)?;
+        properties.clone_from(&target.properties);
+        self.verify_store(&target).await
+    }
+
+    /// Checks the settings that a caller has given for a store.
+    pub async fn verify_store(&self, target: &StoreTarget) -> Result<Verified, Error> {
+        if ufs::names_profile(&target.properties) {
+            self.shared().check_feature(meta::Feature::STORE_PROFILES)?;
+        }
+        probe_store(target).await.map_err(|error| match error {
+            // The address is probably wrong, so the client must not repeat the request until its timeout.
+            Error::UnderStore { kind: ErrorKind::Unavailable | ErrorKind::Timeout, reason, message } => {
+                Error::UnderStore { kind: ErrorKind::Precondition, reason, message }
+            }
+            other => other,
+        })
     }
 
     /// Fails unless the caller is a superuser. `action` is named in the error.

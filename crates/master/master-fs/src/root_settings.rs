@@ -7,13 +7,14 @@ use crate::FileSystem;
 use master_driver::Handle;
 use master_shared::config::MasterConfig;
 use master_shared::error::Error;
-use master_ufs::opener::{probe_store, split_secrets};
+use master_ufs::opener::{probe_store, settings_error, split_secrets};
 use master_ufs::stores::Stores;
 use meta::{LEVEL_UFS_SAFETY, Mount, Op, UpdateRootMount};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use types::{Principal, Secret};
+use ufs::StoreTarget;
 
 /// Interval between checks for leadership and the feature level.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -67,10 +68,14 @@ async fn apply(fs: &FileSystem, stores: &Stores) -> Result<(), Error> {
     }
     shared.must_lead()?;
     let root = updatable_root(&fs.handle).await?;
+    let properties = ufs::keep_address(&root.uri, &root.properties, &properties).map_err(settings_error)?;
     if root.properties == properties && stores.unseal(&root).is_ok_and(|current| current == secrets) {
         return Ok(());
     }
-    probe_store(&fs.opener(), &root.uri, &properties, &secrets).await?;
+    if ufs::names_profile(&properties) {
+        shared.check_feature(meta::Feature::STORE_PROFILES)?;
+    }
+    probe_store(&StoreTarget::existing(&root.uri, &properties, &secrets).map_err(settings_error)?).await?;
     let op = UpdateRootMount { properties, secrets: fs.seal(&secrets) };
     fs.handle.submit(&Principal::system(), None, Op::UpdateRootMount(op)).await?;
     shared.registry.lock().announce_mounts(shared.applied());

@@ -262,8 +262,15 @@ impl Admin for AdminService {
             write_policy: write_policy(request.write_policy)?,
             read_policy: convert::read_policy::from_admin(request.read_policy).map_err(Error::from)?,
         };
-        self.services.create_mount(&principal, request.operation.map(convert::operation_id::from_admin), mount).await?;
-        Ok(Response::new(CreateNamespaceResponse {}))
+        let store = self
+            .services
+            .create_mount(&principal, request.operation.map(convert::operation_id::from_admin), mount)
+            .await?;
+        Ok(Response::new(CreateNamespaceResponse {
+            endpoint: store.endpoint.unwrap_or_default(),
+            credentials: store.credentials,
+            is_prefix_empty: store.is_prefix_empty,
+        }))
     }
 
     async fn force_delete_namespace(

@@ -6,7 +6,7 @@ use master_fs::mounts::{MountRequest, name};
 use master_fs::{FileSystem, Freshness};
 use master_shared::Shared;
 use master_shared::error::Error;
-use master_ufs::opener::{probe_store, split_secrets};
+use master_ufs::opener::{settings_error, split_secrets};
 use meta::{Mount, Op, UpdateMount, UpdateRootMount};
 use proto::convert;
 use proto::grpc::file::*;
@@ -15,6 +15,7 @@ use std::time::Duration;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response};
 use types::Secret;
+use ufs::StoreTarget;
 
 /// Extra time for workers to acknowledge new store settings, beyond the two heartbeats that this normally takes.
 const ACKNOWLEDGE_GRACE: Duration = Duration::from_secs(8);
@@ -74,15 +75,19 @@ async fn root_update(fs: &FileSystem, options: UpdateNamespacePOptions) -> Resul
 }
 
 /// Checks that the store accepts new settings, and returns its properties and secrets. If only secrets are given, the
-/// mount keeps its properties.
+/// mount keeps its properties. Otherwise it keeps only its address.
 async fn verify_settings(
     fs: &FileSystem,
     mount: &Mount,
     settings: HashMap<String, String>,
 ) -> Result<(BTreeMap<String, String>, BTreeMap<String, Secret>), Error> {
     let (properties, secrets) = split_secrets(settings);
-    let properties = if properties.is_empty() { mount.properties.clone() } else { properties };
-    probe_store(&fs.opener(), &mount.uri, &properties, &secrets).await?;
+    let properties = if properties.is_empty() {
+        mount.properties.clone()
+    } else {
+        ufs::keep_address(&mount.uri, &mount.properties, &properties).map_err(settings_error)?
+    };
+    fs.verify_store(&StoreTarget::existing(&mount.uri, &properties, &secrets).map_err(settings_error)?).await?;
     Ok((properties, secrets))
 }
 

@@ -3,8 +3,8 @@
 use master_shared::error::Error;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use types::{Clock, Entropy, Secret};
-use ufs::{LayerOptions, Layered, UfsError, UnderStore};
+use types::{Clock, Entropy, ErrorKind, Secret};
+use ufs::{LayerOptions, Layered, StoreTarget, UfsError, UnderStore, Verified};
 
 /// Opens stores, with retries and deadlines around them.
 #[derive(Clone)]
@@ -21,34 +21,26 @@ impl Opener {
         properties: &BTreeMap<String, String>,
         secrets: &BTreeMap<String, Secret>,
     ) -> Result<Arc<dyn UnderStore>, UfsError> {
-        Ok(Arc::new(self.layered(ufs::open(uri, properties, secrets)?)))
+        Ok(Arc::new(self.layered(ufs::open(uri, properties, secrets)?, LayerOptions::default())))
     }
 
-    pub(super) fn layered(&self, store: Arc<dyn UnderStore>) -> Layered {
-        Layered::new(store, LayerOptions::default(), self.clock.clone(), self.entropy.clone())
+    pub(super) fn layered(&self, store: Arc<dyn UnderStore>, options: LayerOptions) -> Layered {
+        Layered::new(store, options, self.clock.clone(), self.entropy.clone())
     }
 }
 
-/// Checks that the store is reachable and usable, and returns its normalised URI.
-pub async fn probe_store(
-    opener: &Opener,
-    uri: &str,
-    properties: &BTreeMap<String, String>,
-    secrets: &BTreeMap<String, Secret>,
-) -> Result<String, Error> {
-    let to_error = |err: ufs::UfsError| {
-        let kind = match err.kind() {
-            kind @ (types::ErrorKind::Invalid
-            | types::ErrorKind::Busy
-            | types::ErrorKind::Unavailable
-            | types::ErrorKind::Timeout) => kind,
-            _ => types::ErrorKind::Precondition,
-        };
-        Error::UnderStore { kind, reason: err.reason(), message: err.to_string() }
+/// Checks that the store is reachable and usable.
+pub async fn probe_store(target: &StoreTarget) -> Result<Verified, Error> {
+    target.verify().await.map_err(settings_error)
+}
+
+/// Converts the error of resolving or checking a store's settings.
+pub fn settings_error(error: UfsError) -> Error {
+    let kind = match error.kind() {
+        kind @ (ErrorKind::Invalid | ErrorKind::Busy | ErrorKind::Unavailable | ErrorKind::Timeout) => kind,
+        _ => ErrorKind::Precondition,
     };
-    let store = opener.open(uri, properties, secrets).map_err(to_error)?;
-    store.check().await.map_err(to_error)?;
-    Ok(store.uri().to_owned())
+    Error::UnderStore { kind, reason: error.reason(), message: error.to_string() }
 }
 
 /// Splits settings into properties and secrets. A credential is a secret even if it was passed as a property.

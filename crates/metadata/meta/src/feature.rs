@@ -4,7 +4,7 @@ use crate::entry::{
     FIRST_FEATURE_LEVEL, LEVEL_BATCHES, LEVEL_CACHE_RULES, LEVEL_CORRECTED_CLOCK, LEVEL_CREDENTIALS, LEVEL_EXPIRY,
     LEVEL_FRESHNESS, LEVEL_JOBS, LEVEL_LOADED_HEADERS, LEVEL_NATIVE, LEVEL_OBJECTS, LEVEL_OPEN_FILES, LEVEL_PINS,
     LEVEL_PREFIX_RIGHTS, LEVEL_REASONS, LEVEL_REPAIRS, LEVEL_SESSIONS, LEVEL_STORES, LEVEL_TABLES, LEVEL_TEAMS,
-    LEVEL_TOKEN_INDEX, LEVEL_UFS_SAFETY, LEVEL_USAGE, LEVEL_WORKERS,
+    LEVEL_TOKEN_INDEX, LEVEL_UFS_SAFETY, LEVEL_USAGE, LEVEL_WORKERS, LEVEL_ZONES,
 };
 
 /// A group of operations that a leader may propose only from one feature level on.
@@ -49,6 +49,8 @@ impl Feature {
     pub const TABLES: Feature = Feature::new(LEVEL_TABLES, "attached databases and followed tables");
     pub const TOKEN_INDEX: Feature = Feature::new(LEVEL_TOKEN_INDEX, "indexed tokens");
     pub const PREFIX_RIGHTS: Feature = Feature::new(LEVEL_PREFIX_RIGHTS, "remembered rights of emptied prefixes");
+    pub const ZONES: Feature = Feature::new(LEVEL_ZONES, "loads into zones");
+    pub const STORE_PROFILES: Feature = Feature::new(LEVEL_PREFIX_RIGHTS, "namespaces with an AWS profile");
     pub const COLONS_IN_ACLS: Feature = Feature::new(LEVEL_PREFIX_RIGHTS, "ACL names with colons");
 
     const fn new(level: u32, name: &'static str) -> Feature {

@@ -45,7 +45,7 @@ impl ObjectStore {
     }
 }
 
-fn account<'a>(properties: &Properties<'a>) -> Result<&'a str, UfsError> {
+pub(super) fn account<'a>(properties: &Properties<'a>) -> Result<&'a str, UfsError> {
     let invalid = |reason: &str| Err(properties.invalid(Setting::Account, reason));
     match (properties.uri.account(), properties.text(Setting::Account)) {
         (Some(addressed), Some(set)) if addressed != set => invalid("differs from the account in the address"),
@@ -57,7 +57,7 @@ fn account<'a>(properties: &Properties<'a>) -> Result<&'a str, UfsError> {
 }
 
 /// Returns the URL of the account's blob service.
-fn endpoint(properties: &Properties<'_>, account: &str) -> Result<String, UfsError> {
+pub(super) fn endpoint(properties: &Properties<'_>, account: &str) -> Result<String, UfsError> {
     let default = format!("{account}.blob.core.windows.net");
     let endpoint = properties.text(Setting::Endpoint).or(properties.uri.account_host()).unwrap_or(&default);
     if endpoint.contains(['?', '@']) {

@@ -4,6 +4,7 @@ use super::{ObjectStore, S3Options};
 use crate::error::{UfsError, Verb};
 use crate::key::Key;
 use crate::property::Properties;
+use crate::target::StoreTarget;
 use crate::uri::StoreUri;
 use futures::future::BoxFuture;
 use http::Method;
@@ -69,7 +70,8 @@ fn open_endpoint(
     secrets: &BTreeMap<String, Secret>,
 ) -> Result<ObjectStore, UfsError> {
     let uri = StoreUri::parse(&format!("s3://{PLACEHOLDER}"))?;
-    let options = S3Options::from_properties(&Properties::check(&uri, properties, secrets)?)?;
+    let target = StoreTarget::resolve(&uri.to_string(), properties, secrets)?;
+    let options = S3Options::from_properties(&Properties::check(&uri, &target.properties, secrets)?)?;
     let mut store = ObjectStore::s3(S3Options { is_path_style: true, ..options })?;
     let bucket = Arc::get_mut(&mut store.bucket).expect("a new store has no clones");
     bucket.url = bucket.url.trim_end_matches(&format!("/{PLACEHOLDER}")).to_owned();

@@ -2,11 +2,13 @@
 
 mod alibaba;
 mod aws_config;
+mod aws_env;
 mod azure;
 mod cache;
 mod chain;
 mod cvm;
 mod google;
+mod process;
 mod profile;
 mod sts;
 #[cfg(test)]
@@ -14,8 +16,9 @@ mod tests;
 
 pub(super) use alibaba::alibaba;
 pub(super) use aws_config::{AwsConfig, amazon_endpoint};
+pub(super) use aws_env::with_aws_profile;
 pub(super) use azure::azure;
-pub(super) use cache::KeyCache;
+pub(super) use cache::{KeyCache, KeySource};
 pub(super) use chain::NoKey;
 pub(super) use google::google;
 
@@ -23,7 +26,9 @@ use super::network::{Transport, buffer};
 use super::s3::Credential;
 use super::sign::{Region, Signer, Variant};
 use crate::error::Failure;
-use crate::property::CredentialSource::{self, Anonymous, DefaultChain, Environment, Instance, Mount, WebIdentity};
+use crate::property::CredentialSource::{
+    self, Anonymous, DefaultChain, Environment, Instance, Mount, Profile, WebIdentity,
+};
 use bytes::Bytes;
 use chain::{Chain, Provider, SigningKey};
 use cvm::CvmRole;
@@ -40,10 +45,14 @@ use std::sync::Arc;
 
 const MOUNT: &str = "the mount's secrets";
 const ENVIRONMENT: &str = "environment variables";
+const PROFILE: &str = "profile";
+const PROCESS: &str = "credential_process";
 const WEB_IDENTITY: &str = "web identity";
 const INSTANCE_ROLE: &str = "instance role";
 
 /// Returns the process environment, files and network that providers read from.
+///
+/// It cannot run commands, because a property may name a Google credential file, which may name a program.
 pub(super) fn context(network: &Arc<dyn Transport>) -> Context {
     Context::new().with_file_read(TokioFileRead).with_http_send(ProviderClient(network.clone())).with_env(OsEnv)
 }
@@ -65,6 +74,15 @@ impl HttpSend for ProviderClient {
         };
         let response = self.0.fetch(request.map(|body| vec![body])).await.map_err(to_error)?;
         buffer(response).await.map_err(to_error)
+    }
+}
+
+/// Describes a provider to the user.
+fn describe(provider: &str, context: &Context) -> String {
+    match provider {
+        PROFILE => format!("AWS profile {:?}", aws_env::profile_name(context)),
+        PROCESS => format!("{PROCESS} of AWS profile {:?}", aws_env::profile_name(context)),
+        other => other.to_owned(),
     }
 }
 
@@ -101,6 +119,8 @@ fn aws_chain(sources: &[CredentialSource], key: Option<&Credential>, region: &st
         Provider::new(WEB_IDENTITY, sts::WebIdentityRole { bucket_region: region.to_owned() })
             .configured_by(&[sts::TOKEN_FILE_VARIABLE])
     };
+    let profile = || Provider::new(PROFILE, profile::Profile::new(region));
+    let process = || Provider::new(PROCESS, process::ProfileProcess);
     let container = || {
         Provider::new("container or pod identity", aws::ECSCredentialProvider::new())
             .configured_by(&["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"])
@@ -113,14 +133,11 @@ fn aws_chain(sources: &[CredentialSource], key: Option<&Credential>, region: &st
             Mount => providers.push(mount_provider(key)),
             Environment => providers.push(environment()),
             WebIdentity => providers.push(web_identity()),
+            Profile => providers.extend([profile(), process()]),
             Instance => providers.extend([container(), instance()]),
-            DefaultChain => providers.extend([
-                environment(),
-                Provider::new("profile", profile::Profile::new(region)),
-                web_identity(),
-                container(),
-                instance(),
-            ]),
+            DefaultChain => {
+                providers.extend([environment(), profile(), web_identity(), process(), container(), instance()])
+            }
         }
     }
     Some(Chain::new(providers))
@@ -154,7 +171,7 @@ fn tencent_chain(sources: &[CredentialSource], key: Option<&Credential>) -> Opti
             Environment => providers.push(environment()),
             WebIdentity => providers.push(web_identity()),
             Instance => providers.push(instance()),
-            DefaultChain => providers.extend([environment(), web_identity(), instance()]),
+            DefaultChain | Profile => providers.extend([environment(), web_identity(), instance()]),
         }
     }
     Some(Chain::new(providers))

@@ -23,8 +23,7 @@ impl ObjectStore {
     pub(crate) fn gcs(properties: &Properties<'_>) -> Result<ObjectStore, UfsError> {
         let uri = properties.uri;
         let refuse = |reason: String| properties.refuse(reason);
-        let endpoint = endpoint_url(properties, properties.text(Setting::Endpoint).unwrap_or(ENDPOINT_DEFAULT))?;
-        let address = Address::new(REGION.to_owned(), normalized_url(&endpoint).map_err(refuse)?, &uri.bucket, true);
+        let address = Address::new(REGION.to_owned(), endpoint(properties)?, &uri.bucket, true);
         let options = BucketOptions::from_properties(properties, &Provider::GCS)?;
         let network = network::client(&address.url, options.proxy.as_ref()).map_err(refuse)?;
         let key = Credential::from_properties(properties)?;
@@ -41,6 +40,11 @@ impl ObjectStore {
         };
         Ok(address.open(uri, SigningTransport { network, signer, options }, key.as_ref()))
     }
+}
+
+pub(super) fn endpoint(properties: &Properties<'_>) -> Result<String, UfsError> {
+    let url = endpoint_url(properties, properties.text(Setting::Endpoint).unwrap_or(ENDPOINT_DEFAULT))?;
+    normalized_url(&url).map_err(|reason| properties.refuse(reason))
 }
 
 impl Call<'_> {

@@ -20,6 +20,8 @@ pub struct BucketOptions {
     part_bytes: Option<u64>,
     pub(super) parts_in_flight: Option<usize>,
     pub(super) credential_sources: Vec<CredentialSource>,
+    /// The AWS profile that the mount selects.
+    pub(super) profile: Option<String>,
     pub(super) proxy: Option<Proxy>,
     /// Headers for encryption with a key that the store manages.
     pub(super) encryption: HeaderMap,
@@ -52,12 +54,19 @@ impl BucketOptions {
             part_bytes: properties.size(Setting::PartSize)?.map(|size| size.clamp(smallest_part, PART_BYTES_MAX)),
             parts_in_flight: properties.count(Setting::PartsInFlight)?,
             credential_sources: sources.map_err(|reason| properties.invalid(Setting::Providers, &reason))?,
+            profile: properties.text(Setting::Profile).map(str::to_owned),
             proxy: proxy(properties)?,
             acl: header(Setting::Acl, "acl", properties.text(Setting::Acl).map(canned_acl))?,
             request_payer: header(Setting::RequesterPays, "request-payer", payer)?,
             storage_class: header(Setting::StorageClass, "storage-class", class)?,
             ..BucketOptions::default()
         };
+        if options.profile.is_some() && !options.credential_sources.is_empty() {
+            return Err(properties.invalid(Setting::Providers, "and a profile are both set; remove one"));
+        }
+        if options.profile.is_some() && properties.text(Setting::KeyId).is_none() {
+            options.credential_sources = vec![CredentialSource::Profile, CredentialSource::Instance];
+        }
         if properties.flag(Setting::Anonymous)? == Some(true) {
             options.credential_sources = vec![CredentialSource::Anonymous];
         }

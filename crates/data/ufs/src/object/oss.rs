@@ -67,7 +67,7 @@ async fn resolve_link(listing: &Call<'_>, link: ObjectVersion) -> Result<ObjectV
 }
 
 /// Derives the endpoint from the region, or the region from the endpoint.
-fn address(properties: &Properties<'_>) -> Result<Address, UfsError> {
+pub(super) fn address(properties: &Properties<'_>) -> Result<Address, UfsError> {
     let bucket = &properties.uri.bucket;
     let missing = || properties.invalid(Setting::Region, "is missing");
     let region = properties.text(Setting::Region).map(|region| region.trim_start_matches("oss-"));

@@ -1,6 +1,6 @@
 //! Amazon S3 and compatible stores.
 
-use super::credential::{AwsConfig, amazon_endpoint};
+use super::credential::{AwsConfig, amazon_endpoint, with_aws_profile};
 use super::fail::Redactor;
 use super::options::BucketOptions;
 use super::provider::Provider;
@@ -13,8 +13,10 @@ use reqsign_core::{Context, OsEnv};
 use std::net::IpAddr;
 use types::Secret;
 
-/// Default region with a custom endpoint. Such stores rarely check the region.
-const REGION_DEFAULT: &str = "us-east-1";
+/// Most stores do not check the region, and Amazon's response names the right one.
+pub(super) const REGION_DEFAULT: &str = "us-east-1";
+/// Stands for Amazon's endpoint in the bucket's region.
+pub(super) const AMAZON_ENDPOINT: &str = "https://s3.amazonaws.com";
 
 /// The address and credential of an S3 bucket.
 #[derive(Clone, Debug)]
@@ -87,20 +89,21 @@ impl S3Options {
     }
 
     /// Fills in the region and endpoint from the host's AWS configuration and from AWS's defaults.
-    fn address(&self, config: &AwsConfig) -> Result<Address, String> {
+    ///
+    /// Only mounts without a recorded address need this, and they must keep theirs. `sdk_address` serves new mounts.
+    pub(super) fn address(&self, config: &AwsConfig) -> Result<Address, String> {
         let region = self.region.clone().or_else(|| config.region());
         let region =
             region.ok_or("the region is missing; set goosefs.underfs.s3.region or goosefs.underfs.s3.endpoint")?;
         // A mount's own key is never sent to an endpoint that only the environment names.
-        let legacy = || config.variable("AWS_ENDPOINT").or_else(|| config.variable("AWS_S3_ENDPOINT"));
-        let ambient = config.endpoint("s3").or_else(legacy).filter(|_| self.credential.is_none());
+        let ambient = config.s3_endpoint().filter(|_| self.credential.is_none());
         // In path style, a host that starts with the bucket's name is a coincidence.
         let configured = self.endpoint.clone().or(ambient).map(|endpoint| match self.is_path_style {
             true => normalized_url(&endpoint),
             false => service_url(&endpoint, &self.bucket),
         });
         let configured = configured.transpose()?;
-        let endpoint = match configured.filter(|endpoint| endpoint != "https://s3.amazonaws.com") {
+        let endpoint = match configured.filter(|endpoint| endpoint != AMAZON_ENDPOINT) {
             Some(endpoint) => endpoint,
             None => amazon_endpoint("s3", &region),
         };
@@ -114,6 +117,7 @@ impl S3Options {
 /// The location of a bucket whose objects are read as in S3.
 pub(super) struct Address {
     pub region: String,
+    pub endpoint: String,
     /// The endpoint combined with the bucket.
     pub url: String,
 }
@@ -121,7 +125,7 @@ pub(super) struct Address {
 impl Address {
     pub fn new(region: String, endpoint: String, bucket: &str, is_path_style: bool) -> Address {
         let url = if is_path_style { format!("{endpoint}/{bucket}") } else { virtual_host(&endpoint, bucket) };
-        Address { region, url }
+        Address { region, endpoint, url }
     }
 
     /// Opens the bucket. Its errors do not show `key`.
@@ -180,7 +184,8 @@ impl ObjectStore {
     /// Opens an S3 bucket without sending a request. Fails on unusable settings.
     pub fn s3(options: S3Options) -> Result<ObjectStore, UfsError> {
         let uri = StoreUri { scheme: Scheme::S3, bucket: options.bucket.clone(), base: options.prefix.clone() };
-        let config = AwsConfig::read(Context::new().with_env(OsEnv));
+        let config =
+            AwsConfig::read(with_aws_profile(Context::new().with_env(OsEnv), options.common.profile.as_deref()));
         let address = options.address(&config).map_err(|reason| bad_setting(&uri, reason))?;
         let (key, common) = (options.credential.as_ref(), options.common);
         let authorities = config.setting("ca_bundle").map(|path| network::read_ca_bundle(&path)).transpose();
@@ -188,7 +193,8 @@ impl ObjectStore {
         let network = network::client_trusting(&address.url, common.proxy.as_ref(), &authorities)
             .map_err(|reason| bad_setting(&uri, reason))?;
         let region = Region::new(&address.region, &address.url);
-        let signer = credential::aws(credential::context(&network), &common.credential_sources, key, region);
+        let context = with_aws_profile(credential::context(&network), common.profile.as_deref());
+        let signer = credential::aws(context, &common.credential_sources, key, region);
         let signed = SigningTransport { network, signer, options: common };
         Ok(address.open(&uri, signed, key))
     }

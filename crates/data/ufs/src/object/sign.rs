@@ -11,7 +11,7 @@ pub(super) use region::Region;
 pub(super) use v4::Variant;
 
 use super::clock::StoreClock;
-use super::credential::{KeyCache, NoKey};
+use super::credential::{KeyCache, KeySource, NoKey};
 use super::fail::{unreachable, with_causes};
 use super::network::{Body, Chunks, Transport};
 use super::options::BucketOptions;
@@ -116,6 +116,17 @@ impl Signer {
 
     fn s3_region(&self) -> Option<&Region> {
         if let Signer::V4 { variant: Variant::S3, region, .. } = self { Some(region) } else { None }
+    }
+
+    pub fn key_source(&self) -> KeySource {
+        match self {
+            Signer::Anonymous | Signer::V4 { keys: None, .. } => Arc::new("none (unsigned requests)".to_owned().into()),
+            Signer::V4 { keys: Some(keys), .. } => keys.source(),
+            Signer::Tencent(keys) => keys.source(),
+            Signer::Oss { keys, .. } => keys.source(),
+            Signer::Google(keys) => keys.source(),
+            Signer::Azure { keys, .. } => keys.source(),
+        }
     }
 
     fn key_generation(&self) -> u64 {

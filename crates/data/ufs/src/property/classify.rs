@@ -24,6 +24,8 @@ pub(crate) enum CredentialSource {
     /// The mount's own secrets.
     Mount,
     Environment,
+    /// The AWS profile that the mount selects.
+    Profile,
     WebIdentity,
     /// The role of the virtual machine or container.
     Instance,

@@ -15,6 +15,7 @@ pub(crate) enum Setting {
     KeyFile,
     Token,
     Providers,
+    Profile,
     Anonymous,
     RequesterPays,
     Encrypt,
@@ -67,6 +68,7 @@ const fn row(scheme: Scheme, setting: Setting, name: &'static str, meaning: &'st
     Property { name, scheme, is_secret, meaning, setting }
 }
 
+pub(crate) const S3_PROFILE: &str = "goosefs.underfs.s3.profile";
 pub(super) const AZURE_ACCOUNT: &str = "goosefs.underfs.azure.account";
 
 /// If several names of one setting are given, the first in this table wins.
@@ -75,7 +77,7 @@ pub(super) const PROPERTIES: &[Property] = &[
         S3,
         Setting::Endpoint,
         "goosefs.underfs.s3.endpoint",
-        "Address of the S3 service. Default: the AWS endpoint of the region.",
+        "Address of the S3 service. Default: the endpoint in the master's AWS settings, or else Amazon's.",
     ),
     row(S3, Setting::Endpoint, "fs.s3a.endpoint", "Alias of goosefs.underfs.s3.endpoint."),
     row(
@@ -110,6 +112,7 @@ pub(super) const PROPERTIES: &[Property] = &[
     row(S3, Setting::Token, "aws.sessionToken", "Alias of s3a.sessionToken."),
     row(S3, Setting::Token, "fs.s3a.session.token", "Alias of s3a.sessionToken."),
     row(S3, Setting::Providers, "fs.s3a.aws.credentials.provider", "Credential provider classes to try, in order."),
+    row(S3, Setting::Profile, S3_PROFILE, "Profile in each server's AWS files. It overrides keys in the environment."),
     row(S3, Setting::Anonymous, "goosefs.underfs.s3.anonymous", "Send unsigned requests, for a public bucket."),
     row(
         S3,

@@ -1,15 +1,17 @@
 //! `goosefs ns create`
 
+use super::caller::CallerSettings;
 use super::{StoreOptions, freshness, parse_read, parse_write};
+use crate::cmd::store_flags::{warn_about_empty_prefix, with_notice};
 use crate::cmd::{CommandResult, Context};
 use anyhow::Context as _;
 use client::{FileSystem, NewNamespace};
 use std::process::ExitCode;
-use types::{FreshnessPolicy, ReadPolicy, WriteType};
+use types::{ErrorKind, FreshnessPolicy, ReadPolicy, WriteType};
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  goosefs ns create data /mnt/nas --wPolicy 3 --rPolicy 2\n  goosefs ns create warehouse hdfs://namenode:8020/warehouse\n  goosefs ns create lake s3://bucket/ --attribute goosefs.underfs.s3.endpoint=http://s3:9000 \\\n      --attribute goosefs.underfs.s3.region=us-east-1 --secret-file lake.keys\n  goosefs ns create cos cosn://bucket-1250000000/ --attribute fs.cosn.bucket.region=ap-guangzhou \\\n      --secret fs.cosn.userinfo.secretId=... --secret fs.cosn.userinfo.secretKey=..."
+    after_help = "Examples:\n  goosefs ns create data /mnt/nas --wPolicy 3 --rPolicy 2\n  goosefs ns create warehouse hdfs://namenode:8020/warehouse\n  goosefs ns create lake s3://bucket/ --profile analytics\n  goosefs ns create lake s3://bucket/ --endpoint-url http://minio:9000 --secret-file lake.keys\n  goosefs ns create cos cosn://bucket-1250000000/ --region ap-guangzhou \\\n      --secret fs.cosn.userinfo.secretId=... --secret fs.cosn.userinfo.secretKey=...\n\nSettings that you leave out come from the servers' environment and AWS files, not from your shell. The namespace records its endpoint."
 )]
 pub struct Args {
     /// Name of the namespace, which is mounted at /NAMESPACE
@@ -44,9 +46,9 @@ pub struct Options {
 }
 
 impl Options {
-    pub fn into_namespace(self, name: String, ufs_uri: String) -> NewNamespace {
-        let (properties, secrets) = self.store.into_maps(&ufs_uri);
-        NewNamespace {
+    pub fn into_namespace(self, name: String, ufs_uri: String) -> anyhow::Result<NewNamespace> {
+        let (properties, secrets) = self.store.into_maps(&ufs_uri)?;
+        Ok(NewNamespace {
             name,
             ufs_uri,
             read_only: self.readonly,
@@ -55,13 +57,13 @@ impl Options {
             read_policy: self.read,
             properties,
             secrets,
-        }
+        })
     }
 }
 
 pub async fn run(args: Args, context: &Context) -> CommandResult {
     let freshness = args.options.freshness;
-    let namespace = args.options.into_namespace(args.name.trim_matches('/').to_owned(), args.ufs_uri);
+    let namespace = args.options.into_namespace(args.name.trim_matches('/').to_owned(), args.ufs_uri)?;
     check(context, &namespace)?;
     mount(&context.connect().await?, namespace, freshness).await?;
     Ok(ExitCode::SUCCESS)
@@ -75,13 +77,30 @@ pub fn check(context: &Context, namespace: &NewNamespace) -> anyhow::Result<()> 
 
 pub async fn mount(fs: &FileSystem, namespace: NewNamespace, policy: Option<FreshnessPolicy>) -> anyhow::Result<()> {
     let name = namespace.name.clone();
-    let message = format!("Namespace {name} created over {}", namespace.ufs_uri);
-    fs.create_namespace(namespace).await?;
+    let uri = namespace.ufs_uri.clone();
+    let message = format!("Namespace {name} created over {uri}");
+    let uses_server_settings = namespace.secrets.is_empty();
+    let caller = CallerSettings::read(&namespace);
+    let store = with_notice(Box::pin(fs.create_namespace_with_report(namespace))).await.inspect_err(|error| {
+        if matches!(error.kind(), ErrorKind::Precondition | ErrorKind::Invalid) {
+            caller.explain_refusal();
+        }
+    })?;
     if let Some(policy) = policy {
         let remedy =
             || format!("{message}, but has the default freshness; set it with goosefs ns setPolicy --freshness");
         freshness::set(fs, &name, policy).await.with_context(remedy)?;
     }
     println!("{message}");
+    if !store.endpoint.is_empty() {
+        if uses_server_settings {
+            println!("Endpoint: {}", store.endpoint);
+            println!("Credentials on the master: {}", store.credentials);
+        }
+        caller.warn_about_difference(&store);
+    }
+    if store.is_prefix_empty {
+        warn_about_empty_prefix(&uri);
+    }
     Ok(())
 }

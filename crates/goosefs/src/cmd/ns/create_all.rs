@@ -12,7 +12,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "This host lists the buckets, so it needs access to the endpoint. Buckets that are already mounted, wholly or in part, are skipped. Exits with 1 if a bucket cannot be mounted; the others stay mounted.\n\nExample:\n  goosefs ns createAll --secret-file lake.keys \\\n    --attribute goosefs.underfs.s3.endpoint=http://10.0.0.5:9000"
+    after_help = "This host lists the buckets, so it needs access to the endpoint. Buckets that are already mounted, wholly or in part, are skipped. Exits with 1 if a bucket cannot be mounted; the others stay mounted.\n\nExample:\n  goosefs ns createAll --secret-file lake.keys --endpoint-url http://10.0.0.5:9000"
 )]
 pub struct Args {
     /// Mount only the buckets whose names start with this text
@@ -25,7 +25,7 @@ pub struct Args {
 pub async fn run(args: Args, context: &Context) -> CommandResult {
     let freshness = args.options.freshness;
     let prefix = args.prefix.unwrap_or_default();
-    let template = args.options.into_namespace(String::new(), "s3://bucket".to_owned());
+    let template = args.options.into_namespace(String::new(), "s3://bucket".to_owned())?;
     let fs = context.connect().await?;
     let mounted = fs.namespaces().await?;
     let listing = ObjectStore::list_s3_buckets(&template.properties, &template.secrets);

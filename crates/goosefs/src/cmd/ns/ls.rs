@@ -79,7 +79,7 @@ fn table(namespaces: &[(&Namespace, DisplayTtl, FreshnessPolicy)], timestamp: bo
             namespace.path.clone(),
             namespace.ufs_uri.clone(),
             if timestamp { created.0.to_string() } else { output::time(created, zone) },
-            write_policy_name(namespace.write_policy).to_owned(),
+            write_policy_name(namespace).to_owned(),
             read_policy_name(namespace.read_policy).to_owned(),
             ttl.ms.to_string(),
             ttl.action.into(),
@@ -97,7 +97,7 @@ pub fn to_json(namespace: &Namespace, ttl: DisplayTtl, freshness: FreshnessPolic
         "ufsPath": namespace.ufs_uri,
         "mountId": namespace.mount_id,
         "creationTimeMs": namespace.created_unix_ms,
-        "wPolicy": write_policy_name(namespace.write_policy),
+        "wPolicy": write_policy_name(namespace),
         "rPolicy": read_policy_name(namespace.read_policy),
         "readOnly": namespace.read_only,
         "shared": namespace.shared,
@@ -150,7 +150,7 @@ pub mod tests {
                 &TimeZone::UTC
             ),
             "namespace  mountPoint  ufsPath       creationTime             wPolicy        rPolicy           TTL  ttlAction  freshness\n\
-             /          /           file:///r     11-22-2025 19:00:00:007  CACHE_THROUGH  CACHE_CONSISTENT  -1   FREE       strict\n\
+             /          /           file:///r     11-22-2025 19:00:00:007  UNSET          CACHE_CONSISTENT  -1   FREE       strict\n\
              lake       /lake       s3://bucket/  11-22-2025 19:00:00:007  CACHE_THROUGH  CACHE_CONSISTENT  -1   FREE       strict\n"
         );
     }

@@ -76,7 +76,7 @@ fn format_text(namespace: &Namespace, ttl: DisplayTtl, freshness: FreshnessPolic
         namespace.ufs_uri,
         namespace.mount_id,
         namespace.created_unix_ms,
-        write_policy_name(namespace.write_policy),
+        write_policy_name(namespace),
         read_policy_name(namespace.read_policy),
         namespace.read_only,
         namespace.shared,

@@ -8,7 +8,7 @@ use types::Secret;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  goosefs ns update lake --attribute goosefs.underfs.s3.region=eu-west-1 --secret-file lake.keys\n  goosefs ns update cos --attribute fs.cosn.bucket.region=ap-guangzhou \\\n      --secret fs.cosn.userinfo.secretId=... --secret fs.cosn.userinfo.secretKey=... \\\n      --secret fs.cosn.userinfo.sessionToken=...\n\nWith only credentials, the other properties stay. Otherwise, those that are left out go back to their defaults. The command returns when all live workers use the new settings."
+    after_help = "Examples:\n  goosefs ns update lake --secret-file new.keys\n  goosefs ns update lake --attribute goosefs.underfs.s3.region=eu-west-1 --secret-file lake.keys\n  goosefs ns update cos --attribute fs.cosn.bucket.region=ap-guangzhou \\\n      --secret fs.cosn.userinfo.secretId=... --secret fs.cosn.userinfo.secretKey=... \\\n      --secret fs.cosn.userinfo.sessionToken=...\n\nThe given credentials replace all current ones, so repeat them when you change a property. With only credentials, the properties stay. With any property, those that are left out go back to their defaults, but an S3 store keeps its endpoint, region and addressing style unless you give another endpoint.\n\nThe command returns when all live workers use the new settings."
 )]
 pub struct Args {
     /// The namespace, or / for the root store

@@ -77,7 +77,13 @@ fn configuration(mount: &Mount, freshness: FreshnessPolicy) -> Markup {
     let policy =
         |name: Option<&str>, default: &str| html! { (name.unwrap_or(default)) @if name.is_none() { " (default)" } };
     let mut rows = vec![
-        ("Write policy", policy(mount.write_policy.map(WriteType::name), WriteType::CacheThrough.name())),
+        (
+            "Write policy",
+            policy(
+                mount.write_policy.map(WriteType::name),
+                mount.effective_write_policy().map_or("UNSET", WriteType::name),
+            ),
+        ),
         ("Read policy", policy(mount.read_policy.map(ReadPolicy::name), ReadPolicy::Cache.name())),
         ("Freshness", html! { (freshness) @if freshness == FreshnessPolicy::Unset { " (1 minute)" } }),
     ];

@@ -7,7 +7,7 @@ use master_fs::root_settings;
 use master_ha::install::{Dirs, Installer};
 use master_shared::config::MasterConfig;
 use master_shared::error::Error;
-use master_ufs::opener::{Opener, probe_store};
+use master_ufs::opener::{Opener, probe_store, settings_error};
 use meta::{Format, MountSpec};
 use rpc::ClusterKey;
 use std::time::Duration;
@@ -36,11 +36,20 @@ pub(super) async fn root_mount(
 ) -> Result<MountSpec, Error> {
     let recorded = meta::mounts(state)?.into_iter().find(|mount| mount.path.is_root());
     let (properties, secrets) = root_settings::configured(config);
+    let target = match &recorded {
+        Some(root) => {
+            // This fails only for invalid properties or a changed URI, which the next steps report.
+            let kept = ufs::keep_address(&root.uri, &root.properties, &properties).unwrap_or(properties);
+            ufs::StoreTarget::existing(&config.root_ufs, &kept, &secrets)
+        }
+        None => ufs::StoreTarget::resolve(&config.root_ufs, &properties, &secrets),
+    };
+    let target = target.map_err(settings_error)?;
     let uri = match &recorded {
         // After a crash the root mount may be only in the log, with a newer credential than the configured one.
-        None if log_end == LogIndex(0) => probe_store(opener, &config.root_ufs, &properties, &secrets).await?,
+        None if log_end == LogIndex(0) => probe_store(&target).await?.uri,
         Some(_) | None => opener
-            .open(&config.root_ufs, &properties, &secrets)
+            .open(&config.root_ufs, &target.properties, &secrets)
             .map(|store| store.uri().to_owned())
             .map_err(start_error)?,
     };
@@ -53,10 +62,10 @@ pub(super) async fn root_mount(
     }
     let seal = |secret: &types::Secret| key.seal(secret.expose(), master_ufs::stores::SECRET_CONTEXT.as_bytes());
     Ok(MountSpec {
+        read_only: uri == ufs::StoreUri::NONE,
         uri,
-        read_only: false,
         shared: false,
-        properties,
+        properties: target.properties,
         secrets: secrets.iter().map(|(name, secret)| (name.clone(), seal(secret))).collect(),
         write_policy: None,
         read_policy: None,

@@ -1,5 +1,6 @@
 //! The settings that AWS's SDKs read from the environment, `~/.aws/config` and `~/.aws/credentials`.
 
+use super::{PROCESS, aws_env};
 use reqsign_core::{Context, Error, Result};
 use std::collections::HashMap;
 use std::io::ErrorKind;
@@ -12,7 +13,7 @@ pub struct AwsConfig {
     /// Profiles are named `profile NAME`, whichever file they come from.
     sections: HashMap<String, Section>,
     /// The reason why a file that a variable names cannot be read.
-    pub read_error: Option<String>,
+    read_error: Option<String>,
 }
 
 impl AwsConfig {
@@ -32,12 +33,23 @@ impl AwsConfig {
 
     /// Returns an environment variable unless it is empty.
     pub fn variable(&self, name: &str) -> Option<String> {
-        self.context.env_var(name).filter(|value| !value.is_empty())
+        aws_env::variable(&self.context, name)
     }
 
     pub fn profile_name(&self) -> String {
-        let name = self.variable("AWS_PROFILE").or_else(|| self.variable("AWS_DEFAULT_PROFILE"));
-        name.unwrap_or_else(|| "default".to_owned())
+        aws_env::profile_name(&self.context)
+    }
+
+    /// Fails if a file cannot be read, or if a profile other than the default one is selected and does not exist.
+    pub fn check_profile(&self) -> std::result::Result<(), String> {
+        let name = self.profile_name();
+        match &self.read_error {
+            Some(reason) => Err(reason.clone()),
+            None if name == "default" || self.profile(&name).is_some() => Ok(()),
+            None => Err(format!(
+                "the AWS profile {name:?} does not exist; correct its name, or add it to the AWS config file"
+            )),
+        }
     }
 
     pub fn profile(&self, name: &str) -> Option<&Section> {
@@ -49,6 +61,10 @@ impl AwsConfig {
         self.variable(&format!("AWS_{}", name.to_ascii_uppercase())).or_else(|| self.profile_value(name))
     }
 
+    pub fn is_on(&self, name: &str) -> bool {
+        self.setting(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
     pub fn region(&self) -> Option<String> {
         let region = self.variable("AWS_REGION").or_else(|| self.variable("AWS_DEFAULT_REGION"));
         region.or_else(|| self.profile_value("region"))
@@ -56,7 +72,7 @@ impl AwsConfig {
 
     /// Returns the configured endpoint of a service such as `s3`.
     pub fn endpoint(&self, service: &str) -> Option<String> {
-        if self.setting("ignore_configured_endpoint_urls").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+        if self.is_on("ignore_configured_endpoint_urls") {
             return None;
         }
         let services = self.profile_value("services").and_then(|name| self.sections.get(&format!("services {name}")));
@@ -66,7 +82,11 @@ impl AwsConfig {
             .or_else(|| self.profile_value("endpoint_url"))
     }
 
-    fn profile_value(&self, name: &str) -> Option<String> {
+    pub fn s3_endpoint(&self) -> Option<String> {
+        self.endpoint("s3").or_else(|| self.variable("AWS_ENDPOINT")).or_else(|| self.variable("AWS_S3_ENDPOINT"))
+    }
+
+    pub fn profile_value(&self, name: &str) -> Option<String> {
         self.profile(&self.profile_name())?.get(name).cloned()
     }
 
@@ -74,7 +94,7 @@ impl AwsConfig {
         let named = self.variable(variable);
         let Some(path) = self.context.expand_home_dir(named.as_deref().unwrap_or(default_path)) else { return };
         match std::fs::read(&path) {
-            Ok(bytes) => self.parse(&String::from_utf8_lossy(&bytes), section_prefix),
+            Ok(bytes) => self.parse(&decode(&bytes), section_prefix),
             // A service often has no access to the home directory that it inherits.
             Err(error) if named.is_none() || error.kind() == ErrorKind::NotFound => {}
             Err(error) => self.read_error = Some(format!("cannot read {path}: {error}")),
@@ -86,21 +106,33 @@ impl AwsConfig {
         let mut section = String::new();
         // The indentation and the name of the line that opened a nested block.
         let mut parent: Option<(usize, String)> = None;
-        for line in text.trim_start_matches('\u{feff}').lines() {
+        // The indentation of a command, which continues on lines that are indented further.
+        let mut command_indentation = None;
+        for line in text.trim_start_matches('\u{feff}').split(['\n', '\r']) {
             let content = line.trim_start();
+            if content.is_empty() || content.starts_with(['#', ';']) {
+                continue;
+            }
             let indentation = line.len() - content.len();
-            if let Some((title, _)) = content.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-                let title = title.replace('"', "").split_whitespace().collect::<Vec<_>>().join(" ");
+            command_indentation = command_indentation.filter(|outer| indentation > *outer);
+            if command_indentation.is_some() {
+                let command = self.sections.entry(section.clone()).or_default().entry(PROCESS.to_owned());
+                command.or_default().push_str(line);
+            } else if let Some((title, _)) = content.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+                let title = unquote(title).split_whitespace().collect::<Vec<_>>().join(" ");
                 section = format!("{}{title}", if title == "default" { "profile " } else { section_prefix });
                 self.sections.entry(section.clone()).or_default();
                 parent = None;
-            } else if let Some((name, value)) =
-                content.split_once(['=', ':']).filter(|_| !content.starts_with(['#', ';']))
-            {
+            } else if let Some((name, value)) = content.split_once(['=', ':']) {
                 parent = parent.filter(|(outer, _)| indentation > *outer);
                 let prefix = parent.as_ref().map(|(_, name)| format!("{name}.")).unwrap_or_default();
                 let name = format!("{prefix}{}", name.trim().to_ascii_lowercase());
-                let value = value.split(" #").next().unwrap_or_default().trim().trim_matches(['"', '\'']);
+                let value = if name == PROCESS {
+                    command_indentation = Some(indentation);
+                    value.trim()
+                } else {
+                    without_comment(value).trim().trim_matches(['"', '\''])
+                };
                 if !value.is_empty() {
                     self.sections.entry(section.clone()).or_default().insert(name, value.to_owned());
                 } else if parent.is_none() {
@@ -109,6 +141,27 @@ impl AwsConfig {
             }
         }
     }
+}
+
+/// Decodes UTF-8, or the UTF-16 that PowerShell writes.
+fn decode(bytes: &[u8]) -> String {
+    let to_unit: fn([u8; 2]) -> u16 = match bytes {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => return String::from_utf8_lossy(bytes).into_owned(),
+    };
+    let units: Vec<u16> = bytes.as_chunks::<2>().0.iter().copied().map(to_unit).collect();
+    String::from_utf16_lossy(&units)
+}
+
+/// Removes the quotation marks from a title such as `profile 'my team'`.
+fn unquote(title: &str) -> String {
+    if title.trim_end().ends_with('\'') { title.replace('\'', "") } else { title.replace('"', "") }
+}
+
+fn without_comment(value: &str) -> &str {
+    let start = [" #", "\t#", " ;", "\t;"].into_iter().filter_map(|marker| value.find(marker)).min();
+    &value[..start.unwrap_or(value.len())]
 }
 
 /// Returns Amazon's regional endpoint of a service.
@@ -154,7 +207,7 @@ mod tests {
     #[test]
     fn fuzz_aws_config() {
         testkit::fuzz::fuzz("aws_config", &[FILE.as_bytes().to_vec()], |bytes| {
-            let text = String::from_utf8_lossy(bytes);
+            let text = decode(bytes);
             assert!(config(&text, &[]).region().is_none_or(|region| text.contains(&region)));
         });
     }

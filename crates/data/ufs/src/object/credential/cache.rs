@@ -4,11 +4,12 @@
 //! only when there is no valid key, or when the store has refused the key.
 
 use super::chain::{Chain, NoKey, SigningKey};
+use super::{PROCESS, describe};
 use crate::object::clock::StoreClock;
 use parking_lot::Mutex;
 use reqsign_core::Context;
 use reqsign_core::time::Timestamp;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// A key counts as expired this early, because a signed request takes time to arrive.
@@ -20,7 +21,11 @@ const REREAD_INTERVAL: Duration = Duration::from_secs(60);
 /// How long requests without a valid key share a failure instead of calling the provider again.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(1);
 
+/// Describes the provider of a store's keys, once it has given the first one.
+pub type KeySource = Arc<OnceLock<String>>;
+
 pub struct KeyCache<K> {
+    source: KeySource,
     context: Context,
     /// Locked during a load, so that only one runs at a time.
     chain: Arc<tokio::sync::Mutex<Chain<K>>>,
@@ -35,6 +40,8 @@ struct State<K> {
     generation: u64,
     /// When a refusal last led to a call of the provider.
     refused_at: Option<Timestamp>,
+    /// Whether the key comes from a service or a program, which denied requests must not flood.
+    is_costly: bool,
     /// `None` if the key does not expire.
     valid_until: Option<Timestamp>,
     renew_at: Option<Timestamp>,
@@ -62,11 +69,13 @@ impl<K: SigningKey> KeyCache<K> {
             key: None,
             generation: 0,
             refused_at: None,
+            is_costly: false,
             valid_until: None,
             renew_at: None,
             last_failure: None,
         });
         Arc::new(KeyCache {
+            source: KeySource::default(),
             context,
             chain: Arc::new(chain.into()),
             state,
@@ -81,6 +90,10 @@ impl<K: SigningKey> KeyCache<K> {
 
     pub fn clock(&self) -> &Arc<StoreClock> {
         &self.clock
+    }
+
+    pub fn source(&self) -> KeySource {
+        self.source.clone()
     }
 
     pub fn generation(&self) -> u64 {
@@ -98,14 +111,14 @@ impl<K: SigningKey> KeyCache<K> {
         self.generation() != generation
     }
 
-    /// Returns whether to call the provider. Expiring keys come from a service, which denied requests must not flood.
+    /// Returns whether to call the provider.
     fn record_refusal(&self, generation: u64) -> bool {
         let now = self.now();
         let mut state = self.state.lock();
         let is_recent = |time: Timestamp| (time..time + RENEWAL_INTERVAL).contains(&now);
         let was_called = state.refused_at.is_some_and(is_recent)
             || state.last_failure.as_ref().is_some_and(|(time, _)| is_recent(*time));
-        if state.generation != generation || (was_called && state.valid_until.is_some()) {
+        if state.generation != generation || (was_called && state.is_costly) {
             return false;
         }
         state.refused_at = Some(now);
@@ -167,6 +180,8 @@ impl<K: SigningKey> KeyCache<K> {
                     state.valid_until = expiry.map(|expiry| expiry - EXPIRY_MARGIN);
                     state.renew_at = Some(now + delay);
                     state.last_failure = None;
+                    state.is_costly = expiry.is_some() || provider == PROCESS;
+                    self.source.get_or_init(|| describe(provider, &self.context));
                     return Ok(key);
                 }
             },

@@ -1,13 +1,13 @@
 //! Obtains the key of the selected AWS profile. A profile that names an identity gives that identity or an error.
 
 use super::aws_config::{AwsConfig, Section};
+use super::process;
 use super::sts::{Sts, TOKEN_FILE_VARIABLE};
 use reqsign_aws_v4::{self as aws, Credential};
 use reqsign_core::{Context, Error, ProvideCredential, ProvideCredentialDyn, Result};
 
 /// The longest chain of `source_profile` settings.
 const ROLES_MAX: usize = 8;
-const UNSUPPORTED: [&str; 2] = ["credential_process", "login_session"];
 
 #[derive(Debug)]
 pub struct Profile {
@@ -21,11 +21,9 @@ impl ProvideCredential for Profile {
 
     async fn provide_credential(&self, context: &Context) -> Result<Option<Credential>> {
         let config = AwsConfig::load(context).await?;
-        if let Some(reason) = &config.read_error {
-            return Err(Error::config_invalid(reason));
-        }
+        config.check_profile().map_err(Error::config_invalid)?;
         let name = config.profile_name();
-        if name == "default" && config.profile(&name).is_none() {
+        if config.profile(&name).is_none() {
             return Ok(None);
         }
         let chain = RoleChain::resolve(&config, &name)?;
@@ -72,7 +70,7 @@ impl Profile {
             return Ok(Some(Credential {
                 access_key_id: required("aws_access_key_id")?,
                 secret_access_key: required("aws_secret_access_key")?,
-                session_token: profile.get("aws_session_token").cloned(),
+                session_token: profile.get("aws_session_token").or_else(|| profile.get("aws_security_token")).cloned(),
                 expires_in: None,
             }));
         }
@@ -84,13 +82,11 @@ impl Profile {
             let key = sso.provide_credential_dyn(context).await?;
             return key.map(Some).ok_or_else(|| invalid(name, "must have its sso settings in the config file"));
         }
-        // As in the SDKs, a web identity in the environment precedes a process.
-        match UNSUPPORTED.into_iter().find(|setting| profile.contains_key(*setting)) {
-            Some(setting) if config.variable(TOKEN_FILE_VARIABLE).is_none() => {
-                Err(invalid(name, &format!("uses {setting}, which is not supported")))
-            }
-            Some(_) | None => Ok(None),
+        if profile.contains_key("login_session") && config.variable(TOKEN_FILE_VARIABLE).is_none() {
+            return Err(invalid(name, "uses login_session, which is not supported; use credential_process"));
         }
+        // The selected profile's own program is a later provider, because a web identity precedes it.
+        if chain.roles.is_empty() { Ok(None) } else { process::key_of(config, name).await }
     }
 }
 

@@ -180,7 +180,7 @@ async fn a_configured_provider_never_falls_through_to_the_instance_role() {
         assert_fails(key(&[role, (token_file, &format!("{path}.gone"))]).await, false, &["web identity", ".gone"]);
         assert_fails(key(&[(token_file, path)]).await, false, &["web identity", token_file]);
     }
-    std::fs::write(&file, "[default]\ncredential_process = true\n").expect("written");
+    std::fs::write(&file, "[default]\ncredential_process = 'unclosed\n").expect("written");
     assert_fails(cloud.aws(&[], &[("AWS_CONFIG_FILE", path)]).get().await, false, &["credential_process"]);
     assert!(!cloud.requests().contains(&"node"));
     assert!(token(&cloud.aws(&[], &[])).await.starts_with("node-"));
