@@ -8,3 +8,4 @@ mod members;
 pub(crate) mod node;
 pub(crate) mod tickets;
 pub(crate) mod workers;
+mod zones;

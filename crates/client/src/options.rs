@@ -17,6 +17,8 @@ pub struct ClientOptions {
     pub passive_cache: bool,
     /// The name of this machine. Workers with the same `goosefs.node.name` count as local, whatever their addresses.
     pub node: Option<String>,
+    /// The availability zone of this client. It prefers the workers with the same `goosefs.zone`.
+    pub zone: Option<String>,
 }
 
 impl ClientOptions {
@@ -29,18 +31,19 @@ impl ClientOptions {
 
     /// Creates a client that connects at its first call.
     pub fn lazy(self, security: &Security) -> FileSystem {
-        let ClientOptions { client, zookeeper, short_circuit, passive_cache, node } = self;
+        let ClientOptions { client, zookeeper, short_circuit, passive_cache, node, zone } = self;
         let fs = FileSystem::lazy_secured(client, zookeeper, security);
         fs.set_short_circuit(short_circuit);
         fs.set_passive_cache(passive_cache);
         fs.set_node(node);
+        fs.set_zone(zone.as_deref());
         fs
     }
 }
 
 impl From<ClientConfig> for ClientOptions {
     fn from(client: ClientConfig) -> ClientOptions {
-        ClientOptions { client, zookeeper: None, short_circuit: true, passive_cache: false, node: None }
+        ClientOptions { client, zookeeper: None, short_circuit: true, passive_cache: false, node: None, zone: None }
     }
 }
 

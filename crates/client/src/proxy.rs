@@ -63,8 +63,10 @@ impl FileSystem {
         let config = Arc::new(config);
         let master = Master::proxied(config.clone(), groups, &self.shared.master);
         let client = FileSystem { shared: Shared::new(config, master), ..*self };
+        client.shared.workers.share_ring_with(&self.shared.workers);
         client.set_short_circuit(self.shared.workers.native_pool.allows_short_circuit());
         client.set_passive_cache(self.caches_passively());
+        client.set_zone(self.shared.workers.zone());
         client.set_node(self.shared.workers.node.get().map(|node| node.name.clone()));
         users.push((client.clone(), Instant::now()));
         client

@@ -8,6 +8,7 @@ pub(crate) mod copies;
 pub(crate) mod dense;
 pub(crate) mod fallback;
 pub(crate) mod fallback_usage;
+pub(crate) mod grants;
 mod hedge;
 pub(crate) mod hints;
 pub(crate) mod latency;
@@ -98,6 +99,11 @@ impl Generation {
             || self.copies.has_found(worker, part)
     }
 
+    /// Returns whether a read that is merely slow may be repeated on `worker`.
+    fn can_hedge_on(&self, worker: &WorkerStatus, part: BlockRange) -> bool {
+        self.is_cached_on(worker, part) && !self.fs.shared.workers.is_foreign(worker.worker)
+    }
+
     /// Returns whether a worker may lease the block at `index`. Asking for a packed one would waste a round trip.
     fn may_lease(&self, index: usize) -> bool {
         self.status.blocks[index].length > types::PACKED_BYTES_MAX
@@ -126,6 +132,7 @@ impl Generation {
             chunk_bytes: config.read_chunk_bytes,
             bypasses_cache: !self.status.ufs_path.is_empty() && !self.populates_cache(),
             may_lease: self.may_lease(part.index),
+            grant: self.fs.shared.grants.take(self.status.file),
             prefetch_window: (is_stream || is_part_of_scan).then_some(config.prefetch_window),
         }
     }

@@ -4,9 +4,10 @@ use crate::cluster::link::{self, Service, kind_of};
 use crate::cluster::local_hosts::LocalHosts;
 use crate::cluster::master::Master;
 use crate::cluster::node::Node;
+use crate::cluster::zones::Labels;
 use crate::status::BlockStatus;
 use crate::transport::{ConnectionPool, PooledConnection};
-use crate::{ClientConfig, Error, Location, Result, WorkerStatus};
+use crate::{ClientConfig, Error, FileStatus, Location, Result, WorkerStatus};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use placement::{Member, Ring};
@@ -15,12 +16,12 @@ use rpc::{Connection, Pool};
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
-use types::{Backoff, BlockId, ErrorKind, WorkerId};
+use types::{Backoff, BlockId, ErrorKind, PersistenceState, WorkerId};
 
 /// Age at which the worker list is refreshed.
 const LIST_LIFETIME: Duration = Duration::from_secs(30);
@@ -36,6 +37,8 @@ const GRPC_CONNECTIONS: usize = 1;
 const AVOID_DURATION: Duration = Duration::from_secs(60);
 /// How long other copies are preferred to those of a busy worker.
 const BUSY_DURATION: Duration = Duration::from_secs(10);
+/// How long copies in other zones are preferred to a fetch from an under store that has failed.
+const STORE_FAILURE_DURATION: Duration = Duration::from_secs(60);
 /// How much longer the other callers avoid a failed worker while one caller retries it.
 const RETRY_DURATION: Duration = Duration::from_secs(5);
 /// How long a worker may be silent before it is probed. The interval then backs off to [`PROBE_INTERVAL_MAX`].
@@ -54,6 +57,10 @@ const FAILED_WORKERS_MAX: usize = 3;
 pub(crate) struct LiveWorkers {
     pub members: Vec<WorkerStatus>,
     pub ring: Arc<Ring>,
+    /// The client's zone.
+    pub(super) zone: Option<String>,
+    /// The ring of that zone, if it has workers and caches for itself.
+    pub(super) zone_ring: Option<Ring>,
 }
 
 #[derive(Default)]
@@ -64,6 +71,8 @@ struct WorkersState {
     avoided: HashMap<WorkerId, Avoidance>,
     /// The workers that were slower than other holders of their blocks. They are still better than the under store.
     busy_until: HashMap<WorkerId, Instant>,
+    /// When a worker last failed to fetch a block that another zone holds, by mount id.
+    store_failed_at: HashMap<i64, Instant>,
     /// The number of consecutive races that each worker has lost to another worker or the under store.
     late_counts: HashMap<WorkerId, u32>,
     /// When each worker's throughput was last compared with the under store's.
@@ -113,11 +122,13 @@ impl Avoidance {
 pub(crate) struct Workers {
     config: Arc<ClientConfig>,
     state: Mutex<WorkersState>,
+    /// The newest list of any user of this gateway or mount. Each user's next list reuses its ring.
+    newest_list: OnceLock<Arc<Mutex<Option<Arc<LiveWorkers>>>>>,
     grpc_pool: Pool,
     pub(crate) native_pool: Arc<ConnectionPool>,
     pub(crate) local_hosts: LocalHosts,
     /// See [`crate::ClientOptions::node`].
-    pub(crate) node: std::sync::OnceLock<Node>,
+    pub(crate) node: OnceLock<Node>,
     /// See [`crate::FileSystem::set_passive_cache`].
     pub(crate) passive_cache: AtomicBool,
 }
@@ -129,7 +140,7 @@ fn ring_key(worker: &WorkerStatus) -> (WorkerId, &str, u32) {
 
 impl LiveWorkers {
     /// Reuses the ring of `previous` if it has the same members: 1,000 workers have a million points.
-    fn new(mut members: Vec<WorkerStatus>, previous: Option<&LiveWorkers>) -> LiveWorkers {
+    pub(super) fn new(mut members: Vec<WorkerStatus>, previous: Option<&LiveWorkers>) -> LiveWorkers {
         // All clients must use the same order, because the later member wins if two points of the ring collide.
         members.sort_by_key(|worker| worker.worker);
         let ring = match previous.filter(|live| live.members.iter().map(ring_key).eq(members.iter().map(ring_key))) {
@@ -139,7 +150,7 @@ impl LiveWorkers {
                 Arc::new(Ring::new(&members.iter().map(ring_key).map(member).collect::<Vec<_>>()))
             }
         };
-        LiveWorkers { ring, members }
+        LiveWorkers { ring, members, zone: None, zone_ring: None }
     }
 
     pub(crate) fn get(&self, id: WorkerId) -> Option<&WorkerStatus> {
@@ -176,12 +187,9 @@ impl LiveWorkers {
     }
 
     fn on_ring(&self, block: BlockId, count: usize, is_skipped: impl Fn(WorkerId) -> bool) -> Vec<WorkerStatus> {
-        let mut ids = self.ring.candidates(block, count, &is_skipped);
-        // The ring has one worker of each host. If hosts run out, a second worker on a host is better than none.
-        while ids.len() < count.min(self.members.len())
-            && let Some(next) = self.ring.next_owner(block, &ids, |id| !is_skipped(id))
-        {
-            ids.push(next);
+        let mut ids = owners_on(self.own_ring(), block, count, &is_skipped);
+        if self.zone_ring.is_some() {
+            ids.extend(owners_on(&self.ring, block, count - ids.len(), |id| self.is_near(id) || is_skipped(id)));
         }
         ids.into_iter().filter_map(|id| self.get(id)).cloned().collect()
     }
@@ -193,6 +201,9 @@ impl LiveWorkers {
         count: usize,
         is_eligible: impl Fn(&WorkerStatus) -> bool,
     ) -> Vec<WorkerStatus> {
+        if !self.ring.zones().is_empty() {
+            return self.spread_over_zones(block, count, is_eligible);
+        }
         let ids = self.ring.candidates(block, count, |id| !self.get(id).is_some_and(&is_eligible));
         ids.into_iter().filter_map(|id| self.get(id)).cloned().collect()
     }
@@ -208,7 +219,25 @@ impl LiveWorkers {
     }
 }
 
-fn distinct(mut workers: impl Iterator<Item = WorkerStatus>, count: usize) -> Vec<WorkerStatus> {
+/// Returns up to `count` workers of `ring` for `block`, best first.
+pub(super) fn owners_on(
+    ring: &Ring,
+    block: BlockId,
+    count: usize,
+    is_skipped: impl Fn(WorkerId) -> bool,
+) -> Vec<WorkerId> {
+    let mut ids = ring.candidates(block, count, &is_skipped);
+    // The ring has one worker of each host. If hosts run out, a second worker on a host is better than none.
+    while ids.len() < count
+        && ring.owners().iter().any(|id| !ids.contains(id) && !is_skipped(*id))
+        && let Some(next) = ring.next_owner(block, &ids, |id| !is_skipped(id))
+    {
+        ids.push(next);
+    }
+    ids
+}
+
+pub(super) fn distinct(mut workers: impl Iterator<Item = WorkerStatus>, count: usize) -> Vec<WorkerStatus> {
     let mut chosen: Vec<WorkerStatus> = Vec::with_capacity(count);
     while chosen.len() < count
         && let Some(worker) = workers.next()
@@ -227,6 +256,7 @@ impl Workers {
         Workers {
             config,
             state: Mutex::default(),
+            newest_list: OnceLock::new(),
             grpc_pool,
             native_pool,
             local_hosts: LocalHosts::default(),
@@ -277,11 +307,12 @@ impl Workers {
     ) -> BoxFuture<'a, Result<Arc<LiveWorkers>>> {
         Box::pin(async move {
             let response = master.call("list", "workers", GetWorkerInfoListPOptions {}).await?;
+            let labels = Labels::from_wire(&response.worker_infos);
             let members = response.worker_infos.into_iter().map(WorkerStatus::from_wire).collect::<Result<Vec<_>>>()?;
             if members.is_empty() {
                 return Err(Error::NoWorker { verb, subject: subject.to_owned() });
             }
-            let live = Arc::new(LiveWorkers::new(members, previous.as_deref()));
+            let live = self.build_list(members, labels);
             let mut state = self.state.lock();
             state.live = Some((live.clone(), Instant::now() + LIST_LIFETIME));
             // A worker that has restarted or returned gets a new chance.
@@ -295,6 +326,19 @@ impl Workers {
             unlisted.for_each(|(_, period)| *period = Avoidance::start());
             Ok(live)
         })
+    }
+
+    /// Shares the ring of `other`, which takes 16 KB per worker. Call it before the first read or write.
+    pub(crate) fn share_ring_with(&self, other: &Workers) {
+        self.newest_list.get_or_init(|| Arc::clone(other.newest_list.get_or_init(Arc::default)));
+    }
+
+    fn build_list(&self, members: Vec<WorkerStatus>, labels: Labels) -> Arc<LiveWorkers> {
+        let newest = self.newest_list.get_or_init(Arc::default);
+        let previous = newest.lock().clone();
+        let live = Arc::new(LiveWorkers::new(members, previous.as_deref()).with_zones(labels, self.zone()));
+        *newest.lock() = Some(Arc::clone(&live));
+        live
     }
 
     /// Makes the next caller refresh the list, because no listed worker has accepted a write. Others may have returned.
@@ -312,16 +356,47 @@ impl Workers {
         self.state.lock().avoided.get(&id).is_some_and(Avoidance::is_active)
     }
 
-    /// Like [`LiveWorkers::sources`], but lists busy holders after the other holders.
-    pub(crate) fn read_sources(&self, live: &LiveWorkers, mut block: Cow<BlockStatus>) -> Vec<WorkerStatus> {
+    /// See [`crate::ClientOptions::zone`].
+    pub(crate) fn zone(&self) -> Option<&str> {
+        self.native_pool.zone.get().map(String::as_str)
+    }
+
+    /// Returns [`LiveWorkers::is_foreign`] as of the last worker list.
+    pub(crate) fn is_foreign(&self, id: WorkerId) -> bool {
+        self.zone().is_some() && self.last_list().is_some_and(|live| live.is_foreign(id))
+    }
+
+    /// Returns whether workers are expected to get the blocks of `file` from its under store.
+    pub(crate) fn can_fetch(&self, file: &FileStatus) -> bool {
+        let is_recent = |time: &Instant| time.elapsed() < STORE_FAILURE_DURATION;
+        file.persistence == PersistenceState::Persisted
+            && !self.state.lock().store_failed_at.get(&file.mount_id).is_some_and(is_recent)
+    }
+
+    /// Records that a worker could not fetch a block of `file`, so that the next reads do not wait for its store.
+    pub(crate) fn record_store_failure(&self, file: &FileStatus) {
+        self.state.lock().store_failed_at.insert(file.mount_id, Instant::now());
+    }
+
+    /// Like [`LiveWorkers::sources`], but lists near holders before the other holders, and busy ones after them.
+    pub(crate) fn read_sources(
+        &self,
+        live: &LiveWorkers,
+        mut block: Cow<BlockStatus>,
+        can_fetch: bool,
+    ) -> Vec<WorkerStatus> {
         if block.locations.len() > 1 {
-            let (state, now) = (self.state.lock(), Instant::now());
+            let state = self.state.lock();
+            let now = Instant::now();
             let is_busy = |at: &Location| state.busy_until.get(&at.worker).is_some_and(|until| now < *until);
-            if block.locations.iter().any(is_busy) {
-                block.to_mut().locations.sort_by_key(is_busy);
+            let rank = |at: &Location| (is_busy(at), !live.is_near(at.worker));
+            if !block.locations.iter().map(rank).is_sorted() {
+                block.to_mut().locations.sort_by_key(rank);
             }
         }
-        live.sources(&block, self.config.read_workers.max(1), |id| self.is_avoided(id))
+        let count = self.config.read_workers.max(1);
+        let is_avoided = |id| self.is_avoided(id);
+        if can_fetch { live.stored_sources(&block, count, is_avoided) } else { live.sources(&block, count, is_avoided) }
     }
 
     /// Returns whether so many workers have failed in a row that a reader with a fallback should skip the rest.
@@ -362,6 +437,11 @@ impl Workers {
     /// Makes the next call replace a broken gRPC connection, without avoiding its worker.
     pub(crate) fn discard_connection(&self, connection: &Arc<Connection>) {
         self.grpc_pool.observe(connection, ErrorKind::Unavailable);
+    }
+
+    /// Returns the last worker list, however old it is.
+    pub(crate) fn last_list(&self) -> Option<Arc<LiveWorkers>> {
+        self.state.lock().live.as_ref().map(|(live, _)| Arc::clone(live))
     }
 
     /// Returns whether the last worker list had more than one live worker.
@@ -565,7 +645,7 @@ pub(crate) mod tests {
         }
     }
 
-    fn block(locations: &[u64]) -> BlockStatus {
+    pub(crate) fn block(locations: &[u64]) -> BlockStatus {
         let locations = locations.iter().map(|id| Location { worker: WorkerId(*id), host: format!("h{id}"), port: 1 });
         let block = ContainerId(9).block(0).expect("a small index");
         BlockStatus { block, offset: 0, length: 1, locations: locations.collect() }
@@ -573,6 +653,13 @@ pub(crate) mod tests {
 
     fn ids(workers: &[WorkerStatus]) -> Vec<u64> {
         workers.iter().map(|worker| worker.worker.0).collect()
+    }
+
+    #[test]
+    fn the_users_of_a_gateway_share_one_ring() {
+        let gateway = crate::FileSystem::lazy(ClientConfig::default());
+        let list_of = |user| gateway.as_user(user).shared.workers.build_list(vec![worker(1)], Labels::from_wire(&[]));
+        assert!(Arc::ptr_eq(&list_of("alice").ring, &list_of("bob").ring));
     }
 
     #[test]
@@ -642,7 +729,7 @@ pub(crate) mod tests {
     #[test]
     fn a_busy_holder_yields_to_other_copies_but_not_to_the_store() {
         let (workers, live) = (workers(Arc::default()), LiveWorkers::new((1..=3).map(worker).collect(), None));
-        let order = |holders: &[u64]| ids(&workers.read_sources(&live, Cow::Owned(block(holders))));
+        let order = |holders: &[u64]| ids(&workers.read_sources(&live, Cow::Owned(block(holders)), true));
         let lose_races = |id| (0..LATE_READS_MAX).for_each(|_| workers.record_busy(&worker(id)));
         lose_races(1);
         assert_eq!(order(&[1, 2])[..2], [2, 1]);

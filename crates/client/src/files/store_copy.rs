@@ -50,7 +50,7 @@ impl Files {
             }
             let CopyDirectives { replaces_headers, tagging } = directives;
             let kind = Some(Kind::Copy(CopyObject { source: source.file.to_wire(), replaces_headers, tagging }));
-            let open = OpenTransfer { file: draft.file().to_wire(), upload: String::new(), kind };
+            let open = OpenTransfer { file: draft.file().to_wire(), kind, ..OpenTransfer::default() };
             let affinity = draft.file().container().block(0).expect("every container has a first block");
             let opened = Transfer::open(&self.fs, path.as_str(), affinity, open).await;
             match unless_unimplemented(opened.map_err(Into::into)) {

@@ -151,7 +151,12 @@ impl Draft {
     fn open_for_upload(&self, directory: &GfsPath, kind: Option<Kind>) -> BoxFuture<'static, Result<Transfer>> {
         let hash = ContainerId(u64::from(rpc::crc32c(directory.as_str().as_bytes())) + 1);
         let affinity = hash.block(0).expect("every container has a first block");
-        let open = OpenTransfer { file: self.file().to_wire(), upload: directory.to_string(), kind };
+        let open = OpenTransfer {
+            file: self.file().to_wire(),
+            upload: directory.to_string(),
+            kind,
+            ..OpenTransfer::default()
+        };
         let (fs, path) = (self.files.fs.clone(), self.entry.status.path.clone());
         Box::pin(async move { Ok(Transfer::open(&fs, path.as_str(), affinity, open).await?) })
     }

@@ -65,13 +65,17 @@ impl FileSystem {
                 }
             };
             let (first, rest) = self.shared.master.call_streaming(VERB, path.as_str(), call).await?;
-            let (subject, directory, shared) = (path.to_string(), path.clone(), self.shared.clone());
+            let subject = path.to_string();
+            let directory = path.clone();
+            let fs = self.clone();
             let messages = stream::iter(first.map(Ok)).chain(rest);
             let entries = messages
                 .map_err(move |status| Error::refused(VERB, &subject, &status))
                 .map_ok(|message| stream::iter(message.file_infos).map(from_wire_with_acl))
                 .try_flatten()
-                .inspect_ok(move |(entry, _)| shared.hints.files.record_entry(&directory, entry));
+                .inspect_ok(move |(entry, _)| {
+                    fs.shared.hints.files.record_entry(&directory, &fs.seen_from_zone(entry))
+                });
             Ok(entries.boxed())
         })
     }

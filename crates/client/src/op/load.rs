@@ -151,8 +151,14 @@ impl FileSystem {
         let live = self.shared.workers.live(&self.shared.master, "place", file.path.as_str()).await?;
         let place = |block: &BlockStatus| {
             let holders = block.locations.iter().filter_map(|location| live.get(location.worker));
-            let holders: Vec<WorkerId> = holders.filter(|it| it.virtual_nodes > 0).map(|it| it.worker).collect();
-            budget.place(&live.ring, (block.block, MountId(file.mount_id.cast_unsigned()), block.length), &holders, &[])
+            let holders: Vec<WorkerId> =
+                holders.filter(|it| it.virtual_nodes > 0 && !live.is_foreign(it.worker)).map(|it| it.worker).collect();
+            budget.place(
+                live.own_ring(),
+                (block.block, MountId(file.mount_id.cast_unsigned()), block.length),
+                &holders,
+                &[],
+            )
         };
         Ok(file.blocks.iter().filter_map(place).collect())
     }
@@ -189,7 +195,7 @@ impl FileSystem {
         let workers = &self.shared.workers;
         let live = workers.live(&self.shared.master, "place", file.path.as_str()).await?;
         let placement = |block: &BlockStatus| {
-            let first = live.sources(block, 1, |id| workers.is_avoided(id)).into_iter().next()?;
+            let first = live.stored_sources(block, 1, |id| workers.is_avoided(id)).into_iter().next()?;
             Some((first.worker, block.length))
         };
         Ok(file.blocks.iter().filter_map(placement).collect())
@@ -215,7 +221,8 @@ impl FileSystem {
             let mut error = Error::NoWorker { verb: "load", subject: file.path.to_string() };
             let workers = &self.shared.workers;
             let preferred = preferred.filter(|id| !workers.is_avoided(*id)).and_then(|id| live.get(id));
-            let mut others = live.sources(block, self.config().read_workers.max(1), |id| workers.is_avoided(id));
+            let mut others = live.stored_sources(block, self.config().read_workers.max(1), |id| workers.is_avoided(id));
+            others.retain(|other| !live.is_foreign(other.worker));
             others.retain(|other| preferred.is_none_or(|preferred| preferred.worker != other.worker));
             for worker in preferred.cloned().into_iter().chain(others) {
                 workers.record_attempt(&worker);

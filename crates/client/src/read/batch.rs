@@ -100,7 +100,7 @@ async fn plan_requests(fs: &FileSystem, parts: &[Part<'_>]) -> Vec<Request> {
         if chosen.as_ref().is_none_or(|(block, ..)| *block != range.block) {
             let mut workers = Selector::positioned(part.file).candidates(range).await.unwrap_or_default();
             let worker = workers.pop_front();
-            let replica = workers.pop_front().filter(|replica| part.file.is_cached_on(replica, range));
+            let replica = workers.pop_front().filter(|replica| part.file.can_hedge_on(replica, range));
             chosen = worker.map(|worker| (range.block, worker, replica));
         }
         let Some((_, worker, replica)) = &chosen else { continue };

@@ -53,7 +53,8 @@ impl DenseDetector {
     /// Returns `None` if the file is small, is cached already, or may not be cached.
     pub(crate) fn new(reader: &Reader) -> Option<DenseDetector> {
         let Generation { fs, status, .. } = reader.current();
-        let is_cold = status.cached_percent < 100 && status.persistence == PersistenceState::Persisted;
+        let is_cold =
+            fs.seen_from_zone(status).cached_percent < 100 && status.persistence == PersistenceState::Persisted;
         if status.length < FILE_BYTES_MIN || !is_cold || !reader.current().populates_cache() {
             return None;
         }

@@ -32,13 +32,14 @@ impl FileSystem {
     /// Remembers the small files in a page of a listing for [`FileSystem::record_open`]. Pages may overlap.
     #[doc(hidden)]
     pub fn record_page(&self, directory: &GfsPath, page: &[crate::files::Entry], is_first: bool) {
-        self.shared.hints.files.record_page(directory, page.iter().map(|entry| &entry.status), is_first);
+        let files: Vec<_> = page.iter().map(|entry| self.seen_from_zone(&entry.status)).collect();
+        self.shared.hints.files.record_page(directory, files.iter().map(AsRef::as_ref), is_first);
     }
 
     /// Records an open, and prefetches the following files in the background if it continues a sequence.
     #[doc(hidden)]
     pub fn record_open(&self, opened: &FileStatus) {
-        self.send_hints(&opened.path, self.shared.hints.files.open(opened));
+        self.send_hints(&opened.path, self.shared.hints.files.open(&self.seen_from_zone(opened)));
     }
 
     /// Asks workers to load blocks, given with their lengths, for the reader of `opened`. Best effort.

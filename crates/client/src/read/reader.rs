@@ -29,7 +29,7 @@ pub struct Reader {
 impl FileSystem {
     /// Opens a file for reading. Errors: NotFound, Denied, and Precondition for directories and incomplete files.
     pub async fn open(&self, path: &GfsPath) -> Result<Reader> {
-        let status = self.status(path).await?;
+        let status = self.status_to_open(path).await?;
         self.record_open(&status);
         Ok(Reader { is_length_known: AtomicBool::new(false), ..self.open_status(status)? })
     }
@@ -172,6 +172,11 @@ impl Reader {
     pub(crate) fn with_copies(mut self, copies: Copies) -> Reader {
         self.current_mut().copies = copies;
         self
+    }
+
+    /// Returns whether this client's workers lacked some of the file when it was opened.
+    pub(crate) fn is_cold(&self) -> bool {
+        self.current().fs.seen_from_zone(self.status()).cached_percent < 100
     }
 
     pub(super) fn current(&self) -> &Generation {

@@ -133,7 +133,27 @@ impl<'a> Selector<'a> {
                 return Err(error);
             }
             self.file.fs.shared.workers.record_failure(&source.worker, source.stream.connection(), &status);
+            if rpc::is_server_response(&status) && error.kind().is_transient() {
+                self.prefer_foreign_copies(&source.worker, &mut source.alternatives, part);
+            }
             current = self.open_first(part, source.alternatives, Some(error)).await;
+        }
+    }
+
+    /// Moves the holders of `part` to the front of `alternatives`, if a live worker has `failed` to fetch a block that
+    /// another zone holds. The zone's other workers would wait for the same under store.
+    fn prefer_foreign_copies(
+        &self,
+        failed: &WorkerStatus,
+        alternatives: &mut VecDeque<WorkerStatus>,
+        part: BlockRange,
+    ) {
+        let workers = &self.file.fs.shared.workers;
+        let is_holder =
+            |worker: &WorkerStatus| self.file.is_cached_on(worker, part) && !workers.is_avoided(worker.worker);
+        if !is_holder(failed) && alternatives.iter().any(|other| workers.is_foreign(other.worker) && is_holder(other)) {
+            workers.record_store_failure(&self.file.status);
+            alternatives.make_contiguous().sort_by_cached_key(|other| !is_holder(other));
         }
     }
 

@@ -84,7 +84,7 @@ impl StreamReadAhead {
             file_bytes,
             budget,
             run: Run::default(),
-            is_cold: reader.status().cached_percent < 100,
+            is_cold: reader.is_cold(),
             began_at_footer: None,
             window: None,
             dense,

@@ -16,6 +16,8 @@ use types::{BlockId, ErrorKind};
 pub(crate) const BATCHED_BYTES_MAX: u64 = 256 << 10;
 /// Maximum number of a batch's requests in flight. A worker accepts few more while it sends responses.
 const PIPELINED_REQUESTS_MAX: usize = 256;
+/// Maximum bytes of grants in those requests, so that they all fit into the worker's buffer.
+const PIPELINED_GRANT_BYTES_MAX: usize = 48 << 10;
 /// Maximum number of a batch's short-circuit reads that wait for the disk at once.
 const PARALLEL_LOCAL_READS: usize = 8;
 /// Maximum number of consecutive retries after a checksum mismatch.
@@ -36,7 +38,7 @@ pub(super) struct NativeRead {
 
 impl NativeRead {
     pub(super) fn new(pooled: PooledConnection, spec: &ReadSpec) -> NativeRead {
-        let remaining = request(spec);
+        let remaining = request(spec, pooled.zone());
         NativeRead {
             pooled,
             block: spec.block,
@@ -170,9 +172,12 @@ impl PooledConnection {
         if unleased.is_empty() {
             return;
         }
+        let zone = self.zone();
         let Ok(connection) = self.connected().await else { return };
-        for indexes in unleased.chunks(PIPELINED_REQUESTS_MAX) {
-            let requests: Vec<ReadBlock> = indexes.iter().map(|index| request(&specs[*index])).collect();
+        let grant_bytes = specs.iter().map(|spec| spec.grant.len()).fold(1, usize::max);
+        let pipelined = (PIPELINED_GRANT_BYTES_MAX / grant_bytes).clamp(1, PIPELINED_REQUESTS_MAX);
+        for indexes in unleased.chunks(pipelined) {
+            let requests: Vec<ReadBlock> = indexes.iter().map(|index| request(&specs[*index], zone.clone())).collect();
             if !connection.is_idle() || connection.send_reads(&requests).await.is_err() {
                 return;
             }
@@ -206,7 +211,7 @@ async fn collect_response(connection: &mut BlockConnection, expected_bytes: usiz
     Ok(data)
 }
 
-fn request(spec: &ReadSpec) -> ReadBlock {
+fn request(spec: &ReadSpec, zone: String) -> ReadBlock {
     ReadBlock {
         block: spec.block.to_wire().cast_unsigned(),
         offset: spec.offset,
@@ -215,5 +220,7 @@ fn request(spec: &ReadSpec) -> ReadBlock {
         passes: spec.bypasses_cache,
         checked: false,
         from_worker: false,
+        zone,
+        grant: spec.grant.clone(),
     }
 }

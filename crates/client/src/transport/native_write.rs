@@ -25,6 +25,7 @@ impl NativeWrite {
                 ..WriteBytes::default()
             },
         };
+        let request = WriteBytes { zone: pooled.zone(), ..request };
         pooled.connection().write(&request);
         NativeWrite { pooled, caches_next_block: false }
     }

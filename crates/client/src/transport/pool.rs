@@ -28,6 +28,8 @@ pub(crate) struct ConnectionPool {
     login: Login,
     /// Whether to connect to the lease sockets of workers on this host.
     short_circuit: AtomicBool,
+    /// The client's zone, which each request states.
+    pub(crate) zone: std::sync::OnceLock<String>,
     state: Mutex<PoolState>,
 }
 
@@ -61,7 +63,12 @@ impl PoolState {
 
 impl ConnectionPool {
     pub(crate) fn new(login: Login) -> Arc<ConnectionPool> {
-        Arc::new(ConnectionPool { login, short_circuit: AtomicBool::new(true), state: Mutex::default() })
+        Arc::new(ConnectionPool {
+            login,
+            short_circuit: AtomicBool::new(true),
+            zone: Default::default(),
+            state: Mutex::default(),
+        })
     }
 
     pub(crate) fn allows_short_circuit(&self) -> bool {
@@ -193,6 +200,11 @@ pub(crate) struct PooledConnection {
 }
 
 impl PooledConnection {
+    /// Returns the client's zone for a request. It is empty if there is none.
+    pub(super) fn zone(&self) -> String {
+        self.pool.zone.get().cloned().unwrap_or_default()
+    }
+
     /// Prepares for a write. Returns `None` if the worker does not support native writes.
     ///
     /// A write cannot be repeated, so this first replaces a connection that was closed while it was idle.

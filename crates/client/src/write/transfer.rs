@@ -46,6 +46,7 @@ impl Transfer {
     pub async fn open(fs: &FileSystem, subject: &str, affinity: BlockId, open: OpenTransfer) -> Result<Transfer> {
         let workers = &fs.shared.workers;
         let live = workers.live(&fs.shared.master, "write", subject).await?;
+        let open = OpenTransfer { zone: workers.zone().unwrap_or_default().to_owned(), ..open };
         let mut candidates = live.targets(affinity, WORKERS_MAX, |_| true);
         // The ring returns only one worker of each host.
         let placed: Vec<WorkerId> = candidates.iter().map(|worker| worker.worker).collect();

@@ -30,8 +30,10 @@ pub(super) async fn open(
 pub(super) async fn open_after(fs: &FileSystem, file: &FileStatus, base: &FileStatus) -> Result<WorkerStream> {
     let workers = &fs.shared.workers;
     let live = workers.live(&fs.shared.master, "write", file.path.as_str()).await?;
-    let holder =
-        base.blocks.last().and_then(|last| live.sources(last, 1, |id| workers.is_avoided(id)).into_iter().next());
+    let holder = base
+        .blocks
+        .last()
+        .and_then(|last| live.stored_sources(last, 1, |id| workers.is_avoided(id)).into_iter().next());
     open_preferring(fs, file, &Destination::Append(file.file.container()), holder.map(|holder| holder.worker)).await
 }
 
@@ -46,8 +48,9 @@ async fn open_preferring(
     let mut candidates: Vec<&WorkerStatus> = live.members.iter().collect();
     let random_index = usize::try_from(fs.operation_id().0 % 1_000_000_007).unwrap_or(0) % candidates.len().max(1);
     candidates.rotate_left(random_index);
-    let rank =
-        |it: &&WorkerStatus| (workers.is_avoided(it.worker), it.virtual_nodes == 0, Some(it.worker) != preferred);
+    let rank = |it: &&WorkerStatus| {
+        (workers.is_avoided(it.worker), it.virtual_nodes == 0, Some(it.worker) != preferred, !live.is_near(it.worker))
+    };
     candidates.sort_by_key(rank);
     let target = WriteTarget::Upload(Box::new(Upload {
         destination: destination.clone(),

@@ -1,6 +1,8 @@
 //! The hash ring and the lookup of a block's workers.
 
 use crate::hash::position;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use types::{BlockId, WorkerId};
 
 /// Maximum number of ring lookups per block. Official clients have the same limit, so further lookups would find
@@ -27,11 +29,15 @@ pub struct Member {
 /// positions. `hosts[i]` is the index of the first member with the same host as member `i`.
 #[derive(Clone, Debug, Default)]
 pub struct Ring {
-    points: Vec<(i64, u32)>,
+    points: Arc<Vec<(i64, u32)>>,
     ids: Vec<WorkerId>,
-    /// The members that have points.
+    /// The members that have points and are not excluded.
     owners: Vec<WorkerId>,
     hosts: Vec<u32>,
+    /// Whether lookups skip each member. See [`Ring::in_zone`].
+    excluded: Vec<bool>,
+    /// The zone of each member that has one.
+    zones: Arc<BTreeMap<WorkerId, String>>,
 }
 
 impl Ring {
@@ -63,7 +69,45 @@ impl Ring {
             same
         });
         let owners = members.iter().filter(|member| member.virtual_nodes > 0).map(|member| member.id).collect();
-        Ring { points, ids: members.iter().map(|member| member.id).collect(), owners, hosts }
+        Ring {
+            points: Arc::new(points),
+            ids: members.iter().map(|member| member.id).collect(),
+            owners,
+            hosts,
+            excluded: vec![false; members.len()],
+            zones: Arc::default(),
+        }
+    }
+
+    /// Returns this ring with the members' zones. They change no result of [`Ring::candidates`].
+    pub fn with_zones(&self, zones: BTreeMap<WorkerId, String>) -> Ring {
+        Ring { zones: Arc::new(zones), ..self.clone() }
+    }
+
+    /// Returns the ring of one zone's workers, which shares this ring's points.
+    ///
+    /// Its lookups skip the other workers. A block's owner on the whole ring is therefore also the owner in its zone,
+    /// and clients without a zone cause no further copy.
+    pub fn in_zone(&self, zone: &str) -> Ring {
+        let is_inside = |id: &WorkerId| self.zone_of(*id) == Some(zone);
+        Ring {
+            owners: self.owners.iter().copied().filter(is_inside).collect(),
+            excluded: self.ids.iter().map(|id| !is_inside(id)).collect(),
+            ..self.clone()
+        }
+    }
+
+    pub fn zones(&self) -> &BTreeMap<WorkerId, String> {
+        &self.zones
+    }
+
+    pub fn zone_of(&self, worker: WorkerId) -> Option<&str> {
+        self.zones.get(&worker).map(String::as_str)
+    }
+
+    /// Returns the workers that lookups can choose.
+    pub fn owners(&self) -> &[WorkerId] {
+        &self.owners
     }
 
     /// Returns the number of workers on the ring.
@@ -87,7 +131,7 @@ impl Ring {
     }
 
     /// Returns the worker for another replica of `block`: the first eligible one on the ring that is not `taken`. It
-    /// shares a host with one of those only if no other host is left. Workers without points are never chosen.
+    /// shares a zone or a host with one of those only if no other is left. Workers without points are never chosen.
     pub fn next_owner(
         &self,
         block: BlockId,
@@ -97,6 +141,12 @@ impl Ring {
         let host = |id: &WorkerId| self.ids.iter().position(|other| other == id).map(|index| self.hosts[index]);
         let is_free = |id: WorkerId| !taken.contains(&id) && is_eligible(id);
         let is_on_other_host = |id: WorkerId| taken.iter().all(|other| host(other) != host(&id));
+        let is_in_other_zone = |id: WorkerId| taken.iter().all(|other| self.zone_of(*other) != self.zone_of(id));
+        if !self.zones.is_empty()
+            && let Some(owner) = self.candidates(block, 1, |id| !is_free(id) || !is_in_other_zone(id)).pop()
+        {
+            return Some(owner);
+        }
         self.candidates(block, 1, |id| !is_free(id) || !is_on_other_host(id))
             .pop()
             .or_else(|| self.candidates(block, 1, |id| !is_free(id)).pop())
@@ -107,7 +157,7 @@ impl Ring {
     fn walk(&self, key: i64, count: usize, failed: impl Fn(WorkerId) -> bool) -> Vec<WorkerId> {
         let mut chosen = Vec::with_capacity(count.min(self.ids.len()));
         let mut hosts_taken: Vec<u32> = Vec::with_capacity(chosen.capacity());
-        let mut seen = vec![false; self.ids.len()];
+        let mut seen = self.excluded.clone();
         let mut unseen = self.owners.len();
         for attempt in 0..MAX_ATTEMPTS {
             if chosen.len() == count || unseen == 0 {

@@ -5,6 +5,7 @@
 
 pub mod access;
 pub mod acl;
+pub mod activity;
 pub mod cache_share;
 pub mod checksum;
 pub mod cluster;
@@ -21,6 +22,7 @@ pub mod read_policy;
 pub mod usage;
 pub mod user_table;
 pub mod write_type;
+pub mod zone;
 
 use types::ErrorKind;
 

@@ -10,6 +10,7 @@ pub const READ_TYPE: &str = "goosefs.user.file.readtype.default";
 pub const SHORT_CIRCUIT: &str = "goosefs.user.short.circuit.enabled";
 pub const PASSIVE_CACHE: &str = "goosefs.user.file.passive.cache.enabled";
 pub const NODE_NAME: &str = "goosefs.node.name";
+pub const ZONE: &str = "goosefs.zone";
 pub const READ_CHUNK: &str = "goosefs.user.streaming.reader.chunk.size.bytes";
 pub(super) const WRITE_CHUNK: &str = "goosefs.user.network.data.transfer.chunk.size";
 /// The maximum chunk size. A chunk is sent in one message, and the official servers reject messages of 4 MiB.
@@ -25,6 +26,7 @@ pub fn options(settings: &Settings) -> Result<ClientOptions, Error> {
     options.short_circuit = settings.switch(SHORT_CIRCUIT);
     options.passive_cache = settings.switch(PASSIVE_CACHE);
     options.node = settings.word_if_set(NODE_NAME);
+    options.zone = settings.word_if_set(ZONE);
     Ok(options)
 }
 

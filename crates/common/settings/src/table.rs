@@ -1,7 +1,8 @@
-//! The settings table, which drives parsing, validation, `getConf` and `docs/settings.md`.
+//! The settings table, which drives parsing, validation, `getConf` and `docs/reference/settings.md`.
 //!
 //! Lists each key's type, default, role and description, including keys of Tencent's GooseFS that have no effect here.
 
+use super::limits::AUTO;
 use super::value::{COUNT, Kind, PORT};
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -167,12 +168,13 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.work.dir", Path, "${goosefs.home}", Servers, "Parent directory of the journal, metastore and cache."),
     row("goosefs.conf.dir", Path, "${goosefs.home}/conf", All, "Configuration directory, for use in references. To choose where the site file is found, set GOOSEFS_CONF_DIR."),
     row("goosefs.logs.dir", Path, "", Servers, "Directory for master.log and worker.log. If unset, servers log to standard error only."),
+    row("goosefs.zone", Kind::Label, "", All, "Availability zone of this worker or client. Clients prefer copies in their zone, and workers count the bytes that cross zones."),
     row("goosefs.node.name", Text, "", All, "Name of the machine on which a container runs, such as its Kubernetes node. A client treats workers with the same name as local."),
     // Earlier releases refuse to start with an unknown key below goosefs.master, and must start with this one.
     row("goosefs.feature.level.hold", Kind::Int { min: 15, max: 1000 }, "", Master, "Highest feature level that the cluster adopts automatically, so that the previous release can still open its data. `fsadmin upgrade finalize` raises the level beyond it."),
     row("goosefs.site.conf.dir", List, "", Nobody, "the search order is fixed; set GOOSEFS_CONF_DIR."),
     // master: addresses
-    row("goosefs.master.hostname", Text, "localhost", All, "Host name or IP address that clients and workers use to reach the master."),
+    row("goosefs.master.hostname", Text, "localhost", All, "Host name or IP address that clients and workers use to reach the master. If it is not set, a master of a group finds its own entry in goosefs.master.embedded.journal.addresses."),
     row("goosefs.master.bind.host", Text, "0.0.0.0", Master, "Address that the master's RPC ports listen on. Defaults to `::` if goosefs.master.hostname is an IPv6 address."),
     row("goosefs.master.rpc.port", PORT, "9200", All, "Master port for client requests."),
     row("goosefs.master.rpc.addresses", Addresses, "", All, "All masters, as host:port. If unset, goosefs.master.rpc.port on the hosts of goosefs.master.embedded.journal.addresses, or else on goosefs.master.hostname."),
@@ -200,14 +202,14 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.master.metastore", Choice(&["ROCKS", "HEAP"]), "ROCKS", Master, "Metadata storage: ROCKS (RocksDB, on disk) or HEAP (in memory, for small namespaces and tests)."),
     row("goosefs.master.metastore.dir", List, "${goosefs.work.dir}/metastore", Master, "Metastore directory. If several are listed, only the first is used."),
     row("goosefs.master.metastore.cache.type", Choice(&["LRU", "RANDOM", "S3FIFO"]), "LRU", Master, "Eviction policy of the metadata cache. S3FIFO resists scans. RANDOM is slow, because it scans the cache."),
-    row("goosefs.master.metastore.cache.bytes", Bytes, "256MB", Master, "Memory limit of the metadata cache in front of RocksDB. 0 disables the cache. A cgroup memory limit lowers the default; see sizing.md."),
-    row("goosefs.master.metastore.inode.cache.max.size", COUNT, "10000000", Master, "Maximum number of inodes, edges and listing entries in the metadata cache; goosefs.master.metastore.cache.bytes also applies. 0 disables the cache. Not used with HEAP."),
+    row("goosefs.master.metastore.cache.bytes", Bytes, AUTO, Master, "Memory limit of the metadata cache in front of RocksDB. 0 disables the cache."),
+    row("goosefs.master.metastore.inode.cache.max.size", COUNT, AUTO, Master, "Maximum number of inodes, edges and listing entries in the metadata cache; goosefs.master.metastore.cache.bytes also applies. 0 disables the cache. Not used with HEAP."),
     unneeded("goosefs.master.metastore.inode", ONE_DATABASE),
     unneeded("goosefs.master.metastore.block", ONE_DATABASE),
     unneeded("goosefs.master.metastore.block.location", ONE_DATABASE),
     unneeded("goosefs.master.metastore.block.location{rest}", ONE_DATABASE),
     row("goosefs.master.backup.directory", Text, "/goosefs_backups", Master, "Default directory for `fsadmin backup`, in the root under store."),
-    row("goosefs.master.process.memory.budget", Bytes, "2GB", Master, "Sizes RocksDB's block cache, which gets a quarter of this value. It does not limit the master's memory. A cgroup memory limit lowers the default; see sizing.md."),
+    row("goosefs.master.process.memory.budget", Bytes, AUTO, Master, "Sizes RocksDB's block cache, which gets a quarter of this value. It does not limit the master's memory."),
     row("goosefs.master.operation.id.retention", Duration, "15min", Master, "How long the master remembers an operation's result, so that a retry does not run it twice."),
     row("goosefs.master.overload.wait", Duration, "1s", Master, "Queueing delay limit. If the average delay exceeds it for twice this duration, the master rejects excess requests with Busy. -1 disables load shedding."),
     row("goosefs.master.request.timeout", Duration, "60s", Master, "Time that a metadata change may take before the client is told to retry."),
@@ -220,7 +222,7 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.master.metadata.expiry.unused.time", Duration, "-1", Master, "Idle time after which files and empty directories are dropped from the metastore and cache, if they can be reloaded unchanged from the under store. Clients with load type NEVER do not see them until another client reloads them. -1 disables expiry."),
     row("goosefs.master.metadata.expiry.rate", Kind::Int { min: 1, max: 100_000 }, "1000", Master, "Maximum number of inodes that expire per second."),
     // master: under stores and their metadata
-    row("goosefs.master.mount.table.root.ufs", Path, "${goosefs.work.dir}/underFSStorage", Master, "Under store mounted at /: a local directory, or a cosn://, s3://, gs://, oss://, abfss://, hdfs:// or ofs:// URI. Formatting creates a directory inside goosefs.work.dir; any other must exist."),
+    row("goosefs.master.mount.table.root.ufs", Path, "${goosefs.work.dir}/underFSStorage", Master, "Under store mounted at /: a local directory, or a cosn://, s3://, gs://, oss://, abfss://, hdfs:// or ofs:// URI. Formatting creates a directory inside goosefs.work.dir; any other must exist. With the value none, files can be written only inside namespaces. It cannot change after the first start."),
     row("goosefs.master.mount.table.root.freshness", Text, "default", Master, "How far cached metadata of the root store is trusted: strict, a duration, never, or default, which rechecks known names after a minute."),
     row("goosefs.master.mount.table.root.readonly", Bool, "false", Master, "Whether the root store is read-only. Only false is supported."),
     row("goosefs.master.mount.table.root.option.{rest}", Text, "", Master, "Option for the root store, such as an endpoint or a credential."),
@@ -235,26 +237,30 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.master.savings.price.get", Kind::Price, "0.0004", Master, "Price of 1,000 GET or HEAD requests to an under store. The default is an example; set your provider's price."),
     row("goosefs.master.savings.price.list", Kind::Price, "0.005", Master, "Price of 1,000 LIST requests to an under store. The default is an example."),
     row("goosefs.master.savings.price.traffic", Kind::Price, "0.02", Master, "Price of reading one GiB from an under store. The default is an example; use 0 if traffic is free."),
+    row("goosefs.master.savings.price.cross.zone", Kind::Price, "0.02", Master, "Price of sending one GiB between two zones, with the charges of both sides. The default is an example."),
     row("goosefs.master.savings.price.cache", Kind::Price, "0.08", Master, "Price of one GiB of cache capacity for a month. The default is an example; include the share of the hosts."),
     row("goosefs.master.ttl.checker.interval", Duration, "1h", Master, "Time between checks for expired files. -1 suspends all TTLs.").alias(&["goosefs.master.ttl.checker.interval.ms"]),
     row("goosefs.master.remembered.rights.max", Kind::Int { min: 0, max: 1_000_000_000 }, "1000000", Master, "Number of entries whose owner, mode and ACL are remembered after their metadata is dropped."),
     row("goosefs.master.remembered.rights.lifetime", Duration, "30d", Master, "Time after which remembered rights lapse, if the store confirms that the object is absent. -1 keeps them."),
     row("goosefs.master.ufs.active.sync.interval", Duration, "30s", Master, "Time between the starts of two listings of a sync point."),
     row("goosefs.master.ufs.active.sync.webhook.token", Text, "", Master, "Bearer token for event notifications sent to /sync/events on the web port. Empty turns the webhook off.").secret(),
+    row("goosefs.master.ufs.request.concurrency", Kind::Int { min: 1, max: 65_536 }, AUTO, Master, "Maximum number of concurrent lookups, listings and deletes per under store."),
     row("goosefs.master.ufs.rename.parallelism", Kind::Int { min: 1, max: 1024 }, "32", Master, "Number of objects that one directory rename copies concurrently."),
     // master: workers
     row("goosefs.master.worker.heartbeat.interval", Duration, "1s", Master, "Interval between a worker's heartbeats."),
     row("goosefs.master.worker.timeout", Duration, "60s", Master, "Time without a heartbeat after which a worker is considered lost."),
     row("goosefs.master.worker.list.lifetime", Duration, "35s", Master, "How long a draining or stopping worker keeps serving after it has left the worker list. Clients refresh that list every 30 s."),
+    row("goosefs.master.zone.cache.enabled", Kind::Bool, "false", Master, "Whether each zone caches persisted data for itself, so that warm reads cross no zone. Data that several zones read needs space in each."),
     row("goosefs.master.consistent.hash.virtual.node.num.per.worker", Kind::Int { min: 1, max: 10_000 }, "1000", Master, "Number of virtual nodes of the largest worker on the hash ring that places blocks. Smaller workers get fewer, in proportion to their capacity."),
     unneeded("goosefs.master.startup.block.integrity.check.enabled", "blocks without a file are found when workers report them."),
     unneeded("goosefs.master.periodic.block.integrity.check.interval", "blocks without a file are found when workers report them."),
     row("goosefs.master.replication.check.interval", Duration, "1min", Master, "Interval between checks of the bounds set by `fs setReplication`. With -1, they are checked only when the bounds, the workers or the leader change."),
-    row("goosefs.master.hot.block.copies.max", Kind::Int { min: 0, max: 1024 }, "7", Master, "Maximum number of extra copies that a block gains because its readers saturate a worker. With 0, hot blocks are not copied."),
+    row("goosefs.master.hot.block.copies.max", Kind::Int { min: 0, max: 1024 }, "", Master, "Maximum number of extra copies that a block gains because its readers saturate a worker. If unset, half of the live workers, and at least 7. With 0, hot blocks are not copied."),
     row("goosefs.master.audit.logging.enabled", Bool, "false", Master, "Whether the master writes one JSON line for each metadata operation."),
     row("goosefs.master.audit.logging.file", Path, "", Master, "The audit log. If unset, master_audit.log in goosefs.logs.dir, or else in the directory logs below goosefs.work.dir."),
     row("goosefs.master.audit.logging.max.size", Bytes, "100MB", Master, "Size at which the audit log is rotated. At least 4KB."),
     row("goosefs.master.audit.logging.max.files", Kind::Int { min: 1, max: 1000 }, "10", Master, "Number of rotated audit logs to keep."),
+    row("goosefs.master.rpc.connections.max", Kind::Int { min: 1, max: i64::MAX }, AUTO, Master, "Maximum number of client connections. The master's own host may open 64 more, for `fsadmin doctor`. Workers and other masters do not count."),
     row("goosefs.master.rpc.executor.core.pool.size", Kind::Int { min: 0, max: 1024 }, "0", Master, "Number of RPC threads. 0 means one per core."),
     unneeded("goosefs.master.rpc.executor.max.pool.size", "the thread count is fixed by goosefs.master.rpc.executor.core.pool.size."),
     row("goosefs.master.security.impersonation.{name}.users", Text, "", Servers, "Users that the named proxy user may act as, separated by commas, or * for all. Set it on masters and workers."),
@@ -271,7 +277,7 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.proxy.s3.anonymous.user", Text, "", Proxy, "User whose permissions unsigned requests have. If unset, they are refused."),
     row("goosefs.proxy.s3.anonymous.origins", Kind::List, "", Proxy, "Origins of web pages that may send unsigned requests, such as `https://app.example.com`, or `*` for all. If unset, no other origin may."),
     row("goosefs.proxy.s3.cors.origins", Kind::List, "*", Proxy, "Origins of web pages that may use presigned URLs and other signed requests, such as `https://app.example.com`, or `*` for all. `none` allows no other origin."),
-    row("goosefs.proxy.s3.memory.size", Kind::Bytes, "1GB", Proxy, "Memory budget for request and response bodies, at least 32MB. Requests beyond it get SlowDown. A cgroup memory limit lowers the default; see sizing.md."),
+    row("goosefs.proxy.s3.memory.size", Kind::Bytes, AUTO, Proxy, "Memory budget for request and response bodies, at least 32MB. Requests beyond it wait, and then get SlowDown."),
     row("goosefs.proxy.s3.connections.max", Kind::Int { min: 1, max: 1_000_000 }, "4096", Proxy, "Client connections served at once. Further ones get SlowDown."),
     row("goosefs.proxy.s3.idle.timeout", Kind::Duration, "60s", Proxy, "Time after which the gateway disconnects a client that neither sends nor receives."),
     // worker: addresses
@@ -290,6 +296,8 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.worker.tieredstore.level{x}.watermark.low.ratio", Ratio, "0.98", Worker, "Fraction of capacity in use at which eviction stops. If only the high watermark is set, this one is 0.7, or the high one if that is lower."),
     row("goosefs.worker.tieredstore.free.ahead.bytes", Bytes, "0", Worker, "Space kept free in each directory, so that writers do not wait for eviction."),
     row("goosefs.worker.tieredstore.move.bandwidth", Bytes, "100MB", Worker, "Rate limit for promoting and demoting blocks between tiers, in bytes per second. 0 means unlimited."),
+    row("goosefs.worker.disk.concurrency", Kind::Int { min: 1, max: 512 }, AUTO, Worker, "Maximum number of concurrent reads and writes per cache directory."),
+    row("goosefs.worker.activity.enabled", Bool, "true", Worker, "Count reads by directory and user, for `goosefs top` and the doctor's advice on slow jobs."),
     row("goosefs.worker.scrub.bandwidth", Bytes, "10MB", Worker, "Rate of background checksum verification, in bytes per second. Each block on disk is verified at most once a day. 0 disables scrubbing."),
     row("goosefs.worker.ramdisk.size", Bytes, "", Worker, "Capacity of level 0, if it is a MEM tier without a quota.").alias(&["goosefs.worker.memory.size"]),
     row("goosefs.worker.read.cache.min.ratio", Ratio, "0.1", Worker, "Fraction of each cache directory that non-evictable blocks (pinned, awaiting upload or MUST_CACHE) may not use."),
@@ -303,17 +311,18 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.worker.block.store.type", Choice(&["FILE", "PAGE"]), "FILE", Worker, "Block store type. Both values select the same store, which caches whole and partial blocks."),
     unneeded("goosefs.worker.page.store.{rest}", "pieces of 64 KiB are cached in the tiers; set goosefs.worker.tieredstore.level0.dirs.*."),
     unneeded("goosefs.worker.file.store.dirs.path", "set goosefs.worker.tieredstore.level0.dirs.path."),
-    row("goosefs.worker.process.memory.budget", Bytes, "1GB", Worker, "Memory that the worker may use in addition to its tiers, including transfer buffers. A cgroup memory limit lowers the default; see sizing.md."),
+    row("goosefs.worker.process.memory.budget", Bytes, AUTO, Worker, "Memory that the worker may use in addition to its tiers, including transfer buffers."),
     // worker: connections to masters and under stores
     row("goosefs.worker.block.heartbeat.interval.ms", Duration, "", Nobody, "set goosefs.master.worker.heartbeat.interval on the master instead.").alias(&["goosefs.worker.block.heartbeat.interval"]),
     unneeded("goosefs.worker.registry.get.timeout.ms", "registration streams in chunks and has no single deadline."),
-    row("goosefs.worker.ufs.read.concurrency", Kind::Int { min: 1, max: 4096 }, "64", Worker, "Maximum number of concurrent reads per under store."),
+    row("goosefs.worker.ufs.read.concurrency", Kind::Int { min: 1, max: 4096 }, AUTO, Worker, "Maximum number of concurrent reads per under store."),
     row("goosefs.worker.ufs.read.parallelism", Kind::Int { min: 1, max: 1024 }, "16", Worker, "Number of concurrent ranged requests that prefetch for one sequential reader. 1 disables parallel prefetch."),
     row("goosefs.worker.ufs.write.parallelism", Kind::Int { min: 1, max: 1024 }, "16", Worker, "Number of parts of one file that are uploaded concurrently."),
     row("goosefs.worker.ufs.read.timeout", Duration, "40s", Worker, "How long a failing or stalled under-store read, or a failing upload request, is retried. A read's timer restarts whenever data arrives."),
     row("goosefs.worker.persist.concurrency", Kind::Int { min: 1, max: 1024 }, "4", Worker, "Maximum number of files that a worker persists concurrently."),
     row("goosefs.worker.master.timeout", Duration, "10s", Worker, "Timeout of a worker's request to a master."),
     row("goosefs.worker.shutdown.timeout", Duration, "60s", Worker, "After SIGTERM, the longest time for which a worker finishes uploads and waits for clients to stop using it. With -1, it does not wait."),
+    row("goosefs.worker.rpc.connections.max", Kind::Int { min: 1, max: i64::MAX }, AUTO, Worker, "Maximum number of connections from clients and other workers. The worker's own host may open 64 more."),
     row("goosefs.worker.rpc.threads", Kind::Int { min: 0, max: 1024 }, "0", Worker, "Number of RPC threads. 0 means one per core."),
     unneeded("goosefs.worker.ufs.instream.cache.enabled", "under-store connections are always reused."),
     unneeded("goosefs.worker.network.reader.buffer.size", "buffers follow goosefs.worker.process.memory.budget."),
@@ -375,7 +384,7 @@ pub const TABLE: &[Setting] = &[
     row("goosefs.security.delegation.token.lifetime.ms", Duration, "7d", Master, "Maximum age of a delegation token."),
     row("goosefs.security.delegation.token.renew.interval.ms", Duration, "1d", Master, "Time after which a delegation token expires unless it is renewed."),
     unneeded("goosefs.security.authentication.block.access.token.enabled", "with TLS, workers always require a ticket from the master."),
-    unneeded("goosefs.security.kerberos.{rest}", "it is not one of the Kerberos settings in docs/kerberos.md."),
+    unneeded("goosefs.security.kerberos.{rest}", "it is not one of the Kerberos settings in docs/reference/kerberos.md."),
     // client
     row("goosefs.user.master.polling.timeout", Duration, "30s", Client, "Timeout for asking a master whether it is the leader. Reads and commits are also retried for this long."),
     row("goosefs.user.network.rpc.connect.timeout", Duration, "30s", Client, "Connection timeout."),
@@ -463,7 +472,7 @@ pub const TABLE: &[Setting] = &[
     unneeded("goosefs.job.master.embedded.journal.addresses", JOBS),
     unneeded("goosefs.job.master.embedded.journal.port", JOBS),
     // FUSE
-    row("goosefs.fuse.memory.budget", Bytes, "512MB", Client, "Memory of one mount's daemon, at least 128MB. The kernel's page cache is not counted. A cgroup memory limit lowers the default."),
+    row("goosefs.fuse.memory.budget", Bytes, AUTO, Client, "Memory of one mount's daemon, at least 128MB. The kernel's page cache is not counted."),
     row("goosefs.fuse.spool.dir", Path, "${goosefs.home}/fuse-spool", Client, "Local directory for files that are being changed through a mount. Mounts may share it."),
     row("goosefs.fuse.spool.quota", Bytes, "10GB", Client, "Total length of the data in one mount's spool. Beyond it, changes in place fail with ENOSPC."),
     row("goosefs.fuse.spool.stream.limit", Bytes, "256MB", Client, "A new file that is written in order keeps a copy in the spool up to this length. With a copy, it survives the loss of a worker or of the daemon."),
@@ -519,7 +528,7 @@ mod tests {
         for (index, row) in TABLE.iter().enumerate() {
             assert!(row.about.ends_with('.'), "{}: {}", row.key, row.about);
             assert_eq!(row.key.matches('{').count(), row.key.matches('}').count(), "{}", row.key);
-            if !row.default.is_empty() && !row.default.contains("${") {
+            if !row.default.is_empty() && row.default != AUTO && !row.default.contains("${") {
                 row.kind.parse(row.default).unwrap_or_else(|reason| panic!("{}: default is not {reason}", row.key));
             }
             let mut later = TABLE[index + 1..].iter();

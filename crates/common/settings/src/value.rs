@@ -23,6 +23,8 @@ pub enum Kind {
     Factor,
     /// An amount of money, 0 or more.
     Price,
+    /// A short name, with the characters of a Kubernetes label. It may be empty.
+    Label,
     Text,
     /// A file or directory; `~` is the home directory.
     Path,
@@ -36,6 +38,7 @@ pub enum Kind {
     Class(&'static [&'static str]),
 }
 
+const LABEL_BYTES_MAX: usize = 63;
 /// A port a server may listen on; 0 lets the system choose.
 pub const PORT: Kind = Kind::Int { min: 0, max: 65_535 };
 /// Any non-negative integer.
@@ -68,6 +71,7 @@ impl Kind {
             Kind::Ratio => text.parse().ok().filter(|ratio| (0.0..=1.0).contains(ratio)).map(Value::Ratio),
             Kind::Factor => text.parse().ok().filter(|factor| (1.0..=1e9).contains(factor)).map(Value::Ratio),
             Kind::Price => text.parse().ok().filter(|price| (0.0..=1e9).contains(price)).map(Value::Ratio),
+            Kind::Label => is_label(text).then(|| Value::Text(text.to_owned())),
             Kind::Text => Some(Value::Text(text.to_owned())),
             Kind::Path => Some(Value::Text(expand_home(text))),
             Kind::List => Some(Value::List(items(text).map(expand_home).collect())),
@@ -94,6 +98,7 @@ impl Kind {
             Kind::Ratio => "a number from 0 to 1".into(),
             Kind::Factor => "a number, 1 or more".into(),
             Kind::Price => "a price such as 0.01, without a currency".into(),
+            Kind::Label => format!("a name of up to {LABEL_BYTES_MAX} letters, digits, dots, hyphens and underscores"),
             Kind::Text => "text".into(),
             Kind::Path => "a path".into(),
             Kind::List => "values separated by commas".into(),
@@ -112,13 +117,17 @@ impl Kind {
             Kind::Ratio => "ratio",
             Kind::Factor => "factor",
             Kind::Price => "price",
-            Kind::Text => "string",
+            Kind::Label | Kind::Text => "string",
             Kind::Path => "path",
             Kind::List => "list",
             Kind::Addresses => "addresses",
             Kind::Choice(_) | Kind::Class(_) => "enum",
         }
     }
+}
+
+fn is_label(text: &str) -> bool {
+    text.len() <= LABEL_BYTES_MAX && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
 }
 
 fn items(text: &str) -> impl Iterator<Item = &str> {

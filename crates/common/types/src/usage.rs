@@ -67,6 +67,8 @@ impl Usage {
     /// The name of the report row for free cache space, and for traffic whose namespace is unknown. It cannot clash
     /// with a namespace's path, which starts with a slash.
     pub const OTHERS: &'static str = "others";
+    /// The name of the stored row whose `read_bytes` are the bytes that crossed zones. It is part of no total.
+    pub const CROSS_ZONE: &'static str = "cross-zone";
 
     /// Returns the usage of a client that read `bytes` directly from the under store.
     pub fn fallback(bytes: u64) -> Usage {

@@ -39,6 +39,8 @@ pub struct WorkerConfig {
     pub shown_settings: Vec<(String, String)>,
     /// The name clients, masters and other workers use for this worker.
     pub hostname: String,
+    /// The worker's availability zone. Empty if it has none.
+    pub zone: String,
     /// `goosefs.worker.rpc.port`: BlockWorker and SASL. Port 0 picks a free one.
     pub rpc_addr: SocketAddr,
     /// `goosefs.worker.web.port`: health and metrics.
@@ -59,6 +61,8 @@ pub struct WorkerConfig {
     pub carry_pace: RateLimit,
     /// `goosefs.worker.scrub.bandwidth`: the rate limit for background verification. `None` disables it.
     pub scrub_pace: Option<RateLimit>,
+    /// `goosefs.worker.activity.enabled`
+    pub counts_activity: bool,
     /// Whether unpersisted blocks may be stored in MEM directories.
     pub volatile: Volatile,
     /// `goosefs.worker.allocator.class`
@@ -90,6 +94,10 @@ pub struct WorkerConfig {
 
     /// Threads that serve connections.
     pub rpc_threads: usize,
+    /// Maximum number of connections to the RPC port.
+    pub connections_max: usize,
+    /// Maximum number of concurrent calls to the disk of one directory.
+    pub disk_calls_max: usize,
     /// `goosefs.worker.process.memory.budget`: the memory that this process may use besides its tiers.
     pub memory_budget_bytes: u64,
     /// Maximum number of concurrent ranged reads per under store.
@@ -124,6 +132,7 @@ impl WorkerConfig {
             setting_warnings: Vec::new(),
             shown_settings: Vec::new(),
             hostname: "127.0.0.1".into(),
+            zone: String::new(),
             rpc_addr: loopback,
             web_addr: loopback,
             domain_socket: None,
@@ -134,6 +143,7 @@ impl WorkerConfig {
             free_ahead_bytes: 0,
             carry_pace: RateLimit { bytes_per_s: None },
             scrub_pace: None,
+            counts_activity: false,
             volatile: Volatile::Refuse,
             allocator: Allocator::MaxFree,
             eviction: Eviction::default(),
@@ -150,6 +160,8 @@ impl WorkerConfig {
             supergroup: "supergroup".into(),
             rpc_threads: 2,
             memory_budget_bytes: 512 * 1024 * 1024,
+            connections_max: 10_000,
+            disk_calls_max: crate::block_store::DEFAULT_DISK_CALLS,
             fetches_per_store: 64,
             fetch_timeout: LayerOptions::default().read_timeout,
             read_parallelism: 16,

@@ -29,6 +29,7 @@ macro_rules! metrics {
             $(#[doc = $latency_help] pub $latency: Latency,)*
             /// Per-namespace statistics.
             pub spaces: Namespaces,
+            pub refused_connections: Arc<rpc::RefusedConnections>,
         }
 
         impl Metrics {
@@ -64,6 +65,7 @@ metrics! {
         lent_bytes "lent_bytes" "Bytes of blocks leased for short-circuit reads";
         read_failures "read_failures" "Read streams that ended with an error";
         mistrusted_reads "mistrusted_reads" "Read streams retried after a checksum mismatch at the client: corruption in transit, or on disk if damaged_pieces also grew";
+        cross_zone_bytes "cross_zone_bytes" "Bytes exchanged with native clients and workers that called from another zone";
         write_bytes "write_bytes" "Bytes received for cached blocks";
         write_streams "write_streams" "Write streams of cached blocks opened";
         write_commits "write_commits" "Cached blocks committed by write streams";

@@ -63,6 +63,7 @@ pub async fn read_with_budget(
 pub struct TcpPeers {
     auth: AuthType,
     dialer: Dialer,
+    zone: String,
     superuser: Option<String>,
 }
 
@@ -83,12 +84,18 @@ impl TcpPeers {
         TcpPeers {
             auth: if nosasl { AuthType::NoSasl } else { AuthType::Simple },
             dialer: Dialer::default(),
+            zone: String::new(),
             superuser: None,
         }
     }
 
     pub fn with_security(self, security: &Security) -> TcpPeers {
         TcpPeers { dialer: Dialer::to_workers(security, None), ..self }
+    }
+
+    /// States this worker's zone in each request.
+    pub fn in_zone(self, zone: &str) -> TcpPeers {
+        TcpPeers { zone: zone.to_owned(), ..self }
     }
 
     /// Repeats a denied read as `superuser`. A file's owner may reach it only through groups that a mount asserted,
@@ -114,6 +121,7 @@ impl Peers for TcpPeers {
             offset: range.start,
             length: range.end - range.start,
             from_worker: true,
+            zone: self.zone.clone(),
             ..ReadBlock::default()
         };
         let connection = send_request(address, &login, block, &remaining).await?;

@@ -1,5 +1,6 @@
 //! The protocols that a worker serves: gRPC, the native protocol, short-circuit reads and HTTP.
 
+pub(crate) mod cross_zone;
 pub(crate) mod grpc;
 pub(crate) mod native;
 mod relay;

@@ -92,13 +92,23 @@ impl Worker {
     /// Runs on the current Tokio runtime, and connections have their own threads. Fails with an explanation if the
     /// directories, key file or addresses are unusable.
     pub fn start(config: WorkerConfig, env: Env) -> BoxFuture<'static, Result<Worker, WorkerError>> {
+        Worker::start_as(config, env, None)
+    }
+
+    /// Like [`Worker::start`]. If all directories are new, the worker takes `identity` instead of a random one, so that
+    /// the masters recognise it after the loss of its cache.
+    pub fn start_as(
+        config: WorkerConfig,
+        env: Env,
+        identity: Option<u128>,
+    ) -> BoxFuture<'static, Result<Worker, WorkerError>> {
         Box::pin(async move {
             let setup = |error: rpc::Error| WorkerError::Layout { why: types::sentence(&error) };
             let token = WorkerToken::for_plaintext(&config.key_file, &config.security).map_err(setup)?;
             let metrics = Arc::new(Metrics::default());
             let (store, identity) = {
                 let (config, io, metrics) = (config.clone(), Arc::clone(&env.io), Arc::clone(&metrics));
-                let fresh = env.entropy.next_u128();
+                let fresh = identity.unwrap_or_else(|| env.entropy.next_u128());
                 let open = move || {
                     let opened = open_store(&config, io, metrics, fresh)?;
                     ramdisk::advise(&config.directories);
@@ -118,6 +128,9 @@ impl Worker {
                 hint: format!("The web pages are on port {}.", config.web_addr.port()),
                 threads: config.rpc_threads.max(1),
                 blocking_threads: DISK_THREADS,
+                max_connections: config.connections_max,
+                own_host_connections: rpc::OPERATOR_CONNECTIONS,
+                limit_setting: "goosefs.worker.rpc.connections.max",
                 ..ServerConfig::default()
             };
             let server = Server::bind(&config.rpc_addr.to_string(), server_config).map_err(|error| {
@@ -159,7 +172,10 @@ impl Worker {
                 dial,
                 opens: Arc::new(open_described),
                 peers: Arc::new(
-                    TcpPeers::new(config.nosasl).with_superuser(&config.superuser).with_security(&config.security),
+                    TcpPeers::new(config.nosasl)
+                        .in_zone(&config.zone)
+                        .with_superuser(&config.superuser)
+                        .with_security(&config.security),
                 ),
                 clock: Arc::clone(&env.clock),
                 entropy: Arc::clone(&env.entropy),
@@ -167,6 +183,7 @@ impl Worker {
             let assembly = Assembly::new(config.clone(), transports, store.clone(), identity, Arc::clone(&metrics));
             let verifier = Arc::new(ClientVerifier::new(Arc::clone(&assembly.leader)));
             let web_port = WebPort::new(&config.security, Some(verifier.clone()));
+            let server = server.with_refusal_record(Arc::clone(&metrics.refused_connections));
             let server = server.with_gate(Gate::new(&config.security, Admits::Tickets, Some(verifier)));
             let server =
                 serve(server, lease_listener, &config, Arc::clone(&assembly.service), channels, &env).map_err(setup)?;
@@ -306,9 +323,11 @@ fn serve(
         .with_superusers(config.superusers());
     let (reads, writes) = (Arc::clone(&service.reads), Arc::clone(&service));
     let short_circuit = Arc::new(ShortCircuit::new(Arc::clone(&reads)));
+    let cross_zone = service.cross_zone.clone();
     let native = NativeService::new(identify.clone(), impersonation)
         .with_reads(move |request, caller, priority| {
-            crate::service::native::read(Arc::clone(&reads), &request, caller, priority)
+            let parts = crate::service::native::read(Arc::clone(&reads), &request, caller, priority);
+            cross_zone.meter(&request.zone).count_parts(parts)
         })
         .with_writes(move |request, caller| crate::service::native::write(&writes, request, &caller))
         .with_leases(lease_listener, move |blocks, caller| {

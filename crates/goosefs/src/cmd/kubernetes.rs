@@ -10,6 +10,7 @@ mod record;
 mod root_store;
 mod state;
 mod volume;
+mod zone;
 
 use super::{CommandResult, with_client};
 use crate::settings::Settings;
@@ -49,6 +50,8 @@ enum Step {
     IssueCertificates(certificates::Args),
     /// Format an empty volume to found, rejoin or restore the cluster
     PrepareMaster(volume::Args),
+    /// Write the zone of the pod's node to a file
+    ReadZone(zone::Args),
     /// Keep draining the workers of leaving nodes, and forgetting those of deleted nodes
     WatchNodes(nodes::Args),
 }
@@ -62,6 +65,7 @@ pub fn run(Args { cluster, step }: Args, settings: Settings) -> CommandResult {
             Step::AwaitNamespaces(args) => namespaces::request(args, &cluster, &api).await?,
             Step::IssueCertificates(args) => certificates::issue(args, &cluster, &api, &context.settings).await?,
             Step::PrepareMaster(args) => volume::prepare(args, &cluster, &api, &context).await?,
+            Step::ReadZone(args) => zone::read(args, &api).await?,
             Step::WatchNodes(args) => nodes::watch(args, &cluster, &context).await,
         }
         Ok(ExitCode::SUCCESS)

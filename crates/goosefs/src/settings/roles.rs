@@ -3,8 +3,8 @@
 pub use super::client::process_user;
 use super::client::{LOGIN, is_nosasl, size, small};
 use super::compatibility::JOURNAL_TYPE;
-use super::memory::MemoryLimit;
-use super::network::{GROUP, distinct, join, listen, master_hostname, masters, worker_hostname};
+use super::memory::budget;
+use super::network::{GROUP, distinct, join, listen, masters, own_master_hostname, worker_hostname};
 use super::stores::{self, root_properties};
 use super::{Error, Role, Settings, Source, security, table, zookeeper};
 use master::{
@@ -18,6 +18,7 @@ use types::Ordinal;
 use worker::{DirectoryConfig, RateLimit, ReloadedSettings, SettingsLoader, WorkerConfig};
 
 const FOLDER: &str = "goosefs.master.journal.folder";
+const WORKER_BUDGET: &str = "goosefs.worker.process.memory.budget";
 const RAMDISK: &str = "goosefs.worker.ramdisk.size";
 const ELECTION: &str = "goosefs.master.embedded.journal.election.timeout";
 const HEARTBEAT: &str = "goosefs.master.embedded.journal.heartbeat.interval";
@@ -49,11 +50,18 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
     let (root_properties, root_secrets) = root_properties(settings, &root_ufs)?;
     let zookeeper = zookeeper_mode(settings)?;
     let journal_dir = if zookeeper.is_some() { PathBuf::from(&metastore_dir) } else { journal_dir(settings)? };
-    let hostname = master_hostname(settings);
+    let hostname = own_master_hostname(settings).ok_or_else(|| {
+        let port = settings.port("goosefs.master.embedded.journal.port");
+        let reason = format!(
+            "this host is not in the list with port {port}, or is in it more than once; set goosefs.master.hostname \
+             and goosefs.master.embedded.journal.port to match its entry"
+        );
+        settings.unusable(GROUP, reason)
+    })?;
     let rpc_addr = listen(settings, &hostname, "goosefs.master.bind.host", "goosefs.master.rpc.port")?;
     let web_addr = listen(settings, &hostname, "goosefs.master.web.bind.host", "goosefs.master.web.port")?;
     let internal_addr = listen(settings, &hostname, "goosefs.master.bind.host", "goosefs.master.internal.rpc.port")?;
-    let group = group(settings)?;
+    let group = group(settings, &hostname)?;
     let mut ports = vec![
         ("goosefs.master.rpc.port", rpc_addr),
         ("goosefs.master.web.port", web_addr),
@@ -110,8 +118,9 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
         segment_bytes: settings.bytes("goosefs.master.journal.log.size.bytes.max"),
         checkpoint_entries: settings.count("goosefs.master.journal.checkpoint.period.entries"),
         cache: metadata_cache(settings, metastore),
-        // The block cache takes only a quarter of this budget.
-        memory_budget_bytes: MemoryLimit::of_process().budget(settings, "goosefs.master.process.memory.budget", 1),
+        memory_budget_bytes: budget(settings, "goosefs.master.process.memory.budget"),
+        connections_max: size(settings, "goosefs.master.rpc.connections.max"),
+        store_calls_max: size(settings, "goosefs.master.ufs.request.concurrency"),
         late: settings.duration_or_off("goosefs.master.overload.wait").unwrap_or(Duration::ZERO),
         request_timeout: settings.duration("goosefs.master.request.timeout")?,
         intent_wait: settings.duration("goosefs.master.store.operation.wait")?,
@@ -137,10 +146,12 @@ pub fn master(settings: &Settings) -> Result<MasterConfig, Error> {
             get_per_1000: settings.ratio("goosefs.master.savings.price.get"),
             list_per_1000: settings.ratio("goosefs.master.savings.price.list"),
             traffic_per_gib: settings.ratio("goosefs.master.savings.price.traffic"),
+            cross_zone_per_gib: settings.ratio("goosefs.master.savings.price.cross.zone"),
             cache_per_gib_month: settings.ratio("goosefs.master.savings.price.cache"),
         },
         replication_check: settings.duration_or_off("goosefs.master.replication.check.interval"),
-        hot_block_copies_max: size(settings, "goosefs.master.hot.block.copies.max"),
+        caches_per_zone: settings.switch("goosefs.master.zone.cache.enabled"),
+        hot_block_copies_max: if_set(settings, "goosefs.master.hot.block.copies.max", size),
         negative_cache: settings
             .duration_or_off("goosefs.master.metadata.negative.cache.lifetime")
             .unwrap_or(Duration::ZERO),
@@ -258,7 +269,7 @@ fn expiry(settings: &Settings, is_walk_enabled: bool) -> Result<Option<ExpiryCon
 /// cache.
 fn metadata_cache(settings: &Settings, metastore: Metastore) -> CacheConfig {
     let bytes = match metastore {
-        Metastore::Rocks => MemoryLimit::of_process().budget(settings, "goosefs.master.metastore.cache.bytes", 8),
+        Metastore::Rocks => budget(settings, "goosefs.master.metastore.cache.bytes"),
         Metastore::Heap => 0,
     };
     let name = settings.word("goosefs.master.metastore.cache.type");
@@ -270,13 +281,12 @@ fn metadata_cache(settings: &Settings, metastore: Metastore) -> CacheConfig {
 }
 
 /// Returns the configuration of this master's Raft group, or `None` for a single master.
-fn group(settings: &Settings) -> Result<Option<GroupConfig>, Error> {
+fn group(settings: &Settings, hostname: &str) -> Result<Option<GroupConfig>, Error> {
     let members: Vec<String> = settings.addresses(GROUP).iter().map(|(host, port)| join(host, *port)).collect();
     if members.len() < 2 {
         return Ok(None);
     }
-    let hostname = master_hostname(settings);
-    let own_address = join(&hostname, settings.port("goosefs.master.embedded.journal.port"));
+    let own_address = join(hostname, settings.port("goosefs.master.embedded.journal.port"));
     match members.iter().filter(|member| **member == own_address).count() {
         0 => {
             let reason = format!(
@@ -311,7 +321,7 @@ fn group(settings: &Settings) -> Result<Option<GroupConfig>, Error> {
     }
     let listen = listen(
         settings,
-        &hostname,
+        hostname,
         "goosefs.master.embedded.journal.bind.host",
         "goosefs.master.embedded.journal.port",
     )?;
@@ -347,11 +357,12 @@ pub fn worker(settings: &Settings) -> Result<WorkerConfig, Error> {
     let (eviction, others) = evictions(settings);
     let limit = |key| Some(settings.bytes(key)).filter(|bytes| *bytes > 0);
     let directories = directories(settings)?;
-    let (memory_budget_bytes, memory_warning) = worker_memory(settings, &directories, MemoryLimit::of_process());
+    let settings = &beside_tiers(settings, &directories);
     let mut setting_warnings = worker_warnings(settings, &directories);
-    setting_warnings.extend(memory_warning);
+    setting_warnings.extend(memory_warning(settings));
     Ok(WorkerConfig {
         setting_warnings,
+        zone: settings.word_if_set(super::client::ZONE).unwrap_or_default(),
         shown_settings: super::ui::explicit_settings(settings),
         hostname,
         rpc_addr,
@@ -363,6 +374,7 @@ pub fn worker(settings: &Settings) -> Result<WorkerConfig, Error> {
         read_share_min: permille(settings.ratio("goosefs.worker.read.cache.min.ratio")),
         free_ahead_bytes: settings.bytes("goosefs.worker.tieredstore.free.ahead.bytes"),
         carry_pace: RateLimit { bytes_per_s: limit("goosefs.worker.tieredstore.move.bandwidth") },
+        counts_activity: settings.switch("goosefs.worker.activity.enabled"),
         scrub_pace: limit("goosefs.worker.scrub.bandwidth").map(|rate| RateLimit { bytes_per_s: Some(rate) }),
         volatile: if volatile { Volatile::Allow } else { Volatile::Refuse },
         allocator: match settings.word("goosefs.worker.allocator.class").as_str() {
@@ -387,7 +399,9 @@ pub fn worker(settings: &Settings) -> Result<WorkerConfig, Error> {
         security: Default::default(),
         supergroup: settings.word("goosefs.security.authorization.permission.supergroup"),
         rpc_threads: threads(settings, "goosefs.worker.rpc.threads"),
-        memory_budget_bytes,
+        memory_budget_bytes: budget(settings, WORKER_BUDGET),
+        connections_max: size(settings, "goosefs.worker.rpc.connections.max"),
+        disk_calls_max: size(settings, "goosefs.worker.disk.concurrency"),
         read_parallelism: size(settings, "goosefs.worker.ufs.read.parallelism"),
         write_parallelism: size(settings, "goosefs.worker.ufs.write.parallelism"),
         fetches_per_store: size(settings, "goosefs.worker.ufs.read.concurrency"),
@@ -398,22 +412,31 @@ pub fn worker(settings: &Settings) -> Result<WorkerConfig, Error> {
     })
 }
 
-/// Returns a worker's memory budget in bytes, and a warning if it does not fit the limit together with the MEM tiers.
-/// The kernel charges a tmpfs's pages to the cgroup that wrote them.
-fn worker_memory(settings: &Settings, directories: &[DirectoryConfig], limit: MemoryLimit) -> (u64, Option<String>) {
-    const BUDGET: &str = "goosefs.worker.process.memory.budget";
+/// Returns the settings with the limits that a server on this machine would derive. Invalid tiers count as none.
+pub fn effective(settings: &Settings) -> Settings {
+    beside_tiers(settings, &directories(settings).unwrap_or_default())
+}
+
+/// Derives the worker's limits from the memory that its MEM tiers leave. The kernel charges a tmpfs's pages to the cgroup
+/// that wrote them.
+fn beside_tiers(settings: &Settings, directories: &[DirectoryConfig]) -> Settings {
     let in_memory = directories.iter().filter(|dir| dir.medium == Medium::Mem && is_in_memory(&dir.path));
-    let tier_bytes = in_memory.map(|dir| dir.quota_bytes).fold(0, u64::saturating_add);
-    let available = limit.without(tier_bytes);
-    let budget_bytes = available.budget(settings, BUDGET, 2);
-    let warning = (budget_bytes > available.bytes).then(|| {
-        let [tiers, budget, limit] = [tier_bytes, budget_bytes, limit.bytes].map(|bytes| bytes >> 20);
+    let mut machine = settings.machine();
+    machine.memory_tier_bytes = in_memory.map(|dir| dir.quota_bytes).fold(0, u64::saturating_add);
+    settings.for_machine(machine)
+}
+
+/// Returns a warning if the worker's budget and its MEM tiers do not fit the memory together.
+fn memory_warning(settings: &Settings) -> Option<String> {
+    let tiers = settings.machine().memory_tier_bytes >> 20;
+    let budget = settings.bytes(WORKER_BUDGET) >> 20;
+    let limit = settings.machine().memory_bytes >> 20;
+    (tiers + budget > limit).then(|| {
         format!(
-            "the MEM tiers ({tiers}MB) and {BUDGET} ({budget}MB) exceed the cgroup's memory limit ({limit}MB), so the \
-             kernel may kill the worker; lower them, or raise the limit"
+            "the MEM tiers ({tiers}MB) and {WORKER_BUDGET} ({budget}MB) exceed the memory of the machine or cgroup \
+             ({limit}MB), so the kernel may kill the worker; lower them, or raise the limit"
         )
-    });
-    (budget_bytes, warning)
+    })
 }
 
 /// Returns the path of the short-circuit socket. Site files with `….as.uuid=true` name a directory to create it in.
@@ -686,9 +709,14 @@ mod tests {
             ("goosefs.worker.tieredstore.level0.dirs.path", "/dev/shm/cache"),
             ("goosefs.worker.tieredstore.level0.dirs.quota", "1GB"),
         ]);
-        let memory = |bytes| worker_memory(&settings, &directories(&settings).expect("one"), MemoryLimit { bytes });
-        assert_eq!(memory(2 << 30), (512 << 20, None));
-        assert!(memory(1 << 30).1.expect("a warning").starts_with("the MEM tiers (1024MB) and"));
+        let with_memory = |bytes| {
+            let mut machine = settings.machine();
+            machine.memory_bytes = bytes;
+            effective(&settings.for_machine(machine))
+        };
+        assert_eq!(with_memory(2 << 30).bytes(WORKER_BUDGET), 512 << 20);
+        assert_eq!(memory_warning(&with_memory(2 << 30)), None);
+        assert!(memory_warning(&with_memory(1 << 30)).expect("a warning").starts_with("the MEM tiers (1024MB) and"));
     }
 
     #[test]

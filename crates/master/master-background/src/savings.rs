@@ -37,6 +37,8 @@ pub struct Report {
     pub total: Row,
     /// Sorted by path, with [`Usage::OTHERS`] last.
     pub namespaces: Vec<Row>,
+    /// Their cost is part of the total, but of no namespace.
+    pub cross_zone_bytes: u64,
     /// Estimated hit ratios. They describe the workers' recent reads, regardless of the period.
     pub advice: Option<Advice>,
 }
@@ -84,9 +86,11 @@ impl Savings {
         buckets.values().for_each(|bucket| all.merge(bucket));
         let prices = shared.config.prices.clone();
         let row = |path, usage| Row { path, usage, estimate: prices.estimate(&usage) };
-        let total = row(String::new(), all.total());
-        let namespaces = all.0.into_iter().map(|(path, usage)| row(path, usage)).collect();
-        Ok(Report { from, to, total, namespaces, prices, advice: self.ledger.advice(shared) })
+        let cross_zone_bytes = all.cross_zone_bytes();
+        let usage = all.total();
+        let total = Row { path: String::new(), usage, estimate: prices.estimate_with_zones(&usage, cross_zone_bytes) };
+        let namespaces = all.namespaces().map(|(path, usage)| row(path.clone(), *usage)).collect();
+        Ok(Report { from, to, total, namespaces, cross_zone_bytes, prices, advice: self.ledger.advice(shared) })
     }
 
     /// Returns the period that ends now in equal steps, oldest first and without gaps. The last step ends now.
@@ -95,7 +99,8 @@ impl Savings {
         let step_ms = resolution.step_ms();
         let point = |start: i64| {
             let usage = buckets.get(&UnixMs(start)).map(UsageBucket::total).unwrap_or_default();
-            let estimate = self.handle.shared.config.prices.estimate(&usage);
+            let cross_zone_bytes = buckets.get(&UnixMs(start)).map_or(0, UsageBucket::cross_zone_bytes);
+            let estimate = self.handle.shared.config.prices.estimate_with_zones(&usage, cross_zone_bytes);
             Point { from: UnixMs(start), to: to.min(UnixMs(start + step_ms)), usage, estimate }
         };
         Ok((0..=(to.0 - from.0) / step_ms).map(|step| point(from.0 + step * step_ms)).collect())

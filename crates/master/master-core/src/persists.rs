@@ -338,6 +338,8 @@ impl Core {
         let choice =
             usize::try_from(record.failures).unwrap_or(0).checked_rem(candidates.len()).ok_or("no worker is live")?;
         let chosen = candidates[choice].worker;
+        let zone_of = |id| registry.get(id).and_then(|worker| worker.zone());
+        let in_other_zones: Vec<WorkerId> = held.keys().copied().filter(|id| zone_of(*id) != zone_of(chosen)).collect();
         drop(registry);
         let address = |worker: &WorkerId| {
             endpoints.get(*worker).map(|it| format!("{}:{}", it.address.host(), it.address.rpc_port()))
@@ -345,8 +347,9 @@ impl Core {
         let blocks = (0..blocks)
             .filter_map(|index| {
                 let block = container.block(index)?;
-                let other = copies_of(index).filter(|(_, worker, _)| *worker != chosen);
-                let addresses = other.filter_map(|(_, worker, _)| address(worker)).collect();
+                let mut other: Vec<_> = copies_of(index).filter(|(_, worker, _)| *worker != chosen).collect();
+                other.sort_by_key(|(_, worker, _)| in_other_zones.contains(worker));
+                let addresses = other.into_iter().filter_map(|(_, worker, _)| address(worker)).collect();
                 Some(BlockPlace { block: block.to_wire().cast_unsigned(), addresses })
             })
             .collect();

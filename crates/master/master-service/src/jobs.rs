@@ -10,6 +10,7 @@ use proto::admin::{
     ListJobsResponse, OperationId, ReplicationBounds, RetryJobRequest, SetReplicationRequest, SubmitJobRequest,
 };
 use proto::convert::operation_id::from_admin;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tonic::{Request, Response, Status};
 use types::Principal;
@@ -115,7 +116,10 @@ impl JobService {
 pub(crate) fn spec(request: &SubmitJobRequest) -> Result<JobSpec, Error> {
     let copy = || path(Some(&request.target)).map(|target| CopyWork { target, overwrite: request.force });
     let work = match request.kind() {
-        JobKind::Load => JobWork::Load { replicas: request.replicas.unwrap_or(1) },
+        JobKind::Load => {
+            let zones: BTreeSet<&str> = request.target.split_terminator(',').collect();
+            JobWork::load(request.replicas.unwrap_or(1), zones.into_iter().map(str::to_owned).collect())
+        }
         JobKind::Free => JobWork::Free { forced: request.force },
         JobKind::Persist => JobWork::Persist,
         JobKind::Copy => JobWork::Copy(copy()?),
@@ -139,7 +143,7 @@ pub(crate) fn spec(request: &SubmitJobRequest) -> Result<JobSpec, Error> {
 
 fn kind_and_target(work: &JobWork) -> (JobKind, String) {
     match work {
-        JobWork::Load { .. } => (JobKind::Load, String::new()),
+        JobWork::Load { .. } | JobWork::LoadZones { .. } => (JobKind::Load, work.zones().join(",")),
         JobWork::Free { .. } => (JobKind::Free, String::new()),
         JobWork::Persist => (JobKind::Persist, String::new()),
         JobWork::Copy(work) => (JobKind::Copy, work.target.to_string()),

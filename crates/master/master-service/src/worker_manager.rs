@@ -118,8 +118,14 @@ impl WorkerManagerMasterClientService for WorkerManager {
         let mut list = self.infos(|_, is_listed| is_listed);
         // Our clients up to 0.2 take a weight of 0 for the default of 5,000. Later ones ignore an inactive worker's weight.
         let is_native = !request.metadata().contains_key("content-type");
+        let registry = self.shared.registry.lock();
         for info in list.worker_infos.iter_mut().filter(|_| is_native) {
             info.virtual_node_num = info.virtual_node_num.max(Some(1));
+            // Official clients get no zones, so that a worker has the same address here as in a block's locations.
+            let zone = registry.get(types::WorkerId(info.id().cast_unsigned())).and_then(Worker::zone);
+            if let Some((address, zone)) = info.address.as_mut().zip(zone) {
+                address.tiered_identity = Some(proto::convert::zone::to_wire(zone, self.shared.config.caches_per_zone));
+            }
         }
         Ok(Response::new(list))
     }

@@ -7,8 +7,11 @@ mod reports;
 mod resolve;
 mod shutdown;
 
+pub(crate) use resolve::describe;
+
 use crate::authentication::Authenticator;
 use crate::background::Services;
+use crate::grants::Grants;
 use master_background::jobs::Jobs;
 use master_core::RETRY_MS;
 use master_driver::Handle;
@@ -48,6 +51,7 @@ pub struct WorkerService {
     fs: FileSystem,
     stores: Arc<Stores>,
     jobs: Arc<Jobs>,
+    grants: Arc<Grants>,
     ledger: Arc<Ledger>,
     token: WorkerToken,
     authenticator: Authenticator,
@@ -62,6 +66,7 @@ impl WorkerService {
             fs: services.fs.clone(),
             stores: services.stores.clone(),
             jobs: services.jobs.clone(),
+            grants: services.grants.clone(),
             ledger: services.savings.ledger.clone(),
             token: services.key.token(),
             authenticator: Authenticator::new(services),
@@ -221,8 +226,13 @@ impl WorkerMaster for WorkerService {
     }
 
     async fn heartbeat(&self, request: Request<HeartbeatRequest>) -> RpcResult<HeartbeatResponse> {
-        self.require_session(&request)?;
-        self.apply_heartbeat(request.into_inner())
+        let session = self.require_session(&request)?;
+        let mut response = self.apply_heartbeat(request.into_inner())?;
+        if self.handle.shared.leads() {
+            let issuer = self.sessions.lock().authenticated(&session).map(|key| self.grants.issuer(key));
+            response.get_mut().grant_issuer = issuer;
+        }
+        Ok(response)
     }
 
     async fn stop_worker(&self, request: Request<StopWorkerRequest>) -> RpcResult<StopWorkerResponse> {
@@ -253,7 +263,7 @@ impl WorkerMaster for WorkerService {
         let mut request = request.into_inner();
         for reads in std::mem::take(&mut request.first_reads) {
             if let Ok(reader) = self.principal_of(&reads.user, reads.groups.as_ref()).await {
-                self.jobs.warming.report(reader, reads);
+                self.jobs.warming.report(types::WorkerId(request.worker), reader, reads);
             }
         }
         self.jobs.dispatcher.report(request);
@@ -317,6 +327,22 @@ impl WorkerMaster for WorkerService {
             cache_share: mount.share.map(convert::cache_share::to_wire),
             revision: mount.store_capabilities().revision,
             quirks: quirks.bits(),
+        }))
+    }
+
+    async fn find_marker(&self, request: Request<FindMarkerRequest>) -> RpcResult<FindMarkerResponse> {
+        self.require_session(&request)?;
+        let FindMarkerRequest { mount, marker, allow_standby } = request.into_inner();
+        let id = MountId(mount);
+        let mount = match allow_standby {
+            true => self.handle.shared.read_any(|read| meta::mount(read, id))?,
+            false => Some(self.mount_of(id).await?),
+        };
+        let directory = mount.and_then(|mount| ufs::Marker::directory_of(&mount.uri));
+        let directory = directory.ok_or_else(|| Error::NotFound(format!("{id} is not a mounted local directory")))?;
+        Ok(Response::new(match ufs::Marker::exists(&directory, marker).await {
+            Ok(exists) => FindMarkerResponse { is_missing: !exists, error: String::new() },
+            Err(error) => FindMarkerResponse { is_missing: false, error: error.to_string() },
         }))
     }
 

@@ -160,6 +160,10 @@ pub struct MasterConfig {
 
     /// Number of threads that serve connections.
     pub rpc_threads: usize,
+    /// Maximum number of connections to the client port.
+    pub connections_max: usize,
+    /// Maximum number of concurrent metadata requests to one under store.
+    pub store_calls_max: usize,
     /// Size of each log segment.
     pub segment_bytes: u64,
     /// Number of entries after which the metastore is flushed and the log is truncated
@@ -208,8 +212,11 @@ pub struct MasterConfig {
     /// Time between periodic checks of the replication bounds (`goosefs.master.replication.check.interval`). With None,
     /// only a change of the bounds or of the workers starts a check.
     pub replication_check: Option<Duration>,
-    /// `goosefs.master.hot.block.copies.max`: the number of extra copies that a hot block may gain.
-    pub hot_block_copies_max: usize,
+    /// `goosefs.master.zone.cache.enabled`: whether each zone caches persisted data for itself.
+    pub caches_per_zone: bool,
+    /// `goosefs.master.hot.block.copies.max`: the number of extra copies that a hot block may gain. `None` follows the
+    /// number of workers.
+    pub hot_block_copies_max: Option<usize>,
     /// How long the master remembers that the under store lacks a name. Zero disables the negative cache.
     pub negative_cache: Duration,
     /// `goosefs.master.mount.table.root.freshness`
@@ -328,8 +335,11 @@ impl MasterConfig {
             rights_lifetime: Some(Duration::from_secs(30 * 24 * 3600)),
             savings_save_interval: None,
             prices: Prices::default(),
+            caches_per_zone: false,
             replication_check: Some(Duration::from_secs(60)),
-            hot_block_copies_max: 7,
+            hot_block_copies_max: None,
+            connections_max: 10_000,
+            store_calls_max: 128,
             walk: Some(WalkConfig { per_second: 10_000, every: Duration::from_secs(60) }),
             expiry: None,
             negative_cache: Duration::ZERO,

@@ -81,7 +81,7 @@ pub fn damaged_file(shared: &Shared, worker: WorkerId, block: BlockId) -> Result
 }
 
 /// Returns the `host:port` of the other workers that hold the block and have not reported it as corrupt, in
-/// ascending order of their cached bytes.
+/// ascending order of their cached bytes. Among equals, those in the zone of `worker` come last.
 pub fn intact_copies(
     shared: &Shared,
     worker: WorkerId,
@@ -89,9 +89,10 @@ pub fn intact_copies(
     filter: impl Fn(&Worker) -> bool,
 ) -> Vec<String> {
     let mut replicas = shared.locations.of_block(block);
-    replicas.sort_by_key(|(.., resident_bytes)| *resident_bytes);
-    let others = replicas.iter().filter(|(_, holder, _)| *holder != worker);
     let registry = shared.registry.lock();
+    let zone_of = |id| registry.get(id).and_then(Worker::zone);
+    replicas.sort_by_key(|(_, holder, resident_bytes)| (*resident_bytes, zone_of(*holder) == zone_of(worker)));
+    let others = replicas.iter().filter(|(_, holder, _)| *holder != worker);
     let others = others.filter_map(|(_, other, _)| registry.get(*other));
     let intact = others.filter(|other| other.is_serving() && !other.damaged().contains_key(&block));
     intact.filter(|other| filter(other)).map(Worker::address).collect()

@@ -11,7 +11,7 @@ use proto::admin::{CapacityEstimate, MountUsage};
 use proto::convert::usage;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use types::{MountId, OperationId, UnixMs, Usage, UsageMeter, WorkerId};
+use types::{Activity, MountId, OperationId, UnixMs, Usage, UsageMeter, WorkerId};
 
 /// Maximum unsaved minutes that are stored separately, which bounds the size of a log entry. Older ones are merged.
 const MINUTES_MAX: usize = 30;
@@ -36,12 +36,17 @@ struct State {
     batch: Option<RecordUsage>,
 }
 
-/// The expected share of block reads that hit, from 0 to 1, at half, the current and twice the capacity.
+/// The expected share of block reads that hit, from 0 to 1, at half, once, twice and four times the capacity.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Advice {
     pub half: f64,
     pub current: f64,
     pub double: f64,
+    pub quadruple: f64,
+    /// The current capacity. Workers before 0.5.0 are missing from it.
+    pub capacity_bytes: u64,
+    /// Whether most reads were on workers that have sampled enough of them.
+    pub is_reliable: bool,
 }
 
 impl Ledger {
@@ -69,7 +74,7 @@ impl Ledger {
     }
 
     /// Adds a client's fallback reads, unless the report is a retry. Counts that no fallback produces are ignored.
-    pub fn add_fallback(&self, shared: &Shared, report: Option<OperationId>, mounts: &[MountUsage]) {
+    pub fn add_fallback(&self, shared: &Shared, user: &str, report: Option<OperationId>, mounts: &[MountUsage]) {
         if let Some(report) = report {
             let mut reports = self.reports.lock();
             if reports.contains(&report) {
@@ -82,6 +87,11 @@ impl Ledger {
         }
         for MountUsage { mount, usage } in mounts {
             let reported = usage::from_wire(*usage);
+            if let Ok(Some(mounted)) = shared.read_any(|read| meta::mount(read, MountId(*mount))) {
+                let reads = reported.direct_requests;
+                let activity = Activity { reads, direct_bytes: reported.fallback_bytes, ..Activity::default() };
+                shared.record_activity(user, &mounted.path, activity);
+            }
             self.meter(shared, MountId(*mount)).add(Usage {
                 direct_requests: reported.direct_requests,
                 store_get_requests: reported.store_get_requests,
@@ -96,6 +106,15 @@ impl Ledger {
     /// Adds bytes that a Hadoop connector read from a store. Their namespace and their requests are unknown.
     pub fn add_connector_fallback(&self, bytes: u64) {
         self.state.lock().meter(Usage::OTHERS).add(Usage { store_read_bytes: bytes, ..Usage::fallback(bytes) });
+    }
+
+    /// Adds bytes that crossed zones. They are dropped while an earlier release could take their row for a namespace.
+    pub fn add_cross_zone(&self, shared: &Shared, bytes: u64) {
+        if bytes > 0 && shared.feature_level() >= meta::LEVEL_ZONES {
+            let mut state = self.state.lock();
+            let (meter, _) = state.accounts.entry(Usage::CROSS_ZONE.to_owned()).or_default();
+            meter.add(Usage { read_bytes: bytes, ..Usage::default() });
+        }
     }
 
     pub fn set_estimate(&self, worker: WorkerId, estimate: CapacityEstimate) {
@@ -115,6 +134,9 @@ impl Ledger {
             half: sum(|estimate| estimate.half_hits) / reads,
             current: sum(|estimate| estimate.current_hits) / reads,
             double: sum(|estimate| estimate.double_hits) / reads,
+            quadruple: sum(|estimate| estimate.quadruple_hits.max(estimate.double_hits)) / reads,
+            capacity_bytes: sum(|estimate| estimate.capacity_bytes) as u64,
+            is_reliable: sum(|estimate| if estimate.is_reliable { estimate.reads } else { 0 }) > reads / 2.0,
         })
     }
 

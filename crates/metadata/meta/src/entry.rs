@@ -91,6 +91,8 @@ pub const LEVEL_PRESUMED_DIRECTORIES: u32 = 23;
 pub const LEVEL_PREFIX_RIGHTS: u32 = 24;
 /// From this level, a restore suspends the logins of ordinary users.
 pub const LEVEL_SUSPENDED_LOGINS: u32 = 24;
+/// Loads can name zones, and the usage history has the bytes that cross zones.
+pub const LEVEL_ZONES: u32 = 24;
 
 /// The ids that the leader reserves for the inodes that an entry may create: `count` inode ids starting at `inode`, and
 /// `count` containers starting at `container`. A rejected entry consumes them too.

@@ -99,6 +99,33 @@ pub enum JobWork {
     Replicate,
     SetAttributes(AttributeChange),
     SetAcl(AclChange),
+    /// Like `Load`, with `replicas` copies in each of these zones.
+    LoadZones {
+        replicas: u32,
+        zones: Vec<String>,
+    },
+}
+
+impl JobWork {
+    /// Returns a load into `zones`, or into the whole cache if there are none.
+    pub fn load(replicas: u32, zones: Vec<String>) -> JobWork {
+        if zones.is_empty() { JobWork::Load { replicas } } else { JobWork::LoadZones { replicas, zones } }
+    }
+
+    pub fn is_load(&self) -> bool {
+        self.load_replicas().is_some()
+    }
+
+    /// Returns the number of copies, if this is a load.
+    pub fn load_replicas(&self) -> Option<u32> {
+        let (JobWork::Load { replicas } | JobWork::LoadZones { replicas, .. }) = self else { return None };
+        Some(*replicas)
+    }
+
+    /// Returns the zones that a load names.
+    pub fn zones(&self) -> &[String] {
+        if let JobWork::LoadZones { zones, .. } = self { zones } else { &[] }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -87,7 +87,7 @@ impl Resolution {
 
 impl UsageBucket {
     pub fn add(&mut self, path: &str, usage: Usage) {
-        let fits = self.0.len() < USAGE_NAMESPACES_MAX || self.0.contains_key(path);
+        let fits = self.0.len() < USAGE_NAMESPACES_MAX || self.0.contains_key(path) || path == Usage::CROSS_ZONE;
         *self.0.entry(if fits { path } else { Usage::OTHERS }.to_owned()).or_default() += usage;
     }
 
@@ -97,8 +97,17 @@ impl UsageBucket {
 
     pub fn total(&self) -> Usage {
         let mut total = Usage::default();
-        self.0.values().for_each(|usage| total += *usage);
+        self.namespaces().for_each(|(_, usage)| total += *usage);
         total
+    }
+
+    /// Returns the usage of each namespace, and of [`Usage::OTHERS`].
+    pub fn namespaces(&self) -> impl Iterator<Item = (&String, &Usage)> {
+        self.0.iter().filter(|(path, _)| *path != Usage::CROSS_ZONE)
+    }
+
+    pub fn cross_zone_bytes(&self) -> u64 {
+        self.0.get(Usage::CROSS_ZONE).map_or(0, |usage| usage.read_bytes)
     }
 }
 

@@ -45,8 +45,8 @@ impl Generation {
         let next = plan::block_ranges(&file.blocks, start.min(file.length), end.min(file.length));
         let next = next.filter(|part| part.offset == 0).map(|part| &file.blocks[part.index]);
         let next = next.filter(|next| next.offset + next.length <= self.stream_end());
-        let cold: Vec<_> =
-            next.filter(|next| next.locations.is_empty()).map(|next| (next.block, next.length)).collect();
+        let next = next.filter(|next| next.locations.iter().all(|at| fs.shared.workers.is_foreign(at.worker)));
+        let cold: Vec<_> = next.map(|next| (next.block, next.length)).collect();
         let can_load = self.populates_cache() && file.persistence == PersistenceState::Persisted;
         if !cold.is_empty() && can_load && (fs.shared.workers.has_several() || self.ends_early()) {
             fs.send_hints(&file.path, cold);

@@ -23,7 +23,7 @@ impl Selector<'_> {
         let live = shared.workers.live(&shared.master, "read", self.path()).await?;
         let block = self.file.locate(part).await;
         let block = fs.with_verified_locations(&block, &live).await;
-        Ok(shared.workers.read_sources(&live, block).into())
+        Ok(shared.workers.read_sources(&live, block, shared.workers.can_fetch(&self.file.status)).into())
     }
 
     /// Like [`Selector::all_candidates`], but also fails if they are all avoided and the under store can replace them.
@@ -104,7 +104,7 @@ impl Selector<'_> {
 
     /// Returns the hedging policy if it applies, which is when the first of `alternatives` also caches the block.
     pub(super) fn hedges(&self, alternatives: &VecDeque<WorkerStatus>, part: BlockRange) -> Option<&Hedges> {
-        let can_hedge = alternatives.front().is_some_and(|next| self.file.is_cached_on(next, part));
+        let can_hedge = alternatives.front().is_some_and(|next| self.file.can_hedge_on(next, part));
         (can_hedge && !self.file.status.is_rate_limited()).then_some(&self.file.fs.shared.hedges)
     }
 

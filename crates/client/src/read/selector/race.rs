@@ -146,11 +146,15 @@ impl Selector<'_> {
             workers.detect_hang(slow, PROBE_TIMEOUT).await;
             has_waited = true;
         }
-        for other in alternatives {
-            if !has_waited && !self.file.is_cached_on(other, part) {
-                timeout(SILENCE_TIMEOUT, workers.detect_hang(slow, PROBE_TIMEOUT)).await.ok();
+        let mut untried = alternatives.clone();
+        while let Some(next) = untried.front() {
+            if !has_waited && !self.file.can_hedge_on(next, part) {
+                if timeout(SILENCE_TIMEOUT, workers.detect_hang(slow, PROBE_TIMEOUT)).await.is_err() {
+                    self.prefer_foreign_copies(slow, &mut untried, part);
+                }
                 has_waited = true;
             }
+            let other = &untried.pop_front()?;
             let attempt = async {
                 let mut stream = self.open_stream(other, part).await.ok()?;
                 let data = stream.next().await.ok()??;

@@ -106,3 +106,22 @@ proptest! {
         prop_assert_eq!(&more[..places.len()], &places[..]);
     }
 }
+
+#[test]
+fn replicas_spread_over_zones_and_an_owner_also_owns_the_block_in_its_zone() {
+    let member = |id| Member { id: WorkerId(id), host: format!("h{id}"), virtual_nodes: 100 };
+    let plain = Ring::new(&(0..9).map(member).collect::<Vec<_>>());
+    let ring = plain.with_zones((0..9).map(|id| (WorkerId(id), format!("z{}", id % 3))).collect());
+    for block in (0..200).filter_map(|index| types::ContainerId(7).block(index)) {
+        let mut replicas = plain.candidates(block, 1, |_| false);
+        for _ in 0..2 {
+            replicas.extend(ring.next_owner(block, &replicas, |_| true));
+        }
+        for zone in ["z0", "z1", "z2"] {
+            let owner = ring.in_zone(zone).next_owner(block, &[], |_| true).expect("the zone has workers");
+            assert_eq!(ring.zone_of(owner), Some(zone));
+            assert!(replicas.contains(&owner), "{block}: {owner} is not in {replicas:?}");
+        }
+        assert_eq!(ring.in_zone("empty").next_owner(block, &[], |_| true), None);
+    }
+}

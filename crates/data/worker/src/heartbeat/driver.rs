@@ -5,6 +5,7 @@
 use super::core::{Action, CHANGES_MAX, Commands, Event, Heartbeat, MasterIndex, Masters};
 use super::readiness::Readiness;
 use super::usage::{Receipt, UsageReporter, capacity_estimate};
+use crate::activity::ActivityRecorder;
 use crate::block_store::{BlockStore, Identity, RateLimit};
 use crate::error::WorkerError;
 use crate::hot::HotBlocks;
@@ -27,7 +28,7 @@ use parking_lot::Mutex;
 use proto::internal::{HeartbeatRequest, HeartbeatResponse, ReportUploadsRequest};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tier::Class;
 use tokio::sync::{mpsc, watch};
@@ -60,6 +61,7 @@ pub struct Components {
     pub repairer: Arc<Repairer>,
     pub jobs: Arc<TaskRunner>,
     pub hot_blocks: Arc<HotBlocks>,
+    pub activity: Arc<ActivityRecorder>,
     pub metrics: Arc<Metrics>,
     pub clock: Arc<dyn Clock>,
     pub scrub_rate: Option<RateLimit>,
@@ -123,6 +125,8 @@ struct HeartbeatState {
     receipt: Option<Receipt>,
     /// The version of the mount table that this master announced last.
     mounts_version: Arc<AtomicU64>,
+    /// Whether this master led when it last responded.
+    leads: Arc<AtomicBool>,
 }
 
 impl Driver {
@@ -162,6 +166,10 @@ impl Driver {
         self.tasks.spawn(Arc::clone(&self.components.jobs).run());
         self.tasks.spawn(Arc::clone(&self.components.hot_blocks).run(self.components.rpc_port));
         self.tasks.spawn(Arc::clone(&self.components.prober).run());
+        if self.components.activity.is_enabled() {
+            let metrics = Arc::clone(&self.components.metrics);
+            self.tasks.spawn(Arc::clone(&self.components.activity).run(metrics, self.components.rpc_port));
+        }
         let mut ticker = tokio::time::interval(TICK);
         ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -361,6 +369,7 @@ impl Driver {
         let sequence = heartbeat.sequence;
         let request = self.heartbeat_request(master, heartbeat);
         let state = &self.heartbeats[master.0];
+        let leads = Arc::clone(&state.leads);
         let (mounts_version, receipt) = (Arc::clone(&state.mounts_version), state.receipt.clone());
         let (components, usage) = (Arc::clone(&self.components), Arc::clone(&self.usage));
         let (link, worker) = (Arc::clone(&self.links[master.0]), request.worker);
@@ -376,6 +385,7 @@ impl Driver {
                     return Event::HeartbeatFailed { sequence, kind: error.kind() };
                 }
             };
+            leads.store(response.usage_recorded, Ordering::Relaxed);
             components.metrics.heartbeats.inc();
             components.metrics.heartbeat_seconds.record(components.clock.monotonic() - started);
             if let Some(receipt) = receipt.filter(|_| response.usage_recorded) {
@@ -431,7 +441,9 @@ impl Driver {
         });
         let (usage, receipt) =
             self.usage.lock().report(components.clock.monotonic(), &components.store, &components.metrics);
+        let cross_zone_bytes = self.usage.lock().cross_zone_bytes(&receipt);
         state.receipt = Some(receipt);
+        let reports_activity = components.activity.is_enabled() && state.leads.load(Ordering::Relaxed);
         let gauge_to_wire = |value: i64| u32::try_from(value).unwrap_or(0);
         let request = HeartbeatRequest {
             worker: heartbeat.worker.0,
@@ -449,11 +461,13 @@ impl Driver {
             users_version: Some(components.resolver.groups().table_version()),
             job_capacity_bytes: Some(components.store.evictable_capacity_bytes()),
             usage,
+            cross_zone_bytes,
             capacity_estimate: components.store.try_hit_ratio_estimates().map(capacity_estimate),
             read_bytes: components.metrics.read_bytes.get().wrapping_add(components.metrics.lent_bytes.get()),
             written_bytes: components.metrics.write_bytes.get(),
             problems: components.store.problems(),
             hot_blocks: components.hot_blocks.latest(),
+            activity: reports_activity.then(|| components.activity.take_report(&components.mounts)),
             quirks: components.mounts.unrecorded_quirks(),
             store_probes: Some(components.prober.report()),
             open_writes: components.open_streams.containers(),

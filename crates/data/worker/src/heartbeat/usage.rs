@@ -28,6 +28,7 @@ pub struct UsageReporter {
 pub struct Receipt {
     number: u64,
     totals: Totals,
+    cross_zone_bytes: u64,
 }
 
 impl UsageReporter {
@@ -48,7 +49,12 @@ impl UsageReporter {
         });
         let unrecorded = unrecorded.collect();
         self.report_count += 1;
-        (unrecorded, Receipt { number: self.report_count, totals })
+        (unrecorded, Receipt { number: self.report_count, cross_zone_bytes: metrics.cross_zone_bytes.get(), totals })
+    }
+
+    /// Returns the bytes that crossed zones between the last recorded report and that of `receipt`.
+    pub fn cross_zone_bytes(&self, receipt: &Receipt) -> u64 {
+        receipt.cross_zone_bytes.saturating_sub(self.recorded.cross_zone_bytes)
     }
 
     /// Notes that a leader has recorded a heartbeat.
@@ -65,5 +71,13 @@ pub fn capacity_estimate(report: HitRatioEstimates) -> CapacityEstimate {
         let estimate = report.estimates.iter().find(|estimate| estimate.capacity_percent == percent);
         estimate.map_or(0, |estimate| estimate.hit_bytes)
     };
-    CapacityEstimate { reads: report.read_bytes, half_hits: hits(50), current_hits: hits(100), double_hits: hits(200) }
+    CapacityEstimate {
+        reads: report.read_bytes,
+        half_hits: hits(50),
+        current_hits: hits(100),
+        double_hits: hits(200),
+        quadruple_hits: hits(400),
+        capacity_bytes: report.capacity_bytes,
+        is_reliable: HitRatioEstimates::is_reliable(report.sampled, report.reads),
+    }
 }

@@ -2,6 +2,7 @@
 
 use crate::error::WorkerError;
 use crate::read::{BlockRead, ReadSpec, Reads};
+use crate::service::cross_zone::Meter;
 use crate::service::grpc::{Service, block_of, read_status, status_of};
 use crate::service::relay::Relay;
 use crate::write::{OnCacheFailure, Target, Write};
@@ -47,7 +48,15 @@ pub fn read(reads: Arc<Reads>, request: &ReadBlock, caller: Arc<Principal>, prio
         tracing::debug!(error = %error.sentence(), "read rejected or interrupted");
         read_status(&error)
     };
-    let state = match (priority, spec_of(request)) {
+    let spec = spec_of(request);
+    // A block that is not here may have been freed since the grant was issued. Only the master can tell.
+    if let Ok(spec) = &spec
+        && !request.grant.is_empty()
+        && reads.store.resident_bytes(spec.block).is_some()
+    {
+        reads.resolver.accept_grant(&caller, spec.block.container(), &request.grant);
+    }
+    let state = match (priority, spec) {
         (ReadPriority::Later, Ok(spec)) => {
             ReadState::Prefetching(AbortOnDropHandle::new(tokio::spawn(BlockRead::open_queued(reads, caller, spec))))
         }
@@ -67,7 +76,7 @@ enum ReadState {
 async fn next_relayed(mut relay: Box<Relay>) -> Result<Option<(Part, ReadState)>, WorkerError> {
     match (relay.next().await, relay.remaining.is_empty()) {
         (Some(data), is_last) => {
-            Ok(Some((Part { data: data.into(), crcs: Vec::new(), is_last }, ReadState::Relayed(relay))))
+            Ok(Some((Part { data: data.into(), crcs: Vec::new(), is_last, is_hit: true }, ReadState::Relayed(relay))))
         }
         (None, true) => Ok(None),
         (None, false) => Err(WorkerError::NotHere { block: relay.block }),
@@ -75,7 +84,7 @@ async fn next_relayed(mut relay: Box<Relay>) -> Result<Option<(Part, ReadState)>
 }
 
 fn spec_of(request: &ReadBlock) -> Result<ReadSpec, WorkerError> {
-    let ReadBlock { block, offset, length, positioned, passes, checked, from_worker } = *request;
+    let ReadBlock { block, offset, length, positioned, passes, checked, from_worker, .. } = *request;
     let block = block_of(Some(i64::try_from(block).unwrap_or(-1)))?;
     let (length, no_cache, unchecked) = (Some(length), passes, !checked);
     Ok(ReadSpec { offset, length, positioned, no_cache, unchecked, is_for_peer: from_worker, ..ReadSpec::whole(block) })
@@ -84,6 +93,7 @@ fn spec_of(request: &ReadBlock) -> Result<ReadSpec, WorkerError> {
 /// Opens the sink for one write.
 pub fn write(service: &Service, request: WriteBytes, caller: &Principal) -> WriteSinkFuture {
     let (writes, tasks, caller) = (Arc::clone(&service.writes), service.tasks.clone(), caller.clone());
+    let cross_zone = service.cross_zone.meter(&request.zone);
     async move {
         let opened = async {
             let target = match request.block {
@@ -93,7 +103,7 @@ pub fn write(service: &Service, request: WriteBytes, caller: &Principal) -> Writ
             Write::open_for_client(&writes, caller, &target, OnCacheFailure::Fail).await
         };
         let write = opened.await.map_err(write_status)?;
-        Ok(Box::new(NativeWrite { write, tasks }) as Box<dyn WriteSink>)
+        Ok(Box::new(NativeWrite { write, cross_zone, tasks }) as Box<dyn WriteSink>)
     }
     .boxed()
 }
@@ -105,6 +115,7 @@ fn write_status(error: WorkerError) -> Status {
 
 struct NativeWrite {
     write: Write,
+    cross_zone: Meter,
     /// Runs the commit, so that it finishes even if the connection ends.
     tasks: TaskTracker,
 }
@@ -112,6 +123,7 @@ struct NativeWrite {
 #[tonic::async_trait]
 impl WriteSink for NativeWrite {
     async fn append(&mut self, data: Bytes, checksums: Checksums) -> Result<(), Status> {
+        self.cross_zone.count(data.len());
         self.write.append(data, checksums).await.map_err(write_status)
     }
 
@@ -124,7 +136,7 @@ impl WriteSink for NativeWrite {
     }
 
     async fn commit(self: Box<Self>) -> Result<u64, Status> {
-        let NativeWrite { write, tasks } = *self;
+        let NativeWrite { write, tasks, .. } = *self;
         let committed = tasks.spawn(write.commit()).await;
         committed.unwrap_or(Err(WorkerError::Stopping)).map_err(write_status)
     }

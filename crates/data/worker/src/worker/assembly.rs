@@ -1,5 +1,6 @@
 //! Builds a worker's components on an open block store, without network listeners.
 
+use crate::activity::ActivityRecorder;
 use crate::block_store::io::BlockIo;
 use crate::block_store::{BlockStore, Identity};
 use crate::budget::Budget;
@@ -17,6 +18,7 @@ use crate::peers::Peers;
 use crate::read::Reads;
 use crate::read::first_reads::FirstReadLog;
 use crate::repair::Repairer;
+use crate::service::cross_zone::CrossZone;
 use crate::service::grpc::{ASYNC_CACHES_MAX, Operators, Service};
 use crate::under_store::fetch::{AccessHistory, Fetcher, Windows};
 use crate::under_store::mounts::{Mounts, OpenStore};
@@ -51,6 +53,7 @@ pub fn open_store(
 ) -> Result<(BlockStore, Identity), WorkerError> {
     let budget = Budget::new(config.memory_budget_bytes / DATA_BUDGET_DIVISOR);
     let (store, identity) = BlockStore::open(&config.directories, config.tier_settings(), io, budget, metrics, fresh)?;
+    store.set_disk_calls_max(config.disk_calls_max);
     store.set_migration_rate(config.carry_pace);
     Ok((store, identity))
 }
@@ -96,7 +99,9 @@ impl Assembly {
         let resolver =
             Arc::new(Resolver::new(Arc::clone(&leader), Arc::clone(&transports.clock), Arc::clone(&metrics)));
         let layer_options = LayerOptions {
+            calls_max: config.fetches_per_store.max(LayerOptions::default().calls_max),
             streams_max: config.fetches_per_store,
+            limit_setting: Some("goosefs.worker.ufs.read.concurrency"),
             read_timeout: config.fetch_timeout,
             write_timeout: config.fetch_timeout,
             parts_in_flight: config.write_parallelism,
@@ -126,6 +131,7 @@ impl Assembly {
             history: AccessHistory::default(),
             first_reads: FirstReadLog::default(),
             hot_blocks: Arc::default(),
+            activity: Arc::new(ActivityRecorder::new(config.counts_activity)),
             incoming_copies: IncomingCopies::default(),
             admission: Mutex::new(Admission::new(config.admission)),
             metrics: Arc::clone(&metrics),
@@ -146,7 +152,9 @@ impl Assembly {
         let loads = Arc::new(Semaphore::new(ASYNC_CACHES_MAX));
         let operators = Operators(config.superusers());
         let report_waiters = Arc::default();
-        let service = Arc::new(Service { reads, writes, tasks: tasks.clone(), loads, operators, report_waiters });
+        let cross_zone = CrossZone { zone: config.zone.clone(), bytes: metrics.cross_zone_bytes.clone() };
+        let service =
+            Arc::new(Service { reads, writes, tasks: tasks.clone(), loads, operators, cross_zone, report_waiters });
         let (readiness, started) = (Arc::default(), transports.clock.unix());
         Assembly { config, transports, store, metrics, mounts, leader, fetcher, tasks, service, readiness, started }
     }
@@ -180,6 +188,7 @@ impl Assembly {
             prober: Arc::new(StoreProber::new(Arc::clone(&self.mounts), self.store.clone())),
             persister: Arc::new(persister),
             repairer: Arc::new(repairer),
+            activity: Arc::clone(&self.service.reads.activity),
             hot_blocks: Arc::clone(&self.service.reads.hot_blocks),
             jobs: Arc::new(TaskRunner::new(
                 Arc::clone(&self.service),

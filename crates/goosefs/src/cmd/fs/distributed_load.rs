@@ -4,8 +4,11 @@ use crate::cmd::job::submit::Options;
 use crate::cmd::{CommandResult, Context, PathArg};
 use crate::settings::text_file;
 use anyhow::{Context as _, anyhow, ensure};
+use clap::builder::NonEmptyStringValueParser;
+use client::FileSystem;
 use client::jobs::{JobKind, NewJob};
 use std::path::PathBuf;
+use std::time::Duration;
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -30,28 +33,48 @@ pub struct Args {
     #[arg(short = 'A')]
     atomic: bool,
     #[command(flatten)]
+    zones: Zones,
+    #[command(flatten)]
     options: Options,
+}
+
+#[derive(clap::Args, Debug)]
+pub(super) struct Zones {
+    /// Load a copy into each of these zones, as a job; repeatable, or separated by commas
+    #[arg(long = "zone", value_name = "ZONE", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
+    pub names: Vec<String>,
+}
+
+impl Zones {
+    /// Adds the zones to a load. Fails if the leader is of an earlier release, which would ignore them.
+    pub(super) async fn apply(&self, fs: &FileSystem, job: NewJob) -> anyhow::Result<NewJob> {
+        if !self.names.is_empty() {
+            fs.zones(Duration::ZERO).await.context("--zone needs a leader of release 0.5.0 or later")?;
+        }
+        Ok(NewJob { target: self.names.join(","), ..job })
+    }
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
     if args.atomic {
         eprintln!("goosefs: -A has no effect: each block is served from the cache as soon as it is loaded");
     }
-    let mut paths: Vec<String> = args.paths.iter().map(|arg| arg.path.to_string()).collect();
+    let mut paths = args.paths.clone();
     if let Some(file) = &args.list {
         let listed = text_file::read(file, text_file::LIST_BYTES_MAX)
             .map_err(anyhow::Error::from)
             .and_then(|text| parse_list(&text));
         paths.extend(listed.with_context(|| format!("cannot read the path list {}", file.display()))?);
     }
+    let fs = context.connect_at(&paths.iter().collect::<Vec<_>>()).await?;
+    let paths = paths.iter().map(|path| path.path.to_string()).collect();
     let (kind, replicas) = (JobKind::Load.into(), Some(args.replication));
     let job = NewJob { kind, paths, replicas, force: args.ignore_cap, ..NewJob::default() };
-    let fs = context.connect().await?;
     super::set_replication::warn_if_unattainable(&fs, args.replication).await?;
-    args.options.submit(&fs, job).await
+    args.options.submit(&fs, args.zones.apply(&fs, job).await?).await
 }
 
-fn parse_list(text: &str) -> anyhow::Result<Vec<String>> {
+fn parse_list(text: &str) -> anyhow::Result<Vec<PathArg>> {
     let mut paths = Vec::new();
     for (line, number) in text.lines().map(str::trim).zip(1_u64..) {
         if line.is_empty() || line.starts_with('#') {
@@ -60,7 +83,7 @@ fn parse_list(text: &str) -> anyhow::Result<Vec<String>> {
         // Spreadsheets quote cells, and quotes keep a name's trailing spaces.
         let quoted = line.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         let path = quoted.map_or_else(|| line.to_owned(), |inner| inner.replace("\"\"", "\""));
-        paths.push(path.parse::<PathArg>().map_err(|error| anyhow!("line {number}: {error}"))?.path.to_string());
+        paths.push(path.parse::<PathArg>().map_err(|error| anyhow!("line {number}: {error}"))?);
     }
     ensure!(!paths.is_empty(), "it names no path");
     Ok(paths)
@@ -72,7 +95,7 @@ mod tests {
     fn fuzz_path_list() {
         testkit::fuzz::fuzz("path_list", &[b"# list\n/a/b\n\n \"/c \"\"d\"\ngfs://h:1/e".to_vec()], |bytes| {
             let Ok(paths) = super::parse_list(&String::from_utf8_lossy(bytes)) else { return };
-            assert!(!paths.is_empty() && paths.iter().all(|path| path.starts_with('/')));
+            assert!(!paths.is_empty() && paths.iter().all(|path| path.path.as_str().starts_with('/')));
         });
     }
 }

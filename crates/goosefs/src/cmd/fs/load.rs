@@ -1,11 +1,14 @@
 //! `goosefs fs load`
 
+use super::distributed_load::Zones;
 use super::unreadable::Unreadable;
 use super::{many, walk, wildcard};
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::place::{self, Place};
+use crate::cmd::{CommandResult, Context};
 use crate::{output, progress};
 use anyhow::bail;
 use client::files::Lookup;
+use client::jobs::{JobKind, NewJob};
 use client::{CacheReport, FileStatus, FileSystem, Freshness, Namespace, WorkerStatus};
 use futures::{StreamExt, TryStreamExt};
 use placement::{Budget, Room, Shortfall};
@@ -13,7 +16,7 @@ use serde_json::json;
 use std::pin::pin;
 use std::process::ExitCode;
 use tokio::sync::Mutex;
-use types::{ErrorKind, GfsPath, MountId, PersistenceState};
+use types::{ErrorKind, GfsPath, MountId, PersistenceState, Right};
 
 /// The number of files that are loaded concurrently. Small files need the concurrency because each takes a round trip;
 /// large files keep the workers busy by themselves.
@@ -26,14 +29,16 @@ const MAX_LISTED_FAILURES: usize = 20;
     after_help = "Examples:\n  goosefs fs load /data/model.bin\n  goosefs fs load /data            load a directory recursively\n  goosefs fs load -dryrun /data    preview the load\n\nCached files are skipped, so running the command again resumes it. If a file fails, the others are still loaded and the exit code is 1."
 )]
 pub struct Args {
-    #[arg(value_name = "PATH")]
-    path: PathArg,
+    #[arg(value_name = "PATH", help = place::HELP)]
+    path: Place,
     /// Show how much data would be loaded and whether it fits, without loading it
     #[arg(long, alias = "dry-run")]
     dryrun: bool,
     /// Load even if the data exceeds the cache capacity, evicting blocks as needed
     #[arg(long = "ignoreCap", alias = "ignore-cap")]
     ignore_cap: bool,
+    #[command(flatten)]
+    zones: Zones,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -92,14 +97,19 @@ async fn empty_budget(fs: &FileSystem) -> client::Result<(Budget, u64)> {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let (fs, path) = (context.connect_at(&[&args.path]).await?, &args.path.path);
-    let roots = wildcard::existing(&fs, &args.path).await?;
+    let located = args.path.locate(context).await?;
+    let fs = located.context.connect_at(&[&located.path]).await?;
+    let path = &located.path.path;
+    let roots = wildcard::existing(&fs, &located.path).await?;
+    if !args.zones.names.is_empty() {
+        return load_zones(args, &fs, &roots).await;
+    }
     let (budget, capacity_bytes) = empty_budget(&fs).await?;
     let unreadable = Unreadable::default();
     let plan = plan_load(&fs, &roots, budget, &unreadable).await?;
     let shortfalls = plan.all.shortfalls();
     if args.dryrun {
-        print_plan(args, &plan, capacity_bytes, &shortfalls);
+        print_plan(args, path, &plan, capacity_bytes, &shortfalls);
         return Ok(unreadable.exit_code());
     }
     if !shortfalls.is_empty() && !args.ignore_cap {
@@ -128,12 +138,25 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
     Ok(if failed.is_empty() { unreadable.exit_code() } else { ExitCode::FAILURE })
 }
 
+/// Runs the load as a job, because a client places blocks only for its own zone.
+async fn load_zones(args: &Args, fs: &FileSystem, roots: &[GfsPath]) -> CommandResult {
+    let job = NewJob {
+        kind: JobKind::Load.into(),
+        paths: roots.iter().map(ToString::to_string).collect(),
+        force: args.ignore_cap,
+        dry_run: args.dryrun,
+        ..NewJob::default()
+    };
+    let submitted = fs.submit_job(args.zones.apply(fs, job).await?).await?;
+    crate::cmd::job::submit::wait(fs, submitted, args.json).await
+}
+
 fn already_cached_suffix(plan: &LoadPlan) -> String {
     if plan.cached.files == 0 { String::new() } else { format!("; {} already cached", plan.cached.describe()) }
 }
 
-fn print_plan(args: &Args, plan: &LoadPlan, capacity_bytes: u64, shortfalls: &[Shortfall]) {
-    let (path, usable_bytes) = (&args.path.path, plan.all.usable_bytes());
+fn print_plan(args: &Args, path: &GfsPath, plan: &LoadPlan, capacity_bytes: u64, shortfalls: &[Shortfall]) {
+    let usable_bytes = plan.all.usable_bytes();
     if args.json {
         let to_json = |shortfall: &Shortfall| {
             let Shortfall { address, needed_bytes, usable_bytes, description } = shortfall;
@@ -146,7 +169,12 @@ fn print_plan(args: &Args, plan: &LoadPlan, capacity_bytes: u64, shortfalls: &[S
         });
         println!("{document}");
     } else {
-        println!("{path} would be loaded: {}{}", plan.missing.describe(), already_cached_suffix(plan));
+        let outcome = match (shortfalls.is_empty(), args.ignore_cap) {
+            (true, _) => "would be loaded",
+            (false, true) => "does not fit, and would stay cached only in part",
+            (false, false) => "does not fit, and would be refused",
+        };
+        println!("{path} {outcome}: {}{}", plan.missing.describe(), already_cached_suffix(plan));
         let verdict = if shortfalls.is_empty() { "it fits".to_owned() } else { Shortfall::describe_all(shortfalls) };
         println!("Usable cache capacity is {}: {verdict}", output::size(usable_bytes));
     }
@@ -157,8 +185,10 @@ fn loadable_files(
     fs: &FileSystem,
     roots: &[GfsPath],
 ) -> impl futures::Stream<Item = client::Result<FileStatus>> + use<> {
+    let client = fs.clone();
     walk::below_all(fs, roots.to_vec(), walk::OnVanished::Fail)
         .try_filter(|file| std::future::ready(!file.folder && file.completed))
+        .map_ok(move |file| client.seen_from_zone(&file).into_owned())
 }
 
 fn is_missing(file: &FileStatus) -> bool {
@@ -243,9 +273,10 @@ async fn load(
     Ok((loaded, failed))
 }
 
-/// Makes the master record a file's headers, so that the S3 gateway can serve the file without the store.
+/// Makes the master record a file's headers, so that the S3 gateway can serve the file without the store. It
+/// also checks the caller's permission, which no worker does for a file that is already cached.
 async fn load_headers(fs: &FileSystem, file: &FileStatus) -> client::files::Result<()> {
-    let lookup = Lookup { freshness: Some(Freshness::KNOWN), headers: true, access: None };
+    let lookup = Lookup { freshness: Some(Freshness::KNOWN), headers: true, access: Some(Right::READ) };
     match fs.files().entry_with(&file.path, lookup).await {
         // The file is gone, or the master runs a release that keeps no headers.
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Unimplemented) => Ok(()),

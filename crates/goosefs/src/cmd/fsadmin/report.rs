@@ -10,13 +10,17 @@ mod servers;
 mod setting_differences;
 mod stores;
 mod summary;
+mod zones;
 
 use crate::cmd::{CommandResult, Context};
 use clap::ValueEnum;
 use client::{CacheReport, FileSystem, WorkerStatus};
+use futures::stream::{self, StreamExt};
 use proto::admin::ListServersResponse;
 use std::process::ExitCode;
 use std::time::Duration;
+
+const CONCURRENT_WORKERS: usize = 32;
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -32,7 +36,7 @@ pub struct Args {
     /// Only lost workers (capacity)
     #[arg(long)]
     lost: bool,
-    /// Period that ends now, such as 30min, 12h or 30d (savings) [default: 1d]
+    /// Period that ends now, such as 30min, 12h or 30d (savings, zones) [default: 1d]
     #[arg(long, value_name = "DURATION", value_parser = savings::parse_period)]
     period: Option<Duration>,
     /// Print one JSON document
@@ -60,14 +64,16 @@ enum Report {
     Jobservice,
     /// Bytes served from the cache, under-store traffic and estimated money saved, by namespace
     Savings,
+    /// Each zone's workers and capacity, and the bytes that crossed zones
+    Zones,
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
     if (args.live || args.lost) && args.report != Report::Capacity {
         anyhow::bail!("--live and --lost apply only to `report capacity`");
     }
-    if args.period.is_some() && args.report != Report::Savings {
-        anyhow::bail!("--period applies only to `report savings`");
+    if args.period.is_some() && !matches!(args.report, Report::Savings | Report::Zones) {
+        anyhow::bail!("--period applies only to `report savings` and `report zones`");
     }
     let fs = context.connect().await?;
     match args.report {
@@ -79,6 +85,7 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
         Report::Metadata => metadata::run(&fs, args.json).await?,
         Report::Cache => cache::run(&fs, args.json).await?,
         Report::Savings => savings::run(&fs, args).await?,
+        Report::Zones => zones::run(&fs, args).await?,
         Report::Jobservice => crate::cmd::job::report(&fs, args.json).await?,
     }
     Ok(ExitCode::SUCCESS)
@@ -86,14 +93,13 @@ pub async fn run(args: &Args, context: &Context) -> CommandResult {
 
 /// Returns the cache reports of the live workers. Prints an error for each worker that cannot be queried.
 async fn fetch_cache_reports(fs: &FileSystem) -> client::Result<Vec<(WorkerStatus, CacheReport)>> {
-    // Without a live worker, `cache_reports` would wait for one to register.
-    if !fs.worker_report().await?.iter().any(|worker| worker.alive) {
-        return Ok(Vec::new());
-    }
-    let skip_failed = |(worker, response): (WorkerStatus, client::Result<CacheReport>)| {
-        response.inspect_err(|error| eprintln!("{error}")).ok().map(|report| (worker, report))
+    // `cache_reports` would wait for a worker to register if the last one has just been lost.
+    let live = fs.worker_report().await?.into_iter().filter(|worker| worker.alive);
+    let fetch = |worker: WorkerStatus| async move {
+        let report = fs.cache_report(&worker).await.inspect_err(|error| eprintln!("{error}")).ok()?;
+        Some((worker, report))
     };
-    Ok(fs.cache_reports().await?.into_iter().filter_map(skip_failed).collect())
+    Ok(stream::iter(live).map(fetch).buffered(CONCURRENT_WORKERS).filter_map(std::future::ready).collect().await)
 }
 
 /// Returns `None` if the leader is of an earlier release.

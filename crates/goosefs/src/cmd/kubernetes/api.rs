@@ -45,6 +45,11 @@ impl Api {
         self.send(request).await.with_context(|| format!("cannot read the {kind:?} {name}"))
     }
 
+    pub async fn node(&self, name: &str) -> anyhow::Result<Value> {
+        let request = self.client.get(format!("https://{}/api/v1/nodes/{name}", self.server));
+        self.send(request).await?.context("it does not exist")
+    }
+
     /// Visits the nodes of one consistent listing.
     pub async fn for_each_node(&self, mut visit: impl FnMut(&Value)) -> anyhow::Result<()> {
         let base = format!("https://{}/api/v1/nodes", self.server);

@@ -72,7 +72,7 @@ pub fn rows(private: &Files, public: &Files, store: &NewNamespace, ports: &Ports
         let link = admin::LinkBlocksRequest { file: file.to_wire(), is_cached: false };
         table.grpc(PermissionDenied, WORKER_ADMIN, "LinkBlocks", link);
         let kind = Some(admin::open_transfer::Kind::Copy(admin::CopyObject::default()));
-        let open = admin::OpenTransfer { file: file.to_wire(), upload: String::new(), kind };
+        let open = admin::OpenTransfer { file: file.to_wire(), kind, ..Default::default() };
         let step = Some(admin::transfer_request::Step::Open(open));
         table.grpc(PermissionDenied, WORKER_ADMIN, "Transfer", admin::TransferRequest { step });
         block_writes(&mut table, &FileStatus { file, ufs_path, ..files.incomplete.clone() });
@@ -122,7 +122,7 @@ fn open_to_all(table: &mut Table) {
     open("/goosefs.v1.Workers", "ListWorkers");
     open("/goosefs.v1.Limits", "ListLimits");
     open("/goosefs.v1.Upgrades", "GetUpgrade");
-    open("/goosefs.v1.Savings", "GetSavings ReportFallback GetRates");
+    open("/goosefs.v1.Savings", "GetSavings ReportFallback GetZones GetRates GetActivity");
     // `ListTreeOperations` lists only the caller's own operations.
     open("/goosefs.v1.TreeOperations", "ListTreeOperations");
     open(BLOCK_WORKER, "CheckBlocks");
@@ -180,7 +180,7 @@ fn freshness(table: &mut Table) {
 
 fn cluster_key_only(table: &mut Table) {
     table.empty(Unauthenticated, WORKER_MASTER, "Prove Register Heartbeat FindCopies Resolve ResolveMany Mount");
-    table.empty(Unauthenticated, WORKER_MASTER, "ReserveBlock");
+    table.empty(Unauthenticated, WORKER_MASTER, "ReserveBlock FindMarker");
     table.empty(Unauthenticated, WORKER_MASTER, "CloseStream AbortStream GrantPersist EndPersist ReportChanged");
     table.empty(Unauthenticated, WORKER_MASTER, "PollTasks ReserveRate ReportTasks SealCopy ResolveUpload");
     table.empty(Unauthenticated, WORKER_MASTER, "StopWorker ReportUploads VerifyClient ReportRefusal");
@@ -220,7 +220,7 @@ fn superuser_only(table: &mut Table, ports: &Ports) {
     table.denied(metric::ClearMetricsPRequest {});
     table.empty(PermissionDenied, ADMIN, "Backup AuditMetadata CompactMetastore");
     table.empty(PermissionDenied, BLOCK_WORKER, "FreeWorker");
-    table.empty(PermissionDenied, WORKER_ADMIN, "ReloadSettings DescribeBlocks ExportBlock");
+    table.empty(PermissionDenied, WORKER_ADMIN, "ProveStore ReloadSettings DescribeBlocks ExportBlock");
 }
 
 /// The requests name the test's own store, so that a check that comes too late shows up as a store request.

@@ -151,7 +151,7 @@ pub fn store_operations(read: &dyn Read) -> Section {
 
 /// Returns whether a job continues after a restore, because it only copies data into the cache.
 pub fn only_caches(work: &JobWork) -> bool {
-    matches!(work, JobWork::Load { .. } | JobWork::Replicate)
+    work.is_load() || *work == JobWork::Replicate
 }
 
 pub fn jobs(read: &dyn Read) -> Section {
@@ -159,7 +159,7 @@ pub fn jobs(read: &dyn Read) -> Section {
         for row in meta::job_table(read)?.active {
             let Some(job) = meta::job(read, row.id)? else { continue };
             let kind = match job.spec.work {
-                JobWork::Load { .. } => "load",
+                JobWork::Load { .. } | JobWork::LoadZones { .. } => "load",
                 JobWork::Free { .. } => "free",
                 JobWork::Persist => "persist",
                 JobWork::Copy(_) => "copy",

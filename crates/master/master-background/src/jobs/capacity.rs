@@ -1,13 +1,14 @@
 //! Checks that a load fits into the cache before it starts, and that its files are cached when it ends.
 
 use super::load::{self, is_cacheable};
+use super::pool::Pool;
 use super::runner::{Context, is_persisted};
 use super::walk::{Visit, Walker};
 use futures::stream::{BoxStream, StreamExt};
 use master_fs::Freshness;
 use master_shared::error::Error;
 use master_shared::workers::registry::Worker;
-use meta::{JobPhase, JobProgress, JobWork, Status};
+use meta::{JobPhase, JobProgress, Status};
 use placement::{Budget, Room, Shortfall};
 use proto::internal::{BlockSource, job_task::Action};
 use types::{ContainerId, GfsPath, size};
@@ -31,9 +32,9 @@ pub fn budget(context: &Context<'_>) -> Result<Budget, Error> {
             directory_bytes: working.map(|directory| directory.capacity_bytes).max().unwrap_or(0),
         }
     };
-    let pool = dispatcher.refresh_pool(shared);
-    let owners = pool.members.iter().filter(|(_, member)| member.virtual_nodes > 0);
-    let rooms = owners.filter_map(|(id, _)| {
+    dispatcher.refresh_pool(shared);
+    let pools = load::pools(context);
+    let rooms = pools.iter().flat_map(|pool| pool.ring.owners()).filter_map(|id| {
         let usable_bytes = dispatcher.capacity_bytes(*id);
         Some((*id, room(shared.registry.lock().get(*id)?, usable_bytes)))
     });
@@ -43,11 +44,16 @@ pub fn budget(context: &Context<'_>) -> Result<Budget, Error> {
 /// Adds the cache space of one file to the totals of a load, and places its blocks in `plan`. The blocks that are
 /// cached already are also counted against the budget of the load itself.
 pub fn estimate(context: &Context<'_>, status: &Status, progress: &mut JobProgress, plan: &mut Budget) {
-    let (JobWork::Load { replicas }, true) = (&context.spec.work, is_cacheable(status)) else { return };
-    let (shared, mount) = (context.fs.shared(), status.spot.mount);
-    let pool = context.dispatcher.pool();
-    let (replica_table, target_count) =
-        (pool.replicas(shared, status.spot.inode.container), pool.attainable(*replicas));
+    for pool in load::pools_of(context, status) {
+        estimate_in(&pool, context, status, progress, plan);
+    }
+}
+
+fn estimate_in(pool: &Pool, context: &Context<'_>, status: &Status, progress: &mut JobProgress, plan: &mut Budget) {
+    let Some(replicas) = context.spec.work.load_replicas().filter(|_| is_cacheable(status)) else { return };
+    let mount = status.spot.mount;
+    let replica_table = pool.replicas(context.fs.shared(), status.spot.inode.container);
+    let target_count = pool.attainable(replicas);
     for block in status.blocks() {
         let mut holders = replica_table.of(block.id, block.length).complete;
         holders.truncate(target_count);
@@ -100,7 +106,7 @@ fn loaded_files<'a>(context: &'a Context<'_>) -> BoxStream<'a, Visit> {
 
 /// Records the cache space that a load may use, and returns the reason if it must not start.
 pub async fn check(context: &Context<'_>, progress: &mut JobProgress, plan: &Budget) -> Result<Option<String>, Error> {
-    if !matches!(context.spec.work, JobWork::Load { .. }) {
+    if !context.spec.work.is_load() {
         return Ok(None);
     }
     let mounts = context.fs.handle.read(meta::mounts).await?;
@@ -125,7 +131,7 @@ pub async fn check(context: &Context<'_>, progress: &mut JobProgress, plan: &Bud
 /// Loads once more the files that have left the cache since the load visited them. Returns the reason if some are still
 /// missing afterwards. Files from container `newer` on were created during the load, and are ignored.
 pub async fn verify(context: &Context<'_>, newer: ContainerId) -> Option<String> {
-    let JobWork::Load { replicas } = context.spec.work else { return None };
+    let replicas = context.spec.work.load_replicas()?;
     if context.spec.automatic || context.spec.ignore_capacity {
         return None;
     }
@@ -145,9 +151,11 @@ async fn find_uncached(
     reload: bool,
 ) -> Option<(u64, GfsPath)> {
     let is_uncached = |status: &Status| {
-        let table = context.dispatcher.pool().replicas(context.fs.shared(), status.spot.inode.container);
-        let mut holders = status.blocks().map(|block| table.of(block.id, block.length));
-        holders.any(|holders| holders.complete.len() + holders.departing.len() + holders.restarting == 0)
+        load::pools_of(context, status).iter().any(|pool| {
+            let table = pool.replicas(context.fs.shared(), status.spot.inode.container);
+            let mut holders = status.blocks().map(|block| table.of(block.id, block.length));
+            holders.any(|holders| holders.complete.len() + holders.departing.len() + holders.restarting == 0)
+        })
     };
     let check = |status: Option<Status>| async move {
         let status = status.filter(|it| it.spot.inode.container < newer && is_cacheable(it) && is_uncached(it))?;

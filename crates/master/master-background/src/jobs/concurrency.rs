@@ -19,7 +19,7 @@ pub fn default_files(work: &JobWork, workers: usize) -> u32 {
     if matches!(work, JobWork::SetAttributes(_) | JobWork::SetAcl(_)) {
         return JOURNALED_FILES;
     }
-    let least = if matches!(work, JobWork::Load { .. }) { CACHE_FILES } else { JOURNALED_FILES };
+    let least = if work.is_load() { CACHE_FILES } else { JOURNALED_FILES };
     least.max(u32::try_from(workers * FILES_PER_WORKER).unwrap_or(u32::MAX))
 }
 

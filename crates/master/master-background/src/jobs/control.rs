@@ -24,6 +24,7 @@ impl Jobs {
         self.fs.shared().check_feature(meta::Feature::JOBS)?;
         let paths = outermost(paths);
         check_limits(&spec, &paths).map_err(Error::Invalid)?;
+        self.check_zones(spec.work.zones())?;
         // A single mistyped path fails immediately. In a list of paths, it must not stop the others.
         if let ([path], false) = (&paths[..], spec.automatic) {
             let source = self.fs.status(principal, path, Freshness::Once).await?;
@@ -34,6 +35,26 @@ impl Jobs {
         self.control_job(principal, None, JobOp::Submit { token, spec, paths }).await?;
         let id = self.fs.handle.read(meta::job_table).await?.find(token);
         id.ok_or_else(|| Error::NotFound("the job has already finished and been forgotten".to_owned()))
+    }
+
+    /// Fails if a load names a zone that has no worker.
+    fn check_zones(&self, zones: &[String]) -> Result<(), Error> {
+        if zones.is_empty() {
+            return Ok(());
+        }
+        let shared = self.fs.shared();
+        shared.check_feature(meta::Feature::ZONES)?;
+        let pool = self.dispatcher.refresh_pool(shared);
+        let Some(unknown) = zones.iter().find(|zone| !pool.zones.contains_key(*zone)) else { return Ok(()) };
+        if super::load::awaits_registrations(shared, &self.dispatcher) {
+            return Err(Error::Starting("its workers are still registering"));
+        }
+        let known: Vec<&str> = pool.zones.keys().map(String::as_str).collect();
+        let remedy = match known.is_empty() {
+            true => "set goosefs.zone on the workers".to_owned(),
+            false => format!("choose from {}", known.join(", ")),
+        };
+        Err(Error::Invalid(format!("zone {unknown:?} has no active worker; {remedy}")))
     }
 
     /// Commits a change of the queue, and wakes the scheduler.
@@ -107,7 +128,7 @@ pub fn check_limits(spec: &JobSpec, paths: &[GfsPath]) -> Result<(), String> {
         return Err(format!("the priority must be between -{PRIORITY_MAX} and {PRIORITY_MAX}, not {}", spec.priority));
     }
     let has_zero = [spec.tasks_max, spec.files_max].contains(&Some(0)) || spec.bytes_per_second == Some(0);
-    if has_zero || spec.work == (JobWork::Load { replicas: 0 }) {
+    if has_zero || spec.work.load_replicas() == Some(0) {
         return Err("a job's replication, concurrency, batch size and bandwidth must be positive".to_owned());
     }
     Ok(())

@@ -233,7 +233,8 @@ fn serving_workers(shared: &Shared) -> Members {
         let virtual_nodes = weights.get(&worker.id).copied().unwrap_or(0);
         // A departing worker has a weight only if no other is left, and then its copies must count.
         let is_departing = worker.is_departing() && virtual_nodes == 0;
-        (worker.id, PoolMember { host: worker.host.clone(), port: worker.rpc_port, virtual_nodes, is_departing })
+        let zone = worker.zone().map(str::to_owned);
+        (worker.id, PoolMember { zone, host: worker.host.clone(), port: worker.rpc_port, virtual_nodes, is_departing })
     });
     serving.collect()
 }

@@ -122,12 +122,17 @@ impl BlockRun<'_> {
             shared.sleep(POOL_INTERVAL).await;
         }
         let pool = self.jobs.dispatcher.refresh_pool(shared);
-        let Some(holders) = self.holders(&pool) else { return self.block };
+        let pool = match need {
+            Need::Copies { source, .. } => pool.cache_of(shared, source),
+            Need::OrdinaryCopy => &*pool,
+        };
+        let Some(holders) = self.holders(pool) else { return self.block };
         match need {
             Need::Copies { source, readers } => {
-                let targets = targets(&pool, self.block, &holders, readers, shared.config.hot_block_copies_max);
+                let extra_max = shared.config.hot_block_copies_max.unwrap_or(default_extra_max(pool.members.len()));
+                let targets = targets(pool, self.block, &holders, readers, extra_max);
                 if holders.has_whole_copy(source) && !targets.is_empty() {
-                    let copies: Vec<_> = targets.into_iter().map(|target| self.copy(&pool, source, target)).collect();
+                    let copies: Vec<_> = targets.into_iter().map(|target| self.copy(pool, source, target)).collect();
                     join_all(copies).await;
                     shared.sleep(SETTLE_TIME).await;
                 }
@@ -173,6 +178,11 @@ impl BlockRun<'_> {
     }
 }
 
+/// Returns the default limit of extra copies, with which half of a large cluster can serve one block.
+fn default_extra_max(workers: usize) -> usize {
+    (workers / 2).max(7)
+}
+
 /// Chooses the workers that receive new copies, so that the block has at most `extra_max` extra ones.
 fn targets(pool: &Pool, block: BlockId, holders: &Holders, readers: u32, extra_max: usize) -> Vec<WorkerId> {
     let wanted = usize::try_from(readers / READERS_PER_COPY).unwrap_or(usize::MAX);
@@ -189,7 +199,13 @@ mod tests {
 
     #[test]
     fn copies_follow_the_readers_up_to_the_limit_and_avoid_holders() {
-        let member = |id: u64| PoolMember { host: format!("h{id}"), port: 1, virtual_nodes: 50, is_departing: false };
+        let member = |id: u64| PoolMember {
+            zone: None,
+            host: format!("h{id}"),
+            port: 1,
+            virtual_nodes: 50,
+            is_departing: false,
+        };
         let pool = Pool::new((1..=6).map(|id| (WorkerId(id), member(id))).collect());
         let block = ContainerId(7).block(0).expect("a small index");
         let holders = Holders { complete: vec![WorkerId(1)], extra: vec![WorkerId(2)], ..Holders::default() };

@@ -4,12 +4,13 @@ use super::dispatcher::Dispatcher;
 use super::failure::{Cause, Failure};
 use super::pool::{Holders, Pool};
 use super::runner::{Context, Outcome, is_persisted, length};
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use futures::stream::{FuturesUnordered, TryStreamExt};
 use master_shared::Shared;
 use master_shared::error::Error;
 use meta::{CommitLocation, JobWork, Op, Status};
 use proto::internal::{BlockSource, ObjectHeaders, job_task::Action};
+use std::sync::Arc;
 use std::time::Duration;
 use types::{BlockId, MountId, Principal, ReadPolicy, Right, WorkerId};
 
@@ -19,7 +20,26 @@ const REGISTRATION_WAIT: Duration = Duration::from_secs(10);
 const REPORT_WAIT: Duration = Duration::from_secs(3);
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Caches every block of a file on at least `replicas` workers. A load job also records the headers.
+/// Returns the pools that each get their own copies of a persisted file: the zones that a load names, or all zones if
+/// each caches for itself. Otherwise, the whole cluster is one pool.
+pub fn pools(context: &Context<'_>) -> Vec<Arc<Pool>> {
+    let all = context.dispatcher.pool();
+    let work = &context.spec.work;
+    if !work.zones().is_empty() {
+        work.zones().iter().map(|name| all.zone(name)).collect()
+    } else if work.is_load() && context.fs.shared().config.caches_per_zone && !all.zones.is_empty() {
+        all.zones.values().cloned().collect()
+    } else {
+        vec![all]
+    }
+}
+
+/// Like [`pools`], for any file. All zones share the copies of unpersisted data, because those cannot be evicted.
+pub fn pools_of(context: &Context<'_>, status: &Status) -> Vec<Arc<Pool>> {
+    if is_persisted(status) { pools(context) } else { vec![context.dispatcher.pool()] }
+}
+
+/// Caches every block of a file on at least `replicas` workers of each pool. A load job also records the headers.
 pub async fn file(context: &Context<'_>, status: &Status, replicas: u32) -> Result<Outcome, Failure> {
     let (shared, resolved) = (context.fs.shared(), &status.spot);
     context.fs.caller(&context.principal).check(Right::READ, &resolved.inode, &resolved.path)?;
@@ -28,18 +48,29 @@ pub async fn file(context: &Context<'_>, status: &Status, replicas: u32) -> Resu
         return Ok(Outcome::Skipped);
     }
     shared.access_tracker.record(resolved.inode.container);
-    let pool = context.dispatcher.pool();
-    let (replica_table, target_count) = (pool.replicas(shared, resolved.inode.container), pool.attainable(replicas));
+    let pools = pools_of(context, status);
+    let tables: Vec<_> = pools.iter().map(|pool| pool.replicas(shared, resolved.inode.container)).collect();
     let (mut loads, mut outcome) = (FuturesUnordered::new(), Outcome::Skipped);
     let mut headers = None;
     for block in status.blocks() {
-        let holders = replica_table.of(block.id, block.length);
-        if holders.complete.len() >= target_count {
+        let mut copies = Vec::new();
+        for (pool, table) in pools.iter().zip(&tables) {
+            let holders = table.of(block.id, block.length);
+            let target_count = pool.attainable(replicas);
+            if holders.complete.len() < target_count {
+                copies.push(add_replicas(context, pool, status, block.clone(), holders, target_count));
+            }
+        }
+        if copies.is_empty() {
             context.tasks.add_processed(block.length);
             continue;
         }
         outcome = Outcome::Done;
-        loads.push(add_replicas(context, &pool, status, block, holders, target_count));
+        loads.push(async move {
+            let reported = try_join_all(copies).await?;
+            context.tasks.add_processed(block.length);
+            Ok::<_, Failure>(reported.into_iter().flatten().next())
+        });
         if loads.len() >= context.window_blocks() as usize {
             headers = loads.try_next().await?.flatten().or(headers);
         }
@@ -52,7 +83,7 @@ pub async fn file(context: &Context<'_>, status: &Status, replicas: u32) -> Resu
 }
 
 async fn record_headers(context: &Context<'_>, status: &Status, reported: Option<ObjectHeaders>) -> Result<(), Error> {
-    if matches!(context.spec.work, JobWork::Load { .. }) && allows_caching(status) {
+    if context.spec.work.is_load() && allows_caching(status) {
         context.headers.add(status, reported).await?;
     }
     Ok(())
@@ -67,18 +98,21 @@ async fn add_replicas(
     holders: Holders,
     target_count: usize,
 ) -> Result<Option<ObjectHeaders>, Failure> {
-    let (source, mut taken) = (source(pool, status, block.id, &holders)?, holders.complete);
+    let mut source = source(pool, status, block.id, &holders)?;
+    let mut taken = holders.complete;
     let mut headers = None;
     while taken.len() < target_count {
         // Readers try a worker that has part of a block before they follow the ring.
         let demand = (block.id, status.spot.mount, block.length);
         let worker = context.budget.lock().place(&pool.ring, demand, &holders.partial, &taken).ok_or_else(no_worker)?;
         let reservation = Reservation { context, worker, mount: status.spot.mount, bytes: block.length };
+        let near: Vec<_> =
+            holders.departing.iter().chain(&taken).filter_map(|id| pool.near(worker).address(*id)).collect();
+        source.peers.sort_by_key(|peer| !near.contains(peer));
         headers = copy_block(context, status, &block, source.clone(), worker).await?.or(headers);
         reservation.keep();
         taken.push(worker);
     }
-    context.tasks.add_processed(block.length);
     Ok(headers)
 }
 
@@ -190,7 +224,7 @@ pub async fn wait_for_workers(context: &Context<'_>) {
     if matches!(spec.work, JobWork::SetAttributes(_) | JobWork::SetAcl(_) | JobWork::Persist) {
         return;
     }
-    let needs_worker = matches!(spec.work, JobWork::Load { .. }) && !spec.dry_run;
+    let needs_worker = spec.work.is_load() && !spec.dry_run;
     while awaits_registrations(shared, context.dispatcher)
         || (needs_worker && !context.dispatcher.refresh_pool(shared).has_owners())
     {
@@ -206,7 +240,10 @@ pub async fn wait_for_reports(context: &Context<'_>) {
     if matches!(context.spec.work, JobWork::Free { .. }) {
         shared.timeout(REPORT_WAIT, frees_delivered(context)).await;
     }
-    if matches!(context.spec.work, JobWork::Load { .. } | JobWork::Free { .. } | JobWork::Replicate) {
+    if matches!(
+        context.spec.work,
+        JobWork::Load { .. } | JobWork::LoadZones { .. } | JobWork::Free { .. } | JobWork::Replicate
+    ) {
         let workers: Vec<WorkerId> = context.dispatcher.pool().members.keys().copied().collect();
         request_reports(context, &workers).await;
     }

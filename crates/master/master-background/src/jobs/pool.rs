@@ -4,11 +4,13 @@ use master_shared::Shared;
 use master_shared::workers::registry::Worker;
 use master_shared::yielding::ENTRIES_PER_STEP;
 use placement::{Member, Ring};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use types::{BlockId, ContainerId, WorkerId};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PoolMember {
+    pub zone: Option<String>,
     pub host: String,
     pub port: u16,
     /// The weight that clients are told. With 0, the worker receives no new blocks.
@@ -24,8 +26,8 @@ pub struct Pool {
     pub members: Members,
     /// The ring that clients compute for the same workers.
     pub ring: Ring,
-    /// The number of members that receive new blocks.
-    owners: usize,
+    /// The pool of each zone that receives new blocks. These pools have no zones themselves.
+    pub zones: BTreeMap<String, Arc<Pool>>,
 }
 
 /// The intact copies of one file: block index, worker and cached bytes, and the worker's availability.
@@ -67,8 +69,30 @@ impl Pool {
             host: member.host.clone(),
             virtual_nodes: member.virtual_nodes,
         };
-        let owners = members.values().filter(|member| member.virtual_nodes > 0).count();
-        Pool { ring: Ring::new(&members.iter().map(on_ring).collect::<Vec<_>>()), members, owners }
+        let labels = members.iter().filter_map(|(id, member)| Some((*id, member.zone.clone()?)));
+        let ring = Ring::new(&members.iter().map(on_ring).collect::<Vec<_>>()).with_zones(labels.collect());
+        let mut zones = BTreeMap::new();
+        for name in ring.owners().iter().filter_map(|id| ring.zone_of(*id)).collect::<BTreeSet<_>>() {
+            let mut members = members.clone();
+            members.retain(|_, member| member.zone.as_deref() == Some(name));
+            zones.insert(name.to_owned(), Arc::new(Pool { members, ring: ring.in_zone(name), zones: BTreeMap::new() }));
+        }
+        Pool { members, ring, zones }
+    }
+
+    /// Returns the pool of a zone. It is empty if the zone has no active worker.
+    pub fn zone(&self, name: &str) -> Arc<Pool> {
+        self.zones.get(name).cloned().unwrap_or_default()
+    }
+
+    /// Returns the pool of the zone of `worker`, or else this one.
+    pub fn near(&self, worker: WorkerId) -> &Pool {
+        self.ring.zone_of(worker).and_then(|name| self.zones.get(name)).map_or(self, Arc::as_ref)
+    }
+
+    /// Returns the workers whose copies of persisted blocks the readers of `worker` can use instead.
+    pub fn cache_of(&self, shared: &Shared, worker: WorkerId) -> &Pool {
+        if shared.config.caches_per_zone { self.near(worker) } else { self }
     }
 
     pub fn address(&self, worker: WorkerId) -> Option<String> {
@@ -76,12 +100,12 @@ impl Pool {
     }
 
     pub fn has_owners(&self) -> bool {
-        self.owners > 0
+        !self.ring.owners().is_empty()
     }
 
     /// Limits a number of replicas to the number of workers that receive blocks. An empty pool counts as one worker.
     pub fn attainable(&self, replicas: u32) -> usize {
-        usize::try_from(replicas).unwrap_or(usize::MAX).min(self.owners.max(1))
+        usize::try_from(replicas).unwrap_or(usize::MAX).min(self.ring.owners().len().max(1))
     }
 
     pub fn replicas(&self, shared: &Shared, container: ContainerId) -> Replicas {
@@ -117,7 +141,7 @@ impl Pool {
 
     /// Chooses `count` workers for a block, starting with `first`.
     ///
-    /// The rest follow the ring, as readers do. Two replicas share a host only when no other host is left.
+    /// The rest follow the ring, as readers do. Two replicas share a zone or a host only when no other is left.
     pub fn place(&self, block: BlockId, first: &[WorkerId], count: usize) -> Vec<WorkerId> {
         let mut chosen: Vec<WorkerId> = first.iter().copied().take(count).collect();
         while chosen.len() < count
@@ -162,7 +186,7 @@ mod tests {
     fn replicas_follow_the_ring_share_a_host_last_and_avoid_departing_workers() {
         let member = |(id, host, virtual_nodes): (u64, &str, u32)| {
             let is_departing = virtual_nodes == 0;
-            (WorkerId(id), PoolMember { host: host.to_owned(), port: 1, virtual_nodes, is_departing })
+            (WorkerId(id), PoolMember { zone: None, host: host.to_owned(), port: 1, virtual_nodes, is_departing })
         };
         let pool = Pool::new([(1, "a", 50), (2, "a", 50), (3, "b", 50), (4, "c", 0)].map(member).into());
         for block in (0..50).filter_map(|index| ContainerId(7).block(index)) {

@@ -15,8 +15,9 @@ use master_shared::Shared;
 use master_shared::error::Error;
 use meta::{Caller, JobOp, JobPhase, JobSpec, JobWork, Op, Replication, ReplicationRules, Status};
 use proto::internal::job_task::Action;
+use std::collections::BTreeSet;
 use std::time::Duration;
-use types::{GfsPath, OperationId, Principal};
+use types::{BlockId, GfsPath, OperationId, Principal, WorkerId};
 
 /// How often the checker wakes up to see whether a check is due.
 const WAKE_INTERVAL: Duration = Duration::from_secs(1);
@@ -126,14 +127,32 @@ fn bounds(shared: &Shared, rules: &ReplicationRules, path: &GfsPath) -> Result<R
 fn needs_repair(shared: &Shared, pool: &Pool, status: &Status, bounds: Replication) -> bool {
     let replicas = pool.replicas(shared, status.spot.inode.container);
     let min = if pool.has_owners() { pool.attainable(bounds.min) } else { 0 };
-    status.blocks().map(|block| replicas.of(block.id, block.length)).any(|holders| {
+    status.blocks().any(|block| {
+        let holders = replicas.of(block.id, block.length);
         // A restart moves no blocks.
         let (count, is_short) = (holders.complete.len(), holders.complete.len() + holders.restarting < min);
         match is_persisted(status) {
-            true => is_short || bounds.max.is_some_and(|max| count > max as usize),
+            true => {
+                is_short || bounds.max.is_some_and(|max| !surplus(pool, block.id, holders.complete, max).is_empty())
+            }
             false => is_short && count + holders.departing.len() > 0,
         }
     })
+}
+
+/// Returns the `holders` whose copies exceed `max`. Each zone keeps one copy, unless `max` allows none at all.
+fn surplus(pool: &Pool, block: BlockId, mut holders: Vec<WorkerId>, max: u32) -> Vec<WorkerId> {
+    let max = max as usize;
+    if holders.len() <= max {
+        return Vec::new();
+    }
+    let preferred = pool.place(block, &[], max.max(pool.zones.len()));
+    holders.sort_by_key(|worker| !preferred.contains(worker));
+    let mut zones = BTreeSet::new();
+    if max > 0 {
+        holders.retain(|worker| !pool.ring.zone_of(*worker).is_some_and(|zone| zones.insert(zone)));
+    }
+    holders.split_off(max.saturating_sub(zones.len()))
 }
 
 /// Adds and removes copies of one file. Copies of unpersisted data are never removed.
@@ -148,10 +167,7 @@ pub async fn file(context: &Context<'_>, phase: JobPhase, status: &Status) -> Re
     let pool = context.dispatcher.pool();
     let replicas = pool.replicas(shared, status.spot.inode.container);
     for block in status.blocks() {
-        let preferred = pool.place(block.id, &[], max as usize);
-        let mut holders = replicas.of(block.id, block.length).complete;
-        holders.sort_by_key(|worker| !preferred.contains(worker));
-        for worker in holders.into_iter().skip(max as usize) {
+        for worker in surplus(&pool, block.id, replicas.of(block.id, block.length).complete, max) {
             context.on_worker(worker, Action::Evict(block.id.to_wire().cast_unsigned()), 0).await?;
             outcome = Outcome::Done;
         }

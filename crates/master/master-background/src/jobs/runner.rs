@@ -112,6 +112,7 @@ pub async fn run(jobs: &Jobs, id: JobId) -> Result<(), Error> {
 fn phases_after_scan(work: &JobWork) -> &'static [JobPhase] {
     match work {
         JobWork::Load { .. }
+        | JobWork::LoadZones { .. }
         | JobWork::Free { .. }
         | JobWork::Persist
         | JobWork::SetAttributes(_)
@@ -132,7 +133,7 @@ impl Runner<'_> {
         if context.tree.is_some() {
             // A scan would list the whole tree, however little of it is read.
             self.job.progress.phase = JobPhase::Main;
-        } else if matches!(context.spec.work, JobWork::Load { .. }) {
+        } else if context.spec.work.is_load() {
             self.plan = capacity::budget(context)?;
             *context.budget.lock() = self.plan.clone();
             if self.job.progress.phase > JobPhase::Scan {
@@ -300,8 +301,11 @@ impl Context<'_> {
         let work = &self.spec.work;
         let refreshes = phase == JobPhase::Scan && !self.spec.automatic;
         let freshness = match work {
-            JobWork::Load { .. } | JobWork::Copy(_) | JobWork::Move(_) if refreshes => Freshness::Always,
+            JobWork::Load { .. } | JobWork::LoadZones { .. } | JobWork::Copy(_) | JobWork::Move(_) if refreshes => {
+                Freshness::Always
+            }
             JobWork::Load { .. }
+            | JobWork::LoadZones { .. }
             | JobWork::Copy(_)
             | JobWork::Move(_)
             | JobWork::SetAttributes(_)
@@ -370,7 +374,9 @@ impl Context<'_> {
             JobWork::SetAttributes(change) => attributes::change(self, status, change).boxed(),
             JobWork::Copy(work) | JobWork::Move(work) => copy::entry(self, pass, status, work).boxed(),
             _ if status.spot.inode.is_directory() => std::future::ready(Ok(Outcome::Uncounted)).boxed(),
-            JobWork::Load { replicas } => load::file(self, status, *replicas).boxed(),
+            JobWork::Load { replicas } | JobWork::LoadZones { replicas, .. } => {
+                load::file(self, status, *replicas).boxed()
+            }
             JobWork::Free { forced } => load::free(self, status, *forced).boxed(),
             JobWork::Persist => persist::file(self, status).boxed(),
             JobWork::Replicate => replication::file(self, pass.phase, status).boxed(),

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
-use types::{ContainerId, GfsPath, MountId, OperationId, Principal};
+use types::{ContainerId, GfsPath, MountId, OperationId, Principal, WorkerId};
 
 /// No other automatic job has this priority, so it identifies a warming job.
 const PRIORITY: i32 = -PRIORITY_MAX;
@@ -42,6 +42,7 @@ pub struct Warming {
 }
 
 struct Report {
+    worker: WorkerId,
     principal: Principal,
     reads: FirstReads,
 }
@@ -51,14 +52,16 @@ struct Report {
 struct Reader {
     user: String,
     mount: MountId,
+    /// The zone that serves the reads, if each zone caches for itself.
+    zone: Option<String>,
 }
 
 impl Warming {
     /// Queues the reads that a worker has served to `principal`.
-    pub fn report(&self, principal: Principal, reads: FirstReads) {
+    pub fn report(&self, worker: WorkerId, principal: Principal, reads: FirstReads) {
         let mut reports = self.reports.lock();
         if reports.len() < QUEUED_REPORTS_MAX {
-            reports.push(Report { principal, reads });
+            reports.push(Report { worker, principal, reads });
             self.reported.notify_one();
         }
     }
@@ -66,7 +69,9 @@ impl Warming {
     /// Returns the tree of a warming job.
     pub(super) fn tree_of(&self, spec: &JobSpec, principal: &Principal, roots: &[GfsPath]) -> Option<Arc<Tree>> {
         let root = roots.first().filter(|_| is_warming(spec))?;
-        self.trees.lock().iter().find(|tree| tree.reader.user == principal.user && tree.root == *root).cloned()
+        let is_submitter =
+            |reader: &Reader| reader.user == principal.user && reader.zone.as_slice() == spec.work.zones();
+        self.trees.lock().iter().find(|tree| is_submitter(&tree.reader) && tree.root == *root).cloned()
     }
 
     /// Returns the reader's deepest tree that contains `path`.
@@ -131,15 +136,16 @@ impl Detector<'_> {
         });
     }
 
-    async fn handle(&mut self, Report { principal, reads }: &Report) -> Result<(), Error> {
+    async fn handle(&mut self, Report { worker, principal, reads }: &Report) -> Result<(), Error> {
         if self.jobs.fs.shared().feature_level() < LEVEL_WARMING {
             return Ok(());
         }
+        let zone = self.zone_to_warm(*worker);
         let mut readers = BTreeSet::new();
         for (containers, is_miss) in [(&reads.warmed, false), (&reads.missed, true)] {
             for batch in containers.chunks(ENTRIES_PER_STEP) {
                 for container in batch {
-                    readers.extend(self.record(&principal.user, ContainerId(*container), is_miss));
+                    readers.extend(self.record(&principal.user, zone.as_deref(), ContainerId(*container), is_miss));
                 }
                 yield_now().await;
             }
@@ -154,8 +160,16 @@ impl Detector<'_> {
         Ok(())
     }
 
+    fn zone_to_warm(&self, worker: WorkerId) -> Option<String> {
+        let shared = self.jobs.fs.shared();
+        if !shared.config.caches_per_zone || shared.feature_level() < meta::LEVEL_ZONES {
+            return None;
+        }
+        shared.registry.lock().get(worker)?.zone().map(str::to_owned)
+    }
+
     /// Credits a read to its tree. Returns the reader if the read was remembered as a miss instead.
-    fn record(&mut self, user: &str, container: ContainerId, is_miss: bool) -> Option<Reader> {
+    fn record(&mut self, user: &str, zone: Option<&str>, container: ContainerId, is_miss: bool) -> Option<Reader> {
         let shared = self.jobs.fs.shared();
         let status = shared.read_any(|read| meta::by_container(read, container)).ok()??;
         if !tree::is_eligible(&status) {
@@ -163,7 +177,7 @@ impl Detector<'_> {
         }
         let at = shared.clock.monotonic();
         let bytes = super::runner::length(&status);
-        let reader = Reader { user: user.to_owned(), mount: status.spot.mount };
+        let reader = Reader { user: user.to_owned(), mount: status.spot.mount, zone: zone.map(str::to_owned) };
         if let Some(tree) = self.jobs.warming.tree_above(&reader, &status.spot.path) {
             tree.credit(bytes, at);
             return None;
@@ -200,7 +214,8 @@ impl Detector<'_> {
             tree.credit(miss.bytes, miss.at);
         }
         self.jobs.warming.trees.lock().push(Arc::new(tree));
-        let spec = JobSpec { priority: PRIORITY, ..JobSpec::automatic(JobWork::Load { replicas: 1 }) };
+        let work = JobWork::load(1, reader.zone.as_slice().to_vec());
+        let spec = JobSpec { priority: PRIORITY, ..JobSpec::automatic(work) };
         Box::pin(self.jobs.submit_job(principal, Some(token), spec, vec![root])).await.map(drop)
     }
 }

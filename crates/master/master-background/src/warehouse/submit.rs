@@ -20,7 +20,7 @@ impl Tables {
         spec: JobSpec,
     ) -> BoxFuture<'a, Result<Vec<JobId>, Error>> {
         Box::pin(async move {
-            let is_load = matches!(spec.work, JobWork::Load { .. });
+            let is_load = spec.work.is_load();
             if !is_load && !matches!(spec.work, JobWork::Free { .. }) {
                 return Err(Error::Invalid("a table can only be loaded or freed".to_owned()));
             }

@@ -35,7 +35,12 @@ pub fn prometheus(services: &Services) -> String {
     page.add_latencies(shared);
     page.add_rates(shared);
     for (path, usage) in services.savings.ledger.totals() {
-        page.add_usage(&path, &usage, &shared.config.prices.estimate(&usage));
+        if path == Usage::CROSS_ZONE {
+            let cost = shared.config.prices.estimate_with_zones(&Usage::default(), usage.read_bytes);
+            page.add_usage(&path, &Usage::default(), &cost);
+        } else {
+            page.add_usage(&path, &usage, &shared.config.prices.estimate(&usage));
+        }
     }
     page.into_text()
 }

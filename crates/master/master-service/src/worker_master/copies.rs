@@ -25,6 +25,10 @@ impl WorkerService {
             Some(file) => file.persistence == PersistenceState::Persisted,
             None => container < self.next_container() && !skipped_ids.contains(container),
         };
+        // A zone that caches for itself fetches a persisted block from the store instead of from another zone.
+        let zone = shared.registry.lock().get(WorkerId(request.worker)).and_then(Worker::zone).map(str::to_owned);
+        let only_zone = zone.as_deref().filter(|_| unneeded && shared.config.caches_per_zone);
+        let is_allowed = |holder: &Worker| only_zone.is_none() || holder.zone() == only_zone;
         let deadline = shared.clock.monotonic() + REGISTRATION_WAIT;
         loop {
             let awaits_workers = shared.registry.lock().expected_count() > 0 && shared.clock.monotonic() < deadline;
@@ -32,7 +36,8 @@ impl WorkerService {
             let silence_max =
                 if unneeded { shared.config.heartbeat_interval * MISSED_HEARTBEATS } else { Duration::MAX };
             let is_responsive = |holder: &Worker| shared.clock.monotonic() - holder.last_contact < silence_max;
-            let addresses = intact_copies(shared, WorkerId(request.worker), block, is_responsive);
+            let addresses =
+                intact_copies(shared, WorkerId(request.worker), block, |it| is_responsive(it) && is_allowed(it));
             if unneeded || !addresses.is_empty() || !awaits_workers {
                 return Ok(FindCopiesResponse { addresses, unneeded });
             }

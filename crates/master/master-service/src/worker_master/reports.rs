@@ -137,6 +137,10 @@ impl WorkerService {
                 }
                 if leads {
                     self.ledger.add(&shared, &heartbeat.usage);
+                    if let Some(activity) = &heartbeat.activity {
+                        shared.activity.record_worker(shared.clock.monotonic(), id, activity);
+                    }
+                    self.ledger.add_cross_zone(&shared, heartbeat.cross_zone_bytes);
                     self.jobs.hot_blocks.report(id, &heartbeat.hot_blocks);
                 }
                 if leads && shared.feature_level() >= meta::LEVEL_STORES {

@@ -5,7 +5,8 @@ use types::Usage;
 /// The calculation of [`Prices::estimate`], for display next to its results.
 pub const FORMULA: [&str; 4] = [
     "without cache = client reads × GET price + client read bytes × traffic price",
-    "with cache = (GETs + HEADs) × GET price + LISTs × LIST price + bytes from the store × traffic price",
+    "with cache = (GETs + HEADs) × GET price + LISTs × LIST price + bytes from the store × traffic price \
+     + cross-zone bytes × cross-zone price",
     "cache = GiB-months of cache space × cache price",
     "saved = without cache − with cache − cache",
 ];
@@ -24,6 +25,8 @@ pub struct Prices {
     /// The price of one GiB read from the under store.
     pub traffic_per_gib: f64,
     pub cache_per_gib_month: f64,
+    /// The price of one GiB sent between two zones.
+    pub cross_zone_per_gib: f64,
 }
 
 /// Estimated costs. Writes are excluded, because clients would send them with or without a cache.
@@ -31,13 +34,24 @@ pub struct Prices {
 pub struct Estimate {
     /// The under store's bill if clients had read it directly.
     pub without_cache: f64,
-    /// The under store's bill for the reads and lookups that it was sent.
+    /// The under store's bill for the reads and lookups that it was sent, and the cost of cross-zone traffic.
     pub with_cache: f64,
     /// The cost of the cache space.
     pub cache: f64,
 }
 
 impl Prices {
+    /// Like [`Prices::estimate`], and adds the cost of the bytes that crossed zones.
+    pub fn estimate_with_zones(&self, usage: &Usage, cross_zone_bytes: u64) -> Estimate {
+        let mut estimate = self.estimate(usage);
+        estimate.with_cache += self.cross_zone_cost(cross_zone_bytes);
+        estimate
+    }
+
+    pub fn cross_zone_cost(&self, bytes: u64) -> f64 {
+        bytes as f64 / GIB * self.cross_zone_per_gib
+    }
+
     pub fn estimate(&self, usage: &Usage) -> Estimate {
         let bill = |gets: u64, lists: u64, bytes: u64| {
             (gets as f64 * self.get_per_1000 + lists as f64 * self.list_per_1000) / 1000.0

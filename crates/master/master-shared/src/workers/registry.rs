@@ -125,6 +125,10 @@ impl Worker {
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.rpc_port)
     }
+    /// Returns the zone with which the worker has registered.
+    pub fn zone(&self) -> Option<&str> {
+        self.settings.get("goosefs.zone").map(|zone| zone.trim()).filter(|zone| !zone.is_empty())
+    }
     /// Returns whether this master lacks the worker's block list, because the worker is lost or has never registered.
     pub fn has_unknown_blocks(&self) -> bool {
         self.location_session.is_none()

@@ -88,7 +88,8 @@ fn paths(job: &JobStatus) -> Markup {
     html! {
         (widgets::file_link(&job.path))
         @if job.path_count > 1 { " and " (text::count(job.path_count - 1)) " more" }
-        @if !job.target.is_empty() { " to " (widgets::file_link(&job.target)) }
+        @if job.target.starts_with('/') { " to " (widgets::file_link(&job.target)) }
+        @else if !job.target.is_empty() { " into " (job.target) }
     }
 }
 

@@ -189,6 +189,7 @@ fn job(op: &JobOp) -> Feature {
             | JobWork::Move(_)
             | JobWork::Replicate
             | JobWork::SetAttributes(_) => Feature::JOBS,
+            JobWork::LoadZones { .. } => Feature::ZONES,
             JobWork::SetAcl(change) => acl_change(change),
         },
         JobOp::SetAcl { .. } => Feature::TEAMS,

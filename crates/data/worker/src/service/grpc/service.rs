@@ -5,6 +5,7 @@ use crate::error::WorkerError;
 use crate::hot::extra;
 use crate::master_client::report_waiters::ReportWaiters;
 use crate::read::{BlockRead, ReadSpec, Reads};
+use crate::service::cross_zone::CrossZone;
 use crate::write::Writes;
 use proto::grpc::block::block_worker_server::BlockWorker;
 use proto::grpc::block::{
@@ -32,6 +33,7 @@ pub struct Service {
     /// One permit per background load.
     pub loads: Arc<Semaphore>,
     pub operators: Operators,
+    pub cross_zone: CrossZone,
     pub report_waiters: Arc<ReportWaiters>,
 }
 

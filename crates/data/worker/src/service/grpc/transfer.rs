@@ -3,6 +3,7 @@
 use super::service::Service;
 use super::status_of;
 use crate::error::WorkerError;
+use crate::service::cross_zone::CrossZone;
 use crate::write::transfer::Transfer;
 use bytes::Bytes;
 use proto::admin::transfer_request::Step;
@@ -27,9 +28,10 @@ pub(super) fn serve(
 ) -> ReceiverStream<Result<TransferResponse, Status>> {
     let (responses, stream) = mpsc::channel(QUEUED_RESPONSES);
     let (writes, tasks) = (Arc::clone(&service.writes), service.tasks.clone());
+    let cross_zone = service.cross_zone.clone();
     tokio::spawn(async move {
         let received = tokio::select! {
-            received = receive(&writes, &caller, requests, &responses) => received,
+            received = receive(&writes, &cross_zone, &caller, requests, &responses) => received,
             () = responses.closed() => return,
         };
         match received {
@@ -43,18 +45,21 @@ pub(super) fn serve(
 /// Handles the requests before `finish`, and returns the MD5 in that one.
 async fn receive(
     writes: &Arc<crate::write::Writes>,
+    cross_zone: &CrossZone,
     caller: &Principal,
     mut requests: Streaming<TransferRequest>,
     responses: &Responses,
 ) -> Result<(Transfer, Bytes), WorkerError> {
     let out_of_order = || WorkerError::Invalid("a transfer must start with its only `open` step".into());
     let Step::Open(open) = next_step(&mut requests).await? else { return Err(out_of_order()) };
+    let meter = cross_zone.meter(&open.zone);
     let mut transfer = Transfer::open(writes, caller, open).await?;
     loop {
         responses.send(Ok(TransferResponse::default())).await.ok();
         match next_step(&mut requests).await? {
             Step::Open(_) => return Err(out_of_order()),
             Step::Data(chunk) => {
+                meter.count(chunk.data.len());
                 let checksums = verify(&chunk)?;
                 transfer.append(chunk.data, checksums).await?;
             }

@@ -1,16 +1,17 @@
 //! `goosefs fsadmin report savings`
 
-use super::Args;
+use super::{Args, zones};
 use crate::output::{columns, size, time};
 use crate::settings::value::duration;
 use client::{FileSystem, Savings, SavingsRow};
 use jiff::tz::TimeZone;
+use proto::admin::GetZonesResponse;
 use proto::convert::usage;
 use serde_json::{Value, json};
 use std::time::Duration;
 use types::{UnixMs, Usage, signed_size};
 
-const DEFAULT_PERIOD: Duration = Duration::from_secs(86_400);
+pub(super) const DEFAULT_PERIOD: Duration = Duration::from_secs(86_400);
 
 pub fn parse_period(text: &str) -> Result<Duration, String> {
     // Elsewhere a bare number means milliseconds, which is never a useful period, so a unit is required.
@@ -19,16 +20,23 @@ pub fn parse_period(text: &str) -> Result<Duration, String> {
 }
 
 pub async fn run(fs: &FileSystem, args: &Args) -> anyhow::Result<()> {
-    let report = fs.savings(args.period.unwrap_or(DEFAULT_PERIOD)).await?;
+    let period = args.period.unwrap_or(DEFAULT_PERIOD);
+    let report = fs.savings(period).await?;
+    let has_crossed = report.namespaces.iter().any(|row| row.path == Usage::CROSS_ZONE);
+    let crossed = if has_crossed { Some(fs.zones(period).await?) } else { None };
     if args.json {
-        println!("{}", to_json(&report));
+        let mut document = to_json(&report);
+        if let Some(crossed) = &crossed {
+            document["crossZone"] = zones::traffic_to_json(crossed);
+        }
+        println!("{document}");
     } else {
-        print!("{}", format_text(&report, &TimeZone::system()));
+        print!("{}", format_text(&report, crossed.as_ref(), &TimeZone::system()));
     }
     Ok(())
 }
 
-fn format_text(report: &Savings, zone: &TimeZone) -> String {
+fn format_text(report: &Savings, crossed: Option<&GetZonesResponse>, zone: &TimeZone) -> String {
     let (from, to) = (time(UnixMs(report.from_unix_ms), zone), time(UnixMs(report.to_unix_ms), zone));
     let total = SavingsRow { path: "all".to_owned(), ..report.total.clone().unwrap_or_default() };
     let prices = report.prices.clone().unwrap_or_default();
@@ -36,6 +44,7 @@ fn format_text(report: &Savings, zone: &TimeZone) -> String {
     for (name, value) in summary(report, &usage::from_wire(total.usage)) {
         out += &format!("    {name}: {value}\n");
     }
+    out.extend(crossed.map(zones::traffic_line));
     out += &format!("    Estimated Saving: {} {}\n", money(total.saved), prices.currency);
 
     let table = |headers: &[&str], cells: fn(&SavingsRow) -> Vec<String>| {
@@ -113,7 +122,7 @@ fn percent(ratio: Option<f64>) -> String {
 }
 
 /// Shows small amounts with more digits, so that a short period does not read as zero.
-fn money(amount: f64) -> String {
+pub(super) fn money(amount: f64) -> String {
     let amount = if amount.abs() < 0.000_000_5 { 0.0 } else { amount };
     if amount.abs() < 1.0 { format!("{amount:.6}") } else { format!("{amount:.2}") }
 }

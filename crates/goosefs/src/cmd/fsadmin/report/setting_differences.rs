@@ -5,7 +5,8 @@ use proto::admin::Server;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Keys that end like this describe a host: its names, ports, directories and disks, or its routes to the masters.
-const PER_HOST_ENDINGS: [&str; 14] = [
+const PER_HOST_ENDINGS: [&str; 15] = [
+    "goosefs.zone",
     ".home",
     ".hostname",
     ".host",

@@ -135,6 +135,7 @@ impl Evacuation {
     fn add_moves(&mut self, context: &Context<'_>, worker: WorkerId, status: &Status, work: &mut Work) {
         let (shared, container) = (context.fs.shared(), status.spot.inode.container);
         let (pool, mut copies) = (context.dispatcher.pool(), shared.locations.of(container));
+        let pool = if is_persisted(status) { pool.cache_of(shared, worker) } else { &*pool };
         // An extra copy is neither worth moving nor a replacement for an ordinary one.
         let extra = shared.locations.extra_copies(container);
         copies.retain(|(index, holder, _)| !extra.contains(&(*index, *holder)));
@@ -233,7 +234,10 @@ async fn copy(context: &Context<'_>, from: WorkerId, it: &Move) -> Result<Option
             |id| !tried.contains(&id) && context.fs.shared().registry.lock().get(id).is_some_and(can_hold);
         // A worker without room is still tried last, because its refusal explains the obstacle.
         let has_room = |id| is_candidate(id) && context.dispatcher.capacity_bytes(id) >= it.bytes;
-        pool.ring.next_owner(block.id, &[], has_room).or_else(|| pool.ring.next_owner(block.id, &[], is_candidate))
+        // An unpersisted block stays in its zone too, so that its copies remain in different ones.
+        let own = if is_persisted(&status) { pool.cache_of(context.fs.shared(), from) } else { pool.near(from) };
+        let with_room = [own, &*pool].into_iter().find_map(|pool| pool.ring.next_owner(block.id, &[], has_room));
+        with_room.or_else(|| pool.ring.next_owner(block.id, &[], is_candidate))
     };
     while tried.len() < TARGETS_MAX
         && !source.peers.is_empty()

@@ -2,6 +2,7 @@
 
 use super::Reader;
 use crate::jobs::load::is_cacheable;
+use crate::jobs::pool::Pool;
 use crate::jobs::runner::{Context, Outcome, is_persisted, length};
 use crate::jobs::walk::Visit;
 use master_shared::Shared;
@@ -10,6 +11,7 @@ use parking_lot::Mutex;
 use proto::WARMED_FILE_BYTES_MAX;
 use proto::internal::{WarmOutcome, job_task::Action};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::task::coop::unconstrained;
@@ -108,7 +110,7 @@ impl Tree {
         let resolved = &status.spot;
         let block = resolved.inode.container.block(0)?;
         let bytes = length(status);
-        if is_eligible(status) && !context.dispatcher.pool().holders(shared, block, bytes).complete.is_empty() {
+        if is_eligible(status) && !self.pool(context).holders(shared, block, bytes).complete.is_empty() {
             return None;
         }
         // A cooperative yield would let later files overtake this one and spend its allowance.
@@ -148,14 +150,20 @@ impl Tree {
 
     /// Returns the worker that readers will ask for a block, unless it is full or the block is cached by now.
     fn choose_worker(&self, context: &Context<'_>, block: BlockId, bytes: u64) -> Option<WorkerId> {
-        let pool = context.dispatcher.pool();
+        let pool = self.pool(context);
         let holders = pool.holders(context.fs.shared(), block, bytes);
         let worker = pool.place(block, &holders.partial, 1).pop()?;
         (holders.complete.is_empty() && !self.state.lock().full.contains(&worker)).then_some(worker)
     }
 
+    /// Returns the workers that the reader uses.
+    fn pool(&self, context: &Context<'_>) -> Arc<Pool> {
+        let all = context.dispatcher.pool();
+        self.reader.zone.as_ref().map(|name| all.zone(name)).unwrap_or(all)
+    }
+
     fn record_full(&self, context: &Context<'_>, worker: WorkerId) {
-        let owners = context.dispatcher.pool().attainable(u32::MAX);
+        let owners = self.pool(context).attainable(u32::MAX);
         let mut state = self.state.lock();
         state.full.insert(worker);
         if state.full.len() >= owners {

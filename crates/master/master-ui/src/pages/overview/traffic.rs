@@ -80,6 +80,12 @@ pub fn formula(report: &Report) -> Markup {
                 ("Cost of the cache", money(estimate.cache)),
                 ("Estimated savings", money(estimate.saved())),
             ]))
+            @if report.cross_zone_bytes > 0 {
+                p {
+                    "The cost with the cache includes " (money(report.prices.cross_zone_cost(report.cross_zone_bytes)))
+                    " for " (types::size(report.cross_zone_bytes)) " that crossed zones."
+                }
+            }
             pre { (FORMULA.join("\n")) }
         }
     }
