@@ -125,6 +125,11 @@ nodes:
   # The keys of the taints that announce a node's removal. The last one is that of `kubectl cordon` and `kubectl drain`.
   drainTaints: [ToBeDeletedByClusterAutoscaler, karpenter.sh/disrupted, node.kubernetes.io/unschedulable]
 
+zones:
+  # Give workers, gateways and volumes the zone in their node's label topology.kubernetes.io/zone. This adds a ClusterRole
+  # to get nodes. See docs/operate/zones.md.
+  fromNodes: false
+
 # The S3 gateway.
 gateway:
   enabled: false

@@ -35,6 +35,11 @@ spec:
         runAsUser: {{ include "goosefs.csi.id" . }}
         runAsGroup: {{ include "goosefs.csi.id" . }}
         seccompProfile: {type: RuntimeDefault}
+      {{- if ($.Values.zones).fromNodes }}
+      serviceAccountName: {{ include "goosefs.fullname" . }}-zones
+      initContainers:
+        {{- include "goosefs.zoneContainer" (list $ .Values.csi.mounts) | nindent 8 }}
+      {{- end }}
       containers:
         - name: mounts
           image: {{ include "goosefs.image" . }}
@@ -42,6 +47,9 @@ spec:
           env:
             - name: GOOSEFS_NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+          {{- if ($.Values.zones).fromNodes }}
+          {{- include "goosefs.scriptInZone" `exec goosefs "$@"` | nindent 10 }}
+          {{- end }}
           args:
             - csi
             - mounts
@@ -67,7 +75,13 @@ spec:
             - {name: spool, mountPath: /spool}
             {{- include "goosefs.clientMount" . | nindent 12 }}
             {{- include "goosefs.socketMount" . | nindent 12 }}
+            {{- if ($.Values.zones).fromNodes }}
+            {{- include "goosefs.zoneMount" $ | nindent 12 }}
+            {{- end }}
       volumes:
+        {{- if ($.Values.zones).fromNodes }}
+        {{- include "goosefs.zoneVolumes" $ | nindent 8 }}
+        {{- end }}
         {{- include "goosefs.csi.stateVolume" . | nindent 8 }}
         - {name: spool, emptyDir: {}}
         {{- include "goosefs.clientVolume" . | nindent 8 }}

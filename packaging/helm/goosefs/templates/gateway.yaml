@@ -16,6 +16,9 @@ metadata:
   annotations: {{ toJson .Values.gateway.service.annotations }}
 spec:
   type: {{ .Values.gateway.service.type }}
+  {{- if and (.Values.zones).fromNodes (semverCompare ">=1.31-0" .Capabilities.KubeVersion.Version) }}
+  trafficDistribution: PreferClose
+  {{- end }}
   selector:
     {{- include "goosefs.selector" $gateway | nindent 4 }}
   ports:
@@ -36,10 +39,18 @@ spec:
       {{- include "goosefs.spread" $gateway | nindent 6 }}
       {{- end }}
       automountServiceAccountToken: false
+      {{- if ($.Values.zones).fromNodes }}
+      serviceAccountName: {{ include "goosefs.fullname" . }}-zones
+      initContainers:
+        {{- include "goosefs.zoneContainer" (list $ .Values.gateway) | nindent 8 }}
+      {{- end }}
       containers:
         - name: gateway
           {{- include "goosefs.container" (list . .Values.gateway) | nindent 10 }}
           {{- include "goosefs.probes" . | nindent 10 }}
+          {{- if ($.Values.zones).fromNodes }}
+          {{- include "goosefs.scriptInZone" `exec goosefs "$@"` | nindent 10 }}
+          {{- end }}
           args: [proxy]
           ports:
             - {name: web, containerPort: 9211}
@@ -48,7 +59,13 @@ spec:
             preStop: {exec: {command: [/bin/sleep, "5"]}}
           volumeMounts:
             {{- include "goosefs.clientMount" . | nindent 12 }}
+            {{- if ($.Values.zones).fromNodes }}
+            {{- include "goosefs.zoneMount" $ | nindent 12 }}
+            {{- end }}
       volumes:
+        {{- if ($.Values.zones).fromNodes }}
+        {{- include "goosefs.zoneVolumes" $ | nindent 8 }}
+        {{- end }}
         {{- include "goosefs.configVolume" (list . "gateway" "gateway") | nindent 8 }}
               {{- if not .Values.security.enabled }}
               {{- include "goosefs.keySource" . | nindent 14 }}

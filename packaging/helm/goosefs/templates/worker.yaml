@@ -75,6 +75,9 @@ spec:
             {{- range $index, $path := $mountPaths }}
             - {name: directory-{{ $index }}, mountPath: {{ $path }}}
             {{- end }}
+        {{- if ($.Values.zones).fromNodes }}
+        {{- include "goosefs.zoneContainer" (list $ $worker) | nindent 8 }}
+        {{- end }}
       containers:
         - name: worker
           {{- include "goosefs.container" (list $ $worker) | nindent 10 }}
@@ -85,7 +88,11 @@ spec:
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - name: GOOSEFS_WORKER_DATA_SERVER_DOMAIN_SOCKET_ADDRESS
               value: /run/goosefs/sockets/$(POD_NAME).sock
+          {{- if ($.Values.zones).fromNodes }}
+          {{- include "goosefs.scriptInZone" ($.Files.Get "files/start-worker.sh") | nindent 10 }}
+          {{- else }}
           {{- include "goosefs.script" (list $ "start-worker") | nindent 10 }}
+          {{- end }}
           {{- include "goosefs.probes" $ | nindent 10 }}
           ports:
             - {name: rpc, containerPort: 9203}
@@ -97,7 +104,13 @@ spec:
             {{- range $index, $path := $mountPaths }}
             - {name: directory-{{ $index }}, mountPath: {{ $path }}}
             {{- end }}
+            {{- if ($.Values.zones).fromNodes }}
+            {{- include "goosefs.zoneMount" $ | nindent 12 }}
+            {{- end }}
       volumes:
+        {{- if ($.Values.zones).fromNodes }}
+        {{- include "goosefs.zoneVolumes" $ | nindent 8 }}
+        {{- end }}
         {{- include "goosefs.configVolume" (list $ $suffix "worker") | nindent 8 }}
               {{- if not $.Values.security.enabled }}
               {{- include "goosefs.keySource" $ | nindent 14 }}
