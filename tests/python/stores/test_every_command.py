@@ -14,6 +14,7 @@ import uuid
 import pytest
 
 from conftest import Group, eventually, free_ports
+from fuse.account import Account
 from fuse.csi_node import Node
 from fuse.mount import Mount, why_unavailable
 from s3.gateway import Endpoint, proxy_process
@@ -45,11 +46,27 @@ CERTIFICATES = [
     ("cert issue --dir {tmp}/tls ann", "^Wrote {tmp}/tls/ann.pem$"),
     ("cert show {tmp}/tls/ann.pem", "^name +ann\nrole +user "),
 ]
+ANY_PORTS = " ".join(
+    [f"-Dgoosefs.{it}.port=0" for it in ["master.rpc", "master.web", "master.internal.rpc", "worker.rpc", "worker.web"]]
+    + [f"-Dgoosefs.{it}.bind.host=127.0.0.1" for it in ["master", "master.web", "worker", "worker.web"]]
+    + ["-Dgoosefs.worker.hostname=127.0.0.1"]
+)
 TRANSCRIPTS = {
     "version": [("version", r"^\d+\.\d+\.\d+(\+commit\.[0-9a-f]+)?$")],
     "getConf": [("getConf --source goosefs.master.web.port -Dgoosefs.master.web.port=7", r"^7 \(-D\)$")],
     "readJournal": [("readJournal {state}/journal", "{ns}")],
     "runUfsTests": [("runUfsTests --path {store}", r"^\d+ passed, 0 failed$"), ("!ls -A {store}", r"\Af\n\Z")],
+    "doctor": [("doctor {d}/f --json", '"healthy":true'), ("doctor {d}/missing", 1)],
+    "runTests": [("runTests --directory {d}", "^ok +write with THROUGH"), ("!ls -A {store}", r"\Af\n\Z")],
+    "validateConf": [("validateConf", "^ok +settings of a master$"), ("validateConf -Dgoosefs.master.hostnam=m", 1)],
+    **{
+        command: [
+            (f"{command} {ANY_PORTS}", "^ok .* port "),
+            (f"{command} {ANY_PORTS} -Dgoosefs.work.dir={{store}}/f", 1),
+        ]
+        for command in ["validateEnv", "validateEnv local", "validateEnv master", "validateEnv worker"]
+    },
+    "collectInfo": [("collectInfo {tmp}/info", 0), ("!cat {tmp}/info/ns-ls.txt", "^{ns} "), ("collectInfo {store}", 1)],
     "docs": [("docs settings", "`goosefs.master.rpc.port`")],
     "completions": [("completions no-such-shell", 2)],
     **{
@@ -122,6 +139,12 @@ TRANSCRIPTS = {
     "job free": [JOB, ("job free {d}", "1 file"), UNCACHED],
     "job leader": [("job leader", r":\d+$")],
     "limit set": [("limit set --ns {ns} --unevictable 3GB", 0), ("ns stat {ns}", "limit=3.00GB")],
+    "top": [
+        ("top", "^Reads of all users"),
+        ("top --json", '"directories":'),
+        ("top --period 1h", 2),
+        ("top {state}", 1),
+    ],
     "limit ls": [("limit ls", "^default-user +- +jobs +- +64$")],
     "job ls": [JOB, ("job ls", "LOAD +COMPLETED +100% .* {d}$")],
     "job persist": [
@@ -168,6 +191,7 @@ TRANSCRIPTS = {
             "damage",
             "quarantine",
             "metadata",
+            "paths",
             "persists",
             "stores",
             "capabilities",
@@ -176,6 +200,7 @@ TRANSCRIPTS = {
             "sync",
             "settings",
             "upgrade",
+            "speed",
         ]
     },
     "fsadmin journal checkpoint": [("fsadmin journal checkpoint", "up to .*[1-9]")],
@@ -208,6 +233,7 @@ TRANSCRIPTS = {
     "fsadmin report metadata": [("fsadmin report metadata", "Inodes: [1-9]")],
     "fsadmin report cache": [("fsadmin report cache", r"^{worker} +\d+")],
     "fsadmin report savings": [("fsadmin report savings --period 1h", "Estimated Saving: .* USD$")],
+    "fsadmin report zones": [("fsadmin report zones", "^No worker has a zone")],
     "fsadmin report jobservice": [("fsadmin report jobservice", r"^Worker {worker}: \d+ running")],
 }
 
@@ -279,12 +305,24 @@ def test_fuse_commands(shared):
     if reason := why_unavailable():
         pytest.skip(reason)
     with Mount(shared, "/") as mount:
-        assert re.search(f"^{mount.pid} +{mount.path} +/ +running$", shared.cli("fuse", "stat"), re.MULTILINE)
+        assert re.search(f"^{mount.pid} +{mount.path} +/ +running ", shared.cli("fuse", "stat"), re.MULTILINE)
         old = mount.pid
         shared.cli("fuse", "restart", mount.path)
         assert mount.pid != old
         shared.cli("fuse", "umount", mount.path)
         assert str(mount.path) not in shared.cli("fuse", "stat", "--json")
+
+
+@covers("mount", "umount")
+def test_mount_and_umount(bucket, tmp_path):
+    if reason := why_unavailable():
+        pytest.skip(reason)
+    with contextlib.closing(Account(tmp_path, bucket.server.endpoint)) as user:
+        mount = user.mount(f"s3://{bucket.name}")
+        (mount / "file").write_bytes(b"data")
+        user.cli("umount", mount.path)
+        assert mount.has_ended()
+    assert bucket.contents() == {"file": b"data"}
 
 
 @covers("ns createAll")

@@ -1,0 +1,130 @@
+"""Each zone caches for itself. The links' counters and the store's log are the judges."""
+
+import getpass
+import sys
+
+import pytest
+
+from hadoop import junit
+from launcher import eventually
+from package.staging import stage
+from s3 import gateway
+from zones.conftest import MIB, UNPERSISTED, await_copies, cat, check, fetched_bytes, mounted, put_files, write
+
+BATCH_READER = """
+import sys, goosefs_io
+files = goosefs_io.GooseFileSystem().cat(sys.argv[1:])
+sys.stdout.buffer.writelines(files[path] for path in sorted(files))
+"""
+OFFICIAL_READER = """
+import getpass, sys, goosefs
+masters = sys.argv[1]
+properties = {"goosefs.master.rpc.addresses": masters, "goosefs.security.login.username": getpass.getuser()}
+client = goosefs.Goosefs(goosefs.Config(masters.split(",")[0], properties=properties))
+sys.stdout.buffer.writelines(map(client.read_file, sys.argv[2:]))
+"""
+
+
+def through_mount(zone, keys):
+    with mounted(zone) as path:
+        return b"".join((path / key).read_bytes() for key in keys)
+
+
+def through_gateway(zone, keys):
+    settings = {"goosefs.zone": zone.name, "goosefs.user.short.circuit.enabled": "false"}
+    with zone.entered(), gateway.proxy_process(zone.region, zone.region.address, settings) as (_, port):
+        # The gateway acts for this user with a client of its own.
+        user = f"not-{getpass.getuser()}"
+        zone.run("fs", "chmod", "-R", "755", "/data")
+        client = gateway.Endpoint.create_key(zone.run, port, user).client()
+        return b"".join(gateway.read(client, key) for key in keys)
+
+
+def through_python(zone, keys):
+    command = [sys.executable, "-c", BATCH_READER, *(f"/data/{key}" for key in keys)]
+    stage()
+    return zone.execute(command, PYTHONPATH=":".join(sys.path))
+
+
+def through_jar(zone, keys):
+    java = [word for word in junit.command() if word != "-Xcheck:jni"]
+    shell = ["org.apache.hadoop.fs.FsShell", f"-Dfs.gfs.impl={junit.PACKAGE}.FileSystem", f"-Dgoosefs.zone={zone.name}"]
+    master = zone.region.address.split(",")[0]
+    return zone.execute([*java, *shell, "-cat", *(f"gfs://{master}/data/{key}" for key in keys)])
+
+
+def through_official_client(zone, keys):
+    return zone.execute([sys.executable, "-c", OFFICIAL_READER, zone.region.address, *(f"/data/{key}" for key in keys)])
+
+
+@pytest.mark.parametrize(
+    "read", [cat, through_mount, through_gateway, through_python, pytest.param(through_jar, marks=pytest.mark.full)]
+)
+def test_a_zone_fetches_once_and_no_file_crosses(region, read):
+    a, b, c = region.zones
+    name = read.__name__
+    files = put_files(region, name, 4, 4 * MIB)
+    check(a, files)
+    await_copies(region, files, "a")
+    before = region.crossed_bytes()
+    for _ in range(2):
+        check(b, files, read)
+    # Heartbeats cross all the time, so the benchmark measures the exact share.
+    assert region.crossed_bytes() - before < 4 * MIB
+    assert [fetched_bytes(zone, name) // MIB for zone in (b, c)] == [16, 0]
+    await_copies(region, files, "ab")
+
+
+def test_loads_fill_the_named_zones_or_all(region):
+    a, b, c = region.zones
+    files = put_files(region, "loads", 4, MIB)
+    a.run("fs", "load", "--zone", "c", "/data/loads")
+    await_copies(region, files, "c")
+    b.run("fs", "load", "/data/loads")
+    await_copies(region, files, "bc")
+    c.run("fs", "distributedLoad", "/data/loads")
+    await_copies(region, files, "abc")
+    for zone in region.zones:
+        check(zone, files)
+    check(a, files, through_official_client)
+    assert [fetched_bytes(zone, "loads") for zone in region.zones] == [4 * MIB] * 3
+
+
+def test_replication_bounds_leave_each_zone_a_copy(region):
+    a = region.zones[0]
+    files = put_files(region, "bounds", 2, MIB)
+    a.run("fs", "distributedLoad", "--zone", "a,b", "--replication", "2", "/data/bounds")
+    await_copies(region, files, "aabb")
+    a.run("fs", "setReplication", "--max", "1", "-R", "/data/bounds")
+    await_copies(region, files, "ab")
+
+
+def test_writes_stay_in_their_zone_except_for_durable_copies(region):
+    a, b, c = region.zones
+    before = region.crossed_bytes()
+    through = {f"through{n}": write(b, f"through{n}", 2 * MIB) for n in range(4)}
+    assert region.crossed_bytes() - before < 2 * MIB
+    await_copies(region, through, "b")
+    for key in (f"durable{n}" for n in range(6)):
+        check(c, {key: write(b, key, 1000, *UNPERSISTED)})
+        assert region.copies(f"/data/{key}") in ("ab", "bc")
+    for key in (f"temporary{n}" for n in range(3)):
+        check(a, {key: write(b, key, 1000, "-Dgoosefs.user.file.writetype.default=MUST_CACHE")})
+
+
+@pytest.mark.full
+def test_warming_fills_the_readers_zone_although_another_has_the_files(region):
+    a, b, _ = region.zones
+    files = put_files(region, "small", 300, 1000)
+    a.run("fs", "load", "/data/small")
+    check(b, dict(list(files.items())[::-3]))
+    await_copies(region, ["small/000", "small/298"], "ab")
+    eventually(lambda: b"/data/small -> b" in b.run("job", "ls"))
+
+
+def test_bad_zones_are_refused_by_name(region):
+    a = region.zones[0]
+    with pytest.raises(AssertionError, match='zone "d" has no active worker; choose from a, b, c'):
+        a.run("fs", "distributedLoad", "--zone", "a,d", "/data")
+    with pytest.raises(AssertionError, match=r"goosefs\.zone.*letters, digits"):
+        a.run("fs", "ls", "-Dgoosefs.zone=a,b", "/")
