@@ -14,11 +14,6 @@ use types::remedy;
 ///
 /// Errors: the directory or file cannot be created.
 pub fn start(default_filter: &str, directory: Option<&Path>, role: &str) -> anyhow::Result<()> {
-    let filter = EnvFilter::try_from_default_env().or_else(|_| EnvFilter::try_new(default_filter))?;
-    // `s3s` logs every refused request as an error, and signatures at lower levels.
-    let filter = filter.add_directive("s3s=off".parse()?);
-    // The ZooKeeper client logs every connection attempt. `election` reports the outcome.
-    let filter = filter.add_directive("zookeeper_client=off".parse()?);
     let (writer, colours) = match directory {
         None => (BoxMakeWriter::new(std::io::stderr), std::io::stderr().is_terminal()),
         Some(directory) => {
@@ -29,6 +24,20 @@ pub fn start(default_filter: &str, directory: Option<&Path>, role: &str) -> anyh
                 .map_err(|error| anyhow!("cannot write the log {}: {error}; {}", path.display(), remedy(&error)))?
         }
     };
+    install(default_filter, writer, colours)
+}
+
+/// Sends log lines only to `file`.
+pub fn start_in_file(default_filter: &str, file: std::fs::File) -> anyhow::Result<()> {
+    install(default_filter, BoxMakeWriter::new(Arc::new(file)), false)
+}
+
+fn install(default_filter: &str, writer: BoxMakeWriter, colours: bool) -> anyhow::Result<()> {
+    let filter = EnvFilter::try_from_default_env().or_else(|_| EnvFilter::try_new(default_filter))?;
+    // `s3s` logs every refused request as an error, and signatures at lower levels.
+    let filter = filter.add_directive("s3s=off".parse()?);
+    // The ZooKeeper client logs every connection attempt. `election` reports the outcome.
+    let filter = filter.add_directive("zookeeper_client=off".parse()?);
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_ansi(colours).init();
     Ok(())
 }

@@ -9,8 +9,11 @@ from stores.s3 import ACCESS_KEY, REGION, SECRET_KEY
 
 def mount(run: Run, path: Path, *flags: str) -> int:
     """Mounts the bucket at `path`, and returns the daemon's process id."""
-    arguments = ["mount", f":s3:{run.bucket.name}", str(path), f"--cache-dir={path}-cache", *flags]
-    return daemon.mount(run, _command(run, arguments), path)
+    return daemon.mount(run, mount_command(run, path, *flags), path)
+
+
+def mount_command(run: Run, path: Path, *flags: str) -> list[str]:
+    return _command(run, ["mount", f":s3:{run.bucket.name}", str(path), f"--cache-dir={path}-cache", *flags])
 
 
 def serve_s3(run: Run, port: int, *flags: str) -> int:

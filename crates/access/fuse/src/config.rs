@@ -2,15 +2,18 @@
 
 use crate::Options;
 use client::ClientOptions;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use types::GfsPath;
 
-/// The configuration of a [`crate::Mount`]. Defaults are listed in `docs/settings.md`.
+/// The configuration of a [`crate::Mount`]. Defaults are listed in `docs/reference/settings.md`.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The cluster and the daemon's user. Its timeouts are capped by `timeout`.
     pub cluster: ClientOptions,
+    /// The settings with which commands can reach the cluster. Every user of the mount can read them.
+    pub cluster_settings: BTreeMap<String, String>,
     /// The GooseFS directory to mount.
     pub root: GfsPath,
     pub mount_point: PathBuf,
@@ -38,4 +41,9 @@ pub struct Config {
 impl Config {
     /// The smallest budget in which every kind of buffer fits.
     pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
+
+    /// Returns how long a request repeats transient failures.
+    pub(crate) fn retry_time(&self) -> Duration {
+        if self.options.hard { Duration::MAX } else { self.timeout }
+    }
 }

@@ -1,10 +1,13 @@
 //! Finds and unmounts the GooseFS mounts of this host. The kernel's mount table is the only record of them.
 
 use crate::Error;
+use crate::origin::{ORIGIN_XATTR, Origin};
+use crate::statistics::{STATE_XATTR, STATISTICS_XATTR, Statistics};
 use crate::supervisor::control::request_restart;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use prost::Message;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
@@ -32,6 +35,8 @@ pub struct Mounted {
     pub mount_point: PathBuf,
     /// `major:minor`.
     device: String,
+    /// The user who mounted.
+    uid: Option<u32>,
 }
 
 /// The state of a mount's daemon.
@@ -76,6 +81,38 @@ impl Mounted {
         mounts()?.into_iter().rfind(|mounted| mounted.mount_point == path).ok_or(Error::NotMounted(path))
     }
 
+    /// Finds the mount that an absolute path is on, without following links and without sending the mount a request.
+    pub fn containing(path: &Path) -> Option<Mounted> {
+        let table = HostMount::parse_table(&fs::read(HostMount::TABLE).ok()?);
+        Mounted::from_entry(HostMount::containing(&table, path)?.clone())
+    }
+
+    /// Returns `None` for another type of file system.
+    fn from_entry(mount: HostMount) -> Option<Mounted> {
+        let uid = mount.options.split(',').find_map(|option| option.strip_prefix("user_id=")?.parse().ok());
+        let is_goosefs = mount.fs_type.strip_prefix("fuse.") == Some(SUBTYPE);
+        is_goosefs.then_some(Mounted { mount_point: mount.mount_point, device: mount.device, uid })
+    }
+
+    /// Returns whether the user of this process has made the mount.
+    pub fn is_own(&self) -> bool {
+        self.uid == Some(rustix::process::geteuid().as_raw())
+    }
+
+    /// Asks the daemon for the cluster and the path that the mount point shows.
+    pub fn origin(&self) -> Result<Origin, Error> {
+        let path = self.mount_point.clone();
+        let origin = match self.read_attribute(ORIGIN_XATTR) {
+            Ok(value) => Origin::decode(&value).ok_or_else(|| io::ErrorKind::InvalidData.into()),
+            Err(rustix::io::Errno::NOTCONN | rustix::io::Errno::CONNABORTED) => return Err(Error::Stale(path)),
+            Err(rustix::io::Errno::OPNOTSUPP) => {
+                Err(io::Error::other("its daemon is of an older release; run `goosefs fuse restart` on it"))
+            }
+            Err(errno) => Err(errno.into()),
+        };
+        origin.map_err(|source| Error::System { verb: "find the cluster of", path, source })
+    }
+
     /// Queries the daemon. If it hangs, a thread stays blocked.
     pub fn daemon(&self) -> Daemon {
         match self.query(DAEMON_XATTR) {
@@ -95,6 +132,32 @@ impl Mounted {
         let value = self.read_attribute(LOST_WRITES_XATTR).ok()?;
         let (count, last) = str::from_utf8(&value).ok()?.split_once(' ')?;
         Some(LostWrites { count: count.parse().ok()?, last: (!last.is_empty()).then(|| last.to_owned()) })
+    }
+
+    /// Returns `running`, `no-workers`, `disconnected` if no leader responds, `stale` or `unknown`.
+    pub fn state(&self) -> String {
+        match self.read_attribute(STATE_XATTR) {
+            Ok(state) => types::printable(&String::from_utf8_lossy(&state)),
+            // A daemon before 0.5.0 does not probe its cluster.
+            Err(rustix::io::Errno::OPNOTSUPP) => "running".to_owned(),
+            Err(rustix::io::Errno::NOTCONN | rustix::io::Errno::CONNABORTED) => "stale".to_owned(),
+            Err(_) => "unknown".to_owned(),
+        }
+    }
+
+    /// Returns the traffic since the daemon started.
+    pub fn statistics(&self) -> Result<Statistics, Error> {
+        let path = self.mount_point.clone();
+        let statistics = match self.read_attribute(STATISTICS_XATTR) {
+            Ok(value) => Statistics::decode(&value[..]).map_err(io::Error::other),
+            Err(rustix::io::Errno::NOTCONN | rustix::io::Errno::CONNABORTED) => return Err(Error::Stale(path)),
+            Err(rustix::io::Errno::ACCESS) => Err(io::Error::other("only root and the user who mounted may see them")),
+            Err(rustix::io::Errno::OPNOTSUPP) => {
+                Err(io::Error::other("its daemon is too old; run `goosefs fuse restart`"))
+            }
+            Err(errno) => Err(errno.into()),
+        };
+        statistics.map_err(|source| Error::System { verb: "read the statistics of", path, source })
     }
 
     /// Replaces the daemon by one that runs `program`, and waits up to `timeout` until that one serves.
@@ -204,11 +267,7 @@ fn fusermount(flags: &str, mount_point: &Path) -> io::Result<()> {
 }
 
 fn goosefs_mounts(table: &[u8]) -> Vec<Mounted> {
-    HostMount::parse_table(table)
-        .into_iter()
-        .filter(|mount| mount.fs_type.strip_prefix("fuse.") == Some(SUBTYPE))
-        .map(|mount| Mounted { mount_point: mount.mount_point, device: mount.device })
-        .collect()
+    HostMount::parse_table(table).into_iter().filter_map(Mounted::from_entry).collect()
 }
 
 #[cfg(test)]
@@ -224,7 +283,10 @@ mod tests {
 
     #[test]
     fn only_goosefs_mounts_are_listed() {
-        assert_eq!(parse_line(LINE), Some(Mounted { mount_point: r"/mnt/a b\".into(), device: "0:52".into() }));
+        assert_eq!(
+            parse_line(LINE),
+            Some(Mounted { mount_point: r"/mnt/a b\".into(), device: "0:52".into(), uid: Some(0) })
+        );
         assert_eq!(parse_line(b"36 25 0:52 / /mnt rw - fuse.rclone fuse.goosefs-fuse rw"), None);
     }
 

@@ -10,6 +10,8 @@ mod document;
 pub mod embedded;
 pub mod freshness;
 pub mod kerberos;
+mod limits;
+mod machine;
 mod nearest;
 pub mod network;
 mod properties;
@@ -23,6 +25,8 @@ pub mod value;
 pub mod zookeeper;
 
 pub use document::markdown;
+pub use limits::Limits;
+pub use machine::Machine;
 pub use source::{Inputs, SITE_FILE, Source};
 pub use table::Role;
 pub use value::Value;
@@ -87,6 +91,7 @@ pub struct Settings {
     directory: PathBuf,
     /// The values that the command has set, in order.
     inserted: Vec<(String, Entry)>,
+    machine: Machine,
 }
 
 impl Settings {
@@ -100,7 +105,9 @@ impl Settings {
             .sort_by_key(|raw| (raw.source.rank(), raw.source != Source::Flag && canonical(&raw.key) != raw.key));
         let (entries, replaced, inserted) = Default::default();
         let directory = std::env::current_dir().unwrap_or_default();
-        let mut settings = Settings { entries, warnings, replaced, inputs: inputs.clone(), directory, inserted };
+        let machine = Machine::of_process();
+        let mut settings =
+            Settings { entries, warnings, replaced, inputs: inputs.clone(), directory, inserted, machine };
         for raw in raw_settings {
             let key = canonical(&raw.key);
             match settings.entries.get(&key) {
@@ -129,11 +136,24 @@ impl Settings {
     pub fn reload(&self) -> Result<Settings, Error> {
         let mut inputs = self.inputs.clone();
         inputs.file.iter_mut().chain(&mut inputs.directories).for_each(|path| *path = self.directory.join(&*path));
-        let mut settings = Settings { directory: self.directory.clone(), ..Settings::load(&inputs)? };
+        let mut settings =
+            Settings { directory: self.directory.clone(), machine: self.machine, ..Settings::load(&inputs)? };
         for (key, Entry { text, source }) in &self.inserted {
             settings.place(key, text.clone(), source.clone());
         }
         settings.check_values().map(|()| settings)
+    }
+
+    /// Returns the settings that were given with `-D`, in order.
+    pub fn flags(&self) -> &[(String, String)] {
+        &self.inputs.flags
+    }
+
+    /// Like [`Settings::reload`], with further `-D` settings, which override all others.
+    pub fn with_flags(&self, flags: impl IntoIterator<Item = (String, String)>) -> Result<Settings, Error> {
+        let mut extended = self.clone();
+        extended.inputs.flags.extend(flags);
+        extended.reload()
     }
 
     fn check_values(&self) -> Result<(), Error> {
@@ -154,6 +174,27 @@ impl Settings {
             }
             None => Ok(()),
         }
+    }
+
+    /// Fails if quotes or a trailing comment in the site file would become part of a new directory's name. An existing
+    /// directory of that name is accepted, because it may hold data.
+    pub fn check_new_paths(&self) -> Result<(), Error> {
+        for (key, entry) in &self.entries {
+            if !matches!(entry.source, Source::File { .. }) || !source::has_shell_syntax(&entry.text) {
+                continue;
+            }
+            let paths = match table::find(key).filter(|row| row.role != Role::Nobody).map(|row| row.kind) {
+                Some(value::Kind::Path) => Vec::from_iter(self.word_if_set(key)),
+                Some(value::Kind::List) if key.ends_with(".path") || key.ends_with(".dir") => self.list(key),
+                _ => continue,
+            };
+            if !paths.iter().all(|path| Path::new(path).exists()) {
+                let reason = "quotes and trailing comments would be part of the path; remove the quotes, and put a \
+                              comment on a line of its own";
+                return Err(self.unusable(key, reason));
+            }
+        }
+        Ok(())
     }
 
     fn unknown(&self) -> impl Iterator<Item = (&String, &Entry)> {
@@ -208,6 +249,21 @@ impl Settings {
         self.insert(key, text.into(), Source::Default)
     }
 
+    /// Returns the resources from which the value `auto` is derived.
+    pub fn machine(&self) -> Machine {
+        self.machine
+    }
+
+    /// Keeps the derived limits of servers modest, because they run beside a user's job.
+    pub fn share_host(&mut self) {
+        self.machine.is_shared = true;
+    }
+
+    /// Returns these settings with their limits derived from `machine`.
+    pub fn for_machine(&self, machine: Machine) -> Settings {
+        Settings { machine, ..self.clone() }
+    }
+
     /// Sets `key` unless its current value has a higher precedence than `source`, and validates all values again.
     fn insert(&mut self, key: &str, text: String, source: Source) -> Result<(), Error> {
         self.place(key, text, source);
@@ -256,6 +312,11 @@ impl Settings {
         let is_list = row.is_some_and(|row| row.kind == value::Kind::List);
         let entry = self.entries.get(key).filter(|entry| is_list || !entry.text.trim().is_empty());
         let text = entry.map_or(row.map_or("", |row| row.default), |entry| &entry.text);
+        if text.trim().eq_ignore_ascii_case(limits::AUTO)
+            && let Some(derived) = Limits::derive(&self.machine).text_of(key)
+        {
+            return Ok(derived);
+        }
         let reference_error = |reference: &str, reason| Error::Reference {
             key: key.to_owned(),
             from: self.source(key),

@@ -43,7 +43,7 @@ pub struct RoleArgs {
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  goosefs formatMaster && goosefs master\n  goosefs formatMaster --join && goosefs master     then: fsadmin journal quorum add\n  goosefs formatMaster --from-backup FILE && goosefs master     see docs/backup.md"
+    after_help = "Examples:\n  goosefs formatMaster && goosefs master\n  goosefs formatMaster --join && goosefs master     then: fsadmin journal quorum add\n  goosefs formatMaster --from-backup FILE && goosefs master     see docs/operate/backup.md"
 )]
 pub struct MasterArgs {
     #[command(flatten)]
@@ -99,12 +99,14 @@ pub fn confirm(force: bool, prompt: &str, declined_message: &str) -> anyhow::Res
 }
 
 pub fn run(args: &Args, settings: &Settings) -> CommandResult {
+    check_settings(settings)?;
     format_master(&args.options, InitialState::Empty, settings)?;
     format_worker(&args.options, settings)?;
     Ok(ExitCode::SUCCESS)
 }
 
 pub fn run_master(args: &MasterArgs, settings: &Settings) -> CommandResult {
+    check_settings(settings)?;
     let initial_state = match &args.from_backup {
         Some(file) => InitialState::FromBackup(file),
         None if args.join => InitialState::Joining,
@@ -115,8 +117,17 @@ pub fn run_master(args: &MasterArgs, settings: &Settings) -> CommandResult {
 }
 
 pub fn run_worker(args: &RoleArgs, settings: &Settings) -> CommandResult {
+    check_settings(settings)?;
     format_worker(&args.options, settings)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Reports likely mistakes in the settings before any directory is created.
+fn check_settings(settings: &Settings) -> anyhow::Result<()> {
+    settings.check_for_server()?;
+    settings.check_new_paths()?;
+    settings.warnings().iter().for_each(|warning| eprintln!("goosefs: {warning}"));
+    Ok(())
 }
 
 /// Formats the master's directories, and deletes their contents without confirmation.
@@ -247,7 +258,7 @@ fn format_directory(options: &FormatOptions, directory: &DirectoryConfig) -> any
 }
 
 /// Fails if a running master or worker holds the directory's lock.
-fn refuse_if_in_use(directory: &Path) -> anyhow::Result<()> {
+pub fn refuse_if_in_use(directory: &Path) -> anyhow::Result<()> {
     if File::open(directory.join("lock")).is_ok_and(|lock| matches!(lock.try_lock(), Err(TryLockError::WouldBlock))) {
         bail!("cannot format {}: it is in use by another process; stop the server first", directory.display());
     }

@@ -2,17 +2,17 @@
 
 pub(super) mod background;
 pub(super) mod config;
-mod mount;
+pub(super) mod mount;
 
 use super::CommandResult;
 use crate::output;
 use crate::settings::Settings;
-use ::fuse::{Daemon, Mounted};
+use ::fuse::{Daemon, LostWrites, Mounted, Statistics};
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-const UMOUNT_TIMEOUT: &str = "goosefs.fuse.umount.timeout";
+pub(super) const UMOUNT_TIMEOUT: &str = "goosefs.fuse.umount.timeout";
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
@@ -38,7 +38,7 @@ pub enum Command {
         #[arg(value_name = "MOUNTPOINT")]
         mount_point: PathBuf,
     },
-    /// List the mounts on this host
+    /// List the mounts on this host, with their state, cache hits and waiting time
     #[command(after_help = "Example:\n  goosefs fuse stat")]
     Stat {
         /// Print one JSON object per mount
@@ -64,33 +64,53 @@ impl Command {
     }
 }
 
+/// Returns a line about the writes that a mount has lost, or nothing if there are none.
+pub(super) fn describe_losses(mounted: &Mounted, lost: LostWrites) -> String {
+    if lost.count == 0 {
+        return String::new();
+    }
+    let last = lost.last.map(|last| format!(", the last to {}", last.escape_debug())).unwrap_or_default();
+    format!("lost writes at {}: {}{last}; see the mount's log\n", mounted.mount_point.display(), lost.count)
+}
+
 fn stat(json: bool) -> anyhow::Result<()> {
     let mut out = std::io::stdout().lock();
-    let mut rows = vec![["pid", "mount_point", "goosefs_path", "state"].map(String::from).to_vec()];
+    let mut rows =
+        vec![["pid", "mount_point", "goosefs_path", "state", "read", "hits", "waited"].map(String::from).to_vec()];
     let mut losses = String::new();
     for mounted in ::fuse::mounts()? {
         let mount_point = mounted.mount_point.display().to_string();
         let (state, pid, path) = match mounted.daemon() {
-            Daemon::Running { pid, path } => ("running", Some(pid), Some(path)),
-            Daemon::Exited => ("stale", None, None),
-            Daemon::Unknown => ("unknown", None, None),
+            Daemon::Running { pid, path } => (mounted.state(), Some(pid), Some(path)),
+            Daemon::Exited => ("stale".to_owned(), None, None),
+            Daemon::Unknown => ("unknown".to_owned(), None, None),
         };
         let lost = pid.and_then(|_| mounted.lost_writes());
+        let statistics = pid.and_then(|_| mounted.statistics().ok());
+        let read_bytes = statistics.as_ref().map(|statistics| statistics.read_bytes);
+        let hit_ratio = statistics.as_ref().and_then(Statistics::hit_ratio);
+        let wait_us = statistics.as_ref().map(Statistics::wait_us);
         if json {
             let supervisor = pid.and_then(|_| mounted.supervisor());
             let row = serde_json::json!({
                 "pid": pid, "supervisorPid": supervisor, "mountPoint": mount_point, "path": path, "state": state,
+                "readBytes": read_bytes, "hitRatio": hit_ratio, "waitUs": wait_us,
                 "lostWrites": lost.as_ref().map(|lost| lost.count),
                 "lastLostWrite": lost.as_ref().and_then(|lost| lost.last.as_deref()),
             });
             writeln!(out, "{row}")?;
         } else {
-            if let Some(lost) = lost.filter(|lost| lost.count > 0) {
-                let last = lost.last.map(|last| format!(", the last to {}", last.escape_debug())).unwrap_or_default();
-                losses += &format!("lost writes at {mount_point}: {}{last}; see the mount's log\n", lost.count);
-            }
-            let [pid, path] = [pid.map(|pid| pid.to_string()), path].map(|cell| cell.unwrap_or_else(|| "-".into()));
-            rows.push(vec![pid, mount_point, path, state.into()]);
+            losses.extend(lost.map(|lost| describe_losses(&mounted, lost)));
+            let cell = |text: Option<String>| text.map_or_else(|| "-".to_owned(), |text| types::printable(&text));
+            rows.push(vec![
+                cell(pid.map(|pid| pid.to_string())),
+                types::printable(&mount_point),
+                cell(path),
+                state,
+                cell(read_bytes.map(output::size)),
+                output::ratio(hit_ratio),
+                cell(wait_us.map(output::micros)),
+            ]);
         }
     }
     if !json {

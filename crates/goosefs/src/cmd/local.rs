@@ -13,14 +13,14 @@ use rpc::{SystemClock, SystemEntropy};
 use s3::{Gateway, GatewayConfig};
 use secure::Secured;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How long the worker may take to register.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Lets every local user create files and directories in `/`. The sticky bit protects them from other users.
 const ROOT_MODE: u16 = 0o1777;
 /// The settings that `--dir` overrides, each with its path relative to that directory.
@@ -40,7 +40,7 @@ pub struct Args {
     /// Directory for all state; created and formatted on first start
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// Under store to mount at / (default: DIR/ufs)
+    /// Under store to mount at /, or `none` to allow files only inside namespaces (default: DIR/ufs)
     #[arg(long = "root-ufs", value_name = "URI")]
     root_ufs: Option<String>,
     /// Require TLS and authentication, now and at later starts; writes DIR/tls and DIR/admin-site.properties
@@ -51,7 +51,7 @@ pub struct Args {
 }
 
 pub fn run(args: Args, mut settings: Settings) -> CommandResult {
-    let directory = apply_local_settings(&args, &mut settings)?;
+    let directory = apply_local_settings(&args.dir, args.root_ufs.as_deref(), &mut settings)?;
     if settings.switch(zookeeper::ENABLED) {
         let reason = "`goosefs local` runs a single master; set it to false, or run `goosefs master`";
         return Err(settings.unusable(zookeeper::ENABLED, reason).into());
@@ -59,44 +59,58 @@ pub fn run(args: Args, mut settings: Settings) -> CommandResult {
     let secured = Secured::configure(&directory, args.secure, &mut settings)?;
     let log_dir = args.server.log_dir.clone();
     role::run("local", log_dir.as_deref(), &settings, || {
-        let mut master =
-            MasterConfig { root_mode: ROOT_MODE, ready_with_worker: true, group: None, ..roles::master(&settings)? };
         if let Some(secured) = &secured {
+            // Invalid settings must not leave the cluster marked as secured.
+            roles::master(&settings)?;
             secured.prepare(&settings)?;
         }
-        master.security = tls::start(&settings, Role::Master)?;
-        master.kerberos = ::settings::kerberos::acceptor(&settings)?;
-        master.oidc = crate::settings::issuers::trusted(&settings)?;
-        master.ui.doctor = Some(super::fsadmin::doctor::for_web_ui(&master));
-        let mut worker = roles::worker(&settings)?;
-        worker.security = tls::start(&settings, Role::Worker)?;
-        worker.setting_warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        let Servers { master, worker, env } = Servers::configure(&settings)?;
         prepare(&master, &settings, &directory)?;
         let gateway = proxy::config(&settings).map_err(Into::into);
-        let started = settings.clone();
-        let reload = move || Ok(started.reload()?);
-        let env = Env { settings: roles::settings_reloader(&settings, reload), ..Env::system() };
         Ok(serve(master, worker, gateway, env, directory, secured))
     })
 }
 
-/// Adjusts the settings to keep all state below `--dir` and to run all roles on this machine. Returns the directory as
-/// an absolute path.
-fn apply_local_settings(args: &Args, settings: &mut Settings) -> anyhow::Result<PathBuf> {
-    let directory = value::absolute_path(&args.dir).with_context(|| format!("cannot use {}", args.dir.display()))?;
-    let text =
-        directory.to_str().with_context(|| format!("cannot use {}: the name is not UTF-8", directory.display()))?;
-    if text.contains([',', '$']) {
-        bail!(
-            "cannot use {text}: commas and dollar signs have a special meaning in settings; choose a path without them"
-        );
+/// The configurations of a master and a worker that share a process.
+pub(super) struct Servers {
+    pub master: MasterConfig,
+    pub worker: WorkerConfig,
+    pub env: Env,
+}
+
+impl Servers {
+    pub fn configure(settings: &Settings) -> anyhow::Result<Servers> {
+        let mut master =
+            MasterConfig { root_mode: ROOT_MODE, ready_with_worker: true, group: None, ..roles::master(settings)? };
+        master.security = tls::start(settings, Role::Master)?;
+        master.kerberos = ::settings::kerberos::acceptor(settings)?;
+        master.oidc = crate::settings::issuers::trusted(settings)?;
+        master.ui.doctor = Some(super::fsadmin::doctor::for_web_ui(&master));
+        let mut worker = roles::worker(settings)?;
+        worker.security = tls::start(settings, Role::Worker)?;
+        worker.setting_warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        let started = settings.clone();
+        let reload = move || Ok(started.reload()?);
+        let env = Env { settings: roles::settings_reloader(settings, reload), ..Env::system() };
+        Ok(Servers { master, worker, env })
     }
+}
+
+/// Adjusts the settings to keep all state below `path` and to run all roles on this machine. Returns the directory as
+/// an absolute path.
+pub(super) fn apply_local_settings(
+    path: &Path,
+    root_ufs: Option<&str>,
+    settings: &mut Settings,
+) -> anyhow::Result<PathBuf> {
+    let directory = value::absolute_path(path).with_context(|| format!("cannot use {}", path.display()))?;
+    let text = path_as_setting(&directory)?;
     settings.set_by_option("--dir", "goosefs.work.dir", text)?;
     for (key, relative_path) in STATE_PATHS {
         settings.set_by_option("--dir", key, format!("{text}/{relative_path}"))?;
     }
-    match &args.root_ufs {
-        Some(uri) => settings.set_by_option("--root-ufs", "goosefs.master.mount.table.root.ufs", uri.clone())?,
+    match root_ufs {
+        Some(uri) => settings.set_by_option("--root-ufs", "goosefs.master.mount.table.root.ufs", uri)?,
         None => settings.set_default("goosefs.master.mount.table.root.ufs", format!("{text}/ufs"))?,
     }
     for key in [
@@ -110,10 +124,21 @@ fn apply_local_settings(args: &Args, settings: &mut Settings) -> anyhow::Result<
     ] {
         settings.set_default(&format!("goosefs.{key}"), "127.0.0.1")?;
     }
+    settings.share_host();
     // Keep segments small, because the first start fills a segment with zeros and every start scans one. The largest
     // entry is 4 MiB.
     settings.set_default("goosefs.master.journal.log.size.bytes.max", "8MB")?;
     Ok(directory)
+}
+
+pub(super) fn path_as_setting(path: &Path) -> anyhow::Result<&str> {
+    let text = path.to_str().with_context(|| format!("cannot use {}: the name is not UTF-8", path.display()))?;
+    if text.contains([',', '$']) {
+        bail!(
+            "cannot use {text}: commas and dollar signs have a special meaning in settings; choose a path without them"
+        );
+    }
+    Ok(text)
 }
 
 /// Creates the directories and formats the master on the first start. Later starts reuse them.
@@ -203,7 +228,7 @@ async fn start_gateway(
     }
 }
 
-async fn wait_for_registration(master: &Master, worker: &Worker) -> anyhow::Result<()> {
+pub(super) async fn wait_for_registration(master: &Master, worker: &Worker) -> anyhow::Result<()> {
     let deadline = Instant::now() + REGISTRATION_TIMEOUT;
     while master.live_workers() == 0 {
         if let Some(reason) = worker.refusal().await {
@@ -258,9 +283,7 @@ mod tests {
     fn local_configs(flags: &[(&str, &str)], root_ufs: Option<&str>) -> (MasterConfig, WorkerConfig) {
         let flags = flags.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect();
         let mut settings = Settings::load(&Inputs { flags, ..Inputs::default() }).expect("valid settings");
-        let server = ServerArgs { log_dir: None };
-        let args = Args { dir: "/d".into(), root_ufs: root_ufs.map(str::to_owned), secure: false, server };
-        apply_local_settings(&args, &mut settings).expect("the local settings apply");
+        apply_local_settings(Path::new("/d"), root_ufs, &mut settings).expect("the local settings apply");
         (roles::master(&settings).expect("a master"), roles::worker(&settings).expect("a worker"))
     }
 

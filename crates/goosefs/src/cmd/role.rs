@@ -38,10 +38,7 @@ pub fn run_logged<F>(settings: &Settings, serve: impl FnOnce() -> anyhow::Result
 where
     F: Future<Output = anyhow::Result<()>>,
 {
-    // Several dependencies use TLS, so select a single crypto provider. The call fails only if one is already
-    // installed, which cannot happen because a process runs only one role.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    raise_open_file_limit();
+    prepare_process();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start threads")?;
     let serve = serve()?;
     // Warn only after `serve` has validated the settings, so that a key that prevents the start is not also reported as
@@ -50,6 +47,14 @@ where
     settings.not_applied().iter().for_each(|(_, warning)| tracing::warn!("{warning}"));
     runtime.block_on(serve)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Makes the process-wide choices that every server needs.
+pub fn prepare_process() {
+    // Several dependencies use TLS, so select a single crypto provider. The call fails only if one is already
+    // installed, which cannot happen because a process runs only one role.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    raise_open_file_limit();
 }
 
 /// Raises the soft limit on open files to the hard limit. Servers keep a descriptor for each open block and connection,

@@ -22,9 +22,11 @@ pub struct Launch {
     arguments: Vec<OsString>,
     log: Option<File>,
     environment: Vec<(&'static str, OsString)>,
+    /// Replaces the supervisor's own variables.
+    base_environment: Option<Vec<(OsString, OsString)>>,
     /// The directory to which relative paths in the arguments refer.
     directory: Option<PathBuf>,
-    /// Set if another supervisor may take over, whose daemon must be the only one.
+    /// Set if another supervisor may take over, whose daemon must be the only one, or if this one runs the servers.
     pub(super) ends_with_supervisor: bool,
 }
 
@@ -36,9 +38,16 @@ impl Launch {
             arguments,
             log,
             environment: Vec::new(),
+            base_environment: None,
             directory: std::env::current_dir().ok(),
             ends_with_supervisor: false,
         }
+    }
+
+    /// Suits a supervisor whose process also runs the servers. Daemons get `environment` instead of its variables, and
+    /// die with it, so that the mount fails at once instead of waiting for those servers.
+    pub fn for_own_servers(self, environment: Vec<(OsString, OsString)>) -> Launch {
+        Launch { base_environment: Some(environment), ends_with_supervisor: true, ..self }
     }
 
     pub(super) fn prepare(&mut self, mount_point: &Path, control: &str) {
@@ -61,6 +70,9 @@ impl Launch {
         let log =
             || self.log.as_ref().map_or_else(|| Ok(Stdio::from(io::stderr())), |log| log.try_clone().map(Stdio::from));
         let mut command = Command::new(program);
+        if let Some(environment) = &self.base_environment {
+            command.env_clear().envs(environment.clone());
+        }
         command.args(&self.arguments).envs(self.environment.clone()).stdout(log()?).stderr(log()?);
         if self.ends_with_supervisor {
             // SAFETY: the closure makes one system call, and does not allocate.

@@ -5,10 +5,13 @@ use crate::daemon::CONTROL_VARIABLE;
 use crate::error::{Result, inode_errno};
 use crate::mount_table::{DAEMON_XATTR, LOST_WRITES_XATTR, SUPERVISOR_XATTR};
 use crate::node::Link;
+use crate::origin::{ORIGIN_XATTR, Origin};
 use crate::process::Caller;
+use crate::statistics::{STATE_XATTR, STATISTICS_XATTR, probe_cluster};
 use crate::usage::USAGE_XATTR;
 use client::files::XattrMode;
 use fuser::{Errno, INodeNo};
+use prost::Message;
 use std::ffi::OsStr;
 use std::os::unix::process::parent_id;
 
@@ -26,8 +29,18 @@ impl Vfs {
         if id == INodeNo::ROOT && name == LOST_WRITES_XATTR {
             return Ok(self.describe_lost_writes(caller).into_bytes());
         }
+        if id == INodeNo::ROOT && name == STATE_XATTR {
+            return Ok(probe_cluster(&self.fs).await.into());
+        }
+        if id == INodeNo::ROOT && name == STATISTICS_XATTR {
+            let may_read = caller.uid == 0 || self.is_own_user(caller.uid);
+            return may_read.then(|| self.metrics.statistics().encode_to_vec()).ok_or(Errno::EACCES);
+        }
         if id == INodeNo::ROOT && name == USAGE_XATTR && self.is_own_user(caller.uid) {
             return self.tree_counter.attribute(&self.fs, &self.config.root);
+        }
+        if name == ORIGIN_XATTR {
+            return Ok(Box::pin(self.origin(caller, id)).await?.encode());
         }
         let scope = acl::scope_of(name);
         let may_be_permission_check = scope.is_some() && self.config.options.default_permissions;
@@ -40,6 +53,17 @@ impl Vfs {
         let (name, node) = (supported(name)?, self.node(caller, id).await?);
         self.refresh(&self.client(caller), &node).await?;
         node.entry().status.xattr.get(name).cloned().ok_or(Errno::NO_XATTR)
+    }
+
+    /// Needs no master for the root, so that a cluster that is down can be diagnosed.
+    async fn origin(&self, caller: Caller, id: INodeNo) -> Result<Origin> {
+        let path = if id == INodeNo::ROOT {
+            self.config.root.clone()
+        } else {
+            let node = self.node(caller, id).await?;
+            self.locate(&self.client(caller), &node).await?
+        };
+        Ok(Origin { path, settings: self.config.cluster_settings.clone() })
     }
 
     /// Returns the names, each terminated by NUL.

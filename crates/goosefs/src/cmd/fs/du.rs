@@ -2,8 +2,9 @@
 
 use super::unreadable::Unreadable;
 use super::{walk, wildcard};
+use crate::cmd::place::{self, Located, Place};
 use crate::cmd::which_worker::address;
-use crate::cmd::{CommandResult, Context, PathArg};
+use crate::cmd::{CommandResult, Context};
 use crate::output;
 use client::{FileStatus, FileSystem};
 use futures::TryStreamExt;
@@ -21,8 +22,8 @@ const MEMORY_TIER: &str = "MEM";
     after_help = "Examples:\n  goosefs fs du -h /data\n  goosefs fs du -g -m /data        per worker, with bytes in memory\n\nPrints:\n  File Size     In GooseFS       Path\n  10.00MB       5.00MB (50%)     /data/f\n\nWith -m:\n  File Size     In GooseFS       In Memory        Path\n  10.00MB       10.00MB (100%)   5.00MB (50%)     /data/f"
 )]
 pub struct Args {
-    #[arg(value_name = "PATH")]
-    path: PathArg,
+    #[arg(value_name = "PATH", help = place::HELP)]
+    path: Place,
     /// Show human-readable sizes
     #[arg(short = 'h')]
     human: bool,
@@ -68,13 +69,14 @@ impl std::ops::AddAssign for CachedBytes {
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
-    let fs = context.connect_at(&[&args.path]).await?;
+    let Located { context, path } = args.path.locate(context).await?;
+    let fs = context.connect_at(&[&path]).await?;
     let workers = if args.group { worker_addresses(&fs).await? } else { BTreeMap::new() };
     if !args.json {
         println!("{}", header(args.memory));
     }
     let unreadable = Unreadable::default();
-    for root in wildcard::existing(&fs, &args.path).await? {
+    for root in wildcard::existing(&fs, &path).await? {
         print_tree(args, &fs, root, &workers, &unreadable).await?;
     }
     Ok(unreadable.exit_code())

@@ -1,6 +1,6 @@
 //! Runs an `fs` command on the paths that its wildcards match.
 
-use super::{Command, wildcard};
+use super::{Command, typos, wildcard};
 use crate::cmd::{CommandResult, Context, PathArg};
 use std::process::ExitCode;
 use types::GfsPath;
@@ -30,6 +30,8 @@ impl Command {
                 to.path = wildcard::destination(&fs, &to.path, matches.len()).await?;
                 return self.run_each(matches, context).await;
             }
+            // The command may have another source of paths, which then selects the cluster.
+            Operands::Existing(paths) if paths.is_empty() => {}
             Operands::Existing(paths) => {
                 let fs = context.connect_at(&paths.iter().collect::<Vec<_>>()).await?;
                 for path in std::mem::take(paths) {
@@ -39,8 +41,10 @@ impl Command {
             Operands::ToCreate(paths) => {
                 let fs = context.connect_at(&paths.iter().collect::<Vec<_>>()).await?;
                 for path in std::mem::take(paths) {
-                    paths.extend(wildcard::to_create(&fs, &path.path).await?.into_iter().map(PathArg::from));
+                    let matches = wildcard::to_create(&fs, &path.path).await?;
+                    paths.extend(matches.into_iter().map(|matched| PathArg { path: matched, ..path.clone() }));
                 }
+                typos::warn(&fs, paths.iter().map(|path| &path.path)).await;
             }
             Operands::Unchanged => {}
         }
@@ -71,7 +75,6 @@ impl Command {
             Command::Chgrp(args) => Operands::One(&mut args.path),
             Command::Chmod(args) => Operands::One(&mut args.path),
             Command::Chown(args) => Operands::One(&mut args.path),
-            Command::Free(args) => Operands::One(&mut args.path),
             Command::Head(args) => Operands::One(&mut args.path),
             Command::LoadMetadata(args) => Operands::One(&mut args.path),
             Command::Location(args) => Operands::One(&mut args.path),
@@ -87,10 +90,8 @@ impl Command {
             Command::DistributedLoad(args) => Operands::Existing(&mut args.paths),
             Command::Getfacl(args) => Operands::Existing(&mut args.paths),
             Command::Persist(args) => Operands::Existing(&mut args.paths),
-            Command::Pin(args) => Operands::Existing(&mut args.paths),
             Command::Rm(args) => Operands::Existing(&mut args.paths),
             Command::Setfacl(args) => Operands::Existing(&mut args.paths),
-            Command::Unpin(args) => Operands::Existing(&mut args.paths),
             Command::Mkdir(args) => Operands::ToCreate(&mut args.paths),
             Command::Touch(args) => Operands::ToCreate(&mut args.paths),
             Command::Mv(args) => Operands::Move(&mut args.from, &mut args.to),
@@ -103,6 +104,8 @@ impl Command {
             | Command::Load(_)
             | Command::Ls(_)
             | Command::Verify(_) => Operands::Unchanged,
+            // These commands first find the cluster of each path.
+            Command::Free(_) | Command::Pin(_) | Command::Unpin(_) => Operands::Unchanged,
             // One job has one source.
             Command::DistributedCp(_) | Command::DistributedMv(_) => Operands::Unchanged,
             // These commands take their path literally: a sync point may outlive its directory.

@@ -1,8 +1,8 @@
 //! `goosefs fs pin` and `unpin`
 
 use super::many;
-use crate::cmd::{CommandResult, Context, PathArg};
-use client::FileSystem;
+use crate::cmd::place::{self, Place};
+use crate::cmd::{CommandResult, Context};
 use futures::stream::{self, StreamExt};
 use std::process::ExitCode;
 
@@ -11,16 +11,16 @@ use std::process::ExitCode;
                         cached. Part of each cache directory (goosefs.worker.read.cache.min.ratio) is reserved for other blocks. Pinning does not load data; use `goosefs fs load`.\n\n\
                         Examples:\n  goosefs fs pin /lake/tables/hot\n  goosefs fs pin")]
 pub struct Args {
-    /// Files and directories to pin; omit to list the pinned paths
+    /// Files and directories to pin, which may be on a mount; omit to list the pinned paths
     #[arg(value_name = "PATH")]
-    pub(super) paths: Vec<PathArg>,
+    paths: Vec<Place>,
 }
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  goosefs fs unpin /lake/tables/hot")]
 pub struct UnpinArgs {
-    #[arg(required = true, value_name = "PATH")]
-    pub(super) paths: Vec<PathArg>,
+    #[arg(required = true, value_name = "PATH", help = place::HELP)]
+    paths: Vec<Place>,
 }
 
 pub async fn run(args: &Args, context: &Context) -> CommandResult {
@@ -35,9 +35,9 @@ pub async fn run_unpin(args: &UnpinArgs, context: &Context) -> CommandResult {
     set_pinned(&args.paths, false, context).await
 }
 
-async fn set_pinned(paths: &[PathArg], pinned: bool, context: &Context) -> CommandResult {
-    let fs: FileSystem = context.connect_at(&paths.iter().collect::<Vec<_>>()).await?;
+async fn set_pinned(paths: &[Place], pinned: bool, context: &Context) -> CommandResult {
+    let matches = place::expand(paths, context).await?;
     let action = if pinned { "pinned" } else { "unpinned" };
-    let outcomes = stream::iter(paths).then(async |path| (path.path.clone(), fs.pin(&path.path, pinned).await));
+    let outcomes = stream::iter(&matches).then(async |it| (it.path.clone(), it.fs.pin(&it.path, pinned).await));
     many::report(outcomes, |path| format!("File '{path}' was successfully {action}.")).await
 }

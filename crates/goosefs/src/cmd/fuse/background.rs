@@ -5,7 +5,7 @@
 
 use crate::cmd::CommandResult;
 use anyhow::{Context, anyhow, bail};
-use nix::unistd::{dup2_stderr, dup2_stdout, setsid};
+use nix::unistd::{dup2_stderr, dup2_stdin, dup2_stdout, setsid};
 use std::env;
 use std::fs::File;
 use std::io::{self, Write};
@@ -29,10 +29,12 @@ pub fn program() -> anyhow::Result<PathBuf> {
 pub fn spawn() -> CommandResult {
     let mut command = Command::new(program()?);
     command.args(env::args_os().skip(1)).env(MARKER, "1");
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut daemon = command.spawn().context("cannot start the daemon")?;
     io::copy(&mut daemon.stderr.take().expect("standard error is piped"), &mut io::stderr())?;
-    if io::read_to_string(daemon.stdout.take().expect("standard output is piped"))? == READY {
+    let output = io::read_to_string(daemon.stdout.take().expect("standard output is piped"))?;
+    if let Some(message) = output.strip_suffix(READY) {
+        io::stdout().write_all(message.as_bytes())?;
         return Ok(ExitCode::SUCCESS);
     }
     match daemon.wait()? {
@@ -52,9 +54,9 @@ pub fn leave_session() -> io::Result<()> {
     Ok(setsid().map(drop)?)
 }
 
-/// Leaves the working directory, and signals readiness so that the parent exits.
+/// Lets go of the caller's streams, and signals readiness so that the parent exits.
 pub fn detach(log: &File) -> io::Result<()> {
-    env::set_current_dir("/")?;
+    dup2_stdin(File::open("/dev/null")?)?;
     io::stdout().write_all(READY.as_bytes())?;
     Ok(dup2_stdout(log).and_then(|()| dup2_stderr(log))?)
 }

@@ -1,6 +1,5 @@
 //! Builds the configuration of a FUSE mount.
 
-use crate::settings::memory::MemoryLimit;
 use crate::settings::{Error, Settings};
 use ::fuse::{Config, Options};
 use std::path::PathBuf;
@@ -31,6 +30,7 @@ pub fn build(settings: &Settings, mount_point: PathBuf, root: GfsPath, options: 
     let web = (settings.word("goosefs.fuse.web.bind.host"), settings.port("goosefs.fuse.web.port"));
     Ok(Config {
         cluster: crate::settings::client::options(settings)?,
+        cluster_settings: Default::default(),
         source: settings.word("goosefs.fuse.fs.name"),
         spool_dir: settings.path("goosefs.fuse.spool.dir"),
         spool_bytes: settings.bytes("goosefs.fuse.spool.quota"),
@@ -42,7 +42,7 @@ pub fn build(settings: &Settings, mount_point: PathBuf, root: GfsPath, options: 
         root,
         mount_point,
         options,
-        memory_bytes: MemoryLimit::of_process().budget(settings, MEMORY, 2).max(Config::MEMORY_BYTES_MIN),
+        memory_bytes: settings.bytes(MEMORY),
         timeout,
     })
 }

@@ -2,12 +2,13 @@
 
 use super::{background, config};
 use crate::cmd::role::{self, StopSignals};
-use crate::cmd::{CommandResult, PathArg};
+use crate::cmd::{CommandResult, PathArg, place, target};
 use crate::logging;
 use crate::settings::{Settings, Source, tls};
 use ::fuse::{Config, Launch, Mount, Options};
 use anyhow::Context;
 use rpc::security::Role;
+use std::ffi::OsString;
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -18,6 +19,7 @@ const HELP: &str = "Mount options:
   any_user                  admit all users, with the permissions of the mount's user
   attr_timeout=SECONDS      how long attributes are cached (default 1)
   entry_timeout=SECONDS     how long names are cached (default 1)
+  hard                      wait out an outage instead of failing with EIO
   nocto                     let read-only opens use cached attributes
   direct_io                 bypass the kernel's page cache
   passthrough               with ro: the kernel reads the local worker's files
@@ -57,7 +59,26 @@ pub fn run(args: Args, settings: Settings) -> CommandResult {
 }
 
 fn mount(args: Args, mut settings: Settings) -> CommandResult {
-    let options: Options = args.options.join(",").parse()?;
+    let config = configure(&args.options.join(","), args.mount_point, args.path, &mut settings)?;
+    prepare_process(&settings)?;
+    if ::fuse::is_supervised() {
+        let security = tls::start(&settings, Role::Mount)?;
+        return role::run_logged(&settings, || Ok(async { Ok(Box::pin(::fuse::serve(config, security)).await?) }));
+    }
+    if !args.foreground && !background::is_this_process() {
+        return background::spawn();
+    }
+    run_supervisor(&config, settings, std::env::args_os().skip(1).collect(), || ())
+}
+
+/// Applies the settings among the mount options, and builds the mount's configuration.
+pub fn configure(
+    options: &str,
+    mount_point: PathBuf,
+    path: PathArg,
+    settings: &mut Settings,
+) -> anyhow::Result<Config> {
+    let options: Options = options.parse()?;
     for (key, value) in &options.settings {
         settings.set_by_option("-o", key, value)?;
     }
@@ -68,52 +89,78 @@ fn mount(args: Args, mut settings: Settings) -> CommandResult {
         tls::TOKEN,
         tls::TOKEN_FILE
     );
-    let mut config = config::build(&settings, args.mount_point, args.path.path, options)?;
+    let mut config = config::build(settings, mount_point, path.path, options)?;
     config.spool_dir = std::path::absolute(&config.spool_dir)?;
-    if !args.path.masters.is_empty() {
-        config.cluster.client.masters = args.path.masters;
-        config.cluster.zookeeper = None;
-    }
+    target::use_masters(&mut config.cluster, &path.masters);
+    config.cluster_settings = place::describe_cluster(settings, &config.cluster);
+    Ok(config)
+}
+
+pub fn prepare_process(settings: &Settings) -> anyhow::Result<()> {
+    disable_huge_pages();
     // fuser warns about each optional request that it declines for us.
     let is_debug = settings.switch("goosefs.fuse.debug.enabled");
-    logging::start(if is_debug { "info,fuse=debug,fuser=debug" } else { "info,fuser=error" }, None, "fuse")?;
-    // Huge pages would round the heap of each thread up to several MiB, outside the memory budget.
+    logging::start(if is_debug { "info,fuse=debug,fuser=debug" } else { "info,fuser=error" }, None, "fuse")
+}
+
+/// Huge pages would round the heap of each thread up to several MiB, outside the memory budget.
+pub fn disable_huge_pages() {
     if let Err(error) = nix::sys::prctl::set_thp_disable(true) {
         tracing::debug!(%error, "cannot disable transparent huge pages");
     }
-    if ::fuse::is_supervised() {
-        let security = tls::start(&settings, Role::Mount)?;
-        return role::run_logged(&settings, || Ok(async { Ok(Box::pin(::fuse::serve(config, security)).await?) }));
-    }
-    if !args.foreground && !background::is_this_process() {
-        return background::spawn();
-    }
+}
+
+/// Makes this process a supervisor, whose daemons run with `arguments`.
+pub fn run_supervisor(
+    config: &Config,
+    mut settings: Settings,
+    arguments: Vec<OsString>,
+    on_mounted: impl FnOnce(),
+) -> CommandResult {
     settings.set_default("goosefs.logs.dir", "${goosefs.home}/logs")?;
-    let log = (!args.foreground).then(|| background::open_log(&settings.path("goosefs.logs.dir"))).transpose()?;
-    if log.is_some() {
-        background::leave_session().context("cannot detach from the terminal")?;
-    }
+    let is_detached = background::is_this_process();
+    let log = is_detached.then(|| background::open_log(&settings.path("goosefs.logs.dir"))).transpose()?;
+    let launch = launch(arguments, log.as_ref())?;
+    let on_mounted = || {
+        if is_detached && let Err(error) = std::env::set_current_dir("/") {
+            tracing::warn!(%error, "cannot leave the working directory");
+        }
+        on_mounted();
+    };
     // The supervisor keeps a descriptor of each file in the spool.
     role::raise_open_file_limit();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let outcome = runtime.block_on(Box::pin(supervise(config, log)));
+    let outcome = runtime.block_on(Box::pin(supervise(config, launch, log.as_ref(), on_mounted)));
     runtime.shutdown_background();
     outcome
 }
 
-async fn supervise(config: Config, log: Option<File>) -> CommandResult {
-    let (path, mount_point) = (&config.root, config.mount_point.display());
-    let daemon_log = log.as_ref().map(File::try_clone).transpose()?;
-    let launch = Launch::new(background::program()?, std::env::args_os().skip(1).collect(), daemon_log);
+pub fn launch(arguments: Vec<OsString>, log: Option<&File>) -> anyhow::Result<Launch> {
+    Ok(Launch::new(background::program()?, arguments, log.map(File::try_clone).transpose()?))
+}
+
+/// Mounts, and supervises until the unmount. With a `log`, the process detaches after it has called `on_mounted`.
+pub async fn supervise(
+    config: &Config,
+    launch: Launch,
+    log: Option<&File>,
+    on_mounted: impl FnOnce(),
+) -> CommandResult {
+    let path = &config.root;
+    let mount_point = config.mount_point.display();
+    if log.is_some() {
+        background::leave_session().context("cannot detach from the terminal")?;
+    }
     let mut stop = StopSignals::listen()?;
     // Listening ignores the signal, which tools that rotate logs send.
     let _hangup = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup())?;
-    let mut mount = match stop.run_until_signal(Mount::start(&config, launch)).await {
+    let mut mount = match stop.run_until_signal(Mount::start(config, launch)).await {
         None => return Ok(ExitCode::SUCCESS),
         Some(Err(::fuse::Error::DaemonFailed)) => return Ok(ExitCode::FAILURE),
         Some(started) => started?,
     };
-    log.as_ref().map(background::detach).transpose().context("cannot detach from the terminal")?;
+    on_mounted();
+    log.map(background::detach).transpose().context("cannot detach from the terminal")?;
     tracing::info!(%path, %mount_point, "mounted");
     let ended = match stop.run_until_signal(mount.ended()).await {
         Some(ended) => Some(ended),

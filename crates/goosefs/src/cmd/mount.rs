@@ -1,0 +1,130 @@
+//! `goosefs mount`: shows a store, or a directory of a cluster, as a local directory.
+//!
+//! A store gets a private cluster: this process runs an ordinary master and worker beside the mount's supervisor. The
+//! daemon is that of `goosefs fuse mount`. `design/fuse.md` explains the design.
+
+mod cache;
+mod certificates;
+mod cluster;
+mod mount_point;
+mod private_settings;
+mod state;
+mod store;
+
+pub use certificates::CLUSTER_NAME;
+
+use super::fuse::{background, mount as fuse_mount};
+use super::ns::{freshness, secret_file};
+use super::store_flags::StoreFlags;
+use super::{CommandResult, PathArg, parse_key_value, place};
+use crate::settings::Settings;
+use anyhow::{anyhow, ensure};
+use mount_point::MountPoint;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use types::FreshnessPolicy;
+
+const HELP: &str = "Examples:
+  goosefs mount s3://bucket/prefix ~/data
+  goosefs mount s3://bucket ~/data --endpoint-url http://minio:9000 --cache-dir /nvme/cache --cache-size 500GB
+  goosefs mount gfs://m1:9200/lake ~/lake --read-only
+  goosefs umount ~/data
+
+A store needs no cluster and no site file. Credentials come from the provider's usual variables and files. Writes go through to the store, and the cache is kept for the next mount.";
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = HELP)]
+pub struct Args {
+    /// A store, such as s3://bucket/prefix or file:///dir, or a cluster's directory as gfs://[HOST:PORT]/PATH
+    #[arg(value_name = "URI")]
+    uri: String,
+    /// The local directory; created if it is missing
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// Refuse all changes
+    #[arg(long, alias = "readonly")]
+    read_only: bool,
+    /// Serve in the foreground and log to standard error
+    #[arg(short, long)]
+    foreground: bool,
+    /// Mount options, as `goosefs fuse mount --help` lists them; may be repeated
+    #[arg(short = 'o', value_name = "OPTIONS")]
+    options: Vec<String>,
+    #[command(flatten, next_help_heading = "Options for a store")]
+    store: StoreArgs,
+}
+
+#[derive(clap::Args, Debug)]
+struct StoreArgs {
+    #[command(flatten)]
+    flags: StoreFlags,
+    /// Where to create the cache (default: ~/.cache/goosefs)
+    #[arg(long, value_name = "DIR")]
+    cache_dir: Option<PathBuf>,
+    /// The capacity of the cache (default: 10GB)
+    #[arg(long, value_name = "SIZE", value_parser = cache::parse_size)]
+    cache_size: Option<u64>,
+    #[arg(long, value_name = "FRESHNESS", value_parser = ::settings::freshness::parse, help = freshness::HELP)]
+    freshness: Option<FreshnessPolicy>,
+    /// A property of the store, as for `ns create`; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
+    attribute: Vec<(String, String)>,
+    // The parser must not read it: a pipe would be empty for the detached process.
+    #[arg(long, value_name = "PATH", help = secret_file::HELP)]
+    secret_file: Option<String>,
+}
+
+pub fn run(args: &Args, settings: Settings) -> CommandResult {
+    let uri = &args.uri;
+    ensure!(
+        uri.contains("://"),
+        "{uri:?} is not a URI; name the source first, as s3://BUCKET/PREFIX, file:///DIRECTORY or gfs:///PATH"
+    );
+    if !args.foreground && !background::is_this_process() {
+        return background::spawn();
+    }
+    if place::is_cluster_uri(uri) { mount_cluster(args, settings) } else { cluster::run(args, &settings) }
+}
+
+fn mount_cluster(args: &Args, mut settings: Settings) -> CommandResult {
+    ensure!(
+        args.store.is_empty(),
+        "the options for a store do not apply to a cluster, which has its own cache and credentials; see `goosefs ns`"
+    );
+    let path: PathArg = args.uri.parse().map_err(|error| anyhow!("cannot mount {}: {error}", args.uri))?;
+    let options = args.mount_options();
+    let mount_point = MountPoint::claim(&args.directory, &state::parent_directory(&settings)?)?;
+    let arguments = daemon_arguments(&settings, &options, &mount_point.path, &args.uri);
+    let config = fuse_mount::configure(&options, mount_point.path.clone(), path, &mut settings)?;
+    fuse_mount::prepare_process(&settings)?;
+    mount_point.create()?;
+    fuse_mount::run_supervisor(&config, settings, arguments, || {
+        println!("Mounted {} at {}", args.uri, mount_point.path.display());
+        drop(mount_point);
+    })
+}
+
+/// Returns the command line of the mount's daemon.
+fn daemon_arguments(settings: &Settings, options: &str, mount_point: &Path, path: &str) -> Vec<OsString> {
+    let flags = settings.flags().iter().map(|(key, value)| format!("-D{key}={value}").into());
+    let command = ["fuse", "mount", "-o", options, "--"].map(OsString::from);
+    flags.chain(command).chain([mount_point.into(), path.into()]).collect()
+}
+
+impl Args {
+    fn mount_options(&self) -> String {
+        let given = self.options.iter().map(String::as_str);
+        given.chain(self.read_only.then_some("ro")).collect::<Vec<_>>().join(",")
+    }
+}
+
+impl StoreArgs {
+    fn is_empty(&self) -> bool {
+        self.flags == StoreFlags::default()
+            && self.cache_dir.is_none()
+            && self.cache_size.is_none()
+            && self.freshness.is_none()
+            && self.attribute.is_empty()
+            && self.secret_file.is_none()
+    }
+}

@@ -1,0 +1,162 @@
+//! Runs a private cluster for as long as its mount lasts.
+
+use super::mount_point::MountPoint;
+use super::state::{self, State};
+use super::store::Store;
+use super::{Args, cache, certificates, daemon_arguments, private_settings};
+use crate::cmd::cert::directory::Properties;
+use crate::cmd::fuse::{background, mount as fuse_mount};
+use crate::cmd::role::{self, DRAIN_TIMEOUT};
+use crate::cmd::store_flags::StoreReport;
+use crate::cmd::{CommandResult, Context, local};
+use crate::settings::Settings;
+use crate::{logging, output};
+use ::fuse::Options;
+use ::master::Master;
+use ::worker::{Env, Worker, WorkerConfig};
+use anyhow::{Context as _, bail};
+use rpc::{SystemClock, SystemEntropy};
+use std::ffi::OsString;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use types::GfsPath;
+use ufs::StoreUri;
+
+const LOG_FILTER: &str = "info,fuser=error";
+
+/// A private cluster whose store has been checked, and whose directories this process holds.
+struct PrivateCluster {
+    store: Store,
+    report: StoreReport,
+    state: State,
+    cache: PathBuf,
+    /// The user's settings from `-D` and `-o`.
+    flags: Properties,
+    tls_settings: Properties,
+    mount_options: String,
+    /// `None` in the foreground.
+    log: Option<File>,
+}
+
+pub fn run(args: &Args, settings: &Settings) -> CommandResult {
+    fuse_mount::disable_huge_pages();
+    role::prepare_process();
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(private_settings::thread_count()).enable_all();
+    let runtime = builder.build().context("cannot start threads")?;
+    let mount_point = MountPoint::claim(&args.directory, &state::parent_directory(settings)?)?;
+    let outcome = runtime.block_on(Box::pin(async {
+        // The state directory stays locked until the exit, when the last task has let go of its files.
+        let cluster = Box::leak(Box::new(PrivateCluster::prepare(args, settings, &mount_point).await?));
+        cluster.run_master(mount_point, args.store.cache_size).await
+    }));
+    runtime.shutdown_background();
+    outcome
+}
+
+impl PrivateCluster {
+    /// Checks the store before it creates any state, so that a mistyped command leaves none.
+    async fn prepare(args: &Args, settings: &Settings, mount_point: &MountPoint) -> anyhow::Result<PrivateCluster> {
+        // No other mount shares the master, and the kernel's locks do not outlive a crash.
+        let mount_options = format!("local_lock,{}", args.mount_options());
+        let mut flags = mount_options.parse::<Options>()?.settings;
+        flags.extend(settings.flags().iter().filter(|(_, value)| !value.is_empty()).cloned());
+        private_settings::check(&flags)?;
+        let store = Store::resolve(args, settings)?;
+        let state_parent = state::parent_directory(settings)?;
+        let cache_parent = cache::parent_directory(args.store.cache_dir.as_deref())?;
+        mount_point.check_apart("the state of the mounts", &state_parent)?;
+        if let Some(directory) = StoreUri::local_directory(&args.uri) {
+            mount_point.check_apart("the store", &directory)?;
+        }
+        if !store.needs_working_directory() {
+            std::env::set_current_dir("/")?;
+        }
+        let report = store.inspect().await?;
+
+        let state = State::open(&state_parent, &store, &mount_point.path)?;
+        let cache = cache::directory(&cache_parent, &state);
+        mount_point.check_apart("the cache", &cache)?;
+        let log = (!args.foreground).then(|| background::open_log(&state.directory)).transpose()?;
+        match &log {
+            Some(log) => logging::start_in_file(LOG_FILTER, log.try_clone()?)?,
+            None => logging::start(LOG_FILTER, None, "fuse")?,
+        }
+        let tls_settings = certificates::issue(&state.directory)?;
+        Ok(PrivateCluster { store, report, state, cache, flags, tls_settings, mount_options, log })
+    }
+
+    async fn run_master(&self, mount_point: MountPoint, cache_bytes: Option<u64>) -> CommandResult {
+        let flags = [self.flags.clone(), self.tls_settings.clone()].concat();
+        let settings = private_settings::for_servers(flags, &self.state, &self.cache, cache_bytes)?;
+        let local::Servers { master, worker, env } = local::Servers::configure(&settings)?;
+        self.state.format_once(&master)?;
+        let master = Master::start(master, Arc::new(SystemClock), Arc::new(SystemEntropy)).await;
+        let master =
+            master.with_context(|| format!("cannot use the metadata in {}", self.state.directory.display()))?;
+        let outcome = Box::pin(self.run_worker(&master, worker, env, mount_point)).await;
+        let stopped = master.stop(DRAIN_TIMEOUT).await;
+        let code = outcome?;
+        stopped?;
+        Ok(code)
+    }
+
+    async fn run_worker(&self, master: &Master, config: WorkerConfig, env: Env, point: MountPoint) -> CommandResult {
+        let address = local::connectable_address(master.rpc_addr());
+        let site = self.tls_settings.clone();
+        let settings = private_settings::for_clients(self.flags.clone(), site, &self.state, &self.store, address)?;
+        let fs = Context::new(settings.clone()).connect().await?;
+        // With a live worker, a change of the namespace would wait for two heartbeats.
+        Box::pin(self.store.attach(&fs)).await?;
+
+        state::create_private(&self.cache)?;
+        let summary = self.summary(&point.path, &config);
+        let masters = vec![local::connectable_address(master.internal_addr()).to_string()];
+        // The identity outlives the cache. Otherwise the master would wait for the worker of a deleted one.
+        let worker = Worker::start_as(WorkerConfig { masters, ..config }, env, Some(self.state.id)).await?;
+        let cache = self.cache.clone();
+        let mut tasks = tokio::task::JoinSet::new();
+        tasks.spawn(cache::restore_when_deleted(cache.clone(), fs));
+        tasks.spawn_blocking(move || cache::remove_orphans(&cache));
+        let serving = async {
+            local::wait_for_registration(master, &worker).await?;
+            tokio::select! {
+                outcome = Box::pin(self.run_mount(settings, point, &summary)) => outcome,
+                reason = master.failed() => bail!("the mount has ended after a fatal error: {reason}"),
+            }
+        };
+        let outcome = serving.await;
+        tasks.shutdown().await;
+        worker.stop(DRAIN_TIMEOUT).await;
+        outcome
+    }
+
+    async fn run_mount(&self, mut settings: Settings, mount_point: MountPoint, summary: &str) -> CommandResult {
+        let root = GfsPath::parse(&format!("/{}", self.store.name))?;
+        let arguments = daemon_arguments(&settings, &self.mount_options, &mount_point.path, root.as_str());
+        let config = fuse_mount::configure(&self.mount_options, mount_point.path.clone(), root.into(), &mut settings)?;
+        let launch = fuse_mount::launch(arguments, self.log.as_ref())?.for_own_servers(self.daemon_environment());
+        mount_point.create()?;
+        let announce = || {
+            print!("{summary}");
+            drop(mount_point);
+        };
+        fuse_mount::supervise(&config, launch, self.log.as_ref(), announce).await
+    }
+
+    fn daemon_environment(&self) -> Vec<(OsString, OsString)> {
+        let inherited = std::env::vars_os().filter(|(name, _)| !name.as_encoded_bytes().starts_with(b"GOOSEFS_"));
+        inherited.chain([("GOOSEFS_CONFIG_FILE".into(), self.state.site_file().into())]).collect()
+    }
+
+    fn summary(&self, mount_point: &Path, worker: &WorkerConfig) -> String {
+        let capacity = output::size(worker.directories.iter().map(|directory| directory.quota_bytes).sum());
+        let row = |name: &str, value: String| vec![format!("  {name}"), value];
+        let mut rows = Vec::from_iter(self.report.endpoint.clone().map(|endpoint| row("endpoint", endpoint)));
+        rows.push(row("credentials", self.report.credentials.clone()));
+        rows.push(row("cache", format!("{} (up to {capacity})", self.cache.display())));
+        rows.push(row("state", self.state.directory.display().to_string()));
+        format!("Mounted {} at {}\n{}", self.store.uri, mount_point.display(), output::columns(&rows))
+    }
+}

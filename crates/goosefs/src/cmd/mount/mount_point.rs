@@ -1,0 +1,51 @@
+//! Prepares the directory at which `goosefs mount` mounts.
+
+use super::state;
+use crate::cmd::{format, place};
+use ::fuse::{Daemon, Mounted};
+use anyhow::{Context as _, bail, ensure};
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+/// A directory without a GooseFS mount. The user's other commands for it wait until this is dropped.
+pub struct MountPoint {
+    /// Absolute, and free of symbolic links.
+    pub path: PathBuf,
+    _lock: File,
+}
+
+impl MountPoint {
+    /// Waits for a concurrent command, and removes a mount whose processes have died. Fails if a mount is alive.
+    pub fn claim(directory: &Path, state_parent: &Path) -> anyhow::Result<MountPoint> {
+        let path = place::resolve(directory)?;
+        let shown = path.display();
+        let locks = state_parent.join(".locks");
+        state::create_private(&locks)?;
+        let lock = state::open_lock(&locks.join(state::digest(&[&path.to_string_lossy()])))?;
+        lock.lock().with_context(|| format!("cannot lock a file in {}", locks.display()))?;
+        if let Ok(mounted) = Mounted::at_resolved(path.clone()) {
+            if mounted.daemon() != Daemon::Exited {
+                bail!("{shown} is already mounted; run `goosefs umount {shown}`, or choose another directory");
+            }
+            mounted.force_unmount()?;
+        }
+        ensure!(path.is_dir() || !path.exists(), "cannot mount at {shown}: it is not a directory");
+        Ok(MountPoint { path, _lock: lock })
+    }
+
+    /// Fails if the mount would hide a directory that its servers use, or be inside it. They would wait for themselves.
+    pub fn check_apart(&self, description: &str, directory: &Path) -> anyhow::Result<()> {
+        let directory = place::resolve(directory)?;
+        ensure!(
+            !directory.starts_with(&self.path) && !self.path.starts_with(&directory),
+            "cannot mount at {}: it overlaps {description}, {}; choose separate directories",
+            self.path.display(),
+            directory.display()
+        );
+        Ok(())
+    }
+
+    pub fn create(&self) -> anyhow::Result<()> {
+        format::create_directory(&self.path)
+    }
+}

@@ -1,0 +1,125 @@
+//! The store that `goosefs mount` shows, which is the only namespace of its private cluster.
+
+use super::Args;
+use crate::cmd::ns::secret_file;
+use crate::cmd::store_flags::{self, StoreReport};
+use crate::settings::{Settings, stores};
+use anyhow::{anyhow, ensure};
+use client::{FileSystem, NamespaceChange, NewNamespace};
+use std::collections::{BTreeMap, HashMap};
+use std::path::Path;
+use types::{FreshnessPolicy, Secret, WriteType};
+use ufs::{Scheme, StoreTarget, StoreUri};
+
+const NAME_CHARS_MAX: usize = 63;
+/// The prefixes of the variables in which providers' tools take the names of files.
+const PROVIDER_VARIABLES: [&str; 7] = ["ALIBABA_", "AWS_", "AZURE_", "GOOGLE_", "HADOOP_", "KRB5", "SSL_CERT_"];
+
+pub struct Store {
+    pub uri: StoreUri,
+    /// The name of the namespace, which also begins the names of the state and cache directories.
+    pub name: String,
+    target: StoreTarget,
+    secrets: BTreeMap<String, Secret>,
+    freshness: FreshnessPolicy,
+    read_only: bool,
+}
+
+impl Store {
+    /// Resolves the endpoint from the flags and the environment, without a request.
+    pub fn resolve(args: &Args, settings: &Settings) -> anyhow::Result<Store> {
+        let uri = StoreUri::parse(&args.uri)?;
+        ensure!(uri.scheme != Scheme::Memory, "cannot mount {uri}: its files would be lost at the unmount");
+        for (key, _) in &args.store.attribute {
+            ensure!(!ufs::is_secret(key), "every user could read {key} on the mount's command line; use --secret-file");
+        }
+        let properties = args.store.flags.added_to(&args.uri, args.store.attribute.iter().cloned().collect())?;
+        let file = args.store.secret_file.as_deref().map(secret_file::read).transpose();
+        let file = file.map_err(|cause| anyhow!("cannot use --secret-file: {cause}"))?;
+        let secrets = BTreeMap::from_iter(file.unwrap_or_default().0);
+        stores::check_namespace(settings, &args.uri, |key| properties.contains_key(key) || secrets.contains_key(key))?;
+        let target = StoreTarget::resolve(&args.uri, &properties, &secrets)?;
+        if let Some(ambient) = StoreTarget::ambient_endpoint(&args.uri, &properties) {
+            ensure!(
+                secrets.is_empty(),
+                "your AWS settings name the endpoint {ambient}, but --secret-file applies only to an explicit one; \
+                 pass --endpoint-url"
+            );
+        }
+        Ok(Store {
+            name: name_of(&uri),
+            uri,
+            target,
+            secrets,
+            freshness: args.store.freshness.unwrap_or_default(),
+            read_only: args.read_only,
+        })
+    }
+
+    /// Returns a text that differs between any two stores, even if their URIs are equal.
+    pub fn identity(&self) -> String {
+        let mut parts = vec![self.uri.to_string()];
+        match &self.target.endpoint {
+            Some(endpoint) => parts.push(endpoint.clone()),
+            // Any property may decide where the URI leads, as those of an HDFS nameservice do.
+            None => parts.extend(self.target.properties.iter().map(|(key, value)| format!("{key}={value}"))),
+        }
+        if self.uri.scheme == Scheme::Hdfs {
+            parts.extend(["HADOOP_CONF_DIR", "HADOOP_HOME"].map(|name| std::env::var(name).unwrap_or_default()));
+        }
+        parts.join("\0")
+    }
+
+    /// Returns whether a property or a provider's variable names a file by a relative path. The servers read such
+    /// files again when credentials rotate.
+    pub fn needs_working_directory(&self) -> bool {
+        let is_provider = |name: &str| PROVIDER_VARIABLES.iter().any(|prefix| name.starts_with(prefix));
+        let variables = std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_provider));
+        let mut values = variables.map(|(_, value)| value).chain(self.target.properties.values().map(Into::into));
+        values.any(|value| Path::new(&value).is_relative() && Path::new(&value).exists())
+    }
+
+    /// Checks the endpoint, the bucket and the credentials.
+    pub async fn inspect(&self) -> anyhow::Result<StoreReport> {
+        Box::pin(store_flags::inspect(&self.uri.to_string(), &self.target.properties, &self.secrets)).await
+    }
+
+    /// Creates the namespace, or replaces the options that an earlier mount has left in it.
+    pub async fn attach(&self, fs: &FileSystem) -> client::Result<()> {
+        let mut properties = self.target.properties.clone();
+        // An update without any property would keep the old ones, so one default is spelled out.
+        properties.entry("goosefs.underfs.warming.enabled".to_owned()).or_insert_with(|| true.to_string());
+        if let Some(old) = fs.namespaces().await?.into_iter().find(|namespace| namespace.name == self.name) {
+            // An update checks the store again. Secrets cannot be read back for a comparison.
+            let is_current = old.read_only == self.read_only
+                && old.properties == HashMap::from_iter(properties.clone())
+                && old.secret_names.is_empty()
+                && self.secrets.is_empty();
+            if !is_current {
+                let plain = properties.into_iter().map(|(key, value)| (key, Secret::new(value)));
+                let properties = plain.chain(self.secrets.clone()).collect();
+                let change = NamespaceChange { read_only: Some(self.read_only), shared: None, properties };
+                fs.update_namespace(&self.name, change).await?;
+            }
+        } else {
+            let namespace = NewNamespace {
+                name: self.name.clone(),
+                ufs_uri: self.uri.to_string(),
+                read_only: self.read_only,
+                shared: false,
+                write_policy: Some(WriteType::CacheThrough),
+                read_policy: None,
+                properties,
+                secrets: self.secrets.clone(),
+            };
+            fs.create_namespace(namespace).await?;
+        }
+        fs.set_freshness(&self.name, self.freshness).await
+    }
+}
+
+fn name_of(uri: &StoreUri) -> String {
+    let words = uri.bucket_name().split(|it: char| !it.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let name: String = words.collect::<Vec<_>>().join("-").chars().take(NAME_CHARS_MAX).collect();
+    if name.is_empty() { uri.scheme.name().to_owned() } else { name }
+}
